@@ -13,9 +13,8 @@ use mainstay_model::{
     engine::{Parameter, ParameterKind},
 };
 
-/// Not the server's defaults but ours. An absent replica must not fill the primary's disk. A new primary's slots begin at its
-/// promotion, and after two promotions within seconds the WAL archive needs what came just before.
-const ALWAYS: [(&str, &str); 2] = [("max_slot_wal_keep_size", "8GB"), ("wal_keep_size", "64MB")];
+/// Not the server's default but ours: an absent replica must not fill the primary's disk.
+const ALWAYS: [(&str, &str); 1] = [("max_slot_wal_keep_size", "8GB")];
 
 /// What every cluster was once given, chosen or not. Those that began so keep it until somebody
 /// applies other settings: an upgrade alone changes nothing.
@@ -143,8 +142,7 @@ mod tests {
         let written = lines(&plan(&chosen, true));
         assert_eq!(
             written,
-            [("work_mem", "8MB"), ("wal_keep_size", "64MB"), ("max_slot_wal_keep_size", "8GB"), ("checkpoint_timeout", "5min")]
-                .map(|(n, v)| (n, v.to_string()))
+            [("work_mem", "8MB"), ("max_slot_wal_keep_size", "8GB"), ("checkpoint_timeout", "5min")].map(|(n, v)| (n, v.to_string()))
         );
     }
 

@@ -5,7 +5,7 @@ use crate::{
     app::act,
     ops::child_backup,
     state::{
-        backups,
+        archive_wal, backups,
         routes::{self, Lead},
         topology::Topology,
     },
@@ -16,6 +16,10 @@ use mainstay_model::{
 };
 use mainstay_operations::Cx;
 use mainstay_rpc::verbs::Follow;
+use std::time::Duration;
+
+/// How often the WAL archive is asked whether it has caught up. Each time the engine waits a little for that.
+const ARCHIVE_LOOKS: usize = 10;
 
 /// Sends clients to the new primary. `not_following` are the nodes that do not replicate from it yet: they get no
 /// read-only traffic. `opened_at` is set the first time.
@@ -35,7 +39,21 @@ pub(super) async fn follow(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     routes::lead_by_role(cx, cluster).await
 }
 
+/// The archive must read from the new primary before the next promotion: a primary keeps WAL for it only from its own
+/// promotion on. An archive that does not catch up is no reason to fail; its task reports that.
+async fn follow_with_archive(app: &App, cluster: &ClusterId) -> Result<()> {
+    let cluster = Topology::load(app, cluster).await?.cluster;
+    for _ in 0..if cluster.log.is_some() { ARCHIVE_LOOKS } else { 0 } {
+        match archive_wal::keep(app, &cluster).await {
+            Ok((_, kept)) if kept.at.is_none() && kept.broken.is_none() => tokio::time::sleep(Duration::from_millis(100)).await,
+            _ => break,
+        }
+    }
+    Ok(())
+}
+
 pub(super) async fn back_up(cx: &Cx<App>, cluster: &ClusterId, description: &str) -> Result<BackupId> {
+    follow_with_archive(&cx.world, cluster).await?;
     let days = Some(backups::DEFAULT_RETENTION_DAYS);
     child_backup::child(cx, cluster, "backup", BackupKind::Promotion, description.into(), days, ReadFrom::Primary).await
 }

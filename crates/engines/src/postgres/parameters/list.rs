@@ -75,7 +75,7 @@ fn log_writing() -> Vec<Row> {
     vec![
         Row("wal_level", one_of(&["replica", "logical"]), "replica", RESTART, "Detail of the WAL; logical replication needs logical"),
         Row("wal_buffers", size(32 * KB, GB), "4MB", RESTART, "Memory for WAL not yet written to disk; default: 1/32 of shared_buffers"),
-        Row("wal_keep_size", size(0, 1024 * GB), "64MB", RELOAD, "WAL kept for replicas in addition to their replication slots"),
+        Row("wal_keep_size", size(0, 1024 * GB), "0MB", RELOAD, "WAL kept for replicas in addition to their replication slots"),
         Row("max_slot_wal_keep_size", size(64 * MB, 16_383 * GB), "8GB", RELOAD, kept),
         Row("min_wal_size", size(32 * MB, 64 * GB), "80MB", RELOAD, "Minimum size of the WAL files kept for reuse"),
         Row("max_wal_size", size(64 * MB, 1024 * GB), "1GB", RELOAD, "WAL size that triggers a checkpoint"),
