@@ -51,6 +51,7 @@ if [ "$level" = test ]; then
   command -v chromium-headless-shell >/dev/null || want chromium-headless-shell
   [ -x /sbin/mkfs.btrfs ] || want btrfs-progs
   [ -x /sbin/mkfs.xfs ] || want xfsprogs
+  command -v ip >/dev/null || want iproute2
   command -v zstd >/dev/null || want zstd
 fi
 

@@ -19,9 +19,12 @@ use mainstay_drivers::{
     runtime::{InstanceState, Runtime},
     storage::Storages,
 };
-use mainstay_model::{NodeId, Result, Seal, Time};
+use mainstay_model::{NodeId, Result, Seal, Time, fleet::FarNode};
 use mainstay_rpc::Out;
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    path::PathBuf,
+    sync::{Arc, Mutex, OnceLock},
+};
 
 /// Locked while directories are checked, so that a disk that hangs blocks only one thread.
 #[derive(Default)]
@@ -68,6 +71,10 @@ pub struct Agent {
     pub(crate) copying: copies::Slots,
     pub(crate) consoles: consoles::Consoles,
     pub(crate) disks: Looking,
+    /// Nodes on other hosts whose addresses the gateway listens on.
+    pub(crate) far_nodes: Mutex<Vec<FarNode>>,
+    /// Not set on the first host itself.
+    pub(crate) first_host: OnceLock<mainstay_rpc::Agent>,
 }
 
 /// The state of a node when the agent starts.
@@ -101,11 +108,18 @@ impl Agent {
             copying: copies::Slots::default(),
             consoles: consoles::Consoles::default(),
             disks: Looking::default(),
+            far_nodes: Mutex::default(),
+            first_host: OnceLock::new(),
             parts,
         };
         agent.end_isolated_of(None).await?;
         agent.sweep();
         Ok(Arc::new(agent))
+    }
+
+    /// Makes this the agent of a host that joined. Call it before the agent is served.
+    pub fn belongs_to(&self, first_host: mainstay_rpc::Agent) {
+        let _ = self.first_host.set(first_host);
     }
 
     /// Reports which nodes run. Nothing is started or stopped.

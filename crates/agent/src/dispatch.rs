@@ -6,10 +6,13 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_drivers::progress::Progress;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, HostId, Result};
 use mainstay_rpc::{
     Call, Out, Performer,
-    verbs::{self, Verb},
+    verbs::{
+        self, Verb,
+        peers::{Meet, UseRepository},
+    },
 };
 
 /// The reply as it is sent.
@@ -27,6 +30,18 @@ impl Performer for Agent {
             tracing::warn!(verb = call.verb, operation = call.operation, generation = call.generation, inside, "a verb failed: {e}");
         }
         done
+    }
+}
+
+impl Agent {
+    /// What the first host does for another one. The caller has checked who that is.
+    pub async fn perform_for(&self, host: &HostId, call: Call, progress: Progress, out: Out) -> Result<String> {
+        let act = Act { generation: 0, progress, out };
+        match call.verb.as_str() {
+            UseRepository::NAME => reply::<UseRepository>(Box::pin(self.use_repository(host, call.read()?, &act)).await),
+            Meet::NAME => reply::<Meet>(self.meet_for_member(call.read()?, &act).await),
+            _ => Err(Error::forbidden("other hosts are not allowed to do that")),
+        }
     }
 }
 
@@ -57,6 +72,9 @@ table! {
     SetExtension => set_extension,
     FindPort => find_port,
     LastActs => last_acts,
+    CheckEngine => check_engine,
+    SetTunnels => set_tunnels,
+    SetCertificate => set_certificate,
     PrepareNode => prepare_node,
     BootstrapNode => bootstrap_node,
     JoinNode => join_node,
@@ -132,6 +150,8 @@ table! {
     KeepLog => keep_log,
     StoreLog => store_log,
     ReleaseLog => release_log,
+    SendSpool => send_spool,
+    ReceiveSpool => receive_spool,
     CheckMigration => check_migration,
     StoreDump => store_dump,
     DropDump => drop_dump,

@@ -10,6 +10,7 @@ mod backup;
 mod dispatch;
 mod host;
 mod node;
+mod peers;
 mod restore;
 mod text;
 mod wal;
@@ -21,4 +22,5 @@ pub use host::{
     firewall::free_all_ports,
 };
 pub use node::registry::Wanted;
+pub use peers::borrowed::BorrowedStorages;
 pub use restore::recovery;

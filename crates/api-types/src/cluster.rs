@@ -182,6 +182,10 @@ pub struct CreateCluster {
     /// order. Only for engines with the capability `locale`.
     #[serde(default)]
     pub locale: Option<String>,
+    /// Names of the hosts for the nodes: one for all nodes, or one for each, the primary first. Default: the nodes are spread over
+    /// hosts and regions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<String>,
     /// Engine parameters by name, such as `{"max_connections": "200"}`. `GET /engines/{name}` lists the parameters. Default: values that
     /// suit the machine.
     #[serde(default)]

@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 /// A disk that holds clusters or backup storages of the project.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Disk {
-    /// Mount point.
+    /// Mount point. For a host other than the first, the name of the host and a colon come before it.
     pub path: String,
     /// Size of the disk in bytes.
     pub total_bytes: u64,

@@ -1,6 +1,7 @@
 //! Converts objects to their format in responses.
 
 use mainstay_api_types as dto;
+use mainstay_control::plan::placement::shared_hosts;
 use mainstay_control::{
     plan::{pitr::Span, storage, suspicious},
     requests::{
@@ -18,6 +19,7 @@ use mainstay_model::{
     AuditEntry, BackupId, StorageId,
     backup::{Backup, BackupKind},
     cluster::{PreviousVersion, SocketAddress},
+    fleet::Host,
     group::Part,
     node::NodeRole,
     project::Project,
@@ -27,10 +29,10 @@ use mainstay_operations::{Status, View};
 use mainstay_store::{storages::StorageRow, tokens::TokenRow};
 use std::collections::BTreeMap;
 
-pub fn cluster(v: ClusterView, host: &str) -> dto::Cluster {
+pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let has_replica = v.nodes.len() > 1;
     let endpoint = |a: &SocketAddress| dto::Endpoint { host: a.host.clone(), port: a.port, url: format!("{}://{a}", v.url_scheme) };
-    let warnings = warnings(&v);
+    let warnings = warnings(&v, hosts);
     let r = v.recoverability;
     let point_in_time = (v.log.keeping.is_some() || !v.log.spans.is_empty()).then(|| point_in_time(v.log));
     dto::Cluster {
@@ -49,7 +51,7 @@ pub fn cluster(v: ClusterView, host: &str) -> dto::Cluster {
             read_write: endpoint(&v.cluster.read_write),
             read_only: v.cluster.read_only.as_ref().filter(|_| has_replica).map(endpoint),
         },
-        nodes: v.nodes.into_iter().map(|n| node(n, host)).collect(),
+        nodes: v.nodes.into_iter().map(|n| node(n, hosts)).collect(),
         allow_list: v.cluster.allow_list,
         created_at: v.cluster.created_at,
         deleted_at: v.cluster.deleted_at,
@@ -112,7 +114,7 @@ pub fn alert(a: mainstay_model::alert::Alert) -> dto::Alert {
     }
 }
 
-fn warnings(v: &ClusterView) -> Vec<String> {
+fn warnings(v: &ClusterView, hosts: &[Host]) -> Vec<String> {
     let mut out = v.retention_warnings.clone();
     if v.cluster.deleted_at.is_some() {
         return out;
@@ -120,24 +122,26 @@ fn warnings(v: &ClusterView) -> Vec<String> {
     let waiting = v.nodes.iter().find(|n| n.role == NodeRole::Primary).map(|n| &n.observed.waiting);
     out.extend(settings::notes(&v.cluster, waiting.map_or(&[][..], |w| &w[..])));
     out.extend(v.notes.iter().cloned());
-    if v.nodes.len() > 1 {
-        out.push("all nodes are on one host; if it fails, the cluster is down".into());
-    }
+    out.extend(shared_hosts(&v.nodes.iter().map(|n| host_name(&n.node, hosts)).collect::<Vec<_>>()));
     if v.cluster.is_open_to_all() {
         out.push("any IP address can connect to the endpoint; restrict access with `cluster allow`".into());
     }
     out
 }
 
-pub fn node(v: NodeView, host: &str) -> dto::Node {
+fn host_name<'a>(node: &mainstay_model::node::Node, hosts: &'a [Host]) -> &'a str {
+    hosts.iter().find(|host| host.key() == node.host).map_or("unknown", |host| &host.name)
+}
+
+pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
     dto::Node {
+        host: host_name(&v.node, hosts).into(),
         id: v.node.id.to_string(),
         name: v.node.name,
         role: v.role,
         receives_clients: v.receives_clients,
         status: v.status,
         status_reason: v.status_reason,
-        host: host.into(),
         address: v.node.address.host,
         port: v.node.address.port,
         lag_bytes: v.observed.lag_bytes,

@@ -1,5 +1,6 @@
 //! The services that requests, operations and tasks share, and what they keep in memory.
 
+pub mod agents;
 pub mod busy;
 pub mod crashes;
 pub mod dirty;
@@ -14,7 +15,7 @@ pub mod write_queue;
 use crate::plan::{candidate::LastKnown, certificate, pending};
 use mainstay_drivers::notifier::Notifiers;
 use mainstay_model::{
-    ClusterId, Error, NodeId, ProjectId, Result, Secret, SessionId, Time, TokenId, UserId,
+    ClusterId, Error, HostId, NodeId, ProjectId, Result, Secret, SessionId, Time, TokenId, UserId,
     node::Observed,
     role::Role,
     user::{Session, User},
@@ -132,7 +133,7 @@ pub struct Parts {
 pub struct App {
     pub store: Store,
     pub runner: Runner<App>,
-    pub agent: Agent,
+    pub agent: agents::Agents,
     pub clock: Arc<dyn Clock>,
     pub options: Options,
     pub notifiers: Arc<dyn Notifiers>,
@@ -156,6 +157,8 @@ pub struct App {
     pending: Mutex<pending::Pending>,
     /// Storages that receive a part of a WAL archive right now.
     pub storing_logs: busy::Busy,
+    /// Locked while a cluster's WAL archive is pointed at its primary.
+    pub(crate) archives: Mutex<HashMap<ClusterId, Arc<tokio::sync::Mutex<()>>>>,
     pub crashes: crashes::Crashes,
     pub disks: disks::Disks,
     pub machine: machine::Machine,
@@ -209,9 +212,9 @@ impl Actor {
 impl App {
     pub(crate) fn new(parts: Parts, runner: Runner<App>) -> Self {
         App {
+            agent: agents::Agents::new(parts.agent, parts.store.clone(), parts.clock.clone()),
             store: parts.store,
             runner,
-            agent: parts.agent,
             clock: parts.clock,
             options: parts.options,
             notifiers: parts.notifiers,
@@ -225,6 +228,7 @@ impl App {
             outages: outages::Outages::default(),
             pending: Mutex::default(),
             storing_logs: busy::Busy::default(),
+            archives: Mutex::default(),
             crashes: crashes::Crashes::default(),
             disks: disks::Disks::default(),
             machine: machine::Machine::default(),
@@ -241,7 +245,7 @@ impl App {
         self.clock.now()
     }
 
-    /// What the agent's host offers. Asked once and kept until [`App::forget_description`].
+    /// What the first host offers. Asked once and kept until [`App::forget_description`].
     pub async fn description(&self) -> Result<Description> {
         if let Some(d) = lock(&self.description).clone() {
             return Ok(d);
@@ -287,17 +291,22 @@ impl App {
     }
 }
 
-fn lock<T>(m: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(m: &Mutex<T>) -> MutexGuard<'_, T> {
     m.lock().unwrap_or_else(|e| e.into_inner())
 }
 
 /// Performs a verb for a step of an operation, and reports its progress.
 pub(crate) async fn act<V: Verb>(cx: &Cx<App>, verb: V) -> Result<V::Reply> {
-    let note = |p: mainstay_drivers::progress::Snapshot| {
-        let part = (p.total > 0).then(|| p.done as f64 / p.total as f64);
-        cx.progress(part.map(|p| p.min(1.0)), &p.sentence);
-    };
-    cx.world.agent.perform(cx.operation.as_str(), cx.generation, &verb, note).await
+    cx.world.agent.perform(cx.operation.as_str(), cx.generation, &verb, |p| report(cx, &p)).await
+}
+
+/// The same on this host.
+pub(crate) async fn act_on<V: Verb>(cx: &Cx<App>, host: Option<&HostId>, verb: V) -> Result<V::Reply> {
+    cx.world.agent.on(host).perform(cx.operation.as_str(), cx.generation, &verb, |p| report(cx, &p)).await
+}
+
+fn report(cx: &Cx<App>, p: &mainstay_drivers::progress::Snapshot) {
+    cx.progress((p.total > 0).then(|| (p.done as f64 / p.total as f64).min(1.0)), &p.sentence);
 }
 
 /// A password of 28 characters that are easy to tell apart.

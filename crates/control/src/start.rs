@@ -5,7 +5,7 @@ use crate::{
     ops::{self, notices::Notices},
     plan::metrics::RECENT_SECONDS,
     requests::{projects, storages},
-    state::journal::StoreDatabase,
+    state::{hosts, journal::StoreDatabase},
 };
 use mainstay_model::Result;
 use mainstay_operations::{Journal, Runner};
@@ -21,6 +21,7 @@ impl App {
         runner.set_world(Arc::downgrade(&app));
         projects::ensure_default(&app).await?;
         storages::ensure_default(&app).await?;
+        hosts::ensure_first(&app).await?;
         let an_hour_ago = app.now().micros().div_euclid(1_000_000) - RECENT_SECONDS;
         app.measures.recall(&store::metrics::since(&mut *app.store.read().await?, an_hour_ago).await?);
         Ok(app)

@@ -7,6 +7,7 @@ use crate::Result;
 use async_trait::async_trait;
 use mainstay_model::{
     ClusterId,
+    fleet::{TunnelProblems, Tunnels},
     route::{ClusterRoute, RouteStatus},
 };
 use std::{collections::BTreeMap, net::SocketAddr};
@@ -22,6 +23,9 @@ pub trait Endpoint: Send + Sync {
 
     /// Every route that is applied, by cluster id.
     async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>>;
+
+    /// Applies the table of nodes on other hosts as a whole.
+    async fn set_tunnels(&self, tunnels: &Tunnels) -> Result<TunnelProblems>;
 
     /// The process that listens on exactly `address`, unless it is `expected` or a child of it.
     async fn stranger_at(&self, address: SocketAddr, expected: Option<i32>) -> Result<Option<(i32, String)>>;

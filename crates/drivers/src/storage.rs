@@ -83,7 +83,7 @@ impl RepositoryRef {
 /// Who can open a repository. Each is one restic key file in it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RepositoryKeys {
-    /// Mainstay's own, a restic password.
+    /// Mainstay's own, a restic password. For a host that joined: a ticket to ask the first host with.
     pub own: Secret,
     /// The project's recovery keys, restic passwords too.
     pub recovery: Vec<Secret>,
@@ -117,7 +117,7 @@ pub enum EntryKind {
 /// What of a file the storage takes over from the base (see [`Base`]), where the file is the same.
 /// Where every storage holds the base ([`Known::everywhere`]) the reader gives the rest, in order; else
 /// it gives the whole file, and whoever hands it on sees to it that each storage gets what it lacks.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Keep {
     #[default]
     Nothing,
@@ -173,7 +173,7 @@ pub trait Source: Send {
 }
 
 /// An earlier snapshot that a new one may be built on, as one storage holds it.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Base {
     pub facts: Facts,
     /// The files whose content is there to be taken over: every piece of it is in the storage now.
@@ -182,7 +182,7 @@ pub struct Base {
     pub lists: HashMap<PathBuf, Vec<u8>>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
     pub size: u64,
     pub mtime: Time,

@@ -1,10 +1,13 @@
-//! The installation's own CA. It signs what HTTPS and the clusters' endpoints are served with.
+//! The installation's own CA. It signs what HTTPS and the clusters' endpoints are served with, and who hosts are.
 //!
 //! `mainstay up` creates it; the gateway only reads it, so that two processes never create two.
 
-use crate::saved::{private_parent, write_atomically};
+use crate::{
+    identity::{self, Role},
+    saved::{private_parent, write_atomically},
+};
 use mainstay_model::{Error, Result, Time};
-use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, pem::PemObject};
 use sha2::{Digest, Sha256};
 use std::{
@@ -14,9 +17,13 @@ use std::{
 };
 
 const CA_DAYS: i64 = 3650;
+const HOST_DAYS: i64 = 90;
+/// An uncompressed point of P-256.
+const PUBLIC_KEY_BYTES: usize = 65;
 
 pub struct Authority {
     certificate: CertificateDer<'static>,
+    pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -66,11 +73,31 @@ impl Authority {
         }
         let pair = read_key(&key)?;
         let certificate = CertificateDer::from_pem_file(&cert).map_err(|e| unreadable(&cert, e))?;
-        Ok(Authority { certificate, issuer: Issuer::new(parameters(&pair, now), pair) })
+        let pem = std::fs::read_to_string(&cert).map_err(|e| unreadable(&cert, e))?;
+        Ok(Authority { certificate, pem, issuer: Issuer::new(parameters(&pair, now), pair) })
     }
 
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
+    }
+
+    /// SHA-256 of its certificate, hexadecimal.
+    pub fn fingerprint(&self) -> String {
+        identity::fingerprint(&self.certificate)
+    }
+
+    /// The chain for [`Identity::install`](crate::Identity::install), and when it ends. No other certificate of this CA is
+    /// good for a client.
+    pub fn sign_host(&self, public_key: &str, roles: &[Role], now: Time) -> Result<(String, Time)> {
+        let key = hex::decode(public_key).ok().filter(|key| key.len() == PUBLIC_KEY_BYTES);
+        let key = PublicKey(key.ok_or_else(|| Error::invalid("public_key", "the host's public key is not readable"))?);
+        let names: Vec<String> = roles.iter().map(|role| role.name()).collect();
+        let mut params = CertificateParams::new(names).map_err(Error::internal)?;
+        params.distinguished_name.push(DnType::CommonName, "Mainstay host");
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        params.use_authority_key_identifier_extension = true;
+        let until = hold(&mut params, HOST_DAYS, now);
+        Ok((params.signed_by(&key, &self.issuer).map_err(Error::internal)?.pem() + &self.pem, until))
     }
 
     /// A new key and a certificate for it, for a server with these host names and addresses.
@@ -88,6 +115,18 @@ impl Authority {
         let made = params.signed_by(&key, &self.issuer).map_err(Error::internal)?;
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
         Ok(Signed { chain: vec![made.der().clone(), self.certificate.clone()], key, until })
+    }
+}
+
+struct PublicKey(Vec<u8>);
+
+impl PublicKeyData for PublicKey {
+    fn der_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
+        &rcgen::PKCS_ECDSA_P256_SHA256
     }
 }
 

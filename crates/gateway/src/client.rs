@@ -3,6 +3,7 @@
 use crate::wire::{self, Call, MAX_REPLY_BYTES, Outcome};
 use mainstay_model::{
     ClusterId, Error, Result,
+    fleet::{TunnelProblems, Tunnels},
     route::{ClusterRoute, RouteStatus},
 };
 use serde::de::DeserializeOwned;
@@ -38,6 +39,11 @@ impl Client {
     /// Stops serving a cluster and ends its sessions; one that is not served is no error.
     pub async fn remove(&self, cluster: &ClusterId) -> Result<()> {
         self.call(Call::Remove(cluster.clone())).await
+    }
+
+    /// Puts the table of nodes on other hosts in force. A gateway that is too old for that answers `Malformed`.
+    pub async fn set_tunnels(&self, table: &Tunnels) -> Result<TunnelProblems> {
+        self.call(Call::SetTunnels(table.clone())).await
     }
 
     pub async fn status(&self) -> Result<BTreeMap<ClusterId, RouteStatus>> {

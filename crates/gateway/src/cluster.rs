@@ -6,6 +6,7 @@ use crate::{
     policy::{Policy, Side},
     refusal,
     session::{self, Session},
+    tunnels::Network,
 };
 use mainstay_model::{
     ClusterId, Error, Result,
@@ -45,6 +46,7 @@ pub(crate) struct Cluster {
     /// Open sessions by where their clients are.
     peers: Arc<Mutex<BTreeMap<IpAddr, u64>>>,
     pub(crate) certificates: Arc<Certificates>,
+    pub(crate) network: Arc<Network>,
     /// When a client's failed handshake was last logged.
     complained: Mutex<Option<Instant>>,
 }
@@ -55,7 +57,12 @@ const COMPLAINS_EVERY: Duration = Duration::from_secs(10);
 const MOST_PEERS: usize = 1_000;
 
 impl Cluster {
-    pub(crate) async fn open(route: ClusterRoute, permits: Arc<Semaphore>, certificates: Arc<Certificates>) -> Arc<Self> {
+    pub(crate) async fn open(
+        route: ClusterRoute,
+        permits: Arc<Semaphore>,
+        certificates: Arc<Certificates>,
+        network: Arc<Network>,
+    ) -> Arc<Self> {
         let cluster = Arc::new(Cluster {
             policy: watch::channel(Arc::new(Policy::new(route))).0,
             leaving: Mutex::default(),
@@ -68,6 +75,7 @@ impl Cluster {
             refused: AtomicU64::new(0),
             peers: Arc::default(),
             certificates,
+            network,
             complained: Mutex::default(),
         });
         cluster.listen().await;

@@ -136,6 +136,7 @@ async fn answer(call: Call, hub: &Hub) -> Result<Outcome> {
     match call {
         Call::Set(route) => ok(hub.set(route).await?),
         Call::Remove(cluster) => ok(hub.remove(&cluster).await?),
+        Call::SetTunnels(table) => ok(hub.network.set(table).await?),
         Call::Status => ok(hub.status()),
         Call::Ping => ok(()),
     }

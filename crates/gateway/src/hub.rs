@@ -5,6 +5,7 @@ use crate::{
     cluster::{Cluster, locked},
     policy::validate,
     saved::Saved,
+    tunnels::Network,
 };
 use mainstay_model::{
     ClusterId, Error, Result,
@@ -22,12 +23,13 @@ pub(crate) struct Hub {
     saved: tokio::sync::Mutex<Saved>,
     permits: Arc<Semaphore>,
     certificates: Arc<Certificates>,
+    pub(crate) network: Arc<Network>,
 }
 
 impl Hub {
-    pub(crate) fn new(saved: Saved, max_sessions: usize, certificates: Arc<Certificates>) -> Self {
+    pub(crate) fn new(saved: Saved, max_sessions: usize, certificates: Arc<Certificates>, network: Arc<Network>) -> Self {
         let permits = Arc::new(Semaphore::new(max_sessions.min(Semaphore::MAX_PERMITS)));
-        Hub { clusters: Mutex::default(), saved: tokio::sync::Mutex::new(saved), permits, certificates }
+        Hub { clusters: Mutex::default(), saved: tokio::sync::Mutex::new(saved), permits, certificates, network }
     }
 
     /// Serves what the state file held.
@@ -98,7 +100,7 @@ impl Hub {
     async fn open(&self, route: ClusterRoute) -> Arc<Cluster> {
         let id = route.cluster.clone();
         tracing::info!("{id} is served at {}", route.read_write.listen);
-        let cluster = Cluster::open(route, self.permits.clone(), self.certificates.clone()).await;
+        let cluster = Cluster::open(route, self.permits.clone(), self.certificates.clone(), self.network.clone()).await;
         locked(&self.clusters).insert(id, cluster.clone());
         cluster
     }

@@ -22,6 +22,8 @@
 //! A client that begins with TLS, or with its engine's request for it, speaks TLS with the gateway, and plain text
 //! goes on to the backend ([`tls`]). Every other session is carried as it comes.
 //!
+//! Nodes on other hosts are reached through the gateways there ([`tunnels`]).
+//!
 //! # What is bounded
 //!
 //! Each session costs two descriptors and two small buffers, and the number of sessions is capped
@@ -29,6 +31,7 @@
 //! sessions and the control socket go on.
 
 mod authority;
+mod backend;
 mod certificates;
 mod client;
 mod cluster;
@@ -36,17 +39,21 @@ mod control;
 mod endpoint;
 mod holder;
 mod hub;
+mod identity;
 mod policy;
 mod refusal;
 mod saved;
 mod session;
 mod tls;
+mod tunnels;
 mod wire;
 
 pub use authority::{Authority, Signed};
 pub use certificates::{TlsNotes, TlsOptions, read_certificate, server_config};
 pub use client::Client;
 pub use holder::{holder_of, stranger_at};
+pub use identity::{Identity, Peer, Role, connect_to_join};
+pub use tunnels::TunnelOptions;
 
 use mainstay_model::Result;
 use std::{path::PathBuf, sync::Arc};
@@ -65,6 +72,8 @@ pub struct Options {
     pub max_sessions: usize,
     /// Without it clients speak plain text only.
     pub tls: Option<TlsOptions>,
+    /// Without it all nodes are on this host.
+    pub tunnels: Option<TunnelOptions>,
 }
 
 /// Serves until `shutdown`, then stops accepting and ends every session. Fails with a conflict
@@ -74,12 +83,14 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<()> {
     let control = control::Control::bind(&options.socket).await?;
     let (saved, routes) = saved::Saved::load(&options.state_file)?;
     let certificates = certificates::Certificates::open(options.tls);
-    let hub = Arc::new(hub::Hub::new(saved, affordable(options.max_sessions), certificates.clone()));
+    let network = tunnels::Network::open(options.tunnels);
+    let hub = Arc::new(hub::Hub::new(saved, affordable(options.max_sessions), certificates.clone(), network.clone()));
     hub.restore(routes).await;
     tracing::info!("the gateway is running; its control socket is {}", options.socket.display());
-    let serve = async { tokio::join!(control.serve(hub.clone()), certificates.follow()) };
+    let serve = async { tokio::join!(control.serve(hub.clone()), certificates.follow(), network.keep_listening()) };
     shutdown.run_until_cancelled(serve).await;
     hub.close().await;
+    network.close().await;
     Ok(())
 }
 

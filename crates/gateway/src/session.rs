@@ -5,16 +5,18 @@
 //! that was replaced.
 
 use crate::{
+    backend::{self, Backend, connect},
     cluster::Cluster,
     policy::{Policy, Side},
     tls::{self, Failed, ToldToo},
+    tunnels::Network,
 };
 use mainstay_model::{cluster::SocketAddress, route::Target};
 use rustix::net::sockopt;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncWriteExt, Interest, copy_bidirectional_with_sizes},
-    net::TcpStream,
+    net::{TcpStream, ToSocketAddrs},
     sync::{OwnedSemaphorePermit, watch},
     time::{Instant, sleep, sleep_until, timeout},
 };
@@ -70,7 +72,7 @@ impl Session {
     }
 
     /// A connection to a backend, or `None` where the client is to be turned away.
-    async fn reach(&mut self, client: &TcpStream) -> Option<(TcpStream, SocketAddress)> {
+    async fn reach(&mut self, client: &TcpStream) -> Option<(Backend, SocketAddress)> {
         let _waiting = self.cluster.waiting.enter();
         loop {
             let deadline = self.accepted + Duration::from_millis(self.policy.route.hold_ms);
@@ -89,7 +91,7 @@ impl Session {
         }
     }
 
-    async fn carry(&mut self, mut client: TcpStream, mut backend: TcpStream, at: &SocketAddress) {
+    async fn carry(&mut self, mut client: TcpStream, mut backend: Backend, at: &SocketAddress) {
         let _open = self.cluster.opened(self.side);
         let _from = self.cluster.from(self.peer);
         let too = self.told_too(at);
@@ -112,7 +114,7 @@ impl Session {
         };
         if cut {
             reset(client);
-            reset(backend);
+            backend::cut(backend);
         }
     }
 
@@ -120,7 +122,7 @@ impl Session {
     fn told_too(&self, at: &SocketAddress) -> ToldToo {
         let (Some(code), Target::To(targets)) = (self.policy.route.told_to_all, self.policy.target(self.side)) else { return None };
         let others: Vec<_> = targets.iter().filter(|target| *target != at).cloned().collect();
-        (!others.is_empty()).then_some((code, others))
+        (!others.is_empty()).then(|| (code, others, self.cluster.network.clone()))
     }
 }
 
@@ -132,11 +134,11 @@ enum Ended {
 }
 
 /// Carries bytes both ways until both ends are done.
-async fn transfer(cluster: &Cluster, peer: IpAddr, client: &mut TcpStream, backend: &mut TcpStream, too: ToldToo) -> Ended {
+async fn transfer(cluster: &Cluster, peer: IpAddr, client: &mut TcpStream, backend: &mut Backend, too: ToldToo) -> Ended {
     if let Some(notes) = cluster.certificates.notes() {
         // Without a certificate the engine itself answers the request for TLS: with a refusal.
         let requests = if cluster.certificates.are_there() { &notes.clients.requests[..] } else { &[] };
-        if tls::begins(client, Some(&*backend), requests).await.unwrap_or(false) {
+        if tls::begins(client, Some(&mut *backend), requests).await.unwrap_or(false) {
             // In a place of its own, so that sessions without TLS stay as small as they are.
             let carried = Box::pin(tls::carry(client, backend, &cluster.certificates, &notes, too)).await;
             let Err(failed) = carried else { return Ended::Itself };
@@ -155,7 +157,7 @@ async fn transfer(cluster: &Cluster, peer: IpAddr, client: &mut TcpStream, backe
 
 /// Goes round the targets until one accepts, or until `deadline`. The first round is granted in
 /// full whatever is left of the hold: a cluster without a hold still connects.
-async fn seek(cluster: &Cluster, policy: &Policy, side: Side, client: &TcpStream, deadline: Instant) -> Option<(TcpStream, SocketAddress)> {
+async fn seek(cluster: &Cluster, policy: &Policy, side: Side, client: &TcpStream, deadline: Instant) -> Option<(Backend, SocketAddress)> {
     let Target::To(targets) = policy.target(side) else {
         stays_until(client, deadline).await;
         return None;
@@ -163,14 +165,14 @@ async fn seek(cluster: &Cluster, policy: &Policy, side: Side, client: &TcpStream
     if let (Some(code), [_, _, ..]) = (policy.route.told_to_all, targets.as_slice())
         && let Some(message) = of_another(client, code).await
     {
-        return tell(targets, &message).await;
+        return tell(&cluster.network, targets, &message).await;
     }
     let turn = cluster.next_turn(side);
     let (mut limit, mut pause) = (CONNECT_LIMIT, FIRST_PAUSE);
     loop {
         for n in 0..targets.len() {
             let at = &targets[turn.wrapping_add(n) % targets.len()];
-            if let Some(backend) = connect(at, limit).await {
+            if let Some(backend) = connect(&cluster.network, at, limit).await {
                 return Some((backend, at.clone()));
             }
         }
@@ -221,10 +223,10 @@ pub(crate) fn speaks_of_another(seen: &[u8], code: u32) -> Said {
 }
 
 /// Leads the client to the first that answers, and says to the others what it will say there.
-async fn tell(targets: &[SocketAddress], message: &[u8]) -> Option<(TcpStream, SocketAddress)> {
+async fn tell(network: &Network, targets: &[SocketAddress], message: &[u8]) -> Option<(Backend, SocketAddress)> {
     let mut led = None;
     for at in targets {
-        match connect(at, CONNECT_LIMIT).await {
+        match connect(network, at, CONNECT_LIMIT).await {
             Some(backend) if led.is_none() => led = Some((backend, at.clone())),
             // One that hangs up has heard it, or knows nothing of that connection any more.
             Some(mut backend) => drop(backend.write_all(message).await),
@@ -248,8 +250,8 @@ async fn stays_until(client: &TcpStream, until: Instant) -> bool {
     }
 }
 
-pub(crate) async fn connect(at: &SocketAddress, limit: Duration) -> Option<TcpStream> {
-    let backend = timeout(limit, TcpStream::connect((at.host.as_str(), at.port))).await.ok()?.ok()?;
+pub(crate) async fn connect_here(at: impl ToSocketAddrs, limit: Duration) -> Option<TcpStream> {
+    let backend = timeout(limit, TcpStream::connect(at)).await.ok()?.ok()?;
     // A free port in the ephemeral range can be "reached" by a socket that was given that very
     // port as its own: it talks to itself.
     if backend.local_addr().ok()? == backend.peer_addr().ok()? {
@@ -261,7 +263,7 @@ pub(crate) async fn connect(at: &SocketAddress, limit: Duration) -> Option<TcpSt
 
 /// Settings that make a session quick and its end noticed. One that cannot be set belongs to a
 /// socket that is dead already, which the first read will tell.
-fn tune(stream: &TcpStream) {
+pub(crate) fn tune(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(stream, true);
     let _ = sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE);

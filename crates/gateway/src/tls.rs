@@ -4,8 +4,10 @@
 //! by the same code, from the same sockets, as where there is no TLS at all.
 
 use crate::{
+    backend::{Backend, connect, speaks},
     certificates::{Certificates, TlsNotes},
-    session::{BUFFER_BYTES, FIRST_MESSAGE_LIMIT, FIRST_PAUSE, LONGEST_MESSAGE, Said, connect, speaks_of_another},
+    session::{BUFFER_BYTES, FIRST_MESSAGE_LIMIT, FIRST_PAUSE, LONGEST_MESSAGE, Said, speaks_of_another},
+    tunnels::Network,
 };
 use mainstay_model::{cluster::SocketAddress, route::EncryptionRequest};
 use rustls::{AlertDescription, server::Acceptor};
@@ -32,7 +34,7 @@ const RECORD: [u8; 2] = [0x16, 0x03];
 const LONGEST_REQUEST: usize = 64;
 
 /// Other targets that are told what a client says of another connection, and how that begins.
-pub(crate) type ToldToo = Option<(u32, Vec<SocketAddress>)>;
+pub(crate) type ToldToo = Option<(u32, Vec<SocketAddress>, Arc<Network>)>;
 
 /// What a client's first bytes are.
 enum First<'a> {
@@ -55,13 +57,13 @@ fn first<'a>(seen: &[u8], requests: &'a [EncryptionRequest]) -> First<'a> {
 
 /// Whether the client begins a TLS handshake now. These requests for one are answered; nothing else is taken from it.
 /// A backend that speaks first ends the question.
-pub(crate) async fn begins(client: &mut TcpStream, backend: Option<&TcpStream>, requests: &[EncryptionRequest]) -> io::Result<bool> {
+pub(crate) async fn begins(client: &mut TcpStream, mut backend: Option<&mut Backend>, requests: &[EncryptionRequest]) -> io::Result<bool> {
     let mut since = None;
     loop {
         let mut seen = [0; LONGEST_REQUEST];
         let spoken = async {
-            match backend {
-                Some(backend) => drop(backend.peek(&mut [0]).await),
+            match &mut backend {
+                Some(backend) => speaks(backend).await,
                 None => std::future::pending().await,
             }
         };
@@ -99,7 +101,7 @@ pub(crate) enum Failed {
 /// Makes the handshake and carries the session to its end.
 pub(crate) async fn carry(
     client: &mut TcpStream,
-    backend: &mut TcpStream,
+    backend: &mut Backend,
     certificates: &Certificates,
     notes: &TlsNotes,
     too: ToldToo,
@@ -109,8 +111,8 @@ pub(crate) async fn carry(
     let mut client = Lenient(stream.map_err(|e| Failed::Told(reason(&e)))?);
     // How a session ends is its two ends' affair.
     let _ = async {
-        if let Some((code, others)) = too {
-            pass_first_message(&mut client, backend, code, &others).await?;
+        if let Some((code, others, network)) = too {
+            pass_first_message(&mut client, backend, code, &others, &network).await?;
         }
         copy_bidirectional_with_sizes(&mut client, backend, BUFFER_BYTES, BUFFER_BYTES).await
     }
@@ -155,9 +157,10 @@ fn reason(error: &io::Error) -> String {
 /// The client's first message, to the backend, and to the others where it speaks of another connection.
 async fn pass_first_message(
     client: &mut (impl AsyncRead + Unpin),
-    backend: &mut TcpStream,
+    backend: &mut Backend,
     code: u32,
     others: &[SocketAddress],
+    network: &Network,
 ) -> io::Result<()> {
     let mut seen = Vec::with_capacity(LONGEST_MESSAGE);
     let message = async {
@@ -177,7 +180,7 @@ async fn pass_first_message(
     let length = timeout(FIRST_MESSAGE_LIMIT, message).await.unwrap_or(Ok(0))?;
     backend.write_all(&seen).await?;
     for at in others.iter().filter(|_| length > 0) {
-        if let Some(mut other) = connect(at, crate::session::CONNECT_LIMIT).await {
+        if let Some(mut other) = connect(network, at, crate::session::CONNECT_LIMIT).await {
             // One that hangs up has heard it, or knows nothing of that connection any more.
             let _ = other.write_all(&seen[..length]).await;
         }

@@ -3,7 +3,7 @@
 //! An agent may be newer than the gateway it finds running, because the gateway outlives
 //! upgrades. So every line carries a version, and unknown fields are passed over.
 
-use mainstay_model::{ClusterId, Error, Result, route::ClusterRoute};
+use mainstay_model::{ClusterId, Error, Result, fleet::Tunnels, route::ClusterRoute};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -18,6 +18,7 @@ pub(crate) const MAX_REPLY_BYTES: u64 = 32 << 20;
 pub(crate) enum Call {
     Set(ClusterRoute),
     Remove(ClusterId),
+    SetTunnels(Tunnels),
     Status,
     Ping,
 }

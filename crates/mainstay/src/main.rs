@@ -13,11 +13,11 @@ mod process;
 mod progress;
 mod session;
 
-use args::{Args, Command, Common, named_dirs};
+use args::{Args, Command, Common, host::AgentVerb, named_dirs};
 use exit::{Exit, Failure, Outcome};
 use mainstay_model::Error;
 use output::note;
-use process::{data_dir, down, finish, gateway, up};
+use process::{data_dir, down, finish, gateway, member, up};
 use session::{Begun, Session};
 use std::{path::PathBuf, sync::PoisonError, time::Duration};
 use tokio::signal::unix::{SignalKind, signal};
@@ -74,6 +74,10 @@ async fn run(args: Args) -> Outcome {
             alone(&common, "down")?;
             down::run(&a.data_dir.or(common.data_dir).unwrap_or_else(data_dir::default_path), a.engines).await?;
         }
+        Command::Agent(a) => {
+            alone(&common, "agent")?;
+            agent(a.verb, common.data_dir).await?;
+        }
         Command::Gateway(a) => {
             process::log_to_stderr("info")?;
             gateway::run(&a.data_dir).await?;
@@ -92,6 +96,20 @@ async fn run(args: Args) -> Outcome {
     Ok(Exit::Done)
 }
 
+async fn agent(verb: AgentVerb, data_dir: Option<PathBuf>) -> Result<(), Error> {
+    let chosen = |own: Option<PathBuf>| own.or(data_dir).unwrap_or_else(data_dir::default_path);
+    match verb {
+        AgentVerb::Join(a) => {
+            let data_dir = chosen(a.data_dir.clone());
+            member::join(a, &data_dir).await
+        }
+        AgentVerb::Run(a) => {
+            process::log_to_stderr(&a.log)?;
+            member::run(&chosen(a.data_dir), named_dirs(&a.engine_dirs), a.engine_user).await
+        }
+    }
+}
+
 /// What only means something to a server is refused rather than ignored.
 fn alone(common: &Common, command: &str) -> Outcome<()> {
     let given = common.server.is_some() || common.token.is_some() || common.project.is_some();
@@ -108,6 +126,7 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> up::Config {
         data_dir: a.data_dir.or(data_dir).unwrap_or_else(data_dir::default_path),
         listen: a.listen,
         endpoint_address: a.endpoint_address,
+        host_address: a.host_address,
         log_spool_bytes: a.log_spool,
         engine_user: a.engine_user,
         engine_dirs: named_dirs(&a.engine_dirs),

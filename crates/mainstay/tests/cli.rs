@@ -51,6 +51,7 @@ const VERBS: &[&str] = &[
     "cluster refresh abc --yes",
     "node list abc",
     "node add abc",
+    "node move abc abc-1 --yes",
     "node remove abc abc-1 --yes",
     "node promote abc abc-1 --yes",
     "node restart abc abc-1",
@@ -137,6 +138,13 @@ const VERBS: &[&str] = &[
     "alert show al",
     "alert acknowledge al",
     "alert thresholds abc",
+    "host list",
+    "host show db2",
+    "host token --region eu",
+    "host set db2 --label rack=7",
+    "host drain db2 --yes",
+    "host undrain db2",
+    "host remove db2 --yes",
     "disk list",
     "disk release --yes",
     "operation list",
@@ -200,7 +208,9 @@ fn every_verb_has_help_with_an_example() {
         assert!(s.out.contains("Usage: mainstay") && s.out.contains("--output") && s.err.is_empty(), "{line}: {}", s.out);
         assert!(s.out.contains("Example"), "{line} has no example: {}", s.out);
     }
-    for line in ["--help", "--version", "up --help", "down --help", "demo --help", "cluster --help"] {
+    for line in
+        ["--help", "--version", "up --help", "down --help", "demo --help", "agent join --help", "agent run --help", "cluster --help"]
+    {
         assert_eq!(run(&words(line)).code, 0, "{line}");
     }
 }
@@ -214,7 +224,7 @@ fn the_list_of_verbs_is_whole() {
     // Those without verbs run something here instead of asking a server.
     let nouns = commands(&run(&["--help"]).out);
     assert!(nouns.len() > 12, "{nouns:?}");
-    for noun in &nouns {
+    for noun in nouns.iter().filter(|noun| *noun != "agent") {
         for verb in commands(&run(&[noun, "--help"]).out) {
             assert!(VERBS.iter().any(|l| l.starts_with(&format!("{noun} {verb}"))), "{noun} {verb} is not tried here");
         }

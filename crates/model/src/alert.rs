@@ -59,6 +59,8 @@ pub enum AlertKind {
     CertificateExpiring,
     /// The latest backup is dated in the future, so that no new backup can be made.
     ClockBehind,
+    /// The agent of a host does not answer.
+    HostUnreachable,
 }
 
 impl AlertKind {
@@ -88,6 +90,7 @@ impl AlertKind {
             AlertKind::ReplicationLag => "replication_lag",
             AlertKind::CertificateExpiring => "certificate_expiring",
             AlertKind::ClockBehind => "clock_behind",
+            AlertKind::HostUnreachable => "host_unreachable",
         }
     }
 
@@ -107,7 +110,7 @@ impl AlertKind {
 pub struct Condition {
     pub project: ProjectId,
     pub kind: AlertKind,
-    /// `cluster`, `node`, `operation`, `disk`, `machine`, `certificate`, `storage`, `schedule`, `group`, `notifier`.
+    /// `cluster`, `node`, `operation`, `disk`, `machine`, `host`, `certificate`, `storage`, `schedule`, `group`, `notifier`.
     pub object_kind: String,
     pub object: String,
     pub object_name: String,

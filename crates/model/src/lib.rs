@@ -16,6 +16,7 @@ pub mod credentials;
 pub mod drill;
 pub mod engine;
 pub mod error;
+pub mod fleet;
 pub mod group;
 pub mod host;
 pub mod ids;

@@ -29,6 +29,9 @@ pub struct Line {
 pub struct Archive {
     /// `None` until the next look begins a new one.
     pub line: Option<Line>,
+    /// Where its spool is. `None` is the first host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<crate::HostId>,
     /// What the host of the primary has of the log, and the moment up to which that is all of it.
     pub reached: Option<Reached>,
     /// Why the last look did not get so far.

@@ -1,7 +1,7 @@
 //! A node: one running engine instance of a cluster.
 
 use crate::{
-    ClusterId, NodeId, Time,
+    ClusterId, HostId, NodeId, Time,
     cluster::SocketAddress,
     engine::{RefusedTuning, WaitingSetting},
 };
@@ -39,6 +39,9 @@ pub struct Node {
     /// `<cluster>-<number>`.
     pub name: String,
     pub number: i64,
+    /// `None` is the first host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostId>,
     pub address: SocketAddress,
     /// Set by an operation while the node is not yet, or no longer, a serving one.
     pub phase: Option<NodeStatus>,

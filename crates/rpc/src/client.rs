@@ -1,16 +1,17 @@
 //! The control plane's side.
 
 use crate::{
-    MAX_MESSAGE, Verb,
+    Io, MAX_MESSAGE, PING, SILENCE, Verb,
     message::{Event, Kind, PERFORM, Request},
 };
 use bytes::Bytes;
-use futures::{Stream, future::BoxFuture};
+use futures::{Stream, StreamExt, future::BoxFuture, stream};
 use hyper_util::rt::TokioIo;
-use mainstay_drivers::progress::Snapshot;
+use mainstay_drivers::progress::{Progress, Snapshot};
 use mainstay_model::{Error, Result};
-use std::{path::PathBuf, pin::Pin, time::Duration};
-use tokio::net::UnixStream;
+use std::{path::PathBuf, pin::Pin, sync::Arc, time::Duration};
+use tokio::{net::UnixStream, sync::mpsc};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
     client::Grpc,
     codegen::http::uri::PathAndQuery,
@@ -22,7 +23,12 @@ use tonic_prost::ProstCodec;
 #[derive(Clone)]
 pub struct Agent {
     inner: Grpc<Channel>,
+    /// What callers are told when the connection fails.
+    silent: Arc<str>,
 }
+
+/// Makes a connection to another host.
+pub type Dial = Arc<dyn Fn() -> BoxFuture<'static, std::io::Result<Box<dyn Io>>> + Send + Sync>;
 
 pub type Chunks = Pin<Box<dyn Stream<Item = Result<Bytes>> + Send>>;
 
@@ -37,9 +43,20 @@ impl Agent {
         Ok(Self::over(endpoint.connect_with_connector_lazy(connect)))
     }
 
+    /// An agent on another host. `silent` is the error where it cannot be reached.
+    pub fn dialing(dial: Dial, silent: &str) -> Self {
+        let connect = tower::service_fn(move |_: Uri| {
+            let dialed = dial();
+            async move { dialed.await.map(TokioIo::new) }
+        });
+        let endpoint = Endpoint::from_static("http://agent.invalid").http2_keep_alive_interval(PING).keep_alive_timeout(SILENCE);
+        Agent { silent: silent.into(), ..Self::over(endpoint.connect_with_connector_lazy(connect)) }
+    }
+
     /// Over any channel; tests use one in memory.
     pub fn over(channel: Channel) -> Self {
-        Agent { inner: Grpc::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE) }
+        let inner = Grpc::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE);
+        Agent { inner, silent: "the agent on this host does not answer; databases keep running, and Mainstay will retry".into() }
     }
 
     /// Performs a verb that changes something, for `operation` at `generation`, telling `progress`
@@ -58,8 +75,8 @@ impl Agent {
     /// Boxed and the same for all verbs, or the compiler would go through all of gRPC once more for each caller.
     fn reply<'a>(&'a self, request: Request, progress: &'a mut (dyn FnMut(Snapshot) + Send)) -> BoxFuture<'a, Result<String>> {
         Box::pin(async move {
-            let mut events = self.events(request).await?;
-            while let Some(event) = events.message().await.map_err(lost)? {
+            let mut events = self.events(request, None).await?;
+            while let Some(event) = events.message().await.map_err(|e| lost(&self.silent, &e))? {
                 match event.kind {
                     Some(Kind::Progress(p)) => progress(Snapshot { done: p.done, total: p.total, sentence: p.sentence }),
                     Some(Kind::Reply(json)) => return Ok(json),
@@ -78,34 +95,54 @@ impl Agent {
 
     /// A verb that answers with bytes. The stream ends with an error if the verb did.
     pub async fn chunks<V: Verb>(&self, verb: &V) -> Result<Chunks> {
-        let events = self.events(request("", 0, verb)?).await?;
-        Ok(Box::pin(futures::stream::try_unfold(events, |mut events| async move {
+        self.stream(request("", 0, verb)?, None, Progress::default()).await
+    }
+
+    /// The same for a verb that may take bytes too. `progress` shows how far it is while the stream is read.
+    pub async fn exchange<V: Verb>(&self, verb: &V, input: Option<mpsc::Receiver<Vec<u8>>>, progress: &Progress) -> Result<Chunks> {
+        self.stream(request("", 0, verb)?, input, progress.clone()).await
+    }
+
+    fn stream(&self, request: Request, input: Option<mpsc::Receiver<Vec<u8>>>, progress: Progress) -> BoxFuture<'_, Result<Chunks>> {
+        let next = |(mut events, progress, silent): (tonic::Streaming<Event>, Progress, Arc<str>)| async move {
             loop {
-                let Some(event) = events.message().await.map_err(lost)? else {
+                let Some(event) = events.message().await.map_err(|e| lost(&silent, &e))? else {
                     return Err(Error::unavailable("agent_reply_lost", "the agent stopped sending before the end"));
                 };
                 match event.kind {
-                    Some(Kind::Chunk(bytes)) => return Ok(Some((Bytes::from(bytes), events))),
+                    Some(Kind::Chunk(bytes)) => return Ok(Some((Bytes::from(bytes), (events, progress, silent)))),
                     Some(Kind::Error(json)) => return Err(read::<Error>(&json)?),
                     Some(Kind::Reply(_)) => return Ok(None),
+                    Some(Kind::Progress(p)) if !p.sentence.is_empty() || p.done > 0 => {
+                        progress.show(&Snapshot { done: p.done, total: p.total, sentence: p.sentence });
+                    }
                     Some(Kind::Progress(_)) | None => {}
                 }
             }
-        })))
+        };
+        Box::pin(async move {
+            let events = self.events(request, input).await?;
+            Ok(Box::pin(stream::try_unfold((events, progress, self.silent.clone()), next)) as Chunks)
+        })
     }
 
-    async fn events(&self, request: Request) -> Result<tonic::Streaming<Event>> {
+    async fn events(&self, request: Request, input: Option<mpsc::Receiver<Vec<u8>>>) -> Result<tonic::Streaming<Event>> {
         let mut inner = self.inner.clone();
-        inner.ready().await.map_err(lost)?;
-        let codec = ProstCodec::<Request, Event>::default();
-        let answered = inner.server_streaming(tonic::Request::new(request), PathAndQuery::from_static(PERFORM), codec).await;
-        Ok(answered.map_err(lost)?.into_inner())
+        inner.ready().await.map_err(|e| lost(&self.silent, &e))?;
+        let input = ReceiverStream::new(input.unwrap_or_else(|| mpsc::channel(1).1)).map(with_input as fn(_) -> _);
+        let requests = tonic::Request::new(stream::iter([request]).chain(input));
+        let answered = inner.streaming(requests, PathAndQuery::from_static(PERFORM), ProstCodec::<Request, Event>::default()).await;
+        Ok(answered.map_err(|e| lost(&self.silent, &e))?.into_inner())
     }
+}
+
+fn with_input(input: Vec<u8>) -> Request {
+    Request { input, ..Request::default() }
 }
 
 fn request<V: Verb>(operation: &str, generation: i64, verb: &V) -> Result<Request> {
     let arguments = serde_json::to_string(verb).map_err(Error::internal)?;
-    Ok(Request { verb: V::NAME.into(), arguments, operation: operation.into(), generation })
+    Ok(Request { verb: V::NAME.into(), arguments, operation: operation.into(), generation, input: vec![] })
 }
 
 fn read<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
@@ -113,7 +150,7 @@ fn read<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
 }
 
 /// Transport trouble says nothing about whether the effect happened.
-fn lost(why: impl std::fmt::Display) -> Error {
-    Error::unavailable("agent_unreachable", "the agent on this host does not answer; databases keep running, and Mainstay will retry")
-        .with_inside(why)
+fn lost(silent: &str, why: &(dyn std::error::Error + 'static)) -> Error {
+    let first = std::iter::successors(Some(why), |e| e.source()).last().unwrap_or(why);
+    Error::unavailable("agent_unreachable", silent).with_inside(first)
 }

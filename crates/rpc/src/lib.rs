@@ -9,9 +9,18 @@ mod message;
 mod server;
 pub mod verbs;
 
-pub use client::{Agent, Chunks};
-pub use server::{Call, Heard, Out, Performer, serve};
+pub use client::{Agent, Chunks, Dial};
+pub use server::{Call, Heard, Out, Performer, serve, serve_connections};
 pub use verbs::Verb;
+
+/// A connection to another host.
+pub trait Io: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin {}
+
+impl<T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin> Io for T {}
+
+/// Between hosts, each side asks for a sign of life this often, and ends all calls if none comes within `SILENCE`.
+const PING: std::time::Duration = std::time::Duration::from_secs(3);
+const SILENCE: std::time::Duration = std::time::Duration::from_secs(15);
 
 /// Largest message either side takes. Log tails are the largest; bulk bytes come in chunks.
 const MAX_MESSAGE: usize = 8 * 1024 * 1024;

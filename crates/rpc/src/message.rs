@@ -18,6 +18,9 @@ pub struct Request {
     /// The fencing number: an agent refuses one lower than it has seen for the node.
     #[prost(int64, tag = "4")]
     pub generation: i64,
+    /// Bytes for the verb, in the requests that follow the first.
+    #[prost(bytes, tag = "5")]
+    pub input: Vec<u8>,
 }
 
 /// Any number of progress notes and chunks and, last, one reply or one error.

@@ -1,12 +1,12 @@
 //! The agent's side.
 
 use crate::{
-    MAX_MESSAGE, Verb,
+    Io, MAX_MESSAGE, PING, SILENCE, Verb,
     message::{self, Event, Kind, PERFORM, SERVICE},
     verbs::Cancel,
 };
 use async_trait::async_trait;
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{Error, Result};
 use std::{
@@ -18,15 +18,17 @@ use std::{
     time::Duration,
 };
 use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
     net::UnixListener,
     sync::{mpsc, watch},
 };
 use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
 use tonic::{
-    Request, Response, Status,
+    Request, Response, Status, Streaming,
     body::Body,
     codegen::http,
     server::{Grpc, NamedService},
+    transport::server::{Connected, Server},
 };
 use tonic_prost::ProstCodec;
 
@@ -46,9 +48,10 @@ impl Call {
     }
 }
 
-/// Where a performer puts bytes. Slow readers slow it down; a reader that went away is an error.
+/// Where a performer puts bytes, and gets those of its caller. Slow readers slow it down; a reader that went away is an
+/// error.
 #[derive(Clone)]
-pub struct Out(mpsc::Sender<Result<Event, Status>>);
+pub struct Out(mpsc::Sender<Result<Event, Status>>, Arc<tokio::sync::Mutex<Option<Streaming<message::Request>>>>);
 
 /// Where a performer's bytes come out, without a transport in between.
 pub struct Heard(mpsc::Receiver<Result<Event, Status>>);
@@ -67,7 +70,11 @@ impl Out {
     /// An output and the end to read it from, without a connection.
     pub fn pair() -> (Out, Heard) {
         let (tx, rx) = mpsc::channel(8);
-        (Out(tx), Heard(rx))
+        (Out(tx, Arc::default()), Heard(rx))
+    }
+    /// The caller's next bytes. `None` at their end, and if the caller is gone: what they say must tell which.
+    pub async fn input(&self) -> Option<Vec<u8>> {
+        Some(self.1.lock().await.as_mut()?.message().await.ok()??.input)
     }
     pub async fn chunk(&self, bytes: Vec<u8>) -> Result<()> {
         let event = Event { kind: Some(Kind::Chunk(bytes)) };
@@ -87,11 +94,15 @@ impl Out {
 #[async_trait]
 pub trait Performer: Send + Sync + 'static {
     async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String>;
+
+    /// Whether its caller may ask for this verb at all.
+    fn admits(&self, _verb: &str) -> bool {
+        true
+    }
 }
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Service {
-    performer: Arc<dyn Performer>,
     running: Arc<Running>,
 }
 
@@ -124,13 +135,15 @@ impl Running {
 type Events = Pin<Box<dyn Stream<Item = Result<Event, Status>> + Send>>;
 
 impl Service {
-    fn perform(&self, request: Request<message::Request>) -> Response<Events> {
-        let r = request.into_inner();
+    async fn perform(self, request: Request<Streaming<message::Request>>) -> Result<Response<Events>, Status> {
+        let performer = request.extensions().get::<Arc<dyn Performer>>().cloned().ok_or_else(|| Status::internal("no performer"))?;
+        let mut input = request.into_inner();
+        let r = input.message().await?.ok_or_else(|| Status::invalid_argument("no verb"))?;
         let call = Call { verb: r.verb, arguments: r.arguments, operation: r.operation, generation: r.generation };
         let (tx, rx) = mpsc::channel(8);
         // A task of its own: an effect goes on to its end although the caller went away.
-        tokio::spawn(run(self.performer.clone(), self.running.clone(), call, tx));
-        Response::new(Box::pin(ReceiverStream::new(rx)))
+        tokio::spawn(run(performer, self.running, call, Out(tx, Arc::new(Some(input).into()))));
+        Ok(Response::new(Box::pin(ReceiverStream::new(rx))))
     }
 }
 
@@ -153,18 +166,21 @@ impl tower::Service<http::Request<Body>> for Service {
             if request.uri().path() != PERFORM {
                 return Ok(Status::unimplemented("the agent has one method").into_http());
             }
-            let method = tower::service_fn(move |request| std::future::ready(Ok::<_, Status>(service.perform(request))));
+            let method = tower::service_fn(move |request| service.clone().perform(request));
             let mut grpc = Grpc::new(ProstCodec::default()).apply_max_message_size_config(Some(MAX_MESSAGE), Some(MAX_MESSAGE));
-            Ok(grpc.server_streaming(method, request).await)
+            Ok(grpc.streaming(method, request).await)
         })
     }
 }
 
-async fn run(performer: Arc<dyn Performer>, running: Arc<Running>, call: Call, tx: mpsc::Sender<Result<Event, Status>>) {
-    let progress = Progress::default();
+async fn run(performer: Arc<dyn Performer>, running: Arc<Running>, call: Call, out: Out) {
+    let (progress, tx) = (Progress::default(), out.0.clone());
     let work = tokio::spawn({
-        let (progress, out) = (progress.clone(), Out(tx.clone()));
+        let progress = progress.clone();
         async move {
+            if !performer.admits(&call.verb) {
+                return Err(Error::forbidden("this machine is not allowed to do that; if it was removed as a host, join it again"));
+            }
             if call.verb == Cancel::NAME {
                 running.cancel(&call.read::<Cancel>()?.operation).await;
                 return Ok("{}".into());
@@ -206,11 +222,47 @@ pub async fn serve(socket: &Path, performer: Arc<dyn Performer>, shutdown: impl 
     let _ = std::fs::remove_file(socket);
     let listener = UnixListener::bind(socket)?;
     std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600))?;
-    let service = Service { performer, running: Arc::default() };
+    let connections =
+        UnixListenerStream::new(listener).map(move |io| Ok::<_, std::io::Error>(Connection(Box::new(io?), performer.clone())));
     tokio::select! {
-        served = tonic::transport::Server::builder().add_service(service).serve_with_incoming(UnixListenerStream::new(listener)) => {
+        served = Server::builder().add_service(Service::default()).serve_with_incoming(connections) => {
             served.map_err(|e| Error::failed("agent_socket", format!("the agent's socket {} failed: {e}", socket.display())))
         }
         () = shutdown => Ok(()),
+    }
+}
+
+/// Serves connections of other hosts until there are no more, each with the performer that is for its caller.
+pub async fn serve_connections(connections: mpsc::Receiver<(Box<dyn Io>, Arc<dyn Performer>)>) -> Result<()> {
+    let connections = ReceiverStream::new(connections).map(|(io, performer)| Ok::<_, std::io::Error>(Connection(io, performer)));
+    let mut server = Server::builder().http2_keepalive_interval(Some(PING)).http2_keepalive_timeout(Some(SILENCE));
+    server.add_service(Service::default()).serve_with_incoming(connections).await.map_err(Error::internal)
+}
+
+struct Connection(Box<dyn Io>, Arc<dyn Performer>);
+
+impl Connected for Connection {
+    type ConnectInfo = Arc<dyn Performer>;
+
+    fn connect_info(&self) -> Self::ConnectInfo {
+        self.1.clone()
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, into)
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<std::io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, bytes)
+    }
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
     }
 }

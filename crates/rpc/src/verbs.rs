@@ -6,6 +6,7 @@
 mod data;
 
 pub use data::*;
+use peers::Rights;
 
 use mainstay_drivers::{
     engine::{Configured, LogTaken, NodePlan, Upstream, WritesStopped},
@@ -21,6 +22,7 @@ use mainstay_model::{
     backup::{Check, Facts, UnloggedTable},
     contents::{BackupContents, ExportFormat},
     engine::{Extension, RecommendedSetting},
+    fleet::{TunnelProblems, Tunnels},
     node::{Observed, Position},
     route::{ClusterRoute, RouteStatus},
     size_plan::SizePlan,
@@ -28,20 +30,39 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
-pub trait Verb: Serialize + DeserializeOwned + Send + Sync + 'static {
+pub trait Verb: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     const NAME: &'static str;
     type Reply: Serialize + DeserializeOwned + Send;
+
+    /// The node whose host performs it. Without one it is the first host, unless the caller names another.
+    fn node(&self) -> Option<&NodeId> {
+        None
+    }
+
+    /// The repositories that the node's host works in, and what it does there.
+    fn repositories(&mut self) -> (Vec<&mut RepositoryRef>, Rights) {
+        (vec![], Rights::default())
+    }
 }
 
+/// `on` names the node whose host performs the verb, `using` the function that finds its repositories.
 macro_rules! verbs {
-    ($($(#[$doc:meta])* $name:ident { $($(#[$fdoc:meta])* $field:ident : $ty:ty),* $(,)? } -> $reply:ty;)*) => {
+    ($($(#[$doc:meta])* $name:ident { $($(#[$fdoc:meta])* $field:ident : $ty:ty),* $(,)? } -> $reply:ty
+        $(where on $($node:ident).+ $(, using $using:ident)?)?;)*) => {
         $($(#[$doc])* #[derive(Debug, Clone, Serialize, Deserialize)]
         pub struct $name { $($(#[$fdoc])* pub $field: $ty),* }
-        impl Verb for $name { const NAME: &'static str = stringify!($name); type Reply = $reply; })*
+        impl Verb for $name {
+            const NAME: &'static str = stringify!($name);
+            type Reply = $reply;
+            $(fn node(&self) -> Option<&NodeId> { Some(&self.$($node).+) }
+            $(fn repositories(&mut self) -> (Vec<&mut RepositoryRef>, Rights) { $using(self) })?)?
+        })*
         /// Names of all verbs; an agent's test enumerates them.
         pub const ALL: &[&str] = &[$(stringify!($name)),*];
     };
 }
+
+pub mod peers;
 
 verbs! {
     // ---- the host ----
@@ -56,75 +77,82 @@ verbs! {
     /// Settings that suit a node of this plan, or else one of so many nodes on this machine.
     RecommendSettings { engine: String, version: String, nodes: u32, #[serde(default)] plan: Option<SizePlan> } -> Vec<RecommendedSetting>;
     /// Every listed parameter as the running node has it now.
-    ShowSettings { plan: NodePlan } -> BTreeMap<String, String>;
+    ShowSettings { plan: NodePlan } -> BTreeMap<String, String> where on plan.id;
     /// What can be added to the cluster's database on the running primary.
-    ListExtensions { plan: NodePlan } -> Vec<Extension>;
+    ListExtensions { plan: NodePlan } -> Vec<Extension> where on plan.id;
     /// The extension is there, or is not.
-    SetExtension { plan: NodePlan, name: String, wanted: bool } -> Done;
+    SetExtension { plan: NodePlan, name: String, wanted: bool } -> Done where on plan.id;
     /// The first port from `port` upward that can be listened on at `address`; names the holder
     /// of `port` where it is another one. What `node` itself listens on, or the endpoint of `cluster`, is theirs.
     FindPort { address: IpAddr, port: u16, #[serde(default)] node: Option<NodeId>, #[serde(default)] cluster: Option<ClusterId> } -> FoundPort;
     /// What this agent has done last, by its own records.
     LastActs {} -> ActedLast;
 
+    /// An error unless this version of the engine is installed, or one that serves its data.
+    CheckEngine { engine: String, version: String } -> Done;
+    /// The gateway reaches nodes on other hosts, and lets those reach the nodes here, by this table.
+    SetTunnels { tunnels: Tunnels } -> TunnelProblems;
+    /// The host's renewed certificate and that of the CA, in PEM.
+    SetCertificate { chain: String } -> Done;
+
     // ---- a node's life ----
     /// Directories and identity file. Refuses a directory that belongs to another node.
-    PrepareNode { plan: NodePlan } -> Done;
+    PrepareNode { plan: NodePlan } -> Done where on plan.id;
     /// A new, empty primary: data, start, readiness, accounts. Where all nodes accept writes, the others join it.
-    BootstrapNode { plan: NodePlan } -> Done;
+    BootstrapNode { plan: NodePlan } -> Done where on plan.id;
     /// A replica of `upstream`, or where all nodes accept writes one more of them: copy, start, and wait until its link is up
     /// and it has caught up once.
-    JoinNode { plan: NodePlan, upstream: Upstream } -> Done;
+    JoinNode { plan: NodePlan, upstream: Upstream } -> Done where on plan.id;
     /// Runs and is ready (as what its data directory says: primary or replica).
-    StartNode { plan: NodePlan } -> Done;
+    StartNode { plan: NodePlan } -> Done where on plan.id;
     /// The stopped node begins the cluster anew with its data, where all nodes accept writes: the others join it then. An
     /// error if one of them runs.
-    BeginCluster { plan: NodePlan } -> Done;
+    BeginCluster { plan: NodePlan } -> Done where on plan.id;
     /// Where the data of the stopped node ends, where all nodes accept writes.
-    LastPosition { plan: NodePlan } -> Position;
+    LastPosition { plan: NodePlan } -> Position where on plan.id;
     /// Starts the node again if it was running, after a crash or a power failure. A node that was stopped, fenced or
     /// never complete is not started. So it needs neither a generation nor the cluster's lock.
-    ResumeNode { node: NodeId } -> Done;
+    ResumeNode { node: NodeId } -> Done where on node;
     /// Does not run, and will not be started by anything but `StartNode`.
-    StopNode { node: NodeId } -> Done;
+    StopNode { node: NodeId } -> Done where on node;
     /// Killed, not asked, and not started again by anything before its data was replaced: another node takes
     /// its role, and what it holds may be more than that one has.
-    FenceNode { node: NodeId } -> Done;
+    FenceNode { node: NodeId } -> Done where on node;
     /// Undoes `FenceNode`, but starts nothing.
-    ReleaseFence { node: NodeId } -> Done;
+    ReleaseFence { node: NodeId } -> Done where on node;
     /// Stops it and removes everything of it from this host.
-    RemoveNode { node: NodeId } -> Done;
+    RemoveNode { node: NodeId } -> Done where on node;
     /// At the primary: forget `leaving`.
-    LeaveNode { primary: NodePlan, leaving: Upstream } -> Done;
+    LeaveNode { primary: NodePlan, leaving: Upstream } -> Done where on primary.id;
     /// Settings of the plan take effect, by reload where that is enough.
-    ConfigureNode { plan: NodePlan } -> Configured;
+    ConfigureNode { plan: NodePlan } -> Configured where on plan.id;
     /// The plan's accounts exist with today's passwords.
-    EnsureAccounts { plan: NodePlan } -> Done;
+    EnsureAccounts { plan: NodePlan } -> Done where on plan.id;
     /// The node's own port is closed to clients, also to those that do not come through the endpoint. Undone by
     /// `EnsureAccounts`.
-    RefuseClients { plan: NodePlan } -> Done;
+    RefuseClients { plan: NodePlan } -> Done where on plan.id;
 
     // ---- hand-over ----
-    StopWrites { plan: NodePlan } -> WritesStopped;
+    StopWrites { plan: NodePlan } -> WritesStopped where on plan.id;
     /// Undoes `StopWrites`, starting the node again where that stopped it.
-    ResumeWrites { plan: NodePlan } -> Done;
-    WaitFor { plan: NodePlan, position: Position, timeout_ms: u64 } -> Done;
+    ResumeWrites { plan: NodePlan } -> Done where on plan.id;
+    WaitFor { plan: NodePlan, position: Position, timeout_ms: u64 } -> Done where on plan.id;
     /// The replica gets what the log of `lost`, a fenced primary, still has beyond it. `None` where there is no such
     /// log: not for this engine, not of this history, or not on this host.
-    TakeLog { plan: NodePlan, lost: NodeId } -> Option<LogTaken>;
-    Promote { plan: NodePlan, replicas: Vec<Upstream> } -> Done;
+    TakeLog { plan: NodePlan, lost: NodeId } -> Option<LogTaken> where on plan.id;
+    Promote { plan: NodePlan, replicas: Vec<Upstream> } -> Done where on plan.id;
     /// Follows `upstream` and runs; starts a node that was stopped for the hand-over.
-    Follow { plan: NodePlan, upstream: Upstream } -> Done;
+    Follow { plan: NodePlan, upstream: Upstream } -> Done where on plan.id;
 
     // ---- looks ----
     /// Looks at these nodes at once; each answer is bounded in time and never missing.
     Probe { plans: Vec<NodePlan> } -> BTreeMap<String, Observed>;
     /// Tables of the running primary whose rows no replica and no backup has.
-    UnloggedTables { plan: NodePlan } -> Vec<UnloggedTable>;
-    NodeUsage { node: NodeId } -> NodeUsageReply;
+    UnloggedTables { plan: NodePlan } -> Vec<UnloggedTable> where on plan.id;
+    NodeUsage { node: NodeId } -> NodeUsageReply where on node;
     /// What these nodes use, at once; one that does not run, or cannot be looked at, is not in the answer.
     Measure { nodes: Vec<NodeId> } -> Measured;
-    NodeLogs { node: NodeId, lines: u64 } -> Vec<String>;
+    NodeLogs { node: NodeId, lines: u64 } -> Vec<String> where on node;
     /// The file systems that nodes, these directories and the agent itself lie on. What does not answer is left out.
     Disks { places: Vec<PathBuf> } -> Vec<Disk>;
 
@@ -149,7 +177,7 @@ verbs! {
         /// Whether results are wanted in full, not shortened for a screen.
         #[serde(default)]
         full: bool,
-    } -> Done;
+    } -> Done where on plan.id;
     /// One more line. Taken when it is replied to, not yet done.
     TellConsole { console: String, line: String } -> Done;
     /// Ends the statement that runs, in the engine too.
@@ -184,7 +212,7 @@ verbs! {
         #[serde(default)] giving_way: Option<LagLimits>,
         /// Bytes it is expected to add to each of the repositories, by what earlier ones added there.
         #[serde(default)] expected: Vec<Option<u64>>,
-    } -> Vec<Result<Stored, Error>>;
+    } -> Vec<Result<Stored, Error>> where on plan.id, using of_capture;
     /// Another copy of a backup: the same point, label and facts, of whatever kinds the two are.
     CopySnapshot { from: RepositoryRef, snapshot: String, to: RepositoryRef, backup: BackupId } -> Stored;
     VerifySnapshot { repository: RepositoryRef, snapshot: String, depth: Depth } -> Verified;
@@ -208,38 +236,42 @@ verbs! {
     /// anew. What lies before `trim_before` is removed from the spool, and the oldest of it where it
     /// takes more than `limit_bytes`.
     /// Those of `others` that run hold no log for it.
-    KeepLog { plan: NodePlan, others: Vec<NodePlan>, line: String, trim_before: u64, limit_bytes: u64 } -> KeptLog;
+    KeepLog { plan: NodePlan, others: Vec<NodePlan>, line: String, trim_before: u64, limit_bytes: u64 } -> KeptLog where on plan.id;
     /// Stores what the spool of this line holds after `from` and up to `to`, read back before it counts.
     /// `label.backup` makes it one part however often it is asked for. `garbage` is removed after that, where that can be done.
-    StoreLog { plan: NodePlan, line: String, repository: RepositoryRef, label: SnapshotLabel, from: u64, to: Position, until: Time, garbage: Vec<String> } -> StoredLog;
+    StoreLog { plan: NodePlan, line: String, repository: RepositoryRef, label: SnapshotLabel, from: u64, to: Position, until: Time, garbage: Vec<String> } -> StoredLog where on plan.id, using of_log;
     /// Nothing of the cluster's log is taken over any more and the spool is gone; those of `nodes` that
     /// run hold no log for it.
     ReleaseLog { cluster: ClusterId, nodes: Vec<NodePlan> } -> Done;
+    /// Ends the taking over of the log here, and streams the spool of this line (chunks).
+    SendSpool { cluster: ClusterId, line: String } -> Done;
+    /// What `SendSpool` streamed (input) is the spool of this line here from now on.
+    ReceiveSpool { plan: NodePlan, line: String } -> Done where on plan.id;
 
     // ---- migration ----
     /// What speaks against filling the cluster's database from this source, or from a dump. Changes nothing.
-    CheckMigration { plan: NodePlan, source: Option<Source> } -> Survey;
+    CheckMigration { plan: NodePlan, source: Option<Source> } -> Survey where on plan.id;
     /// A piece of the cluster's dump, after which the file ends. The first one begins it anew.
     StoreDump { cluster: ClusterId, offset: u64, #[serde(with = "mainstay_model::console::base64_text")] data: Vec<u8> } -> Done;
     DropDump { cluster: ClusterId } -> Done;
     /// The source is read-only. The reply is a mark for `CompareSource`.
-    StopSourceWrites { plan: NodePlan, source: Source } -> String;
-    AllowSourceWrites { plan: NodePlan, source: Source, before: Option<String> } -> Done;
+    StopSourceWrites { plan: NodePlan, source: Source } -> String where on plan.id;
+    AllowSourceWrites { plan: NodePlan, source: Source, before: Option<String> } -> Done where on plan.id;
     /// The cluster's database has what the source has, or else the dump. Says what was left out.
-    CopySource { plan: NodePlan, source: Option<Source> } -> Vec<String>;
-    EmptyDatabase { plan: NodePlan } -> Done;
+    CopySource { plan: NodePlan, source: Option<Source> } -> Vec<String> where on plan.id;
+    EmptyDatabase { plan: NodePlan } -> Done where on plan.id;
     /// An error if the two differ, or if somebody wrote to the source since `mark`.
-    CompareSource { plan: NodePlan, source: Source, mark: String, quickly: bool, before: Option<String> } -> Compared;
+    CompareSource { plan: NodePlan, source: Source, mark: String, quickly: bool, before: Option<String> } -> Compared where on plan.id;
     /// As `CopySource`, and follows it from then on. `name` is for what that creates on both sides.
-    FollowSource { plan: NodePlan, source: Source, name: String, before: Option<String> } -> Vec<String>;
+    FollowSource { plan: NodePlan, source: Source, name: String, before: Option<String> } -> Vec<String> where on plan.id;
     /// Bytes of changes that the cluster lacks.
-    SourceLag { plan: NodePlan, source: Source, name: String } -> u64;
+    SourceLag { plan: NodePlan, source: Source, name: String } -> u64 where on plan.id;
     /// As `StopSourceWrites`, once the cluster has the last change.
-    TakeOverSource { plan: NodePlan, source: Source, name: String } -> String;
+    TakeOverSource { plan: NodePlan, source: Source, name: String } -> String where on plan.id;
     /// The cluster follows nobody. The source need not be reached.
-    LeaveSource { plan: NodePlan, name: String } -> Done;
+    LeaveSource { plan: NodePlan, name: String } -> Done where on plan.id;
     /// Removes what `FollowSource` left at the source.
-    CleanSource { plan: NodePlan, source: Source, name: String, before: Option<String> } -> Done;
+    CleanSource { plan: NodePlan, source: Source, name: String, before: Option<String> } -> Done where on plan.id;
 
     // ---- recovery ----
     /// What lies in the place, asked with nothing but a recovery key.
@@ -261,51 +293,63 @@ verbs! {
     // ---- restore ----
     /// Before a restore to a node that may be lost: where its directory is gone it is made anew, empty,
     /// and what was known of its data is forgotten. Where it is there nothing is done.
-    ReclaimNode { plan: NodePlan } -> Done;
+    ReclaimNode { plan: NodePlan } -> Done where on plan.id;
     /// Writes the snapshot beside the live data, below the node's root as `label`, checks it
     /// against its file list, starts it isolated, ends recovery with the plan's accounts and names,
     /// compares counts, stops it. After that the directory is ready to be swapped in. Half done
     /// (an interrupted call) is done again from the start. The live data is not touched.
     /// With a drill, more is asked of it while it runs, and of its log: see [`RestoredBeside::proof`].
     /// With `replay` the log is fetched too, and replayed to its moment before the checks.
-    RestoreBeside { plan: NodePlan, repository: RepositoryRef, snapshot: String, label: String, #[serde(default)] drill: Option<Drill>, #[serde(default)] replay: Option<Replay> } -> RestoredBeside;
+    RestoreBeside { plan: NodePlan, repository: RepositoryRef, snapshot: String, label: String, #[serde(default)] drill: Option<Drill>, #[serde(default)] replay: Option<Replay> } -> RestoredBeside where on plan.id, using of_restore;
     /// Runs a user's script on what `RestoreBeside` left in `label`, isolated as there, and once only where it succeeds.
     /// Where it fails, that data must not be served.
-    ScriptBeside { plan: NodePlan, label: String, script: String } -> Done;
+    ScriptBeside { plan: NodePlan, label: String, script: String } -> Done where on plan.id;
     /// A user's assertions, asked of the running node: one check each, in their order.
-    Assert { plan: NodePlan, assertions: Vec<Assertion> } -> Vec<Check>;
+    Assert { plan: NodePlan, assertions: Vec<Assertion> } -> Vec<Check> where on plan.id;
     /// With the node stopped: `data` becomes `aside`, `label` becomes `data`. Done already when
     /// `label` is gone and `aside` is there. With `label` empty only puts `data` aside.
-    SwapData { plan: NodePlan, label: String, aside: String } -> Done;
+    SwapData { plan: NodePlan, label: String, aside: String } -> Done where on plan.id;
     /// The reverse of `SwapData`: `aside` becomes `data` again, what was `data` becomes `label`.
-    SwapBack { plan: NodePlan, label: String, aside: String } -> Done;
+    SwapBack { plan: NodePlan, label: String, aside: String } -> Done where on plan.id;
     /// Removes a directory that `RestoreBeside` or `SwapData` left under the node's root. Never `data`.
-    DropBeside { node: NodeId, label: String } -> Done;
+    DropBeside { node: NodeId, label: String } -> Done where on node;
 
     // ---- one table of a backup ----
     /// An error if the running primary `target` cannot take the part. Otherwise how many rows the backup has of it, as far
     /// as its facts tell.
-    CheckPart { target: NodePlan, facts: Facts, part: Part } -> Option<u64>;
+    CheckPart { target: NodePlan, facts: Facts, part: Part } -> Option<u64> where on target.id;
     /// Copies the part out of what `RestoreBeside` left as `label`, under the name of its stage.
-    CopyPart { plan: NodePlan, label: String, target: NodePlan, part: Part } -> Copied;
+    CopyPart { plan: NodePlan, label: String, target: NodePlan, part: Part } -> Copied where on target.id;
     /// Publishes the copy, or takes it back.
-    PlacePart { target: NodePlan, part: Part, placing: Placing } -> Done;
+    PlacePart { target: NodePlan, part: Part, placing: Placing } -> Done where on target.id;
     /// What `RestoreBeside` left as `label` runs for so long. The next three verbs work only meanwhile.
-    KeepOpen { plan: NodePlan, label: String, seconds: u64 } -> Done;
-    ListContents { plan: NodePlan, label: String } -> BackupContents;
+    KeepOpen { plan: NodePlan, label: String, seconds: u64 } -> Done where on plan.id;
+    ListContents { plan: NodePlan, label: String } -> BackupContents where on plan.id;
     /// A query that only reads.
-    QueryOpened { plan: NodePlan, label: String, query: String } -> String;
+    QueryOpened { plan: NodePlan, label: String, query: String } -> String where on plan.id;
     /// Streams a table as a file (chunks).
-    ExportPart { plan: NodePlan, label: String, name: String, format: ExportFormat } -> Done;
+    ExportPart { plan: NodePlan, label: String, name: String, format: ExportFormat } -> Done where on plan.id;
 
     // ---- upgrade ----
     /// What an upgrade of the running primary would meet. Without a version it is the newest one that serves the data as
     /// they are. An error where it cannot be done: the version is older or not installed, or a copy has no room.
-    PlanUpgrade { plan: NodePlan, #[serde(default)] version: Option<String> } -> UpgradePlan;
+    PlanUpgrade { plan: NodePlan, #[serde(default)] version: Option<String> } -> UpgradePlan where on plan.id;
     /// With the node stopped: makes `label` hold its data as the version of `to` has them, ready to be swapped in. `to` is
     /// the node after the upgrade. The data come from the directory `source`, or where that is empty from `data`, and stay
     /// there as they are. Half done is done again from the start. With a drill more is asked of them, as after a restore.
-    UpgradeBeside { plan: NodePlan, to: NodePlan, source: String, label: String, #[serde(default)] drill: Option<Drill> } -> RestoredBeside;
+    UpgradeBeside { plan: NodePlan, to: NodePlan, source: String, label: String, #[serde(default)] drill: Option<Drill> } -> RestoredBeside where on plan.id;
+}
+
+fn of_capture(verb: &mut Capture) -> (Vec<&mut RepositoryRef>, Rights) {
+    (verb.repositories.iter_mut().collect(), Rights { store: Some(verb.label.backup.clone()), delete: vec![] })
+}
+
+fn of_log(verb: &mut StoreLog) -> (Vec<&mut RepositoryRef>, Rights) {
+    (vec![&mut verb.repository], Rights { store: Some(verb.label.backup.clone()), delete: verb.garbage.clone() })
+}
+
+fn of_restore(verb: &mut RestoreBeside) -> (Vec<&mut RepositoryRef>, Rights) {
+    (std::iter::once(&mut verb.repository).chain(verb.replay.as_mut().map(|replay| &mut replay.repository)).collect(), Rights::default())
 }
 
 /// Asks the effects of an operation to stop, and returns when they have. Performed by the server of

@@ -22,6 +22,7 @@ mod doc;
 pub mod drills;
 mod error;
 pub mod groups;
+pub mod hosts;
 pub mod idempotency;
 pub mod kv;
 pub mod left_behind;

@@ -24,6 +24,7 @@ const MIGRATIONS: &[Migration] = &[
     Migration { version: 7, name: "logs", sql: include_str!("../migrations/0007_logs.sql") },
     Migration { version: 8, name: "proof", sql: include_str!("../migrations/0008_proof.sql") },
     Migration { version: 9, name: "metrics", sql: include_str!("../migrations/0009_metrics.sql") },
+    Migration { version: 10, name: "hosts", sql: include_str!("../migrations/0010_hosts.sql") },
 ];
 
 /// Held while migrating, so that of two control planes that start at once one waits. The number

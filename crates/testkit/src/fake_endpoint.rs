@@ -5,6 +5,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{Result, endpoint::Endpoint};
 use mainstay_model::{
     ClusterId, Error,
+    fleet::{TunnelProblems, Tunnels},
     route::{ClusterRoute, RouteStatus},
 };
 use std::{collections::BTreeMap, net::SocketAddr, sync::Mutex};
@@ -41,6 +42,10 @@ fn status(route: &ClusterRoute) -> RouteStatus {
 
 #[async_trait]
 impl Endpoint for FakeEndpoint {
+    async fn set_tunnels(&self, _: &Tunnels) -> Result<TunnelProblems> {
+        Ok(TunnelProblems::new())
+    }
+
     async fn set(&self, route: &ClusterRoute) -> Result<RouteStatus> {
         self.faults.before("endpoint.set").await?;
         {

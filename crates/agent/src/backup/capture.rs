@@ -1,16 +1,17 @@
-//! Makes backups: reads the data from the engine and writes it to the storages. The data does not pass through the
-//! control plane. A storage shows a snapshot only when it is complete, so a failure leaves nothing to clean up.
+//! Makes backups: reads the data from the engine and writes it to the storages. A storage shows
+//! a snapshot only when it is complete, so a failure leaves nothing to clean up.
 
 use crate::{
     agent::{Act, Agent},
     backup::{
         copies::{Copies, PATIENCE, moving, within},
-        group_barrier::{self, MemberSource},
+        group_barrier::{self, MemberSource, Party, WritersOf},
         lag_throttle::{EVERY, LagThrottle, Throttled},
         snapshot_copy,
     },
     host::files::blocking,
     node::{lifecycle::refuse_past, probe::tree_bytes, volumes::DATA},
+    peers::barrier::FarMember,
     text,
 };
 use mainstay_drivers::{
@@ -142,7 +143,11 @@ impl Agent {
                 None => self.backups(&verb.plan.engine)?.capture(&node, &act.progress).await,
             };
         };
-        let member = self.barriers.join(barrier, engine.clone(), node.clone(), &act.progress);
+        let writers = Arc::new(WritersOf(engine.clone(), node.clone()));
+        let member: Arc<dyn Party> = match self.first_host.get() {
+            None => self.barriers.join(barrier, writers, &act.progress),
+            Some(first) => Arc::new(FarMember::join(first, barrier, writers, &act.progress).await?),
+        };
         let source = match known {
             Some((able, known)) => able.capture_on(&node, known, Some(member.clone()), &act.progress).await?,
             None => group_barrier::able(&**engine)?.capture_at(&node, member.clone(), &act.progress).await?,

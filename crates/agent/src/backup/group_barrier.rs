@@ -6,6 +6,7 @@
 //! If anything goes wrong, all members fail, and the next attempt uses a new barrier. If the agent stops in the
 //! meantime, the engines allow writes again by themselves.
 
+use async_trait::async_trait;
 use mainstay_drivers::{
     engine::{Engine, Held, Node},
     gate::Gate,
@@ -26,6 +27,33 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How often a waiting member reports progress, as an operation without progress counts as stuck.
 const TELL_EVERY: Duration = Duration::from_secs(60);
 
+/// The clients that write to a member.
+#[async_trait]
+pub(crate) trait Writers: Send + Sync {
+    fn waits_for_transactions(&self) -> bool;
+    async fn hold(&self, at_most: Duration) -> Result<Box<dyn Held>>;
+}
+
+/// Of a node on this host.
+pub(crate) struct WritersOf(pub Arc<dyn Engine>, pub Node);
+
+#[async_trait]
+impl Writers for WritersOf {
+    fn waits_for_transactions(&self) -> bool {
+        self.0.consistency().is_some_and(|able| able.waits_for_transactions())
+    }
+
+    async fn hold(&self, at_most: Duration) -> Result<Box<dyn Held>> {
+        able(&*self.0)?.hold(&self.1, at_most).await
+    }
+}
+
+/// A capture's part in a barrier.
+pub(crate) trait Party: Gate {
+    /// Blocks until all members have set their points while no writes were acknowledged.
+    fn wait_for_all(&self) -> Result<()>;
+}
+
 /// The current barriers, by their ID.
 #[derive(Default)]
 pub(crate) struct Barriers(Mutex<HashMap<String, Weak<Barrier>>>);
@@ -41,7 +69,7 @@ struct Barrier {
 
 struct State {
     phase: Phase,
-    members: Vec<(Arc<dyn Engine>, Node)>,
+    members: Vec<Arc<dyn Writers>>,
     came: usize,
     passed: usize,
     begun: Instant,
@@ -58,13 +86,13 @@ enum Phase {
 
 impl Barriers {
     /// Adds a member. It leaves when the returned value is dropped.
-    pub fn join(&self, barrier: &GroupBarrier, engine: Arc<dyn Engine>, node: Node, progress: &Progress) -> Arc<Member> {
+    pub fn join(&self, barrier: &GroupBarrier, writers: Arc<dyn Writers>, progress: &Progress) -> Arc<Member> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, m| m.strong_count() > 0);
         let open = all.get(&barrier.id).and_then(Weak::upgrade).filter(|m| m.is_open());
         let shared = open.unwrap_or_else(|| Arc::new(Barrier::new(barrier)));
         all.insert(barrier.id.clone(), Arc::downgrade(&shared));
-        shared.state().members.push((engine, node));
+        shared.state().members.push(writers);
         Arc::new(Member { shared, progress: progress.clone() })
     }
 }
@@ -111,7 +139,7 @@ impl Barrier {
     async fn lead(self: Arc<Self>) {
         let members = self.state().members.clone();
         let mut holds = vec![];
-        let led = self.hold_and_open(&members, &mut holds).await;
+        let led = self.hold_and_open(members, &mut holds).await;
         for hold in holds {
             if let Err(e) = hold.release().await {
                 tracing::warn!("a pause of writes was not ended and will end by itself: {e}");
@@ -123,12 +151,11 @@ impl Barrier {
         }
     }
 
-    async fn hold_and_open(&self, members: &[(Arc<dyn Engine>, Node)], holds: &mut Vec<Box<dyn Held>>) -> Result<()> {
+    async fn hold_and_open(&self, mut members: Vec<Arc<dyn Writers>>, holds: &mut Vec<Box<dyn Held>>) -> Result<()> {
         let at_most = Duration::from_millis(self.plan.hold_ms);
-        let mut members: Vec<_> = members.iter().map(|(e, n)| Ok((able(e.as_ref())?, n))).collect::<Result<_>>()?;
-        members.sort_by_key(|(engine, _)| !engine.waits_for_transactions());
-        for (engine, node) in members {
-            holds.push(engine.hold(node, at_most).await?);
+        members.sort_by_key(|writers| !writers.waits_for_transactions());
+        for writers in members {
+            holds.push(writers.hold(at_most).await?);
         }
         self.open()?;
         if tokio::time::timeout(at_most, self.finished.notified()).await.is_err() {
@@ -243,6 +270,12 @@ impl Gate for Member {
     }
 }
 
+impl Party for Member {
+    fn wait_for_all(&self) -> Result<()> {
+        self.wait(|phase| matches!(phase, Phase::Good))
+    }
+}
+
 impl Drop for Member {
     fn drop(&mut self) {
         let sentence = "the backup of another member of the group failed, so the group backup failed too; see the backup of that member \
@@ -254,7 +287,7 @@ impl Drop for Member {
 /// The source of a member. It succeeds only after the whole group has passed the barrier.
 pub(crate) struct MemberSource {
     pub source: Box<dyn Source>,
-    pub member: Arc<Member>,
+    pub member: Arc<dyn Party>,
 }
 
 impl Source for MemberSource {
@@ -264,7 +297,7 @@ impl Source for MemberSource {
 
     fn finish(&mut self) -> Result<Facts> {
         let facts = self.source.finish()?;
-        self.member.wait(|phase| matches!(phase, Phase::Good))?;
+        self.member.wait_for_all()?;
         Ok(facts)
     }
 

@@ -2,13 +2,15 @@
 
 use crate::{
     agent::{Act, Agent},
+    backup::pipe::lock,
     host::files::blocking,
     text,
 };
 use mainstay_drivers::engine::{Engine, Installed, Target};
 use mainstay_model::{Error, Result, Secret, engine::EngineEntry};
 use mainstay_rpc::verbs::{
-    AccountNames, ActedLast, CheckTarget, Describe, Description, EngineFacts, FindPort, FoundPort, LastActs, NameAccounts,
+    AccountNames, ActedLast, CheckEngine, CheckTarget, Describe, Description, Done, EngineFacts, FindPort, FoundPort, LastActs,
+    NameAccounts,
 };
 use std::{
     io::ErrorKind,
@@ -60,6 +62,10 @@ impl Agent {
         let sentence =
             format!("{} {} is not installed on this host; {}", info.title, mainstay_model::error::shown(version), info.install_hint);
         Err(Error::conflict("engine_not_installed", sentence))
+    }
+
+    pub(crate) async fn check_engine(&self, verb: CheckEngine, _: &Act) -> Result<Done> {
+        self.installed(self.engine(&verb.engine)?.as_ref(), &verb.version).await.map(|_| Done {})
     }
 
     pub(crate) async fn describe(&self, _: Describe, _: &Act) -> Result<Description> {
@@ -142,6 +148,10 @@ impl Agent {
             && self.runs(node).await?
         {
             return Ok(Some(record.plan.port));
+        }
+        let asked = SocketAddr::new(verb.address, verb.port);
+        if lock(&self.far_nodes).iter().any(|far| Some(&far.node) == verb.node.as_ref() && far.address == asked) {
+            return Ok(Some(verb.port));
         }
         let Some(cluster) = &verb.cluster else { return Ok(None) };
         let routes = self.parts.endpoint.statuses().await?;

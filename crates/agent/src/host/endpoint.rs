@@ -9,6 +9,7 @@ use mainstay_drivers::runtime::{InstanceId, InstanceSpec, InstanceState, Runtime
 use mainstay_gateway::Client;
 use mainstay_model::{
     ClusterId, Result,
+    fleet::{TunnelProblems, Tunnels},
     route::{ClusterRoute, RouteStatus},
 };
 use mainstay_rpc::verbs::{Done, RemoveRoute, RouteStatuses, SetRoute};
@@ -38,6 +39,9 @@ impl Endpoint for Gateway {
     async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>> {
         Ok(self.0.status().await?.into_iter().map(|(id, status)| (id.to_string(), status)).collect())
     }
+    async fn set_tunnels(&self, tunnels: &Tunnels) -> Result<TunnelProblems> {
+        self.0.set_tunnels(tunnels).await
+    }
     async fn stranger_at(&self, address: SocketAddr, expected: Option<i32>) -> Result<Option<(i32, String)>> {
         blocking(move || Ok(mainstay_gateway::stranger_at(address, expected))).await
     }
@@ -45,7 +49,7 @@ impl Endpoint for Gateway {
 
 impl Agent {
     pub(crate) async fn set_route(&self, verb: SetRoute, _: &Act) -> Result<RouteStatus> {
-        self.guard_ports(&verb.route).await;
+        self.guard_ports(&verb.route, &verb.engine).await;
         let engine = self.engine(&verb.engine).ok();
         let told_to_all = engine.and_then(|engine| engine.told_to_all());
         let refusal = engine.map(|engine| engine.refusal(NOT_ALLOWED)).unwrap_or_default();

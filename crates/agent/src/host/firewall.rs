@@ -4,6 +4,7 @@
 
 use crate::{
     agent::Agent,
+    backup::pipe::lock,
     host::{
         files::read_json,
         installation::Installation,
@@ -24,10 +25,10 @@ const PROGRAMS: [&str; 3] = ["/usr/sbin/nft", "/sbin/nft", "/usr/bin/nft"];
 
 impl Agent {
     /// If this is not possible, the endpoint still checks the allow list.
-    pub(crate) async fn guard_ports(&self, route: &ClusterRoute) {
+    pub(crate) async fn guard_ports(&self, route: &ClusterRoute, engine: &str) {
         let guarded = async {
             let table = table(&self.installation, &route.cluster);
-            let script = if route.allow_list.is_empty() { removal(&table) } else { self.rules(&table, route).await? };
+            let script = if route.allow_list.is_empty() { removal(&table) } else { self.rules(&table, route, engine).await? };
             apply(&*self.parts.runtime, script).await
         };
         if let Err(e) = guarded.await {
@@ -41,7 +42,7 @@ impl Agent {
         }
     }
 
-    async fn rules(&self, table: &str, route: &ClusterRoute) -> Result<String> {
+    async fn rules(&self, table: &str, route: &ClusterRoute, engine: &str) -> Result<String> {
         let (mut ports, mut users) = (vec![], BTreeSet::new());
         for plan in self.registry.all().into_iter().map(|r| r.plan).filter(|plan| plan.cluster == route.cluster) {
             // Replicas connect to their primary as the engine's OS user.
@@ -49,6 +50,14 @@ impl Agent {
             users.extend(Owner::of(installed.user.as_deref())?.map(|owner| owner.uid()));
             ports.push((plan.address, plan.port));
         }
+        let far: Vec<_> = lock(&self.far_nodes).iter().filter(|far| far.cluster == route.cluster).map(|far| far.address).collect();
+        if !far.is_empty() {
+            // For a replica that is added here later.
+            for installed in self.installed_of(self.engine(engine)?.as_ref(), Duration::MAX).await {
+                users.extend(Owner::of(self.parts.engine_user.as_deref().or(installed.user.as_deref()))?.map(|owner| owner.uid()));
+            }
+        }
+        ports.extend(far.iter().map(|address| (address.ip(), address.port())));
         Ok(rules(table, &ports, &users, &route.allow_list))
     }
 }

@@ -9,4 +9,5 @@ pub mod files;
 pub mod firewall;
 pub mod installation;
 pub mod machine;
+pub mod network;
 pub mod owner;

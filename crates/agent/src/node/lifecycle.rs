@@ -174,14 +174,19 @@ impl Agent {
     pub(crate) async fn fence_node(&self, verb: FenceNode, act: &Act) -> Result<Done> {
         self.cancel(&verb.node, verb.node.as_str(), act)?;
         let _held = self.enter_by_id(&verb.node, act).await?;
-        self.registry.change(&verb.node, |r| (r.fenced, r.wanted) = (true, Wanted::Stopped)).await?;
+        // A node whose host was removed is known nowhere.
+        if self.registry.find(&verb.node)?.is_some() {
+            self.registry.change(&verb.node, |r| (r.fenced, r.wanted) = (true, Wanted::Stopped)).await?;
+        }
         self.parts.runtime.stop(&registry::served(&verb.node), StopMode::Kill).await?;
         Ok(Done {})
     }
 
     pub(crate) async fn release_fence(&self, verb: ReleaseFence, act: &Act) -> Result<Done> {
         let _held = self.enter_by_id(&verb.node, act).await?;
-        self.registry.change(&verb.node, |r| r.fenced = false).await?;
+        if self.registry.find(&verb.node)?.is_some() {
+            self.registry.change(&verb.node, |r| r.fenced = false).await?;
+        }
         Ok(Done {})
     }
 

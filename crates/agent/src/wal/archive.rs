@@ -31,11 +31,11 @@ use std::{
 };
 
 /// The instance that receives the WAL of a cluster.
-fn keeper(cluster: &ClusterId) -> InstanceId {
+pub(crate) fn keeper(cluster: &ClusterId) -> InstanceId {
     InstanceId(format!("{cluster}.log"))
 }
 
-fn key(cluster: &ClusterId) -> String {
+pub(crate) fn key(cluster: &ClusterId) -> String {
     format!("log/{cluster}")
 }
 

@@ -1,4 +1,5 @@
 //! Archives the WAL of clusters.
 
 pub mod archive;
+pub mod move_spool;
 pub mod spool;

@@ -119,6 +119,7 @@ async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Que
         replicas: b.replicas,
         auto_failover: b.auto_failover,
         plan: b.plan,
+        hosts: b.hosts,
         locale: b.locale,
         settings: b.settings,
         allow_list: entries(b.allow_list)?,
@@ -133,7 +134,9 @@ async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Que
         let backups = create::plan_backups(&s.app, &c.project, &p, &new).await?;
         let fitting = create::for_new(&s.app, &p, &new).await?;
         let assumed = settings::assumed_units(&s.app, &p.engine, &new.settings).await?;
-        let would = Would::of::<create_cluster::CreateCluster>(summary).warning(p.warnings).warning(assumed);
+        let would = Would::of::<create_cluster::CreateCluster>(summary).warning(p.warnings.clone()).warning(assumed);
+        let hosts = create::hosts(&s.app, &c.project, &p, &new).await?.names;
+        let would = if s.app.agent.is_alone() { would } else { would.also(format!("hosts of the nodes: {}", hosts.join(", "))) };
         let would = backups.into_iter().fold(would, Would::also);
         let sentence = |r: mainstay_model::engine::RecommendedSetting| format!("{}={}: {}", r.name, r.value, r.reason);
         return fitting.into_iter().fold(would, |would, r| would.also(sentence(r))).planned(&s).await;

@@ -13,6 +13,7 @@ pub mod engines;
 pub mod events;
 pub mod extensions;
 pub mod groups;
+pub mod hosts;
 pub mod log;
 pub mod me;
 pub mod members;
@@ -62,6 +63,7 @@ pub fn all() -> Vec<Noun> {
         staging::routes(),
         log::routes(),
         nodes::routes(),
+        hosts::routes(),
         metrics::routes(),
         disks::routes(),
         terminal::routes(),

@@ -22,7 +22,7 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     ops::{
-        add_node,
+        add_node, move_node,
         promote::{self, forced},
         remove_node,
         start_stop::restart_node,
@@ -40,7 +40,7 @@ pub fn routes() -> Noun {
     let verb = |path, id, summary, need| Endpoint::new(Post, path, id, summary, need).operation().dry().guarded();
     Noun::new("nodes")
         .route(Endpoint::new(Get, "/clusters/{id}/nodes", "listNodes", "List nodes", VIEWER).list::<dto::Node>(), list)
-        .route(verb("/clusters/{id}/nodes", "addNode", "Add a node", ADMIN), add)
+        .route(verb("/clusters/{id}/nodes", "addNode", "Add a node", ADMIN).body::<dto::PlaceNode>(), add)
         .route(Endpoint::new(Get, "/clusters/{id}/nodes/{node}", "showNode", "Show a node", VIEWER).reply::<dto::Node>(), show)
         .route(
             Endpoint::new(Delete, "/clusters/{id}/nodes/{node}", "removeNode", "Remove a node", ADMIN)
@@ -54,6 +54,7 @@ pub fn routes() -> Noun {
             verb("/clusters/{id}/nodes/{node}/promote", "promoteNode", "Promote a replica to primary", ADMIN).body::<dto::PromoteNode>(),
             promote,
         )
+        .route(verb("/clusters/{id}/nodes/{node}/move", "moveNode", "Move a node to another host", ADMIN).body::<dto::PlaceNode>(), move_to)
         .route(verb("/clusters/{id}/nodes/{node}/reboot", "rebootNode", "Restart a node", OPERATOR).body::<dto::Confirm>(), reboot)
         .route(
             Endpoint::new(Get, "/clusters/{id}/nodes/{node}/logs", "showLogs", "Show the log of a node", VIEWER)
@@ -104,17 +105,49 @@ async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id
     Ok(with_etag(&tag, Json(views::node(view, &host(&s).await))))
 }
 
-async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query, headers: HeaderMap) -> Answer {
+async fn add(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+    headers: HeaderMap,
+    Body(b): Body<dto::PlaceNode>,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     still(&headers, &[&tag(&cluster)])?;
     if q.is_true("dry_run") {
-        running(&cluster)?;
+        let placed = nodes::plan_add(&s.app, &cluster, b.host.as_deref()).await?;
         let kind = if cluster.is_multi_primary() { "node that accepts writes" } else { "replica" };
         let would = Would::of::<add_node::AddNode>(format!("a {kind} is added to {}", cluster.name));
-        return would.locking(cluster.id.as_str()).planned(&s).await;
+        let would = if s.app.agent.is_alone() { would } else { would.also(format!("it runs on host {}", placed.names.join(", "))) };
+        return would.warning(placed.warnings).locking(cluster.id.as_str()).planned(&s).await;
     }
-    let (node, operation) = nodes::add(&s.app, &c.actor, &cluster).await?;
+    let (node, operation) = nodes::add_on(&s.app, &c.actor, &cluster, b.host.as_deref()).await?;
     accepted(&s, &operation, Some(("node", node.as_str()))).await
+}
+
+async fn move_to(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path((id, node)): Named,
+    q: Query,
+    headers: HeaderMap,
+    Body(b): Body<dto::PlaceNode>,
+) -> Answer {
+    let (cluster, topology) = seen(&s, &c, &id, &node, &headers).await?;
+    let (node, to) = (nodes::find(&topology, &node)?, b.host.as_deref());
+    let names = std::slice::from_ref(&node.name);
+    if q.is_true("dry_run") {
+        let placed = nodes::plan_move(&s.app, &topology, names, to).await?;
+        let would =
+            Would::of::<move_node::MoveNode>(format!("{} is replaced by a new node on host {}", node.name, placed.names.join(", ")));
+        let would = match topology.is_primary(node) {
+            true => would.also("it is the primary, so open connections are closed when the new node is promoted"),
+            false => would.without(&["check", "promote"]),
+        };
+        return would.warning(placed.warnings).locking(cluster.id.as_str()).planned(&s).await;
+    }
+    accepted(&s, &nodes::move_away(&s.app, &c.actor, &cluster, names, to).await?, None).await
 }
 
 /// The cluster and its nodes for a request on `node`. Fails if the node has changed since the caller read it.

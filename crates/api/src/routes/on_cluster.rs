@@ -14,7 +14,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mainstay_control::requests::clusters;
-use mainstay_model::{OperationId, Result, cluster::Cluster};
+use mainstay_model::{OperationId, Result, cluster::Cluster, fleet::Host};
 use mainstay_operations::Operation;
 use serde::Deserialize;
 
@@ -30,9 +30,9 @@ pub(crate) fn tag(c: &Cluster) -> String {
     etag(&(shape, c.protected, c.auto_failover, &c.settings, &c.allow_list))
 }
 
-/// Clusters are also shown if the agent does not respond and the host name is unknown.
-pub(crate) async fn host(s: &Shared) -> String {
-    s.app.description().await.map_or_else(|_| "unknown".into(), |d| d.host_name)
+/// The hosts, to name those of nodes. Clusters are also shown if they cannot be read.
+pub(crate) async fn host(s: &Shared) -> Vec<Host> {
+    mainstay_control::state::hosts::all(&s.app).await.unwrap_or_default()
 }
 
 /// Names and values of the numbers in a plan.

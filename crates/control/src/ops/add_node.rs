@@ -4,11 +4,11 @@ use crate::{
     App,
     app::act,
     ops::placing::{self, Placing},
-    state::{probe, routes, topology::Topology},
+    state::{probe, routes, topology::Topology, tunnels},
 };
 use async_trait::async_trait;
 use mainstay_model::{
-    ClusterId, NodeId, Result,
+    ClusterId, HostId, NodeId, Result,
     cluster::{Mode, SocketAddress},
     node::{Node, NodeStatus},
 };
@@ -21,6 +21,9 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     pub node: NodeId,
+    /// `None` is the first host.
+    #[serde(default)]
+    pub host: Option<HostId>,
     pub default_port: u16,
     pub placing: Placing,
     /// The cluster's previous mode, for an undo.
@@ -111,6 +114,7 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         cluster: s.cluster.clone(),
         name: format!("{}-{number}", cluster.name),
         number,
+        host: s.host.clone(),
         address: s.placing.address_of(&s.node)?,
         phase: Some(NodeStatus::Creating),
         created_at: cx.world.now(),
@@ -131,6 +135,7 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
 async fn prepare(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
+    tunnels::connect(&cx.world, &s.cluster).await?;
     act(cx, PrepareNode { plan }).await.map(drop)
 }
 

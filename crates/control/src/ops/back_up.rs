@@ -281,7 +281,9 @@ fn verdict(s: &State) -> Result<()> {
 
 /// Stops the backup and deletes what it has published.
 async fn undo_capture(cx: &Cx<App>, s: &State) -> Result<()> {
-    act(cx, Cancel { operation: cx.operation.to_string() }).await?;
+    for host in cx.world.agent.answering() {
+        crate::app::act_on(cx, host.as_ref(), Cancel { operation: cx.operation.to_string() }).await?;
+    }
     let backup = backups::get(&cx.world, &s.backup).await?;
     for copy in &backup.copies {
         let stored = s.results.iter().any(|(storage, result)| *storage == copy.storage && result.is_ok());

@@ -11,7 +11,7 @@ use crate::{
         placing::{self, Placing},
         serving,
     },
-    state::{probe, routes, topology::Topology},
+    state::{probe, routes, topology::Topology, tunnels},
 };
 use async_trait::async_trait;
 use mainstay_model::{ClusterId, NodeId, Result};
@@ -108,6 +108,7 @@ pub(crate) async fn record(tx: &mut Tx, s: &State) -> Result<()> {
 }
 
 pub(crate) async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+    tunnels::connect(&cx.world, cluster).await?;
     for plan in Topology::load(&cx.world, cluster).await?.plans()? {
         act(cx, PrepareNode { plan }).await?;
     }

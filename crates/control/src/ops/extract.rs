@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    app::act,
+    app::{act, act_on},
     ops::{drill::temporary_node, submit::label},
     state::{backups, topology::Topology, wal_archive},
 };
@@ -12,7 +12,7 @@ use mainstay_drivers::{
     engine::NodePlan,
     extract::{Copied, Part, Placing},
 };
-use mainstay_model::{BackupId, ClusterId, NodeId, Result, StorageId, Time};
+use mainstay_model::{BackupId, ClusterId, HostId, NodeId, Result, StorageId, Time};
 use mainstay_operations::{Cx, Lock, Operation, Step, Undo, unknown_step};
 use mainstay_rpc::verbs::{CopyPart, PlacePart, PrepareNode, RemoveNode, RestoreBeside};
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,9 @@ pub struct State {
     pub until: Option<Time>,
     /// The temporary node.
     pub node: NodeId,
+    /// Where that runs: beside the primary of the target.
+    #[serde(default)]
+    pub host: Option<HostId>,
     /// The cluster that gets the copy.
     pub target: ClusterId,
     pub part: Part,
@@ -56,7 +59,7 @@ impl Operation for Extract {
         match step {
             "restore" => restore(cx, s).await,
             "copy" => copy(cx, s).await,
-            "remove" => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
+            "remove" => remove(cx, s).await,
             "publish" => place(cx, s, Placing::Publish).await,
             "finish" => place(cx, s, Placing::Finish).await,
             _ => Err(unknown_step(Self::KIND, step)),
@@ -65,7 +68,7 @@ impl Operation for Extract {
 
     async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "restore" => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
+            "restore" => remove(cx, s).await,
             "copy" => place(cx, s, Placing::Withdraw).await,
             _ => Err(unknown_step(Self::KIND, step)),
         }
@@ -80,9 +83,14 @@ async fn restore(cx: &Cx<App>, s: &State) -> Result<()> {
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
     let plan = temporary(cx, s).await?;
-    act(cx, PrepareNode { plan: plan.clone() }).await?;
+    act_on(cx, s.host.as_ref(), PrepareNode { plan: plan.clone() }).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
-    act(cx, RestoreBeside { plan, repository, snapshot, label: label("extract", &cx.operation), drill: None, replay }).await.map(drop)
+    let restore = RestoreBeside { plan, repository, snapshot, label: label("extract", &cx.operation), drill: None, replay };
+    act_on(cx, s.host.as_ref(), restore).await.map(drop)
+}
+
+async fn remove(cx: &Cx<App>, s: &State) -> Result<()> {
+    act_on(cx, s.host.as_ref(), RemoveNode { node: s.node.clone() }).await.map(drop)
 }
 
 /// A node without an address. It has the accounts of the target, so that owners have the same names on both sides.

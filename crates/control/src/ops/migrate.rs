@@ -6,7 +6,7 @@
 
 use crate::{
     App,
-    app::act,
+    app::{act, act_on},
     ops::{child_backup, serving},
     plan::migration,
     state::{
@@ -154,7 +154,7 @@ impl Operation for Migrate {
                 Ok(())
             }
             "clean_source" => clean(cx, s, &topology).await,
-            "drop_dump" => act(cx, DropDump { cluster: s.cluster.clone() }).await.map(drop),
+            "drop_dump" => drop_dump(cx, s).await,
             "back_up" => {
                 child_backup::of_new_data(cx, &s.cluster, "after the migration".into(), &mut s.notes).await;
                 Ok(())
@@ -178,7 +178,7 @@ impl Operation for Migrate {
         let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
         match step {
             "close_endpoint" => {
-                act(cx, DropDump { cluster: s.cluster.clone() }).await?;
+                drop_dump(cx, s).await?;
                 routes::lead_by_role(cx, &s.cluster).await
             }
             "follow" => {
@@ -342,4 +342,9 @@ async fn clean(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
         }
         tries += 1;
     }
+}
+
+async fn drop_dump(cx: &Cx<App>, s: &State) -> Result<()> {
+    let host = crate::state::hosts::of_primary(&cx.world, &s.cluster).await?;
+    act_on(cx, host.as_ref(), DropDump { cluster: s.cluster.clone() }).await.map(drop)
 }

@@ -15,6 +15,7 @@ pub mod extract;
 pub mod members;
 pub mod migrate;
 pub mod move_endpoint;
+pub mod move_node;
 pub mod notices;
 pub mod open_backup;
 pub mod placing;
@@ -70,6 +71,7 @@ pub fn registry() -> Registry<App> {
         .with(forced::ForcePromote)
         .with(migrate::Migrate)
         .with(move_endpoint::MoveEndpoint)
+        .with(move_node::MoveNode)
         .with(open_backup::OpenBackup)
         .with(promote::Promote)
         .with(purge::PurgeCluster)

@@ -1,7 +1,7 @@
 //! Assigns addresses to new nodes and endpoints: numbers from the store, free ports from the agent. They are recorded
 //! before anything listens.
 
-use crate::{App, app::act};
+use crate::{App, app::act_on};
 use mainstay_model::{
     ClusterId, Error, NodeId, Result,
     cluster::{Cluster, SocketAddress},
@@ -102,12 +102,21 @@ async fn find_port(
     taken: &[SocketAddress],
 ) -> Result<()> {
     let ip: IpAddr = address.host.parse().map_err(|_| Error::internal("an address is not readable"))?;
+    // Every host may have to listen on the address of a node.
+    let hosts = if node.is_some() { cx.world.agent.answering() } else { vec![None] };
     loop {
-        let found = act(cx, FindPort { address: ip, port: address.port, node: node.clone(), cluster: cluster.clone() }).await?;
-        if let Some(holder) = found.holder.filter(|_| found.port != address.port) {
-            tracing::warn!("{address} is in use by {holder}; port {} is used instead", found.port);
+        let wished = address.port;
+        for host in &hosts {
+            let verb = FindPort { address: ip, port: address.port, node: node.clone(), cluster: cluster.clone() };
+            let found = act_on(cx, host.as_ref(), verb).await?;
+            if let Some(holder) = found.holder.filter(|_| found.port != address.port) {
+                tracing::warn!("{address} is in use by {holder}; port {} is used instead", found.port);
+            }
+            address.port = found.port;
         }
-        address.port = found.port;
+        if hosts.len() > 1 && address.port != wished {
+            continue;
+        }
         if !taken.contains(address) {
             return Ok(());
         }

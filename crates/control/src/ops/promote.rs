@@ -20,7 +20,10 @@ use crate::{
     },
 };
 use async_trait::async_trait;
-use mainstay_model::{BackupId, ClusterId, NodeId, Result, Time, node::Position};
+use mainstay_model::{
+    BackupId, ClusterId, Error, NodeId, Result, Time,
+    node::{EngineState, Node, Position},
+};
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{Promote as PromoteVerb, ResumeWrites, StopWrites, WaitFor};
 use mainstay_store as store;
@@ -131,9 +134,17 @@ impl Operation for Promote {
 
 async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
-    may_promote(&cx.world, &topology, &s.node).await?;
+    is_ready_for(&cx.world, &topology, &s.node).await?;
     s.emptied = damage::emptied(&unlogged::unlogged(&cx.world, &topology).await);
     Ok(())
+}
+
+/// As [`may_promote`], for a step: it is tried again while the agent of another host does not answer, as when it restarts.
+pub(crate) async fn is_ready_for(app: &App, topology: &Topology, node: &NodeId) -> Result<()> {
+    let checked = may_promote(app, topology, node).await.map(drop);
+    let unknown = topology.primary_first().find(|n| n.host.is_some() && app.observed(&n.id).state == EngineState::Unknown);
+    let why = |n: &Node| format!("the state of {} is unknown: {}", n.name, app.observed(&n.id).detail.unwrap_or_default());
+    unknown.map_or(checked, |n| Err(Error::unavailable("node_unknown", why(n))))
 }
 
 /// Checks whether the node can be promoted, and returns how many bytes it lags behind. Also called before the
@@ -163,7 +174,7 @@ async fn stop_writes(cx: &Cx<App>, s: &mut State) -> Result<()> {
 
 async fn wait_for_position(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
-    let position = s.position.clone().ok_or_else(|| mainstay_model::Error::internal("no position was recorded"))?;
+    let position = s.position.clone().ok_or_else(|| Error::internal("no position was recorded"))?;
     let plan = topology.plan_of(&s.node)?;
     act(cx, WaitFor { plan, position, timeout_ms: cx.world.options.catch_up_ms }).await.map(drop)
 }

@@ -12,7 +12,7 @@ use mainstay_model::{
     node::{Node, NodeStatus},
 };
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::{DropBeside, JoinNode, StartNode, StopNode, SwapBack, SwapData};
+use mainstay_rpc::verbs::{DropBeside, JoinNode, ReclaimNode, StartNode, StopNode, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -110,6 +110,7 @@ impl Operation for ResyncNode {
 async fn put_aside(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
+    act(cx, ReclaimNode { plan: plan.clone() }).await?;
     act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) }).await.map(drop)
 }
 

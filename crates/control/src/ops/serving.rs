@@ -49,7 +49,8 @@ pub async fn start_restored(cx: &Cx<App>, plan: NodePlan) -> Result<()> {
     act(cx, EnsureAccounts { plan }).await.map(drop)
 }
 
-/// Waits until every node of the cluster runs in its role, except fenced ones. An error names those that do not.
+/// Waits until every node of the cluster runs in its role, except fenced ones and replicas whose host does not answer. An error
+/// names those that do not.
 pub async fn wait_running(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     let deadline = tokio::time::Instant::now() + SETTLE;
     let mut pause = Duration::from_millis(10);
@@ -72,7 +73,8 @@ async fn not_running(cx: &Cx<App>, cluster: &ClusterId) -> Result<Vec<String>> {
     let looks = probe::look(&cx.world, &topology).await?;
     let now = cx.world.now();
     let mut missing = Vec::new();
-    for (node, seen) in topology.nodes.iter().zip(&looks).filter(|(n, _)| !n.is_fenced()) {
+    let counts = |n: &Node| !n.is_fenced() && (topology.is_primary(n) || !cx.world.agent.is_silent(n.host.as_ref()));
+    for (node, seen) in topology.nodes.iter().zip(&looks).filter(|(n, _)| counts(n)) {
         let (status, why) = status::node_status(node, topology.cluster.role_of(&node.id), Wanted::Running, seen, now);
         if status != NodeStatus::Running {
             missing.push(format!("{} ({})", node.name, why.unwrap_or_else(|| format!("{status:?}").to_lowercase())));

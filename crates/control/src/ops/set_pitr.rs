@@ -3,7 +3,6 @@
 
 use crate::{
     App,
-    app::act,
     ops::child_backup,
     state::{archive_wal, backups, topology::Topology, wal_archive},
 };
@@ -14,7 +13,6 @@ use mainstay_model::{
     log::{Archive, Keeping},
 };
 use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::ReleaseLog;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -110,7 +108,7 @@ async fn apply(cx: &Cx<App>, s: &State, on: bool) -> Result<()> {
     if s.keeping.is_none() && s.before.is_none() {
         return Ok(());
     }
-    act(cx, ReleaseLog { cluster: s.cluster.clone(), nodes: topology.plans()? }).await.map(drop)
+    archive_wal::release(&cx.world, &s.cluster, topology.plans()?).await
 }
 
 /// Makes the base backup if point-in-time recovery was just enabled. Storages that are added later get theirs from the

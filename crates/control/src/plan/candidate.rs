@@ -186,6 +186,7 @@ mod tests {
         use EngineState::*;
         use NodeRole::*;
         let node = |phase| Node {
+            host: None,
             id: mainstay_model::NodeId::new(),
             cluster: mainstay_model::ClusterId::new(),
             name: "abc-2".into(),

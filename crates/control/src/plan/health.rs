@@ -8,6 +8,7 @@ use mainstay_model::{
     ClusterId, ProjectId, Time,
     alert::{Alert, AlertKind, Condition},
     cluster::{Cluster, Wanted},
+    fleet::Host,
     node::{EngineState, Node, NodeRole, NodeStatus, Observed},
 };
 use mainstay_operations::View;
@@ -49,6 +50,35 @@ pub fn nodes_down(clusters: &[ClusterHealth], open: &[Alert], pending: &mut Pend
         }
     }
     all
+}
+
+/// One alert for `project`, which is for what concerns the whole installation, and for each one with nodes on the host.
+pub fn host_unreachable(
+    host: &Host,
+    is_silent: Option<bool>,
+    clusters: &[ClusterHealth],
+    project: &ProjectId,
+    (open, pending, now): (&[Alert], &mut Pending, Time),
+) -> Vec<Condition> {
+    let there: Vec<&Cluster> = clusters.iter().filter(|c| c.nodes.iter().any(|n| n.node.host == host.key())).map(|c| &c.cluster).collect();
+    let projects: std::collections::BTreeSet<&ProjectId> = there.iter().map(|c| &c.project).chain([project]).collect();
+    let one = |project: &ProjectId| {
+        let (kind, object) = (AlertKind::HostUnreachable, format!("{project}:{}", host.id));
+        let raised = open.iter().find(|a| a.condition.is(kind, &object)).map(|a| a.raised_at);
+        pending.lasts((kind, &object), is_silent, Delays { raise: 15.0, pause: 10.0, clear: 10.0 }, raised, now)?;
+        Some(Condition {
+            project: project.clone(),
+            kind,
+            object_kind: "host".into(),
+            object,
+            object_name: host.name.clone(),
+            cluster: None,
+            cluster_name: None,
+            clusters: there.iter().filter(|c| &c.project == project).map(|c| c.id.clone()).collect(),
+            sentence: format!("host {0} does not answer, so the state of its nodes is unknown; see `mainstay host show {0}`", host.name),
+        })
+    };
+    projects.into_iter().filter_map(one).collect()
 }
 
 /// Whether the node is down (`None` if unknown), for how many seconds that is normal, and the reason.

@@ -172,7 +172,16 @@ mod tests {
 
     fn node() -> Node {
         let address = SocketAddress { host: "127.0.0.1".into(), port: 1 };
-        Node { id: NodeId::new(), cluster: ClusterId::new(), name: "abc-1".into(), number: 1, address, phase: None, created_at: Time(0) }
+        Node {
+            id: NodeId::new(),
+            cluster: ClusterId::new(),
+            name: "abc-1".into(),
+            number: 1,
+            host: None,
+            address,
+            phase: None,
+            created_at: Time(0),
+        }
     }
 
     fn seen(state: EngineState, role: NodeRole, link: Option<bool>, lag: Option<u64>) -> Observed {

@@ -15,7 +15,7 @@ use mainstay_rpc::verbs::{self, Disk, GiveReserve, KeepReserve};
 use mainstay_store::{self as store, storages::StorageRow};
 use std::path::PathBuf;
 
-/// Asks the agent for all disks.
+/// Asks the agents for all disks. Those of other hosts are named `host:path`.
 pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
     let (clusters, nodes, storages, thresholds) = {
         let mut conn = app.store.read().await?;
@@ -28,7 +28,11 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
     };
     let places: Vec<(PathBuf, StorageRow)> = storages.into_iter().filter_map(|row| Some((directory(&row)?, row))).collect();
     let now = app.now();
-    let found = app.agent.look(&verbs::Disks { places: places.iter().map(|(path, _)| path.clone()).collect() }).await?;
+    let mut found = app.agent.look(&verbs::Disks { places: places.iter().map(|(path, _)| path.clone()).collect() }).await?;
+    for known in app.agent.others() {
+        let there = app.agent.on(Some(&known.host.id)).look(&verbs::Disks { places: vec![] }).await.unwrap_or_default();
+        found.extend(there.into_iter().map(|disk| Disk { path: format!("{}:{}", known.host.name, disk.path.display()).into(), ..disk }));
+    }
     app.disks.note(found, now);
     let tenants = |disk: &Disk| {
         let mut all = vec![];
@@ -72,10 +76,18 @@ pub async fn of_project(app: &App, project: &ProjectId) -> Result<Vec<(DiskUsage
 
 /// Reserves disk space, if there is plenty and none is reserved yet.
 pub(crate) async fn keep_reserve(app: &App) -> Result<()> {
+    for known in app.agent.others() {
+        // One that does not answer has an alert of its own.
+        let _ = app.agent.on(Some(&known.host.id)).look(&KeepReserve {}).await;
+    }
     app.agent.look(&KeepReserve {}).await.map(drop)
 }
 
-/// Releases this many bytes of the reserved space, or all of it. Returns how many were released.
+/// Releases this many bytes of the first host's reserved space, or all of it on every host. Returns how many were released.
 pub async fn release(app: &App, bytes: Option<u64>) -> Result<u64> {
-    app.agent.look(&GiveReserve { bytes }).await.map(|given| given.bytes)
+    let mut released = 0;
+    for host in if bytes.is_some() { vec![None] } else { app.agent.answering() } {
+        released += app.agent.on(host.as_ref()).look(&GiveReserve { bytes }).await?.bytes;
+    }
+    Ok(released)
 }

@@ -134,7 +134,8 @@ pub async fn store_dump(app: &App, cluster: &Cluster, offset: u64, data: Vec<u8>
         let why = format!("operation {} is running on cluster {}; upload the dump when it has ended", holder.id, cluster.name);
         return Err(Error::conflict("operation_in_progress", why));
     }
-    app.agent.look(&StoreDump { cluster: cluster.id.clone(), offset, data }).await.map(drop)
+    let host = crate::state::hosts::of_primary(app, &cluster.id).await?;
+    app.agent.on(host.as_ref()).look(&StoreDump { cluster: cluster.id.clone(), offset, data }).await.map(drop)
 }
 
 /// The source with the address that is connected to from now on.

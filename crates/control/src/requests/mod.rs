@@ -12,6 +12,7 @@ pub mod drills;
 pub mod engines;
 pub mod extensions;
 pub mod groups;
+pub mod hosts;
 pub mod impact;
 pub mod measures;
 pub mod migrations;

@@ -3,18 +3,21 @@
 use crate::{
     Actor, App, app,
     ops::{
-        add_node,
+        add_node, move_node,
         promote::{self, forced},
         remove_node, resync,
         start_stop::restart_node,
     },
-    plan::candidate::{self, Loss},
+    plan::{
+        candidate::{self, Loss},
+        placement::Placement,
+    },
     requests::{
         self,
         clusters::NodeView,
         submit::{submit, submit_to},
     },
-    state::{self, engines, members, probe, topology::Topology},
+    state::{self, engines, members, placement, probe, topology::Topology},
 };
 use mainstay_model::{Error, NodeId, OperationId, Result, cluster::Cluster, error::shown, node::Node};
 use mainstay_rpc::verbs::{NodeLogs, NodeUsage, NodeUsageReply};
@@ -66,7 +69,17 @@ pub async fn show(app: &App, cluster: &Cluster, id_or_name: &str) -> Result<Node
 }
 
 pub async fn add(app: &App, by: &Actor, cluster: &Cluster) -> Result<(NodeId, OperationId)> {
+    add_on(app, by, cluster, None).await
+}
+
+/// Where a new node would be.
+pub async fn plan_add(app: &App, cluster: &Cluster, host: Option<&str>) -> Result<Placement> {
     state::clusters::running(cluster)?;
+    placement::choose(app, cluster, 1, &Vec::from_iter(host.map(String::from)), None).await
+}
+
+pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, host: Option<&str>) -> Result<(NodeId, OperationId)> {
+    let host = plan_add(app, cluster, host).await?.hosts.remove(0);
     let topology = Topology::load(app, &cluster.id).await?;
     if topology.nodes.len() as u32 > state::clusters::MAX_REPLICAS {
         return Err(Error::conflict("too_many_nodes", format!("a cluster can have at most {} replicas", state::clusters::MAX_REPLICAS)));
@@ -76,12 +89,40 @@ pub async fn add(app: &App, by: &Actor, cluster: &Cluster) -> Result<(NodeId, Op
     let state = add_node::State {
         cluster: cluster.id.clone(),
         node: node.clone(),
+        host,
         default_port: entry.default_port,
         placing: Default::default(),
         mode_before: cluster.mode,
         had_read_only: cluster.read_only.is_some(),
     };
     Ok((node, submit::<add_node::AddNode>(app, by, cluster, &state).await?))
+}
+
+/// Where these nodes, which are on one host, would go.
+pub async fn plan_move(app: &App, topology: &Topology, nodes: &[String], to: Option<&str>) -> Result<Placement> {
+    let cluster = &topology.cluster;
+    state::clusters::running(cluster)?;
+    if cluster.is_multi_primary() {
+        let why = format!("{} has several primaries, which must be on one host; restore a backup to a new cluster instead", cluster.name);
+        return Err(Error::conflict("multi_primary", why));
+    }
+    topology.nodes.iter().try_for_each(|node| app.agent.agent(node.host.as_ref()).map(drop))?;
+    let leaving = nodes.first().map(|name| find(topology, name)).transpose()?;
+    placement::choose(app, cluster, nodes.len(), &Vec::from_iter(to.map(String::from)), leaving).await
+}
+
+pub async fn move_away(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], to: Option<&str>) -> Result<OperationId> {
+    let topology = Topology::load(app, &cluster.id).await?;
+    let one = |(name, to): (&String, _)| Ok(move_node::Move { old: find(&topology, name)?.id.clone(), new: NodeId::new(), to });
+    let state = move_node::State {
+        cluster: cluster.id.clone(),
+        moves: nodes.iter().zip(plan_move(app, &topology, nodes, to).await?.hosts).map(one).collect::<Result<_>>()?,
+        primary: topology.primary()?.id.clone(),
+        mode: cluster.mode,
+        had_read_only: cluster.read_only.is_some(),
+        default_port: engines::get(app, &cluster.engine).await?.default_port,
+    };
+    submit::<move_node::MoveNode>(app, by, cluster, &state).await
 }
 
 /// The node, if the cluster can do without it. Of several primaries, one may have to go before the others can start.
@@ -103,6 +144,7 @@ pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Res
 pub async fn remove(app: &App, by: &Actor, cluster: &Cluster, node: &str, confirm: Option<&str>) -> Result<OperationId> {
     let topology = Topology::load(app, &cluster.id).await?;
     let node = removable(app, &topology, node).await?;
+    app.agent.agent(node.host.as_ref())?;
     app::confirmed(confirm, &node.name)?;
     let state = remove_node::State { cluster: cluster.id.clone(), node: node.id.clone(), peer: topology.peer(node)? };
     submit_to::<remove_node::RemoveNode>(app, by, cluster, &state, members::instead_of(app, &topology, &node.id)).await
@@ -120,7 +162,8 @@ pub enum Promotion {
 pub async fn promotion(app: &App, topology: &Topology, node: &Node, allow_data_loss: bool) -> Result<Promotion> {
     members::refuse_promotion(&topology.cluster)?;
     match promote::may_promote(app, topology, &node.id).await {
-        Ok(lag) => Ok(Promotion::Planned(lag)),
+        // All nodes have to follow the new primary.
+        Ok(lag) => topology.replicas().try_for_each(|n| app.agent.agent(n.host.as_ref()).map(drop)).map(|()| Promotion::Planned(lag)),
         Err(e) if allow_data_loss && candidate::is_about_loss(&e) => {
             forced::may_force(app, topology, &node.id).await.map(Promotion::Forced)
         }

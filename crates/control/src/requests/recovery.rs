@@ -126,7 +126,7 @@ async fn submit(
 ) -> Result<(Restore, OperationId)> {
     let mut cluster = clusters::cluster_row(app, project, &deployment);
     cluster.phase_reason = Some("being recovered from a backup storage".into());
-    let nodes = clusters::node_rows(app, &mut cluster, 1);
+    let nodes = clusters::node_rows(app, &mut cluster, 1, &[]).await?;
     let accounts = clusters::new_accounts(app, &cluster).await?;
     let row = restores::begun(app, source.backup, &cluster, false);
     let ids = (cluster.id.clone(), nodes[0].id.clone());

@@ -89,7 +89,7 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
     // Its backups are of data that was changed already.
     cluster.setup.copy = None;
     (cluster.setup.previous_version, cluster.setup.planned_upgrade) = (None, None);
-    let nodes = clusters::node_rows(app, &mut cluster, count);
+    let nodes = clusters::node_rows(app, &mut cluster, count, &[]).await?;
     let restore = restores::begun(app, &backup.id, &cluster, false);
     let create = create_cluster::State {
         cluster: cluster.id.clone(),

@@ -169,7 +169,7 @@ async fn prepare_new(app: &App, by: &Actor, project: &ProjectId, planned: Planne
         cluster.allow_list = origin.allow_list;
         cluster.setup = Setup { refused: None, previous_version: None, planned_upgrade: None, copy: None, ..origin.setup };
     }
-    let nodes = state::clusters::node_rows(app, &mut cluster, 1);
+    let nodes = state::clusters::node_rows(app, &mut cluster, 1, &[]).await?;
     let accounts = state::clusters::new_accounts(app, &cluster).await?;
     let row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &cluster, false) };
     let node = nodes[0].id.clone();

@@ -64,7 +64,7 @@ pub async fn open(app: &App, by: &Actor, cluster: &Cluster, node: &str, Use { as
     let plan = topology.plan(&node)?;
     let mut said = app.agent.chunks(&OpenConsole { plan, console: seat.id.clone(), asks, full }).await?;
     let ConsoleSaid::Opened(opened) = next(&mut said).await?.ok_or_else(silent)? else { return Err(silent()) };
-    let line = Line { agent: app.agent.clone(), console: seat.id.clone() };
+    let line = Line { agent: app.agent.agent(node.host.as_ref())?, console: seat.id.clone() };
     Ok(Terminal { opened, said, line, _seat: seat })
 }
 

@@ -77,11 +77,14 @@ fn nowhere(port: u16) -> SocketAddress {
     SocketAddress { host: String::new(), port }
 }
 
-/// The first node is the primary.
-pub(crate) fn node_rows(app: &App, cluster: &mut Cluster, count: u32) -> Vec<Node> {
+/// The first node is the primary. `hosts` are names, or none to have them chosen.
+pub(crate) async fn node_rows(app: &App, cluster: &mut Cluster, count: u32, hosts: &[String]) -> Result<Vec<Node>> {
     let first = cluster.next_node;
-    let nodes: Vec<Node> = (0..i64::from(count))
-        .map(|i| Node {
+    let hosts = crate::state::placement::choose(app, cluster, count as usize, hosts, None).await?.hosts;
+    let nodes: Vec<Node> = (0..)
+        .zip(hosts)
+        .map(|(i, host)| Node {
+            host,
             id: NodeId::new(),
             cluster: cluster.id.clone(),
             name: format!("{}-{}", cluster.name, first + i),
@@ -93,7 +96,7 @@ pub(crate) fn node_rows(app: &App, cluster: &mut Cluster, count: u32) -> Vec<Nod
         .collect();
     cluster.next_node += i64::from(count);
     cluster.primary = nodes.first().map(|n| n.id.clone());
-    nodes
+    Ok(nodes)
 }
 
 pub(crate) async fn new_accounts(app: &App, cluster: &Cluster) -> Result<Accounts> {

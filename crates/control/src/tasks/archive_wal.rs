@@ -20,7 +20,7 @@ use mainstay_model::{
     log::{Archive, Keeping, Line, Outdated, Part, Reached, Trouble},
 };
 use mainstay_operations::{Filter, Operation};
-use mainstay_rpc::verbs::{KeptLog, ReleaseLog, StoreLog};
+use mainstay_rpc::verbs::{KeptLog, StoreLog};
 use mainstay_store as store;
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -99,7 +99,7 @@ async fn release(app: &App, cluster: &Cluster) -> Result<()> {
 
 /// Stops archiving. The existing parts expire with their backups.
 async fn forget(app: &App, id: &ClusterId, nodes: Vec<mainstay_drivers::engine::NodePlan>) -> Result<()> {
-    app.agent.look(&ReleaseLog { cluster: id.clone(), nodes }).await?;
+    archive_wal::release(app, id, nodes).await?;
     let mut tx = app.store.begin_write().await?;
     // If it was enabled again in the meantime, the archive has a new line.
     if store::clusters::get(&mut tx, id).await.optional()?.is_none_or(|c| c.log.is_none()) {
@@ -190,7 +190,8 @@ async fn store_one(app: &App, cluster: &Cluster, line: &Line, storage: &StorageI
     let removed = garbage.clone();
     let garbage = garbage.into_iter().map(|g| g.snapshot).collect();
     let verb = StoreLog { plan, line: line.id.clone(), repository, label, from, to, until: reached.at, garbage };
-    let stored = app.agent.look(&verb).await?;
+    let host = store::log::archive(&mut *app.store.read().await?, &cluster.id).await?.and_then(|archive| archive.host);
+    let stored = app.agent.on(host.as_ref()).look(&verb).await?;
     // Parts that could not be deleted are tried again with the next part.
     let (removed, stays) = stored.garbage.clone().map_or((vec![], None), |done| (removed, done.stays));
     let part = archive_wal::part(app, cluster, line, storage, &pending, stored);

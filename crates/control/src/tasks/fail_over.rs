@@ -6,7 +6,7 @@ use crate::{
     app::outages,
     ops::{promote::forced, start_stop::start, submit},
     plan::failover::{Candidate, Decision, Facts, Outage, decide},
-    state::{alerts, clusters, members, probe, topology::Topology},
+    state::{alerts, clusters, hosts, members, probe, topology::Topology},
 };
 use mainstay_model::{
     Error, Kind, NodeId, Result,
@@ -15,7 +15,6 @@ use mainstay_model::{
     node::{EngineState, Node},
 };
 use mainstay_operations::Lock;
-use mainstay_rpc::verbs::Measure;
 use mainstay_store as store;
 
 /// What the alerts say about a cluster's primary.
@@ -67,6 +66,10 @@ async fn check_cluster(app: &App, cluster: &Cluster) -> Result<Told> {
         return send_past(app, &topology, primary).await.map(|()| Told::Nothing);
     }
     let seen = app.observed(primary);
+    // Where its host does not answer, it may have started again and take writes.
+    if seen.state == EngineState::Unknown && topology.primary()?.host.is_some() {
+        return Ok(Told::AsBefore);
+    }
     let facts = facts(app, &topology, app.outages.note(primary, &seen, app.now())).await?;
     match decide(&facts) {
         Decision::Wait if seen.state == EngineState::Ready => Ok(Told::Nothing),
@@ -99,8 +102,7 @@ async fn send_past(app: &App, topology: &Topology, failed: &NodeId) -> Result<()
 
 async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<Facts<'a>> {
     let (cluster, primary) = (&topology.cluster, topology.primary()?);
-    let nodes = topology.replicas().map(|n| n.id.clone()).collect();
-    let measured = app.agent.look(&Measure { nodes }).await?.nodes;
+    let measured = hosts::measure(app, topology.replicas().collect()).await?.nodes;
     let candidate = |node: &'a Node| Candidate {
         node,
         seen: app.observed(&node.id),

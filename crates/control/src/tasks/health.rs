@@ -37,7 +37,7 @@ async fn check(app: &App) -> Result<()> {
     let mut holding = disk::conditions(&found, |kind, object| open.iter().any(|a| a.condition.is(kind, object)));
     holding.extend(stuck(app).await?);
     holding.extend(lasting(app, &clusters, &open).await?);
-    let kinds = [&health::KINDS[..], &disk::KINDS, &usage::KINDS, &[AlertKind::CertificateExpiring]].concat();
+    let kinds = [&health::KINDS[..], &disk::KINDS, &usage::KINDS, &[AlertKind::CertificateExpiring, AlertKind::HostUnreachable]].concat();
     alerts::settle(app, &kinds, &holding).await?;
     disks::keep_reserve(app).await
 }
@@ -55,6 +55,10 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
     let mut all = health::nodes_down(clusters, open, &mut pending, now);
     all.extend(usage::machine(&held, &machine, app.machine.now(now), open, &mut pending, now));
     all.extend(usage::lagging(&held, open, &mut pending, now));
+    for known in app.agent.others() {
+        let is_silent = (known.seen.silent.is_some() || known.seen.answered_at.is_some()).then_some(known.seen.silent.is_some());
+        all.extend(health::host_unreachable(&known.host, is_silent, clusters, &project, (open, &mut pending, now)));
+    }
     pending.forget(now);
     let days = thresholds.holding(&project, None).value(Threshold::CertificateDays);
     all.extend(app.options.certificate.as_ref().and_then(|c| certificate::expiring(c, &project, days, now)));

@@ -109,7 +109,8 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteStatus>) -> Resu
     let resumed = futures::future::join_all(ended.iter().map(|n| resume(app, n))).await;
     let mut good = true;
     // A cluster with a phase is handled by its operation.
-    if cluster.phase.is_none() {
+    // Nothing can be started on a host that does not answer, and the attempt would be in the way of a promotion.
+    if cluster.phase.is_none() && !topology.primary().is_ok_and(|primary| app.agent.is_silent(primary.host.as_ref())) {
         // A node that was left stopped needs an operation. One that keeps crashing is started again later; an operation
         // could not do more.
         let left = !ended.is_empty() && down(app, &topology).await?.iter().any(|n| app.observed(&n.id).state == EngineState::Stopped);

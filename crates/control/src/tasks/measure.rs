@@ -4,32 +4,33 @@ use crate::{
     App,
     app::measures::Sample,
     plan::metrics::{BUCKET_SECONDS, HOUR, fine_since, hourly, stored_since},
+    state::hosts,
 };
-use mainstay_model::{NodeId, Result, cluster::Wanted};
-use mainstay_rpc::verbs::{Measure, Measured};
+use mainstay_model::{Result, cluster::Wanted, node::Node};
+use mainstay_rpc::verbs::Measured;
 use mainstay_store as store;
 use std::collections::HashSet;
 
 pub async fn all(app: &App) -> Result<()> {
-    let nodes: Vec<NodeId> = {
+    let nodes: Vec<Node> = {
         let mut conn = app.store.read().await?;
         let clusters = store::clusters::all_alive(&mut conn).await?;
         let alive: HashSet<_> = clusters.iter().filter(|c| c.wanted != Wanted::Deleted).map(|c| &c.id).collect();
         let nodes = store::nodes::all(&mut conn).await?;
-        nodes.into_iter().filter(|n| alive.contains(&n.cluster)).map(|n| n.id).collect()
+        nodes.into_iter().filter(|n| alive.contains(&n.cluster)).collect()
     };
-    app.measures.keep_only(&nodes);
+    app.measures.keep_only(&nodes.iter().map(|n| n.id.clone()).collect::<Vec<_>>());
     if !nodes.is_empty() {
         measure(app, nodes).await?;
     }
     record(app).await
 }
 
-async fn measure(app: &App, nodes: Vec<NodeId>) -> Result<()> {
-    let Measured { nodes: measured, host } = app.agent.look(&Measure { nodes: nodes.clone() }).await?;
+async fn measure(app: &App, nodes: Vec<Node>) -> Result<()> {
+    let Measured { nodes: measured, host } = hosts::measure(app, nodes.iter().collect()).await?;
     let now = app.now();
     app.machine.note(now, host);
-    for node in nodes {
+    for Node { id: node, .. } in nodes {
         if let Some(found) = measured.get(node.as_str()) {
             let seen = app.observed(&node);
             app.measures.note(node, Sample::of(now, found, &seen));

@@ -8,6 +8,7 @@ pub mod drill;
 pub mod expire;
 pub mod fail_over;
 pub mod health;
+pub mod hosts;
 pub mod keep_running;
 pub mod lock;
 pub mod measure;
@@ -33,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 pub fn start(app: &Arc<App>, shutdown: &CancellationToken) {
     tokio::spawn(keep_running::run(app.clone(), shutdown.clone()));
     tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { fail_over::all(&app).await }));
+    tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { hosts::all(&app).await }));
     tokio::spawn(expire::run(app.clone(), shutdown.clone()));
     tokio::spawn(deliver::run(app.clone(), shutdown.clone()));
     tokio::spawn(self_backup::run(app.clone(), shutdown.clone()));

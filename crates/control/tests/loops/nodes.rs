@@ -6,6 +6,7 @@ use mainstay_control::{
     App,
     ops::{
         add_node::AddNode,
+        move_node,
         promote::{self, forced},
         remove_node::RemoveNode,
         resync, resync_node,
@@ -14,7 +15,7 @@ use mainstay_control::{
     },
     requests::nodes,
 };
-use mainstay_model::{OperationId, Result, backup::BackupKind};
+use mainstay_model::{NodeId, OperationId, Result, backup::BackupKind};
 use mainstay_operations::{Lock, Operation};
 use mainstay_testkit::{
     World,
@@ -94,6 +95,35 @@ impl Story for Promote {
             return wrong(format!("{primary} leads, with {made} good backups after the promotion: {all:?}"));
         }
         Ok(())
+    }
+}
+
+/// To the same host, as there is only one.
+#[derive(Clone)]
+pub struct Move(pub Shop);
+
+#[async_trait]
+impl Story for Move {
+    fn kind(&self) -> &'static str {
+        move_node::MoveNode::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let shop = topology(app, "shop").await?;
+        let (cluster, primary) = (&shop.cluster, shop.primary()?.id.clone());
+        let moves = vec![move_node::Move { old: primary.clone(), new: NodeId::new(), to: None }];
+        let (mode, default_port) = (cluster.mode, cluster.read_write.port);
+        let state = move_node::State { cluster: cluster.id.clone(), moves, primary, mode, had_read_only: false, default_port };
+        app.runner.submit(submit::submission::<move_node::MoveNode>(&state, Some(submit::subject(cluster)), Lock::Exclusive, "test")?).await
+    }
+    fn leaves(&self) -> Option<BackupKind> {
+        Some(BackupKind::Promotion)
+    }
+    async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
+        let names: Vec<String> = topology(app, "shop").await?.nodes.into_iter().map(|node| node.name).collect();
+        if names == [if succeeded { "shop-2" } else { "shop-1" }] { Ok(()) } else { wrong(format!("the nodes are {names:?}")) }
     }
 }
 

@@ -5,4 +5,5 @@ mod control;
 mod load;
 mod switching;
 mod tls;
+mod tunnels;
 mod world;

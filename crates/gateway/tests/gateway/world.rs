@@ -68,7 +68,16 @@ impl World {
 
     pub fn options(&self, max_sessions: usize) -> Options {
         let dir = self.dir.path();
-        Options { socket: dir.join("run/gateway.sock"), state_file: dir.join("state/routes.json"), max_sessions, tls: self.tls.clone() }
+        Options {
+            socket: dir.join("run/gateway.sock"),
+            state_file: dir.join("state/routes.json"),
+            max_sessions,
+            tunnels: Some(mainstay_gateway::TunnelOptions {
+                file: dir.join("tunnels.json"),
+                identity: mainstay_gateway::Identity::of(dir),
+            }),
+            tls: self.tls.clone(),
+        }
     }
 
     pub async fn start(&mut self, max_sessions: usize) {

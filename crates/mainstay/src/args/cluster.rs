@@ -222,6 +222,9 @@ pub struct Create {
     /// Plan that sets the size of each node; see `mainstay plan list` [default: nodes share all resources of the host]
     #[arg(long, value_name = "PLAN")]
     pub plan: Option<String>,
+    /// Host for all nodes, or one for each, the primary first; may be repeated [default: nodes are spread over hosts and regions]
+    #[arg(long = "host", value_name = "HOST", visible_alias = "hosts")]
+    pub hosts: Vec<String>,
     /// Sort order of text (collation): a language such as de or en-US, "und" for language-neutral, "C" for byte order [default: und]
     #[arg(long, value_name = "LOCALE")]
     pub locale: Option<String>,
@@ -488,7 +491,7 @@ pub struct Allow {
     pub note: String,
 }
 
-fn assignment(text: &str) -> Result<(String, String), String> {
+pub fn assignment(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     let (name, value) = (name.trim(), value.trim());
     if name.is_empty() { Err("the name is missing before the =".into()) } else { Ok((name.into(), value.into())) }

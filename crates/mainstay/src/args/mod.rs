@@ -7,6 +7,7 @@ pub mod cluster;
 pub mod copy;
 pub mod disk;
 pub mod group;
+pub mod host;
 pub mod migration;
 pub mod node;
 pub mod notifier;
@@ -85,6 +86,10 @@ pub enum Command {
     Cluster(cluster::Cluster),
     /// Manage the nodes of a cluster
     Node(node::Node),
+    /// Add, drain and remove the machines that run nodes
+    Host(host::Host),
+    /// Make this machine a host of another Mainstay server
+    Agent(host::Agent),
     /// Create, test and manage backups
     Backup(backup::Backup),
     /// Restore backups
@@ -204,12 +209,13 @@ impl OfCluster {
 }
 
 /// The nouns whose verbs talk to a server.
-const NOUNS: [&str; 21] = [
+const NOUNS: [&str; 22] = [
     "status",
     "engine",
     "plan",
     "cluster",
     "node",
+    "host",
     "backup",
     "restore",
     "migration",
@@ -311,7 +317,7 @@ mod tests {
 
     #[test]
     fn every_noun_is_listed() {
-        let local = ["up", "down", "gateway", "finish", "demo", "openapi", "completions", "man"];
+        let local = ["up", "down", "agent", "gateway", "finish", "demo", "openapi", "completions", "man"];
         let all: Vec<String> = Args::command().get_subcommands().map(|c| c.get_name().to_string()).collect();
         assert!(all.iter().all(|c| local.contains(&c.as_str()) != NOUNS.contains(&c.as_str())), "{all:?}");
     }

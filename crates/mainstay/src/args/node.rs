@@ -15,7 +15,27 @@ pub enum Verb {
     List(Of),
     /// Add a node to a cluster: a replica, or another primary in multi-primary mode
     #[command(after_help = "The mode of a single-node cluster changes to primary-replica.\n\nExample:\n  mainstay node add shop")]
-    Add(Of),
+    Add {
+        #[command(flatten)]
+        of: Of,
+        /// Host for the new node [default: one that has no node of the cluster, in another region if possible]
+        #[arg(long)]
+        host: Option<String>,
+    },
+    /// Move a node to another host
+    #[command(after_help = "\
+A new replica with the next number is added on the other host, then the node is removed. If the node is the primary, the
+new one is promoted first, which closes open connections; no data is lost.
+
+Example:
+  mainstay node move shop shop-2 --host db3")]
+    Move {
+        #[command(flatten)]
+        one: One,
+        /// Host to move the node to [default: one that has no node of the cluster, in another region if possible]
+        #[arg(long, visible_alias = "to")]
+        host: Option<String>,
+    },
     /// Remove a node and its data
     #[command(after_help = "\
 The primary cannot be removed: promote another node first. In multi-primary mode, any node can be removed

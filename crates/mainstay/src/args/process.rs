@@ -15,6 +15,7 @@ Examples:
   mainstay up
   mainstay up --data-dir /srv/mainstay --listen 127.0.0.1:9000
   mainstay up --endpoint-address 10.0.0.5       clients on other machines can connect to the clusters
+  mainstay up --host-address 10.0.0.5           other machines can be added as hosts
   mainstay up --listen 10.0.0.5:8420            HTTPS, with a certificate from Mainstay's own CA
   mainstay up --listen 10.0.0.5:8420 --tls-cert full.pem --tls-key key.pem")]
 pub struct Up {
@@ -29,6 +30,11 @@ pub struct Up {
     /// `mainstay cluster move-endpoint` moves the endpoint of an existing cluster to this address.
     #[arg(long, value_name = "IP")]
     pub endpoint_address: Option<IpAddr>,
+    /// IP address at which other machines reach this one, to add them as hosts; it is remembered
+    ///
+    /// Hosts talk to each other on the ports 8421 and 8424, with mutual TLS. See `mainstay host token`.
+    #[arg(long, value_name = "IP")]
+    pub host_address: Option<IpAddr>,
     /// System user that runs the databases if Mainstay runs as root [default: the user created by the engine's package]
     #[arg(long, value_name = "USER")]
     pub engine_user: Option<String>,

@@ -115,6 +115,7 @@ async fn create(s: &Session, a: Create) -> Outcome {
         replicas: a.replicas,
         auto_failover: a.no_auto_failover.then_some(false),
         plan: a.plan,
+        hosts: crate::input::list(&a.hosts),
         locale: a.locale,
         settings: a.settings.into_iter().collect(),
         allow_list: input::list(&a.allow).into_iter().map(|cidr| AllowListEntry { cidr, note: String::new() }).collect(),

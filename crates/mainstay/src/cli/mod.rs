@@ -18,6 +18,7 @@ mod engine;
 mod extensions;
 mod extract;
 mod group;
+mod host;
 mod kit;
 mod log;
 pub mod man;
@@ -53,6 +54,7 @@ pub async fn run(s: &Session, command: Command) -> Outcome {
         Command::Plan(a) => plans::run(s, a.verb).await,
         Command::Cluster(a) => cluster::run(s, a.verb).await,
         Command::Node(a) => node::run(s, a.verb).await,
+        Command::Host(a) => host::run(s, a.verb).await,
         Command::Backup(a) => backup::run(s, a.verb).await,
         Command::Restore(a) => restore::run(s, a.verb).await,
         Command::Migration(a) => migration::run(s, a.verb).await,
@@ -70,6 +72,7 @@ pub async fn run(s: &Session, command: Command) -> Outcome {
         Command::Audit(a) => audit::run(s, a.verb).await,
         Command::Up(_)
         | Command::Down(_)
+        | Command::Agent(_)
         | Command::Gateway(_)
         | Command::Finish(_)
         | Command::Demo(_)

@@ -8,15 +8,16 @@ use crate::{
     args::node::{One, Verb},
     exit::{Exit, Outcome},
     output::{Row, Show, bytes, card, clean, grid, local, note, or_dash, seconds, word, yes_no},
-    session::{Ask, Session, nothing},
+    session::{Ask, Session},
 };
-use mainstay_api_types::{Confirm, Logs, Node, NodeMetrics, Operation, PromoteNode};
+use mainstay_api_types::{Confirm, Logs, Node, NodeMetrics, Operation, PlaceNode, PromoteNode};
 use mainstay_client::segment;
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::List(a) => s.show(&s.list::<Node>(format!("{}/nodes", cluster::path(&a.cluster)), &[]).await?)?,
-        Verb::Add(a) => add(s, &a.cluster).await?,
+        Verb::Add { of, host } => add(s, &of.cluster, PlaceNode { host }).await?,
+        Verb::Move { one, host } => move_to(s, &one, PlaceNode { host }).await?,
         Verb::Remove(a) => remove(s, &a).await?,
         Verb::Promote { one, allow_data_loss } => promote(s, &one, allow_data_loss).await?,
         Verb::Reboot(a) => reboot(s, &a).await?,
@@ -44,11 +45,21 @@ async fn show_node(s: &Session, cluster: &str, o: &Operation, node: &str) -> Out
     s.show(&s.get::<Node>(path(&one)).await?)
 }
 
-async fn add(s: &Session, cluster: &str) -> Outcome<()> {
-    let ask = Ask::post(format!("{}/nodes", cluster::path(cluster)), &nothing());
+async fn add(s: &Session, cluster: &str, place: PlaceNode) -> Outcome<()> {
+    let ask = Ask::post(format!("{}/nodes", cluster::path(cluster)), &place);
     if let Some(o) = s.perform(ask).await? {
         show_node(s, cluster, &o, "").await?;
         note(format!("next: mainstay node list {cluster}"));
+    }
+    Ok(())
+}
+
+async fn move_to(s: &Session, a: &One, place: PlaceNode) -> Outcome<()> {
+    let node: Node = s.get(path(a)).await?;
+    let ask = Ask::post(format!("{}/move", path(a)), &place);
+    s.confirm(&ask, &node.name).await?;
+    if let Some(o) = s.perform(ask).await? {
+        show_node(s, &a.cluster, &o, "").await?;
     }
     Ok(())
 }

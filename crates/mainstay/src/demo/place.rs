@@ -65,6 +65,7 @@ impl Place {
             data_dir: self.dir.clone(),
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
             endpoint_address: None,
+            host_address: None,
             log_spool_bytes: 4 << 30,
             engine_user: None,
             engine_dirs,

@@ -39,7 +39,7 @@ pub async fn run(data_dir: &Path, engines: bool) -> Result<()> {
 }
 
 /// The pid comes from a lock that is held right now, so it is no stranger's.
-async fn stop_up(data_dir: &Path, pid: i32) -> Result<()> {
+pub(super) async fn stop_up(data_dir: &Path, pid: i32) -> Result<()> {
     let target = Pid::from_raw(pid).ok_or_else(|| Error::internal("a lock without a pid"))?;
     kill_process(target, Signal::TERM).map_err(|e| Error::forbidden(format!("process {pid} cannot be stopped: {e}")))?;
     let deadline = tokio::time::Instant::now() + PATIENCE;

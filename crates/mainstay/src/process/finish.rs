@@ -72,6 +72,7 @@ pub async fn run(data_dir: &Path) -> Result<()> {
         data_dir: data_dir.clone(),
         listen,
         endpoint_address: started.endpoint_address,
+        host_address: None,
         log_spool_bytes: started.log_spool_bytes,
         engine_user: started.engine_user,
         engine_dirs: started.engine_dirs,
@@ -84,6 +85,7 @@ pub async fn run(data_dir: &Path) -> Result<()> {
     let agent = up::serve_agent(&config, &data_dir).await?;
     let store = Store::open(&mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?, data_dir::sealer(&data_dir)?).await?;
     let app = up::open_app(&config, &data_dir, listen, None, store.clone(), agent.socket.clone()).await?;
+    super::network::open(&app, agent.agent.clone(), &data_dir, &shutdown).await?;
     tracing::info!("clients are waiting and Mainstay is not running; finishing the operation that holds them");
     let finished = keep_running::until_let_in(&app, &shutdown).await;
     agent.end().await;

@@ -1,7 +1,7 @@
 //! `mainstay gateway`: the client endpoint, a process of its own that outlives the rest.
 
 use super::{data_dir, finish, outlive_hangups, shutdown_on_signals, tls, up};
-use mainstay_gateway::{Options, TlsOptions};
+use mainstay_gateway::{Identity, Options, TlsOptions, TunnelOptions};
 use mainstay_model::Result;
 use std::path::{Path, PathBuf};
 
@@ -23,7 +23,8 @@ pub async fn run(data_dir: &Path) -> Result<()> {
     outlive_hangups()?;
     let watching = tokio::spawn(finish::watch(data_dir.into(), mainstay_gateway::Client::new(&socket)));
     let tls = TlsOptions { dir: tls::authority_dir(data_dir), clock: up::now };
-    let options = Options { socket, state_file: data_dir.join("agent/routes.json"), max_sessions: MAX_SESSIONS, tls: Some(tls) };
+    let tunnels = Some(TunnelOptions { file: data_dir.join("agent/tunnels.json"), identity: Identity::of(data_dir) });
+    let options = Options { socket, tunnels, state_file: data_dir.join("agent/routes.json"), max_sessions: MAX_SESSIONS, tls: Some(tls) };
     let served = mainstay_gateway::run(options, shutdown_on_signals()?).await;
     watching.abort();
     served

@@ -1,9 +1,11 @@
-//! The processes: `up` (control plane and agent in one), `gateway`, and `down`, which ends them.
+//! The processes: `up` (control plane and agent in one), `agent run` on other hosts, `gateway`, and `down`, which ends them.
 
 pub mod data_dir;
 pub mod down;
 pub mod finish;
 pub mod gateway;
+pub mod member;
+pub mod network;
 pub mod orphans;
 pub mod recover;
 pub mod tls;

@@ -1,18 +1,18 @@
 //! `mainstay up`: control plane and agent in one process. The agent is served on a Unix socket and
 //! reached through it, as one on another host would be.
 
-use super::{data_dir, finish, gateway, orphans, outlive_hangups, shutdown_on_signals, tls};
+use super::{data_dir, finish, gateway, member, network, orphans, outlive_hangups, shutdown_on_signals, tls};
 use crate::output::{self, note};
-use mainstay_agent::{Agent, Gateway, ensure_gateway};
+use mainstay_agent::{Agent, BorrowedStorages, Gateway, ensure_gateway};
 use mainstay_control::{
     App, Options, Parts,
     plan::{certificate::Certificate, plans_file},
-    requests::{clusters, people, set_back, tokens},
+    requests::{clusters, hosts, people, set_back, tokens},
     tasks,
 };
-use mainstay_drivers::runtime::Runtime;
+use mainstay_drivers::{runtime::Runtime, storage::Storages};
 use mainstay_gateway::Authority;
-use mainstay_model::{Error, Result, Secret};
+use mainstay_model::{Error, Result, Secret, fleet};
 use mainstay_operations::{RunnerOptions, SystemClock};
 use mainstay_store::Store;
 use std::{
@@ -30,6 +30,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     pub listen: SocketAddr,
     pub endpoint_address: Option<IpAddr>,
+    /// Where other hosts reach this one. It is remembered.
+    pub host_address: Option<IpAddr>,
     pub log_spool_bytes: u64,
     pub engine_user: Option<String>,
     pub engine_dirs: Vec<PathBuf>,
@@ -47,6 +49,9 @@ const LINGER: Duration = Duration::from_secs(5);
 /// Serves until a signal. Engines and the gateway go on after it.
 pub async fn run(config: Config) -> Result<()> {
     let data_dir = config.data_dir.clone();
+    if member::has_joined(&data_dir) {
+        return member::run(&data_dir, config.engine_dirs, config.engine_user).await;
+    }
     outlive_hangups()?;
     serve(config, shutdown_on_signals()?, announce).await?;
     note(format!(
@@ -78,6 +83,9 @@ pub async fn serve(config: Config, shutdown: CancellationToken, ready: impl FnOn
     let tls = tls::prepare(&config, &data_dir, &host_name)?;
     tls::note_for_gateway(&config, &data_dir, &host_name)?;
     let listener = listen(config.listen).await?;
+    if let Some(address) = config.host_address {
+        network::listen(fleet::reachable("host_address", address)?, "use another address with --host-address").await?;
+    }
     let agent = serve_agent(&config, &data_dir).await?;
     finish::note(&config, &data_dir)?;
     let store = Store::open(&mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?, sealer).await?;
@@ -86,6 +94,7 @@ pub async fn serve(config: Config, shutdown: CancellationToken, ready: impl FnOn
     if let Err(e) = set_back::check(&app).await {
         tracing::warn!(inside = e.inside, "could not check whether the database of Mainstay was set back to an older state: {e}");
     }
+    network::open(&app, agent.agent.clone(), &data_dir, &shutdown).await?;
     let runner = app.runner.start(shutdown.clone()).await;
     let fatal = stop_without_data(&app, lock.lost(&data_dir), &shutdown);
     tasks::start(&app, &shutdown);
@@ -164,6 +173,7 @@ const GATEWAY_LOOK: Duration = Duration::from_secs(3);
 /// The agent as it is served.
 pub(super) struct Serving {
     pub(super) socket: PathBuf,
+    pub(super) agent: Arc<Agent>,
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
@@ -186,43 +196,54 @@ impl Drop for Serving {
 
 /// Opens the agent and serves it; what runs already is found again, never restarted.
 pub(super) async fn serve_agent(config: &Config, data_dir: &Path) -> Result<Serving> {
+    serve_agent_of(None, data_dir, config.engine_dirs.clone(), config.engine_user.clone()).await
+}
+
+/// With `first`, that of a host that joined.
+pub(super) async fn serve_agent_of(
+    first: Option<mainstay_rpc::Agent>,
+    data_dir: &Path,
+    engine_dirs: Vec<PathBuf>,
+    engine_user: Option<String>,
+) -> Result<Serving> {
     let runtime = open_runtime(data_dir)?;
     let exe = std::env::current_exe()?;
     ensure_gateway(&*runtime, exe.clone(), data_dir).await?;
     let stop = CancellationToken::new();
     tokio::spawn(stop.clone().run_until_cancelled_owned(keep_gateway(runtime.clone(), exe, data_dir.to_path_buf())));
     let borg = mainstay_storages::Borg::new(runtime.clone(), data_dir.join("agent/borg"));
+    let own = mainstay_storages::OpenStorages::new().with_borg(borg).with_nodes(data_dir.join("nodes"));
+    let storages: Arc<dyn Storages> = match &first {
+        None => Arc::new(own.with_uploads(data_dir.join("agent/uploads"))),
+        Some(first) => Arc::new(BorrowedStorages(first.clone())),
+    };
     let agent = Agent::open(mainstay_agent::Parts {
         data_dir: data_dir.into(),
         engines: mainstay_engines::all(),
         runtime,
-        storages: Arc::new(
-            mainstay_storages::OpenStorages::new()
-                .with_borg(borg)
-                .with_nodes(data_dir.join("nodes"))
-                .with_uploads(data_dir.join("agent/uploads")),
-        ),
+        storages,
         endpoint: Arc::new(Gateway(mainstay_gateway::Client::new(gateway::socket(data_dir)?))),
         sealer: Arc::new(data_dir::sealer(data_dir)?),
         sockets_root: data_dir::sockets_root()?,
-        engine_dirs: config.engine_dirs.clone(),
-        engine_user: config.engine_user.clone(),
+        engine_dirs,
+        engine_user,
         clock: now,
         version: env!("CARGO_PKG_VERSION").into(),
     })
     .await?;
+    first.into_iter().for_each(|first| agent.belongs_to(first));
     for found in agent.adopt().await? {
         tracing::info!("found node {} ({:?}, wanted {:?})", found.name, found.state, found.wanted);
     }
     let socket = data_dir::socket(data_dir, "agent.sock")?;
-    let (path, stopped) = (socket.clone(), stop.clone().cancelled_owned());
+    let (path, served, stopped) = (socket.clone(), agent.clone(), stop.clone().cancelled_owned());
     let task = tokio::spawn(async move {
-        if let Err(e) = mainstay_rpc::serve(&path, agent, stopped).await {
+        if let Err(e) = mainstay_rpc::serve(&path, served, stopped).await {
             tracing::error!("the agent can no longer be reached: {e}");
             std::process::exit(1);
         }
     });
-    Ok(Serving { socket, stop, task })
+    Ok(Serving { socket, agent, stop, task })
 }
 
 /// The runtime starts a gateway again from the program it was started with. Where an upgrade removed that program, this
@@ -284,7 +305,10 @@ pub(super) async fn open_app(
     };
     let agent = mainstay_rpc::Agent::on_socket(socket)?;
     let notifiers = Arc::new(mainstay_notifiers::OpenNotifiers);
-    App::open(Parts { store, agent, clock: Arc::new(SystemClock), options, runner_options: RunnerOptions::default(), notifiers }).await
+    let parts = Parts { store, agent, clock: Arc::new(SystemClock), options, runner_options: RunnerOptions::default(), notifiers };
+    let app = App::open(parts).await?;
+    hosts::open(&app, Arc::new(network::Hosts(data_dir.into())), config.host_address).await?;
+    Ok(app)
 }
 
 pub fn token_path(data_dir: &Path) -> PathBuf {

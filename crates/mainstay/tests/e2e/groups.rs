@@ -8,10 +8,10 @@ use std::time::Duration;
 /// Two tellers. One takes from `shop` and then gives to `cache`, the other the other way round; each
 /// step is acknowledged before the next. Of both counters of a teller, at every moment, the second is
 /// what the first is, or one less.
-struct Bank([Load; 2]);
+pub struct Bank([Load; 2]);
 
 impl Bank {
-    fn open(m: &Mainstay) -> Bank {
+    pub fn open(m: &Mainstay) -> Bank {
         m.psql("shop", "create table bank(taken bigint, given bigint); insert into bank values (0, 0)");
         m.redis("cache", &["mset", "taken", "0", "given", "0"]);
         let (sql, kv) = (m.credentials("shop"), m.credentials("cache"));
@@ -40,12 +40,12 @@ impl Bank {
     }
 
     /// Rounds each teller went. They had no error.
-    fn close(self) -> Vec<usize> {
+    pub fn close(self) -> Vec<usize> {
         self.0.into_iter().map(|teller| teller.end().len()).collect()
     }
 }
 
-fn balanced(m: &Mainstay, shop: &str, cache: &str) -> [u64; 2] {
+pub fn balanced(m: &Mainstay, shop: &str, cache: &str) -> [u64; 2] {
     let sql = m.psql(shop, "select taken, given from bank");
     let (shop_taken, shop_given) = sql.split_once('|').unwrap();
     let [shop_taken, shop_given] = [shop_taken, shop_given].map(|n| n.parse::<u64>().unwrap());

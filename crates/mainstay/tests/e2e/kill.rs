@@ -17,7 +17,7 @@ fn kill_during(m: &mut Mainstay, args: &[&str], after: Duration) -> Value {
     ended(m, &operation)
 }
 
-fn ended(m: &Mainstay, operation: &str) -> Value {
+pub fn ended(m: &Mainstay, operation: &str) -> Value {
     let deadline = Instant::now() + Duration::from_secs(90);
     loop {
         let o = m.cli(&["operation", "show", operation]);

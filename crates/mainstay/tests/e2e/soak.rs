@@ -71,12 +71,17 @@ fn mysql() {
 
 /// With the engine's unpacked packages and its client, or `None` where they are not here.
 fn unpacked(engine: &str) -> Option<(Mainstay, PathBuf)> {
+    let dir = unpacked_dir(engine)?;
+    Some((Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]), dir.join("usr/bin").join(engine)))
+}
+
+pub fn unpacked_dir(engine: &str) -> Option<PathBuf> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps").join(engine);
     let Ok(dir) = dir.canonicalize() else {
         mainstay_testkit::skipped(&format!("promotions of {engine}: not here; scripts/fetch.sh {engine} .deps/{engine} unpacks it"));
         return None;
     };
-    Some((Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]), dir.join("usr/bin").join(engine)))
+    Some(dir)
 }
 
 /// A database as its engine's own client sees it: `psql`, or one with the options of `mysql`.
@@ -130,7 +135,7 @@ impl Database {
     }
 }
 
-fn over_and_over(m: &Mainstay, engine: &str, client: Option<PathBuf>) {
+pub fn over_and_over(m: &Mainstay, engine: &str, client: Option<PathBuf>) {
     let replicas = if client.is_some() { "1" } else { "2" };
     m.cli(&["cluster", "create", "shop", "--engine", engine, "--replicas", replicas]);
     let of = |cluster: &str| Database { login: m.credentials(cluster), client: client.clone() };

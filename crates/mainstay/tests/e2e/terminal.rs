@@ -10,7 +10,7 @@ use std::{
 };
 
 /// Runs the statements as a script would.
-fn script(m: &Mainstay, args: &[&str], input: &str) -> Said {
+pub fn script(m: &Mainstay, args: &[&str], input: &str) -> Said {
     let mut child = m
         .command(&[&["cluster", "connect"], args].concat())
         .stdin(Stdio::piped())

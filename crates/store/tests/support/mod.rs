@@ -172,6 +172,7 @@ pub async fn stored_cluster(store: &Store, name: &str) -> Cluster {
 
 pub fn node(cluster: &Cluster, number: i64) -> Node {
     Node {
+        host: None,
         id: NodeId::new(),
         cluster: cluster.id.clone(),
         name: format!("{}-{number}", cluster.name),

@@ -124,7 +124,7 @@ impl Operation for ForcePromote {
 
     async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "record" => record(cx.world.now(), tx, s).await,
+            "record" => record(cx, tx, s).await,
             _ => Err(unknown_step(Self::KIND, step)),
         }
     }
@@ -181,15 +181,26 @@ async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
 async fn fence(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     probe::look(&cx.world, &topology).await?;
-    act(cx, FenceNode { node: s.old.clone() }).await.map(drop)
+    fence_node(cx, topology.node(&s.old)?, s).await
+}
+
+/// A node whose host does not answer is fenced when that is back. Until then no endpoint leads to it, and no replica follows it.
+async fn fence_node(cx: &Cx<App>, node: &Node, s: &State) -> Result<()> {
+    match act(cx, FenceNode { node: node.id.clone() }).await {
+        Err(e) if e.code == "agent_unreachable" && node.host.is_some() && !(s.automatic && node.id == s.old) => Ok(()),
+        fenced => fenced.map(drop),
+    }
 }
 
 /// Starts the old primary again if it was running.
 async fn unfence(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    if !s.automatic && cx.world.agent.is_silent(topology.node(&s.old)?.host.as_ref()) {
+        return Ok(());
+    }
     act(cx, ReleaseFence { node: s.old.clone() }).await?;
     if s.ran {
-        let plan = Topology::load(&cx.world, &s.cluster).await?.plan_of(&s.old)?;
-        act(cx, StartNode { plan }).await?;
+        act(cx, StartNode { plan: topology.plan_of(&s.old)? }).await?;
     }
     Ok(())
 }
@@ -213,7 +224,9 @@ async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let here = cx.world.observed(&s.node).position;
     let ahead = |n: &&Node| {
         let theirs = cx.world.observed(&n.id).position;
-        here.as_ref().zip(theirs.as_ref()).is_some_and(|(here, theirs)| here.behind(theirs).is_none_or(|bytes| bytes > 0))
+        // One that cannot be asked may have more.
+        cx.world.agent.is_silent(n.host.as_ref())
+            || here.as_ref().zip(theirs.as_ref()).is_some_and(|(here, theirs)| here.behind(theirs).is_none_or(|bytes| bytes > 0))
     };
     s.ahead = topology.replicas().filter(|n| n.id != s.node).filter(ahead).map(|n| n.id.clone()).collect();
     Ok(())
@@ -227,7 +240,8 @@ async fn promote(cx: &Cx<App>, s: &State) -> Result<()> {
     act(cx, PromoteVerb { plan, replicas }).await.map(drop)
 }
 
-async fn record(now: Time, tx: &mut Tx, s: &State) -> Result<()> {
+async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
+    let now = cx.world.now();
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
     cluster.primary = Some(s.node.clone());
     if s.automatic {
@@ -240,6 +254,11 @@ async fn record(now: Time, tx: &mut Tx, s: &State) -> Result<()> {
     store::clusters::update(tx, &cluster).await?;
     for id in std::iter::once(&s.old).chain(&s.ahead) {
         let node = store::nodes::get(tx, id).await?;
+        if let Some(host) = &node.host {
+            let mut host = store::hosts::get(tx, host).await?;
+            host.to_fence.push((id.clone(), cx.generation));
+            store::hosts::put(tx, &host).await?;
+        }
         store::nodes::update(tx, &Node { phase: Some(NodeStatus::Fenced), ..node }).await?;
     }
     Ok(())
@@ -268,8 +287,9 @@ async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 async fn follow(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
     for node in &s.ahead {
-        act(cx, FenceNode { node: node.clone() }).await?;
+        fence_node(cx, topology.node(node)?, s).await?;
     }
     new_primary::follow(cx, &s.cluster).await
 }

@@ -85,11 +85,12 @@ impl Operation for StartCluster {
     }
 }
 
-/// Starts all replicas at once. Where all nodes are primaries, one after the other joins.
+/// Starts all replicas at once; one whose host does not answer is started when that is back. Where all nodes are primaries, one after the other joins.
 async fn start_replicas(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     if topology.cluster.is_multi_primary() {
         return serving::start_nodes(cx, topology, topology.replicas()).await;
     }
-    let plans = topology.replicas().map(|n| topology.plan(n)).collect::<Result<Vec<_>>>()?;
+    let plans =
+        topology.replicas().filter(|n| !cx.world.agent.is_silent(n.host.as_ref())).map(|n| topology.plan(n)).collect::<Result<Vec<_>>>()?;
     futures::future::try_join_all(plans.into_iter().map(|plan| act(cx, StartNode { plan }))).await.map(drop)
 }

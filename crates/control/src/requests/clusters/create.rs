@@ -3,11 +3,11 @@
 use crate::{
     Actor, App,
     ops::{create_cluster, submit},
-    plan::{self, members, sizes},
+    plan::{self, members, placement::Placement, sizes},
     requests::{self, pitr, schedules},
     state::{
         clusters::{self, Deployment, MAX_REPLICAS},
-        engines, plans,
+        engines, placement, plans,
     },
 };
 use mainstay_model::{
@@ -33,6 +33,8 @@ pub struct NewCluster {
     pub auto_failover: Option<bool>,
     /// Name of the plan that gives its nodes their size. `None`: they share the whole machine.
     pub plan: Option<String>,
+    /// Names of hosts: one for all nodes, or one for each. Empty: they are spread.
+    pub hosts: Vec<String>,
     /// How text is sorted, where the engine can be told.
     pub locale: Option<String>,
     pub settings: BTreeMap<String, String>,
@@ -72,16 +74,27 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
         return Err(Error::conflict("name_taken", format!("project {} already has a cluster named {name}", project.name)));
     }
     let plan = plans::choose(app, new.plan.as_deref()).await?;
-    let host = app.description().await?.host;
-    let mut warnings = Vec::from_iter(plan.as_ref().and_then(|p| sizes::together(p, replicas + 1, &host)));
-    if mode != Mode::Single {
-        warnings.push("all nodes run on this host: if it fails, the cluster is down".into());
+    let mut deployment = Deployment { name, engine: entry.name, version, mode, replicas, port: entry.default_port, plan, warnings: vec![] };
+    let Placement { names, mut warnings, .. } = hosts(app, project, &deployment, new).await?;
+    if app.agent.is_alone() {
+        let host = app.description().await?.host;
+        warnings.extend(deployment.plan.as_ref().and_then(|p| sizes::together(p, replicas + 1, &host)));
+        warnings.extend((mode != Mode::Single).then(|| "all nodes run on this host: if it fails, the cluster is down".into()));
+    } else {
+        warnings.extend(plan::placement::shared_hosts(&names.iter().map(String::as_str).collect::<Vec<_>>()));
     }
     if mode == Mode::MultiPrimary {
         warnings.extend(members::too_few(replicas + 1));
         warnings.extend(entry.multi_primary_notes.clone());
     }
-    Ok(Deployment { name, engine: entry.name, version, mode, replicas, port: entry.default_port, plan, warnings })
+    deployment.warnings = warnings;
+    Ok(deployment)
+}
+
+/// Where its nodes would be.
+pub async fn hosts(app: &App, project: &Project, deployment: &Deployment, new: &NewCluster) -> Result<Placement> {
+    let cluster = clusters::cluster_row(app, project, deployment);
+    placement::choose(app, &cluster, deployment.replicas as usize + 1, &new.hosts, None).await
 }
 
 pub async fn create(app: &App, by: &Actor, project: &Project, new: NewCluster) -> Result<(Cluster, OperationId)> {
@@ -96,7 +109,7 @@ pub async fn create(app: &App, by: &Actor, project: &Project, new: NewCluster) -
     cluster.settings.extend(plan::settings::read(&engines::get(app, &deployment.engine).await?, &new.settings)?);
     cluster.log = wal_archive(app, &cluster, &new).await?;
     cluster.allow_list = new.allow_list;
-    let nodes = clusters::node_rows(app, &mut cluster, deployment.replicas + 1);
+    let nodes = clusters::node_rows(app, &mut cluster, deployment.replicas + 1, &new.hosts).await?;
     let accounts = clusters::new_accounts(app, &cluster).await?;
     let state = create_cluster::State {
         cluster: cluster.id.clone(),

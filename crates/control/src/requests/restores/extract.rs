@@ -11,7 +11,7 @@ use crate::{
         },
         submit::submit,
     },
-    state::{clusters::running, engines, topology::Topology},
+    state::{clusters::running, engines, hosts, topology::Topology},
 };
 use mainstay_drivers::{extract::Part, storage::SNAPSHOT};
 use mainstay_model::{Error, NodeId, OperationId, ProjectId, Result, Time, cluster::Cluster};
@@ -59,8 +59,9 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
     check_engine(&backup, &target.engine, &target.version)?;
     supported(app, &backup.engine).await?;
     let copy = source::choose_copy(app, project, &backup, request.source.storage.as_deref()).await?;
+    let host = hosts::of_primary(app, &target.id).await?;
     if copy.kind != SNAPSHOT {
-        refuse_without_space(app, backup.data_bytes.unwrap_or(0) + replay.as_ref().map_or(0, |r| r.bytes)).await?;
+        refuse_without_space(app, host.as_ref(), backup.data_bytes.unwrap_or(0) + replay.as_ref().map_or(0, |r| r.bytes)).await?;
     }
     let node = NodeId::new();
     let part = Part {
@@ -85,6 +86,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
             storage: copy.storage,
             until,
             node,
+            host,
             target: target.id.clone(),
             part,
             copied: None,

@@ -35,7 +35,7 @@ pub async fn open(app: &App, by: &Actor, project: &ProjectId, request: &RestoreR
     let cluster = store::clusters::get(&mut *app.store.read().await?, &backup.cluster).await.optional()?.ok_or_else(missing)?;
     let copy = source::choose_copy(app, project, &backup, request.storage.as_deref()).await?;
     if copy.kind != SNAPSHOT {
-        refuse_without_space(app, backup.data_bytes.unwrap_or(0) + replay.as_ref().map_or(0, |r| r.bytes)).await?;
+        refuse_without_space(app, None, backup.data_bytes.unwrap_or(0) + replay.as_ref().map_or(0, |r| r.bytes)).await?;
     }
     let until = replay.map(|r| r.until);
     let state = open_backup::State {

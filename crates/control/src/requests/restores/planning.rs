@@ -14,11 +14,11 @@ use crate::{
         self,
         restores::source::{self, RestoreRequest, Source},
     },
-    state::{self, engines, topology::Topology},
+    state::{self, engines, hosts, topology::Topology},
 };
 use mainstay_drivers::storage::SNAPSHOT;
 use mainstay_model::{
-    ClusterName, Error, Kind, OptionalExtension, ProjectId, Result, Time,
+    ClusterName, Error, HostId, Kind, OptionalExtension, ProjectId, Result, Time,
     backup::{Backup, Copy},
     cluster::{Cluster, Mode, Wanted},
 };
@@ -53,15 +53,20 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
         _ => Err(neither_nor_both()),
     }?;
     // Data restored from a snapshot on this host shares its disk blocks.
-    if planned.copy_kind != SNAPSHOT {
-        refuse_without_space(app, planned.plan.space_needed_bytes).await?;
+    // The host of a new cluster is not chosen yet; its agent checks that.
+    if planned.copy_kind != SNAPSHOT && (request.to.is_some() || app.agent.is_alone()) {
+        let host = match &request.to {
+            Some(to) => hosts::of_primary(app, &crate::requests::clusters::resolve(app, project, to).await?.id).await?,
+            None => None,
+        };
+        refuse_without_space(app, host.as_ref(), planned.plan.space_needed_bytes).await?;
     }
     Ok(planned)
 }
 
 /// The restored data is written next to the current data. The agent wants a tenth more free.
-pub(super) async fn refuse_without_space(app: &App, bytes: u64) -> Result<()> {
-    let free = app.agent.look(&Describe {}).await?.host.disk_free_bytes;
+pub(super) async fn refuse_without_space(app: &App, host: Option<&HostId>, bytes: u64) -> Result<()> {
+    let free = app.agent.on(host).look(&Describe {}).await?.host.disk_free_bytes;
     let needed = bytes.saturating_add(bytes / 10);
     if free >= needed {
         return Ok(());

@@ -1,0 +1,37 @@
+//! This host among the others: its certificate, and the tunnels of its gateway.
+
+use crate::{
+    agent::{Act, Agent},
+    backup::pipe::lock,
+    host::files::blocking,
+};
+use mainstay_drivers::runtime::InstanceId;
+use mainstay_gateway::Identity;
+use mainstay_model::{Error, Result, fleet::TunnelProblems};
+use mainstay_rpc::verbs::{Done, SetCertificate, SetTunnels};
+
+impl Agent {
+    pub(crate) async fn set_certificate(&self, verb: SetCertificate, _: &Act) -> Result<Done> {
+        let identity = Identity::of(&self.parts.data_dir);
+        blocking(move || identity.install(&verb.chain)).await.map(|()| Done {})
+    }
+
+    pub(crate) async fn set_tunnels(&self, verb: SetTunnels, _: &Act) -> Result<TunnelProblems> {
+        let problems = match self.parts.endpoint.set_tunnels(&verb.tunnels).await {
+            Err(e) if e.message.contains("unknown variant") => return Err(self.old_gateway().await?),
+            set => set?,
+        };
+        *lock(&self.far_nodes) = verb.tunnels.far.into_iter().filter(|far| !problems.contains_key(&far.address)).collect();
+        Ok(problems)
+    }
+
+    /// It is not replaced unasked, as clients are connected through it.
+    async fn old_gateway(&self) -> Result<Error> {
+        let pid = self.parts.runtime.inspect(&InstanceId("gateway".into())).await?.pid.unwrap_or_default();
+        let sentence = format!(
+            "the gateway was started by an older version of Mainstay and cannot connect hosts; end it with `kill {pid}`, which closes \
+             the open connections of clients. It starts again by itself"
+        );
+        Ok(Error::conflict("gateway_version", sentence))
+    }
+}

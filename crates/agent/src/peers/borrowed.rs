@@ -1,0 +1,166 @@
+//! The storages of a host that joined: it asks the first host to do the work. So every kind of storage serves every host,
+//! one process writes to each repository, and logins and keys stay on one machine.
+
+use crate::{
+    backup::pipe::TICK,
+    host::files::blocking,
+    node::locks::cancelled,
+    peers::relay::{self, Frame, Sender},
+};
+use async_trait::async_trait;
+use futures::StreamExt;
+use mainstay_drivers::{
+    progress::Progress,
+    storage::{
+        Base, Bases, Depth, RepositoryRef, Sink, Snapshot, SnapshotEntry, SnapshotLabel, Source, Storage, StorageReport, StorageSpec,
+        StorageUsage, Storages, Stored,
+    },
+};
+use mainstay_model::{Error, Result, Secret, backup::Facts};
+use mainstay_rpc::{
+    Agent, Chunks,
+    verbs::peers::{RepositoryWork, UseRepository},
+};
+use serde::de::DeserializeOwned;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+use tokio::sync::mpsc;
+
+/// The first host.
+pub struct BorrowedStorages(pub Agent);
+
+fn elsewhere<T>() -> Result<T> {
+    Err(Error::internal("only the first host does that in a storage"))
+}
+
+#[async_trait]
+impl Storages for BorrowedStorages {
+    fn kinds(&self) -> Vec<&'static str> {
+        vec![]
+    }
+
+    async fn check(&self, _: &StorageSpec) -> Result<StorageReport> {
+        elsewhere()
+    }
+
+    async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
+        let borrowed = Borrowed { first: self.0.clone(), ticket: repository.keys.own.clone(), has_bases: false, moved: AtomicU64::new(0) };
+        Ok(Arc::new(Borrowed { has_bases: borrowed.ask(RepositoryWork::Open { create }).await?, ..borrowed }))
+    }
+
+    async fn remove(&self, _: &RepositoryRef) -> Result<()> {
+        elsewhere()
+    }
+}
+
+struct Borrowed {
+    first: Agent,
+    ticket: Secret,
+    has_bases: bool,
+    moved: AtomicU64,
+}
+
+impl Borrowed {
+    async fn begin(&self, work: RepositoryWork, input: Option<mpsc::Receiver<Vec<u8>>>, progress: &Progress) -> Result<Chunks> {
+        self.first.exchange(&UseRepository { ticket: self.ticket.clone(), work }, input, progress).await
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, work: RepositoryWork) -> Result<T> {
+        let progress = Progress::default();
+        self.reply(self.begin(work, None, &progress).await?, &progress).await
+    }
+
+    async fn reply<T: DeserializeOwned>(&self, mut chunks: Chunks, progress: &Progress) -> Result<T> {
+        let mut json = vec![];
+        while let Some(message) = next(&mut chunks, progress).await? {
+            match Frame::read(&message)? {
+                Frame::Moved(bytes) => self.moved.store(bytes, Ordering::Relaxed),
+                Frame::Bytes(_, bytes) => json.extend(bytes),
+                other => return Err(Error::internal(format!("the first host answered {other:?}"))),
+            }
+        }
+        serde_json::from_slice(&json).map_err(Error::internal)
+    }
+}
+
+async fn next(chunks: &mut Chunks, progress: &Progress) -> Result<Option<Vec<u8>>> {
+    while !progress.is_cancelled() {
+        if let Ok(chunk) = tokio::time::timeout(TICK, chunks.next()).await {
+            return Ok(chunk.transpose()?.map(Vec::from));
+        }
+    }
+    Err(cancelled())
+}
+
+#[async_trait]
+impl Storage for Borrowed {
+    async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
+        let work =
+            RepositoryWork::Put { label: label.clone(), base: source.base().map(Into::into), expected_bytes: source.expected_bytes() };
+        let (frames, input) = mpsc::channel(4);
+        let chunks = self.begin(work, Some(input), progress).await?;
+        let send: Sender = Arc::new(move |message| frames.blocking_send(message).map_err(std::io::Error::other));
+        // It ends at its next message once the call is over; what went wrong is in the reply.
+        std::thread::spawn(move || relay::send_source(source, &send));
+        self.reply(chunks, progress).await
+    }
+
+    async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
+        self.ask(RepositoryWork::Entries { snapshot: snapshot.into() }).await
+    }
+
+    async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
+        let mut chunks = self.begin(RepositoryWork::Get { snapshot: snapshot.into() }, None, progress).await?;
+        let (runtime, progress) = (tokio::runtime::Handle::current(), progress.clone());
+        blocking(move || relay::write_all(|| runtime.block_on(next(&mut chunks, &progress)), &*sink)).await
+    }
+
+    async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)> {
+        self.ask(RepositoryWork::Facts { snapshot: snapshot.into() }).await
+    }
+
+    async fn list(&self) -> Result<Vec<Snapshot>> {
+        self.ask(RepositoryWork::List).await
+    }
+
+    async fn verify(&self, _: &str, _: Depth, _: &Progress) -> Result<u64> {
+        elsewhere()
+    }
+
+    async fn delete(&self, snapshots: &[String]) -> Result<()> {
+        self.ask(RepositoryWork::Delete { snapshots: snapshots.to_vec() }).await
+    }
+
+    async fn prune(&self) -> Result<u64> {
+        elsewhere()
+    }
+
+    async fn usage(&self) -> Result<StorageUsage> {
+        elsewhere()
+    }
+
+    async fn free(&self) -> Result<Option<u64>> {
+        self.ask(RepositoryWork::Free).await
+    }
+
+    fn moved(&self) -> u64 {
+        self.moved.load(Ordering::Relaxed)
+    }
+
+    fn manual_commands(&self, _: &str, _: &str, _: &str) -> Vec<String> {
+        vec![]
+    }
+
+    fn bases(&self) -> Option<&dyn Bases> {
+        self.has_bases.then_some(self)
+    }
+}
+
+#[async_trait]
+impl Bases for Borrowed {
+    async fn base(&self, snapshot: &str, lists: &[&str]) -> Result<Base> {
+        self.ask(RepositoryWork::Base { snapshot: snapshot.into(), lists: lists.iter().map(ToString::to_string).collect() }).await
+    }
+}

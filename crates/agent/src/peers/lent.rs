@@ -1,0 +1,116 @@
+//! The first host works in a repository for another host, as far as that one's ticket allows.
+
+use crate::{
+    agent::{Act, Agent},
+    backup::{
+        copies::{PATIENCE, within},
+        pipe::CHUNK,
+    },
+    peers::relay::{Frame, Received, Sender, Sending, bytes_frame},
+};
+use mainstay_drivers::storage::{SnapshotLabel, Storage, Stored};
+use mainstay_model::{Error, HostId, Result, Secret};
+use mainstay_rpc::{
+    Out,
+    verbs::{
+        Done,
+        peers::{RepositoryWork, Rights, Ticket, UseRepository},
+    },
+};
+use serde::Serialize;
+use std::{sync::Arc, time::Duration};
+
+impl Agent {
+    pub(crate) async fn use_repository(&self, host: &HostId, verb: UseRepository, act: &Act) -> Result<Done> {
+        let Ticket { repository, rights, .. } = self.ticket(host, &verb.ticket)?;
+        let create = rights.store.is_some() && matches!(verb.work, RepositoryWork::Open { create: true } | RepositoryWork::Put { .. });
+        let storage = within(PATIENCE, self.parts.storages.open(&repository, create)).await?;
+        let work = async {
+            match verb.work {
+                RepositoryWork::Open { .. } => reply(&act.out, &storage.bases().is_some()).await,
+                RepositoryWork::List => reply(&act.out, &storage.list().await?).await,
+                RepositoryWork::Free => reply(&act.out, &storage.free().await?).await,
+                RepositoryWork::Facts { snapshot } => reply(&act.out, &storage.facts(&snapshot).await?).await,
+                RepositoryWork::Entries { snapshot } => reply(&act.out, &storage.entries(&snapshot).await?).await,
+                RepositoryWork::Base { snapshot, lists } => {
+                    let lists: Vec<&str> = lists.iter().map(String::as_str).collect();
+                    reply(&act.out, &storage.bases().ok_or_else(refused)?.base(&snapshot, &lists).await?).await
+                }
+                RepositoryWork::Get { snapshot } => {
+                    storage.get(&snapshot, Arc::new(Sending::new(sender(&act.out))), &act.progress).await?;
+                    act.out.chunk(Frame::Whole.write()?).await
+                }
+                RepositoryWork::Put { label, base, expected_bytes } => {
+                    if rights.store.as_ref() != Some(&label.backup) || label.cluster != repository.cluster {
+                        return Err(refused());
+                    }
+                    // An earlier call, whose connection was lost, may not have ended yet.
+                    let _held = self.locks.hold(format!("lent/{}/{}", label.backup, repository.storage.id), &act.progress).await?;
+                    let source = Received::new(input(&act.out), base, expected_bytes, &act.progress);
+                    reply(&act.out, &put(&*storage, &label, source, act).await?).await
+                }
+                RepositoryWork::Delete { snapshots } => reply(&act.out, &delete(&*storage, &snapshots, &rights).await?).await,
+            }
+        };
+        let abandoned = async {
+            act.out.gone().await;
+            act.progress.cancel();
+            std::future::pending().await
+        };
+        let done = tokio::select! { done = work => done, never = abandoned => never };
+        // Ends the thread that takes the input.
+        act.progress.cancel();
+        done.map(|()| Done {})
+    }
+
+    fn ticket(&self, host: &HostId, sealed: &Secret) -> Result<Ticket> {
+        let opened = self.parts.sealer.open(host.as_str(), Ticket::KIND, sealed.reveal()).map_err(|_| refused())?;
+        let ticket: Ticket = serde_json::from_slice(&opened).map_err(Error::internal)?;
+        if (self.parts.clock)() < ticket.until { Ok(ticket) } else { Err(refused()) }
+    }
+}
+
+fn refused() -> Error {
+    Error::conflict("no_ticket", "this host was not given this work in the backup storage, or too long ago; start it again")
+}
+
+/// For threads that may block.
+pub(crate) fn sender(out: &Out) -> Sender {
+    let out = out.clone();
+    Arc::new(move |message| out.blocking_chunk(message).map_err(|e| std::io::Error::other(e.message)))
+}
+
+/// For threads that may block.
+pub(crate) fn input(out: &Out) -> impl FnMut() -> Option<Vec<u8>> + Send + use<> {
+    let (out, runtime) = (out.clone(), tokio::runtime::Handle::current());
+    move || runtime.block_on(out.input())
+}
+
+/// As chunks, since the list of a snapshot's files may be longer than one message.
+async fn reply(out: &Out, value: &(impl Serialize + Sync)) -> Result<()> {
+    for chunk in serde_json::to_vec(value).map_err(Error::internal)?.chunks(CHUNK) {
+        out.chunk(bytes_frame(0, chunk)).await?;
+    }
+    Ok(())
+}
+
+async fn put(storage: &dyn Storage, label: &SnapshotLabel, source: Received, act: &Act) -> Result<Stored> {
+    let put = storage.put(label, Box::new(source), &act.progress);
+    tokio::pin!(put);
+    loop {
+        tokio::select! {
+            stored = &mut put => return stored,
+            () = tokio::time::sleep(Duration::from_secs(1)) => drop(act.out.chunk(Frame::Moved(storage.moved()).write()?).await),
+        }
+    }
+}
+
+/// What the ticket names, and earlier attempts at the backup that it is for.
+async fn delete(storage: &dyn Storage, snapshots: &[String], rights: &Rights) -> Result<()> {
+    for snapshot in snapshots.iter().filter(|snapshot| !rights.delete.contains(snapshot)) {
+        if rights.store.as_ref() != Some(&storage.facts(snapshot).await?.0.backup) {
+            return Err(refused());
+        }
+    }
+    storage.delete(snapshots).await
+}

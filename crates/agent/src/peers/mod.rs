@@ -1,0 +1,6 @@
+//! Work that spans hosts. Only the first host opens storages and keeps the barriers of groups; the others ask it.
+
+pub mod barrier;
+pub mod borrowed;
+pub mod lent;
+pub mod relay;

@@ -1,0 +1,169 @@
+//! Hosts.
+
+use crate::Operation;
+use mainstay_model::{Time, fleet::HostStatus};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// A machine that runs nodes. Hosts are shared by all projects.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Host {
+    /// ID of the host.
+    pub id: String,
+    /// Name of the host.
+    pub name: String,
+    /// Status of the host.
+    pub status: HostStatus,
+    /// What is wrong with the host and what to do. `null` if nothing is.
+    pub status_reason: Option<String>,
+    /// Whether this is the first host, which runs the API, the endpoints and the backup storages.
+    pub first: bool,
+    /// Whether the host gets no new nodes.
+    pub drained: bool,
+    /// IP address at which other hosts reach it. `null` if Mainstay was never started with `--host-address`.
+    pub address: Option<String>,
+    /// Region of the host. Nodes of a cluster are spread over regions. `null` if none is set.
+    pub region: Option<String>,
+    /// Labels of the host, for your own use.
+    pub labels: BTreeMap<String, String>,
+    /// Size and usage of the host. `null` if it does not answer.
+    pub capacity: Option<HostCapacity>,
+    /// Installed versions by engine. Empty if the host has not answered yet.
+    pub engines: BTreeMap<String, Vec<String>>,
+    /// Version of Mainstay on the host. `null` if the host has not answered yet.
+    pub version: Option<String>,
+    /// Number of nodes on the host, in all projects.
+    pub node_count: u64,
+    /// Nodes on the host, in the projects that you can see.
+    pub nodes: Vec<HostNode>,
+    /// Time when the host last answered. `null` if it has not answered since Mainstay was started.
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub answered_at: Option<Time>,
+    /// Time when the certificate of the host expires; it is renewed 60 days before. `null` for the first host.
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub certificate_until: Option<Time>,
+    /// Time when the host was added.
+    #[schema(value_type = String, format = DateTime)]
+    pub joined_at: Time,
+}
+
+/// Size and usage of a host.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct HostCapacity {
+    /// Number of CPUs.
+    pub cpus: u32,
+    /// Memory in bytes.
+    pub memory_bytes: u64,
+    /// Memory in bytes that all processes on the host use. `null` if it is unknown.
+    pub memory_used_bytes: Option<u64>,
+    /// Sum of the memory in the plans of the nodes on the host, in bytes.
+    pub memory_planned_bytes: u64,
+    /// Size in bytes of the disk that holds the data directory.
+    pub disk_total_bytes: u64,
+    /// Free space in bytes on that disk.
+    pub disk_free_bytes: u64,
+}
+
+/// A node on a host.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct HostNode {
+    /// Name of the node.
+    pub name: String,
+    /// ID of the cluster of the node.
+    pub cluster: String,
+    /// ID of the project of the cluster.
+    pub project: String,
+    /// Role of the node.
+    pub role: mainstay_model::node::NodeRole,
+}
+
+/// What the host that joins with a new token starts with.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateHostToken {
+    /// Region of the host, such as `eu-west`. Default: none.
+    #[serde(default)]
+    pub region: Option<String>,
+    /// Labels of the host. Default: none.
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+}
+
+/// A token that lets one machine join as a host. It is shown only once.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct HostToken {
+    /// The token.
+    pub token: String,
+    /// Address of the first host, for `mainstay agent join --server`.
+    pub server: String,
+    /// Command to run as root on the new machine.
+    pub command: String,
+    /// Time when the token expires.
+    #[schema(value_type = String, format = DateTime)]
+    pub expires_at: Time,
+}
+
+/// Changes to a host. Fields that are left out do not change.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChangeHost {
+    /// New name of the host.
+    #[serde(default)]
+    pub name: Option<String>,
+    /// New region of the host. An empty string removes the region.
+    #[serde(default)]
+    pub region: Option<String>,
+    /// All labels of the host, in place of the current ones.
+    #[serde(default)]
+    pub labels: Option<BTreeMap<String, String>>,
+    /// Whether the host gets no new nodes. Its current nodes stay.
+    #[serde(default)]
+    pub drained: Option<bool>,
+}
+
+/// Result of starting to drain a host. The host is empty when all operations have succeeded and `refused` is empty.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct HostDrain {
+    /// What was started, one entry for each cluster.
+    pub moves: Vec<HostMove>,
+    /// Why the nodes of a cluster stay on the host, one sentence for each such cluster.
+    pub refused: Vec<String>,
+}
+
+/// The move of one cluster's nodes off a host.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct HostMove {
+    /// ID of the project of the cluster.
+    pub project: String,
+    /// Operation that moves the nodes.
+    pub operation: Operation,
+}
+
+/// How to remove a host.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveHost {
+    /// Name of the host, as confirmation.
+    #[serde(default)]
+    pub confirm: Option<String>,
+    /// Whether the machine is gone for good. Required if the host has nodes; their data is given up. Default: `false`.
+    #[serde(default)]
+    pub gone: bool,
+}
+
+/// Result of removing a host.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct HostRemoved {
+    /// What to do about each node that was on the host, one sentence each.
+    pub lost: Vec<String>,
+}
+
+/// Where to put a node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PlaceNode {
+    /// Name of the host. Default: a host that has no node of the cluster, in another region if possible.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+}

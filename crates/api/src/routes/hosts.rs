@@ -1,0 +1,146 @@
+//! Hosts.
+
+use crate::endpoint::Method::*;
+use crate::{
+    auth::Caller,
+    body::{Json as Body, Query},
+    endpoint::{Endpoint, Need, Noun, VIEWER},
+    problem::Answer,
+    routes::answers::part,
+    shared::Shared,
+    views,
+};
+use axum::{
+    Extension, Json,
+    extract::{Path, State},
+    http::StatusCode,
+    response::IntoResponse,
+};
+use mainstay_api_types as dto;
+use mainstay_control::{
+    Actor,
+    requests::hosts::{self, Change, HostView, join},
+};
+use mainstay_model::{Result, fleet::Host};
+
+pub fn routes() -> Noun {
+    let change = |method, path, id, summary| Endpoint::new(method, path, id, summary, Need::Administrator);
+    Noun::new("hosts")
+        .route(Endpoint::new(Get, "/hosts", "listHosts", "List hosts", VIEWER).list::<dto::Host>(), list)
+        .route(
+            change(Post, "/hosts/tokens", "createHostToken", "Create a token to add a host")
+                .body::<dto::CreateHostToken>()
+                .created::<dto::HostToken>(),
+            token,
+        )
+        .route(Endpoint::new(Get, "/hosts/{id}", "showHost", "Show a host", VIEWER).reply::<dto::Host>(), show)
+        .route(change(Patch, "/hosts/{id}", "changeHost", "Change a host").body::<dto::ChangeHost>().reply::<dto::Host>(), update)
+        .route(change(Post, "/hosts/{id}/drain", "drainHost", "Move all nodes off a host").reply::<dto::HostDrain>(), drain)
+        .route(
+            change(Delete, "/hosts/{id}", "removeHost", "Remove a host").body::<dto::RemoveHost>().reply::<dto::HostRemoved>().dry(),
+            remove,
+        )
+}
+
+fn view(HostView { host, status, status_reason, seen, nodes }: HostView, actor: &Actor) -> dto::Host {
+    let capacity = seen.facts.map(|facts| dto::HostCapacity {
+        cpus: facts.cpus,
+        memory_bytes: facts.memory_bytes,
+        memory_used_bytes: facts.memory_used_bytes,
+        memory_planned_bytes: nodes.iter().filter_map(|(cluster, _)| cluster.setup.plan.as_ref()).map(|plan| plan.memory_bytes).sum(),
+        disk_total_bytes: facts.disk_total_bytes,
+        disk_free_bytes: facts.disk_free_bytes,
+    });
+    let shown = nodes.iter().filter(|(cluster, _)| actor.sees(&cluster.project)).map(|(cluster, node)| dto::HostNode {
+        name: node.name.clone(),
+        cluster: cluster.id.to_string(),
+        project: cluster.project.to_string(),
+        role: cluster.role_of(&node.id),
+    });
+    let (version, engines) = seen.description.map(|d| (d.version, d.engines)).unzip();
+    dto::Host {
+        id: host.id.to_string(),
+        name: host.name,
+        status,
+        status_reason,
+        first: host.member.is_none(),
+        drained: host.drained,
+        address: host.address.map(|address| address.to_string()),
+        region: host.region,
+        labels: host.labels,
+        capacity,
+        engines: engines.into_iter().flatten().filter(|engine| engine.available).map(|engine| (engine.name, engine.versions)).collect(),
+        version,
+        node_count: nodes.len() as u64,
+        nodes: shown.collect(),
+        answered_at: seen.answered_at,
+        certificate_until: host.member.map(|member| member.certificate_until),
+        joined_at: host.joined_at,
+    }
+}
+
+async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Host> {
+    let host = hosts::resolve(&s.app, id).await?;
+    c.on("host", host.id.as_str(), &host.name);
+    Ok(host)
+}
+
+async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+    let items: Vec<dto::Host> = hosts::list(&s.app).await?.into_iter().map(|host| view(host, &c.actor)).collect();
+    Ok(part(&q, items, |host| &host.id)?.into_response())
+}
+
+async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+    Ok(Json(view(hosts::show(&s.app, find(&s, &c, &id).await?).await?, &c.actor)).into_response())
+}
+
+async fn token(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateHostToken>) -> Answer {
+    c.on("host", "token", "token");
+    let made = join::invite(&s.app, &c.actor.name, b.region.as_deref(), b.labels).await?;
+    let (token, server) = (made.token.reveal(), made.address.to_string());
+    let command = format!("mainstay agent join --server {server} --token {token}");
+    Ok((StatusCode::CREATED, Json(dto::HostToken { token, server, command, expires_at: made.until })).into_response())
+}
+
+async fn update(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    Body(b): Body<dto::ChangeHost>,
+) -> Answer {
+    let change = Change { name: b.name, region: b.region, labels: b.labels, drained: b.drained };
+    let host = hosts::change(&s.app, &find(&s, &c, &id).await?, change).await?;
+    Ok(Json(view(hosts::show(&s.app, host).await?, &c.actor)).into_response())
+}
+
+async fn drain(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+    let mut answer = dto::HostDrain { moves: vec![], refused: vec![] };
+    for (cluster, begun) in hosts::drain(&s.app, &c.actor, &find(&s, &c, &id).await?).await? {
+        match begun {
+            Ok(operation) => {
+                let operation = views::operation(s.app.runner.get(&operation).await?);
+                answer.moves.push(dto::HostMove { project: cluster.project.to_string(), operation });
+            }
+            Err(e) => answer.refused.push(format!("{}: {}", cluster.name, e.message)),
+        }
+    }
+    Ok(Json(answer).into_response())
+}
+
+async fn remove(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+    Body(b): Body<dto::RemoveHost>,
+) -> Answer {
+    let host = find(&s, &c, &id).await?;
+    if q.is_true("dry_run") {
+        let summary = vec![format!("host {} is removed, and its certificate is no longer accepted", host.name)];
+        let warnings = hosts::plan_remove(&s.app, &host, b.gone).await?;
+        return Ok(
+            Json(dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings, numbers: Default::default() }).into_response()
+        );
+    }
+    Ok(Json(dto::HostRemoved { lost: hosts::remove(&s.app, &host, b.gone, b.confirm.as_deref()).await? }).into_response())
+}

@@ -1,0 +1,209 @@
+//! The agents of all hosts. A verb about a node goes to that node's host, every other one to the first host.
+
+use futures::future::BoxFuture;
+use mainstay_drivers::{
+    progress::Snapshot,
+    runtime::HostFacts,
+    storage::{RepositoryKeys, RepositoryRef},
+};
+use mainstay_model::{Error, HostId, NodeId, OptionalExtension, Result, Secret, Time, fleet::Host, fleet::Tunnels};
+use mainstay_operations::Clock;
+use mainstay_rpc::{
+    Agent, Chunks, Verb,
+    verbs::{
+        Description,
+        peers::{Rights, Ticket},
+    },
+};
+use mainstay_store::{self as store, Store};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+};
+
+/// Longer than any backup or restore takes.
+const TICKET_DAYS: i64 = 7;
+
+/// How other hosts are reached, and the CA that says who they are.
+pub trait Network: Send + Sync {
+    fn agent(&self, host: &Host) -> Agent;
+    fn fingerprint(&self) -> Result<String>;
+    /// The host's certificate with that of the CA, and when it ends.
+    fn sign(&self, host: &HostId, public_key: &str) -> Result<(String, Time)>;
+}
+
+/// A host that joined, and what it answered last.
+#[derive(Clone)]
+pub struct Known {
+    pub host: Host,
+    pub(crate) agent: Agent,
+    pub seen: Seen,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Seen {
+    pub answered_at: Option<Time>,
+    /// Why the last call got no answer.
+    pub silent: Option<String>,
+    /// Why its nodes may not reach those of other hosts.
+    pub trouble: Option<String>,
+    pub facts: Option<HostFacts>,
+    pub description: Option<Description>,
+}
+
+pub struct Agents {
+    first: Agent,
+    store: Store,
+    clock: Arc<dyn Clock>,
+    network: OnceLock<Arc<dyn Network>>,
+    known: Mutex<BTreeMap<HostId, Known>>,
+    /// What each host's gateway has confirmed. Locked while they are told, so that an older table never comes last.
+    pub(crate) tunnels: tokio::sync::Mutex<HashMap<Option<HostId>, Tunnels>>,
+}
+
+/// The agent of one host.
+#[derive(Clone, Copy)]
+pub struct On<'a> {
+    agents: &'a Agents,
+    host: Option<&'a HostId>,
+}
+
+impl Agents {
+    pub(crate) fn new(first: Agent, store: Store, clock: Arc<dyn Clock>) -> Agents {
+        Agents { first, store, clock, network: OnceLock::new(), known: Mutex::default(), tunnels: Default::default() }
+    }
+
+    pub(crate) fn set_network(&self, network: Arc<dyn Network>) {
+        let _ = self.network.set(network);
+    }
+
+    pub(crate) fn network(&self) -> Result<&dyn Network> {
+        self.network.get().map(|network| &**network).ok_or_else(|| Error::conflict("no_hosts", "this server does not support other hosts"))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<HostId, Known>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Call this with every row that was stored.
+    pub(crate) fn remember(&self, host: &Host) -> Result<()> {
+        let Some(id) = host.key() else { return Ok(()) };
+        let (network, mut known) = (self.network()?, self.lock());
+        match known.get_mut(&id) {
+            Some(same) if (same.host.address, &same.host.name) == (host.address, &host.name) => same.host = host.clone(),
+            _ => drop(known.insert(id, Known { host: host.clone(), agent: network.agent(host), seen: Seen::default() })),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn forget(&self, id: &HostId) {
+        self.lock().remove(id);
+    }
+
+    pub(crate) fn note(&self, id: &HostId, change: impl FnOnce(&mut Seen)) {
+        if let Some(known) = self.lock().get_mut(id) {
+            change(&mut known.seen);
+        }
+    }
+
+    /// All but the first host.
+    pub fn others(&self) -> Vec<Known> {
+        self.lock().values().cloned().collect()
+    }
+
+    pub fn known(&self, id: &HostId) -> Option<Known> {
+        self.lock().get(id).cloned()
+    }
+
+    pub fn is_alone(&self) -> bool {
+        self.lock().is_empty()
+    }
+
+    /// Whether the last call of this host got no answer.
+    pub fn is_silent(&self, host: Option<&HostId>) -> bool {
+        self.agent(host).is_err()
+    }
+
+    /// The first host, and the others that answer.
+    pub fn answering(&self) -> Vec<Option<HostId>> {
+        std::iter::once(None).chain(self.lock().values().filter(|k| k.seen.silent.is_none()).map(|k| k.host.key())).collect()
+    }
+
+    /// A host that does not answer is not waited for. It is called again every few seconds, and then used again.
+    pub(crate) fn agent(&self, host: Option<&HostId>) -> Result<Agent> {
+        let Some(id) = host else { return Ok(self.first.clone()) };
+        let all = self.lock();
+        let known = all.get(id).ok_or_else(|| Error::conflict("host_removed", format!("host {id} was removed")))?;
+        match known.seen.silent {
+            Some(_) => Err(Error::unavailable("agent_unreachable", silence(&known.host))),
+            None => Ok(known.agent.clone()),
+        }
+    }
+
+    pub fn on<'a>(&'a self, host: Option<&'a HostId>) -> On<'a> {
+        On { agents: self, host }
+    }
+
+    /// Temporary nodes have no row; they are on the first host unless their operation says otherwise.
+    fn host_of<'a>(&'a self, node: Option<&'a NodeId>) -> BoxFuture<'a, Result<Option<HostId>>> {
+        Box::pin(async move {
+            let Some(node) = node else { return Ok(None) };
+            Ok(store::nodes::get(&mut *self.store.read().await?, node).await.optional()?.and_then(|node| node.host))
+        })
+    }
+
+    pub async fn perform<V: Verb>(
+        &self,
+        operation: &str,
+        generation: i64,
+        verb: &V,
+        progress: impl FnMut(Snapshot) + Send,
+    ) -> Result<V::Reply> {
+        let host = self.host_of(verb.node().filter(|_| !self.is_alone())).await?;
+        self.on(host.as_ref()).perform(operation, generation, verb, progress).await
+    }
+
+    pub async fn look<V: Verb>(&self, verb: &V) -> Result<V::Reply> {
+        self.perform("", 0, verb, |_| {}).await
+    }
+
+    pub async fn chunks<V: Verb>(&self, verb: &V) -> Result<Chunks> {
+        self.agent(self.host_of(verb.node()).await?.as_ref())?.chunks(verb).await
+    }
+
+    /// Replaces the login and the keys of each repository by a ticket for this host.
+    fn lend(&self, host: &HostId, (repositories, rights): (Vec<&mut RepositoryRef>, Rights)) -> Result<()> {
+        for repository in repositories {
+            let ticket = Ticket { repository: repository.clone(), rights: rights.clone(), until: self.clock.now().plus_days(TICKET_DAYS) };
+            let sealed = self.store.sealer().seal(host.as_str(), Ticket::KIND, &serde_json::to_vec(&ticket).map_err(Error::internal)?)?;
+            repository.keys = RepositoryKeys { own: Secret::new(sealed), recovery: vec![] };
+            repository.storage.secret = None;
+        }
+        Ok(())
+    }
+}
+
+impl On<'_> {
+    pub async fn perform<V: Verb>(
+        self,
+        operation: &str,
+        generation: i64,
+        verb: &V,
+        progress: impl FnMut(Snapshot) + Send,
+    ) -> Result<V::Reply> {
+        let mut lent = None;
+        if let Some(host) = self.host {
+            self.agents.lend(host, lent.insert(verb.clone()).repositories())?;
+        }
+        self.agents.agent(self.host)?.perform(operation, generation, lent.as_ref().unwrap_or(verb), progress).await
+    }
+
+    pub async fn look<V: Verb>(self, verb: &V) -> Result<V::Reply> {
+        self.perform("", 0, verb, |_| {}).await
+    }
+}
+
+/// What is said of a host whose agent does not answer.
+pub fn silence(host: &Host) -> String {
+    format!("host {0} does not answer; see `mainstay host show {0}`", host.name)
+}

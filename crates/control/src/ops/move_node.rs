@@ -1,0 +1,124 @@
+//! Move nodes to other hosts: for each one, add a replica there, promote it if the node is the primary, and remove the node.
+
+use crate::{
+    App,
+    ops::{
+        add_node::{self, AddNode},
+        promote::{self, Promote},
+        remove_node::{self, RemoveNode},
+        submit::child,
+    },
+    state::topology::Topology,
+};
+use async_trait::async_trait;
+use mainstay_drivers::engine::Upstream;
+use mainstay_model::{ClusterId, HostId, NodeId, Result, cluster::Mode};
+use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub moves: Vec<Move>,
+    /// The primary when the operation began.
+    pub primary: NodeId,
+    pub mode: Mode,
+    pub had_read_only: bool,
+    pub default_port: u16,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Move {
+    pub old: NodeId,
+    pub new: NodeId,
+    pub to: Option<HostId>,
+}
+
+impl State {
+    /// What becomes the primary, if the primary moves.
+    fn successor(&self) -> Option<&NodeId> {
+        self.moves.iter().find(|m| m.old == self.primary).map(|m| &m.new)
+    }
+}
+
+pub struct MoveNode;
+
+const FORWARD: Undo = Undo::Nothing("past the point of no return");
+
+#[async_trait]
+impl Operation for MoveNode {
+    type World = App;
+    type State = State;
+    const KIND: &'static str = "move_node";
+    const VERSION: i64 = 1;
+    const STEPS: &'static [Step] = &[
+        Step::effect("add", "Add a replica on the other host", Undo::With),
+        Step::effect("check", "Check that it can be promoted, if the primary moves", Undo::Nothing("only looks")),
+        Step::effect("promote", "Promote it, if the primary moves", FORWARD).no_return(),
+        Step::effect("remove", "Remove the old node", FORWARD),
+    ];
+
+    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match (step, s.successor()) {
+            ("add", _) => add(cx, s).await,
+            ("check", Some(new)) => promote::is_ready_for(&cx.world, &Topology::load(&cx.world, &s.cluster).await?, new).await,
+            ("promote", Some(new)) => child::<Promote>(cx, "promote", &promote::State::new(&s.cluster, new, &s.primary)).await.map(drop),
+            ("check" | "promote", None) => Ok(()),
+            ("remove", _) => remove(cx, s, |m| &m.old).await,
+            _ => Err(unknown_step(Self::KIND, step)),
+        }
+    }
+
+    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            "add" => remove(cx, s, |m| &m.new).await,
+            _ => Err(unknown_step(Self::KIND, step)),
+        }
+    }
+
+    /// A single node is one again.
+    async fn finished(&self, _: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if store::nodes::of_cluster(tx, &s.cluster).await?.len() > 1 {
+            return Ok(());
+        }
+        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+        cluster.mode = s.mode;
+        store::clusters::update(tx, &cluster).await
+    }
+
+    fn gives_way(&self, _: bool) -> bool {
+        true
+    }
+
+    fn output(&self, s: &State) -> serde_json::Value {
+        serde_json::json!({ "cluster": s.cluster, "node": s.moves.first().map(|m| &m.new) })
+    }
+}
+
+async fn add(cx: &Cx<App>, s: &State) -> Result<()> {
+    for one in &s.moves {
+        let state = add_node::State {
+            cluster: s.cluster.clone(),
+            node: one.new.clone(),
+            host: one.to.clone(),
+            default_port: s.default_port,
+            placing: Default::default(),
+            mode_before: s.mode,
+            had_read_only: s.had_read_only,
+        };
+        child::<AddNode>(cx, &format!("add-{}", one.new), &state).await?;
+    }
+    Ok(())
+}
+
+async fn remove(cx: &Cx<App>, s: &State, which: fn(&Move) -> &NodeId) -> Result<()> {
+    for node in s.moves.iter().map(which) {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        // Without a row it is gone already, but its removal may not have ended, and is waited for.
+        let nobody = Upstream { node: node.clone(), name: node.to_string(), ..topology.peer(topology.primary()?)? };
+        let (key, peer) = (format!("remove-{node}"), topology.peer_of(node).unwrap_or(nobody));
+        child::<RemoveNode>(cx, &key, &remove_node::State { cluster: s.cluster.clone(), node: node.clone(), peer }).await?;
+    }
+    Ok(())
+}

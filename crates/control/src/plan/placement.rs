@@ -1,0 +1,177 @@
+//! Chooses hosts for new nodes: hosts that have none of the cluster's nodes, then regions that have none, then hosts with
+//! enough memory left, then the emptiest.
+
+use mainstay_model::{Error, HostId, Result, error::shown};
+
+/// A host, as far as it matters for a node of one cluster.
+#[derive(Debug, Clone, Default)]
+pub struct Room {
+    /// `None` is the first host.
+    pub key: Option<HostId>,
+    pub name: String,
+    pub region: Option<String>,
+    /// Why it cannot take the node.
+    pub unfit: Option<String>,
+    /// Of all clusters.
+    pub nodes: usize,
+    /// How many more nodes of this size fit into its memory beside the plans of those it has.
+    pub room_for: usize,
+}
+
+pub struct Wish<'a> {
+    pub count: usize,
+    /// Hosts of the nodes that the cluster has and keeps.
+    pub beside: &'a [Option<HostId>],
+    /// Names of hosts: one for all nodes, or one for each. Empty leaves the choice to this planner.
+    pub named: &'a [String],
+    /// Whether all of the cluster's nodes must be on one host.
+    pub together: bool,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Placement {
+    pub hosts: Vec<Option<HostId>>,
+    pub names: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+pub fn place(rooms: &[Room], wish: &Wish) -> Result<Placement> {
+    if wish.named.len() > 1 && wish.named.len() != wish.count {
+        return Err(Error::invalid("hosts", format!("name one host for all nodes, or one for each of the {} nodes", wish.count)));
+    }
+    let mut taken: Vec<&Room> = wish.beside.iter().filter_map(|key| rooms.iter().find(|room| &room.key == key)).collect();
+    let before = taken.len();
+    for n in 0..wish.count {
+        let with = taken.first().filter(|_| wish.together);
+        let room = match (wish.named.get(n).or(wish.named.first()), with) {
+            (Some(name), _) => named(rooms, name)?,
+            (None, Some(with)) => named(rooms, &with.name)?,
+            (None, None) => best(rooms, &taken, before)?,
+        };
+        if with.is_some_and(|with| with.key != room.key) {
+            return Err(Error::invalid("hosts", "all nodes of a cluster with several primaries must be on one host"));
+        }
+        taken.push(room);
+    }
+    let warnings = if wish.named.is_empty() && !wish.together { passed_over(rooms, &taken) } else { vec![] };
+    let (hosts, names) = taken[before..].iter().map(|room| (room.key.clone(), room.name.clone())).unzip();
+    Ok(Placement { hosts, names, warnings })
+}
+
+fn named<'a>(rooms: &'a [Room], name: &str) -> Result<&'a Room> {
+    let is_meant = |room: &&Room| room.name.eq_ignore_ascii_case(name.trim()) || room.key.as_ref().is_some_and(|id| id.as_str() == name);
+    let Some(room) = rooms.iter().find(is_meant) else {
+        let all: Vec<&str> = rooms.iter().map(|room| room.name.as_str()).collect();
+        return Err(Error::invalid("hosts", format!("there is no host \"{}\"; the hosts are {}", shown(name), all.join(", "))));
+    };
+    match &room.unfit {
+        Some(why) => Err(Error::conflict("no_host", format!("host {} cannot take the node: {why}", room.name))),
+        None => Ok(room),
+    }
+}
+
+/// `taken` from `before` on is not counted in the rooms yet.
+fn best<'a>(rooms: &'a [Room], taken: &[&Room], before: usize) -> Result<&'a Room> {
+    let crowding = |room: &&Room| {
+        let on = |some: &[&Room]| some.iter().filter(|other| other.key == room.key).count();
+        let in_region = taken.iter().filter(|other| other.region == room.region).count();
+        (on(taken), in_region, on(&taken[before..]) >= room.room_for, room.nodes)
+    };
+    rooms.iter().filter(|room| room.unfit.is_none()).min_by_key(crowding).ok_or_else(|| {
+        let all: Vec<String> = rooms.iter().map(|room| format!("{}: {}", room.name, room.unfit.as_deref().unwrap_or_default())).collect();
+        Error::conflict("no_host", format!("no host can take the node ({})", all.join("; ")))
+    })
+}
+
+/// Where nodes share a host, why the unused hosts were no help.
+fn passed_over(rooms: &[Room], taken: &[&Room]) -> Vec<String> {
+    let count = |room: &Room| taken.iter().filter(|other| other.key == room.key).count();
+    let is_shared = rooms.iter().any(|room| count(room) > 1);
+    let why = |room: &Room| Some(format!("host {} is not used: {}", room.name, room.unfit.as_ref()?));
+    rooms.iter().filter(|room| is_shared && count(room) == 0).filter_map(why).collect()
+}
+
+/// What the loss of one host would cost a cluster whose nodes are on these hosts.
+pub fn shared_hosts(hosts: &[&str]) -> Option<String> {
+    let count = |host: &str| hosts.iter().filter(|other| **other == host).count();
+    let (most, host) = hosts.iter().map(|host| (count(host), host)).max()?;
+    match most {
+        1 => None,
+        _ if most == hosts.len() => Some("all nodes are on one host; if it fails, the cluster is down".into()),
+        _ => Some(format!("{most} nodes are on host {host}; if it fails, they fail together")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    /// `name/region/nodes`; a `!` in front cannot take the node, a `-` has no memory left.
+    fn rooms(text: &str) -> Vec<Room> {
+        let room = |text: &str| {
+            let parts: Vec<&str> = text.trim_start_matches(['!', '-']).split('/').collect();
+            Room {
+                key: Some(HostId::new()),
+                name: parts[0].into(),
+                region: parts.get(1).map(|region| region.to_string()),
+                unfit: text.starts_with('!').then(|| "it is drained".into()),
+                nodes: parts.get(2).map_or(0, |n| n.parse().unwrap()),
+                room_for: if text.starts_with('-') { 0 } else { 9 },
+            }
+        };
+        text.split(' ').map(room).collect()
+    }
+
+    fn placed(hosts: &str, count: usize, named: &str, together: bool) -> String {
+        let named: Vec<String> = named.split_whitespace().map(Into::into).collect();
+        match place(&rooms(hosts), &Wish { count, beside: &[], named: &named, together }) {
+            Ok(placement) => [placement.names, placement.warnings].concat().join(" "),
+            Err(e) => e.message,
+        }
+    }
+
+    #[test]
+    fn hosts_then_regions_then_room() {
+        for (hosts, count, expected) in [
+            ("a", 2, "a a"),
+            ("a b c", 3, "a b c"),
+            ("a b", 3, "a b a"),
+            ("a/eu b/eu c/us", 2, "a c"),
+            ("a/eu/5 b/eu/1 c/us/9", 3, "b c a"),
+            ("-a b/x/7", 1, "b"),
+            ("a !b c", 2, "a c"),
+            ("a !b", 2, "a a host b is not used: it is drained"),
+            ("!a !b", 1, "no host can take the node (a: it is drained; b: it is drained)"),
+        ] {
+            assert_eq!(placed(hosts, count, "", false), expected, "{hosts}");
+        }
+    }
+
+    #[test]
+    fn named_hosts_and_several_primaries() {
+        assert_eq!([placed("a b", 2, "B", false), placed("a b", 2, "b a", false), placed("a/x/3 b", 3, "", true)], ["b b", "b a", "b b b"]);
+        assert_eq!(placed("a b", 1, "c", false), "there is no host \"c\"; the hosts are a, b");
+        assert_eq!(placed("a !b", 1, "b", false), "host b cannot take the node: it is drained");
+        assert!(placed("a b", 3, "a b", false).contains("one for each") && placed("a b", 2, "a b", true).contains("on one host"));
+    }
+
+    #[test]
+    fn what_a_lost_host_costs() {
+        assert_eq!([shared_hosts(&["a"]), shared_hosts(&["a", "b"])], [None, None]);
+        assert!(shared_hosts(&["a", "a"]).unwrap().contains("the cluster is down"));
+        assert!(shared_hosts(&["b", "a", "b"]).unwrap().starts_with("2 nodes are on host b"));
+    }
+
+    proptest! {
+        #[test]
+        fn no_host_gets_a_second_node_before_all_have_one(hosts in prop::collection::vec((0..3u8, 0..9usize, any::<bool>()), 1..6), count in 1..9usize) {
+            let text: Vec<_> = hosts.iter().enumerate().map(|(n, (region, nodes, full))| format!("{}h{n}/{region}/{nodes}", if *full { "-" } else { "" })).collect();
+            let rooms = rooms(&text.join(" "));
+            let beside = [rooms[0].key.clone()];
+            let placed = place(&rooms, &Wish { count, beside: &beside, named: &[], together: false }).unwrap().hosts;
+            let each: Vec<_> = rooms.iter().map(|room| placed.iter().chain(&beside).filter(|key| **key == room.key).count()).collect();
+            prop_assert!(each.iter().max().unwrap() - each.iter().min().unwrap() <= 1, "{each:?}");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Which nodes of other hosts a gateway leads to, and which hosts it lets in.
+//!
+//! A host reaches the nodes of clusters that it has a node of. The first host reaches all, as the endpoints are there.
+
+use mainstay_model::{
+    fleet::{FarNode, Host, NearNode, TUNNEL_PORT, Tunnels},
+    node::Node,
+};
+use std::net::SocketAddr;
+
+pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> Tunnels {
+    let mut table = Tunnels { listen: gateway(host).filter(|_| hosts.len() > 1), ..Tunnels::default() };
+    for node in nodes {
+        let Ok(ip) = node.address.host.parse() else { continue };
+        let address = SocketAddr::new(ip, node.address.port);
+        let Some(there) = hosts.iter().find(|other| other.key() == node.host) else { continue };
+        let needs = |other: &Host| other.member.is_none() || nodes.iter().any(|n| n.cluster == node.cluster && n.host == other.key());
+        if there.id == host.id {
+            let from: Vec<_> = hosts.iter().filter(|other| other.id != host.id && needs(other)).map(|other| other.id.clone()).collect();
+            table.near.extend((!from.is_empty()).then_some(NearNode { address, from }));
+        } else if let Some(gateway) = gateway(there).filter(|_| needs(host)) {
+            table.far.push(FarNode { cluster: node.cluster.clone(), node: node.id.clone(), address, host: there.id.clone(), gateway });
+        }
+    }
+    table
+}
+
+fn gateway(host: &Host) -> Option<SocketAddr> {
+    host.address.map(|address| SocketAddr::new(address, TUNNEL_PORT))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::{ClusterId, HostId, NodeId, Time, cluster::SocketAddress, fleet::Member};
+
+    fn host(n: u8) -> Host {
+        Host {
+            id: HostId::new(),
+            name: format!("h{n}"),
+            address: Some([10, 0, 0, n].into()),
+            region: None,
+            labels: Default::default(),
+            drained: false,
+            member: (n > 0).then(|| Member { public_key: String::new(), certificate_until: Time(0) }),
+            to_fence: vec![],
+            joined_at: Time(0),
+        }
+    }
+
+    fn node(cluster: &ClusterId, host: &Host, port: u16) -> Node {
+        let (id, address) = (NodeId::new(), SocketAddress { host: "127.64.0.2".into(), port });
+        Node { id, cluster: cluster.clone(), name: String::new(), number: 1, host: host.key(), address, phase: None, created_at: Time(0) }
+    }
+
+    #[test]
+    fn a_host_reaches_only_its_own_clusters() {
+        let (hosts, shop, cache) = ([host(0), host(1), host(2), host(3)], ClusterId::new(), ClusterId::new());
+        let nodes =
+            [node(&shop, &hosts[1], 1), node(&shop, &hosts[2], 2), node(&cache, &hosts[3], 3), node(&ClusterId::new(), &hosts[0], 4)];
+        let tables = hosts.each_ref().map(|host| table(host, &hosts, &nodes));
+        let far = tables.each_ref().map(|table| table.far.iter().map(|far| far.address.port()).collect::<Vec<_>>());
+        assert_eq!(far, [vec![1, 2, 3], vec![2], vec![1], vec![]]);
+        let from = tables.each_ref().map(|table| table.near.iter().flat_map(|near| &near.from).collect::<Vec<_>>());
+        assert_eq!(from, [vec![], vec![&hosts[0].id, &hosts[2].id], vec![&hosts[0].id, &hosts[1].id], vec![&hosts[0].id]]);
+        assert_eq!(table(&hosts[0], &hosts[..1], &nodes[3..]), Tunnels::default(), "a host that is alone opens nothing");
+    }
+}

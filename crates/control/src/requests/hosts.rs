@@ -1,0 +1,180 @@
+//! Hosts: list, change, drain and remove them.
+
+pub mod join;
+
+use crate::{
+    Actor, App, app,
+    app::agents::{Network, Seen},
+    requests::nodes,
+    state::{hosts, tunnels},
+};
+use futures::future::join_all;
+use mainstay_model::{
+    Error, OperationId, Result,
+    cluster::{Cluster, Wanted},
+    fleet::{self, Host, HostStatus},
+    node::Node,
+};
+use mainstay_rpc::verbs::Measure;
+use mainstay_store as store;
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+
+/// A host as it looks now.
+#[derive(Debug, Clone)]
+pub struct HostView {
+    pub host: Host,
+    pub status: HostStatus,
+    pub status_reason: Option<String>,
+    pub seen: Seen,
+    pub nodes: Vec<(Cluster, Node)>,
+}
+
+/// Lets the control plane use other hosts; call it before the runner starts. The first host keeps `address` from now on.
+pub async fn open(app: &App, network: Arc<dyn Network>, address: Option<IpAddr>) -> Result<()> {
+    app.agent.set_network(network);
+    let first = hosts::first(app).await?;
+    if address.is_some() && address != first.address {
+        hosts::change(app, &first.id, |first| first.address = address).await?;
+    }
+    hosts::all(app).await?.iter().try_for_each(|host| app.agent.remember(host))
+}
+
+pub async fn resolve(app: &App, id_or_name: &str) -> Result<Host> {
+    let all = hosts::all(app).await?;
+    let names = all.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
+    let found = all.into_iter().find(|host| host.id.as_str() == id_or_name || host.name.eq_ignore_ascii_case(id_or_name));
+    found.ok_or_else(|| Error::not_found("host", id_or_name).with_hint(format!("the hosts are {names}")))
+}
+
+/// By the latest checks.
+pub async fn list(app: &App) -> Result<Vec<HostView>> {
+    join_all(hosts::all(app).await?.into_iter().map(|host| view(app, host))).await.into_iter().collect()
+}
+
+/// Calls the host now.
+pub async fn show(app: &App, host: Host) -> Result<HostView> {
+    if let Some(mut known) = app.agent.known(&host.id) {
+        known.seen.description = None;
+        hosts::look(app, &known).await;
+    }
+    view(app, host).await
+}
+
+async fn view(app: &App, host: Host) -> Result<HostView> {
+    let seen = match app.agent.known(&host.id) {
+        Some(known) => known.seen,
+        None => match app.agent.look(&Measure { nodes: vec![] }).await {
+            Ok(now) => Seen { answered_at: Some(app.now()), facts: now.host, description: app.description().await.ok(), ..Seen::default() },
+            Err(e) => Seen { silent: Some(e.message), ..Seen::default() },
+        },
+    };
+    let (status, status_reason) = match (&seen.silent, seen.answered_at) {
+        (Some(why), _) => (HostStatus::Unreachable, Some(unreachable(&host, why))),
+        (None, None) => (HostStatus::Unknown, Some("not checked yet".into())),
+        (None, Some(_)) => (if host.drained { HostStatus::Drained } else { HostStatus::Ready }, seen.trouble.clone()),
+    };
+    Ok(HostView { nodes: nodes_on(app, &host).await?, host, status, status_reason, seen })
+}
+
+fn unreachable(host: &Host, why: &str) -> String {
+    let Some(address) = host.address.filter(|_| host.member.is_some()) else { return why.into() };
+    format!(
+        "its agent does not answer at {} ({why}); check that the machine and `mainstay agent run` are running, and that no firewall \
+         blocks the port. If the machine is gone for good: mainstay host remove {} --gone",
+        std::net::SocketAddr::new(address, fleet::AGENT_PORT),
+        host.name
+    )
+}
+
+pub(crate) async fn nodes_on(app: &App, host: &Host) -> Result<Vec<(Cluster, Node)>> {
+    let mut conn = app.store.read().await?;
+    let clusters = store::clusters::all_alive(&mut conn).await?;
+    let there = store::nodes::all(&mut conn).await?.into_iter().filter(|node| node.host == host.key());
+    Ok(there.filter_map(|node| Some((clusters.iter().find(|c| c.id == node.cluster)?.clone(), node))).collect())
+}
+
+/// What is `None` stays.
+#[derive(Debug, Clone, Default)]
+pub struct Change {
+    pub name: Option<String>,
+    /// Empty removes it.
+    pub region: Option<String>,
+    pub labels: Option<BTreeMap<String, String>>,
+    pub drained: Option<bool>,
+}
+
+pub async fn change(app: &App, host: &Host, change: Change) -> Result<Host> {
+    let name = change.name.map(|name| fleet::word("name", &name)).transpose()?;
+    if let Some(name) = &name {
+        join::refuse_taken(&hosts::all(app).await?, name, Some(&host.id))?;
+    }
+    let region = change.region.as_deref().map(join::region).transpose()?;
+    let labels = change.labels.map(fleet::labels).transpose()?;
+    if change.drained == Some(true) && app.agent.is_alone() {
+        return Err(Error::conflict("only_host", format!("{} is the only host; add another with `mainstay host token`", host.name)));
+    }
+    let apply = |host: &mut Host| {
+        host.name = name.unwrap_or(host.name.clone());
+        host.region = region.unwrap_or(host.region.take());
+        host.labels = labels.unwrap_or(host.labels.clone());
+        host.drained = change.drained.unwrap_or(host.drained);
+    };
+    hosts::change(app, &host.id, apply).await?;
+    resolve(app, host.id.as_str()).await
+}
+
+/// The host gets no new nodes. For each cluster with nodes there: the operation that moves them, or why there is none.
+pub async fn drain(app: &App, by: &Actor, host: &Host) -> Result<Vec<(Cluster, Result<OperationId>)>> {
+    change(app, host, Change { drained: Some(true), ..Change::default() }).await?;
+    let mut begun = vec![];
+    for there in nodes_on(app, host).await?.chunk_by(|a, b| a.0.id == b.0.id) {
+        let (cluster, names) = (&there[0].0, there.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>());
+        begun.push((cluster.clone(), nodes::move_away(app, by, cluster, &names, None).await));
+    }
+    Ok(begun)
+}
+
+/// What removing the host means for each of its nodes. An error if it cannot be removed.
+pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<String>> {
+    let name = &host.name;
+    if host.member.is_none() {
+        return Err(Error::conflict("first_host", format!("{name} runs Mainstay itself and cannot be removed")));
+    }
+    let HostView { nodes, seen, .. } = show(app, host.clone()).await?;
+    if !nodes.is_empty() && (seen.silent.is_none() || !is_gone) {
+        let names: Vec<&str> = nodes.iter().map(|(_, node)| node.name.as_str()).collect();
+        let way = match seen.silent {
+            None => format!("move them with `mainstay host drain {name}`"),
+            Some(_) => "it does not answer; if the machine and its data are gone for good, add --gone".into(),
+        };
+        return Err(Error::conflict("host_in_use", format!("host {name} has the nodes {}; {way}", names.join(", "))));
+    }
+    let lost = |(cluster, node): &(Cluster, Node)| match (&cluster.name, &node.name) {
+        (_, node) if cluster.wanted == Wanted::Deleted => format!("{node} loses its data"),
+        (of, name) if cluster.primary.as_ref() == Some(&node.id) => format!(
+            "{name}, the primary of {of}, loses its data; promote a replica with `mainstay node promote {of} NODE --allow-data-loss`, or \
+             restore a backup with `mainstay restore run BACKUP --to {of}`"
+        ),
+        (of, name) => format!("{name} loses its data; remove it with `mainstay node remove {of} {name}`, then add a node"),
+    };
+    Ok(nodes.iter().map(lost).collect())
+}
+
+/// Its certificate is good for nothing from now on. Nodes of a host that is gone become nodes without data on the first host,
+/// where they can be removed or restored.
+pub async fn remove(app: &App, host: &Host, is_gone: bool, confirm: Option<&str>) -> Result<Vec<String>> {
+    let lost = plan_remove(app, host, is_gone).await?;
+    app::confirmed(confirm, &host.name)?;
+    let mut tx = app.store.begin_write().await?;
+    for node in store::nodes::all(&mut tx).await?.into_iter().filter(|node| node.host == host.key()) {
+        let is_deleted = store::clusters::get(&mut tx, &node.cluster).await?.deleted_at.is_some();
+        if lost.is_empty() && !is_deleted {
+            return Err(Error::conflict("host_in_use", format!("{} was just placed on host {}", node.name, host.name)));
+        }
+        store::nodes::update(&mut tx, &Node { host: None, ..node }).await?;
+    }
+    store::hosts::delete(&mut tx, &host.id).await?;
+    store::commit(tx).await?;
+    app.agent.forget(&host.id);
+    tunnels::update(app).await.map(|_| lost)
+}

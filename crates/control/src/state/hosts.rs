@@ -1,0 +1,101 @@
+//! Hosts: their rows, whether they answer, and what all of them are asked at once.
+
+use crate::{App, app::agents::Known};
+use futures::future::join_all;
+use mainstay_model::{ClusterId, Error, HostId, Result, fleet::Host, node::Node};
+use mainstay_rpc::verbs::{Describe, Measure, Measured};
+use mainstay_store as store;
+use std::{collections::BTreeMap, time::Duration};
+
+/// How long a host may take to show that it is there.
+const ANSWERS: Duration = Duration::from_secs(10);
+
+/// The first host comes first. It has a name.
+pub async fn all(app: &App) -> Result<Vec<Host>> {
+    let mut all = store::hosts::all(&mut *app.store.read().await?).await?;
+    all.sort_by_key(|host| host.member.is_some());
+    if let Some(first) = all.first_mut().filter(|first| first.name.is_empty()) {
+        first.name = app.description().await.map_or_else(|_| "unknown".into(), |d| d.host_name);
+    }
+    Ok(all)
+}
+
+pub async fn first(app: &App) -> Result<Host> {
+    all(app).await?.into_iter().next().ok_or_else(|| Error::internal("the first host has no row"))
+}
+
+pub(crate) async fn ensure_first(app: &App) -> Result<()> {
+    if !store::hosts::all(&mut *app.store.read().await?).await?.is_empty() {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    store::hosts::put(&mut tx, &row(app, String::new())).await?;
+    store::commit(tx).await
+}
+
+pub(crate) fn row(app: &App, name: String) -> Host {
+    let (labels, to_fence) = Default::default();
+    Host { id: HostId::new(), name, address: None, region: None, labels, drained: false, member: None, to_fence, joined_at: app.now() }
+}
+
+pub(crate) async fn change(app: &App, id: &HostId, change: impl FnOnce(&mut Host)) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let mut host = store::hosts::get(&mut tx, id).await?;
+    change(&mut host);
+    store::hosts::put(&mut tx, &host).await?;
+    store::commit(tx).await?;
+    app.agent.remember(&host)
+}
+
+pub(crate) async fn of_primary(app: &App, cluster: &ClusterId) -> Result<Option<HostId>> {
+    let mut conn = app.store.read().await?;
+    match store::clusters::get(&mut conn, cluster).await?.primary {
+        Some(primary) => Ok(store::nodes::get(&mut conn, &primary).await?.host),
+        None => Ok(None),
+    }
+}
+
+pub(crate) fn by_host<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> BTreeMap<Option<HostId>, Vec<&'a Node>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    nodes.into_iter().for_each(|node| all.entry(node.host.clone()).or_default().push(node));
+    all
+}
+
+/// Calls a host that joined, also one that did not answer before, and remembers the result.
+pub(crate) async fn look(app: &App, known: &Known) {
+    let ask = async {
+        let facts = known.agent.look(&Measure { nodes: vec![] }).await?.host;
+        let is_back = known.seen.description.is_none() || known.seen.silent.is_some();
+        Ok::<_, Error>((facts, if is_back { Some(known.agent.look(&Describe {}).await?) } else { None }))
+    };
+    let answer = match tokio::time::timeout(ANSWERS, ask).await {
+        Ok(answer) => answer.map_err(|e| e.inside.as_deref().map_or(e.message.clone(), Into::into)),
+        Err(_) => Err(format!("no answer within {} s", ANSWERS.as_secs())),
+    };
+    app.agent.note(&known.host.id, |seen| match answer {
+        Ok((facts, description)) => {
+            (seen.answered_at, seen.silent, seen.facts) = (Some(app.now()), None, facts);
+            seen.description = description.or(seen.description.take());
+        }
+        Err(why) => (seen.silent, seen.facts) = (Some(why), None),
+    });
+}
+
+/// What these nodes use, and the first host. Nodes on other hosts that do not answer are left out.
+pub(crate) async fn measure(app: &App, nodes: Vec<&Node>) -> Result<Measured> {
+    let mut each = by_host(nodes);
+    each.entry(None).or_default();
+    let mut asked = vec![];
+    for (host, nodes) in each {
+        let verb = Measure { nodes: nodes.iter().map(|n| n.id.clone()).collect() };
+        asked.push(async move { (app.agent.on(host.as_ref()).look(&verb).await, host) });
+    }
+    let mut all = Measured::default();
+    for (measured, host) in join_all(asked).await {
+        match host {
+            None => all = measured?,
+            Some(_) => all.nodes.extend(measured.unwrap_or_default().nodes),
+        }
+    }
+    Ok(all)
+}

@@ -1,0 +1,57 @@
+//! Finds out which hosts can take a cluster's new nodes, for [`crate::plan::placement`].
+
+use crate::{
+    App,
+    plan::{
+        placement::{self, Placement, Room, Wish},
+        sizes,
+    },
+    state::hosts,
+};
+use futures::future::join_all;
+use mainstay_model::{HostId, Result, cluster::Cluster, fleet::Host, node::Node};
+use mainstay_rpc::verbs::{CheckEngine, Measure};
+use mainstay_store as store;
+
+/// Hosts for `count` more nodes of the cluster. `leaving` is a node that they replace: its host is not chosen.
+pub(crate) async fn choose(app: &App, cluster: &Cluster, count: usize, named: &[String], leaving: Option<&Node>) -> Result<Placement> {
+    let (clusters, nodes) = {
+        let mut conn = app.store.read().await?;
+        (store::clusters::all_alive(&mut conn).await?, store::nodes::all(&mut conn).await?)
+    };
+    let memory = |node: &Node| clusters.iter().find(|c| c.id == node.cluster).and_then(|c| Some(c.setup.plan.as_ref()?.memory_bytes));
+    let (all, mut asked) = (hosts::all(app).await?, vec![]);
+    for host in &all {
+        let there: Vec<&Node> = nodes.iter().filter(|n| n.host == host.key()).collect();
+        asked.push(room(app, host, cluster, there.len(), there.iter().filter_map(|n| memory(n)).sum()));
+    }
+    let mut rooms = join_all(asked).await;
+    if let Some(node) = leaving {
+        rooms.iter_mut().filter(|room| room.key == node.host).for_each(|room| room.unfit = Some(format!("{} is there now", node.name)));
+    }
+    let stays = |n: &&Node| n.cluster == cluster.id && leaving.is_none_or(|leaving| leaving.id != n.id);
+    let beside: Vec<Option<HostId>> = nodes.iter().filter(stays).map(|n| n.host.clone()).collect();
+    placement::place(&rooms, &Wish { count, beside: &beside, named, together: cluster.is_multi_primary() })
+}
+
+async fn room(app: &App, host: &Host, cluster: &Cluster, nodes: usize, planned_bytes: u64) -> Room {
+    // On one machine the request has checked all that.
+    let fit = if app.agent.is_alone() { Ok(usize::MAX) } else { room_for(app, host, cluster, planned_bytes).await };
+    let (key, name, region) = (host.key(), host.name.clone(), host.region.clone());
+    Room { key, name, region, nodes, room_for: fit.clone().unwrap_or_default(), unfit: fit.err() }
+}
+
+async fn room_for(app: &App, host: &Host, cluster: &Cluster, planned_bytes: u64) -> Result<usize, String> {
+    if host.drained {
+        return Err("it is drained".into());
+    }
+    let key = host.key();
+    let agent = app.agent.on(key.as_ref());
+    agent.look(&CheckEngine { engine: cluster.engine.clone(), version: cluster.version.clone() }).await.map_err(|e| e.message)?;
+    let Some(plan) = &cluster.setup.plan else { return Ok(usize::MAX) };
+    let facts = agent.look(&Measure { nodes: vec![] }).await.map_err(|e| e.message)?.host.ok_or("its memory is unknown")?;
+    match sizes::lacks(plan, &facts) {
+        Some(why) => Err(format!("the plan {} {why}", plan.name)),
+        None => Ok((facts.memory_bytes.saturating_sub(planned_bytes) / plan.memory_bytes.max(1)) as usize),
+    }
+}

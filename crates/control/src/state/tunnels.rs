@@ -1,0 +1,75 @@
+//! Tells the gateways how to reach the nodes of other hosts.
+
+use crate::{App, plan::tunnels::table, state::hosts};
+use futures::future::join_all;
+use mainstay_model::{
+    ClusterId, Error, Result,
+    fleet::{Host, TunnelProblems, Tunnels},
+};
+use mainstay_rpc::verbs::SetTunnels;
+use mainstay_store as store;
+
+/// What went wrong on one host, and whose nodes suffer from it.
+pub(crate) struct Trouble {
+    pub host: Host,
+    pub error: Error,
+    pub clusters: Vec<ClusterId>,
+}
+
+/// Sends each host its table unless it has confirmed it. A host that does not answer gets it when it is back.
+pub(crate) async fn update(app: &App) -> Result<Vec<Trouble>> {
+    let mut confirmed = app.agent.tunnels.lock().await;
+    let (all, nodes) = (hosts::all(app).await?, store::nodes::all(&mut *app.store.read().await?).await?);
+    confirmed.retain(|host, _| !app.agent.is_silent(host.as_ref()));
+    let mut telling = vec![];
+    for host in all.iter().filter(|host| !app.agent.is_silent(host.key().as_ref())) {
+        let tunnels = table(host, &all, &nodes);
+        if confirmed.get(&host.key()) != Some(&tunnels) {
+            confirmed.remove(&host.key());
+            telling.push(tell(app, host, SetTunnels { tunnels }));
+        }
+    }
+    let mut troubles = vec![];
+    for (host, tunnels, answer) in join_all(telling).await {
+        let trouble = trouble(host, &tunnels, answer, nodes.iter().filter(|n| n.host == host.key()).map(|n| n.cluster.clone()).collect());
+        app.agent.note(&host.id, |seen| seen.trouble = trouble.as_ref().map(|t| t.error.message.clone()));
+        match trouble {
+            Some(trouble) => troubles.push(trouble),
+            None => drop(confirmed.insert(host.key(), tunnels)),
+        }
+    }
+    Ok(troubles)
+}
+
+async fn tell<'a>(app: &App, host: &'a Host, verb: SetTunnels) -> (&'a Host, Tunnels, Result<TunnelProblems>) {
+    let answer = app.agent.on(host.key().as_ref()).look(&verb).await;
+    (host, verb.tunnels, answer)
+}
+
+fn trouble(host: &Host, tunnels: &Tunnels, answer: Result<TunnelProblems>, mut clusters: Vec<ClusterId>) -> Option<Trouble> {
+    let of_far = |problems: Option<&TunnelProblems>| {
+        let suffering = tunnels.far.iter().filter(|far| problems.is_none_or(|problems| problems.contains_key(&far.address)));
+        suffering.map(|far| far.cluster.clone()).collect::<Vec<_>>()
+    };
+    let error = match answer {
+        Ok(problems) => {
+            let why = problems.values().next()?;
+            clusters.retain(|_| tunnels.listen.is_some_and(|listen| problems.contains_key(&listen)));
+            clusters.extend(of_far(Some(&problems)));
+            Error::conflict("address_in_use", format!("the gateway on host {} {why}", host.name))
+        }
+        Err(e) => {
+            clusters.extend(of_far(None));
+            e
+        }
+    };
+    Some(Trouble { host: host.clone(), error, clusters })
+}
+
+/// Call this when a node has got its address. An error if the cluster's nodes cannot reach each other.
+pub(crate) async fn connect(app: &App, cluster: &ClusterId) -> Result<()> {
+    if app.agent.is_alone() {
+        return Ok(());
+    }
+    update(app).await?.into_iter().find(|trouble| trouble.clusters.contains(cluster)).map_or(Ok(()), |trouble| Err(trouble.error))
+}

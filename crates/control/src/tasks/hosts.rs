@@ -1,0 +1,53 @@
+//! Calls every other host, and gives those that answer what they have missed: fences, tunnels, a renewed certificate.
+
+use crate::{
+    App,
+    app::agents::Known,
+    state::{hosts, tunnels},
+};
+use futures::future::join_all;
+use mainstay_model::{Result, fleet::Host};
+use mainstay_rpc::verbs::{FenceNode, SetCertificate};
+use mainstay_store as store;
+
+/// Of the 90 that a certificate has.
+const RENEW_DAYS_LEFT: i64 = 60;
+
+pub async fn all(app: &App) -> Result<()> {
+    let others = app.agent.others();
+    join_all(others.iter().map(|known| keep(app, known))).await;
+    if others.is_empty() { Ok(()) } else { tunnels::update(app).await.map(drop) }
+}
+
+async fn keep(app: &App, known: &Known) {
+    hosts::look(app, known).await;
+    if app.agent.is_silent(Some(&known.host.id)) {
+        return;
+    }
+    let kept = async {
+        let host = store::hosts::get(&mut *app.store.read().await?, &known.host.id).await?;
+        fence(app, &host).await?;
+        renew(app, &host).await
+    };
+    if let Err(e) = kept.await {
+        tracing::warn!(inside = e.inside, "host {} could not be brought up to date, retrying: {e}", known.host.name);
+    }
+}
+
+/// With the generation of the promotion, so that a node that was rebuilt since is left alone.
+async fn fence(app: &App, host: &Host) -> Result<()> {
+    for (node, generation) in &host.to_fence {
+        match app.agent.on(Some(&host.id)).perform("fence", *generation, &FenceNode { node: node.clone() }, |_| {}).await {
+            Err(e) if e.code != "stale_generation" => return Err(e),
+            _ => hosts::change(app, &host.id, |host| host.to_fence.retain(|fenced| *fenced != (node.clone(), *generation))).await?,
+        }
+    }
+    Ok(())
+}
+
+async fn renew(app: &App, host: &Host) -> Result<()> {
+    let Some(member) = host.member.as_ref().filter(|m| m.certificate_until < app.now().plus_days(RENEW_DAYS_LEFT)) else { return Ok(()) };
+    let (chain, until) = app.agent.network()?.sign(&host.id, &member.public_key)?;
+    app.agent.on(Some(&host.id)).look(&SetCertificate { chain }).await?;
+    hosts::change(app, &host.id, |host| host.member.iter_mut().for_each(|member| member.certificate_until = until)).await
+}

@@ -1,0 +1,68 @@
+//! Who gets through to a node from another host.
+
+use crate::world::{Backend, World, addr, echoes, fresh, greeting};
+use mainstay_gateway::{Authority, Identity, Role, connect_to_join};
+use mainstay_model::{
+    HostId, Time,
+    fleet::{NearNode, Tunnels},
+};
+use std::{net::SocketAddr, path::Path};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+fn now() -> Time {
+    Time::from_micros(std::time::UNIX_EPOCH.elapsed().unwrap().as_micros() as i64)
+}
+
+fn host(dir: &Path, ca: &Authority, roles: &[Role], at: Time) -> Identity {
+    let identity = Identity::of(dir);
+    identity.install(&ca.sign_host(&identity.public_key().unwrap(), roles, at).unwrap().0).unwrap();
+    identity
+}
+
+/// The connection, if the node has taken it.
+async fn through<S: AsyncRead + AsyncWrite + Unpin>(stream: std::io::Result<S>, node: SocketAddr) -> Option<S> {
+    let (mut stream, node) = (stream.ok()?, node.to_string());
+    stream.write_all(&[&[node.len() as u8], node.as_bytes()].concat()).await.ok()?;
+    stream.read_u8().await.ok()?;
+    greeting(&mut stream).await.map(|_| stream)
+}
+
+#[tokio::test]
+async fn only_the_hosts_and_nodes_of_the_table() {
+    let (world, node, other_node) = (World::new().await, Backend::new("node").await, Backend::new("other").await);
+    let dir = |name: &str| world.dir.path().join(name);
+    let (ca, other_ca) = (Authority::open(&dir("ca"), now()).unwrap(), Authority::open(&dir("other-ca"), now()).unwrap());
+    let (own, friend, gateway, at) = (HostId::new(), HostId::new(), addr(&fresh()), addr(&node.at));
+    host(world.dir.path(), &ca, &[Role::Host(&own), Role::ControlPlane], now());
+    let table = Tunnels { listen: Some(gateway), far: vec![], near: vec![NearNode { address: at, from: vec![friend.clone()] }] };
+    assert!(world.client.set_tunnels(&table).await.unwrap().is_empty());
+
+    let good = host(&dir("good"), &ca, &[Role::Host(&friend)], now());
+    let mut open = through(good.connect(gateway, Role::Host(&own)).await, at).await.unwrap();
+    assert!(echoes(&mut open, "hello").await);
+    assert!(good.connect(gateway, Role::Host(&friend)).await.is_err(), "another host answers there");
+    assert!(through(good.connect(gateway, Role::Host(&own)).await, addr(&other_node.at)).await.is_none());
+    for bad in [
+        host(&dir("unlisted"), &ca, &[Role::Host(&HostId::new())], now()),
+        host(&dir("expired"), &ca, &[Role::Host(&friend)], now().plus_days(-91)),
+        host(&dir("foreign"), &other_ca, &[Role::Host(&friend)], now()),
+    ] {
+        assert!(through(bad.connect(gateway, Role::Host(&own)).await, at).await.is_none(), "{bad:?}");
+    }
+    assert!(connect_to_join(gateway, &other_ca.fingerprint()).await.is_err());
+    let nameless = connect_to_join(gateway, &ca.fingerprint()).await;
+    assert!(nameless.is_ok() && through(nameless, at).await.is_none());
+    assert_eq!((node.seen(), other_node.seen()), (1, 0));
+
+    world.client.set_tunnels(&Tunnels { near: vec![], ..table }).await.unwrap();
+    assert!(open.read_u8().await.is_err(), "the connection of a removed host goes on");
+}
+
+#[test]
+fn a_certificate_for_another_key_replaces_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let (ca, id) = (Authority::open(&dir.path().join("ca"), now()).unwrap(), HostId::new());
+    let (one, other) = (host(&dir.path().join("one"), &ca, &[Role::Host(&id)], now()), Identity::of(&dir.path().join("other")));
+    let foreign = ca.sign_host(&other.public_key().unwrap(), &[Role::Host(&id)], now()).unwrap().0;
+    assert!(one.install(&foreign).is_err() && one.install("").is_err());
+}

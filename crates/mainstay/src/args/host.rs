@@ -1,0 +1,142 @@
+//! `mainstay host …` and `mainstay agent …`
+
+use clap::{Args, Subcommand};
+use std::{net::IpAddr, path::PathBuf};
+
+#[derive(Debug, Args)]
+pub struct Host {
+    #[command(subcommand)]
+    pub verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// List hosts with their status, region, usage and nodes
+    #[command(after_help = "Example:\n  mainstay host list")]
+    List,
+    /// Show a host, its engines and its nodes
+    #[command(after_help = "Example:\n  mainstay host show db2")]
+    Show(One),
+    /// Print the command that adds another machine as a host
+    #[command(after_help = "\
+Run the printed command as root on the new machine within 15 minutes. It works once.
+Mainstay must have been started once with --host-address, so that other machines can reach it.
+
+Example:
+  mainstay host token --region eu-west")]
+    Token {
+        /// Region of the new host; the nodes of a cluster are spread over regions
+        #[arg(long)]
+        region: Option<String>,
+        /// Label of the new host; may be repeated
+        #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::assignment)]
+        labels: Vec<(String, String)>,
+    },
+    /// Change the name, region or labels of a host
+    #[command(after_help = "Example:\n  mainstay host set db2 --region eu-west --label rack=7")]
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+    Set {
+        #[command(flatten)]
+        one: One,
+        /// New name
+        #[arg(long, group = "change")]
+        name: Option<String>,
+        /// New region; "" removes it
+        #[arg(long, group = "change")]
+        region: Option<String>,
+        /// Set a label, or remove it with NAME=; may be repeated
+        #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::assignment, group = "change")]
+        labels: Vec<(String, String)>,
+    },
+    /// Move all nodes to other hosts, and place no new ones on this host
+    #[command(after_help = "\
+Each node is replaced by a new replica on another host. A primary is removed after its replacement was promoted,
+which closes open connections; no data is lost.
+
+Example:
+  mainstay host drain db2")]
+    Drain(One),
+    /// Allow new nodes on a drained host again
+    #[command(after_help = "Nodes that were moved away do not move back.\n\nExample:\n  mainstay host undrain db2")]
+    Undrain(One),
+    /// Remove a host; its certificate is no longer accepted
+    #[command(after_help = "\
+Drain the host first. Afterwards, stop Mainstay on that machine.
+
+Examples:
+  mainstay host remove db2
+  mainstay host remove db2 --gone      the machine and its data are lost")]
+    Remove {
+        #[command(flatten)]
+        one: One,
+        /// Remove a host that does not answer although it has nodes, and give up their data
+        #[arg(long)]
+        gone: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct One {
+    /// Host name or ID
+    pub host: String,
+}
+
+#[derive(Debug, Args)]
+pub struct Agent {
+    #[command(subcommand)]
+    pub verb: AgentVerb,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum AgentVerb {
+    /// Make this machine a host of a Mainstay installation
+    #[command(after_help = "\
+`mainstay host token` on the first host prints this command. Join again after this machine or the first host has changed
+its address: the host keeps its name and its nodes.
+
+Example:
+  mainstay agent join --server 10.0.0.1 --token msj_…")]
+    Join(Join),
+    /// Run the agent of a machine that has joined; `mainstay up` does the same there
+    #[command(after_help = "\
+Databases keep running when the agent stops; `mainstay down --engines` stops them too.
+
+Example:
+  mainstay agent run")]
+    Run(Run),
+}
+
+#[derive(Debug, Args)]
+pub struct Join {
+    /// IP address or host name of the first host
+    #[arg(long, value_name = "ADDRESS")]
+    pub server: String,
+    /// Token from `mainstay host token`
+    #[arg(long, env = "MAINSTAY_HOST_TOKEN", hide_env_values = true)]
+    pub token: String,
+    /// Name of this host [default: the machine's host name]
+    #[arg(long)]
+    pub name: Option<String>,
+    /// IP address at which other hosts reach this one [default: the address from which it reaches the first host]
+    #[arg(long, value_name = "IP")]
+    pub address: Option<IpAddr>,
+    /// Data directory [default: $XDG_DATA_HOME/mainstay, or /var/lib/mainstay for root]
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub struct Run {
+    /// Data directory [default: $XDG_DATA_HOME/mainstay, or /var/lib/mainstay for root]
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+    /// System user that runs the databases if the agent runs as root [default: the user created by the engine's package]
+    #[arg(long, value_name = "USER")]
+    pub engine_user: Option<String>,
+    /// Additional directory with unpacked engine packages; may be repeated
+    #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::listed_dir)]
+    pub engine_dirs: Vec<PathBuf>,
+    /// Log filter, such as debug
+    #[arg(long, value_name = "FILTER", default_value = "info")]
+    pub log: String,
+}

@@ -1,0 +1,141 @@
+//! `mainstay host …`
+
+use crate::{
+    args::host::Verb,
+    exit::{Exit, Failure, Outcome},
+    follow,
+    output::{Row, Show, bytes, card, local, note, or_dash, word},
+    session::{Ask, Session, nothing},
+};
+use mainstay_api_types::{
+    ChangeHost, CreateHostToken, Host, HostDrain, HostMove, HostRemoved, HostToken, OperationStatus, Plan, RemoveHost,
+};
+use mainstay_client::segment;
+use mainstay_model::text::count;
+
+pub async fn run(s: &Session, verb: Verb) -> Outcome {
+    match verb {
+        Verb::List => s.show(&s.list::<Host>("/hosts", &[]).await?)?,
+        Verb::Show(one) => s.show(&s.get::<Host>(path(&one.host)).await?)?,
+        Verb::Token { region, labels } => {
+            let ask = Ask::post("/hosts/tokens", &CreateHostToken { region, labels: labels.into_iter().collect() });
+            if let Some(token) = s.at_once::<HostToken>(ask, "create a token for a new host").await? {
+                note(format!("run this as root on the new machine before {}:", local(token.expires_at)));
+                s.show(&token)?;
+            }
+        }
+        Verb::Set { one, name, region, labels } => {
+            let mut all = s.get::<Host>(path(&one.host)).await?.labels;
+            all.extend(labels.into_iter().map(|(name, value)| (name.to_lowercase(), value)));
+            all.retain(|_, value| !value.is_empty());
+            change(s, &one.host, ChangeHost { name, region, labels: Some(all), drained: None }).await?;
+        }
+        Verb::Drain(one) => drain(s, &one.host).await?,
+        Verb::Undrain(one) => change(s, &one.host, ChangeHost { drained: Some(false), ..ChangeHost::default() }).await?,
+        Verb::Remove { one, gone } => remove(s, &one.host, gone).await?,
+    }
+    Ok(Exit::Done)
+}
+
+fn path(host: &str) -> String {
+    format!("/hosts/{}", segment(host))
+}
+
+async fn change(s: &Session, host: &str, change: ChangeHost) -> Outcome<()> {
+    s.at_once::<Host>(Ask::patch(path(host), &change), &format!("change host {host}")).await?.map_or(Ok(()), |host| s.show(&host))
+}
+
+async fn drain(s: &Session, host: &str) -> Outcome<()> {
+    let host: Host = s.get(path(host)).await?;
+    let would = format!("move {} from host {} to other hosts", count(host.node_count, "node"), host.name);
+    if host.node_count > 0 && !s.is_dry_run() {
+        s.agree(&format!("{would}; connections to primaries among them are closed"), &host.name).await?;
+    }
+    let Some(mut begun) = s.at_once::<HostDrain>(Ask::post(format!("{}/drain", path(&host.id)), &nothing()), &would).await? else {
+        return Ok(());
+    };
+    if s.common.no_wait {
+        s.show(&begun)?;
+    } else {
+        for HostMove { project, operation } in std::mem::take(&mut begun.moves) {
+            s.remember(&operation.id);
+            let ended = follow::to_the_end(&s.client.clone().in_project(Some(project)), operation).await?;
+            begun.refused.extend((ended.status != OperationStatus::Succeeded).then(|| Failure::of_operation(&ended).message));
+        }
+        s.show(&s.get::<Host>(path(&host.id)).await?)?;
+    }
+    match begun.refused.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::new(Exit::Failed, format!("nodes are left on host {}: {}", host.name, begun.refused.join(". ")))),
+    }
+}
+
+async fn remove(s: &Session, host: &str, gone: bool) -> Outcome<()> {
+    let host: Host = s.get(path(host)).await?;
+    let ask = Ask::delete(path(&host.id), &RemoveHost { confirm: Some(host.name.clone()), gone });
+    if s.is_dry_run() {
+        return s.show(&s.send::<Plan>(&ask, true).await?);
+    }
+    s.confirm(&ask, &host.name).await?;
+    s.show(&s.send::<HostRemoved>(&ask, false).await?)?;
+    note(format!("host {} removed; if that machine still runs, stop Mainstay there with `mainstay down --engines`", host.name));
+    Ok(())
+}
+
+impl Show for HostToken {
+    fn people(&self) -> String {
+        self.command.clone()
+    }
+}
+
+impl Show for HostDrain {
+    fn people(&self) -> String {
+        self.moves
+            .iter()
+            .map(|m| format!("mainstay operation watch {} --project {}", m.operation.id, m.project))
+            .collect::<Vec<_>>()
+            .join("\n")
+    }
+}
+
+impl Show for HostRemoved {
+    fn people(&self) -> String {
+        self.lost.join("\n")
+    }
+}
+
+fn usage(host: &Host) -> [String; 3] {
+    let of = |used: Option<u64>, total: u64| format!("{} of {}", or_dash(used, bytes), bytes(total));
+    let Some(c) = &host.capacity else { return [(); 3].map(|()| "unknown".into()) };
+    [c.cpus.to_string(), of(c.memory_used_bytes, c.memory_bytes), of(c.disk_total_bytes.checked_sub(c.disk_free_bytes), c.disk_total_bytes)]
+}
+
+impl Show for Host {
+    fn people(&self) -> String {
+        let [cpus, memory, disk] = usage(self);
+        let listed = |all: Vec<String>| or_dash(Some(all.join(", ")).filter(|all| !all.is_empty()), |all| all);
+        card(&[
+            ("host", format!("{} ({}){}", self.name, self.id, if self.first { ", the first host" } else { "" })),
+            ("status", word(&self.status) + &self.status_reason.as_ref().map(|why| format!(": {why}")).unwrap_or_default()),
+            ("address", or_dash(self.address.clone(), |address| address)),
+            ("region", or_dash(self.region.clone(), |region| region)),
+            ("labels", listed(self.labels.iter().map(|(name, value)| format!("{name}={value}")).collect())),
+            ("CPUs", cpus),
+            ("memory used", memory),
+            ("disk used", disk),
+            ("engines", listed(self.engines.iter().map(|(name, versions)| format!("{name} {}", versions.join("/"))).collect())),
+            ("nodes", listed(self.nodes.iter().map(|node| format!("{} ({})", node.name, word(&node.role))).collect())),
+            ("Mainstay", or_dash(self.version.clone(), |version| version)),
+            ("last answer", or_dash(self.answered_at, local)),
+        ])
+    }
+}
+
+impl Row for Host {
+    const NONE: &'static str = "no hosts";
+    const HEADER: &'static [&'static str] = &["host", "status", "address", "region", "nodes", "CPUs", "memory used", "disk used"];
+    fn cells(&self) -> Vec<String> {
+        let (address, region) = (or_dash(self.address.clone(), |address| address), or_dash(self.region.clone(), |region| region));
+        [self.name.clone(), word(&self.status), address, region, self.node_count.to_string()].into_iter().chain(usage(self)).collect()
+    }
+}

@@ -1,0 +1,131 @@
+//! `mainstay agent join` and `mainstay agent run`: a machine that runs nodes for a control plane elsewhere.
+
+use super::{data_dir, down, network, orphans, outlive_hangups, shutdown_on_signals, up};
+use crate::{args::host::Join, output, output::note};
+use mainstay_gateway::{Identity, Peer, Role};
+use mainstay_model::{
+    Error, HostId, Result,
+    fleet::{self, AGENT_PORT, JoinToken},
+    host,
+};
+use mainstay_rpc::{Dial, Io, Performer, verbs::peers};
+use mainstay_store::{self as store, Store};
+use serde::{Deserialize, Serialize};
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+/// Written last when a machine joins. A data directory that has it is that of an agent.
+#[derive(Debug, Serialize, Deserialize)]
+struct Membership {
+    host: HostId,
+    name: String,
+    address: IpAddr,
+    first_host: IpAddr,
+}
+
+fn file(data_dir: &Path) -> PathBuf {
+    data_dir.join("agent/membership.json")
+}
+
+pub fn has_joined(data_dir: &Path) -> bool {
+    file(data_dir).exists()
+}
+
+pub async fn join(asked: Join, data_dir: &Path) -> Result<()> {
+    let token = JoinToken::parse(&asked.token)?;
+    let server = resolve(&asked.server).await?;
+    let data_dir = data_dir::prepare(data_dir)?;
+    refuse_installation(&data_dir).await?;
+    let (dial, own) = connect(server, &token).await?;
+    let address = fleet::reachable("address", asked.address.unwrap_or(own))?;
+    let running = data_dir::holder(&data_dir);
+    if running.is_none() {
+        network::listen(address, "use another address with --address").await?;
+    }
+    let identity = Identity::of(&data_dir);
+    let name = asked.name.unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned());
+    let has_nodes = std::fs::read_dir(data_dir.join("agent/nodes")).is_ok_and(|mut nodes| nodes.next().is_some());
+    let verb = peers::Join { secret: token.secret, public_key: identity.public_key()?, name, address, has_nodes };
+    let joined = mainstay_rpc::Agent::dialing(dial, "the connection was lost; run this command again").look(&verb).await?;
+    identity.install(&joined.chain)?;
+    let membership = Membership { host: joined.host, name: joined.name, address, first_host: server.ip() };
+    data_dir::write_secret(&file(&data_dir), &serde_json::to_vec(&membership).map_err(Error::internal)?)?;
+    let _ = output::write(&format!("This machine is now the host {}, at {address}.", membership.name));
+    match running {
+        Some(pid) => {
+            down::stop_up(&data_dir, pid).await?;
+            note("the service starts again by itself, as an agent; without a service, run `mainstay agent run`");
+        }
+        None => note(format!("next: mainstay agent run --data-dir {}", data_dir.display())),
+    }
+    Ok(())
+}
+
+/// A URL of the dashboard is taken for its machine.
+async fn resolve(server: &str) -> Result<SocketAddr> {
+    let (name, _) = host::with_port("server", host::of_url(server.trim()))?;
+    let found = tokio::net::lookup_host((name.as_str(), AGENT_PORT)).await.ok().and_then(|mut all| all.next());
+    let found =
+        found.ok_or_else(|| Error::invalid("server", format!("the name {name} is unknown; use the IP address of the first host")))?;
+    fleet::reachable("server", found.ip()).map(|_| found)
+}
+
+/// The package starts an empty installation on every machine. One that was used does not become an agent.
+async fn refuse_installation(data_dir: &Path) -> Result<()> {
+    let database = data_dir.join("mainstay.db");
+    if has_joined(data_dir) || !database.exists() {
+        return Ok(());
+    }
+    let store = Store::open(&store::sqlite_url(&database)?, data_dir::sealer(data_dir)?).await?;
+    let is_used = store::hosts::is_installation_used(&mut *store.read().await?).await?;
+    store.close().await;
+    let why = format!(
+        "{} belongs to a Mainstay installation with clusters or hosts of its own; run this on the new machine, or use --data-dir",
+        data_dir.display()
+    );
+    if is_used { Err(Error::conflict("installation_in_use", why)) } else { Ok(()) }
+}
+
+/// The connection, and this machine's address in it. The token is not sent to a server that it is not from.
+async fn connect(server: SocketAddr, token: &JoinToken) -> Result<(Dial, IpAddr)> {
+    let stream = mainstay_gateway::connect_to_join(server, &token.fingerprint).await.map_err(|e| {
+        let hint = "check the address, that Mainstay runs there, that no firewall blocks the port, and that both clocks are right";
+        Error::unavailable("server_unreachable", format!("cannot connect to {server}: {e}; {hint}"))
+    })?;
+    let own = stream.get_ref().0.local_addr()?.ip();
+    let once = std::sync::Mutex::new(Some(Box::new(stream) as Box<dyn Io>));
+    let take = move || once.lock().ok().and_then(|mut once| once.take()).ok_or_else(|| std::io::Error::other("closed"));
+    Ok((Arc::new(move || Box::pin(std::future::ready(take()))), own))
+}
+
+/// Serves until a signal. Engines and the gateway go on after it.
+pub async fn run(data_dir: &Path, engine_dirs: Vec<PathBuf>, engine_user: Option<String>) -> Result<()> {
+    if !has_joined(data_dir) {
+        let why = format!("{} has not joined yet; `mainstay host token` on the first host prints the command", data_dir.display());
+        return Err(Error::conflict("not_joined", why));
+    }
+    outlive_hangups()?;
+    let (shutdown, data_dir) = (shutdown_on_signals()?, data_dir::prepare(data_dir)?);
+    orphans::refuse(&data_dir).await?;
+    let lock = data_dir::Lock::take(&data_dir)?;
+    let damaged = |_| Error::integrity(format!("{} is damaged; join again", file(&data_dir).display()));
+    let Membership { name, address, first_host, .. } = serde_json::from_slice(&std::fs::read(file(&data_dir))?).map_err(damaged)?;
+    let listener = network::listen(address, "if this machine has another address now, join again").await?;
+    let silent = format!("host {name} cannot reach the first host at {}", SocketAddr::new(first_host, AGENT_PORT));
+    let first = mainstay_rpc::Agent::dialing(network::dial(&data_dir, first_host, None), &silent);
+    let serving = up::serve_agent_of(Some(first), &data_dir, engine_dirs, engine_user).await?;
+    let agent: Arc<dyn Performer> = serving.agent.clone();
+    let admit = move |peer: &Peer, _| peer.is(Role::ControlPlane).then(|| (agent.clone(), None::<Duration>));
+    let _ = output::write(&format!("Mainstay is running as the host {name}, at {address}. The first host is {first_host}."));
+    let served = tokio::select! {
+        served = network::serve(listener, &data_dir, admit) => served,
+        lost = lock.lost(&data_dir) => Err(lost),
+        () = shutdown.cancelled() => Ok(()),
+    };
+    serving.end().await;
+    served
+}

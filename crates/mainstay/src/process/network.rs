@@ -1,0 +1,176 @@
+//! The first host's side of several hosts: it calls their agents, signs their certificates, and answers them on its own port.
+
+use super::{tls, up};
+use async_trait::async_trait;
+use mainstay_control::{
+    App,
+    app::agents::{Network, silence},
+    requests::hosts::join,
+};
+use mainstay_drivers::progress::Progress;
+use mainstay_gateway::{Authority, Identity, Peer, Role};
+use mainstay_model::{
+    Error, HostId, Result, Time,
+    fleet::{AGENT_PORT, Host},
+};
+use mainstay_rpc::{
+    Agent, Call, Dial, Io, Out, Performer, Verb,
+    verbs::peers::{self, Join},
+};
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    net::TcpListener,
+    sync::{Semaphore, mpsc},
+};
+use tokio_util::sync::CancellationToken;
+
+/// Callers that have not said yet who they are.
+const MOST_STRANGERS: usize = 256;
+/// How long a machine without a certificate may stay connected.
+const TO_JOIN: Duration = Duration::from_secs(30);
+const LISTEN_AGAIN: Duration = Duration::from_secs(15);
+const RENEW_EVERY: Duration = Duration::from_secs(86_400);
+
+/// The data directory.
+pub struct Hosts(pub PathBuf);
+
+impl Hosts {
+    fn authority(&self) -> Result<Authority> {
+        Authority::read(&tls::authority_dir(&self.0), up::now())
+    }
+
+    fn sign_own(&self, first: &HostId) -> Result<()> {
+        let identity = Identity::of(&self.0);
+        identity.install(&self.authority()?.sign_host(&identity.public_key()?, &[Role::ControlPlane, Role::Host(first)], up::now())?.0)
+    }
+}
+
+impl Network for Hosts {
+    fn agent(&self, host: &Host) -> Agent {
+        let address = host.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        Agent::dialing(dial(&self.0, address, Some(host.id.clone())), &silence(host))
+    }
+
+    fn fingerprint(&self) -> Result<String> {
+        Ok(self.authority()?.fingerprint())
+    }
+
+    fn sign(&self, host: &HostId, public_key: &str) -> Result<(String, Time)> {
+        self.authority()?.sign_host(public_key, &[Role::Host(host)], up::now())
+    }
+}
+
+/// Connects to the agent of this host, or without one to the control plane.
+pub fn dial(data_dir: &Path, address: IpAddr, host: Option<HostId>) -> Dial {
+    let identity = Identity::of(data_dir);
+    Arc::new(move || {
+        let (identity, host) = (identity.clone(), host.clone());
+        Box::pin(async move {
+            let role = host.as_ref().map_or(Role::ControlPlane, Role::Host);
+            Ok(Box::new(identity.connect(SocketAddr::new(address, AGENT_PORT), role).await?) as Box<dyn Io>)
+        })
+    })
+}
+
+pub async fn listen(address: IpAddr, way_out: &str) -> Result<TcpListener> {
+    let address = SocketAddr::new(address, AGENT_PORT);
+    TcpListener::bind(address).await.map_err(|e| {
+        let by = mainstay_gateway::holder_of(address).map(|(pid, name)| format!(", in use by {name} (process {pid})")).unwrap_or_default();
+        Error::conflict("address_in_use", format!("cannot listen for other hosts on {address}{by}: {e}; {way_out}"))
+    })
+}
+
+/// Serves each caller with the performer that `admit` has for it, and for at most the time that it says.
+pub async fn serve<F>(listener: TcpListener, data_dir: &Path, admit: F) -> Result<()>
+where
+    F: Fn(&Peer, IpAddr) -> Option<(Arc<dyn Performer>, Option<Duration>)> + Clone + Send + 'static,
+{
+    let (identity, strangers, (admitted, connections)) =
+        (Identity::of(data_dir), Arc::new(Semaphore::new(MOST_STRANGERS)), mpsc::channel(16));
+    let accept = async {
+        loop {
+            let Ok((stream, from)) = listener.accept().await else {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                continue;
+            };
+            let Ok(stranger) = strangers.clone().try_acquire_owned() else { continue };
+            let (identity, admit, admitted) = (identity.clone(), admit.clone(), admitted.clone());
+            tokio::spawn(async move {
+                let accepted = identity.accept(stream).await.inspect_err(|e| tracing::debug!("{from} could not connect: {e}"));
+                let (mut stream, peer) = accepted.ok()?;
+                let (performer, limit) = admit(&peer, from.ip())?;
+                let Some(limit) = limit else { return admitted.send((Box::new(stream) as Box<dyn Io>, performer)).await.ok() };
+                let (served, mut inner) = tokio::io::duplex(16 << 10);
+                admitted.send((Box::new(served), performer)).await.ok()?;
+                let _ = tokio::time::timeout(limit, tokio::io::copy_bidirectional(&mut stream, &mut inner)).await;
+                drop(stranger);
+                Some(())
+            });
+        }
+    };
+    tokio::select! { served = mainstay_rpc::serve_connections(connections) => served, never = accept => never }
+}
+
+/// Opens the first host's port, if it has an address. Where that fails, the nodes on this host are still looked after.
+pub async fn open(app: &Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: &Path, shutdown: &CancellationToken) -> Result<()> {
+    let first = mainstay_control::state::hosts::first(app).await?;
+    let Some(address) = first.address else { return Ok(()) };
+    let hosts = Hosts(data_dir.into());
+    let renew = move || {
+        if let Err(e) = hosts.sign_own(&first.id) {
+            tracing::error!(inside = e.inside, "the certificate of this host could not be renewed: {e}");
+        }
+    };
+    renew();
+    let (app, data_dir) = (app.clone(), data_dir.to_owned());
+    let admit = move |peer: &Peer, from| {
+        let host = app.agent.others().into_iter().map(|known| known.host.id).find(|id| peer.is(Role::Host(id)));
+        let limit = host.is_none().then_some(TO_JOIN);
+        Some((Arc::new(ForPeer { app: app.clone(), agent: agent.clone(), host, from }) as Arc<dyn Performer>, limit))
+    };
+    tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
+        loop {
+            let serving =
+                async { serve(listen(address, "use another address with --host-address").await?, &data_dir, admit.clone()).await };
+            if let Err(e) = serving.await {
+                tracing::error!(inside = e.inside, "other hosts cannot reach this one: {e}");
+            }
+            tokio::time::sleep(LISTEN_AGAIN).await;
+        }
+    }));
+    tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
+        loop {
+            tokio::time::sleep(RENEW_EVERY).await;
+            renew();
+        }
+    }));
+    Ok(())
+}
+
+/// What one caller of the first host may ask for.
+struct ForPeer {
+    app: Arc<App>,
+    agent: Arc<mainstay_agent::Agent>,
+    host: Option<HostId>,
+    from: IpAddr,
+}
+
+#[async_trait]
+impl Performer for ForPeer {
+    /// Asked for each call, as a connection outlasts the removal of its host.
+    fn admits(&self, verb: &str) -> bool {
+        verb == Join::NAME || peers::ALL.contains(&verb) && self.host.as_ref().is_some_and(|host| self.app.agent.known(host).is_some())
+    }
+
+    async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String> {
+        match &self.host {
+            Some(host) if call.verb != Join::NAME => self.agent.perform_for(host, call, progress, out).await,
+            _ => serde_json::to_string(&join::join(&self.app, call.read()?, self.from).await?).map_err(Error::internal),
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Three hosts on this machine. Each is a network namespace without a way out, and the test's thread is in the first one.
+//! The namespaces have no names: they end with their processes.
+
+use crate::support::{BIN, Mainstay, Said, said, until};
+use rustix::{
+    process::{Pid, Signal, kill_process},
+    thread::{LinkNameSpaceType, move_into_link_name_space},
+};
+use serde_json::Value;
+use std::{
+    fs::File,
+    io::{BufRead, BufReader, Write},
+    os::fd::AsFd,
+    path::PathBuf,
+    process::{Child, Command, Stdio},
+};
+
+pub const FIRST: &str = "10.77.0.1";
+
+/// Lasts until its input is closed.
+struct Namespace(Child);
+
+impl Namespace {
+    fn new() -> Option<Namespace> {
+        let mut command = Command::new("unshare");
+        let mut cat = command.args(["--net", "cat"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
+        let _ = cat.stdin.as_mut()?.write_all(b"\n");
+        let echoed = BufReader::new(cat.stdout.take()?).read_line(&mut String::new()).ok()?;
+        let made = Namespace(cat);
+        (echoed == 1 && made.ip("link set lo up")).then_some(made)
+    }
+
+    fn path(&self) -> String {
+        format!("/proc/{}/ns/net", self.0.id())
+    }
+
+    fn command(&self, program: &str) -> Command {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net={}", self.path())).arg(program).stdin(Stdio::null());
+        command
+    }
+
+    fn ip(&self, words: &str) -> bool {
+        self.command("ip").args(words.split(' ')).status().is_ok_and(|status| status.success())
+    }
+}
+
+impl Drop for Namespace {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+pub struct Machine {
+    pub name: &'static str,
+    pub data: PathBuf,
+    flags: Vec<String>,
+    namespace: Namespace,
+    agent: Option<Child>,
+}
+
+impl Machine {
+    pub fn join(&self, token: &str) -> Said {
+        let mut command = self.namespace.command(BIN);
+        command.args(["agent", "join", "--server", FIRST, "--token", token, "--name", self.name, "--data-dir"]).arg(&self.data);
+        said(command.output().unwrap())
+    }
+
+    pub fn start(&mut self, m: &Mainstay) {
+        let log = File::options().create(true).append(true).open(self.data.with_extension("log")).unwrap();
+        let mut command = self.namespace.command(BIN);
+        command.args(["agent", "run", "--data-dir"]).arg(&self.data).args(&self.flags).stdout(log.try_clone().unwrap()).stderr(log);
+        self.agent = Some(command.spawn().unwrap());
+        until("the host answers", || self.shown(m)["status"] != "unreachable");
+    }
+
+    pub fn shown(&self, m: &Mainstay) -> Value {
+        m.cli(&["host", "show", self.name])
+    }
+
+    pub fn kill_agent(&mut self) {
+        let mut agent = self.agent.take().expect("the agent runs");
+        agent.kill().unwrap();
+        agent.wait().unwrap();
+    }
+
+    /// Its processes go on, but no packet gets through.
+    pub fn plug(&self, is_in: bool) {
+        assert!(self.namespace.ip(if is_in { "link set eth0 up" } else { "link set eth0 down" }));
+    }
+
+    /// Every process in its namespace ends at once.
+    pub fn cut_power(&mut self) {
+        let own = std::fs::read_link(self.namespace.path()).unwrap();
+        let is_here = |pid: &i32| std::fs::read_link(format!("/proc/{pid}/ns/net")).is_ok_and(|namespace| namespace == own);
+        until("its processes have ended", || {
+            let all = std::fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+            let here: Vec<Pid> = all.filter(is_here).filter(|pid| *pid as u32 != self.namespace.0.id()).filter_map(Pid::from_raw).collect();
+            for pid in &here {
+                let _ = kill_process(*pid, Signal::KILL);
+            }
+            here.is_empty()
+        });
+        if let Some(mut agent) = self.agent.take() {
+            agent.wait().unwrap();
+        }
+    }
+
+    pub fn node_directories(&self) -> usize {
+        std::fs::read_dir(self.data.join("nodes")).map_or(0, Iterator::count)
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        let _ = self.namespace.command(BIN).args(["down", "--engines", "--data-dir"]).arg(&self.data).output();
+        if !std::thread::panicking() {
+            self.cut_power();
+        }
+    }
+}
+
+/// Brings the thread back to where it was.
+struct Entered(File, Namespace);
+
+impl Drop for Entered {
+    fn drop(&mut self) {
+        let _ = move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network));
+    }
+}
+
+/// The hosts `a` (the first, in `eu`), `b` (in `eu`) and `c` (in `us`).
+pub struct Fleet {
+    pub b: Machine,
+    pub c: Machine,
+    pub m: Mainstay,
+    _entered: Entered,
+}
+
+impl Fleet {
+    /// `flags` are for `up` and for the agents.
+    pub fn start(flags: &[&str]) -> Option<Fleet> {
+        let first = Namespace::new().filter(|first| first.ip("link add br0 type bridge"));
+        let Some(first) = first else {
+            mainstay_testkit::skipped("several hosts: network namespaces need root, iproute2 and a kernel with bridges");
+            return None;
+        };
+        assert!(first.ip(&format!("address add {FIRST}/24 dev br0")) && first.ip("link set br0 up"));
+        let entered = Entered(File::open("/proc/thread-self/ns/net").unwrap(), first);
+        move_into_link_name_space(File::open(entered.1.path()).unwrap().as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+        let m = Mainstay::start_with(&[&["--host-address", FIRST], flags].concat());
+        m.cli(&["host", "set", m.cli(&["host", "list"])[0]["id"].as_str().unwrap(), "--name", "a", "--region", "eu"]);
+        let [b, c] = [("b", 2, "eu"), ("c", 3, "us")].map(|(name, n, region)| {
+            let namespace = Namespace::new().unwrap();
+            assert!(entered.1.ip(&format!("link add to-{name} type veth peer name eth0 netns {}", namespace.0.id())));
+            assert!(entered.1.ip(&format!("link set to-{name} master br0 up")));
+            assert!(namespace.ip(&format!("address add 10.77.0.{n}/24 dev eth0")) && namespace.ip("link set eth0 up"));
+            let flags = flags.iter().map(ToString::to_string).collect();
+            let mut machine = Machine { name, data: m.dir.join(name), flags, namespace, agent: None };
+            let joined = machine.join(&token(&m, region));
+            assert_eq!(joined.code, 0, "{}", joined.err);
+            machine.start(&m);
+            machine
+        });
+        Some(Fleet { b, c, m, _entered: entered })
+    }
+}
+
+pub fn token(m: &Mainstay, region: &str) -> String {
+    m.cli(&["host", "token", "--region", region])["token"].as_str().unwrap().into()
+}
+
+/// `name@host` of each node, the primary with a star.
+pub fn placed(m: &Mainstay, cluster: &str) -> String {
+    let one = |n: &Value| {
+        format!("{}@{}{}", n["name"].as_str().unwrap(), n["host"].as_str().unwrap(), if n["role"] == "primary" { "*" } else { "" })
+    };
+    m.nodes(cluster).iter().map(one).collect::<Vec<_>>().join(" ")
+}

@@ -1,0 +1,183 @@
+//! The hosts of an installation, and how their gateways reach each other's nodes.
+
+use crate::{ClusterId, Error, HostId, NodeId, Result, Secret, Time, error::shown};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+};
+
+/// Where agents are called.
+pub const AGENT_PORT: u16 = 8421;
+/// Where gateways take connections for the nodes of their host.
+pub const TUNNEL_PORT: u16 = 8424;
+
+const MOST_LABELS: usize = 32;
+
+/// A machine with an agent.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Host {
+    pub id: HostId,
+    /// Empty for the first host until somebody names it: it is then called what its machine is.
+    pub name: String,
+    /// Where other hosts reach it. The first host has none until it is given one.
+    pub address: Option<IpAddr>,
+    pub region: Option<String>,
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// Whether it gets no new nodes.
+    pub drained: bool,
+    /// `None` for the first host: the one that the control plane runs on.
+    pub member: Option<Member>,
+    /// Former primaries that were replaced while this host did not answer, each with the generation of that promotion.
+    #[serde(default)]
+    pub to_fence: Vec<(NodeId, i64)>,
+    pub joined_at: Time,
+}
+
+/// What a host that joined is known by.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Member {
+    /// Hexadecimal. The private key never leaves the host.
+    pub public_key: String,
+    pub certificate_until: Time,
+}
+
+impl Host {
+    /// As nodes name their host: the first one is `None`.
+    pub fn key(&self) -> Option<HostId> {
+        self.member.as_ref().map(|_| self.id.clone())
+    }
+}
+
+/// Status of a host: `ready`; `drained` (it gets no new nodes); `unreachable` (its agent does not answer); `unknown` (not
+/// checked yet).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HostStatus {
+    Ready,
+    Drained,
+    Unreachable,
+    Unknown,
+}
+
+/// Lets one machine join, and tells it which server to trust.
+#[derive(Debug, Clone, PartialEq)]
+pub struct JoinToken {
+    /// SHA-256 of the CA's certificate, hexadecimal.
+    pub fingerprint: String,
+    pub secret: Secret,
+}
+
+impl JoinToken {
+    pub fn reveal(&self) -> String {
+        format!("msj_{}_{}", self.fingerprint, self.secret.reveal())
+    }
+
+    /// As copied from a terminal or a mail, which may have broken the line.
+    pub fn parse(text: &str) -> Result<JoinToken> {
+        let text: String = text.chars().filter(|c| !c.is_whitespace() && !matches!(c, '"' | '\'' | '\u{feff}')).collect();
+        match text.split('_').collect::<Vec<_>>()[..] {
+            ["msj", fingerprint, secret] if fingerprint.len() == 64 && !secret.is_empty() => {
+                Ok(JoinToken { fingerprint: fingerprint.into(), secret: Secret::new(secret) })
+            }
+            _ => Err(Error::invalid("token", "this is not a complete host token; `mainstay host token` prints one that begins with msj_")),
+        }
+    }
+}
+
+/// A node has the same loopback address on every host that needs it. Where it does not run, the gateway listens there and
+/// carries connections to the gateway of its host.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tunnels {
+    /// Where other gateways are listened for. `None` on a host that is alone.
+    pub listen: Option<SocketAddr>,
+    pub far: Vec<FarNode>,
+    pub near: Vec<NearNode>,
+}
+
+/// A node on another host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FarNode {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    pub address: SocketAddr,
+    pub host: HostId,
+    pub gateway: SocketAddr,
+}
+
+/// A node on this host, and the hosts that may connect to it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NearNode {
+    pub address: SocketAddr,
+    pub from: Vec<HostId>,
+}
+
+/// The addresses that a gateway cannot listen on, and why.
+pub type TunnelProblems = BTreeMap<SocketAddr, String>;
+
+/// The name of a host or region, or a label's key, in lower case.
+pub fn word(field: &str, text: &str) -> Result<String> {
+    let word = text.trim().to_ascii_lowercase();
+    let inner = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'.' || b == b'_';
+    let fits = word.len() <= 63 && word.bytes().all(inner) && word.starts_with(|c: char| c.is_ascii_alphanumeric());
+    if fits && HostId::parse(&word).is_none() {
+        return Ok(word);
+    }
+    let why = format!("\"{}\" is not valid; use up to 63 letters, digits, dots and hyphens, such as db-2 or eu-west", shown(text));
+    Err(Error::invalid(field, why))
+}
+
+pub fn labels(given: BTreeMap<String, String>) -> Result<BTreeMap<String, String>> {
+    if given.len() > MOST_LABELS {
+        return Err(Error::invalid("labels", format!("a host can have at most {MOST_LABELS} labels")));
+    }
+    let one = |(key, value): (String, String)| match value.chars().count() <= 200 && !value.contains(char::is_control) {
+        true => Ok((word("labels", &key)?, value.trim().to_string())),
+        false => Err(Error::invalid("labels", format!("the value of \"{}\" must be one line of at most 200 characters", shown(&key)))),
+    };
+    given.into_iter().map(one).collect()
+}
+
+/// An error unless other machines could reach a host there.
+pub fn reachable(field: &str, address: IpAddr) -> Result<IpAddr> {
+    let address = address.to_canonical();
+    let is_local = match address {
+        IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast() || v4.octets()[0] == 0,
+        IpAddr::V6(v6) => v6.is_unicast_link_local(),
+    };
+    if is_local || address.is_loopback() || address.is_unspecified() || address.is_multicast() {
+        return Err(Error::invalid(field, format!("other machines cannot reach {address}; use this machine's address in their network")));
+    }
+    Ok(address)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_are_read_as_meant() {
+        assert_eq!(word("name", " DB-2.Example ").as_deref(), Ok("db-2.example"));
+        for bad in ["", "-a", "a b", "ü", &"a".repeat(64), HostId::new().as_str()] {
+            assert_eq!(word("name", bad).unwrap_err().field.as_deref(), Some("name"), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_token_survives_being_copied() {
+        let token = JoinToken { fingerprint: "ab".repeat(32), secret: Secret::new("Secret2") };
+        let text = token.reveal();
+        assert_eq!(JoinToken::parse(&format!(" '{}\r\n{}'\n", &text[..40], &text[40..])), Ok(token));
+        assert!([&text[..60], &text[4..], ""].into_iter().all(|bad| JoinToken::parse(bad).is_err()));
+    }
+
+    #[test]
+    fn only_addresses_that_others_reach() {
+        let judged = |text: &str| reachable("address", text.parse().unwrap()).map(|a| a.to_string()).ok();
+        assert_eq!([judged("::ffff:10.0.0.2"), judged("fd00::2")], [Some("10.0.0.2".into()), Some("fd00::2".into())]);
+        for bad in ["127.0.0.1", "::1", "::ffff:127.0.0.1", "0.0.0.0", "0.1.2.3", "::", "169.254.169.254", "fe80::1", "224.0.0.1"] {
+            assert_eq!(judged(bad), None, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! What other machines ask of the first host. All but [`Join`] only for hosts of the installation.
+
+use super::{Done, GroupBarrier, Verb};
+use mainstay_drivers::storage::{RepositoryRef, SnapshotLabel};
+use mainstay_model::{BackupId, HostId, Secret, Time};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+verbs! {
+    /// The caller becomes a host. With the key of a host that is known, it stays that one.
+    Join { secret: Secret, public_key: String, name: String, address: IpAddr, has_nodes: bool } -> Joined;
+    /// Work in the repository that the ticket stands for. Input and chunks are the frames of the agent's `relay`.
+    UseRepository { ticket: Secret, work: RepositoryWork } -> Done;
+    /// A capture on another host takes part in a group's barrier, for as long as its input is open.
+    Meet { barrier: GroupBarrier, waits_for_transactions: bool } -> Done;
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Joined {
+    pub host: HostId,
+    pub name: String,
+    /// Its certificate and that of the CA, in PEM.
+    pub chain: String,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum RepositoryWork {
+    Open { create: bool },
+    List,
+    Free,
+    Facts { snapshot: String },
+    Entries { snapshot: String },
+    Base { snapshot: String, lists: Vec<String> },
+    Get { snapshot: String },
+    Put { label: SnapshotLabel, base: Option<String>, expected_bytes: Option<u64> },
+    Delete { snapshots: Vec<String> },
+}
+
+/// What a ticket allows. Only the first host can read it, so no other host ever has a storage's login or a repository's
+/// key. It takes the place of the repository's own key in verbs for other hosts.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Ticket {
+    pub repository: RepositoryRef,
+    pub rights: Rights,
+    pub until: Time,
+}
+
+impl Ticket {
+    /// What it is sealed as, for its host.
+    pub const KIND: &str = "ticket";
+}
+
+/// What may be done in a repository besides reading.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Rights {
+    /// The backup that may be stored, or replaced.
+    pub store: Option<BackupId>,
+    /// Snapshots that may be deleted.
+    pub delete: Vec<String>,
+}
