@@ -5,7 +5,7 @@ const workers = Number(process.env.E2E_WORKERS) || cpus().length;
 const common = { environment: 'node', testTimeout: 240_000, hookTimeout: 240_000 } as const;
 
 /** What only looks at pages, and needs the processors for that. */
-const pages = ['cluster-pages.test.ts', 'project-pages.test.ts', 'looks.test.ts', 'foreign.test.ts', 'storages.test.ts', 'setup.test.ts'];
+const pages = ['cluster-pages.test.ts', 'project-pages.test.ts', 'looks.test.ts', 'foreign.test.ts', 'storages.test.ts', 'hosts.test.ts', 'setup.test.ts'];
 
 /**
  * The real binary, real engines and Debian's Chromium. Files run side by side, in three groups one after another. First those that

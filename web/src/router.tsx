@@ -159,6 +159,8 @@ const operations = createRoute({
 
 const storages = createRoute({ getParentRoute: () => projectRoute, path: '/storages', validateSearch: search.opening, component: lazyRouteComponent(() => import('./routes/Storages'), 'Storages') });
 
+const hosts = createRoute({ getParentRoute: () => projectRoute, path: '/hosts', component: lazyRouteComponent(() => import('./routes/Hosts'), 'Hosts') });
+
 const audit = createRoute({
   getParentRoute: () => projectRoute,
   path: '/audit',
@@ -182,7 +184,7 @@ const profile = createRoute({ getParentRoute: () => shell, path: '/me', componen
 
 /** Tabs of a cluster, and nouns of a project beside its clusters. */
 const tabs = [overview, nodes, backups, restores, metrics, access, settings, terminal, clusterAudit] as const;
-const pages = [projectBackups, storages, operations, alerts, bin, audit, groups, recovery, tokens, members] as const;
+const pages = [projectBackups, storages, hosts, operations, alerts, bin, audit, groups, recovery, tokens, members] as const;
 
 const tree = root.addChildren([
   signIn,

@@ -61,6 +61,7 @@ export interface CreateSearch {
   engine?: string;
   version?: string;
   plan?: string;
+  host?: string;
   mode?: string;
   replicas?: number;
   name?: string;
@@ -83,6 +84,7 @@ export function create(raw: Raw): CreateSearch {
     engine: text(raw['engine'], 40),
     version: text(raw['version'], 40),
     plan: text(raw['plan'], 40),
+    host: text(raw['host'], 63),
     mode: text(raw['mode'], 40),
     replicas: Number.isInteger(replicas) && replicas >= 1 && replicas <= 20 ? replicas : undefined,
     name: text(raw['name'], 60),

@@ -41,6 +41,7 @@ export const PAGES: Shown[] = [
   ['all-backups', '/p/default/backups'],
   ['groups', '/p/default/groups'],
   ['storages', '/p/default/storages'],
+  ['hosts', '/p/default/hosts'],
   ['operations', '/p/default/operations?show=all'],
   ['alerts', '/p/default/alerts'],
   ['bin', '/p/default/bin'],

@@ -1,5 +1,5 @@
 import type { TablerIcon } from '@tabler/icons-react';
-import { IconActivity, IconBell, IconDatabase, IconDatabaseExport, IconFileText, IconKey, IconLifebuoy, IconServer2, IconStack2, IconTrash, IconUsers } from '@tabler/icons-react';
+import { IconActivity, IconBell, IconCpu, IconDatabase, IconDatabaseExport, IconFileText, IconKey, IconLifebuoy, IconServer2, IconStack2, IconTrash, IconUsers } from '@tabler/icons-react';
 import type { ComponentType } from 'react';
 import { AlertsMark, ClustersMark, OperationsMark, RecoveryMark, StoragesMark } from './marks';
 
@@ -24,6 +24,7 @@ export const nouns: readonly Noun[] = [
   { path: 'backups', label: 'Backups', icon: IconDatabaseExport, key: 'b' },
   { path: 'groups', label: 'Groups', icon: IconStack2 },
   { path: 'storages', label: 'Backup storage', icon: IconServer2, key: 's', Mark: StoragesMark },
+  { path: 'hosts', label: 'Hosts', icon: IconCpu },
   { path: 'operations', label: 'Operations', icon: IconActivity, key: 'o', Mark: OperationsMark },
   { path: 'alerts', label: 'Alerts', icon: IconBell, Mark: AlertsMark },
   { path: 'bin', label: 'Recycle bin', icon: IconTrash },

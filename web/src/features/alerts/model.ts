@@ -19,6 +19,7 @@ const kinds: Record<string, string> = {
   run_missed: 'Scheduled backup missed',
   copy_unreadable: 'Stored data unreadable',
   storage_unwell: 'Storage unhealthy',
+  host_unreachable: 'Host unreachable',
   notifier_unwell: 'Notification channel unhealthy',
   control_plane_late: 'Mainstay’s own backup overdue',
 };

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import type { EngineEntry, SizePlan } from '~/api/schema';
-import { bodyOf, chosen, dailyText, keptOf, modeNotes, nameFault, nodesOf, nodesText, planText, priceText, scheduleOf } from './create';
+import type { EngineEntry, Host, SizePlan } from '~/api/schema';
+import { bodyOf, chosen, dailyText, keptOf, modeNotes, nameFault, nodesOf, nodesText, planOf, planText, priceText, scheduleOf, togetherText } from './create';
 
 const engine = (name: string, available = true): EngineEntry =>
   ({ name, available, versions: available ? ['17', '15'] : [], modes: ['single', 'primary-replica'], capabilities: name === 'postgres' ? ['point_in_time'] : [] }) as unknown as EngineEntry;
@@ -19,6 +19,15 @@ it('never chooses what is not available, and forgives an address that does', () 
   const choice = chosen({ engine: 'mysql', version: '99', mode: 'sharded' }, engines)!;
   expect([choice.engine.name, choice.version, choice.mode, choice.replicas]).toEqual(['postgres', '17', 'primary-replica', 1]);
   expect(chosen({}, [engine('mysql', false)])).toBeUndefined();
+});
+
+it('asks for a host only if it exists, and warns only if the nodes share one', () => {
+  const on = (host: string | undefined, ...names: string[]) => chosen({ host }, [engine('postgres')], undefined, names.map((name) => ({ name }) as Host))!;
+  expect([on('b', 'a', 'b'), on('gone', 'a', 'b'), on('b')].map((c) => planOf(c, true).hosts)).toEqual([['b'], undefined, ['b']]);
+  expect(togetherText(on(undefined, 'a'))).toMatch(/^Both nodes will run on this machine/);
+  expect(togetherText(on('b', 'a', 'b'))).toMatch(/^Both nodes will run on host b/);
+  expect(togetherText(on(undefined, 'a', 'b'))).toBeUndefined();
+  expect(togetherText({ ...on(undefined, 'a', 'b'), mode: 'multi-primary', replicas: 2 })).toMatch(/^All 3 nodes will run on one host/);
 });
 
 it('asks for no replicas of a single node', () => {

@@ -1,4 +1,4 @@
-import type { CreateCluster, EngineEntry, Mode, SetSchedule, SizePlan } from '~/api/schema';
+import type { CreateCluster, EngineEntry, Host, Mode, SetSchedule, SizePlan } from '~/api/schema';
 import { count, engineBytes } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import type { CreateSearch } from '~/search';
@@ -15,10 +15,13 @@ export interface Choice {
   replicas: number;
   /** Without one, the nodes share the whole machine. */
   plan?: string;
+  /** Of all nodes. Without one, the server chooses. */
+  host?: string;
+  severalHosts: boolean;
 }
 
 /** What the address says, with what there is for the rest. */
-export function chosen(search: CreateSearch, engines: readonly EngineEntry[], plans?: readonly SizePlan[]): Choice | undefined {
+export function chosen(search: CreateSearch, engines: readonly EngineEntry[], plans?: readonly SizePlan[], hosts: readonly Host[] = []): Choice | undefined {
   const engine = engines.find((e) => e.name === search.engine && e.available) ?? engines.find((e) => e.available);
   if (!engine) return undefined;
   const version = engine.versions.find((v) => v === search.version) ?? engine.versions[0] ?? '';
@@ -28,7 +31,9 @@ export function chosen(search: CreateSearch, engines: readonly EngineEntry[], pl
   const plan = plans ? plans.find((p) => p.name === search.plan && !p.shared && !p.unavailable)?.name : search.plan;
   // Of several primaries, more than half must run.
   const usually = mode === 'multi-primary' ? 2 : 1;
-  return { engine, version, mode, replicas: mode === 'single' ? 0 : (search.replicas ?? usually), plan };
+  // So is a host.
+  const host = hosts.length === 0 || hosts.some((h) => h.name === search.host) ? search.host : undefined;
+  return { engine, version, mode, replicas: mode === 'single' ? 0 : (search.replicas ?? usually), plan, host, severalHosts: hosts.length > 1 };
 }
 
 /** What is wanted, whatever it is called. */
@@ -40,6 +45,7 @@ export function planOf(choice: Choice, failover: boolean): Omit<CreateCluster, '
     auto_failover: failover,
     ...(choice.mode === 'single' ? {} : { replicas: choice.replicas }),
     ...(choice.plan ? { plan: choice.plan } : {}),
+    ...(choice.host ? { hosts: [choice.host] } : {}),
   };
 }
 
@@ -87,6 +93,20 @@ export function modeNotes(engine: EngineEntry, mode: Mode): readonly string[] {
 
 export const nodesOf = ({ mode, replicas }: Choice): number => (mode === 'single' ? 1 : 1 + replicas);
 
+/** Whether the server puts the nodes on different hosts where it can. Several primaries stay together. */
+export const isSpread = (c: Choice): boolean => c.severalHosts && !c.host && c.mode === 'primary-replica';
+
+/** What is lost with one host, where that is known before the server has chosen. */
+export function togetherText(c: Choice): string | undefined {
+  if (c.mode === 'single' || isSpread(c)) return undefined;
+  const where = !c.severalHosts ? 'this machine' : c.host ? `host ${c.host}` : 'one host';
+  return `${nodesOf(c) === 2 ? 'Both nodes' : `All ${nodesOf(c)} nodes`} will run on ${where}. If it fails, the cluster is down.`;
+}
+
+/** The shared plan has the name and the size of the first host, which say nothing of the others. */
+export const planWords = (p: SizePlan, severalHosts: boolean): { title: string; size: string } =>
+  p.shared && severalHosts ? { title: 'Whole host', size: 'CPUs, memory and disk of the node’s host' } : { title: p.title, size: sizeText(p) };
+
 /** "2 CPUs, 4 GB memory, 40 GB disk". */
 export const sizeText = (p: SizePlan): string => `${count(p.cpus, 'CPU')}, ${engineBytes(p.memory_bytes)} memory, ${engineBytes(p.storage_bytes)} disk`;
 
@@ -104,4 +124,7 @@ export function priceText(monthly: number, nodes: number): string {
 }
 
 /** One node of a plan: "Small: 1 CPU, 2 GB memory, 20 GB disk, 5/month". */
-export const planText = (p: SizePlan): string => `${p.title}: ${sizeText(p)}${typeof p.price_per_month === 'number' ? `, ${monthText(p.price_per_month)}` : ''}`;
+export function planText(p: SizePlan, severalHosts = false): string {
+  const { title, size } = planWords(p, severalHosts);
+  return `${title}: ${size}${typeof p.price_per_month === 'number' ? `, ${monthText(p.price_per_month)}` : ''}`;
+}

@@ -18,7 +18,7 @@ type Of = (known: readonly number[]) => number;
 const sum: Of = (known) => known.reduce((all, n) => all + n, 0);
 const most: Of = (known) => Math.max(...known);
 
-/** Its nodes share the machine: they add up, but for the disk that they lie on. `connections` is what each of them takes. */
+/** Its nodes add up, but for the disk: the fullest counts. `machine` is the one that they all share, if any. `connections` is what each of them takes. */
 export function usageOf(curves: Curves, machine?: SizePlan, connections?: number): Usage[] {
   const one = (label: string, metric: string, of: Of, format: (n: number) => string, limit: string | undefined, least: number): Usage => {
     const add = (found: readonly (number | null | undefined)[]) => {

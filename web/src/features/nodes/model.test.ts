@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Cluster, Node } from '~/api/schema';
-import { edge, promoteBlocked, removeBlocked, together } from './model';
+import { edge, moveBlocked, promoteBlocked, removeBlocked, together } from './model';
 
 const node = (name: string, more: Partial<Node> = {}): Node => ({ name, role: 'replica', host: 'a', status: 'running', lag_bytes: 0, ...more }) as Node;
 const cluster = (...nodes: Node[]): Cluster => ({ nodes }) as Cluster;
@@ -23,6 +23,7 @@ it('promotes none of several primaries, and removes each', () => {
   const several = { ...cluster(one, two), mode: 'multi-primary' } as Cluster;
   expect(promoteBlocked(several, two)).toMatch(/accept writes/);
   expect(removeBlocked(several, one)).toBeUndefined();
+  expect([moveBlocked(several), moveBlocked(cluster(one))]).toEqual([expect.stringMatching(/one host/), undefined]);
   expect(edge(two)).toBe('streaming');
   expect([one, node('x-3'), node('x-4', { status: 'stopped' })].map((n) => promoteBlocked(cluster(one, two), n))).toEqual(['This node is already the primary.', undefined, 'The node’s status is “stopped”.']);
 });

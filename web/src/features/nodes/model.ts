@@ -15,6 +15,9 @@ export function promoteBlocked(c: Cluster, n: Node): string | undefined {
   return n.status === 'running' ? undefined : `The node’s status is “${lookOf('node', n.status).word.toLowerCase()}”.`;
 }
 
+/** Why a node cannot go to another host, or nothing. */
+export const moveBlocked = (c: Cluster): string | undefined => (isMultiPrimary(c) ? 'All nodes of a cluster with several primaries must be on one host.' : undefined);
+
 const list = new Intl.ListFormat('en', { type: 'conjunction' });
 
 /** Which nodes go together when one host is lost. */

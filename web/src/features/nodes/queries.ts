@@ -4,7 +4,7 @@ import { keys } from '~/api/keys';
 import type { Operation, Plan } from '~/api/schema';
 import { began } from '~/features/operations';
 
-export type NodeVerb = 'add' | 'promote' | 'reboot' | 'remove';
+export type NodeVerb = 'add' | 'move' | 'promote' | 'reboot' | 'remove';
 
 export interface Planned {
   plan: Plan;
@@ -16,6 +16,8 @@ interface Act {
   cluster: string;
   node?: string;
   verb: NodeVerb;
+  /** Where a node is added or moved to; without one the server chooses. */
+  host?: string;
 }
 
 /** The tag of what the plan rests on: the node, or the cluster where there is no node yet. */
@@ -25,12 +27,13 @@ async function tagOf({ project, cluster, node }: Act): Promise<string | undefine
   return (await askTagged(api.GET('/api/v1/clusters/{id}/nodes/{node}', { params: { path: { id: cluster, node }, query } }))).tag;
 }
 
-function send({ project, cluster, node = '', verb }: Act, dry: boolean, key?: string, tag?: string): Promise<Plan | Operation> {
+function send({ project, cluster, node = '', verb, host }: Act, dry: boolean, key?: string, tag?: string): Promise<Plan | Operation> {
   const query = dry ? { project, dry_run: 'true' } : { project };
   const header = { 'If-Match': tag, ...(key ? { 'Idempotency-Key': key } : {}) };
   const path = { id: cluster, node };
   const body = dry ? {} : { confirm: node };
-  if (verb === 'add') return ask(api.POST('/api/v1/clusters/{id}/nodes', { params: { path: { id: cluster }, query, header } }));
+  if (verb === 'add') return ask(api.POST('/api/v1/clusters/{id}/nodes', { params: { path: { id: cluster }, query, header }, body: { host } }));
+  if (verb === 'move') return ask(api.POST('/api/v1/clusters/{id}/nodes/{node}/move', { params: { path, query, header }, body: { host } }));
   if (verb === 'remove') return ask(api.DELETE('/api/v1/clusters/{id}/nodes/{node}', { params: { path, query, header: { 'If-Match': tag } }, body }));
   return ask(api.POST(`/api/v1/clusters/{id}/nodes/{node}/${verb}`, { params: { path, query, header }, body }));
 }

@@ -14,6 +14,7 @@ const done: Record<string, (cluster: string) => string> = {
   extract: (c) => `Restored a table to ${c}`,
   migrate: (c) => `Migrated a database into ${c}`,
   move_endpoint: (c) => `Moved the endpoint of ${c}`,
+  move_node: (c) => `Moved a node of ${c}`,
   open_backup: (c) => `Closed a backup of ${c}`,
   promote: (c) => `Promoted a replica of ${c}`,
   recover_cluster: (c) => `Recovered ${c}`,

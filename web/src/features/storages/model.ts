@@ -153,7 +153,7 @@ export const wayOut = (row: Check): string | undefined => (Object.hasOwn(ways, r
 /** The one that each project begins with, in Mainstay's own directory. */
 const OWN = 'local';
 
-/** In a directory of the machine that runs the clusters: what takes the machine takes it too. */
+/** In a directory of the machine that runs Mainstay: what takes the machine takes it too. */
 export const isHere = (s: Storage): boolean => s.kind === 'local' || s.kind === 'snapshot' || (s.kind === 'borg' && s.location.startsWith('/'));
 
 /**

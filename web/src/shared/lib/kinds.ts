@@ -12,6 +12,7 @@ const kinds: Record<string, string> = {
   expire_backups: 'Remove expired backups',
   extract: 'Restore one table',
   migrate: 'Migrate database',
+  move_node: 'Move node',
   open_backup: 'Browse backup',
   promote: 'Promote',
   purge_cluster: 'Delete permanently',

@@ -71,6 +71,12 @@ export const statuses = {
     failed: look('Failed', 'bad', IconCircleX),
     unknown: look('Unknown', 'unknown', IconHelpCircle),
   },
+  host: {
+    ready: look('Ready', 'good', IconCircleCheck),
+    drained: look('Drained', 'idle', IconBan),
+    unreachable: look('Unreachable', 'bad', IconPlugConnectedX),
+    unknown: look('Unknown', 'unknown', IconHelpCircle),
+  },
   backup: copy,
   copy,
   proof: {

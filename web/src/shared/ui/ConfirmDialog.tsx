@@ -25,6 +25,8 @@ interface Props {
   size?: number;
   /** Where the focus starts: on Cancel where something is lost. */
   focus?: 'cancel' | 'action';
+  /** It shows what was done: there is nothing to cancel. */
+  result?: boolean;
 }
 
 /** Mantine lets nobody choose the role. A question about loss is an alert; a form is a dialog. */
@@ -53,11 +55,11 @@ export function ConfirmDialog(props: Props) {
   );
 }
 
-function Inside({ onClose, children, action, typed, danger, busy, error, blocked, onConfirm, focus = 'cancel' }: Props) {
+function Inside({ onClose, children, action, typed, danger, busy, error, blocked, onConfirm, result, focus = result ? 'action' : 'cancel' }: Props) {
   const [text, setText] = useState('');
   const { link } = useConnection();
   const help = useId();
-  const offline = link === 'offline';
+  const offline = link === 'offline' && !result;
   const ready = (typed === undefined || text.trim() === typed) && !blocked && !offline;
   const submit = (event: FormEvent) => {
     event.preventDefault();
@@ -85,9 +87,11 @@ function Inside({ onClose, children, action, typed, danger, busy, error, blocked
         <ActError error={error} />
         {offline ? <span id={help}>Not connected to Mainstay. Changes cannot be sent.</span> : null}
         <Group justify="flex-end" gap="sm" className={classes.buttons}>
-          <Button variant="default" onClick={onClose} disabled={busy} data-autofocus={focus === 'cancel' || undefined}>
-            Cancel
-          </Button>
+          {result ? null : (
+            <Button variant="default" onClick={onClose} disabled={busy} data-autofocus={focus === 'cancel' || undefined}>
+              Cancel
+            </Button>
+          )}
           <Button type="submit" color={danger ? 'danger' : undefined} disabled={!ready} loading={busy} data-autofocus={focus === 'action' || undefined}>
             {action}
           </Button>

@@ -8,7 +8,7 @@ import { ActError } from '~/shared/ui/ErrorCard';
 import { ActButton, useBlocked } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import type { CreateSearch } from '~/search';
-import { bodyOf, keptOf, modeNotes, nameFault } from '../create';
+import { bodyOf, isSpread, keptOf, modeNotes, nameFault } from '../create';
 import { failoverText, SENT_PAST } from '../failover';
 import { modeTitle } from '../model';
 import { clustersQuery, useCreateCluster } from '../queries';
@@ -79,7 +79,7 @@ export function CreateName({ project, choice, search, change }: Part & { project
         ) : (
           <Switch
             label="Automatic failover"
-            description={failoverText(failover, choice.replicas)}
+            description={failoverText(failover, choice.replicas, isSpread(choice))}
             checked={failover}
             onChange={(e) => setFailover(e.currentTarget.checked)}
           />

@@ -1,35 +1,39 @@
 import { Button, Group, Radio, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import type { SizePlan } from '~/api/schema';
+import type { Host, SizePlan } from '~/api/schema';
+import { HostSelect } from '~/features/hosts';
 import { asSentence } from '~/shared/lib/localTimes';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Sentence } from '~/shared/ui/Sentence';
-import { monthText, nodesOf, planText, sizeText } from '../create';
+import { monthText, planText, planWords, togetherText } from '../create';
 import { plansQuery } from '../queries';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
 
 /** Where its nodes stand, and what they may use. */
-export function CreatePlace({ project, choice, change }: Part & { project: string }) {
+export function CreatePlace({ project, hosts, choice, change }: Part & { project: string; hosts: readonly Host[] }) {
   const query = useQuery(plansQuery(project));
+  const together = togetherText(choice);
   return (
     <Stack gap="lg">
-      <Radio.Group label="Provider" value="here">
-        <Radio.Card value="here" className={classes.choice} mt={4} aria-label="This machine">
-          <Group wrap="nowrap" gap="sm">
-            <Radio.Indicator />
-            <span>
-              <span className={classes.title}>This machine</span>
-              <span className={classes.dim} style={{ display: 'block' }}>
-                The machine that Mainstay runs on.
+      {choice.severalHosts ? (
+        <HostSelect hosts={hosts} automatic={choice.mode === 'primary-replica' ? 'the nodes are spread over hosts and regions.' : 'Mainstay chooses a host.'} value={choice.host} onChange={(host) => change({ host })} />
+      ) : (
+        <Radio.Group label="Provider" value="here">
+          <Radio.Card value="here" className={classes.choice} mt={4} aria-label="This machine">
+            <Group wrap="nowrap" gap="sm">
+              <Radio.Indicator />
+              <span>
+                <span className={classes.title}>This machine</span>
+                <span className={classes.dim} style={{ display: 'block' }}>
+                  The machine that Mainstay runs on.
+                </span>
               </span>
-            </span>
-          </Group>
-        </Radio.Card>
-      </Radio.Group>
-      {choice.mode === 'single' ? null : (
-        <Sentence tone="warn">{nodesOf(choice) === 2 ? 'Both nodes' : `All ${nodesOf(choice)} nodes`} will run on this machine. If it fails, the cluster is down.</Sentence>
+            </Group>
+          </Radio.Card>
+        </Radio.Group>
       )}
+      {together ? <Sentence tone="warn">{together}</Sentence> : null}
       <Loaded query={query} things="the plans">
         {({ items, warning }) => (
           <>
@@ -66,8 +70,8 @@ function Plans({ plans, choice, change }: Part & { plans: readonly SizePlan[] })
               <span className={classes.dim}>{asSentence(p.unavailable)}</span>
             </div>
           ) : (
-            <Radio.Card key={p.name} value={p.name} className={classes.choice} aria-label={`Plan ${planText(p)}`}>
-              <PlanLine plan={p} />
+            <Radio.Card key={p.name} value={p.name} className={classes.choice} aria-label={`Plan ${planText(p, choice.severalHosts)}`}>
+              <PlanLine plan={p} severalHosts={choice.severalHosts} />
             </Radio.Card>
           ),
         )}
@@ -76,14 +80,15 @@ function Plans({ plans, choice, change }: Part & { plans: readonly SizePlan[] })
   );
 }
 
-function PlanLine({ plan: p }: { plan: SizePlan }) {
+function PlanLine({ plan: p, severalHosts }: { plan: SizePlan; severalHosts: boolean }) {
+  const { title, size } = planWords(p, severalHosts);
   return (
     <Group wrap="nowrap" gap="sm" align="flex-start">
       <Radio.Indicator mt={2} />
       <span style={{ flex: 1 }}>
-        <span className={classes.title}>{p.title}</span>
+        <span className={classes.title}>{title}</span>
         <span className={classes.dim} style={{ display: 'block' }}>
-          {sizeText(p)}
+          {size}
           {p.shared ? '. Nodes share these resources without limits.' : ''}
         </span>
       </span>

@@ -2,7 +2,7 @@ import { useQuery } from '@tanstack/react-query';
 import { count } from '~/shared/lib/bytes';
 import { asSentence } from '~/shared/lib/localTimes';
 import { Sentence } from '~/shared/ui/Sentence';
-import { dailyText, modeNotes, nodesOf, nodesText, priceText, sizeText, type Choice, type Kept } from '../create';
+import { dailyText, modeNotes, nodesOf, nodesText, planWords, priceText, type Choice, type Kept } from '../create';
 import { plansQuery } from '../queries';
 import { useCreatePlan } from './useCreatePlan';
 import classes from './CreateWizard.module.css';
@@ -12,6 +12,7 @@ export function CreateSummary({ project, choice, kept, name }: { project: string
   const data = useCreatePlan(project, choice);
   const plans = useQuery(plansQuery(project)).data?.items;
   const plan = plans?.find((p) => p.name === choice.plan) ?? plans?.[0];
+  const words = plan && planWords(plan, choice.severalHosts);
   const price = plan?.price_per_month;
   // The first line is what stands here already; the second is the schedule where none was chosen.
   const settings = data?.summary.slice(2) ?? [];
@@ -25,9 +26,10 @@ export function CreateSummary({ project, choice, kept, name }: { project: string
       </strong>
       {name ? <span>{name}</span> : null}
       <span>{nodesText(choice)}</span>
-      {plan ? (
+      {choice.severalHosts ? <span>Host: {choice.host ?? 'automatic'}</span> : null}
+      {words ? (
         <span>
-          {plan.title}: {sizeText(plan)}
+          {words.title}: {words.size}
           {choice.mode === 'single' || plan.shared ? '' : ' for each node'}
         </span>
       ) : null}

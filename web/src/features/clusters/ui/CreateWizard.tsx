@@ -1,5 +1,6 @@
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
+import { useHosts } from '~/features/hosts';
 import { useTitle } from '~/shared/lib/title';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { PageHead } from '~/shared/ui/PageHead';
@@ -24,7 +25,8 @@ export function CreateWizard() {
   const query = useQuery(catalogueQuery(project));
   const engines = query.data?.items ?? [];
   const plans = useQuery(plansQuery(project)).data?.items;
-  const choice = chosen(search, engines, plans);
+  const hosts = useHosts(project);
+  const choice = chosen(search, engines, plans, hosts);
   const change = (part: CreateSearch, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
   const step = search.step ?? 1;
   return (
@@ -39,7 +41,7 @@ export function CreateWizard() {
           <div>
             <Steps step={step} go={(to) => change({ step: to === 1 ? undefined : to }, false)} />
             {step === 1 ? <CreateService engines={engines} plans={plans ?? []} search={search} choice={choice} change={change} /> : null}
-            {step === 2 ? <CreatePlace project={project} choice={choice} change={change} /> : null}
+            {step === 2 ? <CreatePlace project={project} hosts={hosts} choice={choice} change={change} /> : null}
             {step === 3 ? <CreateName project={project} choice={choice} search={search} change={change} /> : null}
           </div>
           <CreateSummary project={project} choice={choice} kept={keptOf(search, choice)} name={search.name} />

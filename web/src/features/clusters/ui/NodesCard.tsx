@@ -1,6 +1,7 @@
 import { Anchor } from '@mantine/core';
 import { Link } from '@tanstack/react-router';
 import type { Cluster } from '~/api/schema';
+import { placeText, useHosts } from '~/features/hosts';
 import { roleText } from '~/shared/lib/nodes';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Lag } from '~/shared/ui/Lag';
@@ -8,6 +9,7 @@ import { Section } from './Section';
 import classes from './Overview.module.css';
 
 export function NodesCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
+  const hosts = useHosts(project);
   return (
     <Section title="Nodes" order={3}>
       <ul className={classes.nodes}>
@@ -26,6 +28,7 @@ export function NodesCard({ project, cluster: c }: { project: string; cluster: C
                 <Lag node={n} />
               </span>
             )}
+            {hosts.length > 1 ? <span style={{ color: 'var(--ms-dim)', flexBasis: '100%', marginTop: -8 }}>{placeText(hosts, n.host)}</span> : null}
           </li>
         ))}
       </ul>

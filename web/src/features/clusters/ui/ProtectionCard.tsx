@@ -37,7 +37,7 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
           <Sentence tone="idle">{SENT_PAST}</Sentence>
         </div>
       ) : (
-        row('Automatic failover', 'auto_failover', c.auto_failover, failoverText(c.auto_failover, replicas))
+        row('Automatic failover', 'auto_failover', c.auto_failover, failoverText(c.auto_failover, replicas, new Set(c.nodes.map((n) => n.host)).size > 1))
       )}
       {(c.warnings ?? [])
         .filter((w) => !w.includes('any IP address can connect'))

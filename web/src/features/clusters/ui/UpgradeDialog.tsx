@@ -34,7 +34,7 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
   const [key] = useState(newKey);
   // The nodes only restart: there is nothing to rehearse, and nothing to wait for.
   const minor = data?.plan.kind === 'update_cluster';
-  const missing = engines && to === undefined ? `No newer version of ${engineTitle(cluster.engine)} is installed on this host.` : undefined;
+  const missing = engines && to === undefined ? `No newer version of ${engineTitle(cluster.engine)} is installed on the host that runs Mainstay.` : undefined;
   const wanted = { to, rehearse_only: when === 'rehearse', window: when === 'window' && !minor ? span : undefined };
   return (
     <ConfirmDialog

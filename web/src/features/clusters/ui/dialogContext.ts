@@ -4,7 +4,7 @@ import { createContext, useContext } from 'react';
 export type Dialog =
   | { what: 'backup' | 'add' | 'resync' | 'rotate' | 'start' | 'stop' | 'restart' | 'delete' | 'network' | 'upgrade' | 'undo-upgrade' | 'migrate' }
   | { what: 'restore'; backup: string }
-  | { what: 'promote' | 'reboot' | 'remove'; node: string };
+  | { what: 'move' | 'promote' | 'reboot' | 'remove'; node: string };
 
 export const DialogContext = createContext<(dialog: Dialog) => void>(() => undefined);
 

@@ -15,6 +15,7 @@ export function ClusterDialogs({ project, cluster, dialog, onClose }: { project:
       return <BackUpDialog {...common} />;
     case 'add':
       return <NodeDialog {...common} verb="add" />;
+    case 'move':
     case 'promote':
     case 'reboot':
     case 'remove':

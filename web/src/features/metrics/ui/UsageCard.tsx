@@ -1,7 +1,8 @@
 import { Anchor, Card, Group } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { Link } from '@tanstack/react-router';
-import { plansQuery } from '~/features/clusters';
+import { clusterQuery, plansQuery } from '~/features/clusters';
+import { useHosts } from '~/features/hosts';
 import { connectionsQuery } from '~/features/settings';
 import { Sparkline } from '~/shared/ui/Sparkline';
 import { Unknown } from '~/shared/ui/Time';
@@ -13,7 +14,11 @@ import classes from './MetricsPage.module.css';
 /** What the whole cluster used in the last hour, and of what. */
 export function UsageCard({ project, cluster, running }: { project: string; cluster: string; running: boolean }) {
   const { data: curves } = useCurves(project, cluster, '1h');
-  const machine = useQuery(plansQuery(project)).data?.items[0];
+  const first = useHosts(project).find((h) => h.first);
+  const nodes = useQuery(clusterQuery(project, cluster)).data?.nodes;
+  const plans = useQuery(plansQuery(project)).data?.items;
+  // The first plan is the size of the first host: no limit for nodes elsewhere.
+  const machine = nodes?.every((n) => n.host === first?.name) ? plans?.[0] : undefined;
   const { data: connections } = useQuery({ ...connectionsQuery(project, cluster), enabled: running });
   const full = toFull(curves?.nodes ?? []);
   return (

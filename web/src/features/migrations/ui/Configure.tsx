@@ -48,9 +48,9 @@ export function Configure({ cluster, named, draft, error, busy, onCheck, onClose
         </Group>
         <NativeSelect label="Encryption" data={[...encryptions]} value={d.tls} onChange={(e) => change({ tls: e.currentTarget.value as Draft['tls'] })} />
         {d.tls === 'verify' ? (
-          <Textarea label="CA certificate" description="In PEM format. Leave empty to use the CA certificates installed on this host." value={d.ca} onChange={(e) => change({ ca: e.currentTarget.value })} autosize minRows={1} maxRows={6} spellCheck={false} />
+          <Textarea label="CA certificate" description="In PEM format. Leave empty to use the CA certificates installed on the host of the primary." value={d.ca} onChange={(e) => change({ ca: e.currentTarget.value })} autosize minRows={1} maxRows={6} spellCheck={false} />
         ) : null}
-        <Checkbox label="Continue even if the dump and restore tools on this host have known vulnerabilities. Use this only if you trust the source server." checked={d.trusted} onChange={(e) => change({ trusted: e.currentTarget.checked })} />
+        <Checkbox label="Continue even if the dump and restore tools on the host of the primary have known vulnerabilities. Use this only if you trust the source server." checked={d.trusted} onChange={(e) => change({ trusted: e.currentTarget.checked })} />
         <Sentence tone="idle">The checks change nothing. To load a dump instead, use the command line:</Sentence>
         <CopyField command value={`mainstay migration start ${cluster} --file ${named ? 'dump.sql.gz' : 'dump.rdb'}`} what="the command" />
         {problem?.field && ['host', 'port', 'database', 'user'].includes(problem.field) ? null : <ActError error={error} />}

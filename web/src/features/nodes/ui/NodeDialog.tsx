@@ -3,6 +3,7 @@ import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster, Node } from '~/api/schema';
+import { HostSelect, useHosts } from '~/features/hosts';
 import { bytes } from '~/shared/lib/bytes';
 import { isMultiPrimary } from '~/shared/lib/nodes';
 import { duration } from '~/shared/lib/time';
@@ -20,7 +21,7 @@ interface Props {
   onClose: () => void;
 }
 
-const titles: Record<NodeVerb, string> = { add: 'Add a node to', promote: 'Promote', reboot: 'Restart', remove: 'Remove' };
+const titles: Record<NodeVerb, string> = { add: 'Add a node to', move: 'Move', promote: 'Promote', reboot: 'Restart', remove: 'Remove' };
 
 function behind(node?: Node): string {
   if (!node || node.lag_bytes === null || node.lag_bytes === undefined) return 'The replication lag is unknown.';
@@ -35,6 +36,8 @@ function says(verb: NodeVerb, cluster: Cluster, node?: Node): string {
   switch (verb) {
     case 'add':
       return `The new replica gets a copy of the data of ${cluster.name}. It receives clients after it has caught up. There is no downtime.`;
+    case 'move':
+      return `A new node with a new name gets a copy of the data on another host. After it has caught up, ${node?.name} is removed from host ${node?.host}.`;
     case 'promote':
       return `This node becomes the primary, and ${primary?.name ?? 'the current primary'} becomes a replica. ${behind(node)} New connections wait. Open connections are closed, and clients must connect again.`;
     case 'reboot':
@@ -48,7 +51,11 @@ function says(verb: NodeVerb, cluster: Cluster, node?: Node): string {
 
 /** An act on a node, with its plan; what takes something away wants the node's name. */
 export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
-  const act = { project, cluster: cluster.name, node, verb };
+  const hosts = useHosts(project);
+  const [host, setHost] = useState<string>();
+  const act = { project, cluster: cluster.name, node, verb, host };
+  const found = cluster.nodes.find((n) => n.name === node);
+  const placing = (verb === 'add' || verb === 'move') && hosts.length > 1;
   const { data, error, isPending, refetch } = useQuery(nodePlanQuery(act));
   const run = useNodeAct(act);
   const [key] = useState(newKey);
@@ -68,8 +75,9 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
       onConfirm={confirm}
     >
-      <p style={{ margin: 0 }}>{says(verb, cluster, cluster.nodes.find((n) => n.name === node))}</p>
-      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={false} /> : <ActError error={error} />}
+      <p style={{ margin: 0 }}>{says(verb, cluster, found)}</p>
+      {placing && !isMultiPrimary(cluster) ? <HostSelect hosts={hosts} automatic="if possible, a host and a region without a node of this cluster." current={found?.host} value={host} onChange={setHost} /> : null}
+      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={placing} /> : <ActError error={error} />}
     </ConfirmDialog>
   );
 }

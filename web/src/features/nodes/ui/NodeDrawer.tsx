@@ -2,6 +2,7 @@ import { useEffect, useRef, useState } from 'react';
 import { Group, Stack, Switch, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Node } from '~/api/schema';
+import { placeText, useHosts } from '~/features/hosts';
 import { roleText } from '~/shared/lib/nodes';
 import { CopyButton, CopyField } from '~/shared/ui/CopyField';
 import { Bytes } from '~/shared/ui/Bytes';
@@ -34,6 +35,7 @@ export function NodeDrawer({ project, cluster, name, onClose }: { project: strin
 
 function Inside({ project, cluster, node: n }: { project: string; cluster: Cluster; node: Node }) {
   const { data } = useQuery(nodeMetricsQuery(project, cluster.name, n.name));
+  const hosts = useHosts(project);
   const m = data?.now;
   const none = 'No measurement yet';
   return (
@@ -48,7 +50,7 @@ function Inside({ project, cluster, node: n }: { project: string; cluster: Clust
           ['Status', <StatusBadge key="s" noun="node" status={n.status} observedAt={n.observed_at} />],
           ['Role', roleText(cluster, n)],
           ['Lag', <Lag key="l" node={n} />],
-          ['Host', n.host],
+          ['Host', placeText(hosts, n.host)],
           ['Memory', <Bytes key="m" value={m?.memory_bytes} none={none} />],
           ['Data', <Bytes key="d" value={m?.data_bytes} none={none} />],
           ['Disk free', <Bytes key="f" value={m?.disk_free_bytes} none={none} />],

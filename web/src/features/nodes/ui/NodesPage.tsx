@@ -2,8 +2,9 @@ import type { ReactNode } from 'react';
 import { Button, Group, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { Link, useNavigate, useParams, useSearch } from '@tanstack/react-router';
-import type { Cluster, Node } from '~/api/schema';
+import type { Cluster, Host, Node } from '~/api/schema';
 import { clusterQuery, useDialog } from '~/features/clusters';
+import { placeText, useHosts } from '~/features/hosts';
 import { latest, useCurves } from '~/features/metrics';
 import { percent } from '~/shared/lib/bytes';
 import { useKeys } from '~/shared/lib/hotkeys';
@@ -18,7 +19,7 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
 import { clean, sortOf, sortText } from '~/search';
-import { promoteBlocked, removeBlocked, together } from '../model';
+import { moveBlocked, promoteBlocked, removeBlocked, together } from '../model';
 import { NodeDrawer } from './NodeDrawer';
 import { Topology } from './Topology';
 import classes from './NodesPage.module.css';
@@ -35,7 +36,8 @@ export function NodesPage() {
   const flip = () => change({ view: search.view ? undefined : 'topology' });
   useKeys({ e: flip });
   const measure = (node: string) => void navigate({ to: '/p/$project/clusters/$cluster/metrics', params: { project, cluster: name }, search: clean({ without: cluster?.nodes.map((n) => n.name).filter((n) => n !== node) }) });
-  const menu = useNodeMenu(cluster, (node) => change({ node }, false), measure);
+  const hosts = useHosts(project);
+  const menu = useNodeMenu(cluster, hosts.length > 1, (node) => change({ node }, false), measure);
   const { data: curves } = useCurves(project, name);
   const measured: Measured = (n, metric) => (curves ? latest(curves, curves.nodes.find((c) => c.id === n.id), metric) : null);
   if (!cluster) return null;
@@ -71,13 +73,13 @@ export function NodesPage() {
         </Sentence>
       ) : null}
       {search.view === 'topology' ? (
-        <Topology cluster={cluster} onOpen={show} />
+        <Topology cluster={cluster} hosts={hosts} onOpen={show} />
       ) : (
         <DataTable
           caption={`Nodes of ${cluster.name}`}
           table="nodes"
           rows={[...cluster.nodes]}
-          columns={columns(cluster, link, measured)}
+          columns={columns(cluster, hosts, link, measured)}
           id={(n) => n.id}
           name={(n) => n.name}
           onOpen={show}
@@ -92,7 +94,13 @@ export function NodesPage() {
                 <StatusBadge noun="node" status={n.status} />
               </Group>
               <Text size="sm" c="dimmed">
-                {roleText(cluster, n)} · {n.role === 'primary' ? n.host : <Lag node={n} />}
+                {roleText(cluster, n)} · {placeText(hosts, n.host)}
+                {n.role === 'primary' ? null : (
+                  <>
+                    {' · '}
+                    <Lag node={n} />
+                  </>
+                )}
               </Text>
             </>
           )}
@@ -106,7 +114,7 @@ export function NodesPage() {
 /** What a node uses of its machine, as last measured. */
 type Measured = (n: Node, metric: string) => number | null;
 
-function columns(cluster: Cluster, link: (n: Node) => ReactNode, measured: Measured): Column<Node>[] {
+function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => ReactNode, measured: Measured): Column<Node>[] {
   const used = (n: Node, metric: string) => {
     const value = measured(n, metric);
     return value === null ? <Unknown why="No measurement yet" /> : percent(value);
@@ -127,7 +135,7 @@ function columns(cluster: Cluster, link: (n: Node) => ReactNode, measured: Measu
       ),
     },
     { id: 'lag', head: 'Lag', number: true, sort: (n) => n.lag_bytes, cell: (n) => <Lag node={n} /> },
-    { id: 'host', head: 'Host', name: true, sort: (n) => n.host, cell: (n) => n.host },
+    { id: 'host', head: 'Host', name: true, sort: (n) => n.host, cell: (n) => placeText(hosts, n.host) },
     { id: 'address', head: 'Address', cell: (n) => <code>{`${n.address}:${n.port}`}</code> },
     { id: 'cpu', head: 'CPU', number: true, sort: (n) => measured(n, 'cpu_percent'), cell: (n) => used(n, 'cpu_percent') },
     { id: 'memory', head: 'Memory', number: true, sort: (n) => measured(n, 'memory_percent'), cell: (n) => used(n, 'memory_percent') },
@@ -137,7 +145,7 @@ function columns(cluster: Cluster, link: (n: Node) => ReactNode, measured: Measu
   ];
 }
 
-function useNodeMenu(cluster: Cluster | undefined, show: (node: string) => void, measure: (node: string) => void) {
+function useNodeMenu(cluster: Cluster | undefined, severalHosts: boolean, show: (node: string) => void, measure: (node: string) => void) {
   const open = useDialog();
   const [operator, admin] = [useMay('operator'), useMay('admin')];
   return (n: Node): MenuItem[] => {
@@ -152,6 +160,7 @@ function useNodeMenu(cluster: Cluster | undefined, show: (node: string) => void,
         onClick: () => open({ what: 'promote', node: n.name }),
       },
       operator && { label: 'Restart…', onClick: () => open({ what: 'reboot', node: n.name }) },
+      admin && severalHosts && { label: 'Move…', blocked: moveBlocked(cluster), onClick: () => open({ what: 'move', node: n.name }) },
       admin && { label: 'Remove…', danger: true, blocked: removeBlocked(cluster, n), onClick: () => open({ what: 'remove', node: n.name }) },
     ];
     return items.filter((i) => i !== false);

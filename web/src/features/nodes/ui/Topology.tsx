@@ -1,50 +1,38 @@
-import type { Cluster, Node } from '~/api/schema';
+import type { Cluster, Host, Node } from '~/api/schema';
 import { useMediaQuery } from '@mantine/hooks';
+import { placeText } from '~/features/hosts';
 import { receiver } from '~/shared/lib/nodes';
 import { lookOf } from '~/shared/lib/statuses';
 import { lagText } from '~/shared/ui/Lag';
+import { BOX, FRAME, layout, type Placed } from '../layout';
 import { edge } from '../model';
 import classes from './Topology.module.css';
 
-const BOX = { w: 208, h: 76, gap: 32 };
-
-interface Placed {
-  node: Node;
-  x: number;
-  y: number;
-}
-
-/** The node that receives writes on top, the others below; on a phone one below the other. */
-function place(nodes: readonly Node[], small: boolean): { placed: Placed[]; width: number; height: number } {
-  const first = receiver(nodes);
-  const others = nodes.filter((n) => n !== first);
-  const left = small ? 16 : 176;
-  const columns = small ? 1 : Math.max(1, Math.min(others.length, 4));
-  const width = left + columns * (BOX.w + BOX.gap);
-  const middle = left + (columns * (BOX.w + BOX.gap) - BOX.gap - BOX.w) / 2;
-  const top = small ? 72 : 24;
-  const placed: Placed[] = first ? [{ node: first, x: small ? left : middle, y: top }] : [];
-  const start = placed.length > 0 ? top + BOX.h + 72 : top;
-  others.forEach((node, i) => {
-    placed.push({ node, x: left + (i % columns) * (BOX.w + BOX.gap), y: start + Math.floor(i / columns) * (BOX.h + 56) });
-  });
-  const height = Math.max(...placed.map((p) => p.y), 0) + BOX.h + 24;
-  return { placed, width, height };
-}
-
 /** A drawing of what the table says, from the same data. */
-export function Topology({ cluster, onOpen }: { cluster: Cluster; onOpen: (n: Node) => void }) {
+export function Topology({ cluster, hosts, onOpen }: { cluster: Cluster; hosts: readonly Host[]; onOpen: (n: Node) => void }) {
   const small = useMediaQuery('(max-width: 767px)') ?? false;
-  const { placed, width, height } = place(cluster.nodes, small);
+  const { placed, frames, width, height } = layout(cluster.nodes, small);
   const first = receiver(cluster.nodes);
   const primary = placed.find((p) => p.node === first);
   const others = placed.filter((p) => p.node !== first);
+  // Lines begin below the name of the host where it stands under the primary.
+  const foot = others.some((p) => p.node.host === first?.host) ? 0 : FRAME.foot;
   return (
     <div className={classes.place}>
       <svg viewBox={`0 0 ${width} ${height}`} width={width} height={height} role="group" aria-label={`Topology of ${cluster.name}`}>
+        {frames.map(({ host, ...box }) => (
+          <rect key={host} className={classes.frame} rx={12} {...box} />
+        ))}
         {primary ? <EndpointMark label="Read and write" x={primary.x} y={primary.y + BOX.h / 2} small={small} /> : null}
         {cluster.endpoints.read_only && others[0] && !small ? <EndpointMark label="Read only" x={others[0].x} y={others[0].y + BOX.h / 2} small={small} /> : null}
-        {primary ? others.map((r) => <Way key={r.node.id} from={primary} to={r} />) : null}
+        {primary ? others.map((r) => <Way key={r.node.id} from={primary} to={r} foot={foot} />) : null}
+        {frames.map((f) => (
+          <foreignObject key={f.host} x={f.x + FRAME.pad} y={f.y + f.height - FRAME.foot} width={BOX.w} height={FRAME.foot} aria-hidden>
+            <span className={classes.host} title={placeText(hosts, f.host)}>
+              {placeText(hosts, f.host)}
+            </span>
+          </foreignObject>
+        ))}
         {placed.map((p) => (
           <Box key={p.node.id} placed={p} onOpen={onOpen} />
         ))}
@@ -69,14 +57,14 @@ function EndpointMark({ label, x, y, small }: { label: string; x: number; y: num
       <text x={16} y={y + 5}>
         {label}
       </text>
-      <path d={`M120 ${y} H${x - 8} m-6 -5 l6 5 l-6 5`} />
+      <path d={`M120 ${y} H${x - 12} m-6 -5 l6 5 l-6 5`} />
     </g>
   );
 }
 
-function Way({ from, to }: { from: Placed; to: Placed }) {
+function Way({ from, to, foot }: { from: Placed; to: Placed; foot: number }) {
   const kind = edge(to.node);
-  const [x1, y1, x2, y2] = [from.x + BOX.w / 2, from.y + BOX.h, to.x + BOX.w / 2, to.y];
+  const [x1, y1, x2, y2] = [from.x + BOX.w / 2, from.y + BOX.h + foot, to.x + BOX.w / 2, to.y];
   const text = kind === 'no_news' ? '?' : (lagText(to.node) ?? (kind === 'streaming' ? 'connected' : 'catching up'));
   return (
     <g className={classes.edge} data-kind={kind} data-testid="topology-edge">
@@ -101,7 +89,7 @@ function Box({ placed: { node: n, x, y }, onOpen }: { placed: Placed; onOpen: (n
           <Icon size={16} stroke={1.75} aria-hidden className={classes.icon} />
           {look.word} · {role}
         </span>
-        <span className={classes.host}>{n.host}</span>
+        <span className="ms-visually-hidden">on host {n.host}</span>
       </button>
     </foreignObject>
   );

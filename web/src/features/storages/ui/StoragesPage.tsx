@@ -55,7 +55,7 @@ export function StoragesPage() {
               {offered ? <UseStorage key={offered} project={project} storage={offered} onClose={() => setOffered(undefined)} /> : null}
               {items.every(isHere) ? (
                 <Sentence tone="warn" banner>
-                  {count(items.length, 'storage')}, {items.length === 1 ? 'on' : 'all on'} the machine that runs the clusters. If the machine is lost, the backups are lost too. Add off-site storage.
+                  {count(items.length, 'storage')}, {items.length === 1 ? 'on' : 'all on'} the machine that runs Mainstay. If the machine is lost, the backups are lost too. Add off-site storage.
                 </Sentence>
               ) : null}
               <div className={classes.cards}>

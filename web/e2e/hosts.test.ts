@@ -1,0 +1,72 @@
+import { expect, it } from 'vitest';
+import type { Host } from '../src/api/schema';
+import { Asking } from './pages/clusters';
+import { expectComplaints, sharedWorld } from './world';
+
+const world = sharedWorld();
+
+it('shows hosts, adds one, drains one and removes one that is gone', async () => {
+  const page = await world.newPage();
+  expectComplaints(page, /status of 409 .*\/hosts\/tokens/);
+  const card = (name: string) => page.getByRole('region', { name: `Host ${name}`, exact: true });
+  const choose = async (host: string, item: string) => {
+    await page.getByRole('button', { name: `More actions for ${host}`, exact: true }).click();
+    await page.getByRole('menuitem', { name: item }).click();
+  };
+
+  // The real server: one host, which has no address for others.
+  await page.goto('/p/default/hosts');
+  await page.getByText('All nodes run on one host.').waitFor();
+  await page.getByRole('listitem').filter({ hasText: 'kept-1 · Primary' }).locator('a[href="/p/default/clusters/kept/nodes"]').waitFor();
+  await page.getByRole('button', { name: 'Add host' }).click();
+  const add = new Asking(page, 'Add host');
+  await add.button('Create command').click();
+  await add.dialog.getByText(/mainstay up --host-address/).waitFor();
+
+  // Other hosts are played.
+  const [first] = (await page.evaluate(async () => ((await (await fetch('/api/v1/hosts?project=default')).json()) as { items: Host[] }).items)) as [Host];
+  const other = (name: string, more: Partial<Host>): Host => ({ ...first, id: `host_${name}`, name, first: false, node_count: 1, nodes: first.nodes.slice(0, 1), ...more });
+  let items = [first];
+  const sent: unknown[] = [];
+  await page.route('**/api/v1/hosts?*', (route) => route.fulfill({ json: { items, next: null } }));
+  await page.route('**/api/v1/hosts/tokens?*', (route) => {
+    sent.push(route.request().postDataJSON());
+    return route.fulfill({ status: 201, json: { command: 'mainstay agent join --token t', expires_at: new Date(Date.now() + 3_600_000).toISOString() } });
+  });
+  await add.dialog.getByRole('textbox', { name: 'Region' }).fill('eu-west');
+  await add.button('Create command').click();
+  await add.dialog.getByText('mainstay agent join --token t').waitFor();
+  items = [first, other('b', { region: 'eu-west' }), other('c', { status: 'unreachable', status_reason: 'its agent does not answer', capacity: null })];
+  await add.dialog.getByText('Host b has joined.').waitFor();
+  await add.confirm('Done');
+  await card('c').getByRole('status', { name: 'Unreachable' }).waitFor();
+  expect([await card('b').getByRole('progressbar').count(), await card('c').getByRole('progressbar').count()]).toEqual([2, 0]);
+
+  const moves = [{ project: first.nodes[0]?.project, operation: { id: 'op_1', kind: 'move_node', cluster: 'kept' } }];
+  await page.route('**/api/v1/hosts/host_b/drain?*', (route) => route.fulfill({ json: { moves, refused: ['sessions: no host can take the node'] } }));
+  await choose('b', 'Drain…');
+  const drain = new Asking(page, 'Drain b');
+  await drain.button('Drain b').click();
+  expect(await drain.dialog.getByRole('link', { name: 'Move node, kept' }).getAttribute('href')).toContain('/p/default/operations?op=op_1');
+  await drain.dialog.getByText('sessions: no host can take the node').waitFor();
+  await drain.confirm('Done');
+
+  const lost = ['kept-1 loses its data'];
+  await page.route('**/api/v1/hosts/host_c?*', (route) => {
+    if (route.request().url().includes('dry_run')) return route.fulfill({ json: { summary: [], steps: [], warnings: lost } });
+    sent.push(route.request().postDataJSON());
+    items = items.slice(0, 2);
+    return route.fulfill({ json: { lost } });
+  });
+  await choose('c', 'Remove…');
+  const remove = new Asking(page, 'Remove c');
+  expect(await remove.button('Remove host').isDisabled()).toBe(true);
+  await remove.dialog.getByRole('checkbox', { name: 'The machine is gone for good' }).check();
+  await remove.dialog.getByText('kept-1 loses its data').waitFor();
+  await remove.type('c');
+  await remove.button('Remove host').click();
+  await new Asking(page, 'Removed c').confirm('Done');
+  expect(await card('c').count()).toBe(0);
+  expect(sent).toEqual([{ region: 'eu-west' }, { gone: true, confirm: 'c' }]);
+  await world.close(page);
+}, 30_000);

@@ -1,0 +1,3 @@
+export { placeText } from './model';
+export { useHosts } from './queries';
+export { HostSelect } from './ui/HostSelect';

@@ -1,0 +1,65 @@
+import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
+import { api, ask } from '~/api/client';
+import { keys } from '~/api/keys';
+import type { ChangeHost, Host, Plan } from '~/api/schema';
+
+const NOUN = 'hosts';
+
+/** Hosts are not in the event stream. */
+export const hostsQuery = (project: string) =>
+  queryOptions({
+    queryKey: keys.list(project, NOUN),
+    queryFn: () => ask(api.GET('/api/v1/hosts', { params: { query: { project, limit: '500' } } })),
+    refetchInterval: 3000,
+    staleTime: 3000,
+  });
+
+/** For pages that only name hosts or offer them. Empty until they are known. */
+export const useHosts = (project: string): readonly Host[] => useQuery({ ...hostsQuery(project), refetchInterval: 15_000 }).data?.items ?? [];
+
+function useReload(project: string) {
+  const client = useQueryClient();
+  return () => client.invalidateQueries({ queryKey: keys.all(project, NOUN) });
+}
+
+export function useCreateHostToken(project: string) {
+  return useMutation({
+    mutationFn: ({ key, region }: { key: string; region: string }) =>
+      ask(api.POST('/api/v1/hosts/tokens', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body: region ? { region } : {} })),
+    gcTime: 0,
+  });
+}
+
+export function useChangeHost(project: string, id: string) {
+  const client = useQueryClient();
+  const reload = useReload(project);
+  return useMutation({
+    mutationFn: (body: ChangeHost) => ask(api.PATCH('/api/v1/hosts/{id}', { params: { path: { id }, query: { project } }, body })),
+    // Nodes carry the name of their host.
+    onSuccess: () => Promise.all([reload(), client.invalidateQueries({ queryKey: keys.all(project, 'clusters') })]),
+  });
+}
+
+export function useDrainHost(project: string, id: string) {
+  return useMutation({
+    mutationFn: (key: string) => ask(api.POST('/api/v1/hosts/{id}/drain', { params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } } })),
+    onSuccess: useReload(project),
+  });
+}
+
+export const removePlanQuery = (project: string, id: string, gone: boolean) =>
+  queryOptions({
+    queryKey: keys.plan(project, NOUN, id, 'remove', { gone }),
+    // The contract names only the answer of the act itself.
+    queryFn: async () => (await ask(api.DELETE('/api/v1/hosts/{id}', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: { gone } }))) as unknown as Plan,
+    gcTime: 0,
+    staleTime: 0,
+    retry: false,
+  });
+
+export function useRemoveHost(project: string, { id, name }: Host) {
+  return useMutation({
+    mutationFn: (gone: boolean) => ask(api.DELETE('/api/v1/hosts/{id}', { params: { path: { id }, query: { project } }, body: { gone, confirm: name } })),
+    onSuccess: useReload(project),
+  });
+}

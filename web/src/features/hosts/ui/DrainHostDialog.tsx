@@ -1,0 +1,60 @@
+import { useState } from 'react';
+import { Link } from '@tanstack/react-router';
+import { newKey } from '~/api/client';
+import type { Host, HostMove } from '~/api/schema';
+import { title } from '~/features/operations';
+import { count } from '~/shared/lib/bytes';
+import { asSentence } from '~/shared/lib/localTimes';
+import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { Sentence } from '~/shared/ui/Sentence';
+import { useDrainHost } from '../queries';
+import { useProjectName } from './useProjectName';
+import classes from './Hosts.module.css';
+
+export function DrainHostDialog({ project, host: h, onClose }: { project: string; host: Host; onClose: () => void }) {
+  const [key] = useState(newKey);
+  const act = useDrainHost(project, h.id);
+  if (act.data) {
+    const { moves, refused } = act.data;
+    return (
+      <ConfirmDialog key="result" opened onClose={onClose} title={`Drain ${h.name}`} action="Done" onConfirm={onClose} result>
+        <p style={{ margin: 0 }}>
+          Host {h.name} gets no new nodes.{moves.length > 0 ? ` ${count(moves.length, 'operation')} started:` : ''}
+        </p>
+        {moves.length > 0 ? (
+          <ul className={classes.list}>
+            {moves.map((move) => (
+              <Move key={move.operation.id} move={move} />
+            ))}
+          </ul>
+        ) : null}
+        {refused.map((why) => (
+          <Sentence key={why} tone="warn" banner>
+            {asSentence(`Not moved: ${why}`)}
+          </Sentence>
+        ))}
+      </ConfirmDialog>
+    );
+  }
+  const primaries = h.nodes.filter((n) => n.role === 'primary').map((n) => n.name);
+  return (
+    <ConfirmDialog opened onClose={onClose} title={`Drain ${h.name}`} action={`Drain ${h.name}`} busy={act.isPending} error={act.error} onConfirm={() => act.mutate(key)}>
+      <p style={{ margin: 0 }}>
+        Host {h.name} gets no new nodes.{' '}
+        {h.node_count === 0 ? 'It has no nodes to move.' : `Mainstay moves ${count(h.node_count, 'node')} to other hosts: each is replaced by a new node with a copy of the data.`}
+      </p>
+      {primaries.length > 0 ? <Sentence tone="warn">Open connections are closed when a primary moves: {primaries.join(', ')}.</Sentence> : null}
+    </ConfirmDialog>
+  );
+}
+
+function Move({ move }: { move: HostMove }) {
+  const project = useProjectName(move.project) ?? move.project;
+  return (
+    <li>
+      <Link to="/p/$project/operations" params={{ project }} search={{ op: move.operation.id, show: 'all' }}>
+        {title(move.operation)}
+      </Link>
+    </li>
+  );
+}

@@ -1,0 +1,64 @@
+import { useState } from 'react';
+import { Stack } from '@mantine/core';
+import { IconPlus } from '@tabler/icons-react';
+import { useQuery } from '@tanstack/react-query';
+import { useParams } from '@tanstack/react-router';
+import type { Host } from '~/api/schema';
+import { useStanding } from '~/shared/lib/role';
+import { useTitle } from '~/shared/lib/title';
+import { ErrorCard } from '~/shared/ui/ErrorCard';
+import { Loaded } from '~/shared/ui/Loaded';
+import { PageHead } from '~/shared/ui/PageHead';
+import { ActButton } from '~/shared/ui/RoleGate';
+import { Sentence } from '~/shared/ui/Sentence';
+import { CardsSkeleton } from '~/shared/ui/Skeletons';
+import { hostsQuery } from '../queries';
+import { AddHostDialog } from './AddHostDialog';
+import { DrainHostDialog } from './DrainHostDialog';
+import { EditHostDialog } from './EditHostDialog';
+import { HostCard, type HostAsk } from './HostCard';
+import { RemoveHostDialog } from './RemoveHostDialog';
+import classes from './Hosts.module.css';
+
+/** Which machines are there, and what runs on them? */
+export function HostsPage() {
+  const { project } = useParams({ from: '/shell/p/$project/hosts' });
+  useTitle('Hosts', project);
+  const query = useQuery(hostsQuery(project));
+  const { administrator } = useStanding();
+  const [adding, setAdding] = useState(false);
+  const [asked, setAsked] = useState<{ what: HostAsk; host: Host }>();
+  const hosts = query.data?.items;
+  // A dialog follows its host, and outlasts its removal.
+  const dialog = asked && { project, host: hosts?.find((h) => h.id === asked.host.id) ?? asked.host, onClose: () => setAsked(undefined) };
+  return (
+    <>
+      <PageHead title="Hosts">
+        <ActButton blocked={!administrator && 'Requires an administrator of the installation.'} leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => setAdding(true)}>
+          Add host
+        </ActButton>
+      </PageHead>
+      <Loaded query={query} things="the hosts" skeleton={<CardsSkeleton />}>
+        {({ items }) => (
+          <Stack gap="md">
+            {query.isError ? <ErrorCard error={query.error} things="the current status of the hosts" /> : null}
+            {items.length === 1 ? (
+              <Sentence tone="idle" banner>
+                All nodes run on one host. With more hosts, replicas keep a copy of the data on other machines, and you can move nodes between hosts.
+              </Sentence>
+            ) : null}
+            <div className={classes.cards}>
+              {items.map((host) => (
+                <HostCard key={host.id} project={project} host={host} hosts={items} onAsk={(what) => setAsked({ what, host })} />
+              ))}
+            </div>
+          </Stack>
+        )}
+      </Loaded>
+      {adding && hosts ? <AddHostDialog project={project} hosts={hosts} onClose={() => setAdding(false)} /> : null}
+      {dialog && asked.what === 'edit' ? <EditHostDialog {...dialog} /> : null}
+      {dialog && asked.what === 'drain' ? <DrainHostDialog {...dialog} /> : null}
+      {dialog && asked.what === 'remove' ? <RemoveHostDialog {...dialog} /> : null}
+    </>
+  );
+}

@@ -1,0 +1,5 @@
+import { HostsPage } from '~/features/hosts/ui/HostsPage';
+
+export function Hosts() {
+  return <HostsPage />;
+}
