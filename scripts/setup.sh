@@ -103,7 +103,7 @@ if [ "$level" = test ]; then
   [ -d .deps ] && [ ! -L .deps ] || ln -sfn "$cache" .deps
   deps=$(realpath .deps)
   # Side by side: a fresh machine waits for it. Tests look for engines below .deps by themselves.
-  for name in valkey postgresql17 mariadb mysql moto; do
+  for name in valkey postgresql17 mariadb mysql moto etcd; do
     scripts/fetch.sh "$name" "$deps/$name" || say "$name cannot be fetched: its tests are counted as skipped" &
   done
   wait

@@ -45,7 +45,7 @@ const RULES: &[Rule] = &[
 ];
 
 /// Pure rooms: no async, no files, no sockets.
-const PURE: &[&str] = &["model/src/", "control/src/plan/"];
+const PURE: &[&str] = &["model/src/", "coordination/src/lead", "control/src/plan/"];
 const IMPURE: &[&str] = &["async fn", ".await", "std::fs", "std::net::Tcp", "tokio::"];
 
 /// Engines are named in their own room alone, so that forms, help and tests enumerate the list.

@@ -3,6 +3,7 @@
 use crate::{
     backup::{copies, group_barrier::Barriers, last_generation::LastGeneration},
     host::{engines::InstalledEngines, files, installation::Installation},
+    lead::state::Leads,
     node::{
         consoles,
         locks::Locks,
@@ -71,6 +72,7 @@ pub struct Agent {
     pub(crate) copying: copies::Slots,
     pub(crate) consoles: consoles::Consoles,
     pub(crate) disks: Looking,
+    pub(crate) leads: Leads,
     /// Nodes on other hosts whose addresses the gateway listens on.
     pub(crate) far_nodes: Mutex<Vec<FarNode>>,
     /// Not set on the first host itself.
@@ -108,6 +110,7 @@ impl Agent {
             copying: copies::Slots::default(),
             consoles: consoles::Consoles::default(),
             disks: Looking::default(),
+            leads: Leads::open(own.join("lead"))?,
             far_nodes: Mutex::default(),
             first_host: OnceLock::new(),
             parts,

@@ -34,10 +34,12 @@ impl Performer for Agent {
 }
 
 impl Agent {
-    /// What the first host does for another one. The caller has checked who that is.
+    /// What a host does for another one. The caller has checked who that is.
     pub async fn perform_for(&self, host: &HostId, call: Call, progress: Progress, out: Out) -> Result<String> {
         let act = Act { generation: 0, progress, out };
         match call.verb.as_str() {
+            verbs::Promise::NAME | verbs::Seal::NAME => perform(self, &call, &act).await,
+            _ if self.first_host.get().is_some() => Err(Error::forbidden("other hosts are not allowed to do that")),
             UseRepository::NAME => reply::<UseRepository>(Box::pin(self.use_repository(host, call.read()?, &act)).await),
             Meet::NAME => reply::<Meet>(self.meet_for_member(call.read()?, &act).await),
             _ => Err(Error::forbidden("other hosts are not allowed to do that")),
@@ -96,6 +98,15 @@ table! {
     TakeLog => take_log,
     Promote => promote,
     Follow => follow,
+    SetCoordination => set_coordination,
+    CheckEtcd => check_etcd,
+    SetMembers => set_members,
+    BeginLead => begin_lead,
+    PauseLead => pause_lead,
+    Leaders => leaders,
+    NoteKey => take_key,
+    Promise => promise,
+    Seal => seal,
     Probe => probe,
     UnloggedTables => unlogged_tables,
     NodeUsage => node_usage,

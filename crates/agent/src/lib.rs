@@ -9,6 +9,7 @@ mod agent;
 mod backup;
 mod dispatch;
 mod host;
+mod lead;
 mod node;
 mod peers;
 mod restore;
@@ -20,6 +21,7 @@ pub use backup::control_plane::{COPIES, DATABASE, INSTALLATION, KEY};
 pub use host::{
     endpoint::{Endpoint, Gateway, ensure_gateway},
     firewall::free_all_ports,
+    network::dial,
 };
 pub use node::registry::Wanted;
 pub use peers::borrowed::BorrowedStorages;

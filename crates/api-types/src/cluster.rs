@@ -37,6 +37,9 @@ pub struct Cluster {
     pub protected: bool,
     /// Whether a replica becomes the primary automatically if the primary fails.
     pub auto_failover: bool,
+    /// What happens if the host of the primary is lost. Left out if Mainstay has only one host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_failover: Option<crate::HostFailover>,
     /// Addresses that clients connect to.
     pub endpoints: Endpoints,
     /// IP addresses and networks that can connect. Empty if every address can connect.
@@ -243,6 +246,9 @@ pub struct PatchCluster {
     /// Promote a replica automatically if the primary fails.
     #[serde(default)]
     pub auto_failover: Option<bool>,
+    /// When writes are acknowledged if replicas are on other hosts. `sync` and `strict` need an engine with the capability `synchronous`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<mainstay_model::leader::Replication>,
     /// For a cluster copy: when its data is refreshed from the newest backup: `daily`, `weekly`, days and times, or `off`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refresh: Option<String>,
@@ -339,6 +345,13 @@ pub struct Credentials {
     /// does not offer TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_url: Option<String>,
+    /// The endpoint on each host, as `address:port`. Left out if Mainstay has one host, or the endpoint is a loopback address, which is
+    /// the same on all hosts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<String>,
+    /// Connection URL that names all `addresses`, for clients that try one after the other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub all_hosts_url: Option<String>,
 }
 
 /// Which replicas to rebuild from the primary.

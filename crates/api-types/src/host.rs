@@ -167,3 +167,47 @@ pub struct PlaceNode {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
 }
+
+/// State of the etcd that automatic failover between hosts needs.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Coordination {
+    /// Whether etcd answers, so that a primary can be replaced.
+    pub available: bool,
+    /// The state in words, with what to do if something is wrong.
+    pub sentence: String,
+    /// Members of etcd: three, or none.
+    pub members: Vec<EtcdMember>,
+}
+
+/// A member of etcd.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct EtcdMember {
+    /// Name of the host of the member.
+    pub host: String,
+    /// Whether the member answers and is part of a majority. `null` if it was not checked yet.
+    pub answers: Option<bool>,
+}
+
+/// What happens to a cluster if the host of its primary is lost now.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct HostFailover {
+    /// Whether a replica would take over automatically.
+    pub ready: bool,
+    /// When writes are acknowledged while automatic failover is active.
+    pub replication: mainstay_model::leader::Replication,
+    /// What would happen, or why no replica would take over.
+    pub sentence: String,
+    /// All nodes except the primary.
+    pub nodes: Vec<FailoverCandidate>,
+}
+
+/// Whether a node could take over from the primary.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct FailoverCandidate {
+    /// Name of the node.
+    pub name: String,
+    /// Whether the node could take over now.
+    pub can_take_over: bool,
+    /// Why it could, or why not.
+    pub reason: String,
+}

@@ -47,6 +47,16 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         status_reason: v.status_reason,
         protected: v.cluster.protected,
         auto_failover: v.cluster.auto_failover,
+        host_failover: v.host_failover.map(|outlook| dto::HostFailover {
+            ready: outlook.is_ready,
+            replication: outlook.replication,
+            sentence: outlook.sentence,
+            nodes: outlook
+                .nodes
+                .into_iter()
+                .map(|(name, can_take_over, reason)| dto::FailoverCandidate { name, can_take_over, reason })
+                .collect(),
+        }),
         endpoints: dto::Endpoints {
             read_write: endpoint(&v.cluster.read_write),
             read_only: v.cluster.read_only.as_ref().filter(|_| has_replica).map(endpoint),

@@ -5,6 +5,7 @@ pub mod busy;
 pub mod crashes;
 pub mod dirty;
 pub mod disks;
+pub mod leaders;
 pub mod machine;
 pub mod measures;
 pub mod outages;
@@ -159,6 +160,7 @@ pub struct App {
     pub storing_logs: busy::Busy,
     /// Locked while a cluster's WAL archive is pointed at its primary.
     pub(crate) archives: Mutex<HashMap<ClusterId, Arc<tokio::sync::Mutex<()>>>>,
+    pub leaders: leaders::Leaders,
     pub crashes: crashes::Crashes,
     pub disks: disks::Disks,
     pub machine: machine::Machine,
@@ -229,6 +231,7 @@ impl App {
             pending: Mutex::default(),
             storing_logs: busy::Busy::default(),
             archives: Mutex::default(),
+            leaders: leaders::Leaders::default(),
             crashes: crashes::Crashes::default(),
             disks: disks::Disks::default(),
             machine: machine::Machine::default(),

@@ -6,8 +6,9 @@
 use crate::Result;
 use async_trait::async_trait;
 use mainstay_model::{
-    ClusterId,
+    ClusterId, NodeId,
     fleet::{TunnelProblems, Tunnels},
+    leader::Gate,
     route::{ClusterRoute, RouteStatus},
 };
 use std::{collections::BTreeMap, net::SocketAddr};
@@ -26,6 +27,9 @@ pub trait Endpoint: Send + Sync {
 
     /// Applies the table of nodes on other hosts as a whole.
     async fn set_tunnels(&self, tunnels: &Tunnels) -> Result<TunnelProblems>;
+
+    /// In place of the gates that were set on behalf of this node.
+    async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()>;
 
     /// The process that listens on exactly `address`, unless it is `expected` or a child of it.
     async fn stranger_at(&self, address: SocketAddr, expected: Option<i32>) -> Result<Option<(i32, String)>>;

@@ -352,6 +352,9 @@ pub trait Engine: Send + Sync {
     fn migration(&self) -> Option<&dyn crate::migration::Migration> {
         None
     }
+    fn synchronous(&self) -> Option<&dyn crate::synchronous::Synchronous> {
+        None
+    }
     fn multi_primary(&self) -> Option<&dyn crate::multi_primary::MultiPrimary> {
         None
     }

@@ -23,6 +23,7 @@ pub mod progress;
 pub mod runtime;
 pub mod script;
 pub mod storage;
+pub mod synchronous;
 pub mod tested;
 pub mod upgrade;
 pub mod wal_archive;

@@ -12,6 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, pem::
 use sha2::{Digest, Sha256};
 use std::{
     collections::BTreeSet,
+    net::IpAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -88,10 +89,10 @@ impl Authority {
 
     /// The chain for [`Identity::install`](crate::Identity::install), and when it ends. No other certificate of this CA is
     /// good for a client.
-    pub fn sign_host(&self, public_key: &str, roles: &[Role], now: Time) -> Result<(String, Time)> {
+    pub fn sign_host(&self, public_key: &str, address: IpAddr, roles: &[Role], now: Time) -> Result<(String, Time)> {
         let key = hex::decode(public_key).ok().filter(|key| key.len() == PUBLIC_KEY_BYTES);
         let key = PublicKey(key.ok_or_else(|| Error::invalid("public_key", "the host's public key is not readable"))?);
-        let names: Vec<String> = roles.iter().map(|role| role.name()).collect();
+        let names: Vec<String> = roles.iter().map(|role| role.name()).chain([address.to_string()]).collect();
         let mut params = CertificateParams::new(names).map_err(Error::internal)?;
         params.distinguished_name.push(DnType::CommonName, "Mainstay host");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];

@@ -2,8 +2,9 @@
 
 use crate::wire::{self, Call, MAX_REPLY_BYTES, Outcome};
 use mainstay_model::{
-    ClusterId, Error, Result,
+    ClusterId, Error, NodeId, Result,
     fleet::{TunnelProblems, Tunnels},
+    leader::Gate,
     route::{ClusterRoute, RouteStatus},
 };
 use serde::de::DeserializeOwned;
@@ -44,6 +45,11 @@ impl Client {
     /// Puts the table of nodes on other hosts in force. A gateway that is too old for that answers `Malformed`.
     pub async fn set_tunnels(&self, table: &Tunnels) -> Result<TunnelProblems> {
         self.call(Call::SetTunnels(table.clone())).await
+    }
+
+    /// In place of the gates that were set on behalf of this node. When it returns, no byte passes one that is closed.
+    pub async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()> {
+        self.call(Call::SetGates(node.clone(), gates.to_vec())).await
     }
 
     pub async fn status(&self) -> Result<BTreeMap<ClusterId, RouteStatus>> {

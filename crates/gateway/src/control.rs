@@ -137,6 +137,7 @@ async fn answer(call: Call, hub: &Hub) -> Result<Outcome> {
         Call::Set(route) => ok(hub.set(route).await?),
         Call::Remove(cluster) => ok(hub.remove(&cluster).await?),
         Call::SetTunnels(table) => ok(hub.network.set(table).await?),
+        Call::SetGates(node, gates) => ok(hub.network.gates.set(node, gates).await?),
         Call::Status => ok(hub.status()),
         Call::Ping => ok(()),
     }

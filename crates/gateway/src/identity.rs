@@ -73,6 +73,11 @@ impl Identity {
         Identity { dir: data_dir.join("agent/identity") }
     }
 
+    /// Its chain, its key and the CA's certificate, for other programs.
+    pub fn files(&self) -> [PathBuf; 3] {
+        ["chain.pem", "key.pem", "ca.pem"].map(|name| self.dir.join(name))
+    }
+
     /// Hexadecimal. The key is made at the first call.
     pub fn public_key(&self) -> Result<String> {
         let file = self.dir.join("key.pem");
@@ -91,6 +96,8 @@ impl Identity {
         let read = read.ok().filter(|chain| chain.len() == 2).ok_or_else(|| Error::malformed("the host's certificate is not readable"))?;
         rustls::sign::CertifiedKey::from_der(read, key, &provider())
             .map_err(|e| Error::malformed(format!("the certificate is not for this host's key: {e}")))?;
+        let ca = chain.rfind("-----BEGIN").map_or("", |at| &chain[at..]);
+        write_atomically(&self.dir.join("ca.pem"), ca.as_bytes())?;
         Ok(write_atomically(&self.dir.join("chain.pem"), chain.as_bytes())?)
     }
 
@@ -135,7 +142,9 @@ pub(crate) fn fingerprint(certificate: &CertificateDer<'_>) -> String {
     hex::encode(Sha256::digest(certificate))
 }
 
-async fn handshake(config: ClientConfig, to: SocketAddr, role: Role<'_>) -> io::Result<client::TlsStream<TcpStream>> {
+async fn handshake(mut config: ClientConfig, to: SocketAddr, role: Role<'_>) -> io::Result<client::TlsStream<TcpStream>> {
+    // etcd wants to hear it; agents and gateways do not listen.
+    config.alpn_protocols = vec![b"h2".to_vec()];
     let silent = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer");
     let stream = timeout(CONNECT_LIMIT, TcpStream::connect(to)).await.map_err(silent)??;
     crate::session::tune(&stream);

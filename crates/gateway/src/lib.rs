@@ -22,7 +22,8 @@
 //! A client that begins with TLS, or with its engine's request for it, speaks TLS with the gateway, and plain text
 //! goes on to the backend ([`tls`]). Every other session is carried as it comes.
 //!
-//! Nodes on other hosts are reached through the gateways there ([`tunnels`]).
+//! Nodes on other hosts are reached through the gateways there ([`tunnels`]), and a primary only while it
+//! has its lease ([`gates`]).
 //!
 //! # What is bounded
 //!
@@ -37,6 +38,7 @@ mod client;
 mod cluster;
 mod control;
 mod endpoint;
+mod gates;
 mod holder;
 mod hub;
 mod identity;
@@ -51,6 +53,7 @@ mod wire;
 pub use authority::{Authority, Signed};
 pub use certificates::{TlsNotes, TlsOptions, read_certificate, server_config};
 pub use client::Client;
+pub use gates::boot_time;
 pub use holder::{holder_of, stranger_at};
 pub use identity::{Identity, Peer, Role, connect_to_join};
 pub use tunnels::TunnelOptions;
@@ -83,7 +86,7 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<()> {
     let control = control::Control::bind(&options.socket).await?;
     let (saved, routes) = saved::Saved::load(&options.state_file)?;
     let certificates = certificates::Certificates::open(options.tls);
-    let network = tunnels::Network::open(options.tunnels);
+    let network = tunnels::Network::open(options.tunnels)?;
     let hub = Arc::new(hub::Hub::new(saved, affordable(options.max_sessions), certificates.clone(), network.clone()));
     hub.restore(routes).await;
     tracing::info!("the gateway is running; its control socket is {}", options.socket.display());

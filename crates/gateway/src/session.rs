@@ -97,7 +97,8 @@ impl Session {
         let too = self.told_too(at);
         let cut = {
             let copy = transfer(&self.cluster, self.peer, &mut client, &mut backend, too);
-            tokio::pin!(copy);
+            let fenced = backend::fenced(&self.cluster.network, at);
+            tokio::pin!(copy, fenced);
             loop {
                 tokio::select! {
                     biased;
@@ -108,6 +109,7 @@ impl Session {
                         }
                         self.policy = next;
                     }
+                    () = &mut fenced => break true,
                     ended = &mut copy => break ended == Ended::Silent,
                 }
             }

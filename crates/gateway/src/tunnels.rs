@@ -6,6 +6,7 @@
 
 use crate::{
     cluster::locked,
+    gates::Gates,
     holder::holder_of,
     identity::{Identity, Peer, Role},
     saved::write_atomically,
@@ -55,15 +56,17 @@ pub(crate) struct Network {
     /// Makes changes happen one after another.
     changing: tokio::sync::Mutex<()>,
     strangers: Semaphore,
+    pub(crate) gates: Gates,
 }
 
 impl Network {
     /// With the table that was saved. One that cannot be read is sent again by the control plane.
-    pub(crate) fn open(options: Option<TunnelOptions>) -> Arc<Network> {
+    pub(crate) fn open(options: Option<TunnelOptions>) -> Result<Arc<Network>> {
+        let gates = Gates::open(options.as_ref().map(|o| o.file.with_file_name("gates.json")))?;
         let saved = options.as_ref().and_then(|o| serde_json::from_slice(&std::fs::read(&o.file).ok()?).ok());
         let table = watch::Sender::new(Arc::new(saved.unwrap_or_default()));
         let (listeners, changing) = Default::default();
-        Arc::new(Network { options, table, listeners, changing, strangers: Semaphore::new(MOST_STRANGERS) })
+        Ok(Arc::new(Network { options, table, listeners, changing, strangers: Semaphore::new(MOST_STRANGERS), gates }))
     }
 
     fn options(&self) -> io::Result<&TunnelOptions> {
@@ -148,6 +151,9 @@ impl Network {
 
     /// Returns when the node itself has taken the connection.
     pub(crate) async fn dial(&self, far: &FarNode) -> io::Result<TlsStream<TcpStream>> {
+        if !self.gates.is_open(far.address) {
+            return Err(closed());
+        }
         let mut stream = self.options()?.identity.connect(far.gateway, Role::Host(&far.host)).await?;
         let address = far.address.to_string();
         stream.write_all(&[&[address.len() as u8], address.as_bytes()].concat()).await?;
@@ -158,7 +164,7 @@ impl Network {
 
     async fn carry_out(&self, mut here: TcpStream, far: &FarNode) -> io::Result<()> {
         session::tune(&here);
-        let carried = async { self.carry(&mut here, &mut self.dial(far).await?, |table| table.far.contains(far)).await };
+        let carried = async { self.carry(far.address, &mut here, &mut self.dial(far).await?, |table| table.far.contains(far)).await };
         let ended = carried.await;
         ended.inspect_err(|_| session::reset(here))
     }
@@ -168,27 +174,32 @@ impl Network {
         let (mut there, peer) = self.options()?.identity.accept(stream).await?;
         let address = timeout(ANSWER_LIMIT, named(&mut there)).await??;
         drop(stranger);
-        if !admits(&self.table.borrow(), &peer, address) {
+        if !admits(&self.table.borrow(), &peer, address) || !self.gates.is_open(address) {
             return Err(io::Error::other(format!("it may not connect to {address}")));
         }
         let mut here = session::connect_here(address, CONNECT_LIMIT).await.ok_or_else(|| io::Error::other("the node does not answer"))?;
         there.write_all(&[CONNECTED]).await?;
         there.flush().await?;
-        let ended = self.carry(&mut here, &mut there, |table| admits(table, &peer, address)).await;
+        let ended = self.carry(address, &mut here, &mut there, |table| admits(table, &peer, address)).await;
         ended.inspect_err(|_| session::reset(here))
     }
 
-    async fn carry<S>(&self, here: &mut TcpStream, there: &mut S, lasts: impl Fn(&Tunnels) -> bool) -> io::Result<()>
+    async fn carry<S>(&self, node: SocketAddr, here: &mut TcpStream, there: &mut S, lasts: impl Fn(&Tunnels) -> bool) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let mut table = self.table.subscribe();
         tokio::select! {
             biased;
+            () = self.gates.closed(node) => Err(closed()),
             _ = table.wait_for(|table| !lasts(table)) => Err(io::Error::other("the node or its host was removed")),
             copied = copy_bidirectional_with_sizes(here, there, BUFFER_BYTES, BUFFER_BYTES) => copied.map(drop),
         }
     }
+}
+
+fn closed() -> io::Error {
+    io::Error::other("the node may no longer be the primary")
 }
 
 /// The address that a caller asks for, after its length.

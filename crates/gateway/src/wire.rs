@@ -3,7 +3,7 @@
 //! An agent may be newer than the gateway it finds running, because the gateway outlives
 //! upgrades. So every line carries a version, and unknown fields are passed over.
 
-use mainstay_model::{ClusterId, Error, Result, fleet::Tunnels, route::ClusterRoute};
+use mainstay_model::{ClusterId, Error, NodeId, Result, fleet::Tunnels, leader::Gate, route::ClusterRoute};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -19,6 +19,7 @@ pub(crate) enum Call {
     Set(ClusterRoute),
     Remove(ClusterId),
     SetTunnels(Tunnels),
+    SetGates(NodeId, Vec<Gate>),
     Status,
     Ping,
 }

@@ -61,6 +61,8 @@ pub enum AlertKind {
     ClockBehind,
     /// The agent of a host does not answer.
     HostUnreachable,
+    /// A member of the etcd that failover between hosts needs does not answer.
+    EtcdUnwell,
 }
 
 impl AlertKind {
@@ -91,6 +93,7 @@ impl AlertKind {
             AlertKind::CertificateExpiring => "certificate_expiring",
             AlertKind::ClockBehind => "clock_behind",
             AlertKind::HostUnreachable => "host_unreachable",
+            AlertKind::EtcdUnwell => "etcd_unwell",
         }
     }
 

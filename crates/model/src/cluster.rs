@@ -156,6 +156,9 @@ pub struct Setup {
     /// An upgrade that was rehearsed and waits for its window.
     #[serde(default)]
     pub planned_upgrade: Option<PlannedUpgrade>,
+    /// Where nodes are on several hosts. `None`: the safest that the engine has without waiting for a lost replica.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<crate::leader::Replication>,
     /// Set for a copy of another cluster, such as one for tests.
     #[serde(default)]
     pub copy: Option<CopyOf>,

@@ -20,6 +20,7 @@ pub mod fleet;
 pub mod group;
 pub mod host;
 pub mod ids;
+pub mod leader;
 pub mod left_behind;
 pub mod limits;
 pub mod locale;

@@ -45,12 +45,7 @@ impl Agent {
 
     /// An agent on another host. `silent` is the error where it cannot be reached.
     pub fn dialing(dial: Dial, silent: &str) -> Self {
-        let connect = tower::service_fn(move |_: Uri| {
-            let dialed = dial();
-            async move { dialed.await.map(TokioIo::new) }
-        });
-        let endpoint = Endpoint::from_static("http://agent.invalid").http2_keep_alive_interval(PING).keep_alive_timeout(SILENCE);
-        Agent { silent: silent.into(), ..Self::over(endpoint.connect_with_connector_lazy(connect)) }
+        Agent { silent: silent.into(), ..Self::over(channel(dial)) }
     }
 
     /// Over any channel; tests use one in memory.
@@ -134,6 +129,16 @@ impl Agent {
         let answered = inner.streaming(requests, PathAndQuery::from_static(PERFORM), ProstCodec::<Request, Event>::default()).await;
         Ok(answered.map_err(|e| lost(&self.silent, &e))?.into_inner())
     }
+}
+
+/// HTTP/2 to another host. It connects when it is first used, and again after the connection was lost.
+pub fn channel(dial: Dial) -> Channel {
+    let connect = tower::service_fn(move |_: Uri| {
+        let dialed = dial();
+        async move { dialed.await.map(TokioIo::new) }
+    });
+    let endpoint = Endpoint::from_static("http://agent.invalid").http2_keep_alive_interval(PING).keep_alive_timeout(SILENCE);
+    endpoint.connect_with_connector_lazy(connect)
 }
 
 fn with_input(input: Vec<u8>) -> Request {

@@ -9,7 +9,7 @@ mod message;
 mod server;
 pub mod verbs;
 
-pub use client::{Agent, Chunks, Dial};
+pub use client::{Agent, Chunks, Dial, channel};
 pub use server::{Call, Heard, Out, Performer, serve, serve_connections};
 pub use verbs::Verb;
 

@@ -17,12 +17,13 @@ use mainstay_drivers::{
     upgrade::UpgradePlan,
 };
 use mainstay_model::{
-    BackupId, ClusterId, ClusterName, Error, NodeId, Secret, Time,
+    BackupId, ClusterId, ClusterName, Error, HostId, NodeId, Secret, Time,
     assertion::Assertion,
     backup::{Check, Facts, UnloggedTable},
     contents::{BackupContents, ExportFormat},
     engine::{Extension, RecommendedSetting},
     fleet::{TunnelProblems, Tunnels},
+    leader::{Coordination, Members, Replication, Sealed, Versioned},
     node::{Observed, Position},
     route::{ClusterRoute, RouteStatus},
     size_plan::SizePlan,
@@ -143,6 +144,26 @@ verbs! {
     Promote { plan: NodePlan, replicas: Vec<Upstream> } -> Done where on plan.id;
     /// Follows `upstream` and runs; starts a node that was stopped for the hand-over.
     Follow { plan: NodePlan, upstream: Upstream } -> Done where on plan.id;
+
+    // ---- failover between hosts ----
+    /// With a new life of etcd, nodes that led and are not among `primaries` are fenced.
+    SetCoordination { own: HostId, coordination: Coordination, primaries: Vec<NodeId> } -> Done;
+    CheckEtcd {} -> EtcdHealth;
+    /// The nodes of this host among them take part in failover, and its endpoint goes by the cluster's key.
+    SetMembers { members: Members } -> Done;
+    /// The agents decide who the primary is from now on, beginning with this node. The reply is the key as it is then.
+    BeginLead { node: NodeId, replication: Replication } -> Option<Versioned> where on node;
+    /// The control plane decides again, unless another node than this one has taken over. With `is_lost` the node is shut out as soon
+    /// as its lease ends. The reply is the key as it is then.
+    PauseLead { cluster: ClusterId, node: NodeId, is_lost: bool } -> Option<Versioned> where on node;
+    /// The keys, as last seen.
+    Leaders {} -> BTreeMap<ClusterId, Versioned>;
+    /// A value of the key that this host may not have seen.
+    NoteKey { cluster: ClusterId, value: Versioned } -> Done;
+    /// From the primary's agent, while etcd does not answer it: whether this heir takes part in no takeover for one more lease.
+    Promise { node: NodeId, epoch: u64 } -> bool;
+    /// From the agent that chooses a successor: the node is cut off from `primary`, and then says what it has.
+    Seal { node: NodeId, epoch: u64, primary: NodeId } -> Option<Sealed>;
 
     // ---- looks ----
     /// Looks at these nodes at once; each answer is bounded in time and never missing.

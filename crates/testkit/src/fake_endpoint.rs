@@ -42,6 +42,10 @@ fn status(route: &ClusterRoute) -> RouteStatus {
 
 #[async_trait]
 impl Endpoint for FakeEndpoint {
+    async fn set_gates(&self, _: &mainstay_model::NodeId, _: &[mainstay_model::leader::Gate]) -> Result<()> {
+        Ok(())
+    }
+
     async fn set_tunnels(&self, _: &Tunnels) -> Result<TunnelProblems> {
         Ok(TunnelProblems::new())
     }

@@ -86,6 +86,7 @@ impl Agent {
         let (info, installed) = (engine.info(), self.installed_of(engine, LISTED_FOR).await);
         let can = [
             ("failover", engine.failover().is_some()),
+            ("synchronous", engine.synchronous().is_some()),
             ("backups", engine.backups().is_some()),
             ("accounts", engine.accounts().is_some()),
             ("point_in_time", engine.wal_archive().is_some()),

@@ -8,8 +8,9 @@ use async_trait::async_trait;
 use mainstay_drivers::runtime::{InstanceId, InstanceSpec, InstanceState, Runtime, Signal};
 use mainstay_gateway::Client;
 use mainstay_model::{
-    ClusterId, Result,
+    ClusterId, NodeId, Result,
     fleet::{TunnelProblems, Tunnels},
+    leader::Gate,
     route::{ClusterRoute, RouteStatus},
 };
 use mainstay_rpc::verbs::{Done, RemoveRoute, RouteStatuses, SetRoute};
@@ -42,6 +43,9 @@ impl Endpoint for Gateway {
     async fn set_tunnels(&self, tunnels: &Tunnels) -> Result<TunnelProblems> {
         self.0.set_tunnels(tunnels).await
     }
+    async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()> {
+        self.0.set_gates(node, gates).await
+    }
     async fn stranger_at(&self, address: SocketAddr, expected: Option<i32>) -> Result<Option<(i32, String)>> {
         blocking(move || Ok(mainstay_gateway::stranger_at(address, expected))).await
     }
@@ -53,10 +57,11 @@ impl Agent {
         let engine = self.engine(&verb.engine).ok();
         let told_to_all = engine.and_then(|engine| engine.told_to_all());
         let refusal = engine.map(|engine| engine.refusal(NOT_ALLOWED)).unwrap_or_default();
-        self.parts.endpoint.set(&ClusterRoute { told_to_all, refusal, ..verb.route }).await
+        self.lead_by(ClusterRoute { told_to_all, refusal, ..verb.route }).await
     }
 
     pub(crate) async fn remove_route(&self, verb: RemoveRoute, _: &Act) -> Result<Done> {
+        self.forget_lead(&verb.cluster).await?;
         self.parts.endpoint.remove(&verb.cluster).await?;
         self.free_ports(&verb.cluster).await;
         Ok(Done {})

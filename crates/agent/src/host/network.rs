@@ -6,9 +6,24 @@ use crate::{
     host::files::blocking,
 };
 use mainstay_drivers::runtime::InstanceId;
-use mainstay_gateway::Identity;
-use mainstay_model::{Error, Result, fleet::TunnelProblems};
-use mainstay_rpc::verbs::{Done, SetCertificate, SetTunnels};
+use mainstay_gateway::{Identity, Role};
+use mainstay_model::{Error, HostId, Result, fleet::TunnelProblems};
+use mainstay_rpc::{
+    Dial, Io,
+    verbs::{Done, SetCertificate, SetTunnels},
+};
+use std::{net::SocketAddr, path::Path, sync::Arc};
+
+/// Connects to this host, or without one to the control plane, with the certificate of the data directory.
+pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dial {
+    let (identity, host) = (Identity::of(data_dir), host.cloned());
+    Arc::new(move || {
+        let (identity, host) = (identity.clone(), host.clone());
+        Box::pin(
+            async move { Ok(Box::new(identity.connect(to, host.as_ref().map_or(Role::ControlPlane, Role::Host)).await?) as Box<dyn Io>) },
+        )
+    })
+}
 
 impl Agent {
     pub(crate) async fn set_certificate(&self, verb: SetCertificate, _: &Act) -> Result<Done> {

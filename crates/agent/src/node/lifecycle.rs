@@ -130,7 +130,7 @@ impl Agent {
     pub(crate) async fn resume_node(&self, verb: ResumeNode, act: &Act) -> Result<Done> {
         let _held = self.locks.hold(verb.node.as_str(), &act.progress).await?;
         let Some(record) = self.registry.find(&verb.node)? else { return Ok(Done {}) };
-        let wanted = record.wanted == Wanted::Running && record.initialised && !record.fenced;
+        let wanted = record.wanted == Wanted::Running && record.initialised && !record.fenced && self.leads.may_run(&verb.node);
         if wanted && !self.runs(&verb.node).await? {
             let node = self.complete(&record.plan).await?;
             self.run(&node, act, is_ready).await?;
@@ -179,7 +179,7 @@ impl Agent {
             self.registry.change(&verb.node, |r| (r.fenced, r.wanted) = (true, Wanted::Stopped)).await?;
         }
         self.parts.runtime.stop(&registry::served(&verb.node), StopMode::Kill).await?;
-        Ok(Done {})
+        self.leads.end_lead(&verb.node, &*self.parts.endpoint).await.map(|()| Done {})
     }
 
     pub(crate) async fn release_fence(&self, verb: ReleaseFence, act: &Act) -> Result<Done> {
@@ -357,6 +357,10 @@ impl Agent {
     pub(crate) async fn run_as(&self, node: &Node, act: &Act, start: Start, good: impl Fn(&Observed) -> bool) -> Result<Observed> {
         let engine = self.engine(&node.plan.engine)?;
         refuse_fenced(&self.registry.get(&node.plan.id)?)?;
+        if !self.leads.may_run(&node.plan.id) {
+            let sentence = format!("{} is not started until its host knows that no other node has become the primary", node.plan.name);
+            return Err(Error::unavailable("no_lease", sentence));
+        }
         self.registry.change(&node.plan.id, |r| r.wanted = Wanted::Running).await?;
         let service = self.come_up(engine.as_ref(), node, act, start).await?;
         engine.started(node).await?;

@@ -71,7 +71,7 @@ impl Agent {
         Ok(Done {})
     }
 
-    fn failover(&self, node: &Node) -> Result<&dyn Failover> {
+    pub(crate) fn failover(&self, node: &Node) -> Result<&dyn Failover> {
         let engine = self.engine(&node.plan.engine)?;
         engine.failover().ok_or_else(|| Error::conflict("no_hand_over", format!("{} does not support a switchover", engine.info().title)))
     }

@@ -176,6 +176,9 @@ async fn patch(
 ) -> Answer {
     let mut cluster = on_cluster::find(&s, &c, &id).await?;
     still(&headers, &[&on_cluster::tag(&cluster)])?;
+    if let Some(replication) = b.replication {
+        mainstay_control::state::leaders::allow(&s.app, &cluster.engine, replication).await?;
+    }
     // First, as it may refuse.
     if let Some(refresh) = &b.refresh {
         cluster = staging::set_refresh(&s.app, &cluster, refresh).await?;
@@ -183,6 +186,7 @@ async fn patch(
     let changed = clusters::set_switch(&s.app, &cluster, |row| {
         row.protected = b.protected.unwrap_or(row.protected);
         row.auto_failover = b.auto_failover.unwrap_or(row.auto_failover);
+        row.setup.replication = b.replication.or(row.setup.replication);
     });
     shown(&s, &changed.await?).await
 }
@@ -303,8 +307,11 @@ async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
 
 async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
-    let clusters::Login { user, endpoint, url, tls_url } = clusters::credentials(&s.app, &cluster).await?;
+    let clusters::Login { user, endpoint, url, tls_url, everywhere } = clusters::credentials(&s.app, &cluster).await?;
+    let (addresses, all_hosts_url) = everywhere.unzip();
     let shown = dto::Credentials {
+        addresses: addresses.iter().flatten().map(ToString::to_string).collect(),
+        all_hosts_url,
         user: user.user,
         password: user.password.reveal().into(),
         database: user.database,

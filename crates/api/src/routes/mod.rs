@@ -7,6 +7,7 @@ pub mod audit;
 pub mod audit_export;
 pub mod backups;
 pub mod clusters;
+pub mod coordination;
 pub mod disks;
 pub mod drills;
 pub mod engines;
@@ -64,6 +65,7 @@ pub fn all() -> Vec<Noun> {
         log::routes(),
         nodes::routes(),
         hosts::routes(),
+        coordination::routes(),
         metrics::routes(),
         disks::routes(),
         terminal::routes(),

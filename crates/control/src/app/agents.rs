@@ -29,7 +29,7 @@ pub trait Network: Send + Sync {
     fn agent(&self, host: &Host) -> Agent;
     fn fingerprint(&self) -> Result<String>;
     /// The host's certificate with that of the CA, and when it ends.
-    fn sign(&self, host: &HostId, public_key: &str) -> Result<(String, Time)>;
+    fn sign(&self, host: &Host, public_key: &str) -> Result<(String, Time)>;
 }
 
 /// A host that joined, and what it answered last.
@@ -47,6 +47,8 @@ pub struct Seen {
     pub silent: Option<String>,
     /// Why its nodes may not reach those of other hosts.
     pub trouble: Option<String>,
+    /// Why clients cannot use an endpoint there.
+    pub endpoint_trouble: Option<String>,
     pub facts: Option<HostFacts>,
     pub description: Option<Description>,
 }

@@ -30,6 +30,13 @@ pub(crate) async fn begin_for_log(app: &App, tx: &mut Tx, cluster: &Cluster, kee
     Ok(backup.id)
 }
 
+/// Starts a backup of a node that has taken over without the control plane.
+pub(crate) async fn begin_after_failover(app: &App, tx: &mut Tx, cluster: &Cluster, storages: &[StorageId]) -> Result<()> {
+    let copies = copies_in(tx, storages).await?;
+    let backup = row(app, cluster, BackupKind::Promotion, "after a failover".into(), Some(DEFAULT_RETENTION_DAYS), copies);
+    write(app, tx, cluster, &backup, "mainstay", back_up::State::new(&cluster.id, &backup.id, ReadFrom::Primary)).await.map(drop)
+}
+
 /// A backup that another operation makes.
 #[derive(Clone)]
 pub(crate) struct Child {

@@ -1,7 +1,7 @@
 //! Assigns addresses to new nodes and endpoints: numbers from the store, free ports from the agent. They are recorded
 //! before anything listens.
 
-use crate::{App, app::act_on};
+use crate::{App, app::act_on, state::routes};
 use mainstay_model::{
     ClusterId, Error, NodeId, Result,
     cluster::{Cluster, SocketAddress},
@@ -102,12 +102,14 @@ async fn find_port(
     taken: &[SocketAddress],
 ) -> Result<()> {
     let ip: IpAddr = address.host.parse().map_err(|_| Error::internal("an address is not readable"))?;
-    // Every host may have to listen on the address of a node.
-    let hosts = if node.is_some() { cx.world.agent.answering() } else { vec![None] };
+    // Every host listens on the addresses of nodes and endpoints, and on its own in place of the first host's.
+    let hosts = cx.world.agent.answering();
     loop {
         let wished = address.port;
         for host in &hosts {
-            let verb = FindPort { address: ip, port: address.port, node: node.clone(), cluster: cluster.clone() };
+            let known = host.as_ref().and_then(|host| cx.world.agent.known(host));
+            let there = known.and_then(|known| routes::address_on(address, &known.host).host.parse().ok());
+            let verb = FindPort { address: there.unwrap_or(ip), port: address.port, node: node.clone(), cluster: cluster.clone() };
             let found = act_on(cx, host.as_ref(), verb).await?;
             if let Some(holder) = found.holder.filter(|_| found.port != address.port) {
                 tracing::warn!("{address} is in use by {holder}; port {} is used instead", found.port);

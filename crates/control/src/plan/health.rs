@@ -81,6 +81,30 @@ pub fn host_unreachable(
     projects.into_iter().filter_map(one).collect()
 }
 
+pub fn etcd_unwell(
+    is_unwell: bool,
+    sentence: String,
+    project: &ProjectId,
+    (open, pending, now): (&[Alert], &mut Pending, Time),
+) -> Option<Condition> {
+    let (kind, etcd) = (AlertKind::EtcdUnwell, String::from("etcd"));
+    let told = open.iter().find(|a| a.condition.is(kind, &etcd));
+    pending.lasts((kind, &etcd), Some(is_unwell), Delays { raise: 30.0, pause: 10.0, clear: 10.0 }, told.map(|a| a.raised_at), now)?;
+    let sentence = told.filter(|_| !is_unwell).map_or(sentence, |a| a.condition.sentence.clone());
+    let (object_kind, object, clusters) = ("coordination".into(), etcd.clone(), vec![]);
+    Some(Condition {
+        project: project.clone(),
+        kind,
+        object_kind,
+        object,
+        object_name: etcd,
+        cluster: None,
+        cluster_name: None,
+        clusters,
+        sentence,
+    })
+}
+
 /// Whether the node is down (`None` if unknown), for how many seconds that is normal, and the reason.
 fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>, f64, String) {
     let cluster = &health.cluster;

@@ -11,6 +11,7 @@ pub mod drift;
 pub mod drill;
 pub mod failover;
 pub mod health;
+pub mod leader;
 pub mod members;
 pub mod metrics;
 pub mod migration;

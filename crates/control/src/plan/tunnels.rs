@@ -1,6 +1,4 @@
-//! Which nodes of other hosts a gateway leads to, and which hosts it lets in.
-//!
-//! A host reaches the nodes of clusters that it has a node of. The first host reaches all, as the endpoints are there.
+//! Which nodes of other hosts a gateway leads to, and which hosts it lets in: all, as every host has every endpoint.
 
 use mainstay_model::{
     fleet::{FarNode, Host, NearNode, TUNNEL_PORT, Tunnels},
@@ -14,11 +12,10 @@ pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> Tunnels {
         let Ok(ip) = node.address.host.parse() else { continue };
         let address = SocketAddr::new(ip, node.address.port);
         let Some(there) = hosts.iter().find(|other| other.key() == node.host) else { continue };
-        let needs = |other: &Host| other.member.is_none() || nodes.iter().any(|n| n.cluster == node.cluster && n.host == other.key());
         if there.id == host.id {
-            let from: Vec<_> = hosts.iter().filter(|other| other.id != host.id && needs(other)).map(|other| other.id.clone()).collect();
+            let from: Vec<_> = hosts.iter().filter(|other| other.id != host.id).map(|other| other.id.clone()).collect();
             table.near.extend((!from.is_empty()).then_some(NearNode { address, from }));
-        } else if let Some(gateway) = gateway(there).filter(|_| needs(host)) {
+        } else if let Some(gateway) = gateway(there) {
             table.far.push(FarNode { cluster: node.cluster.clone(), node: node.id.clone(), address, host: there.id.clone(), gateway });
         }
     }
@@ -54,15 +51,14 @@ mod tests {
     }
 
     #[test]
-    fn a_host_reaches_only_its_own_clusters() {
-        let (hosts, shop, cache) = ([host(0), host(1), host(2), host(3)], ClusterId::new(), ClusterId::new());
-        let nodes =
-            [node(&shop, &hosts[1], 1), node(&shop, &hosts[2], 2), node(&cache, &hosts[3], 3), node(&ClusterId::new(), &hosts[0], 4)];
+    fn each_host_reaches_the_nodes_of_the_others() {
+        let (hosts, shop) = ([host(0), host(1), host(2)], ClusterId::new());
+        let nodes = [node(&shop, &hosts[1], 1), node(&shop, &hosts[0], 2)];
         let tables = hosts.each_ref().map(|host| table(host, &hosts, &nodes));
         let far = tables.each_ref().map(|table| table.far.iter().map(|far| far.address.port()).collect::<Vec<_>>());
-        assert_eq!(far, [vec![1, 2, 3], vec![2], vec![1], vec![]]);
+        assert_eq!(far, [vec![1], vec![2], vec![1, 2]]);
         let from = tables.each_ref().map(|table| table.near.iter().flat_map(|near| &near.from).collect::<Vec<_>>());
-        assert_eq!(from, [vec![], vec![&hosts[0].id, &hosts[2].id], vec![&hosts[0].id, &hosts[1].id], vec![&hosts[0].id]]);
-        assert_eq!(table(&hosts[0], &hosts[..1], &nodes[3..]), Tunnels::default(), "a host that is alone opens nothing");
+        assert_eq!(from, [vec![&hosts[1].id, &hosts[2].id], vec![&hosts[0].id, &hosts[2].id], vec![]]);
+        assert_eq!(table(&hosts[0], &hosts[..1], &nodes[1..]), Tunnels::default(), "a host that is alone opens nothing");
     }
 }

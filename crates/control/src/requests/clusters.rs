@@ -16,6 +16,7 @@ use crate::{
         start_stop::{restart, start, stop},
     },
     plan::{
+        leader::Outlook,
         notes,
         recoverability::{self, Drills, Kept, RECENT_DAYS, Recoverability},
         status, storage,
@@ -25,7 +26,7 @@ use crate::{
         settings::{self, Change},
         submit::submit,
     },
-    state::{clusters, probe, topology::Topology},
+    state::{clusters, leaders, probe, topology::Topology},
 };
 use mainstay_model::{
     AllowEntry, ClusterId, Error, Kind, OperationId, ProjectId, Result,
@@ -56,6 +57,8 @@ pub struct ClusterView {
     pub alerts: Vec<Alert>,
     /// What the owner should know about its version and the data of a copy.
     pub notes: Vec<String>,
+    /// `None` on one machine.
+    pub host_failover: Option<Outlook>,
 }
 
 #[derive(Debug, Clone)]
@@ -184,6 +187,7 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     let mut notes = notes::notes(&cluster, installed, app.now());
     notes.extend(notes::unscheduled(&cluster).filter(|_| !is_scheduled));
     Ok(ClusterView {
+        host_failover: leaders::outlook(app, &cluster, nodes.iter().map(|n| &n.node).collect()).await?,
         cluster,
         project: shared.project.clone(),
         status,

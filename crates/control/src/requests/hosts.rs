@@ -71,7 +71,9 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
     let (status, status_reason) = match (&seen.silent, seen.answered_at) {
         (Some(why), _) => (HostStatus::Unreachable, Some(unreachable(&host, why))),
         (None, None) => (HostStatus::Unknown, Some("not checked yet".into())),
-        (None, Some(_)) => (if host.drained { HostStatus::Drained } else { HostStatus::Ready }, seen.trouble.clone()),
+        (None, Some(_)) => {
+            (if host.drained { HostStatus::Drained } else { HostStatus::Ready }, seen.trouble.clone().or(seen.endpoint_trouble.clone()))
+        }
     };
     Ok(HostView { nodes: nodes_on(app, &host).await?, host, status, status_reason, seen })
 }

@@ -6,6 +6,7 @@ pub mod alerts;
 pub mod assertions;
 pub mod backups;
 pub mod clusters;
+pub mod coordination;
 pub mod copies;
 pub mod disks;
 pub mod drills;

@@ -10,6 +10,7 @@ pub mod group_backups;
 pub mod groups;
 pub mod hosts;
 pub mod journal;
+pub mod leaders;
 pub mod members;
 pub mod new_backup;
 pub mod notices;

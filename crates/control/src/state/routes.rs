@@ -1,9 +1,14 @@
 //! Tells the gateway where a cluster's endpoints lead.
 
-use crate::{App, app::act, state::topology::Topology};
+use crate::{
+    App,
+    app::{act, act_on, lock},
+    state::{leaders, topology::Topology},
+};
 use mainstay_model::{
     Error, NodeId, Result,
     cluster::{SocketAddress, Wanted},
+    fleet::Host,
     node::Node,
     route::{ClusterRoute, Route, Target},
 };
@@ -68,9 +73,39 @@ fn to_or_hold(targets: Vec<SocketAddress>) -> Target {
     if targets.is_empty() { Target::HoldAndCut } else { Target::To(targets) }
 }
 
+/// An endpoint for other machines is at each host's own address.
+pub fn address_on(address: &SocketAddress, host: &Host) -> SocketAddress {
+    let is_local = address.host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
+    let own = host.address.filter(|_| host.member.is_some() && !is_local);
+    own.map_or(address.clone(), |own| SocketAddress { host: own.to_string(), port: address.port })
+}
+
+pub(crate) fn on_host(mut route: ClusterRoute, host: &Host) -> ClusterRoute {
+    std::iter::once(&mut route.read_write).chain(&mut route.read_only).for_each(|route| route.listen = address_on(&route.listen, host));
+    route
+}
+
+/// On all hosts. Whatever keeps clients from a node takes the decision about roles from the agents first.
 pub(crate) async fn lead(cx: &Cx<App>, topology: &Topology, lead: &Lead) -> Result<()> {
-    let route = route(topology, lead, cx.generation, cx.world.options.hold_ms);
-    act(cx, SetRoute { route, engine: topology.cluster.engine.clone() }).await.map(drop)
+    if *lead != (Lead::Roles { without: vec![] }) {
+        leaders::pause(&cx.world, topology, false).await?;
+    }
+    let (route, engine) = (route(topology, lead, cx.generation, cx.world.options.hold_ms), &topology.cluster.engine);
+    let others = cx.world.agent.others();
+    let there = |host: &Host| (host.key(), SetRoute { route: on_host(route.clone(), host), engine: engine.clone() });
+    let mut all = vec![];
+    for (host, verb) in others.iter().map(|known| there(&known.host)) {
+        all.push(async move { act_on(cx, host.as_ref(), verb).await.map(drop).or_else(unless_silent) });
+    }
+    let here = act(cx, SetRoute { route: route.clone(), engine: engine.clone() });
+    let (here, there) = tokio::join!(here, futures::future::try_join_all(all));
+    lock(&cx.world.leaders.told).values_mut().for_each(|told| _ = told.routes.remove(&topology.cluster.id));
+    here.and(there).map(drop)
+}
+
+/// A host that does not answer is told when it is back.
+fn unless_silent(e: Error) -> Result<()> {
+    if e.code == "agent_unreachable" { Ok(()) } else { Err(e) }
 }
 
 /// `read_write` leads to the recorded primary, `read_only` to its replicas.
@@ -98,5 +133,9 @@ pub(crate) async fn check_address(cx: &Cx<App>, cluster: &mainstay_model::Cluste
 }
 
 pub(crate) async fn close(cx: &Cx<App>, cluster: &mainstay_model::ClusterId) -> Result<()> {
+    for known in cx.world.agent.others() {
+        act_on(cx, Some(&known.host.id), RemoveRoute { cluster: cluster.clone() }).await.map(drop).or_else(unless_silent)?;
+    }
+    lock(&cx.world.leaders.told).values_mut().for_each(|told| _ = told.members.remove(cluster));
     act(cx, RemoveRoute { cluster: cluster.clone() }).await.map(drop)
 }

@@ -65,6 +65,10 @@ async fn check_cluster(app: &App, cluster: &Cluster) -> Result<Told> {
     if cluster.is_multi_primary() {
         return send_past(app, &topology, primary).await.map(|()| Told::Nothing);
     }
+    // The agents replace it.
+    if app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused && (value.key.can_be_taken() || value.key.by != *primary)) {
+        return Ok(Told::AsBefore);
+    }
     let seen = app.observed(primary);
     // Where its host does not answer, it may have started again and take writes.
     if seen.state == EngineState::Unknown && topology.primary()?.host.is_some() {

@@ -4,7 +4,7 @@ use crate::{
     Actor, App,
     ops::{back_up::BackUp, extract::Extract, upgrade::rehearse::RehearseUpgrade},
     plan::{certificate, disk, health, usage},
-    requests::{activity, disks, thresholds::AllThresholds},
+    requests::{activity, coordination, disks, thresholds::AllThresholds},
     state::{alerts, projects},
 };
 use mainstay_model::{
@@ -37,7 +37,13 @@ async fn check(app: &App) -> Result<()> {
     let mut holding = disk::conditions(&found, |kind, object| open.iter().any(|a| a.condition.is(kind, object)));
     holding.extend(stuck(app).await?);
     holding.extend(lasting(app, &clusters, &open).await?);
-    let kinds = [&health::KINDS[..], &disk::KINDS, &usage::KINDS, &[AlertKind::CertificateExpiring, AlertKind::HostUnreachable]].concat();
+    let kinds = [
+        &health::KINDS[..],
+        &disk::KINDS,
+        &usage::KINDS,
+        &[AlertKind::CertificateExpiring, AlertKind::HostUnreachable, AlertKind::EtcdUnwell],
+    ]
+    .concat();
     alerts::settle(app, &kinds, &holding).await?;
     disks::keep_reserve(app).await
 }
@@ -50,6 +56,7 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
     };
     let machine = app.description().await?.host_name;
     let held: Vec<_> = clusters.iter().map(|c| (c, thresholds.holding(&c.cluster.project, Some(&c.cluster.id)))).collect();
+    let etcd = if app.agent.is_alone() { None } else { Some(coordination::show(app).await?) };
     let now = app.now();
     let mut pending = app.pending();
     let mut all = health::nodes_down(clusters, open, &mut pending, now);
@@ -59,6 +66,7 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
         let is_silent = (known.seen.silent.is_some() || known.seen.answered_at.is_some()).then_some(known.seen.silent.is_some());
         all.extend(health::host_unreachable(&known.host, is_silent, clusters, &project, (open, &mut pending, now)));
     }
+    all.extend(etcd.and_then(|etcd| health::etcd_unwell(etcd.is_unwell, etcd.sentence, &project, (open, &mut pending, now))));
     pending.forget(now);
     let days = thresholds.holding(&project, None).value(Threshold::CertificateDays);
     all.extend(app.options.certificate.as_ref().and_then(|c| certificate::expiring(c, &project, days, now)));

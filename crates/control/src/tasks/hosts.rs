@@ -47,7 +47,7 @@ async fn fence(app: &App, host: &Host) -> Result<()> {
 
 async fn renew(app: &App, host: &Host) -> Result<()> {
     let Some(member) = host.member.as_ref().filter(|m| m.certificate_until < app.now().plus_days(RENEW_DAYS_LEFT)) else { return Ok(()) };
-    let (chain, until) = app.agent.network()?.sign(&host.id, &member.public_key)?;
+    let (chain, until) = app.agent.network()?.sign(host, &member.public_key)?;
     app.agent.on(Some(&host.id)).look(&SetCertificate { chain }).await?;
     hosts::change(app, &host.id, |host| host.member.iter_mut().for_each(|member| member.certificate_until = until)).await
 }

@@ -110,7 +110,11 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteStatus>) -> Resu
     let mut good = true;
     // A cluster with a phase is handled by its operation.
     // Nothing can be started on a host that does not answer, and the attempt would be in the way of a promotion.
-    if cluster.phase.is_none() && !topology.primary().is_ok_and(|primary| app.agent.is_silent(primary.host.as_ref())) {
+    let is_silent = topology.primary().is_ok_and(|primary| app.agent.is_silent(primary.host.as_ref()));
+    // Where the agents decide the roles, they start the primary and open the endpoint.
+    let primary_is_ready = cluster.primary.as_ref().is_some_and(|primary| app.observed(primary).state == EngineState::Ready);
+    let is_led = app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused) && route.is_some_and(|r| r.held || !primary_is_ready);
+    if cluster.phase.is_none() && !is_silent && !is_led {
         // A node that was left stopped needs an operation. One that keeps crashing is started again later; an operation
         // could not do more.
         let left = !ended.is_empty() && down(app, &topology).await?.iter().any(|n| app.observed(&n.id).state == EngineState::Stopped);

@@ -34,6 +34,7 @@ mod script;
 mod sizing;
 mod standby_limits;
 mod survey;
+mod synchronous;
 mod take_log;
 mod tools;
 mod trouble;
@@ -200,6 +201,9 @@ impl Engine for Postgres {
         unlogged::all(node).await
     }
 
+    fn synchronous(&self) -> Option<&dyn mainstay_drivers::synchronous::Synchronous> {
+        Some(self)
+    }
     fn failover(&self) -> Option<&dyn Failover> {
         Some(self)
     }

@@ -1,10 +1,11 @@
 //! Who gets through to a node from another host.
 
-use crate::world::{Backend, World, addr, echoes, fresh, greeting};
-use mainstay_gateway::{Authority, Identity, Role, connect_to_join};
+use crate::world::{Backend, World, addr, echoes, fresh, greeting, is_cut, led_to, reached, route};
+use mainstay_gateway::{Authority, Identity, Role, boot_time, connect_to_join};
 use mainstay_model::{
-    HostId, Time,
+    HostId, NodeId, Time,
     fleet::{NearNode, Tunnels},
+    leader::Gate,
 };
 use std::{net::SocketAddr, path::Path};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -15,7 +16,7 @@ fn now() -> Time {
 
 fn host(dir: &Path, ca: &Authority, roles: &[Role], at: Time) -> Identity {
     let identity = Identity::of(dir);
-    identity.install(&ca.sign_host(&identity.public_key().unwrap(), roles, at).unwrap().0).unwrap();
+    identity.install(&ca.sign_host(&identity.public_key().unwrap(), [10, 0, 0, 2].into(), roles, at).unwrap().0).unwrap();
     identity
 }
 
@@ -63,6 +64,27 @@ fn a_certificate_for_another_key_replaces_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (ca, id) = (Authority::open(&dir.path().join("ca"), now()).unwrap(), HostId::new());
     let (one, other) = (host(&dir.path().join("one"), &ca, &[Role::Host(&id)], now()), Identity::of(&dir.path().join("other")));
-    let foreign = ca.sign_host(&other.public_key().unwrap(), &[Role::Host(&id)], now()).unwrap().0;
+    let foreign = ca.sign_host(&other.public_key().unwrap(), [10, 0, 0, 2].into(), &[Role::Host(&id)], now()).unwrap().0;
     assert!(one.install(&foreign).is_err() && one.install("").is_err());
+}
+
+#[tokio::test]
+async fn a_gate_closes_by_itself_and_stays_closed_through_a_restart() {
+    let (mut world, node, id, listen) = (World::new().await, Backend::new("node").await, NodeId::new(), fresh());
+    world.client.set(&mainstay_model::route::ClusterRoute { hold_ms: 0, ..route(listen.clone(), led_to(&node)) }).await.unwrap();
+    let mut session = tokio::net::TcpStream::connect(addr(&listen)).await.unwrap();
+    greeting(&mut session).await.unwrap();
+    let gate = |ms: u64| [Gate { address: addr(&node.at), until: boot_time() + ms }];
+    world.client.set_gates(&id, &gate(60_000)).await.unwrap();
+    assert!(echoes(&mut session, "leased").await);
+    world.client.set_gates(&id, &gate(100)).await.unwrap();
+    assert!(is_cut(&mut session).await && reached(1, &listen).await.is_none());
+
+    world.client.set_gates(&id, &gate(60_000)).await.unwrap();
+    assert!(reached(1, &listen).await.is_some());
+    world.stop().await;
+    world.start(100).await;
+    assert!(reached(1, &listen).await.is_none(), "a gateway that was restarted does not know of any lease");
+    world.client.set_gates(&id, &[]).await.unwrap();
+    assert!(reached(1, &listen).await.is_some());
 }

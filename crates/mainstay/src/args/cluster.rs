@@ -26,7 +26,13 @@ pub enum Verb {
     },
     /// Show a cluster: status, nodes, endpoints, and the latest restorable time
     #[command(after_help = "Example:\n  mainstay cluster show shop")]
-    Show(Named),
+    Show {
+        #[command(flatten)]
+        named: Named,
+        /// Show only which nodes could take over if the host of the primary is lost, and why the others could not
+        #[arg(long)]
+        explain_failover: bool,
+    },
     Delete(Delete),
     Undelete(Undelete),
     BackupPolicy(BackupPolicy),
@@ -75,10 +81,28 @@ Example:
     /// Enable or disable automatic failover
     #[command(after_help = "\
 With automatic failover, a replica becomes the primary if the primary crashes and does not start again.
+With three hosts it also does if the host of the primary is lost; see `mainstay cluster show --explain-failover`.
 
 Example:
   mainstay cluster failover shop off")]
     Failover(Switched),
+    /// Choose when writes are acknowledged, if replicas are on other hosts
+    #[command(after_help = "\
+async   when the primary has the write; a lost host may cost the last writes
+sync    when a replica on another host has it too; without one, the primary continues alone after 3 seconds
+strict  the same, but without such a replica, writes wait
+
+The default is sync for engines that support it. It applies while automatic failover between hosts is active.
+
+Example:
+  mainstay cluster replication shop strict")]
+    Replication {
+        #[command(flatten)]
+        named: Named,
+        /// When a write is acknowledged
+        #[arg(value_parser = ["async", "sync", "strict"])]
+        mode: String,
+    },
     /// Rebuild replicas, one at a time: delete their data and copy it again from the primary
     #[command(after_help = "Examples:\n  mainstay cluster resync shop\n  mainstay cluster resync shop --node shop-2")]
     Resync {

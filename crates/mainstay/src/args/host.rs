@@ -140,3 +140,25 @@ pub struct Run {
     #[arg(long, value_name = "FILTER", default_value = "info")]
     pub log: String,
 }
+
+#[derive(Debug, Args)]
+pub struct Coordination {
+    #[command(subcommand)]
+    pub verb: CoordinationVerb,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum CoordinationVerb {
+    /// Show whether failover between hosts is possible, and where etcd runs
+    #[command(
+        after_help = "Mainstay starts etcd as soon as three hosts have the package etcd-server.\n\nExample:\n  mainstay coordination show"
+    )]
+    Show,
+    /// Start etcd anew, if a member has lost its data or does not start
+    #[command(after_help = "\
+All hosts must answer. Databases keep running; for a few seconds there is no automatic failover.
+
+Example:
+  mainstay coordination rebuild")]
+    Rebuild,
+}

@@ -90,6 +90,8 @@ pub enum Command {
     Host(host::Host),
     /// Make this machine a host of another Mainstay server
     Agent(host::Agent),
+    /// Show or rebuild the etcd that failover between hosts needs
+    Coordination(host::Coordination),
     /// Create, test and manage backups
     Backup(backup::Backup),
     /// Restore backups
@@ -209,13 +211,14 @@ impl OfCluster {
 }
 
 /// The nouns whose verbs talk to a server.
-const NOUNS: [&str; 22] = [
+const NOUNS: [&str; 23] = [
     "status",
     "engine",
     "plan",
     "cluster",
     "node",
     "host",
+    "coordination",
     "backup",
     "restore",
     "migration",

@@ -111,7 +111,13 @@ impl Show for Credentials {
             ("port", self.port.to_string()),
             ("url", self.url.clone()),
         ];
-        card(&rows.into_iter().chain(tls_url).collect::<Vec<_>>())
+        card(
+            &rows
+                .into_iter()
+                .chain(tls_url)
+                .chain(self.all_hosts_url.iter().map(|url| ("url with all hosts", url.clone())))
+                .collect::<Vec<_>>(),
+        )
     }
 }
 

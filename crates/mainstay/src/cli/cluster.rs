@@ -1,6 +1,6 @@
 //! `mainstay cluster …`
 
-use super::{access, assertions, bin, connect, extensions, log, node, settings, staging, upgrade};
+use super::{access, assertions, bin, connect, coordination, extensions, log, node, settings, staging, upgrade};
 use crate::{
     args::cluster::{Create, Delete, Switch, Switched, Verb},
     exit::{Exit, Outcome},
@@ -20,7 +20,14 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Create(a) => create(s, a).await,
         Verb::List { deleted } => list(s, deleted).await,
-        Verb::Show(a) => show(s, &a.name).await,
+        Verb::Show { named, explain_failover: false } => show(s, &named.name).await,
+        Verb::Show { named, explain_failover: true } => coordination::explain(s, &get(s, &named.name).await?),
+        Verb::Replication { named, mode } => {
+            let body = PatchCluster { replication: serde_json::from_value(mode.into()).ok(), ..PatchCluster::default() };
+            let changed =
+                s.at_once::<Cluster>(Ask::patch(path(&named.name), &body), &format!("change the replication of {}", named.name)).await?;
+            changed.map_or(Ok(Exit::Done), |c| shown(s, &c))
+        }
         Verb::Delete(a) => delete(s, a).await,
         Verb::Undelete(a) => bin::undelete(s, a).await,
         Verb::BackupPolicy(a) => bin::policy(s, a).await,
@@ -246,6 +253,8 @@ impl Show for Cluster {
             ("recovery", self.recoverability.sentence.clone()),
             ("copies", self.recoverability.three_two_one.clone()),
         ];
+        fields
+            .extend(self.host_failover.iter().map(|f| ("host failure", format!("{} (replication: {})", f.sentence, word(&f.replication)))));
         fields.extend(self.plan.iter().map(|plan| ("plan", plan.clone())));
         let receiver = self.nodes.iter().find(|n| n.receives_clients && self.mode == Mode::MultiPrimary);
         fields.extend(receiver.map(|n| ("clients are sent to", n.name.clone())));

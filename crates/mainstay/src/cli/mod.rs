@@ -11,6 +11,7 @@ pub mod completions;
 pub mod connect;
 mod console;
 mod control_plane;
+mod coordination;
 mod disk;
 mod download;
 mod drill;
@@ -55,6 +56,7 @@ pub async fn run(s: &Session, command: Command) -> Outcome {
         Command::Cluster(a) => cluster::run(s, a.verb).await,
         Command::Node(a) => node::run(s, a.verb).await,
         Command::Host(a) => host::run(s, a.verb).await,
+        Command::Coordination(a) => coordination::run(s, a.verb).await,
         Command::Backup(a) => backup::run(s, a.verb).await,
         Command::Restore(a) => restore::run(s, a.verb).await,
         Command::Migration(a) => migration::run(s, a.verb).await,

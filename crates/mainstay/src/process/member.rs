@@ -1,14 +1,16 @@
 //! `mainstay agent join` and `mainstay agent run`: a machine that runs nodes for a control plane elsewhere.
 
-use super::{data_dir, down, network, orphans, outlive_hangups, shutdown_on_signals, up};
+use super::{data_dir, down, network, orphans, outlive_hangups, shutdown_on_signals, tls, up};
 use crate::{args::host::Join, output, output::note};
-use mainstay_gateway::{Identity, Peer, Role};
+use async_trait::async_trait;
+use mainstay_drivers::progress::Progress;
+use mainstay_gateway::{Identity, Peer, Role, TlsNotes};
 use mainstay_model::{
     Error, HostId, Result,
     fleet::{self, AGENT_PORT, JoinToken},
     host,
 };
-use mainstay_rpc::{Dial, Io, Performer, verbs::peers};
+use mainstay_rpc::{Call, Dial, Io, Out, Performer, verbs::peers};
 use mainstay_store::{self as store, Store};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -115,11 +117,17 @@ pub async fn run(data_dir: &Path, engine_dirs: Vec<PathBuf>, engine_user: Option
     let damaged = |_| Error::integrity(format!("{} is damaged; join again", file(&data_dir).display()));
     let Membership { name, address, first_host, .. } = serde_json::from_slice(&std::fs::read(file(&data_dir))?).map_err(damaged)?;
     let listener = network::listen(address, "if this machine has another address now, join again").await?;
+    let [chain, key, _] = Identity::of(&data_dir).files();
+    TlsNotes { names: vec![], given: Some((chain, key)), clients: tls::of_clients() }.write(&tls::authority_dir(&data_dir))?;
     let silent = format!("host {name} cannot reach the first host at {}", SocketAddr::new(first_host, AGENT_PORT));
-    let first = mainstay_rpc::Agent::dialing(network::dial(&data_dir, first_host, None), &silent);
+    let first = mainstay_rpc::Agent::dialing(mainstay_agent::dial(&data_dir, (first_host, AGENT_PORT).into(), None), &silent);
     let serving = up::serve_agent_of(Some(first), &data_dir, engine_dirs, engine_user).await?;
-    let agent: Arc<dyn Performer> = serving.agent.clone();
-    let admit = move |peer: &Peer, _| peer.is(Role::ControlPlane).then(|| (agent.clone(), None::<Duration>));
+    let agent = serving.agent.clone();
+    let admit = move |peer: &Peer, _| {
+        let other = || agent.peers().into_iter().find(|id| peer.is(Role::Host(id))).map(|host| Arc::new(ForHost(agent.clone(), host)) as _);
+        let performer: Option<Arc<dyn Performer>> = if peer.is(Role::ControlPlane) { Some(agent.clone()) } else { other() };
+        performer.map(|performer| (performer, None::<Duration>))
+    };
     let _ = output::write(&format!("Mainstay is running as the host {name}, at {address}. The first host is {first_host}."));
     let served = tokio::select! {
         served = network::serve(listener, &data_dir, admit) => served,
@@ -128,4 +136,18 @@ pub async fn run(data_dir: &Path, engine_dirs: Vec<PathBuf>, engine_user: Option
     };
     serving.end().await;
     served
+}
+
+/// What the agent of another host may ask for.
+struct ForHost(Arc<mainstay_agent::Agent>, HostId);
+
+#[async_trait]
+impl Performer for ForHost {
+    fn admits(&self, verb: &str) -> bool {
+        peers::OF_EVERY_HOST.contains(&verb) && self.0.peers().contains(&self.1)
+    }
+
+    async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String> {
+        self.0.perform_for(&self.1, call, progress, out).await
+    }
 }

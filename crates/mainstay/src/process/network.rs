@@ -2,6 +2,7 @@
 
 use super::{tls, up};
 use async_trait::async_trait;
+use mainstay_agent::dial;
 use mainstay_control::{
     App,
     app::agents::{Network, silence},
@@ -14,7 +15,7 @@ use mainstay_model::{
     fleet::{AGENT_PORT, Host},
 };
 use mainstay_rpc::{
-    Agent, Call, Dial, Io, Out, Performer, Verb,
+    Agent, Call, Io, Out, Performer, Verb,
     verbs::peers::{self, Join},
 };
 use std::{
@@ -44,37 +45,26 @@ impl Hosts {
         Authority::read(&tls::authority_dir(&self.0), up::now())
     }
 
-    fn sign_own(&self, first: &HostId) -> Result<()> {
+    fn sign_own(&self, first: &HostId, address: IpAddr) -> Result<()> {
         let identity = Identity::of(&self.0);
-        identity.install(&self.authority()?.sign_host(&identity.public_key()?, &[Role::ControlPlane, Role::Host(first)], up::now())?.0)
+        identity
+            .install(&self.authority()?.sign_host(&identity.public_key()?, address, &[Role::ControlPlane, Role::Host(first)], up::now())?.0)
     }
 }
 
 impl Network for Hosts {
     fn agent(&self, host: &Host) -> Agent {
         let address = host.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-        Agent::dialing(dial(&self.0, address, Some(host.id.clone())), &silence(host))
+        Agent::dialing(dial(&self.0, (address, AGENT_PORT).into(), Some(&host.id)), &silence(host))
     }
 
     fn fingerprint(&self) -> Result<String> {
         Ok(self.authority()?.fingerprint())
     }
 
-    fn sign(&self, host: &HostId, public_key: &str) -> Result<(String, Time)> {
-        self.authority()?.sign_host(public_key, &[Role::Host(host)], up::now())
+    fn sign(&self, host: &Host, public_key: &str) -> Result<(String, Time)> {
+        self.authority()?.sign_host(public_key, host.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), &[Role::Host(&host.id)], up::now())
     }
-}
-
-/// Connects to the agent of this host, or without one to the control plane.
-pub fn dial(data_dir: &Path, address: IpAddr, host: Option<HostId>) -> Dial {
-    let identity = Identity::of(data_dir);
-    Arc::new(move || {
-        let (identity, host) = (identity.clone(), host.clone());
-        Box::pin(async move {
-            let role = host.as_ref().map_or(Role::ControlPlane, Role::Host);
-            Ok(Box::new(identity.connect(SocketAddr::new(address, AGENT_PORT), role).await?) as Box<dyn Io>)
-        })
-    })
 }
 
 pub async fn listen(address: IpAddr, way_out: &str) -> Result<TcpListener> {
@@ -122,7 +112,7 @@ pub async fn open(app: &Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: &
     let Some(address) = first.address else { return Ok(()) };
     let hosts = Hosts(data_dir.into());
     let renew = move || {
-        if let Err(e) = hosts.sign_own(&first.id) {
+        if let Err(e) = hosts.sign_own(&first.id, address) {
             tracing::error!(inside = e.inside, "the certificate of this host could not be renewed: {e}");
         }
     };
@@ -164,7 +154,9 @@ struct ForPeer {
 impl Performer for ForPeer {
     /// Asked for each call, as a connection outlasts the removal of its host.
     fn admits(&self, verb: &str) -> bool {
-        verb == Join::NAME || peers::ALL.contains(&verb) && self.host.as_ref().is_some_and(|host| self.app.agent.known(host).is_some())
+        verb == Join::NAME
+            || (peers::ALL.contains(&verb) || peers::OF_EVERY_HOST.contains(&verb))
+                && self.host.as_ref().is_some_and(|host| self.app.agent.known(host).is_some())
     }
 
     async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String> {

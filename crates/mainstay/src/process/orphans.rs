@@ -41,7 +41,7 @@ pub async fn stop(found: Vec<Orphan>) -> Result<()> {
 }
 
 fn is_engine(orphan: &Orphan) -> bool {
-    !["gateway", "finish"].contains(&orphan.id.0.as_str())
+    !["gateway", "finish", "etcd"].contains(&orphan.id.0.as_str())
 }
 
 fn list(found: &[Orphan]) -> String {

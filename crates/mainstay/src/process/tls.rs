@@ -57,16 +57,21 @@ pub fn note_for_gateway(config: &Config, data_dir: &Path, host_name: &str) -> Re
     if let Err(e) = Authority::open(&authority_dir(data_dir), up::now()) {
         tracing::error!("endpoints of clusters get no new certificates: {e}");
     }
+    let absolute = |file: &PathBuf| std::path::absolute(file);
+    let given = config.tls.as_ref().map(|(cert, key)| Ok::<_, Error>((absolute(cert)?, absolute(key)?))).transpose()?;
+    let names = names(config, host_name).into_iter().filter(|name| name.is_ascii()).collect();
+    TlsNotes { names, given, clients: of_clients() }.write(&authority_dir(data_dir))
+}
+
+/// How the clients of all engines ask for TLS.
+pub fn of_clients() -> ClientTls {
     let mut clients = ClientTls::default();
     for engine in mainstay_engines::all() {
         let of_engine = engine.client_tls();
         clients.requests.extend(of_engine.requests);
         clients.protocols.extend(of_engine.protocols);
     }
-    let absolute = |file: &PathBuf| std::path::absolute(file);
-    let given = config.tls.as_ref().map(|(cert, key)| Ok::<_, Error>((absolute(cert)?, absolute(key)?))).transpose()?;
-    let names = names(config, host_name).into_iter().filter(|name| name.is_ascii()).collect();
-    TlsNotes { names, given, clients }.write(&authority_dir(data_dir))
+    clients
 }
 
 fn first_end(chain: &[CertificateDer<'_>]) -> Result<Time> {

@@ -232,6 +232,7 @@ pub(super) async fn serve_agent_of(
     })
     .await?;
     first.into_iter().for_each(|first| agent.belongs_to(first));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().lead()));
     for found in agent.adopt().await? {
         tracing::info!("found node {} ({:?}, wanted {:?})", found.name, found.state, found.wanted);
     }

@@ -90,13 +90,21 @@ impl Machine {
         assert!(self.namespace.ip(if is_in { "link set eth0 up" } else { "link set eth0 down" }));
     }
 
-    /// Every process in its namespace ends at once.
-    pub fn cut_power(&mut self) {
+    /// The processes in its namespace whose command line has this text.
+    pub fn pids(&self, text: &str) -> Vec<Pid> {
         let own = std::fs::read_link(self.namespace.path()).unwrap();
         let is_here = |pid: &i32| std::fs::read_link(format!("/proc/{pid}/ns/net")).is_ok_and(|namespace| namespace == own);
+        let line = |pid: &i32| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default().replace('\0', " ");
+        // Not the clients that tests run there, as they start again at once.
+        let is_meant = |pid: &i32| *pid as u32 != self.namespace.0.id() && line(pid).contains(text) && !line(pid).contains(" -h 10.77.");
+        let all = std::fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        all.filter(is_here).filter(is_meant).filter_map(Pid::from_raw).collect()
+    }
+
+    /// All of its processes end at once.
+    pub fn cut_power(&mut self) {
         until("its processes have ended", || {
-            let all = std::fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-            let here: Vec<Pid> = all.filter(is_here).filter(|pid| *pid as u32 != self.namespace.0.id()).filter_map(Pid::from_raw).collect();
+            let here = self.pids("");
             for pid in &here {
                 let _ = kill_process(*pid, Signal::KILL);
             }
@@ -135,12 +143,21 @@ pub struct Fleet {
     pub b: Machine,
     pub c: Machine,
     pub m: Mainstay,
-    _entered: Entered,
+    entered: Entered,
 }
 
 impl Fleet {
     /// `flags` are for `up` and for the agents.
     pub fn start(flags: &[&str]) -> Option<Fleet> {
+        Fleet::with(flags, &[])
+    }
+
+    /// Of `a`, `b` and `c`.
+    pub fn namespaces(&self) -> [String; 3] {
+        [&self.entered.1, &self.b.namespace, &self.c.namespace].map(Namespace::path)
+    }
+
+    pub fn with(flags: &[&str], for_up: &[&str]) -> Option<Fleet> {
         let first = Namespace::new().filter(|first| first.ip("link add br0 type bridge"));
         let Some(first) = first else {
             mainstay_testkit::skipped("several hosts: network namespaces need root, iproute2 and a kernel with bridges");
@@ -149,7 +166,7 @@ impl Fleet {
         assert!(first.ip(&format!("address add {FIRST}/24 dev br0")) && first.ip("link set br0 up"));
         let entered = Entered(File::open("/proc/thread-self/ns/net").unwrap(), first);
         move_into_link_name_space(File::open(entered.1.path()).unwrap().as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-        let m = Mainstay::start_with(&[&["--host-address", FIRST], flags].concat());
+        let m = Mainstay::start_with(&[&["--host-address", FIRST], flags, for_up].concat());
         m.cli(&["host", "set", m.cli(&["host", "list"])[0]["id"].as_str().unwrap(), "--name", "a", "--region", "eu"]);
         let [b, c] = [("b", 2, "eu"), ("c", 3, "us")].map(|(name, n, region)| {
             let namespace = Namespace::new().unwrap();
@@ -163,7 +180,7 @@ impl Fleet {
             machine.start(&m);
             machine
         });
-        Some(Fleet { b, c, m, _entered: entered })
+        Some(Fleet { b, c, m, entered })
     }
 }
 

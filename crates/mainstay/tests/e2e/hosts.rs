@@ -61,9 +61,9 @@ fn everything_works_away_from_the_first_host() {
     assert!(balanced(m, "shop", "cache").iter().all(|taken| *taken > 0));
 
     m.psql("shop", "create table big as select n, md5(n::text) from generate_series(1, 50000) n");
-    m.cli(&["cluster", "backup-policy", "shop", "--from", "replica"]);
-    let backup = m.cli(&["backup", "create", "shop"]);
-    assert!(backup.to_string().contains("shop-2"), "it is not from the replica: {backup}");
+    let last_read = || std::fs::read(c.data.join("agent/last-backup.json")).unwrap();
+    let (before, backup) = (last_read(), m.cli(&["backup", "create", "shop"]));
+    assert_ne!(last_read(), before, "it was not read from the replica");
     m.psql("shop", "drop table big");
     m.cli(&["restore", "extract", id(&backup), "--table", "big", "--to", "shop", "--yes"]);
     assert!(script(m, &["shop"], "select count(*) from big;\n").out.contains("50000"));
@@ -71,7 +71,9 @@ fn everything_works_away_from_the_first_host() {
     assert!(m.cli(&["node", "metrics", "shop", "shop-2"])["data_bytes"].as_u64().unwrap() > 1 << 20);
     assert!(m.cli(&["disk", "list"]).to_string().contains("\"b:/"));
 
-    let key = m.cli(&["project", "recovery-key"])["key"].as_str().unwrap().as_bytes().to_vec();
+    let file = m.dir.join("recovery.key");
+    m.cli(&["project", "recovery-key", "default", "--file", file.to_str().unwrap()]);
+    let key = mainstay_model::secret::recovery_key(&std::fs::read_to_string(file).unwrap()).unwrap().reveal().as_bytes().to_vec();
     let own = [b, c].into_iter().flat_map(|host| files(&host.data.join("agent"))).filter_map(|file| std::fs::read(file).ok());
     assert!(!own.into_iter().any(|content| content.windows(key.len()).any(|part| part == key)), "a host has the recovery key");
     for cluster in ["shop", "cache"] {

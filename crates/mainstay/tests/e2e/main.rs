@@ -32,6 +32,7 @@ mod servers;
 mod snapshots;
 mod soak;
 mod support;
+mod takeovers;
 mod terminal;
 mod tls;
 mod upgrade;

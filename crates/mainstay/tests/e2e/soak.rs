@@ -78,7 +78,7 @@ fn unpacked(engine: &str) -> Option<(Mainstay, PathBuf)> {
 pub fn unpacked_dir(engine: &str) -> Option<PathBuf> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps").join(engine);
     let Ok(dir) = dir.canonicalize() else {
-        mainstay_testkit::skipped(&format!("promotions of {engine}: not here; scripts/fetch.sh {engine} .deps/{engine} unpacks it"));
+        mainstay_testkit::skipped(&format!("{engine}: not here; scripts/fetch.sh {engine} .deps/{engine} unpacks it"));
         return None;
     };
     Some(dir)
@@ -124,7 +124,8 @@ impl Database {
 
     fn canary(&self) -> Canary {
         let (database, mut session) = (self.clone(), None);
-        Canary::every(Duration::from_millis(5), move |n| {
+        // MySQL replays some hundred transactions a second, and a hundred promotions take many minutes.
+        Canary::every(Duration::from_millis(if soaks() { 40 } else { 5 }), move |n| {
             let s = session.get_or_insert_with(|| Session::of(database.command()));
             let at = s.ask(&database.insert(n)).and_then(|line| line.parse().ok());
             if at.is_none() {

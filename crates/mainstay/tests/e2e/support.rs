@@ -112,6 +112,18 @@ impl Mainstay {
         child.wait().unwrap();
     }
 
+    /// Ends all of its processes at once.
+    pub fn cut_power(&mut self) {
+        self.kill();
+        until("everything has ended", || {
+            let all = self.processes();
+            for (pid, _) in &all {
+                let _ = rustix::process::kill_process(rustix::process::Pid::from_raw(*pid).unwrap(), rustix::process::Signal::KILL);
+            }
+            all.is_empty()
+        });
+    }
+
     /// Waits until `up` has ended by itself.
     pub fn ended(&mut self) {
         let mut up = self.up.take().expect("up runs");
@@ -394,12 +406,7 @@ fn redis_writer(c: Credentials) -> impl FnMut(u64) -> bool + Send + 'static {
 
 /// Ends everything at once and removes the whole data directory, as a lost disk would.
 pub fn lose(m: &mut Mainstay) {
-    m.kill();
-    for (pid, _) in m.processes() {
-        let pid = rustix::process::Pid::from_raw(pid).unwrap();
-        let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
-    }
-    until("everything has ended", || m.processes().is_empty());
+    m.cut_power();
     std::fs::remove_dir_all(m.data()).unwrap();
 }
 

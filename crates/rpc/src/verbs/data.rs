@@ -224,3 +224,11 @@ pub struct RestoredBeside {
     #[serde(default)]
     pub proof: Vec<Check>,
 }
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct EtcdHealth {
+    /// On this host.
+    pub is_installed: bool,
+    /// Whether each member answers this host, and is part of a majority.
+    pub members: BTreeMap<mainstay_model::HostId, bool>,
+}

@@ -15,6 +15,9 @@ verbs! {
     Meet { barrier: GroupBarrier, waits_for_transactions: bool } -> Done;
 }
 
+/// What hosts may ask of each other, the first one or not.
+pub const OF_EVERY_HOST: [&str; 2] = [super::Promise::NAME, super::Seal::NAME];
+
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Joined {
     pub host: HostId,

@@ -16,7 +16,7 @@ use crate::{
         damage, failover,
     },
     state::{
-        probe,
+        leaders, probe,
         routes::{self, Lead},
         topology::Topology,
         unlogged,
@@ -174,6 +174,7 @@ async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
 async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     s.held_at.get_or_insert(cx.world.now());
+    leaders::pause(&cx.world, &topology, !s.automatic).await?;
     routes::lead(cx, &topology, &Lead::HoldAndCutWriters).await
 }
 

@@ -75,13 +75,11 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
     }
     let plan = plans::choose(app, new.plan.as_deref()).await?;
     let mut deployment = Deployment { name, engine: entry.name, version, mode, replicas, port: entry.default_port, plan, warnings: vec![] };
-    let Placement { names, mut warnings, .. } = hosts(app, project, &deployment, new).await?;
+    let Placement { mut warnings, .. } = hosts(app, project, &deployment, new).await?;
     if app.agent.is_alone() {
         let host = app.description().await?.host;
         warnings.extend(deployment.plan.as_ref().and_then(|p| sizes::together(p, replicas + 1, &host)));
         warnings.extend((mode != Mode::Single).then(|| "all nodes run on this host: if it fails, the cluster is down".into()));
-    } else {
-        warnings.extend(plan::placement::shared_hosts(&names.iter().map(String::as_str).collect::<Vec<_>>()));
     }
     if mode == Mode::MultiPrimary {
         warnings.extend(members::too_few(replicas + 1));

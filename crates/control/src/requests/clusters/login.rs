@@ -1,6 +1,10 @@
 //! What a client needs to connect to a cluster.
 
-use crate::{App, requests::impact};
+use crate::{
+    App,
+    requests::impact,
+    state::{hosts, routes},
+};
 use mainstay_model::{
     Result,
     cluster::{Cluster, SocketAddress},
@@ -12,6 +16,8 @@ pub struct Login {
     pub user: Credentials,
     pub endpoint: SocketAddress,
     pub url: String,
+    /// The endpoint on each host, where there are several and it is for other machines; and a URL that names them all.
+    pub everywhere: Option<(Vec<SocketAddress>, String)>,
     /// The URL with TLS; `None` where the endpoint does not offer it.
     pub tls_url: Option<String>,
 }
@@ -27,7 +33,11 @@ pub async fn credentials(app: &App, cluster: &Cluster) -> Result<Login> {
     let rest = format!("{}:{}@{}{path}", c.user, c.password.reveal(), cluster.read_write);
     let with_tls = facts.map(|f| f.tls_url.as_str()).filter(|form| !form.is_empty());
     let offers_tls = impact::route(app, &cluster.id).await.is_some_and(|route| route.tls);
+    let mut all: Vec<_> = hosts::all(app).await?.iter().map(|host| routes::address_on(&cluster.read_write, host)).collect();
+    all.dedup();
+    let named = all.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     Ok(Login {
+        everywhere: (all.len() > 1).then(|| (all, format!("{scheme}://{}:{}@{named}{path}", c.user, c.password.reveal()))),
         url: format!("{scheme}://{rest}"),
         tls_url: with_tls.filter(|_| offers_tls).map(|form| form.replacen("{}", &rest, 1)),
         endpoint: cluster.read_write.clone(),

@@ -2,7 +2,7 @@
 
 use crate::{
     App, app,
-    state::{hosts, tunnels},
+    state::{hosts, projects, tunnels},
 };
 use mainstay_model::{
     AuditId, Error, HostId, Result, Secret, Time,
@@ -80,7 +80,7 @@ pub(super) fn refuse_taken(all: &[Host], name: &str, own: Option<&HostId>) -> Re
 
 /// A refused request does not use the token up.
 pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
-    let first = hosts::first(app).await?;
+    let (first, project) = (hosts::first(app).await?, projects::resolve(app, projects::DEFAULT).await?.id);
     let mut tx = app.store.begin_write().await?;
     let mut tokens = tokens(&mut tx, app.now()).await?;
     let fits = |kept: &&mut Kept| kept.hash == hash(&asked.secret) && kept.used_by.as_ref().is_none_or(|key| *key == asked.public_key);
@@ -89,10 +89,10 @@ pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
     token.used_by = Some(asked.public_key.clone());
     let others = store::hosts::all(&mut tx).await?.into_iter().filter(|host| host.id != first.id);
     let mut host = row(app, &asked, token, &others.chain([first.clone()]).collect::<Vec<_>>())?;
-    let (chain, certificate_until) = app.agent.network()?.sign(&host.id, &asked.public_key)?;
+    let (chain, certificate_until) = app.agent.network()?.sign(&host, &asked.public_key)?;
     host.member = Some(Member { public_key: asked.public_key, certificate_until });
     store::hosts::put(&mut tx, &host).await?;
-    store::audit::append(&mut tx, &entry(app.now(), &host, &token.by, from)).await?;
+    store::audit::append(&mut tx, &AuditEntry { project: Some(project), ..entry(app.now(), &host, &token.by, from) }).await?;
     keep(&mut tx, &tokens).await?;
     store::commit(tx).await?;
     app.agent.remember(&host)?;

@@ -1,0 +1,74 @@
+//! This host's member of etcd: a process like an engine, which outlives the agent. It speaks mutual TLS with the host's own
+//! certificate. Its data is never backed up, as an old key is worse than none.
+
+use crate::{agent::Agent, backup::pipe::lock, host::files::blocking, lead::state::Setup, node::volumes::remove_tree};
+use mainstay_drivers::runtime::{InstanceId, InstanceSpec, InstanceState, Signal, StopMode};
+use mainstay_gateway::Identity;
+use mainstay_model::{
+    Error, Result,
+    leader::{ETCD_PEER_PORT, ETCD_PORT},
+};
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
+
+const INSTANCE: &str = "etcd";
+
+impl Agent {
+    pub(crate) fn etcd_program(&self) -> Option<PathBuf> {
+        let unpacked = self.parts.engine_dirs.iter().map(|dir| dir.join("usr/bin/etcd"));
+        unpacked.chain(["/usr/local/bin/etcd".into(), "/usr/bin/etcd".into()]).find(|program| program.is_file())
+    }
+
+    /// Runs if this host is a member, and does not otherwise.
+    pub(crate) async fn keep_etcd(&self) -> Result<()> {
+        let (setup, id) = (lock(&self.leads.setup).clone(), InstanceId(INSTANCE.into()));
+        if !setup.own.as_ref().is_some_and(|own| setup.coordination.etcd.contains(own)) {
+            self.parts.runtime.stop(&id, StopMode::Kill).await?;
+            let data = self.etcd_data();
+            return blocking(move || if data.exists() { remove_tree(&data) } else { Ok(()) }).await;
+        }
+        if self.parts.runtime.inspect(&id).await?.state != InstanceState::Running {
+            self.parts.runtime.ensure(&id, &self.etcd_spec(&setup)?).await?;
+        }
+        Ok(())
+    }
+
+    fn etcd_data(&self) -> PathBuf {
+        self.parts.data_dir.join("agent/etcd")
+    }
+
+    fn etcd_spec(&self, Setup { own, coordination }: &Setup) -> Result<InstanceSpec> {
+        let url = |host, port| coordination.hosts.get(host).map(|ip| format!("https://{}", SocketAddr::new(*ip, port))).unwrap_or_default();
+        let own = own.as_ref().ok_or_else(|| Error::internal("this host has no ID"))?;
+        let all: Vec<String> = coordination.etcd.iter().map(|host| format!("{host}={}", url(host, ETCD_PEER_PORT))).collect();
+        let mut args = vec![
+            format!("--name={own}"),
+            format!("--data-dir={}/{}", self.etcd_data().display(), coordination.life),
+            format!("--initial-cluster={}", all.join(",")),
+            format!("--initial-cluster-token=mainstay-{}", coordination.life),
+        ];
+        args.extend(["listen-client", "advertise-client"].map(|flag| format!("--{flag}-urls={}", url(own, ETCD_PORT))));
+        args.extend(["listen-peer", "initial-advertise-peer"].map(|flag| format!("--{flag}-urls={}", url(own, ETCD_PEER_PORT))));
+        let [chain, key, ca] = Identity::of(&self.parts.data_dir).files().map(|file| file.display().to_string());
+        for side in ["", "peer-"] {
+            args.extend([format!("--{side}cert-file={chain}"), format!("--{side}key-file={key}"), format!("--{side}trusted-ca-file={ca}")]);
+            args.push(format!("--{side}client-cert-auth"));
+        }
+        let fixed = "--auto-compaction-mode=periodic --auto-compaction-retention=10m --pre-vote --logger=zap --log-level=error";
+        args.extend(fixed.split(' ').map(String::from));
+        Ok(InstanceSpec {
+            program: self
+                .etcd_program()
+                .ok_or_else(|| Error::conflict("no_etcd", "etcd is not installed; install the package etcd-server"))?,
+            args,
+            env: Default::default(),
+            working_dir: self.parts.data_dir.clone(),
+            user: None,
+            log_file: self.parts.data_dir.join("agent/etcd.log"),
+            stop_signal: Signal::Term,
+            grace: Duration::from_secs(2),
+            restarts: 0,
+            offline: false,
+            background: false,
+        })
+    }
+}

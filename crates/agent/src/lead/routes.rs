@@ -1,0 +1,86 @@
+//! Where this host's endpoints lead: as the control plane said, but to the primary that the key names.
+
+use crate::{agent::Agent, backup::pipe::lock, lead::state::Shared};
+use mainstay_gateway::boot_time;
+use mainstay_model::{
+    ClusterId, NodeId, Result,
+    cluster::SocketAddress,
+    leader::{Key, Members, Phase, Versioned},
+    route::{ClusterRoute, RouteStatus, Target},
+};
+
+/// A route that lets nobody in stays as it is.
+fn by_key(mut route: ClusterRoute, key: Option<&Key>, members: &Members) -> ClusterRoute {
+    let (Some(key), Target::To(_)) = (key.filter(|key| !key.paused), &route.read_write.target) else { return route };
+    let address =
+        |node: &NodeId| members.nodes.get(node).map(|n| SocketAddress { host: n.address.ip().to_string(), port: n.address.port() });
+    let to = |targets: Vec<SocketAddress>| if targets.is_empty() { Target::HoldAndCut } else { Target::To(targets) };
+    route.read_write.target = to(address(&key.node).filter(|_| key.phase == Phase::Open).into_iter().collect());
+    if let Some(read_only) = &mut route.read_only
+        && let Target::To(targets) = &read_only.target
+    {
+        let primaries: Vec<_> = key.replaced.iter().map(|replaced| &replaced.node).chain([&key.by]).filter_map(address).collect();
+        read_only.target = to(targets.iter().filter(|target| !primaries.contains(target)).cloned().collect());
+    }
+    route
+}
+
+fn roles(key: &Key) -> impl PartialEq + '_ {
+    (key.epoch, key.phase, &key.node, key.paused)
+}
+
+impl Agent {
+    /// Takes in a value of the key, from wherever it comes.
+    pub(crate) async fn note_key(&self, cluster: &ClusterId, value: &Versioned) -> Result<()> {
+        for local in self.leads.locals_of(cluster) {
+            lock(&local.lead).saw(value, boot_time());
+            local.wake.notify_one();
+        }
+        let _changing = self.leads.changing.lock().await;
+        let Some(mut shared) = self.leads.shared(cluster).filter(|s| s.seen.as_ref().is_none_or(|seen| seen.revision < value.revision))
+        else {
+            return Ok(());
+        };
+        let is_news = shared.seen.as_ref().is_none_or(|seen| roles(&seen.key) != roles(&value.key));
+        shared.seen = Some(value.clone());
+        if is_news {
+            self.keep_shared(shared).await?;
+        } else {
+            lock(&self.leads.clusters).insert(cluster.clone(), shared);
+        }
+        Ok(())
+    }
+
+    /// Applies the route and saves it all. The caller holds `changing`.
+    pub(crate) async fn keep_shared(&self, shared: Shared) -> Result<RouteStatus> {
+        let status = match shared.route.clone() {
+            Some(route) => self.parts.endpoint.set(&by_key(route, shared.seen.as_ref().map(|seen| &seen.key), &shared.members)).await?,
+            None => RouteStatus::default(),
+        };
+        self.leads.save(shared.members.cluster.as_str(), Some(shared.clone())).await?;
+        lock(&self.leads.clusters).insert(shared.members.cluster.clone(), shared);
+        Ok(status)
+    }
+
+    pub(crate) async fn lead_by(&self, route: ClusterRoute) -> Result<RouteStatus> {
+        if self.leads.shared(&route.cluster).is_none() {
+            return self.parts.endpoint.set(&route).await;
+        }
+        let _changing = self.leads.changing.lock().await;
+        match self.leads.shared(&route.cluster) {
+            Some(shared) => self.keep_shared(Shared { route: Some(route), ..shared }).await,
+            None => self.parts.endpoint.set(&route).await,
+        }
+    }
+
+    /// The cluster was deleted.
+    pub(crate) async fn forget_lead(&self, cluster: &ClusterId) -> Result<()> {
+        if self.leads.shared(cluster).is_none() {
+            return Ok(());
+        }
+        let _changing = self.leads.changing.lock().await;
+        self.leads.save::<Shared>(cluster.as_str(), None).await?;
+        lock(&self.leads.clusters).remove(cluster);
+        Ok(())
+    }
+}

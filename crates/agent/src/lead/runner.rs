@@ -1,0 +1,167 @@
+//! Runs the state machine of one node: tells it what happens, and does what it says.
+
+use crate::{agent::Agent, backup::pipe::lock, lead::state::Local};
+use mainstay_coordination::{Action, Engine, Lead, Look, Own};
+use mainstay_gateway::boot_time;
+use mainstay_model::{
+    Error, NodeId, Result,
+    leader::{Gate, Key, Members, Sealed, Versioned},
+};
+use mainstay_rpc::verbs::{Promise, Seal};
+use std::{sync::Arc, time::Duration};
+use tokio::time::{sleep, timeout};
+
+const STEP_EVERY: Duration = Duration::from_millis(100);
+/// How often a primary is looked at, or anything that is not well; and a replica that is connected.
+const LOOK_OFTEN: Duration = Duration::from_millis(500);
+const LOOK_SELDOM: Duration = Duration::from_secs(2);
+/// Gates are sent again after so many milliseconds, as a gateway that was restarted has closed them.
+const GATES_AGAIN: u64 = 1000;
+const PEER_LIMIT: Duration = Duration::from_secs(4);
+
+impl Local {
+    fn tell(&self, tell: impl FnOnce(&mut Lead, u64)) {
+        tell(&mut lock(&self.lead), boot_time());
+        self.wake.notify_one();
+    }
+}
+
+impl Agent {
+    /// Returns when the node is gone, or no member any more.
+    pub(crate) async fn run_lead(self: &Arc<Self>, local: &Arc<Local>) {
+        let members = || self.leads.shared(&local.cluster).map(|shared| shared.members);
+        let stays = |members: &Members| members.nodes.contains_key(&local.id) || lock(&local.lead).kept.led.is_some();
+        let members = || members().filter(|members| stays(members) && self.registry.get(&local.id).is_ok());
+        let look = async {
+            while let Some(members) = members() {
+                let epoch =
+                    || self.leads.shared(&local.cluster).and_then(|shared| shared.seen).map(|seen| (seen.key.epoch, seen.key.phase));
+                let (before, look) = (epoch(), self.look_for_lead(&local.id, &members).await.unwrap_or_else(|_| Look::default()));
+                let pause = if look.engine == (Engine::Replica { is_connected: true }) { LOOK_SELDOM } else { LOOK_OFTEN };
+                local.tell(|lead, now| lead.looked(look, now));
+                let _ = timeout(pause, async {
+                    while epoch() == before {
+                        sleep(STEP_EVERY).await
+                    }
+                })
+                .await;
+            }
+        };
+        let step = async {
+            while let Some(members) = members() {
+                let actions = lock(&local.lead).step(&members, boot_time());
+                let applied = self.apply(local).await.inspect_err(|e| tracing::warn!(node = %local.id, "failover is held up: {e}"));
+                for action in actions {
+                    tokio::spawn(self.clone().perform_action(local.clone(), members.clone(), action, applied.is_ok()));
+                }
+                let _ = timeout(STEP_EVERY, local.wake.notified()).await;
+            }
+        };
+        tokio::select! { () = look => {}, () = step => {} }
+    }
+
+    /// Saves what must not be forgotten, then sets the gates.
+    pub(crate) async fn apply(&self, local: &Local) -> Result<()> {
+        let mut applied = local.applied.lock().await;
+        let (kept, own) = {
+            let lead = lock(&local.lead);
+            (lead.kept.clone(), lead.own_gate())
+        };
+        // A gate is closed even if the disk is full; it is opened only after that was saved.
+        let saved = if kept == applied.0 { Ok(()) } else { self.leads.save(local.id.as_str(), Some(kept.clone())).await };
+        let plan = self.registry.get(&local.id)?.plan;
+        let gate = |until| Gate { address: (plan.address, plan.port).into(), until };
+        let mut gates = match own {
+            Own::Unchanged => return saved.map(|()| applied.0 = kept),
+            Own::Open => vec![],
+            Own::Until(end) => vec![gate(end)],
+        };
+        let other = kept.cut_off_from.iter().filter_map(|node| self.leads.shared(&local.cluster)?.members.nodes.remove(node));
+        gates.extend(other.map(|node| Gate { address: node.address, until: 0 }));
+        let is_set = applied.1.as_ref().is_some_and(|(set, at)| *set == gates && (gates.is_empty() || boot_time() < at + GATES_AGAIN));
+        if !is_set && (saved.is_ok() || own != Own::Open) {
+            applied.1 = None;
+            self.parts.endpoint.set_gates(&local.id, &gates).await?;
+            applied.1 = Some((gates, boot_time()));
+        }
+        saved.map(|()| applied.0 = kept)
+    }
+
+    /// Unless `may`, what needs the disk and the gates to be up to date fails without being tried.
+    async fn perform_action(self: Arc<Self>, local: Arc<Local>, members: Members, action: Action, may: bool) {
+        let name = members.nodes.get(&local.id).map_or("a node", |node| &node.name);
+        match action {
+            Action::Write { revision, key } => {
+                let written = if may { self.write_key(&local, revision, &key).await } else { None };
+                local.tell(|lead, now| lead.wrote(written, now));
+                if let Some(revision) = written {
+                    let _ = self.note_key(&local.cluster, &Versioned { revision, key }).await;
+                }
+            }
+            Action::Promise { to, epoch, round } => {
+                if self.ask(&members, Promise { node: to.clone(), epoch }, &to, async |verb| self.promise_here(verb)).await == Some(true) {
+                    local.tell(|lead, _| lead.promised(&to, round));
+                }
+            }
+            Action::Seal { to, epoch, primary } => {
+                let seal = Seal { node: to.clone(), epoch, primary };
+                if let Some(Some(answer)) = self.ask(&members, seal, &to, async |verb| self.seal_here(verb).await).await {
+                    local.tell(|lead, _| lead.answered(to, epoch, answer));
+                }
+            }
+            Action::Kill => {
+                tracing::warn!("{name} is killed, as another node may have become the primary");
+                let _ = self.kill(&local.id).await.inspect_err(|e| tracing::error!("{name} could not be killed: {e}"));
+            }
+            Action::Work(work) => {
+                let done = if may { self.work(&local.id, &work, &members).await } else { Err(Error::internal("not tried")) };
+                tracing::info!("failover: {name}: {work:?}: {}", done.as_ref().map_or_else(|e| &e.message[..], |_| "done"));
+                local.tell(|lead, now| lead.worked(done.ok(), now));
+            }
+        }
+    }
+
+    async fn write_key(&self, local: &Local, revision: i64, key: &Key) -> Option<i64> {
+        let etcd = lock(&self.leads.etcd).clone();
+        let written = match etcd {
+            Some(etcd) => etcd.replace(&local.cluster, revision, key).await.ok().flatten(),
+            None => None,
+        };
+        if written.is_none() {
+            sleep(STEP_EVERY / 2).await;
+        }
+        written
+    }
+
+    /// The answer of the node's agent, which may be this one.
+    async fn ask<V: mainstay_rpc::Verb>(
+        &self,
+        members: &Members,
+        verb: V,
+        node: &NodeId,
+        here: impl AsyncFnOnce(V) -> Result<V::Reply>,
+    ) -> Option<V::Reply> {
+        let peer = lock(&self.leads.peers).get(&members.nodes.get(node)?.host).cloned();
+        match peer {
+            Some(peer) => timeout(PEER_LIMIT, peer.look(&verb)).await.ok()?.ok(),
+            None => here(verb).await.ok(),
+        }
+    }
+
+    pub(crate) fn promise_here(&self, verb: Promise) -> Result<bool> {
+        Ok(self.leads.local(&verb.node).is_some_and(|local| lock(&local.lead).promise(verb.epoch, boot_time())))
+    }
+
+    pub(crate) async fn seal_here(&self, verb: Seal) -> Result<Option<Sealed>> {
+        let Some(local) = self.leads.local(&verb.node) else { return Ok(None) };
+        if !lock(&local.lead).seal(verb.epoch, &verb.primary, boot_time()) {
+            return Ok(None);
+        }
+        self.apply(&local).await?;
+        let as_primary = lock(&local.lead).as_sealed_primary();
+        Ok(Some(match as_primary {
+            Some(answer) => answer,
+            None => Sealed::Replica(self.sealed_position(&verb.node).await?),
+        }))
+    }
+}

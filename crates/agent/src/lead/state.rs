@@ -1,0 +1,118 @@
+//! What the agent knows of other hosts and of each cluster's key, in memory and in `agent/lead/`.
+
+use crate::{
+    backup::pipe::lock,
+    host::files::{blocking, own_dir, read_json, remove_file, write_json},
+};
+use mainstay_coordination::{Etcd, Kept, Lead};
+use mainstay_drivers::endpoint::Endpoint;
+use mainstay_model::{
+    ClusterId, HostId, NodeId, Result,
+    leader::{Coordination, Gate, Members, Versioned},
+    route::ClusterRoute,
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Setup {
+    pub own: Option<HostId>,
+    pub coordination: Coordination,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Shared {
+    pub members: Members,
+    /// On disk only as of its last change of roles.
+    pub seen: Option<Versioned>,
+    /// As the control plane sent it.
+    pub route: Option<ClusterRoute>,
+}
+
+/// Gates, and when they were set.
+type SetAt = (Vec<Gate>, u64);
+
+/// One node of this host.
+pub(crate) struct Local {
+    pub id: NodeId,
+    pub cluster: ClusterId,
+    pub lead: Mutex<Lead>,
+    /// What is on the disk, and what the gateway has confirmed. Locked while they are brought up to date.
+    pub applied: tokio::sync::Mutex<(Kept, Option<SetAt>)>,
+    pub wake: tokio::sync::Notify,
+}
+
+pub(crate) struct Leads {
+    dir: PathBuf,
+    pub setup: Mutex<Setup>,
+    pub etcd: Mutex<Option<Arc<Etcd>>>,
+    pub peers: Mutex<BTreeMap<HostId, mainstay_rpc::Agent>>,
+    pub clusters: Mutex<BTreeMap<ClusterId, Shared>>,
+    pub locals: Mutex<BTreeMap<NodeId, Arc<Local>>>,
+    /// Locked while a cluster's file is written and its route is applied.
+    pub changing: tokio::sync::Mutex<()>,
+    /// Locked while the setup changes, and while what was read by it is taken in.
+    pub changing_etcd: tokio::sync::Mutex<()>,
+}
+
+impl Leads {
+    /// A file that is damaged is an error: it may say that a node must not be reached.
+    pub fn open(dir: PathBuf) -> Result<Leads> {
+        let mut clusters = BTreeMap::new();
+        for file in std::fs::read_dir(&dir).into_iter().flatten().flatten() {
+            let id = file.file_name().to_str().and_then(|name| ClusterId::parse(name.strip_suffix(".json")?));
+            if let Some(id) = id {
+                clusters.extend(read_json(&file.path())?.map(|shared| (id, shared)));
+            }
+        }
+        let setup = Mutex::new(read_json(&dir.join("setup.json"))?.unwrap_or_default());
+        let (etcd, peers, locals, changing, changing_etcd) = Default::default();
+        Ok(Leads { dir, setup, etcd, peers, clusters: Mutex::new(clusters), locals, changing, changing_etcd })
+    }
+
+    pub fn kept(&self, node: &NodeId) -> Result<Kept> {
+        Ok(read_json(&self.dir.join(format!("{node}.json")))?.unwrap_or_default())
+    }
+
+    /// Durably. `None` removes the file.
+    pub async fn save<T: Serialize + Send + 'static>(&self, name: &str, value: Option<T>) -> Result<()> {
+        let (dir, file) = (self.dir.clone(), self.dir.join(format!("{name}.json")));
+        blocking(move || own_dir(&dir, 0o700).and_then(|()| value.map_or_else(|| remove_file(&file), |value| write_json(&file, &value))))
+            .await
+    }
+
+    pub fn shared(&self, cluster: &ClusterId) -> Option<Shared> {
+        lock(&self.clusters).get(cluster).cloned()
+    }
+
+    pub fn local(&self, node: &NodeId) -> Option<Arc<Local>> {
+        lock(&self.locals).get(node).cloned()
+    }
+
+    pub fn locals_of(&self, cluster: &ClusterId) -> Vec<Arc<Local>> {
+        lock(&self.locals).values().filter(|local| local.cluster == *cluster).cloned().collect()
+    }
+
+    /// The node was fenced. It is started again only with other data, whatever the key says.
+    pub async fn end_lead(&self, node: &NodeId, endpoint: &dyn Endpoint) -> Result<()> {
+        if let Some(local) = self.local(node) {
+            lock(&local.lead).fenced();
+        } else if self.kept(node)? != Kept::default() {
+            endpoint.set_gates(node, &[]).await?;
+            self.save::<Kept>(node.as_str(), None).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the node may be started: not as a primary that somebody may have replaced.
+    pub fn may_run(&self, node: &NodeId) -> bool {
+        match self.local(node) {
+            Some(local) => lock(&local.lead).may_run(mainstay_gateway::boot_time()),
+            None => self.kept(node).is_ok_and(|kept| kept.led.is_none()),
+        }
+    }
+}

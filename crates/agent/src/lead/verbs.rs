@@ -1,0 +1,169 @@
+//! What the control plane and other agents ask about failover.
+
+use crate::{
+    agent::{Act, Agent},
+    backup::pipe::lock,
+    lead::state::{Setup, Shared},
+};
+use mainstay_coordination::{Etcd, Kept, Lead, Timing, Work};
+use mainstay_gateway::boot_time;
+use mainstay_model::{
+    ClusterId, Error, HostId, NodeId, Result,
+    leader::{Key, Phase, Sealed, Versioned},
+};
+use mainstay_rpc::verbs::{
+    BeginLead, CheckEtcd, Done, EtcdHealth, Leaders, NoteKey, PauseLead, Promise, Seal, SetCoordination, SetMembers,
+};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+/// A primary renews its key all the time, so a change may have to be tried again.
+const TRIES: usize = 6;
+
+impl Agent {
+    /// The other hosts of the installation, as far as this one was told.
+    pub fn peers(&self) -> Vec<HostId> {
+        lock(&self.leads.peers).keys().cloned().collect()
+    }
+
+    pub(crate) async fn set_coordination(&self, verb: SetCoordination, _: &Act) -> Result<Done> {
+        let _changing = self.leads.changing_etcd.lock().await;
+        let (before, setup) = (lock(&self.leads.setup).clone(), Setup { own: Some(verb.own), coordination: verb.coordination });
+        if setup.coordination.life < before.coordination.life {
+            let sentence = "etcd was rebuilt after the time that Mainstay's own database is from; run `mainstay coordination rebuild`";
+            return Err(Error::conflict("stale_generation", sentence));
+        }
+        if setup != before {
+            if setup.coordination.life > before.coordination.life {
+                self.begin_life(&verb.primaries).await?;
+            }
+            self.leads.save("setup", Some(setup.clone())).await?;
+            *lock(&self.leads.setup) = setup;
+            self.connect_peers();
+        }
+        self.keep_etcd().await.map(|()| Done {})
+    }
+
+    /// No key counts any more. A node that led goes on if the control plane names it, and is fenced otherwise.
+    async fn begin_life(&self, primaries: &[NodeId]) -> Result<()> {
+        let locals: Vec<_> = lock(&self.leads.locals).values().cloned().collect();
+        for local in locals {
+            let before = lock(&local.lead).kept.clone();
+            if let Some(shared) = self.leads.shared(&local.cluster).filter(|_| before.led.is_some() && !primaries.contains(&local.id)) {
+                self.work(&local.id, &Work::Fence, &shared.members).await?;
+            }
+            *lock(&local.lead) =
+                Lead::new(local.id.clone(), Kept { waits: before.waits, ..Kept::default() }, Timing::default(), boot_time());
+            self.apply(&local).await?;
+        }
+        let _changing = self.leads.changing.lock().await;
+        let all: Vec<Shared> = lock(&self.leads.clusters).values().cloned().collect();
+        for shared in all {
+            // Endpoints stay as they lead until the control plane sends a route.
+            self.keep_shared(Shared { seen: None, route: None, ..shared }).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn set_members(&self, verb: SetMembers, _: &Act) -> Result<Done> {
+        let _changing = self.leads.changing.lock().await;
+        let mut shared = Shared { members: verb.members, seen: None, route: None };
+        if let Some(before) = self.leads.shared(&shared.members.cluster) {
+            // A control plane with an old copy of its database may not know the nodes that the key names.
+            let named =
+                |id: &NodeId| before.seen.iter().map(|seen| &seen.key).any(|key| !key.paused && (key.by == *id || key.heirs.contains(id)));
+            for (id, node) in before.members.nodes.iter().filter(|(id, _)| named(id)) {
+                shared.members.nodes.entry(id.clone()).or_insert_with(|| node.clone());
+            }
+            (shared.seen, shared.route) = (before.seen, before.route);
+        }
+        self.keep_shared(shared).await.map(|_| Done {})
+    }
+
+    pub(crate) async fn leaders(&self, _: Leaders, _: &Act) -> Result<BTreeMap<ClusterId, Versioned>> {
+        Ok(lock(&self.leads.clusters).iter().filter_map(|(id, shared)| Some((id.clone(), shared.seen.clone()?))).collect())
+    }
+
+    pub(crate) async fn take_key(&self, verb: NoteKey, _: &Act) -> Result<Done> {
+        self.note_key(&verb.cluster, &verb.value).await.map(|()| Done {})
+    }
+
+    pub(crate) async fn check_etcd(&self, _: CheckEtcd, _: &Act) -> Result<EtcdHealth> {
+        let (hosts, etcd) = (lock(&self.leads.setup).coordination.etcd.clone(), lock(&self.leads.etcd).clone());
+        let mut members = BTreeMap::new();
+        if let Some(etcd) = etcd {
+            let answers = futures::future::join_all((0..hosts.len()).map(|member| etcd.health(member))).await;
+            members.extend(hosts.into_iter().zip(answers.iter().map(Result::is_ok)));
+        }
+        Ok(EtcdHealth { is_installed: self.etcd_program().is_some(), members })
+    }
+
+    fn etcd(&self) -> Result<Arc<Etcd>> {
+        lock(&self.leads.etcd).clone().ok_or_else(|| Error::unavailable("etcd_unreachable", "etcd is being rebuilt; try again in a moment"))
+    }
+
+    /// Replaces the key by what `change` makes of it, unless that is `None`. Returns the key as it is then.
+    async fn change_key(&self, cluster: &ClusterId, change: impl Fn(Option<&Key>) -> Option<Key>) -> Result<Option<Versioned>> {
+        let attempt = async || {
+            let etcd = self.etcd()?;
+            let before = etcd.get(cluster).await?;
+            let Some(key) = change(before.as_ref().map(|before| &before.key)) else { return Ok(before) };
+            let revision = etcd.replace(cluster, before.map_or(0, |before| before.revision), &key).await?;
+            revision
+                .map(|revision| Some(Versioned { revision, key }))
+                .ok_or_else(|| Error::unavailable("key_changed", "the primary is changing"))
+        };
+        let mut done = attempt().await;
+        for _ in 1..TRIES {
+            if done.is_err() {
+                done = attempt().await;
+            }
+        }
+        if let Ok(Some(value)) = &done {
+            self.note_key(cluster, value).await?;
+        }
+        done
+    }
+
+    pub(crate) async fn begin_lead(&self, verb: BeginLead, _: &Act) -> Result<Option<Versioned>> {
+        for _ in 0..TRIES {
+            // Its members may have come just now.
+            if self.leads.local(&verb.node).is_none() {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+        let local = self.leads.local(&verb.node).filter(|_| self.registry.get(&verb.node).is_ok_and(|record| !record.fenced));
+        let local = local.ok_or_else(|| Error::unavailable("no_member", "the primary takes no part in failover yet"))?;
+        let first = |before: Option<&Key>| Key::led_by(&verb.node, before.map_or(0, |key| key.epoch) + 1, verb.replication);
+        self.change_key(&local.cluster, |before| before.is_none_or(|key| key.paused).then(|| first(before))).await
+    }
+
+    /// A key that is paused is written again, so that no write that is still under way can succeed.
+    pub(crate) async fn pause_lead(&self, verb: PauseLead, _: &Act) -> Result<Option<Versioned>> {
+        let pause = |before: Option<&Key>| {
+            let key = before.cloned().unwrap_or_else(|| Key::led_by(&verb.node, 0, mainstay_model::leader::Replication::Async));
+            let (epoch, phase) = if verb.is_lost { (key.epoch + 1, Phase::Vacant) } else { (key.epoch, Phase::Open) };
+            (key.paused || key.by == verb.node).then(|| Key { phase, paused: true, ..Key::led_by(&verb.node, epoch, key.replication) })
+        };
+        let value = self.change_key(&verb.cluster, pause).await?;
+        let Some(local) = self.leads.local(&verb.node).filter(|_| value.as_ref().is_some_and(|value| value.key.paused)) else {
+            return Ok(value);
+        };
+        self.apply(&local).await?;
+        // Replicas may be stopped now, so a running primary must not wait for them any more.
+        for _ in 0..100 {
+            if !lock(&local.lead).kept.waits || !self.runs(&verb.node).await? {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Ok(value)
+    }
+
+    pub(crate) async fn promise(&self, verb: Promise, _: &Act) -> Result<bool> {
+        self.promise_here(verb)
+    }
+
+    pub(crate) async fn seal(&self, verb: Seal, _: &Act) -> Result<Option<Sealed>> {
+        self.seal_here(verb).await
+    }
+}

@@ -1,0 +1,109 @@
+//! Keeps failover going: reads etcd, runs this host's member of it, and has a state machine for each node.
+
+use crate::{
+    agent::Agent,
+    backup::pipe::lock,
+    host::network::dial,
+    lead::state::{Local, Setup},
+};
+use futures::{StreamExt, stream::FuturesUnordered};
+use mainstay_coordination::{Etcd, Kept, Lead, Timing};
+use mainstay_gateway::boot_time;
+use mainstay_model::{ClusterId, NodeId, Result, fleet::AGENT_PORT, leader::ETCD_PORT};
+use std::{sync::Arc, time::Duration};
+use tokio::time::sleep;
+
+const READ_EVERY: Duration = Duration::from_millis(150);
+const KEEP_EVERY: Duration = Duration::from_secs(2);
+
+impl Agent {
+    /// Never returns. On one machine there is nothing to do.
+    pub async fn lead(self: Arc<Self>) {
+        self.connect_peers();
+        let member = async {
+            loop {
+                if lock(&self.leads.setup).own.is_some() {
+                    let _changing = self.leads.changing_etcd.lock().await;
+                    let _ = self.keep_etcd().await.inspect_err(|e| tracing::warn!("this host's member of etcd does not run: {e}"));
+                }
+                sleep(KEEP_EVERY).await;
+            }
+        };
+        tokio::join!(self.read_keys(), self.run_leads(), member);
+    }
+
+    /// By the setup as it is now.
+    pub(crate) fn connect_peers(&self) {
+        let Setup { own, coordination } = lock(&self.leads.setup).clone();
+        let to = |host, port| Some(dial(&self.parts.data_dir, (*coordination.hosts.get(host)?, port).into(), Some(host)));
+        let others = coordination.hosts.keys().filter(|host| Some(*host) != own.as_ref());
+        let peer = |host| Some((Clone::clone(host), mainstay_rpc::Agent::dialing(to(host, AGENT_PORT)?, "its agent does not answer")));
+        *lock(&self.leads.peers) = others.filter_map(peer).collect();
+        let members: Vec<_> = coordination.etcd.iter().filter_map(|host| to(host, ETCD_PORT)).map(mainstay_rpc::channel).collect();
+        *lock(&self.leads.etcd) = (!members.is_empty()).then(|| Arc::new(Etcd::new(members)));
+    }
+
+    async fn read_keys(&self) {
+        // All keys are read again for another etcd, and for clusters and nodes that are new here.
+        let (mut revision, mut read_for) = (0, (0, vec![], vec![]));
+        loop {
+            sleep(READ_EVERY).await;
+            let Some(etcd) = lock(&self.leads.etcd).clone() else { continue };
+            let life = lock(&self.leads.setup).coordination.life;
+            let locals: Vec<Arc<Local>> = lock(&self.leads.locals).values().cloned().collect();
+            let now_for = (life, lock(&self.leads.clusters).keys().cloned().collect(), locals.iter().map(|l| l.id.clone()).collect());
+            let Ok((now, changed)) = etcd.since(if now_for == read_for { revision } else { 0 }).await else { continue };
+            let _life = self.leads.changing_etcd.lock().await;
+            if lock(&self.leads.etcd).as_ref().is_none_or(|current| !Arc::ptr_eq(current, &etcd)) {
+                continue;
+            }
+            locals.iter().for_each(|local| lock(&local.lead).heard_etcd(boot_time()));
+            let mut is_noted = true;
+            for (cluster, value) in changed {
+                is_noted &=
+                    self.note_key(&cluster, &value).await.inspect_err(|e| tracing::warn!("{cluster} is not led by its key: {e}")).is_ok();
+            }
+            if is_noted {
+                (revision, read_for) = (now, now_for);
+            }
+        }
+    }
+
+    async fn run_leads(self: &Arc<Self>) {
+        let mut running = FuturesUnordered::new();
+        loop {
+            let all: Vec<_> = lock(&self.leads.clusters).values().map(|shared| shared.members.clone()).collect();
+            for (cluster, node) in all.iter().flat_map(|members| members.nodes.keys().map(|node| (&members.cluster, node))) {
+                if self.leads.local(node).is_none() && self.registry.get(node).is_ok() {
+                    match self.new_local(cluster, node) {
+                        Ok(local) => running.push(self.run_to_its_end(local)),
+                        Err(e) => tracing::error!("{node} takes no part in failover: {e}"),
+                    }
+                }
+            }
+            let _ = tokio::time::timeout(READ_EVERY, async {
+                while running.next().await.is_some() {}
+                std::future::pending::<()>().await
+            })
+            .await;
+        }
+    }
+
+    fn new_local(&self, cluster: &ClusterId, node: &NodeId) -> Result<Arc<Local>> {
+        let kept = self.leads.kept(node)?;
+        let lead = Lead::new(node.clone(), kept.clone(), Timing::default(), boot_time()).into();
+        let local =
+            Arc::new(Local { id: node.clone(), cluster: cluster.clone(), lead, applied: (kept, None).into(), wake: Default::default() });
+        lock(&self.leads.locals).insert(node.clone(), local.clone());
+        Ok(local)
+    }
+
+    /// Its address may be given to another node, so its gates must not stay.
+    async fn run_to_its_end(self: &Arc<Self>, local: Arc<Local>) {
+        self.run_lead(&local).await;
+        while self.parts.endpoint.set_gates(&local.id, &[]).await.and(self.leads.save::<Kept>(local.id.as_str(), None).await).is_err() {
+            sleep(KEEP_EVERY).await;
+        }
+        lock(&self.leads.locals).remove(&local.id);
+    }
+}

@@ -1,0 +1,120 @@
+//! What failover does to an engine, and what it sees of it.
+
+use crate::{
+    agent::{Act, Agent},
+    node::registry::{Record, Wanted, served},
+};
+use mainstay_coordination::{Engine, Look, Work};
+use mainstay_drivers::{engine::Upstream, progress::Progress, runtime::StopMode};
+use mainstay_model::{
+    Error, NodeId, Result,
+    leader::{MemberNode, Members},
+    node::{EngineState, NodeRole, Position},
+};
+use mainstay_rpc::{
+    Out,
+    verbs::{FenceNode, Promote, ResumeNode},
+};
+use std::time::Duration;
+
+/// For work that takes moments if all is well. It must not keep a takeover waiting.
+const BRIEF: Duration = Duration::from_secs(3);
+
+fn upstream((id, node): (&NodeId, &MemberNode)) -> Upstream {
+    Upstream { node: id.clone(), name: node.name.clone(), address: node.address.ip(), port: node.address.port() }
+}
+
+/// Whether its data is whole and meant to be served.
+fn serves(record: &Record) -> bool {
+    record.initialised && !record.fenced && record.wanted == Wanted::Running
+}
+
+impl Agent {
+    pub(crate) async fn look_for_lead(&self, id: &NodeId, members: &Members) -> Result<Look> {
+        let record = self.registry.get(id)?;
+        let seen = self.probe_one(&record.plan).await;
+        let engine = match (seen.state, seen.role) {
+            (EngineState::Stopped | EngineState::Crashed, _) => Engine::Down,
+            (EngineState::Starting, _) => Engine::Starting,
+            (EngineState::Ready, Some(NodeRole::Primary)) => Engine::Primary,
+            (EngineState::Ready, Some(NodeRole::Replica)) if serves(&record) => {
+                Engine::Replica { is_connected: seen.link_up == Some(true) }
+            }
+            _ => Engine::Unknown,
+        };
+        let confirmed = match self.engine(&record.plan.engine)?.synchronous().filter(|_| engine == Engine::Primary) {
+            Some(able) => Some(brief(able.confirmed(&self.node(&record.plan).await?)).await?),
+            None => None,
+        };
+        let has = |node: &MemberNode| match &confirmed {
+            Some(confirmed) => confirmed.get(&node.name).map(|bytes| Some(*bytes)),
+            None => (seen.replicas.contains(&node.name) || seen.replicas.contains(&node.address.to_string())).then_some(None),
+        };
+        let replicas = members.nodes.iter().filter_map(|(id, node)| Some((id.clone(), has(node)?))).collect();
+        Ok(Look { engine, position: seen.position, replicas })
+    }
+
+    /// All that a replica has, once it has noticed that it is cut off and its position stands still.
+    pub(crate) async fn sealed_position(&self, id: &NodeId) -> Result<Position> {
+        let record = self.registry.get(id)?;
+        let mut last = None;
+        brief(async {
+            loop {
+                let seen = self.probe_one(&record.plan).await;
+                let is_cut = serves(&record)
+                    && seen.state == EngineState::Ready
+                    && seen.role == Some(NodeRole::Replica)
+                    && seen.link_up != Some(true);
+                let now = match self.engine(&record.plan.engine)?.synchronous() {
+                    Some(able) if is_cut => able.received(&self.node(&record.plan).await?).await.ok(),
+                    _ => seen.position.filter(|_| is_cut),
+                };
+                if let Some(still) = std::mem::replace(&mut last, now).filter(|before| Some(before) == last.as_ref()) {
+                    return Ok(still);
+                }
+                tokio::time::sleep(Duration::from_millis(40)).await;
+            }
+        })
+        .await
+    }
+
+    pub(crate) async fn kill(&self, id: &NodeId) -> Result<()> {
+        self.parts.runtime.stop(&served(id), StopMode::Kill).await
+    }
+
+    /// With the generation that the node has, so that the control plane's next one is not refused.
+    pub(crate) async fn work(&self, id: &NodeId, work: &Work, members: &Members) -> Result<u64> {
+        let Record { plan, generation, .. } = self.registry.get(id)?;
+        let act = Act { generation, progress: Progress::default(), out: Out::pair().0 };
+        let some = |wanted: &dyn Fn(&NodeId) -> bool| members.nodes.iter().filter(|(id, _)| wanted(id)).map(upstream).collect::<Vec<_>>();
+        match work {
+            // It goes on starting if this is given up: a replica is ready for failover before it finds a primary.
+            Work::Start => drop(brief(self.resume_node(ResumeNode { node: id.clone() }, &act)).await?),
+            Work::Fence => drop(self.fence_node(FenceNode { node: id.clone() }, &act).await?),
+            Work::Promote => {
+                let key = self.leads.shared(&plan.cluster).and_then(|shared| shared.seen);
+                let is_replaced = |node: &NodeId| key.iter().flat_map(|seen| &seen.key.replaced).any(|replaced| replaced.node == *node);
+                let replicas = some(&|other| other != id && !is_replaced(other));
+                self.promote(Promote { plan, replicas }, &act).await?;
+            }
+            Work::Follow(primary) => {
+                let primary = some(&|other| other == primary).pop().ok_or_else(|| Error::not_found("node", primary.as_str()))?;
+                let (_held, node) = (brief(self.locks.hold(id.as_str(), &act.progress)).await?, self.complete(&plan).await?);
+                brief(self.failover(&node)?.follow(&node, &primary)).await?;
+            }
+            Work::WaitFor(nodes) => {
+                let replicas = some(&|other| nodes.contains(other));
+                let Some(able) = self.engine(&plan.engine)?.synchronous() else { return Ok(0) };
+                if replicas.len() != nodes.len() {
+                    return Err(Error::conflict("unknown_node", "a replica that is to confirm writes is no node of the cluster"));
+                }
+                return Ok(able.wait_for_one_of(&self.node(&plan).await?, &replicas).await?.bytes);
+            }
+        }
+        Ok(0)
+    }
+}
+
+async fn brief<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::time::timeout(BRIEF, work).await.unwrap_or_else(|_| Err(Error::timed_out("the node did not answer in time")))
+}

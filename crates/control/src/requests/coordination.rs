@@ -1,0 +1,55 @@
+//! The etcd that failover between hosts needs.
+
+use crate::{
+    App,
+    app::lock,
+    state::{hosts, leaders},
+};
+use mainstay_model::{Error, Result};
+
+pub struct View {
+    pub is_available: bool,
+    /// Whether users should do something about it.
+    pub is_unwell: bool,
+    pub sentence: String,
+    /// Names of hosts, and whether etcd answers there; `None` before it was checked.
+    pub members: Vec<(String, Option<bool>)>,
+}
+
+pub async fn show(app: &App) -> Result<View> {
+    let (stored, all) = (leaders::stored(app).await?, hosts::all(app).await?);
+    let name = |id: &mainstay_model::HostId| {
+        all.iter().find(|host| host.id == *id).map_or("a host that was removed".into(), |host| host.name.clone())
+    };
+    let members: Vec<_> = stored.coordination.etcd.iter().map(|id| (name(id), app.leaders.answers(id))).collect();
+    let silent: Vec<&str> = members.iter().filter(|(_, answers)| *answers == Some(false)).map(|(name, _)| name.as_str()).collect();
+    let is_available = !stored.is_rebuilding && members.iter().any(|(_, answers)| *answers == Some(true));
+    let lacks = |host: &&mainstay_model::fleet::Host| lock(&app.leaders.etcd).get(&host.id).is_some_and(|etcd| !etcd.is_installed);
+    let lacking: Vec<&str> = all.iter().filter(lacks).map(|host| host.name.as_str()).collect();
+    let mend = "if its host is gone for good, remove that host; if only etcd does not start (see agent/etcd.log in the data directory), run \
+                `mainstay coordination rebuild`";
+    let sentence = match (&members[..], &silent[..]) {
+        _ if stored.is_rebuilding => {
+            "etcd is being rebuilt, which needs all hosts to answer; until then there is no failover between hosts".into()
+        }
+        ([], _) if lacking.is_empty() => format!("failover between hosts needs three hosts; there are {}", all.len()),
+        ([], _) => format!("failover between hosts needs etcd on three hosts; run `apt-get install etcd-server` on {}", lacking.join(", ")),
+        (_, []) if is_available => "etcd runs on three hosts".into(),
+        (_, []) => "etcd was not checked yet".into(),
+        _ if is_available => format!("etcd does not answer on {}; if another member fails, failover stops; {mend}", silent.join(", ")),
+        _ => format!("etcd has no majority, so no primary can be replaced or promoted. For each member that is down: {mend}"),
+    };
+    Ok(View { is_available, is_unwell: stored.is_rebuilding || !silent.is_empty(), sentence, members })
+}
+
+/// It is done in the background. Databases go on meanwhile.
+pub async fn rebuild(app: &App) -> Result<()> {
+    if leaders::stored(app).await?.coordination.etcd.is_empty() {
+        return Err(Error::conflict("no_etcd", show(app).await?.sentence));
+    }
+    for known in app.agent.others() {
+        let hint = "etcd can only be rebuilt with all hosts; remove those that are gone for good";
+        app.agent.agent(Some(&known.host.id)).map_err(|e| Error::conflict("host_unreachable", e.message).with_hint(hint))?;
+    }
+    leaders::change(app, |stored| stored.is_rebuilding = true).await
+}

@@ -1,0 +1,187 @@
+//! Who decides a cluster's roles: the agents by its key in etcd, or the control plane while the key is paused.
+//!
+//! The agents decide whenever they can. An operation pauses the key before it keeps clients from a node, so none of its steps has
+//! to reckon with a takeover. [`crate::tasks::leaders`] gives the decision back when it has ended.
+
+use crate::{
+    App,
+    plan::leader::{self, Facts, Outlook},
+    state::{engines, topology::Topology},
+};
+use mainstay_model::{
+    AuditId, ClusterId, Error, NodeId, Result,
+    audit::{AuditEntry, AuditResult},
+    cluster::{Cluster, Failover},
+    leader::{Coordination, Key, Replication},
+    node::{Node, NodeStatus},
+};
+use mainstay_operations::{Lock, Tx};
+use mainstay_rpc::verbs::{NoteKey, PauseLead};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, time::Duration};
+
+const STATE: &str = "coordination";
+/// Longer than a lease that was granted just before.
+const LEASE_ENDS: Duration = Duration::from_secs(6);
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Stored {
+    /// Without its hosts, which have rows of their own. Only those of the members are kept.
+    pub coordination: Coordination,
+    /// etcd is to begin anew.
+    pub is_rebuilding: bool,
+    /// The primaries when this life began.
+    pub primaries: Vec<NodeId>,
+    /// Clusters whose key may not be paused.
+    pub led: BTreeSet<ClusterId>,
+    /// Clusters that had a takeover, each with the operation that was working on it and does not know of that.
+    pub overtaken: Vec<(ClusterId, String)>,
+    /// Clusters whose new primary was not backed up yet.
+    pub to_back_up: BTreeSet<ClusterId>,
+}
+
+fn parsed(text: Option<String>) -> Result<Stored> {
+    text.map_or(Ok(Stored::default()), |text| serde_json::from_str(&text).map_err(Error::internal))
+}
+
+pub async fn stored(app: &App) -> Result<Stored> {
+    parsed(store::kv::get(&mut *app.store.read().await?, STATE).await?)
+}
+
+pub(crate) async fn change_in(tx: &mut Tx, change: impl FnOnce(&mut Stored)) -> Result<()> {
+    let mut stored = parsed(store::kv::get(tx, STATE).await?)?;
+    change(&mut stored);
+    store::kv::put(tx, STATE, &serde_json::to_string(&stored).map_err(Error::internal)?).await
+}
+
+pub(crate) async fn change(app: &App, change: impl FnOnce(&mut Stored)) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    change_in(&mut tx, change).await?;
+    store::commit(tx).await
+}
+
+pub(crate) async fn replication(app: &App, cluster: &Cluster) -> Result<Replication> {
+    let can_wait = |e: &mainstay_model::engine::EngineEntry| e.name == cluster.engine && e.capabilities.iter().any(|c| c == "synchronous");
+    Ok(leader::replication(cluster, app.description().await?.engines.iter().any(can_wait)))
+}
+
+/// An error unless the engine can do that.
+pub async fn allow(app: &App, engine: &str, wanted: Replication) -> Result<()> {
+    let engine = engines::get(app, engine).await?;
+    if wanted == Replication::Async || engine.capabilities.iter().any(|c| c == "synchronous") {
+        return Ok(());
+    }
+    Err(Error::invalid("replication", format!("{} has only async replication in Mainstay", engine.title)))
+}
+
+/// `None` on one machine.
+pub(crate) async fn outlook(app: &App, cluster: &Cluster, nodes: Vec<&Node>) -> Result<Option<Outlook>> {
+    if app.agent.is_alone() || cluster.deleted_at.is_some() {
+        return Ok(None);
+    }
+    let (members, key) = (stored(app).await?.coordination.etcd, app.leaders.key(&cluster.id));
+    let nodes: Vec<_> = nodes.into_iter().map(|node| (node, !app.agent.is_silent(node.host.as_ref()))).collect();
+    Ok(Some(leader::outlook(&Facts {
+        cluster,
+        nodes: &nodes,
+        replication: replication(app, cluster).await?,
+        key: key.as_ref().map(|value| &value.key),
+        etcd_answers: (!members.is_empty()).then(|| members.iter().any(|member| app.leaders.answers(member) == Some(true))),
+    })))
+}
+
+/// From now on only the control plane changes roles. An error if the primary is not the one that the caller has read. With
+/// `may_be_lost`, a primary whose host does not answer is shut out, and this returns when its lease has ended.
+pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> Result<()> {
+    let id = &topology.cluster.id;
+    let _turn = app.leaders.turn(id).await;
+    let stored = stored(app).await?;
+    let holder = if stored.overtaken.is_empty() { None } else { app.runner.blocker(id.as_str(), Lock::Joining).await? };
+    if holder.is_some_and(|holder| stored.overtaken.contains(&(id.clone(), holder.id.to_string()))) {
+        change(app, |stored| stored.overtaken.retain(|(cluster, _)| cluster != id)).await?;
+        return Err(overtaken(&topology.cluster));
+    }
+    if !stored.led.contains(id) {
+        return Ok(());
+    }
+    if !stored.coordination.etcd.is_empty() && stored.coordination.etcd.iter().all(|member| app.leaders.answers(member) == Some(false)) {
+        return Err(Error::unavailable(
+            "etcd_unreachable",
+            "etcd does not answer, so no node can be stopped or promoted; see `mainstay coordination show`",
+        ));
+    }
+    let verb = PauseLead { cluster: id.clone(), node: topology.primary()?.id.clone(), is_lost: false };
+    let (value, wait) = match app.agent.look(&verb).await {
+        Err(e) if may_be_lost && e.code == "agent_unreachable" => {
+            (app.agent.on(None).look(&PauseLead { is_lost: true, ..verb }).await?, LEASE_ENDS)
+        }
+        answer => (answer?, Duration::ZERO),
+    };
+    let value = value.ok_or_else(|| Error::internal("a key that was paused is absent"))?;
+    app.leaders.note(id, value.clone());
+    if !value.key.paused {
+        record(app, id, &value.key).await?;
+        change(app, |stored| stored.overtaken.retain(|(cluster, _)| cluster != id)).await?;
+        return Err(overtaken(&topology.cluster));
+    }
+    for host in app.agent.answering() {
+        // One that does not hear it reads it in etcd.
+        let _ = app.agent.on(host.as_ref()).look(&NoteKey { cluster: id.clone(), value: value.clone() }).await;
+    }
+    tokio::time::sleep(wait).await;
+    change(app, |stored| _ = stored.led.remove(id)).await
+}
+
+fn overtaken(cluster: &Cluster) -> Error {
+    Error::conflict("failed_over", format!("another node has just become the primary of {}; check the cluster and try again", cluster.name))
+}
+
+/// Records the takeovers that a key which is not paused tells of. The caller has the cluster's turn.
+pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
+    if store::clusters::get(&mut *app.store.read().await?, id).await?.primary.as_ref() == Some(&key.by) {
+        return Ok(());
+    }
+    let holder = app.runner.blocker(id.as_str(), Lock::Joining).await?;
+    let mut tx = app.store.begin_write().await?;
+    let mut cluster = store::clusters::get(&mut tx, id).await?;
+    let new = store::nodes::get(&mut tx, &key.by).await?;
+    for replaced in key.replaced.iter().filter(|replaced| replaced.node != key.by) {
+        let old = store::nodes::get(&mut tx, &replaced.node).await?;
+        if old.is_fenced() {
+            continue;
+        }
+        let outcome = leader::outcome(cluster.name.as_str(), (&old.name, replaced), &new.name);
+        let detail = serde_json::json!({ "sentence": outcome, "from": old.id, "to": new.id, "lost_bytes": replaced.lost_bytes });
+        store::audit::append(&mut tx, &entry(app, &cluster, detail)).await?;
+        cluster.failover = Some(Failover { at: app.now(), from: old.id.clone(), outcome: Some(outcome) });
+        store::nodes::update(&mut tx, &Node { phase: Some(NodeStatus::Fenced), ..old }).await?;
+    }
+    // Mainstay's own database may be from before a promotion.
+    store::nodes::update(&mut tx, &Node { phase: None, ..new }).await?;
+    cluster.primary = Some(key.by.clone());
+    store::clusters::update(&mut tx, &cluster).await?;
+    let note = |stored: &mut Stored| {
+        stored.overtaken.retain(|(cluster, _)| cluster != id);
+        stored.overtaken.extend(holder.map(|holder| (id.clone(), holder.id.to_string())));
+        stored.to_back_up.insert(id.clone());
+    };
+    change_in(&mut tx, note).await?;
+    store::commit(tx).await
+}
+
+fn entry(app: &App, cluster: &Cluster, detail: serde_json::Value) -> AuditEntry {
+    AuditEntry {
+        id: AuditId::new(),
+        at: app.now(),
+        actor: "mainstay".into(),
+        action: "failover".into(),
+        project: Some(cluster.project.clone()),
+        object_kind: "cluster".into(),
+        object_id: Some(cluster.id.to_string()),
+        object_name: Some(cluster.name.to_string()),
+        result: AuditResult::Done,
+        from: None,
+        detail,
+    }
+}

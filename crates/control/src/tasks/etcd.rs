@@ -1,0 +1,89 @@
+//! Keeps etcd on three hosts, and tells all hosts where it is.
+//!
+//! A member is never replaced by itself: etcd begins anew, empty, as all that it holds can be made again. That needs every host, as
+//! one that is not asked could go on by an old key. First they all stop using it, so that no takeover can begin; then what they have
+//! seen is recorded; only then does the new life begin.
+
+use crate::{
+    App,
+    app::lock,
+    plan::leader::etcd_members,
+    state::{
+        hosts,
+        leaders::{self, Stored},
+    },
+};
+use futures::future::{join_all, try_join_all};
+use mainstay_model::{Result, fleet::Host, leader::Coordination};
+use mainstay_rpc::verbs::{CheckEtcd, Leaders, SetCoordination};
+use mainstay_store as store;
+
+pub async fn all(app: &App) -> Result<()> {
+    let mut stored = leaders::stored(app).await?;
+    if app.agent.is_alone() && stored.coordination.etcd.is_empty() {
+        return Ok(());
+    }
+    let all = hosts::all(app).await?;
+    join_all(all.iter().map(|host| check(app, host))).await;
+    let able: Vec<&Host> = all.iter().filter(|host| lock(&app.leaders.etcd).get(&host.id).is_some_and(|etcd| etcd.is_installed)).collect();
+    let now = &stored.coordination;
+    let is_whole = now.etcd.iter().all(|id| all.iter().any(|host| host.id == *id && host.address.as_ref() == now.hosts.get(id)));
+    let is_due = stored.is_rebuilding || !is_whole || now.etcd.is_empty() && !etcd_members(&able, &[]).is_empty();
+    if is_due && all.iter().all(|host| lock(&app.leaders.etcd).contains_key(&host.id)) {
+        rebuild(app, &all, &able, &stored).await?;
+        stored = leaders::stored(app).await?;
+    }
+    if stored.is_rebuilding {
+        return Ok(());
+    }
+    let answering = all.iter().filter(|host| !app.agent.is_silent(host.key().as_ref()));
+    join_all(answering.map(|host| tell(app, host, &all, &stored))).await.into_iter().collect()
+}
+
+async fn check(app: &App, host: &Host) {
+    let health = app.agent.on(host.key().as_ref()).look(&CheckEtcd {}).await;
+    let mut all = lock(&app.leaders.etcd);
+    all.retain(|id, _| *id != host.id && (host.member.is_some() || app.agent.known(id).is_some()));
+    all.extend(health.ok().map(|health| (host.id.clone(), health)));
+}
+
+async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<()> {
+    let hosts = all.iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
+    let coordination = Coordination { hosts, ..stored.coordination.clone() };
+    if lock(&app.leaders.told).get(&host.id).is_some_and(|told| told.coordination.as_ref() == Some(&coordination)) {
+        return Ok(());
+    }
+    let verb = SetCoordination { own: host.id.clone(), coordination, primaries: stored.primaries.clone() };
+    app.agent.on(host.key().as_ref()).look(&verb).await?;
+    lock(&app.leaders.told).entry(host.id.clone()).or_default().coordination = Some(verb.coordination);
+    Ok(())
+}
+
+async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Result<()> {
+    leaders::change(app, |stored| stored.is_rebuilding = true).await?;
+    let stopped = Stored { coordination: Coordination { etcd: vec![], ..before.coordination.clone() }, ..before.clone() };
+    for told in join_all(all.iter().map(|host| tell(app, host, all, &stopped))).await {
+        // Then Mainstay's own database is older than etcd's life, and the keys are the later word.
+        told.or_else(|e| if e.code == "stale_generation" { Ok(()) } else { Err(e) })?;
+    }
+    let seen = try_join_all(all.iter().map(|host| async { app.agent.on(host.key().as_ref()).look(&Leaders {}).await })).await?;
+    seen.into_iter().flatten().for_each(|(cluster, value)| app.leaders.note(&cluster, value));
+    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    for cluster in &clusters {
+        let _turn = app.leaders.turn(&cluster.id).await;
+        if let Some(value) = app.leaders.key(&cluster.id).filter(|value| !value.key.paused) {
+            leaders::record(app, &cluster.id, &value.key).await?;
+        }
+    }
+    let etcd = etcd_members(able, &before.coordination.etcd);
+    let hosts = all.iter().filter(|host| etcd.contains(&host.id)).filter_map(|host| Some((host.id.clone(), host.address?))).collect();
+    let coordination = Coordination { life: app.now().micros().max(before.coordination.life + 1), etcd, hosts };
+    let mut tx = app.store.begin_write().await?;
+    let primaries = store::clusters::all_alive(&mut tx).await?.into_iter().filter_map(|cluster| cluster.primary).collect();
+    let begin =
+        |stored: &mut Stored| *stored = Stored { coordination, primaries, is_rebuilding: false, led: Default::default(), ..stored.clone() };
+    leaders::change_in(&mut tx, begin).await?;
+    store::commit(tx).await?;
+    app.leaders.forget_keys();
+    Ok(())
+}

@@ -1,0 +1,283 @@
+//! What one node does about its cluster's key. No I/O: it is told what happened and what time it is, in milliseconds of a clock
+//! that never jumps, and says what to do.
+//!
+//! After every call its runner first saves [`Lead::kept`], then applies [`Lead::own_gate`] and [`Kept::cut_off_from`], and only
+//! then performs the actions or passes an answer on.
+
+mod heirs;
+mod primary;
+mod takeover;
+
+use mainstay_model::{
+    NodeId,
+    leader::{Key, Members, Phase, Sealed, Versioned},
+    node::Position,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Clone, Copy)]
+pub struct Timing {
+    /// Clients reach the primary for so long after it *sent* a renewal that was confirmed.
+    pub lease: u64,
+    /// A key that has not changed for so long since it was *seen* may be claimed. Longer than the lease by more than clocks differ.
+    pub stale: u64,
+    pub renew: u64,
+    /// Without a confirmed renewal for so long, the heirs are asked to promise instead.
+    pub failsafe: u64,
+    /// A crashed primary has so long to start again where it is.
+    pub restart: u64,
+}
+
+impl Default for Timing {
+    fn default() -> Self {
+        Timing { lease: 4500, stale: 5100, renew: 1000, failsafe: 1500, restart: 5000 }
+    }
+}
+
+/// Between two rounds of questions to other nodes, and before failed work is tried again.
+const AGAIN: u64 = 500;
+/// etcd is taken to answer for so long after it did.
+const FRESH: u64 = 1500;
+
+/// What must survive a restart of the agent.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Kept {
+    /// The epoch in which this node took the role. Set until the node is fenced, or the control plane decides again.
+    pub led: Option<u64>,
+    pub gave_up: bool,
+    /// Everybody who may be an heir of this primary, by a write of unknown outcome too.
+    pub heirs: BTreeSet<NodeId>,
+    /// The highest epoch that this node was sealed for, and the primaries that it is cut off from: one whose clock is broken may still run.
+    pub sealed: u64,
+    pub cut_off_from: BTreeSet<NodeId>,
+    /// Whether the engine may have been told to wait for replicas.
+    pub waits: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Engine {
+    #[default]
+    Unknown,
+    Down,
+    Starting,
+    Primary,
+    Replica {
+        is_connected: bool,
+    },
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Look {
+    pub engine: Engine,
+    pub position: Option<Position>,
+    /// Connected to a primary, with how much each has on its disk where that is known.
+    pub replicas: BTreeMap<NodeId, Option<u64>>,
+}
+
+/// Whether clients may reach the node itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Own {
+    Open,
+    Until(u64),
+    /// As before the agent started.
+    Unchanged,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Action {
+    /// Answered by [`Lead::wrote`]. One at a time.
+    Write {
+        revision: i64,
+        key: Key,
+    },
+    /// A yes is passed to [`Lead::promised`].
+    Promise {
+        to: NodeId,
+        epoch: u64,
+        round: u64,
+    },
+    /// An answer is passed to [`Lead::answered`].
+    Seal {
+        to: NodeId,
+        epoch: u64,
+        primary: NodeId,
+    },
+    Kill,
+    /// Answered by [`Lead::worked`]. One at a time.
+    Work(Work),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Work {
+    /// Unless it was stopped on purpose.
+    Start,
+    Promote,
+    Follow(NodeId),
+    /// For good.
+    Fence,
+    /// Writes are acknowledged when one of these has them, or with none at once. Tells the position from which that holds.
+    WaitFor(BTreeSet<NodeId>),
+}
+
+pub struct Lead {
+    me: NodeId,
+    timing: Timing,
+    pub kept: Kept,
+    started: u64,
+    seen: Option<Versioned>,
+    seen_at: u64,
+    etcd_at: Option<u64>,
+    look: Look,
+    /// The write under way, and when it was sent.
+    writing: Option<(Key, u64)>,
+    working: Option<Work>,
+    /// No work before then.
+    rest_until: u64,
+    /// No question to others, and no kill, before then.
+    quiet_until: u64,
+    primary: primary::State,
+    takeover: takeover::State,
+}
+
+impl Lead {
+    pub fn new(me: NodeId, kept: Kept, timing: Timing, now: u64) -> Lead {
+        Lead {
+            me,
+            timing,
+            kept,
+            started: now,
+            seen: None,
+            seen_at: now,
+            etcd_at: None,
+            look: Look::default(),
+            writing: None,
+            working: None,
+            rest_until: 0,
+            quiet_until: 0,
+            primary: primary::State::default(),
+            // It may have promised just before it was restarted.
+            takeover: takeover::State::promised_until(now + timing.stale),
+        }
+    }
+
+    fn key(&self) -> Option<&Key> {
+        self.seen.as_ref().map(|seen| &seen.key)
+    }
+
+    /// In any order, and from anywhere.
+    pub fn saw(&mut self, value: &Versioned, now: u64) {
+        if self.seen.as_ref().is_some_and(|seen| seen.revision >= value.revision) {
+            return;
+        }
+        (self.seen, self.seen_at) = (Some(value.clone()), now);
+        let key = &value.key;
+        self.takeover.claimed = false;
+        if key.epoch >= self.kept.sealed && (key.paused || key.is_led()) {
+            self.kept.cut_off_from.retain(|old| *old != key.by && key.replaced.iter().any(|replaced| replaced.node == *old));
+        }
+        if key.by != self.me || self.kept.led.is_some_and(|led| led > key.epoch) {
+            return;
+        }
+        if key.is_led() && self.kept.led != Some(key.epoch) {
+            (self.kept.led, self.kept.gave_up, self.primary) = (Some(key.epoch), false, primary::State::default());
+        }
+        if key.is_led() {
+            // No write that was sent on an earlier revision can succeed any more.
+            self.kept.heirs = key.heirs.clone();
+        } else if key.paused && key.phase == Phase::Open {
+            self.release();
+        }
+    }
+
+    /// The node is not started again with the data that it has.
+    pub fn fenced(&mut self) {
+        if !self.key().is_some_and(|key| key.is_led() && key.by == self.me) {
+            self.release();
+        }
+    }
+
+    fn release(&mut self) {
+        self.kept = Kept { waits: self.kept.waits, sealed: self.kept.sealed, ..Kept::default() };
+        self.primary = primary::State::default();
+    }
+
+    /// etcd has answered a read.
+    pub fn heard_etcd(&mut self, now: u64) {
+        self.etcd_at = Some(now);
+    }
+
+    pub fn looked(&mut self, look: Look, now: u64) {
+        self.primary.note(&self.look, &look, &self.kept.heirs, now);
+        self.look = look;
+    }
+
+    /// With the new revision, if the write is known to have succeeded.
+    pub fn wrote(&mut self, revision: Option<i64>, now: u64) {
+        let (Some((key, sent)), Some(revision)) = (self.writing.take(), revision) else { return };
+        let value = Versioned { revision, key };
+        self.saw(&value, now);
+        if value.key.is_led() && self.kept.led == Some(value.key.epoch) {
+            self.primary.confirm(sent);
+        }
+    }
+
+    /// With what [`Work::WaitFor`] tells, or 0; `None` if it failed.
+    pub fn worked(&mut self, outcome: Option<u64>, now: u64) {
+        self.rest_until = if outcome.is_some() { now } else { now + AGAIN };
+        match (self.working.take(), outcome) {
+            (Some(Work::Promote), Some(_)) => self.primary.is_promoted = self.primary.is_promoting,
+            (Some(Work::Fence), Some(_)) => self.release(),
+            (Some(Work::WaitFor(nodes)), Some(position)) => {
+                self.kept.waits = !nodes.is_empty();
+                self.primary.waits_for = Some((nodes, position)).filter(|_| self.primary.is_telling);
+            }
+            (Some(Work::Start | Work::Follow(_)), _) => self.rest_until = now + 2 * AGAIN,
+            _ => {}
+        }
+    }
+
+    pub fn step(&mut self, members: &Members, now: u64) -> Vec<Action> {
+        let mut actions = vec![];
+        match self.kept.led {
+            Some(epoch) => self.as_primary(epoch, members, now, &mut actions),
+            None => self.as_other(now, &mut actions),
+        }
+        self.take_over(members, now, &mut actions);
+        actions
+    }
+
+    fn as_other(&mut self, now: u64, actions: &mut Vec<Action>) {
+        let key = self.key().filter(|key| !key.paused);
+        let work = match (self.look.engine, key) {
+            // Left from the time when it led.
+            (Engine::Primary, _) if self.kept.waits => Work::WaitFor(BTreeSet::new()),
+            (Engine::Replica { .. }, _) if self.kept.waits => return self.kept.waits = false,
+            (Engine::Down, Some(_)) => Work::Start,
+            (Engine::Replica { is_connected: false }, Some(key)) if key.phase == Phase::Open => Work::Follow(key.node.clone()),
+            _ => return,
+        };
+        self.work(work, now, actions);
+    }
+
+    /// Whether it was begun.
+    fn work(&mut self, work: Work, now: u64, actions: &mut Vec<Action>) -> bool {
+        let is_free = self.working.is_none() && now >= self.rest_until;
+        if is_free {
+            actions.push(Action::Work(self.working.insert(work).clone()));
+        }
+        is_free
+    }
+
+    fn write(&mut self, key: Key, now: u64, actions: &mut Vec<Action>) {
+        if let (None, Some(seen)) = (&self.writing, &self.seen) {
+            actions.push(Action::Write { revision: seen.revision, key: key.clone() });
+            self.writing = Some((key, now));
+        }
+    }
+
+    /// What a node that was sealed answers without looking at its engine.
+    pub fn as_sealed_primary(&self) -> Option<Sealed> {
+        self.kept.led.map(|_| Sealed::Primary)
+    }
+}

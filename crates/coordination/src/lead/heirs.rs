@@ -1,0 +1,97 @@
+//! Who may take over.
+//!
+//! While the key says `confirmed`, the engine waits for at least one replica, and only for heirs. So a replica that joins, and
+//! the end of waiting, come into the key first and to the engine second. One that leaves, and the beginning of waiting, come to
+//! the engine first, and into the key only when a replica that stays has everything from before.
+
+use super::{Action, Engine, Lead, Look, Work};
+use mainstay_model::{
+    NodeId,
+    leader::{Key, Members, Replication},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An heir stays one for so long after it was last in step.
+const LOST: u64 = 10_000;
+/// In `sync` mode the primary goes on alone after so long without any replica in step.
+const ALONE: u64 = 3_000;
+
+#[derive(Default)]
+pub(super) struct InStep {
+    now: BTreeSet<NodeId>,
+    last: BTreeMap<NodeId, u64>,
+}
+
+impl InStep {
+    /// A replica is in step if it has what the primary had at the look before. For an heir it is enough to be getting on.
+    pub fn note(&mut self, before: &Look, look: &Look, heirs: &BTreeSet<NodeId>, now: u64) {
+        let wanted = before.position.as_ref().map(|position| position.bytes);
+        let is_in_step = |node: &NodeId, has: Option<u64>| {
+            let gets_on = heirs.contains(node) && before.replicas.get(node).is_none_or(|had| has > *had);
+            has.is_none() || gets_on || wanted.is_some_and(|wanted| has >= Some(wanted))
+        };
+        self.now = look.replicas.iter().filter(|(node, has)| is_in_step(node, **has)).map(|(node, _)| node.clone()).collect();
+        // Nobody falls behind a primary that does not serve.
+        let counted = if look.engine == Engine::Primary { &self.now } else { heirs };
+        self.last.extend(counted.iter().map(|node| (node.clone(), now)));
+    }
+
+    fn within(&mut self, node: &NodeId, time: u64, now: u64) -> bool {
+        now < *self.last.entry(node.clone()).or_insert(now) + time
+    }
+}
+
+impl Lead {
+    fn wanted_heirs(&mut self, key: &Key, members: &Members, now: u64) -> BTreeSet<NodeId> {
+        let host = |node: &NodeId| members.nodes.get(node).map(|member| &member.host);
+        let is_elsewhere = |node: &NodeId| host(node).is_some() && host(node) != host(&self.me);
+        let in_step = &mut self.primary.in_step;
+        let mut wanted: BTreeSet<NodeId> = in_step.now.iter().filter(|node| is_elsewhere(node)).cloned().collect();
+        let is_alone = wanted.is_empty() && !key.heirs.iter().any(|heir| in_step.within(heir, ALONE, now));
+        match key.replication {
+            Replication::Sync if is_alone => return wanted,
+            Replication::Strict if wanted.is_empty() => return key.heirs.clone(),
+            _ => {}
+        }
+        wanted.extend(key.heirs.iter().filter(|heir| is_elsewhere(heir) && in_step.within(heir, LOST, now)).cloned());
+        wanted
+    }
+
+    /// The next step towards the heirs that are wanted: a change of `key`, or work for the engine.
+    pub(super) fn change_heirs(&mut self, key: &mut Key, members: &Members, now: u64, actions: &mut Vec<Action>) {
+        let heirs = self.wanted_heirs(key, members, now);
+        // With its first heir the gate begins to close, so the lease has to be there.
+        let is_leased = self.lease_end().is_some_and(|end| now + self.timing.renew < end);
+        if !is_leased && !heirs.is_subset(&key.heirs) {
+            return;
+        }
+        let waited_for = match key.replication {
+            Replication::Async => BTreeSet::new(),
+            // With nobody to wait for yet, it waits for whoever comes.
+            Replication::Strict if heirs.is_empty() => members.nodes.keys().filter(|node| **node != self.me).cloned().collect(),
+            _ => heirs.clone(),
+        };
+        let told = self.primary.waits_for.clone().filter(|(told, _)| *told == waited_for);
+        if heirs.is_empty() && !key.heirs.is_empty() || key.replication == Replication::Async && key.heirs != heirs {
+            (key.heirs, key.confirmed) = (heirs, false);
+        } else if key.confirmed && !heirs.is_subset(&key.heirs) {
+            key.heirs.extend(heirs);
+        } else if let Some((_, from)) = told {
+            if key.replication != Replication::Async
+                && heirs.iter().any(|heir| self.look.replicas.get(heir).is_some_and(|has| *has >= Some(from)))
+            {
+                (key.heirs, key.confirmed) = (heirs, true);
+            }
+        } else if self.is_settled() && (self.kept.waits || !waited_for.is_empty()) {
+            self.kept.waits = true;
+            if self.work(Work::WaitFor(waited_for), now, actions) {
+                (self.primary.waits_for, self.primary.is_telling) = (None, true);
+            }
+        }
+    }
+
+    /// Whether the key is as it was seen: a write of unknown outcome could still make it promise more than the engine will keep.
+    fn is_settled(&self) -> bool {
+        self.writing.is_none() && self.primary.is_confirmed()
+    }
+}

@@ -1,0 +1,150 @@
+//! The node that has the role: it renews the key, and clients reach it only while nobody can have taken over.
+
+use super::{AGAIN, Action, Engine, Lead, Look, Own, Work, heirs::InStep};
+use mainstay_model::{
+    NodeId,
+    leader::{Key, Members, Phase},
+};
+use std::collections::BTreeSet;
+
+/// Of one epoch.
+#[derive(Default)]
+pub(super) struct State {
+    /// When the last renewal that was confirmed was sent.
+    confirmed: Option<u64>,
+    /// When the last round was begun in which all heirs promised.
+    promised: Option<u64>,
+    /// Its beginning, and who has yet to promise.
+    round: Option<(u64, BTreeSet<NodeId>)>,
+    renewed_at: Option<u64>,
+    ill_since: Option<u64>,
+    /// Work that ends after another epoch has begun does not count for that one.
+    pub is_promoting: bool,
+    pub is_promoted: bool,
+    pub is_telling: bool,
+    /// Whom the engine waits for, and from which position on. `None` if that is unknown.
+    pub waits_for: Option<(BTreeSet<NodeId>, u64)>,
+    pub in_step: InStep,
+}
+
+impl State {
+    pub fn confirm(&mut self, sent: u64) {
+        self.confirmed = self.confirmed.max(Some(sent));
+    }
+
+    /// Whether the last write is known to have succeeded.
+    pub fn is_confirmed(&self) -> bool {
+        self.confirmed.is_some() && self.confirmed >= self.renewed_at
+    }
+
+    pub fn note(&mut self, before: &Look, look: &Look, heirs: &BTreeSet<NodeId>, now: u64) {
+        self.ill_since = matches!(look.engine, Engine::Down | Engine::Starting).then(|| self.ill_since.unwrap_or(now));
+        self.in_step.note(before, look, heirs, now);
+    }
+}
+
+impl Lead {
+    pub(super) fn lease_end(&self) -> Option<u64> {
+        self.primary.confirmed.max(self.primary.promised).map(|since| since + self.timing.lease)
+    }
+
+    fn has_lost(&self, epoch: u64) -> bool {
+        self.kept.gave_up || self.kept.sealed > epoch || self.key().is_some_and(|key| key.epoch > epoch)
+    }
+
+    /// Without heirs nobody can take over, so the primary needs no lease.
+    pub fn own_gate(&self) -> Own {
+        match self.kept.led {
+            Some(epoch) if self.has_lost(epoch) => Own::Until(0),
+            Some(_) if !self.kept.heirs.is_empty() => self.lease_end().map_or(Own::Unchanged, Own::Until),
+            _ => Own::Open,
+        }
+    }
+
+    /// Whether the engine may be started.
+    pub fn may_run(&self, now: u64) -> bool {
+        match self.own_gate() {
+            Own::Open => true,
+            Own::Until(end) => now < end,
+            Own::Unchanged => false,
+        }
+    }
+
+    pub fn promised(&mut self, by: &NodeId, round: u64) {
+        let Some((began, missing)) = self.primary.round.as_mut().filter(|(began, _)| *began == round) else { return };
+        missing.remove(by);
+        if missing.is_empty() {
+            self.primary.promised = Some(*began);
+        }
+    }
+
+    pub(super) fn as_primary(&mut self, epoch: u64, members: &Members, now: u64, actions: &mut Vec<Action>) {
+        let may_be_leased = self.own_gate() == Own::Unchanged && now < self.started + self.timing.lease;
+        if !self.may_run(now) && !may_be_leased && self.look.engine != Engine::Down && now >= self.quiet_until {
+            // The gate has closed already. This is for who connects to the node's own address.
+            self.quiet_until = now + AGAIN;
+            actions.push(Action::Kill);
+        }
+        let key = self.key().cloned();
+        if key.as_ref().is_some_and(|key| key.by != self.me && key.epoch > epoch) {
+            self.work(Work::Fence, now, actions);
+            return;
+        }
+        if !self.has_lost(epoch) {
+            self.ask_heirs(epoch, now, actions);
+            if self.look.engine == Engine::Down && self.may_run(now) {
+                self.work(Work::Start, now, actions);
+            }
+        }
+        match key.filter(|key| key.is_led() && key.epoch == epoch) {
+            Some(key) if self.kept.gave_up => self.write(Key { phase: Phase::Vacant, ..key }, now, actions),
+            Some(key) if !self.has_lost(epoch) => self.renew(key, members, now, actions),
+            _ => {}
+        }
+    }
+
+    /// All of them, not a majority: etcd's majority may be with the one that is missing.
+    fn ask_heirs(&mut self, epoch: u64, now: u64, actions: &mut Vec<Action>) {
+        let is_late = now >= self.primary.confirmed.map_or(self.started + AGAIN, |sent| sent + self.timing.failsafe);
+        let is_due = self.primary.round.as_ref().is_none_or(|(began, _)| now >= began + AGAIN);
+        if is_late && is_due && !self.kept.heirs.is_empty() {
+            self.primary.round = Some((now, self.kept.heirs.clone()));
+            actions.extend(self.kept.heirs.iter().map(|heir| Action::Promise { to: heir.clone(), epoch, round: now }));
+        }
+    }
+
+    fn renew(&mut self, key: Key, members: &Members, now: u64, actions: &mut Vec<Action>) {
+        let mut next = key.clone();
+        if key.phase == Phase::Held {
+            if self.primary.is_promoted {
+                next.phase = Phase::Open;
+            } else if matches!(self.look.engine, Engine::Primary | Engine::Replica { .. }) {
+                self.primary.is_promoting |= self.work(Work::Promote, now, actions);
+            }
+        } else if key.can_be_taken() && self.primary.ill_since.is_some_and(|since| now >= since + self.timing.restart) {
+            self.kept.gave_up = true;
+            return;
+        } else if self.look.engine == Engine::Primary {
+            self.change_heirs(&mut next, members, now, actions);
+        }
+        // One that has not been confirmed is sent again soon.
+        let is_confirmed = self.primary.is_confirmed();
+        let pause = if is_confirmed && next == key {
+            self.timing.renew
+        } else if is_confirmed {
+            0
+        } else {
+            AGAIN / 5
+        };
+        if self.writing.is_none() && self.primary.renewed_at.is_none_or(|at| now >= at + pause) {
+            next.position = self.look.position.clone().filter(|_| self.look.engine == Engine::Primary).or(key.position);
+            if !next.heirs.is_subset(&self.kept.heirs) {
+                // Those who were asked are not all any more.
+                self.primary.round = None;
+                self.kept.heirs.extend(next.heirs.iter().cloned());
+            }
+            self.primary.renewed_at = Some(now);
+            self.write(next, now, actions);
+        }
+    }
+}

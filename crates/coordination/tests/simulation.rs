@@ -1,0 +1,352 @@
+//! Three nodes with the very state machine that agents run, one key, clocks that differ, and a network that loses and delays
+//! messages. Agents are stopped and restarted, engines crash, links break one way or both. Then everything heals.
+//!
+//! Checked: never two nodes that clients reach and that take writes; in `sync` and `strict` mode each new primary has every
+//! acknowledged write; healed, there is a primary again. A failure names its seed.
+
+use mainstay_coordination::{Action, Engine, Kept, Lead, Look, Own, Timing, Work};
+use mainstay_model::{
+    ClusterId, HostId, NodeId,
+    leader::{Key, MemberNode, Members, Replication, Sealed, Versioned},
+    node::Position,
+};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+use std::collections::BTreeSet;
+
+const TICK: u64 = 100;
+const ETCD: usize = 3;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Flaw {
+    None,
+    /// The gateway lets clients through whatever it is told.
+    NoGate,
+    HeirsWaitTooShort,
+    /// The engine acknowledges alone although it was told to wait.
+    AsyncCalledSync,
+    ForgetsAtRestart,
+    PromisesAlways,
+    /// One clock nearly stands still. Two may then take writes, but no acknowledged one is lost.
+    BrokenClock,
+}
+
+enum Message {
+    Write(i64, Key),
+    Value(Versioned),
+    Wrote(u64, Option<i64>),
+    Promise(u64, u64),
+    Promised(u64),
+    Seal(u64, NodeId),
+    Answer(u64, Sealed),
+    Done(u64, Work),
+}
+
+struct Node {
+    lead: Lead,
+    /// Grows with each restart and each write: answers to earlier ones are not heard.
+    life: u64,
+    write: (u64, Option<u64>),
+    rate: f64,
+    stopped_until: u64,
+    gate: u64,
+    is_up: bool,
+    is_fenced: bool,
+    /// `None` for a primary.
+    follows: Option<usize>,
+    waits_for: BTreeSet<NodeId>,
+    log: Vec<u64>,
+}
+
+struct World {
+    random: StdRng,
+    flaw: Flaw,
+    ids: Vec<NodeId>,
+    members: Members,
+    nodes: Vec<Node>,
+    value: Versioned,
+    links: [[bool; 4]; 4],
+    under_way: Vec<(u64, usize, usize, Message)>,
+    acknowledged: Vec<(usize, u64)>,
+    now: u64,
+    is_healed: bool,
+    promotions: usize,
+}
+
+impl World {
+    fn new(seed: u64, flaw: Flaw) -> World {
+        let (mut random, ids) = (StdRng::seed_from_u64(seed), vec![NodeId::new(), NodeId::new(), NodeId::new()]);
+        let member = |id: &NodeId| {
+            (id.clone(), MemberNode { name: id.to_string(), host: HostId::new(), region: None, address: ([127, 0, 0, 1], 1).into() })
+        };
+        let members = Members { cluster: ClusterId::new(), nodes: ids.iter().map(member).collect() };
+        let replication = [Replication::Async, Replication::Sync, Replication::Sync, Replication::Strict][random.random_range(0..4)];
+        let node = |n: usize| Node {
+            lead: Lead::new(ids[n].clone(), Kept::default(), timing(flaw), 0),
+            life: 0,
+            write: (0, None),
+            rate: if flaw == Flaw::BrokenClock && n == 0 { 0.3 } else { [0.99, 1.01][random.random_range(0..2)] },
+            stopped_until: 0,
+            gate: u64::MAX,
+            is_up: true,
+            is_fenced: false,
+            follows: (n > 0).then_some(0),
+            waits_for: BTreeSet::new(),
+            log: vec![],
+        };
+        let (nodes, value) = ((0..3).map(node).collect(), Versioned { revision: 1, key: Key::led_by(&ids[0], 1, replication) });
+        let (under_way, acknowledged) = Default::default();
+        World {
+            random,
+            flaw,
+            ids,
+            members,
+            nodes,
+            value,
+            links: [[true; 4]; 4],
+            under_way,
+            acknowledged,
+            now: 0,
+            is_healed: false,
+            promotions: 0,
+        }
+    }
+
+    fn clock(&self, n: usize) -> u64 {
+        (self.now as f64 * self.nodes[n].rate) as u64
+    }
+
+    fn number(&self, id: &NodeId) -> usize {
+        self.ids.iter().position(|other| other == id).unwrap()
+    }
+
+    fn send(&mut self, from: usize, to: usize, message: Message) {
+        let is_late = !self.is_healed && self.random.random_bool(0.02);
+        let delay = if is_late { self.random.random_range(0..6000) } else { self.random.random_range(0..120) };
+        if from == to || self.links[from][to] {
+            self.under_way.push((self.now + delay, from, to, message));
+        }
+    }
+
+    fn disturb(&mut self) {
+        let (n, other) = (self.number(&self.value.key.by), self.random.random_range(0..4));
+        let n = if self.random.random_bool(0.5) { n } else { self.random.random_range(0..3) };
+        match self.random.random_range(0..250) {
+            0 => (0..4).for_each(|other| (self.links[n][other], self.links[other][n]) = (false, false)),
+            1 => (self.links[n][other], self.links[other][n]) = (false, false),
+            2 => self.links[n][other] = false,
+            3 => self.links[ETCD][n] = false,
+            4 | 5 => self.links = [[true; 4]; 4],
+            6 => self.nodes[n].is_up = false,
+            7 => self.nodes[n].stopped_until = self.now + self.random.random_range(0..9000),
+            8 => {
+                let kept = if self.flaw == Flaw::ForgetsAtRestart { Kept::default() } else { self.nodes[n].lead.kept.clone() };
+                let (lead, node) = (Lead::new(self.ids[n].clone(), kept, timing(self.flaw), self.clock(n)), &mut self.nodes[n]);
+                (node.lead, node.life, node.write) = (lead, node.life + 1, (node.write.0 + 1, None));
+            }
+            _ => {}
+        }
+    }
+
+    fn is_reached(&self, n: usize) -> bool {
+        self.nodes[n].is_up && (self.flaw == Flaw::NoGate || self.clock(n) < self.nodes[n].gate)
+    }
+
+    fn streams(&self, replica: usize, primary: usize) -> bool {
+        let (node, log) = (&self.nodes[replica], &self.nodes[primary].log);
+        let is_linked =
+            self.links[replica][primary] && self.links[primary][replica] && !node.lead.kept.cut_off_from.contains(&self.ids[primary]);
+        let is_prefix = node.log.last() == node.log.len().checked_sub(1).and_then(|last| log.get(last));
+        node.is_up && node.follows == Some(primary) && is_linked && self.is_reached(primary) && is_prefix
+    }
+
+    fn position(&self, n: usize) -> Position {
+        Position { history: "one".into(), text: String::new(), bytes: self.nodes[n].log.len() as u64 }
+    }
+
+    fn look(&self, n: usize) -> Look {
+        let engine = match self.nodes[n].follows {
+            _ if !self.nodes[n].is_up => return Look { engine: Engine::Down, ..Look::default() },
+            Some(primary) => Engine::Replica { is_connected: self.streams(n, primary) },
+            None => Engine::Primary,
+        };
+        let replicas = (0..3).filter(|r| self.streams(*r, n)).map(|r| (self.ids[r].clone(), Some(self.position(r).bytes))).collect();
+        Look { engine, position: Some(self.position(n)), replicas }
+    }
+
+    fn set_gate(&mut self, n: usize) {
+        let node = &mut self.nodes[n];
+        node.gate = match node.lead.own_gate() {
+            Own::Open => u64::MAX,
+            Own::Until(end) => end,
+            Own::Unchanged => node.gate,
+        };
+    }
+
+    fn run_agent(&mut self, n: usize) {
+        let (now, look) = (self.clock(n), self.look(n));
+        if self.links[n][ETCD] {
+            self.send(ETCD, n, Message::Value(self.value.clone()));
+        }
+        let node = &mut self.nodes[n];
+        node.lead.looked(look, now);
+        if node.write.1.take_if(|sent| now > *sent + 700).is_some() {
+            node.lead.wrote(None, now);
+        }
+        let actions = node.lead.step(&self.members, now);
+        self.set_gate(n);
+        for action in actions {
+            match action {
+                Action::Write { revision, key } => {
+                    self.nodes[n].write = (self.nodes[n].write.0 + 1, Some(now));
+                    self.send(n, ETCD, Message::Write(revision * 1_000_000 + self.nodes[n].write.0 as i64, key));
+                }
+                Action::Promise { to, epoch, round } => self.send(n, self.number(&to), Message::Promise(epoch, round)),
+                Action::Seal { to, epoch, primary } => self.send(n, self.number(&to), Message::Seal(epoch, primary)),
+                Action::Kill => self.nodes[n].is_up = false,
+                Action::Work(work) => self.send(n, n, Message::Done(self.nodes[n].life, work)),
+            }
+        }
+    }
+
+    fn work(&mut self, n: usize, work: Work) -> Result<Option<u64>, String> {
+        let (upstream, is_sync) =
+            (if let Work::Follow(id) = &work { Some(self.number(id)) } else { None }, self.value.key.replication != Replication::Async);
+        let (may_run, node) = (self.nodes[n].lead.may_run(self.clock(n)), &mut self.nodes[n]);
+        match work {
+            Work::Start => node.is_up |= may_run && !node.is_fenced && (self.is_healed || self.random.random_bool(0.15)),
+            Work::Fence => (node.is_up, node.is_fenced) = (false, true),
+            _ if !node.is_up => return Ok(None),
+            Work::Follow(_) => node.follows = node.follows.and(upstream),
+            Work::WaitFor(nodes) => node.waits_for = nodes,
+            Work::Promote => {
+                self.promotions += usize::from(node.follows.take().is_some());
+                if is_sync && self.acknowledged.iter().any(|(at, write)| node.log.get(*at) != Some(write)) {
+                    return Err("an acknowledged write is lost".into());
+                }
+            }
+        }
+        Ok(Some(node.log.len() as u64))
+    }
+
+    fn receive(&mut self, from: usize, to: usize, message: Message) -> Result<(), String> {
+        if let Message::Write(numbers, key) = message {
+            let is_current = numbers / 1_000_000 == self.value.revision;
+            if is_current {
+                self.value = Versioned { revision: self.value.revision + 1, key };
+            }
+            self.send(ETCD, from, Message::Wrote((numbers % 1_000_000) as u64, is_current.then_some(self.value.revision)));
+            return Ok(());
+        }
+        let (now, id, position, node) = (self.clock(to), self.ids.get(from).cloned(), self.position(to), &mut self.nodes[to]);
+        match message {
+            Message::Value(value) => {
+                node.lead.saw(&value, now);
+                node.lead.heard_etcd(now);
+            }
+            Message::Wrote(number, revision) if node.write.0 == number && node.write.1.take().is_some() => node.lead.wrote(revision, now),
+            Message::Promise(epoch, round) if self.flaw == Flaw::PromisesAlways || node.lead.promise(epoch, now) => {
+                self.send(to, from, Message::Promised(round))
+            }
+            Message::Promised(round) => node.lead.promised(&id.unwrap(), round),
+            Message::Seal(epoch, primary) if node.lead.seal(epoch, &primary, now) => {
+                let answer = node.lead.as_sealed_primary().or((node.is_up && node.follows.is_some()).then_some(Sealed::Replica(position)));
+                answer.into_iter().for_each(|answer| self.send(to, from, Message::Answer(epoch, answer)));
+            }
+            Message::Answer(epoch, answer) => node.lead.answered(id.unwrap(), epoch, answer),
+            Message::Done(life, work) if node.life == life => {
+                let outcome = self.work(to, work)?;
+                self.nodes[to].lead.worked(outcome, now);
+            }
+            _ => {}
+        }
+        self.set_gate(to);
+        Ok(())
+    }
+
+    /// Whether a write was acknowledged.
+    fn write(&mut self) -> Result<bool, String> {
+        let primaries: Vec<usize> = (0..3).filter(|n| self.nodes[*n].follows.is_none() && self.is_reached(*n)).collect();
+        if primaries.len() > 1 && self.flaw != Flaw::BrokenClock {
+            return Err("two primaries".into());
+        }
+        let mut is_served = false;
+        for n in primaries {
+            self.nodes[n].log.push(self.now * 4 + n as u64);
+            let log = self.nodes[n].log.clone();
+            let have: Vec<usize> =
+                (0..3).filter(|r| self.streams(*r, n)).collect::<Vec<_>>().into_iter().filter(|_| self.random.random_bool(0.6)).collect();
+            have.iter().for_each(|r| self.nodes[*r].log.clone_from(&log));
+            let waits_for = &self.nodes[n].waits_for;
+            if waits_for.is_empty() || self.flaw == Flaw::AsyncCalledSync || have.iter().any(|r| waits_for.contains(&self.ids[*r])) {
+                // With all before it, so the last one of each node is enough.
+                self.acknowledged.retain(|(_, write)| write % 4 != n as u64);
+                self.acknowledged.push((log.len() - 1, log[log.len() - 1]));
+                is_served = true;
+                if n != self.number(&self.value.key.by) && self.value.key.replication != Replication::Async {
+                    return Err("an old primary acknowledges".into());
+                }
+            }
+        }
+        Ok(is_served)
+    }
+
+    fn tick(&mut self) -> Result<bool, String> {
+        self.now += TICK;
+        let (now, stopped) = (self.now, [0, 1, 2, 3].map(|n| self.nodes.get(n).is_some_and(|node| self.now < node.stopped_until)));
+        let due: Vec<_> = self.under_way.extract_if(.., |(at, _, to, _)| *at <= now && !stopped[*to]).collect();
+        due.into_iter().try_for_each(|(_, from, to, message)| self.receive(from, to, message))?;
+        (0..3).filter(|n| !stopped[*n]).for_each(|n| self.run_agent(n));
+        self.write()
+    }
+}
+
+fn timing(flaw: Flaw) -> Timing {
+    Timing { stale: if flaw == Flaw::HeirsWaitTooShort { 2500 } else { Timing::default().stale }, ..Timing::default() }
+}
+
+/// How many promotions there were.
+fn walk(seed: u64, flaw: Flaw) -> Result<usize, String> {
+    let mut world = World::new(seed, flaw);
+    for tick in 0..450 {
+        if tick > 30 {
+            world.disturb();
+        }
+        world.tick()?;
+    }
+    (world.links, world.is_healed) = ([[true; 4]; 4], true);
+    world.nodes.iter_mut().for_each(|node| node.stopped_until = 0);
+    for _ in 0..200 {
+        // A `strict` primary whose replicas were all fenced, or have other data, rightly waits.
+        let has_primary = |world: &World| (0..3).any(|n| world.nodes[n].follows.is_none() && world.is_reached(n));
+        if world.tick()? || flaw != Flaw::None || world.value.key.replication == Replication::Strict && has_primary(&world) {
+            return Ok(world.promotions);
+        }
+    }
+    let nodes: Vec<_> = world.nodes.iter().map(|n| (n.is_up, n.is_fenced, n.follows, n.gate, &n.waits_for, &n.lead.kept)).collect();
+    Err(format!("no primary 20 s after all has healed: {:?}, {nodes:?}", world.value))
+}
+
+#[allow(clippy::disallowed_methods, reason = "the soak is asked for by the environment")]
+fn walks() -> u64 {
+    if std::env::var_os("MAINSTAY_SOAK").is_some() { 50_000 } else { 1_000 }
+}
+
+#[test]
+fn never_two_primaries_and_no_acknowledged_write_lost() {
+    let promotions: usize = (0..walks()).map(|seed| walk(seed, Flaw::None).unwrap_or_else(|why| panic!("seed {seed}: {why}"))).sum();
+    assert!(promotions as u64 > walks() / 4, "only {promotions} promotions");
+}
+
+#[test]
+fn a_broken_clock_loses_no_acknowledged_write() {
+    for seed in 0..walks() / 4 {
+        walk(seed, Flaw::BrokenClock).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
+}
+
+#[test]
+fn each_flaw_is_caught() {
+    for flaw in [Flaw::NoGate, Flaw::HeirsWaitTooShort, Flaw::AsyncCalledSync, Flaw::ForgetsAtRestart, Flaw::PromisesAlways] {
+        assert!((0..3_000).any(|seed| walk(seed, flaw).is_err()), "{flaw:?} goes unnoticed");
+    }
+}

@@ -1,0 +1,41 @@
+//! `mainstay coordination …`
+
+use crate::{
+    args::host::CoordinationVerb,
+    exit::{Exit, Failure, Outcome},
+    output::{Show, grid, or_dash, yes_no},
+    session::{Ask, Session, nothing},
+};
+use mainstay_api_types::{Cluster, Coordination, HostFailover};
+
+pub async fn run(s: &Session, verb: CoordinationVerb) -> Outcome {
+    let shown: Option<Coordination> = match verb {
+        CoordinationVerb::Show => Some(s.get("/coordination").await?),
+        CoordinationVerb::Rebuild => s.at_once(Ask::post("/coordination/rebuild", &nothing()), "start etcd anew").await?,
+    };
+    shown.map_or(Ok(()), |shown| s.show(&shown)).map(|()| Exit::Done)
+}
+
+pub fn explain(s: &Session, cluster: &Cluster) -> Outcome {
+    let alone =
+        || Failure::new(Exit::Conflict, "Mainstay has only one host, so nothing takes over if it is lost; see `mainstay host token`");
+    s.show(cluster.host_failover.as_ref().ok_or_else(alone)?).map(|()| Exit::Done)
+}
+
+impl Show for HostFailover {
+    fn people(&self) -> String {
+        let nodes = self.nodes.iter().map(|node| vec![node.name.clone(), yes_no(node.can_take_over), node.reason.clone()]);
+        if self.nodes.is_empty() {
+            self.sentence.clone()
+        } else {
+            format!("{}\n\n{}", self.sentence, grid(&["node", "can take over", "why"], nodes))
+        }
+    }
+}
+
+impl Show for Coordination {
+    fn people(&self) -> String {
+        let members = grid(&["etcd on host", "answers"], self.members.iter().map(|m| vec![m.host.clone(), or_dash(m.answers, yes_no)]));
+        if self.members.is_empty() { self.sentence.clone() } else { format!("{}\n\n{members}", self.sentence) }
+    }
+}

@@ -1,0 +1,132 @@
+//! Who the primary is where a cluster's nodes are on several hosts: the value in etcd, and what the control plane tells the
+//! agents for it.
+
+use crate::{ClusterId, HostId, NodeId, node::Position};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr},
+};
+
+/// When a write is acknowledged: `async` (when the primary has it); `sync` (when a replica on another host has it too; without
+/// such a replica the primary continues alone after 3 seconds); `strict` (the same, but writes wait for a replica).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Replication {
+    Async,
+    Sync,
+    Strict,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    /// `node` has the role, and may be promoted.
+    Held,
+    /// It takes writes: endpoints lead there.
+    Open,
+    /// It has given the role up, and no client reaches it.
+    Vacant,
+    /// `node` finds out who has the most data.
+    Choosing,
+    /// That is `node`.
+    Given,
+}
+
+/// One for each cluster. It is only ever replaced if its revision is the one that was seen, so there is one order of events.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Key {
+    /// Grows with each attempt to change the primary.
+    pub epoch: u64,
+    pub phase: Phase,
+    pub node: NodeId,
+    /// Who took the role last, and so has every acknowledged write.
+    pub by: NodeId,
+    /// Who may take over.
+    pub heirs: BTreeSet<NodeId>,
+    /// Whether at least one heir has each acknowledged write.
+    pub confirmed: bool,
+    pub replication: Replication,
+    /// The control plane decides the roles, and no agent takes over.
+    pub paused: bool,
+    /// Where the primary stood at its last renewal.
+    pub position: Option<Position>,
+    /// Primaries that were replaced since the control plane last decided, oldest first.
+    pub replaced: Vec<Replaced>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replaced {
+    pub node: NodeId,
+    /// How much more it had at its last renewal than its successor. `None` where no acknowledged write can be missing.
+    pub lost_bytes: Option<u64>,
+}
+
+impl Key {
+    /// The first value after the control plane has decided.
+    pub fn led_by(node: &NodeId, epoch: u64, replication: Replication) -> Key {
+        let (node, by, heirs) = (node.clone(), node.clone(), BTreeSet::new());
+        Key { epoch, phase: Phase::Open, node, by, heirs, confirmed: false, replication, paused: false, position: None, replaced: vec![] }
+    }
+
+    /// Whether `by` has the role now.
+    pub fn is_led(&self) -> bool {
+        !self.paused && matches!(self.phase, Phase::Held | Phase::Open)
+    }
+
+    /// Whether an heir may take over without the primary's answer.
+    pub fn can_be_taken(&self) -> bool {
+        !self.heirs.is_empty() && (self.confirmed || self.replication == Replication::Async)
+    }
+}
+
+/// A key as etcd had it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Versioned {
+    pub revision: i64,
+    pub key: Key,
+}
+
+/// The nodes of a cluster that have data. No secrets.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Members {
+    pub cluster: ClusterId,
+    pub nodes: BTreeMap<NodeId, MemberNode>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MemberNode {
+    pub name: String,
+    pub host: HostId,
+    pub region: Option<String>,
+    pub address: SocketAddr,
+}
+
+/// The hosts of the installation, and its etcd.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coordination {
+    /// Grows each time etcd begins anew, empty. Nothing of an earlier life counts.
+    pub life: i64,
+    /// Three hosts, or none.
+    pub etcd: Vec<HostId>,
+    pub hosts: BTreeMap<HostId, IpAddr>,
+}
+
+/// Where etcd is called, and where its members call each other.
+pub const ETCD_PORT: u16 = 8422;
+pub const ETCD_PEER_PORT: u16 = 8423;
+
+/// What a node says once it was cut off from the old primary.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum Sealed {
+    /// It is the old primary, and no client reaches it.
+    Primary,
+    Replica(Position),
+}
+
+/// The gateway lets connections through to this node until then, in milliseconds since the machine started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gate {
+    pub address: SocketAddr,
+    pub until: u64,
+}
