@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import type { Host } from '../src/api/schema';
+import type { Cluster, Host, HostFailover } from '../src/api/schema';
 import { Asking } from './pages/clusters';
 import { expectComplaints, sharedWorld } from './world';
 
@@ -33,6 +33,13 @@ it('shows hosts, adds one, drains one and removes one that is gone', async () =>
     sent.push(route.request().postDataJSON());
     return route.fulfill({ status: 201, json: { command: 'mainstay agent join --token t', expires_at: new Date(Date.now() + 3_600_000).toISOString() } });
   });
+  const members = [first.name, 'b', 'c'].map((host) => ({ host, answers: host !== 'c' }));
+  let etcd = { available: true, sentence: 'etcd does not answer on c', members };
+  await page.route('**/api/v1/coordination?*', (route) => route.fulfill({ json: etcd }));
+  await page.route('**/api/v1/coordination/rebuild?*', (route) => {
+    etcd = { available: false, sentence: 'etcd is being rebuilt', members };
+    return route.fulfill({ json: etcd });
+  });
   await add.dialog.getByRole('textbox', { name: 'Region' }).fill('eu-west');
   await add.button('Create command').click();
   await add.dialog.getByText('mainstay agent join --token t').waitFor();
@@ -41,6 +48,11 @@ it('shows hosts, adds one, drains one and removes one that is gone', async () =>
   await add.confirm('Done');
   await card('c').getByRole('status', { name: 'Unreachable' }).waitFor();
   expect([await card('b').getByRole('progressbar').count(), await card('c').getByRole('progressbar').count()]).toEqual([2, 0]);
+
+  await page.getByText('Member on c: does not answer').waitFor();
+  await page.getByRole('button', { name: 'Rebuild etcd…' }).click();
+  await new Asking(page, 'Rebuild etcd').confirm('Rebuild etcd');
+  await page.getByText('etcd is being rebuilt.').waitFor();
 
   const moves = [{ project: first.nodes[0]?.project, operation: { id: 'op_1', kind: 'move_node', cluster: 'kept' } }];
   await page.route('**/api/v1/hosts/host_b/drain?*', (route) => route.fulfill({ json: { moves, refused: ['sessions: no host can take the node'] } }));
@@ -68,5 +80,38 @@ it('shows hosts, adds one, drains one and removes one that is gone', async () =>
   await new Asking(page, 'Removed c').confirm('Done');
   expect(await card('c').count()).toBe(0);
   expect(sent).toEqual([{ region: 'eu-west' }, { gone: true, confirm: 'c' }]);
+  await world.close(page);
+}, 30_000);
+
+it('shows failover between hosts and changes the replication mode', async () => {
+  const page = await world.newPage();
+  await page.goto('/p/default/clusters/kept');
+  await page.getByRole('region', { name: 'Protection' }).waitFor();
+  expect(await page.getByText('Failover between hosts').count()).toBe(0);
+
+  const read = <T>(path: string) => page.evaluate(async (p) => (await fetch(`/api/v1/${p}?project=default`)).json() as Promise<T>, path);
+  const [cluster, login] = [await read<Cluster>('clusters/kept'), await read<object>('clusters/kept/credentials')];
+  const nodes = [{ name: 'kept-2', can_take_over: false, reason: 'its host does not answer' }];
+  const failover: HostFailover = { ready: false, replication: 'sync', sentence: 'no replica takes over by itself if the host of the primary is lost', nodes };
+  await page.route('**/api/v1/clusters/kept?*', (route) => {
+    Object.assign(failover, route.request().postDataJSON());
+    return route.fulfill({ json: { ...cluster, host_failover: failover } });
+  });
+  await page.route('**/api/v1/clusters/kept/credentials?*', (route) => route.fulfill({ json: { ...login, all_hosts_url: 'postgresql://a:1,b:1' } }));
+  // The event stream would bring the real cluster back.
+  await page.route('**/api/v1/events?*', () => undefined);
+  await page.reload();
+  await page.getByText('Failover between hosts: Not ready.').waitFor();
+  await page.getByRole('button', { name: 'Show password' }).click();
+  expect(await page.getByRole('textbox', { name: 'the URL with all hosts' }).inputValue()).toBe('postgresql://a:1,b:1');
+
+  await page.goto('/p/default/clusters/kept/nodes');
+  await page.getByText('Node kept-2 cannot take over: its host does not answer.').waitFor();
+
+  await page.goto('/p/default/clusters/kept/settings');
+  await page.getByRole('radio', { name: 'Strict' }).check();
+  expect(failover.replication).toBe('sync');
+  await page.getByRole('button', { name: 'Change mode' }).click();
+  await expect.poll(() => failover.replication).toBe('strict');
   await world.close(page);
 }, 30_000);

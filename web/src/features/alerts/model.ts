@@ -20,6 +20,7 @@ const kinds: Record<string, string> = {
   copy_unreadable: 'Stored data unreadable',
   storage_unwell: 'Storage unhealthy',
   host_unreachable: 'Host unreachable',
+  etcd_unwell: 'etcd unhealthy',
   notifier_unwell: 'Notification channel unhealthy',
   control_plane_late: 'Mainstay’s own backup overdue',
 };

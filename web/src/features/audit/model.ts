@@ -13,6 +13,7 @@ export function resultLook(result: string): Look {
 
 /** `setSchedule` reads "Set schedule". */
 export function actionTitle(action: string): string {
+  if (action === 'rebuildCoordination') return 'Rebuild etcd';
   const words = action
     .replace(/([a-z0-9])([A-Z])/g, '$1 $2')
     .replaceAll('_', ' ')

@@ -19,3 +19,4 @@ export {
 export { engineTitle, modeTitle, needsAttention, recoverabilityOf, toneOf } from './model';
 export { isLocal } from './reach';
 export { DialogContext, useDialog, type Dialog } from './ui/dialogContext';
+export { HostFailoverLine } from './ui/HostFailoverLine';

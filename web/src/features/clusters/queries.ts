@@ -20,7 +20,8 @@ export const clusterQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.one(project, NOUN, name),
     queryFn: () => ask(api.GET('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project } } })),
-    refetchInterval: pace,
+    // `host_failover` depends on hosts and etcd, which are not in the event stream.
+    refetchInterval: (query) => (query.state.data?.host_failover ? 3000 : pace()),
   });
 
 export const enginesQuery = (project: string) =>

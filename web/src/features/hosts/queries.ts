@@ -63,3 +63,18 @@ export function useRemoveHost(project: string, { id, name }: Host) {
     onSuccess: useReload(project),
   });
 }
+
+export const coordinationQuery = (project: string) =>
+  queryOptions({
+    queryKey: keys.one(project, 'coordination', 'etcd'),
+    queryFn: () => ask(api.GET('/api/v1/coordination', { params: { query: { project } } })),
+    refetchInterval: 3000,
+  });
+
+export function useRebuildCoordination(project: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: (key: string) => ask(api.POST('/api/v1/coordination/rebuild', { params: { query: { project }, header: { 'Idempotency-Key': key } } })),
+    onSuccess: (state) => client.setQueryData(coordinationQuery(project).queryKey, state),
+  });
+}

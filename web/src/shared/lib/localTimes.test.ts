@@ -17,3 +17,7 @@ it('makes a sentence of what the server says', () => {
 it('quotes what the server marks as a command', () => {
   expect(asSentence('the old data stands aside for 3 days; `restore undo` brings it back')).toBe('The old data stands aside for 3 days; “restore undo” brings it back.');
 });
+
+it('keeps the name etcd in lower case', () => {
+  expect(asSentence('etcd runs on three hosts')).toBe('etcd runs on three hosts.');
+});

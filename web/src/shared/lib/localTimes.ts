@@ -14,5 +14,5 @@ export function asSentence(text: string, now = serverNow(), clock: Clock = {}): 
   // Commands are marked for who reads it in a terminal.
   const said = localTimes(text, now, clock).trim().replace(/`([^`]+)`/g, '“$1”');
   const end = /[.!?…]$/.test(said) ? '' : '.';
-  return `${/^[a-z]+ /.test(said) ? said.charAt(0).toUpperCase() : said.charAt(0)}${said.slice(1)}${end}`;
+  return `${/^(?!etcd )[a-z]+ /.test(said) ? said.charAt(0).toUpperCase() : said.charAt(0)}${said.slice(1)}${end}`;
 }

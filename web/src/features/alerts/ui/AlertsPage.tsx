@@ -90,9 +90,9 @@ function About({ project, alert: a }: { project: string; alert: Alert }) {
       </Link>
     );
   }
-  if (a.object_kind === 'storage' || a.object_kind === 'host') {
+  if (a.object_kind === 'storage' || a.object_kind === 'host' || a.object_kind === 'coordination') {
     return (
-      <Link to={a.object_kind === 'host' ? '/p/$project/hosts' : '/p/$project/storages'} params={{ project }}>
+      <Link to={a.object_kind === 'storage' ? '/p/$project/storages' : '/p/$project/hosts'} params={{ project }}>
         {a.object_name}
       </Link>
     );

@@ -76,6 +76,17 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
           <SegmentedControl size="xs" aria-label="Connection method" data={all.map((s) => ({ value: s.kind, label: s.label }))} value={kind} onChange={(v) => setKind(v as Kind)} />
         </div>
         {snippet ? <CopyField value={snippet.text} what={`${snippet.label} snippet`} multiline={snippet.text.includes('\n')} /> : null}
+        {login?.all_hosts_url ? (
+          <div>
+            <div className={classes.endpoint}>
+              <span>All hosts</span>
+              <CopyField value={login.all_hosts_url} what="the URL with all hosts" />
+            </div>
+            <Text size="xs" c="dimmed">
+              For clients that try one host after the other.
+            </Text>
+          </div>
+        ) : null}
         {login?.tls_url ? (
           <div>
             <div className={classes.endpoint}>

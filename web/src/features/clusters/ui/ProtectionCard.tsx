@@ -7,6 +7,7 @@ import { useBlocked } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { failoverText, SENT_PAST } from '../failover';
 import { usePatchCluster } from '../queries';
+import { HostFailoverLine } from './HostFailoverLine';
 import { Section } from './Section';
 import classes from './Overview.module.css';
 
@@ -37,8 +38,13 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
           <Sentence tone="idle">{SENT_PAST}</Sentence>
         </div>
       ) : (
-        row('Automatic failover', 'auto_failover', c.auto_failover, failoverText(c.auto_failover, replicas, new Set(c.nodes.map((n) => n.host)).size > 1))
+        row('Automatic failover', 'auto_failover', c.auto_failover, failoverText(c.auto_failover, replicas))
       )}
+      {c.host_failover ? (
+        <div className={classes.line}>
+          <HostFailoverLine failover={c.host_failover} />
+        </div>
+      ) : null}
       {(c.warnings ?? [])
         .filter((w) => !w.includes('any IP address can connect'))
         .map((w) => (

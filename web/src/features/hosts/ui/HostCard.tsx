@@ -44,7 +44,7 @@ export function HostCard({ project, host: h, hosts, onAsk }: { project: string; 
             {asSentence(h.status_reason)}
           </Sentence>
         ) : null}
-        {h.first && hosts.length > 1 ? <Sentence tone="idle">Runs Mainstay and the endpoints of all clusters.</Sentence> : null}
+        {h.first && hosts.length > 1 ? <Sentence tone="idle">Runs the dashboard and the API.</Sentence> : null}
         {h.drained ? <Sentence tone="idle">Gets no new nodes.</Sentence> : null}
         <div className={classes.facts}>
           <Facts

@@ -14,6 +14,7 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { CardsSkeleton } from '~/shared/ui/Skeletons';
 import { hostsQuery } from '../queries';
 import { AddHostDialog } from './AddHostDialog';
+import { CoordinationCard } from './CoordinationCard';
 import { DrainHostDialog } from './DrainHostDialog';
 import { EditHostDialog } from './EditHostDialog';
 import { HostCard, type HostAsk } from './HostCard';
@@ -44,9 +45,10 @@ export function HostsPage() {
             {query.isError ? <ErrorCard error={query.error} things="the current status of the hosts" /> : null}
             {items.length === 1 ? (
               <Sentence tone="idle" banner>
-                All nodes run on one host. With more hosts, replicas keep a copy of the data on other machines, and you can move nodes between hosts.
+                All nodes run on one host. With more hosts, replicas keep a copy of the data on other machines, and you can move nodes between hosts. Failover between hosts needs three hosts.
               </Sentence>
             ) : null}
+            {items.length > 1 ? <CoordinationCard project={project} /> : null}
             <div className={classes.cards}>
               {items.map((host) => (
                 <HostCard key={host.id} project={project} host={host} hosts={items} onAsk={(what) => setAsked({ what, host })} />

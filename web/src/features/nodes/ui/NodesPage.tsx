@@ -21,6 +21,7 @@ import { Time, Unknown } from '~/shared/ui/Time';
 import { clean, sortOf, sortText } from '~/search';
 import { moveBlocked, promoteBlocked, removeBlocked, together } from '../model';
 import { NodeDrawer } from './NodeDrawer';
+import { TakeoverCard } from './TakeoverCard';
 import { Topology } from './Topology';
 import classes from './NodesPage.module.css';
 
@@ -72,6 +73,7 @@ export function NodesPage() {
           {lost}
         </Sentence>
       ) : null}
+      {cluster.host_failover ? <TakeoverCard failover={cluster.host_failover} /> : null}
       {search.view === 'topology' ? (
         <Topology cluster={cluster} hosts={hosts} onOpen={show} />
       ) : (
