@@ -29,8 +29,10 @@ test:
 soak:
 	@scripts/setup.sh test
 	@$(MAKE) --no-print-directory web
-	MAINSTAY_SOAK=1 scripts/test.sh loops schedules 'mainstay-engines conformance'
+	MAINSTAY_SOAK=1 scripts/test.sh loops schedules simulation 'mainstay-engines conformance'
 	MAINSTAY_SOAK=1 scripts/test.sh --test soak:: 'mainstay e2e'
+	MAINSTAY_SOAK=1 scripts/test.sh --test hosts:: 'mainstay e2e'
+	MAINSTAY_SOAK=1 scripts/test.sh --test takeovers:: 'mainstay e2e'
 
 # The dashboard's files, made anew where something it is made of changed.
 web: web/dist/index.html

@@ -14,8 +14,8 @@ pub struct Alert {
     pub kind: AlertKind,
     /// `open` while the problem exists, `cleared` after the problem is resolved.
     pub state: String,
-    /// Type of the affected object: `cluster`, `node`, `operation`, `disk`, `machine`, `certificate`, `storage`,
-    /// `schedule`, `group` or `notifier`.
+    /// Type of the affected object: `cluster`, `node`, `operation`, `disk`, `machine`, `host`, `coordination`, `certificate`,
+    /// `storage`, `schedule`, `group` or `notifier`.
     pub object_kind: String,
     /// ID of the affected object.
     pub object: String,

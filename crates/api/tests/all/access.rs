@@ -96,7 +96,7 @@ fn the_table_says_what_was_agreed() {
             Need::Role(Role::Viewer),
             "listClusters showCluster showActivity listBackups showBackup listSchedules showSchedule previewSchedule planRestore listOperations watchOperation \
              followChanges listPlans listStorages listNotifiers showNotifier listAlerts showAlert showThresholds listDisks listDrills listAssertions \
-             listGroups showGroup listGroupBackups showGroupBackup listGroupSchedules previewGroupSchedule",
+             listHosts showHost showCoordination listGroups showGroup listGroupBackups showGroupBackup listGroupSchedules previewGroupSchedule",
         ),
         (
             Need::Role(Role::Operator),
@@ -107,13 +107,14 @@ fn the_table_says_what_was_agreed() {
         (
             Need::Role(Role::Admin),
             "createCluster createExtension removeExtension upgradeCluster cancelUpgrade undoUpgrade copyCluster refreshCopy stopCluster moveEndpoint rotateCredentials showCredentials setAllowList patchSettings patchThresholds addNode removeNode promoteNode \
-             resyncCluster createGroup setGroup deleteGroup setGroupSchedule setSchedule pauseSchedule resumeSchedule removeSchedule downloadBackup deleteBackup setBackupPolicy applyBackupPolicy undoRestore extractTable openBackup showBackupContents queryBackup exportTable setAssertions tryAssertions openTerminal \
+             moveNode resyncCluster createGroup setGroup deleteGroup setGroupSchedule setSchedule pauseSchedule resumeSchedule removeSchedule downloadBackup deleteBackup setBackupPolicy applyBackupPolicy undoRestore extractTable openBackup showBackupContents queryBackup exportTable setAssertions tryAssertions openTerminal \
              listAudit exportAudit",
         ),
         (
             Need::Role(Role::Owner),
             "deleteCluster undeleteCluster exportRecoveryKey exportRecoveryKit addRecoveryKey rotateRecoveryKey removeRecoveryKey inviteMember listInvitations withdrawInvitation setMemberRole removeMember lookForBackups recoverCluster checkMigration startMigration cutOverMigration uploadDump addStorage removeStorage addNotifier setNotifier removeNotifier listTokens createToken revokeToken",
         ),
+        (Need::Administrator, "createHostToken changeHost drainHost removeHost rebuildCoordination"),
         (Need::Known, "showMe patchMe changePassword listSessions endSession endOtherSessions signOut listProjects showCaCertificate"),
         (Need::Open, "signIn lookAtLink acceptLink"),
         (Need::Administrator, "listUsers showUser patchUser deleteUser createPasswordLink createFirstLink createProject addMember"),

@@ -4,7 +4,11 @@ use crate::{
     App,
     app::act,
     ops::{serving, submit::label},
-    state::{routes, topology::Topology},
+    state::{
+        leaders::{self, Aside},
+        routes,
+        topology::Topology,
+    },
 };
 use async_trait::async_trait;
 use mainstay_model::{
@@ -23,6 +27,9 @@ pub struct State {
     /// Whether the node was fenced. A fenced node may not serve its old data.
     #[serde(default)]
     pub was_fenced: bool,
+    /// Whether its old data stays for some days, as nobody has confirmed that it may go.
+    #[serde(default)]
+    pub keeps_old: bool,
 }
 
 pub struct ResyncNode;
@@ -41,7 +48,12 @@ impl Operation for ResyncNode {
         Step::db("let_back", "Remove the fence, if the node was fenced", Undo::With),
         Step::effect("wait_running", "Wait until all nodes are running", Undo::Nothing("only waits")),
         Step::effect("open_endpoint", "Send clients to the node again", Undo::Nothing("the drain's undo does it")),
-        Step::effect("drop_old", "Delete the old data", Undo::Nothing("past the point of no return")).no_return(),
+        Step::effect(
+            "drop_old",
+            "Delete the old data, or after a failover keep it for some days",
+            Undo::Nothing("past the point of no return"),
+        )
+        .no_return(),
     ];
 
     async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -52,6 +64,7 @@ impl Operation for ResyncNode {
             "seed" => seed(cx, s).await,
             "wait_running" => serving::wait_running(cx, &s.cluster).await,
             "open_endpoint" => routes::lead_by_role(cx, &s.cluster).await,
+            "drop_old" if s.keeps_old => keep_old(cx, s).await,
             "drop_old" => act(cx, DropBeside { node: s.node.clone(), label: label("old", &cx.operation) }).await.map(drop),
             _ => Err(unknown_step(Self::KIND, step)),
         }
@@ -112,6 +125,12 @@ async fn put_aside(cx: &Cx<App>, s: &State) -> Result<()> {
     let plan = topology.plan_of(&s.node)?;
     act(cx, ReclaimNode { plan: plan.clone() }).await?;
     act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) }).await.map(drop)
+}
+
+async fn keep_old(cx: &Cx<App>, s: &State) -> Result<()> {
+    let aside = Aside { cluster: s.cluster.clone(), node: s.node.clone(), label: label("old", &cx.operation), since: cx.world.now() };
+    leaders::change(&cx.world, |stored| stored.asides.extend(Some(aside).filter(|new| !stored.asides.iter().any(|a| a.label == new.label))))
+        .await
 }
 
 async fn seed(cx: &Cx<App>, s: &State) -> Result<()> {

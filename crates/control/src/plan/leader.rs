@@ -101,8 +101,8 @@ pub fn outcome(cluster: &str, (old, replaced): (&str, &Replaced), new: &str) -> 
         Some(bytes) => format!("About {bytes} bytes of changes are lost, and writes after its last sign of life may be missing"),
     };
     format!(
-        "{old} or its host failed; {new} is now the primary of {cluster}. {lost}. {old} is fenced and keeps its data; when its host \
-         answers, `mainstay cluster resync {cluster}` deletes that data and makes {old} a replica"
+        "{old} or its host failed; {new} is now the primary of {cluster}. {lost}. {old} is fenced. It becomes a replica when its host \
+         answers and has room for a second copy; its data is kept aside for some days"
     )
 }
 

@@ -9,7 +9,7 @@ use crate::{
     state::{engines, topology::Topology},
 };
 use mainstay_model::{
-    AuditId, ClusterId, Error, NodeId, Result,
+    AuditId, ClusterId, Error, NodeId, Result, Time,
     audit::{AuditEntry, AuditResult},
     cluster::{Cluster, Failover},
     leader::{Coordination, Key, Replication},
@@ -19,13 +19,19 @@ use mainstay_operations::{Lock, Tx};
 use mainstay_rpc::verbs::{NoteKey, PauseLead};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 const STATE: &str = "coordination";
+/// A former primary is left alone for so long, in case its host fails again.
+const SETTLE_SECONDS: i64 = 15;
 /// Longer than a lease that was granted just before.
 const LEASE_ENDS: Duration = Duration::from_secs(6);
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Stored {
     /// Without its hosts, which have rows of their own. Only those of the members are kept.
     pub coordination: Coordination,
@@ -39,6 +45,18 @@ pub struct Stored {
     pub overtaken: Vec<(ClusterId, String)>,
     /// Clusters whose new primary was not backed up yet.
     pub to_back_up: BTreeSet<ClusterId>,
+    /// Former primaries that are to become replicas, each with the time of the next attempt.
+    pub to_bring_back: BTreeMap<NodeId, Time>,
+    pub asides: Vec<Aside>,
+}
+
+/// The data that a former primary had.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Aside {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    pub label: String,
+    pub since: Time,
 }
 
 fn parsed(text: Option<String>) -> Result<Stored> {
@@ -165,6 +183,7 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
         stored.overtaken.retain(|(cluster, _)| cluster != id);
         stored.overtaken.extend(holder.map(|holder| (id.clone(), holder.id.to_string())));
         stored.to_back_up.insert(id.clone());
+        stored.to_bring_back.extend(key.replaced.iter().map(|old| (old.node.clone(), app.now().plus_seconds(SETTLE_SECONDS))));
     };
     change_in(&mut tx, note).await?;
     store::commit(tx).await

@@ -85,9 +85,9 @@ pub(crate) fn on_host(mut route: ClusterRoute, host: &Host) -> ClusterRoute {
     route
 }
 
-/// On all hosts. Whatever keeps clients from a node takes the decision about roles from the agents first.
+/// On all hosts. Whatever keeps clients from a node that serves takes the decision about roles from the agents first.
 pub(crate) async fn lead(cx: &Cx<App>, topology: &Topology, lead: &Lead) -> Result<()> {
-    if *lead != (Lead::Roles { without: vec![] }) {
+    if !matches!(lead, Lead::Roles { without } if !without.iter().any(|node| topology.node(node).is_ok_and(serves))) {
         leaders::pause(&cx.world, topology, false).await?;
     }
     let (route, engine) = (route(topology, lead, cx.generation, cx.world.options.hold_ms), &topology.cluster.engine);

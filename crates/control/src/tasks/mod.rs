@@ -2,6 +2,7 @@
 //! if that takes more than one step. All can safely run at any time.
 
 pub mod archive_wal;
+pub mod bring_back;
 pub mod check_storages;
 pub mod deliver;
 pub mod drill;
@@ -39,6 +40,7 @@ pub fn start(app: &Arc<App>, shutdown: &CancellationToken) {
     tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { hosts::all(&app).await }));
     tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { etcd::all(&app).await }));
     tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { leaders::all(&app).await }));
+    tokio::spawn(every(Duration::from_secs(2), shutdown.clone(), app.clone(), |app| async move { bring_back::all(&app).await }));
     tokio::spawn(expire::run(app.clone(), shutdown.clone()));
     tokio::spawn(deliver::run(app.clone(), shutdown.clone()));
     tokio::spawn(self_backup::run(app.clone(), shutdown.clone()));

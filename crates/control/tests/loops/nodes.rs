@@ -191,8 +191,12 @@ impl Story for ResyncNode {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = topology(app, "shop").await?;
-        let state =
-            resync_node::State { cluster: shop.cluster.id.clone(), node: nodes::find(&shop, "shop-2")?.id.clone(), was_fenced: false };
+        let state = resync_node::State {
+            cluster: shop.cluster.id.clone(),
+            node: nodes::find(&shop, "shop-2")?.id.clone(),
+            was_fenced: false,
+            keeps_old: false,
+        };
         let subject = Some(submit::subject(&shop.cluster));
         app.runner.submit(submit::submission::<resync_node::ResyncNode>(&state, subject, Lock::Exclusive, "test")?).await
     }

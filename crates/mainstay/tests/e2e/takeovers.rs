@@ -6,7 +6,7 @@
 use crate::{
     fleet::{FIRST, Fleet, placed},
     soak::unpacked_dir,
-    support::{Credentials, Mainstay, Resp, Session, until},
+    support::{Credentials, Mainstay, Resp, Session, files, until, until_within},
 };
 use rustix::{
     process::{Pid, Signal, kill_process},
@@ -17,7 +17,7 @@ use std::{
     fs::File,
     io::Write,
     os::fd::AsFd,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Command,
     sync::{
         Arc, Mutex,
@@ -177,15 +177,16 @@ fn open(engine: &'static str) -> Option<(Fleet, Shop, Writers)> {
 
 fn is_ready(m: &Mainstay, heirs: usize) {
     let able = |shown: serde_json::Value| shown["nodes"].as_array().unwrap().iter().filter(|node| node["can_take_over"] == true).count();
-    until("replicas can take over", || able(m.cli(&["cluster", "show", "shop", "--explain-failover"])) == heirs);
+    until_within(120, "replicas can take over", || able(m.cli(&["cluster", "show", "shop", "--explain-failover"])) == heirs);
 }
 
-/// Once Mainstay has recorded the takeover and backed the new primary up.
-fn mend(m: &Mainstay, old: &str) {
+/// The takeover is recorded and told, and the old primary becomes a replica by itself, with its data kept aside.
+fn mend(m: &Mainstay, old: &str, data: &Path) {
     until("the old primary is fenced", || m.nodes("shop").iter().any(|node| node["name"] == old && node["status"] == "fenced"));
-    until("it is told", || m.cli(&["alert", "list"]).to_string().contains("or its host failed"));
-    until("it is a replica again", || m.say(&["cluster", "resync", "shop", "--node", old, "--yes"]).code == 0);
+    until("it is told", || m.cli(&["alert", "list"]).to_string().contains(&format!("{old} or its host failed")));
     is_ready(m, 2);
+    let is_aside = |file: &PathBuf| file.components().any(|part| part.as_os_str().to_string_lossy().starts_with("old-op_"));
+    assert!(files(&data.join("nodes")).iter().any(is_aside), "the data of {old} is gone");
 }
 
 fn signal(pids: &[Pid], signal: Signal) {
@@ -200,13 +201,13 @@ fn postgres_loses_nothing_whichever_host_fails() {
     assert!(m.cli(&["cluster", "credentials", "shop"])["all_hosts_url"].as_str().unwrap().contains(",10.77.0.2:"));
     writers.see_takeover("the primary's host is cut off", || b.plug(false));
     b.plug(true);
-    mend(m, "shop-1");
+    mend(m, "shop-1", &b.data);
 
     until("a planned promotion", || m.say(&["node", "promote", "shop", "shop-3", "--yes"]).code == 0 || placed(m, "shop").ends_with('*'));
     is_ready(m, 2);
     writers.see_takeover("the first host loses power, with the primary", || m.cut_power());
     m.up();
-    mend(m, "shop-3");
+    mend(m, "shop-3", &m.data());
     assert!(m.cli(&["backup", "list", "shop"]).to_string().contains("after a failover"));
     writers.judge(&fleet, &shop);
 }
@@ -229,7 +230,7 @@ fn the_primary_stays_through_the_loss_of_etcd_but_not_of_its_agent() {
     let agent = b.pids("agent run");
     writers.see_takeover("the primary's agent is stopped", || signal(&agent, Signal::STOP));
     signal(&agent, Signal::CONT);
-    mend(m, "shop-1");
+    mend(m, "shop-1", &b.data);
     writers.judge(&fleet, &shop);
 }
 
@@ -238,7 +239,7 @@ fn survives_a_power_cut(engine: &'static str) {
     let Fleet { m, b, .. } = &mut fleet;
     writers.see_takeover(&format!("{engine}: the primary's host loses power"), || b.cut_power());
     b.start(m);
-    mend(m, "shop-1");
+    mend(m, "shop-1", &b.data);
     writers.judge(&fleet, &shop);
 }
 
