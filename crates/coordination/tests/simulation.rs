@@ -7,7 +7,7 @@
 use mainstay_coordination::{Action, Engine, Kept, Lead, Look, Own, Timing, Work};
 use mainstay_model::{
     ClusterId, HostId, NodeId,
-    leader::{Key, MemberNode, Members, Replication, Sealed, Versioned},
+    leader::{Key, MemberNode, Members, Phase, Replication, Sealed, Versioned},
     node::Position,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -282,6 +282,10 @@ impl World {
                 self.acknowledged.retain(|(_, write)| write % 4 != n as u64);
                 self.acknowledged.push((log.len() - 1, log[log.len() - 1]));
                 is_served = true;
+                let key = &self.value.key;
+                if key.replication == Replication::Strict && key.epoch > 1 && key.phase == Phase::Open && have.is_empty() {
+                    return Err("a strict primary acknowledges alone".into());
+                }
                 if n != self.number(&self.value.key.by) && self.value.key.replication != Replication::Async {
                     return Err("an old primary acknowledges".into());
                 }

@@ -22,14 +22,18 @@ impl Agent {
     pub(crate) async fn keep_etcd(&self) -> Result<()> {
         let (setup, id) = (lock(&self.leads.setup).clone(), InstanceId(INSTANCE.into()));
         if !setup.own.as_ref().is_some_and(|own| setup.coordination.etcd.contains(own)) {
-            self.parts.runtime.stop(&id, StopMode::Kill).await?;
-            let data = self.etcd_data();
-            return blocking(move || if data.exists() { remove_tree(&data) } else { Ok(()) }).await;
+            return self.end_etcd().await;
         }
         if self.parts.runtime.inspect(&id).await?.state != InstanceState::Running {
             self.parts.runtime.ensure(&id, &self.etcd_spec(&setup)?).await?;
         }
         Ok(())
+    }
+
+    pub(crate) async fn end_etcd(&self) -> Result<()> {
+        self.parts.runtime.stop(&InstanceId(INSTANCE.into()), StopMode::Kill).await?;
+        let data = self.etcd_data();
+        blocking(move || if data.exists() { remove_tree(&data) } else { Ok(()) }).await
     }
 
     fn etcd_data(&self) -> PathBuf {

@@ -20,13 +20,19 @@ fn by_key(mut route: ClusterRoute, key: Option<&Key>, members: &Members) -> Clus
         && let Target::To(targets) = &read_only.target
     {
         let primaries: Vec<_> = key.replaced.iter().map(|replaced| &replaced.node).chain([&key.by]).filter_map(address).collect();
-        read_only.target = to(targets.iter().filter(|target| !primaries.contains(target)).cloned().collect());
+        // After a takeover, a replica that does not follow may have writes that were given up.
+        let heirs: Vec<_> = key.heirs.iter().filter_map(address).collect();
+        read_only.target = to(targets
+            .iter()
+            .filter(|target| !primaries.contains(target) && (key.replaced.is_empty() || heirs.contains(target)))
+            .cloned()
+            .collect());
     }
     route
 }
 
 fn roles(key: &Key) -> impl PartialEq + '_ {
-    (key.epoch, key.phase, &key.node, key.paused)
+    (key.epoch, key.phase, &key.node, key.paused, &key.heirs)
 }
 
 impl Agent {

@@ -124,7 +124,8 @@ impl Agent {
     async fn write_key(&self, local: &Local, revision: i64, key: &Key) -> Option<i64> {
         let etcd = lock(&self.leads.etcd).clone();
         let written = match etcd {
-            Some(etcd) => etcd.replace(&local.cluster, revision, key).await.ok().flatten(),
+            // An answer of an etcd that was replaced meanwhile says nothing about the new one.
+            Some(etcd) => etcd.replace(&local.cluster, revision, key).await.ok().flatten().filter(|_| self.leads.is_current(&etcd)),
             None => None,
         };
         if written.is_none() {

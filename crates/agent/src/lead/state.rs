@@ -85,6 +85,15 @@ impl Leads {
             .await
     }
 
+    pub fn is_current(&self, etcd: &Arc<Etcd>) -> bool {
+        lock(&self.etcd).as_ref().is_some_and(|current| Arc::ptr_eq(current, etcd))
+    }
+
+    /// The node gets other data, which may say that the engine is to wait for replicas.
+    pub fn note_old_data(&self, node: &NodeId) {
+        self.local(node).into_iter().for_each(|local| lock(&local.lead).kept.waits = true);
+    }
+
     pub fn shared(&self, cluster: &ClusterId) -> Option<Shared> {
         lock(&self.clusters).get(cluster).cloned()
     }

@@ -27,13 +27,15 @@ impl Agent {
 
     pub(crate) async fn set_coordination(&self, verb: SetCoordination, _: &Act) -> Result<Done> {
         let _changing = self.leads.changing_etcd.lock().await;
-        let (before, setup) = (lock(&self.leads.setup).clone(), Setup { own: Some(verb.own), coordination: verb.coordination });
-        if setup.coordination.life < before.coordination.life {
+        let (before, mut setup) = (lock(&self.leads.setup).clone(), Setup { own: Some(verb.own), coordination: verb.coordination });
+        if setup.coordination.life < before.coordination.life && !setup.coordination.etcd.is_empty() {
             let sentence = "etcd was rebuilt after the time that Mainstay's own database is from; run `mainstay coordination rebuild`";
             return Err(Error::conflict("stale_generation", sentence));
         }
+        setup.coordination.life = setup.coordination.life.max(before.coordination.life);
         if setup != before {
             if setup.coordination.life > before.coordination.life {
+                self.end_etcd().await?;
                 self.begin_life(&verb.primaries).await?;
             }
             self.leads.save("setup", Some(setup.clone())).await?;
@@ -139,10 +141,16 @@ impl Agent {
 
     /// A key that is paused is written again, so that no write that is still under way can succeed.
     pub(crate) async fn pause_lead(&self, verb: PauseLead, _: &Act) -> Result<Option<Versioned>> {
+        // Until it is promoted, only its agent can make it the primary.
+        let runs = self.runs(&verb.node).await?;
         let pause = |before: Option<&Key>| {
             let key = before.cloned().unwrap_or_else(|| Key::led_by(&verb.node, 0, mainstay_model::leader::Replication::Async));
             let (epoch, phase) = if verb.is_lost { (key.epoch + 1, Phase::Vacant) } else { (key.epoch, Phase::Open) };
-            (key.paused || key.by == verb.node).then(|| Key { phase, paused: true, ..Key::led_by(&verb.node, epoch, key.replication) })
+            (key.paused || key.by == verb.node && !(runs && key.phase == Phase::Held)).then(|| Key {
+                phase,
+                paused: true,
+                ..Key::led_by(&verb.node, epoch, key.replication)
+            })
         };
         let value = self.change_key(&verb.cluster, pause).await?;
         let Some(local) = self.leads.local(&verb.node).filter(|_| value.as_ref().is_some_and(|value| value.key.paused)) else {

@@ -54,7 +54,7 @@ impl Agent {
             let now_for = (life, lock(&self.leads.clusters).keys().cloned().collect(), locals.iter().map(|l| l.id.clone()).collect());
             let Ok((now, changed)) = etcd.since(if now_for == read_for { revision } else { 0 }).await else { continue };
             let _life = self.leads.changing_etcd.lock().await;
-            if lock(&self.leads.etcd).as_ref().is_none_or(|current| !Arc::ptr_eq(current, &etcd)) {
+            if !self.leads.is_current(&etcd) {
                 continue;
             }
             locals.iter().for_each(|local| lock(&local.lead).heard_etcd(boot_time()));

@@ -73,6 +73,7 @@ fn exchange(root: &Root, comes: &str, goes: &str, owner: Option<&Owner>) -> Resu
 
 impl Agent {
     pub(crate) async fn swap_data(&self, verb: SwapData, act: &Act) -> Result<Done> {
+        self.leads.note_old_data(&verb.plan.id);
         let (label, aside) = labels(&verb.label, &verb.aside)?;
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let _beside = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
@@ -105,6 +106,7 @@ impl Agent {
     }
 
     pub(crate) async fn swap_back(&self, verb: SwapBack, act: &Act) -> Result<Done> {
+        self.leads.note_old_data(&verb.plan.id);
         let (label, aside) = labels(&verb.label, &verb.aside)?;
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let _beside = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;

@@ -1,6 +1,5 @@
 //! What is known of failover between hosts, and what each host was told.
 
-use crate::app::lock;
 use mainstay_model::{
     ClusterId, HostId,
     leader::{Coordination, Members, Versioned},
@@ -9,7 +8,7 @@ use mainstay_model::{
 use mainstay_rpc::verbs::EtcdHealth;
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 #[derive(Default)]
@@ -27,6 +26,10 @@ pub(crate) struct Told {
     pub coordination: Option<Coordination>,
     pub members: HashMap<ClusterId, Members>,
     pub routes: HashMap<ClusterId, ClusterRoute>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Leaders {

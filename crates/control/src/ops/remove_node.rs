@@ -77,7 +77,7 @@ impl Operation for RemoveNode {
 /// The endpoints of a stopped cluster stay closed.
 async fn drain(cx: &Cx<App>, s: &State) -> Result<()> {
     match Topology::load(&cx.world, &s.cluster).await?.cluster.wanted {
-        Wanted::Running => serving::lead_past(cx, &s.cluster, &s.node).await,
+        Wanted::Running => serving::lead_past_replica(cx, &s.cluster, &s.node).await,
         Wanted::Stopped | Wanted::Deleted => Ok(()),
     }
 }

@@ -58,7 +58,7 @@ impl Operation for ResyncNode {
 
     async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "drain" => serving::lead_past(cx, &s.cluster, &s.node).await,
+            "drain" => serving::lead_past_replica(cx, &s.cluster, &s.node).await,
             "stop" => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
             "put_aside" => put_aside(cx, s).await,
             "seed" => seed(cx, s).await,

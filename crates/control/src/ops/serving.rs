@@ -99,6 +99,15 @@ pub async fn set_wanted(tx: &mut Tx, cluster: &ClusterId, wanted: Wanted) -> Res
     Ok(before)
 }
 
+/// As [`lead_past`], for a node whose data is to go. It may have taken over since that was asked for.
+pub async fn lead_past_replica(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
+    let topology = Topology::load(&cx.world, cluster).await?;
+    if topology.cluster.primary.as_ref() == Some(node) && !topology.cluster.is_multi_primary() {
+        return Err(Error::conflict("is_primary", format!("{} has become the primary, so its data stays", topology.node(node)?.name)));
+    }
+    routes::lead(cx, &topology, &Lead::Roles { without: vec![node.clone()] }).await
+}
+
 /// Sends clients to the other nodes. If `node` is the only primary, new connections wait.
 pub async fn lead_past(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
     let topology = Topology::load(&cx.world, cluster).await?;

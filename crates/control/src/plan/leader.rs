@@ -23,7 +23,7 @@ pub fn replication(cluster: &Cluster, can_wait: bool) -> Replication {
     cluster.setup.replication.filter(|_| can_wait).unwrap_or(if can_wait { Replication::Sync } else { Replication::Async })
 }
 
-/// Why the agents do not look after this cluster, if they do not. `nodes` are those that have data.
+/// Why the agents do not look after this cluster, if they do not.
 pub fn why_not(cluster: &Cluster, nodes: &[&Node], has_etcd: bool) -> Option<&'static str> {
     let primary = nodes.iter().find(|node| cluster.primary.as_ref() == Some(&node.id));
     Some(match primary {
@@ -64,7 +64,7 @@ pub fn outlook(f: &Facts) -> Outlook {
     let hindrance = match (why_not(f.cluster, &whole, f.etcd_answers.is_some()), f.key.filter(|key| !key.paused)) {
         (Some(why), _) => Some(why),
         _ if f.etcd_answers == Some(false) => Some("etcd does not answer; see `mainstay coordination show`"),
-        (_, None) => Some("it is paused while an operation changes the nodes, and begins when all hosts of the cluster answer"),
+        (_, None) => Some("it is paused while an operation changes the nodes, or until the primary answers"),
         (_, Some(key)) if key.phase != Phase::Open => Some("a failover is under way, or waits for a host that does not answer"),
         (_, Some(key)) if !key.can_be_taken() => Some("no replica on another host is up to date"),
         (_, Some(key)) if silent(key) == key.heirs.len() || key.confirmed && silent(key) > 0 => {
@@ -85,6 +85,9 @@ pub fn outlook(f: &Facts) -> Outlook {
         (node.name.clone(), why.is_none(), why.unwrap_or("it is connected to the primary and on another host").to_string())
     };
     let sentence = match (hindrance, f.replication) {
+        (Some(why), Replication::Sync | Replication::Strict) if f.key.is_none_or(|key| key.paused) => {
+            format!("no replica takes over by itself if the host of the primary is lost, and writes wait for none: {why}")
+        }
         (Some(why), _) => format!("no replica takes over by itself if the host of the primary is lost: {why}"),
         (None, Replication::Async) => "a replica takes over if the host of the primary is lost; the last writes may be lost".into(),
         (None, _) => "a replica takes over if the host of the primary is lost; no acknowledged write is lost".into(),

@@ -117,7 +117,6 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
     let stored = stored(app).await?;
     let holder = if stored.overtaken.is_empty() { None } else { app.runner.blocker(id.as_str(), Lock::Joining).await? };
     if holder.is_some_and(|holder| stored.overtaken.contains(&(id.clone(), holder.id.to_string()))) {
-        change(app, |stored| stored.overtaken.retain(|(cluster, _)| cluster != id)).await?;
         return Err(overtaken(&topology.cluster));
     }
     if !stored.led.contains(id) {
@@ -140,7 +139,6 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
     app.leaders.note(id, value.clone());
     if !value.key.paused {
         record(app, id, &value.key).await?;
-        change(app, |stored| stored.overtaken.retain(|(cluster, _)| cluster != id)).await?;
         return Err(overtaken(&topology.cluster));
     }
     for host in app.agent.answering() {

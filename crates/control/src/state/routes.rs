@@ -133,6 +133,9 @@ pub(crate) async fn check_address(cx: &Cx<App>, cluster: &mainstay_model::Cluste
 }
 
 pub(crate) async fn close(cx: &Cx<App>, cluster: &mainstay_model::ClusterId) -> Result<()> {
+    if leaders::stored(&cx.world).await?.led.contains(cluster) {
+        leaders::pause(&cx.world, &Topology::load(&cx.world, cluster).await?, false).await?;
+    }
     for known in cx.world.agent.others() {
         act_on(cx, Some(&known.host.id), RemoveRoute { cluster: cluster.clone() }).await.map(drop).or_else(unless_silent)?;
     }

@@ -14,9 +14,12 @@ use crate::{
     },
 };
 use futures::future::{join_all, try_join_all};
-use mainstay_model::{Result, fleet::Host, leader::Coordination};
+use mainstay_model::{OptionalExtension, Result, fleet::Host, leader::Coordination};
 use mainstay_rpc::verbs::{CheckEtcd, Leaders, SetCoordination};
 use mainstay_store as store;
+
+/// A host that has just failed must not delay the news of it.
+const ANSWERS: std::time::Duration = std::time::Duration::from_secs(2);
 
 pub async fn all(app: &App) -> Result<()> {
     let mut stored = leaders::stored(app).await?;
@@ -41,10 +44,10 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 async fn check(app: &App, host: &Host) {
-    let health = app.agent.on(host.key().as_ref()).look(&CheckEtcd {}).await;
+    let health = tokio::time::timeout(ANSWERS, app.agent.on(host.key().as_ref()).look(&CheckEtcd {})).await;
     let mut all = lock(&app.leaders.etcd);
     all.retain(|id, _| *id != host.id && (host.member.is_some() || app.agent.known(id).is_some()));
-    all.extend(health.ok().map(|health| (host.id.clone(), health)));
+    all.extend(health.ok().and_then(Result::ok).map(|health| (host.id.clone(), health)));
 }
 
 async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<()> {
@@ -62,24 +65,23 @@ async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<(
 async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Result<()> {
     leaders::change(app, |stored| stored.is_rebuilding = true).await?;
     let stopped = Stored { coordination: Coordination { etcd: vec![], ..before.coordination.clone() }, ..before.clone() };
-    for told in join_all(all.iter().map(|host| tell(app, host, all, &stopped))).await {
-        // Then Mainstay's own database is older than etcd's life, and the keys are the later word.
-        told.or_else(|e| if e.code == "stale_generation" { Ok(()) } else { Err(e) })?;
-    }
+    join_all(all.iter().map(|host| tell(app, host, all, &stopped))).await.into_iter().collect::<Result<()>>()?;
     let seen = try_join_all(all.iter().map(|host| async { app.agent.on(host.key().as_ref()).look(&Leaders {}).await })).await?;
     seen.into_iter().flatten().for_each(|(cluster, value)| app.leaders.note(&cluster, value));
     let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
+    let mut unknown = vec![];
     for cluster in &clusters {
         let _turn = app.leaders.turn(&cluster.id).await;
         if let Some(value) = app.leaders.key(&cluster.id).filter(|value| !value.key.paused) {
-            leaders::record(app, &cluster.id, &value.key).await?;
+            // Mainstay's own database may be an old copy, which does not have that node.
+            unknown.extend(leaders::record(app, &cluster.id, &value.key).await.optional()?.is_none().then_some(value.key.by));
         }
     }
     let etcd = etcd_members(able, &before.coordination.etcd);
     let hosts = all.iter().filter(|host| etcd.contains(&host.id)).filter_map(|host| Some((host.id.clone(), host.address?))).collect();
     let coordination = Coordination { life: app.now().micros().max(before.coordination.life + 1), etcd, hosts };
     let mut tx = app.store.begin_write().await?;
-    let primaries = store::clusters::all_alive(&mut tx).await?.into_iter().filter_map(|cluster| cluster.primary).collect();
+    let primaries = store::clusters::all_alive(&mut tx).await?.into_iter().filter_map(|cluster| cluster.primary).chain(unknown).collect();
     let begin =
         |stored: &mut Stored| *stored = Stored { coordination, primaries, is_rebuilding: false, led: Default::default(), ..stored.clone() };
     leaders::change_in(&mut tx, begin).await?;

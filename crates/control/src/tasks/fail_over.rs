@@ -12,6 +12,7 @@ use mainstay_model::{
     Error, Kind, NodeId, Result,
     alert::{AlertKind, Condition},
     cluster::{Cluster, Failover},
+    leader::Replication,
     node::{EngineState, Node},
 };
 use mainstay_operations::Lock;
@@ -107,6 +108,8 @@ async fn send_past(app: &App, topology: &Topology, failed: &NodeId) -> Result<()
 async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<Facts<'a>> {
     let (cluster, primary) = (&topology.cluster, topology.primary()?);
     let measured = hosts::measure(app, topology.replicas().collect()).await?.nodes;
+    // Only beside the old primary can a replica get what it lacks.
+    let is_sync = app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused && value.key.replication != Replication::Async);
     let candidate = |node: &'a Node| Candidate {
         node,
         seen: app.observed(&node.id),
@@ -119,7 +122,7 @@ async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<
         primary,
         outage,
         position: app.last_position(&primary.id),
-        candidates: topology.replicas().map(candidate).collect(),
+        candidates: topology.replicas().filter(|node| !is_sync || node.host == primary.host).map(candidate).collect(),
         max_loss_bytes: app.options.promote_max_lag_bytes,
         now: app.now(),
     })

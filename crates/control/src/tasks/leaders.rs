@@ -18,12 +18,12 @@ use mainstay_model::{
     ClusterId, Kind, OptionalExtension, Result,
     cluster::{Cluster, Wanted},
     fleet::Host,
-    leader::{MemberNode, Members},
+    leader::{MemberNode, Members, Phase},
     node::{EngineState, Node, NodeRole},
     route::RouteStatus,
 };
 use mainstay_operations::Lock;
-use mainstay_rpc::verbs::{BeginLead, Leaders, RemoveRoute, RouteStatuses, SetMembers, SetRoute};
+use mainstay_rpc::verbs::{BeginLead, Leaders, PauseLead, RemoveRoute, RouteStatuses, SetMembers, SetRoute};
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
@@ -88,7 +88,10 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
     }
     let is_idle = app.runner.blocker(id.as_str(), Lock::Joining).await?.is_none();
     let topology = Topology::load(app, id).await?;
-    let (cluster, whole) = (&topology.cluster, topology.nodes.iter().filter(|node| node.phase.is_none()).collect::<Vec<&Node>>());
+    let (cluster, nodes) = (&topology.cluster, topology.nodes.iter().collect::<Vec<&Node>>());
+    if is_idle {
+        let_in_again(app, &topology).await?;
+    }
     let route = route.filter(|_| is_idle && cluster.phase.is_none() && cluster.wanted != Wanted::Deleted);
     // A route that an operation left paused is mended by starting the cluster; one that the key pauses is not meant here.
     let Some(generation) = route.filter(|route| !route.held || key.is_some()).map(|route| route.generation) else {
@@ -99,15 +102,14 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
         back_up(app, cluster).await?;
     }
     let replication = leaders::replication(app, cluster).await?;
-    let is_wanted = why_not(cluster, &whole, !stored.coordination.etcd.is_empty()).is_none();
+    let is_wanted = why_not(cluster, &nodes, !stored.coordination.etcd.is_empty()).is_none();
     let is_told = |node: &&Node| told.iter().any(|host| host.key() == node.host);
     match key {
-        // Without replicas it goes on all the same: in `strict` mode its writes have to wait for one.
-        Some(key) if key.replication != replication || !cluster.auto_failover || !is_wanted && topology.nodes.len() == whole.len() => {
+        Some(key) if key.replication != replication || !is_wanted => {
             drop(turn);
             leaders::pause(app, &topology, false).await
         }
-        None if is_wanted && serves(app, &topology) && is_told(&topology.primary()?) && whole.iter().filter(|n| is_told(n)).count() > 1 => {
+        None if is_wanted && serves(app, &topology) && is_told(&topology.primary()?) => {
             leaders::change(app, |stored| _ = stored.led.insert(id.clone())).await?;
             let value = app.agent.look(&BeginLead { node: topology.primary()?.id.clone(), replication }).await?;
             value.into_iter().for_each(|value| app.leaders.note(id, value));
@@ -115,6 +117,17 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
         }
         _ => Ok(()),
     }
+}
+
+/// A primary that was shut out for a promotion which was then undone.
+async fn let_in_again(app: &App, topology: &Topology) -> Result<()> {
+    let (cluster, primary) = (&topology.cluster.id, topology.primary()?);
+    let is_shut_out = app.leaders.key(cluster).is_some_and(|v| v.key.paused && v.key.phase == Phase::Vacant && v.key.by == primary.id);
+    if is_shut_out && !app.agent.is_silent(primary.host.as_ref()) {
+        let value = app.agent.look(&PauseLead { cluster: cluster.clone(), node: primary.id.clone(), is_lost: false }).await?;
+        value.into_iter().for_each(|value| app.leaders.note(cluster, value));
+    }
+    Ok(())
 }
 
 fn serves(app: &App, topology: &Topology) -> bool {

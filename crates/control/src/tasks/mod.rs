@@ -38,8 +38,7 @@ pub fn start(app: &Arc<App>, shutdown: &CancellationToken) {
     tokio::spawn(keep_running::run(app.clone(), shutdown.clone()));
     tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { fail_over::all(&app).await }));
     tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { hosts::all(&app).await }));
-    tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { etcd::all(&app).await }));
-    tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { leaders::all(&app).await }));
+    tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { failover(&app).await }));
     tokio::spawn(every(Duration::from_secs(2), shutdown.clone(), app.clone(), |app| async move { bring_back::all(&app).await }));
     tokio::spawn(expire::run(app.clone(), shutdown.clone()));
     tokio::spawn(deliver::run(app.clone(), shutdown.clone()));
@@ -70,6 +69,12 @@ pub fn start(app: &Arc<App>, shutdown: &CancellationToken) {
     tokio::spawn(every(Duration::from_secs(3600), shutdown.clone(), app.clone(), |app| async move { deliver::forget(&app).await }));
     let people = |app: Arc<App>| async move { people::forget(&app).await };
     tokio::spawn(every(Duration::from_secs(3600), shutdown.clone(), app.clone(), people));
+}
+
+/// One after the other, so that nothing that was read in one life of etcd is taken for the next.
+async fn failover(app: &App) -> mainstay_model::Result<()> {
+    let etcd = etcd::all(app).await;
+    leaders::all(app).await.and(etcd)
 }
 
 /// An error is logged, and the task runs again after the next period.

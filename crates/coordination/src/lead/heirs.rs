@@ -42,9 +42,13 @@ impl InStep {
 }
 
 impl Lead {
+    fn is_elsewhere(&self, node: &NodeId, members: &Members) -> bool {
+        members.nodes.get(node).zip(members.nodes.get(&self.me)).is_some_and(|(other, own)| other.host != own.host)
+    }
+
     fn wanted_heirs(&mut self, key: &Key, members: &Members, now: u64) -> BTreeSet<NodeId> {
-        let host = |node: &NodeId| members.nodes.get(node).map(|member| &member.host);
-        let is_elsewhere = |node: &NodeId| host(node).is_some() && host(node) != host(&self.me);
+        let elsewhere: Vec<&NodeId> = members.nodes.keys().filter(|node| self.is_elsewhere(node, members)).collect();
+        let is_elsewhere = |node: &NodeId| elsewhere.contains(&node);
         let in_step = &mut self.primary.in_step;
         let mut wanted: BTreeSet<NodeId> = in_step.now.iter().filter(|node| is_elsewhere(node)).cloned().collect();
         let is_alone = wanted.is_empty() && !key.heirs.iter().any(|heir| in_step.within(heir, ALONE, now));
@@ -68,7 +72,11 @@ impl Lead {
         let waited_for = match key.replication {
             Replication::Async => BTreeSet::new(),
             // With nobody to wait for yet, it waits for whoever comes.
-            Replication::Strict if heirs.is_empty() => members.nodes.keys().filter(|node| **node != self.me).cloned().collect(),
+            Replication::Strict if heirs.is_empty() => {
+                let others: BTreeSet<NodeId> = members.nodes.keys().filter(|node| self.is_elsewhere(node, members)).cloned().collect();
+                // No replica has its own name.
+                if others.is_empty() { [self.me.clone()].into() } else { others }
+            }
             _ => heirs.clone(),
         };
         let told = self.primary.waits_for.clone().filter(|(told, _)| *told == waited_for);

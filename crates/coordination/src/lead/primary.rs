@@ -3,7 +3,7 @@
 use super::{AGAIN, Action, Engine, Lead, Look, Own, Work, heirs::InStep};
 use mainstay_model::{
     NodeId,
-    leader::{Key, Members, Phase},
+    leader::{Key, Members, Phase, Replication},
 };
 use std::collections::BTreeSet;
 
@@ -116,7 +116,9 @@ impl Lead {
     fn renew(&mut self, key: Key, members: &Members, now: u64, actions: &mut Vec<Action>) {
         let mut next = key.clone();
         if key.phase == Phase::Held {
-            if self.primary.is_promoted {
+            if self.primary.is_promoted && key.replication == Replication::Strict && self.primary.waits_for.is_none() {
+                self.change_heirs(&mut next, members, now, actions);
+            } else if self.primary.is_promoted {
                 next.phase = Phase::Open;
             } else if matches!(self.look.engine, Engine::Primary | Engine::Replica { .. }) {
                 self.primary.is_promoting |= self.work(Work::Promote, now, actions);

@@ -70,7 +70,7 @@ Example:
     Connect(Connect),
     Settings(Settings),
     Extensions(Extensions),
-    Upgrade(Upgrade),
+    Upgrade(super::upgrade::Upgrade),
     Copy(super::copy::Copy),
     Refresh(super::copy::Refresh),
     Allow(Allow),
@@ -437,46 +437,6 @@ pub struct Extensions {
     /// Remove this extension, with its functions and types
     #[arg(long, value_name = "NAME", group = "extension")]
     pub remove: Option<String>,
-}
-
-/// Upgrade a cluster to a newer engine version, or undo an upgrade
-#[derive(Debug, Clone, Args)]
-#[command(after_help = "\
-Without --to, the nodes restart one by one with the newest installed minor version.
-
-A major version upgrade is tested first (a rehearsal): the newest backup is restored, upgraded and checked in a
-temporary instance. The test shows the expected downtime. If the test fails, the cluster is not changed. After the
-upgrade, the old version and its data are kept for 3 days; use --undo to return to them.
-
-Examples:
-  mainstay cluster upgrade shop
-  mainstay cluster upgrade shop --to 17 --dry-run
-  mainstay cluster upgrade shop --to 17 --rehearse
-  mainstay cluster upgrade shop --to 17
-  mainstay cluster upgrade shop --to 17 --window 'sun 03:00-05:00'
-  mainstay cluster upgrade shop --undo")]
-pub struct Upgrade {
-    /// Cluster name or ID
-    #[arg(value_name = "CLUSTER")]
-    pub name: String,
-    /// Version to upgrade to, such as 17 or 17.2; it must be installed [default: the newest minor version]
-    #[arg(long, value_name = "VERSION")]
-    pub to: Option<String>,
-    /// Only test the upgrade on the newest backup; the cluster is not changed
-    #[arg(long, requires = "to")]
-    pub rehearse: bool,
-    /// Test the upgrade now, and run it in this maintenance window, such as 'sun 03:00-05:00'
-    #[arg(long, value_name = "DAYS FROM-TO", requires = "to", conflicts_with = "rehearse")]
-    pub window: Option<String>,
-    /// Time zone of --window, such as Europe/Berlin [default: the time zone of the Mainstay server]
-    #[arg(long, value_name = "ZONE", requires = "window")]
-    pub time_zone: Option<String>,
-    /// Cancel an upgrade that was scheduled with --window
-    #[arg(long, conflicts_with_all = ["to", "rehearse", "window"])]
-    pub cancel: bool,
-    /// Undo the upgrade: return to the old version and the data from before the upgrade
-    #[arg(long, conflicts_with_all = ["to", "rehearse", "window", "cancel"])]
-    pub undo: bool,
 }
 
 /// Show or change the allow-list: the IP addresses that may connect to a cluster

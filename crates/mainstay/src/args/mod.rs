@@ -17,6 +17,7 @@ pub mod process;
 pub mod recover;
 pub mod restore;
 pub mod schedule;
+pub mod upgrade;
 
 use crate::output::Format;
 use clap::{Args as _, CommandFactory, FromArgMatches, Parser, Subcommand};

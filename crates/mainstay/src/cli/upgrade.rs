@@ -2,7 +2,7 @@
 
 use super::cluster;
 use crate::{
-    args::cluster::Upgrade as UpgradeArgs,
+    args::upgrade::Upgrade as UpgradeArgs,
     exit::{Exit, Outcome},
     output::{clean, in_local_time, note, seconds},
     session::{Ask, Session, nothing},

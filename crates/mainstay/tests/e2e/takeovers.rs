@@ -234,6 +234,36 @@ fn the_primary_stays_through_the_loss_of_etcd_but_not_of_its_agent() {
     writers.judge(&fleet, &shop);
 }
 
+#[test]
+fn strict_writes_wait_for_a_replica_and_operations_leave_failover_working() {
+    let Some((mut fleet, shop, writers)) = open("postgres") else { return };
+    drop(writers);
+    let Fleet { m, b, .. } = &mut fleet;
+    let backup = m.cli(&["backup", "create", "shop"]);
+    m.cli(&["cluster", "delete", "shop", "--skip-final-backup", "--yes"]);
+    m.cli(&["cluster", "undelete", "shop", "--yes"]);
+    is_ready(m, 2);
+    m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "shop", "--yes"]);
+    let on =
+        |m: &Mainstay, host: &str| m.nodes("shop").into_iter().find(|n| n["host"] == host).unwrap()["name"].as_str().unwrap().to_string();
+    m.cli(&["node", "promote", "shop", &on(m, "b"), "--yes"]);
+    m.cli(&["cluster", "replication", "shop", "strict"]);
+    m.cli(&["node", "remove", "shop", &on(m, "a"), "--yes"]);
+    is_ready(m, 1);
+
+    let successor = on(m, "c");
+    b.cut_power();
+    until("the replica takes over", || placed(m, "shop").contains(&format!("{successor}@c*")));
+    let shop = Shop { login: m.credentials("shop"), ..shop };
+    let namespace = fleet.namespaces()[0].clone();
+    let write = std::thread::spawn(move || shop.connect(&namespace, 1).unwrap()(1 << 40));
+    sleep(Duration::from_secs(5));
+    assert!(!write.is_finished(), "a write ended without any replica");
+    fleet.b.start(&fleet.m);
+    is_ready(&fleet.m, 1);
+    assert_eq!(write.join().unwrap(), Some(successor));
+}
+
 fn survives_a_power_cut(engine: &'static str) {
     let Some((mut fleet, shop, writers)) = open(engine) else { return };
     let Fleet { m, b, .. } = &mut fleet;
