@@ -160,6 +160,8 @@ pub struct App {
     pub storing_logs: busy::Busy,
     /// Locked while a cluster's WAL archive is pointed at its primary.
     pub(crate) archives: Mutex<HashMap<ClusterId, Arc<tokio::sync::Mutex<()>>>>,
+    /// Addresses that were found for endpoints. They are recorded, and listened on, only some steps later.
+    pub(crate) claims: tokio::sync::Mutex<HashMap<mainstay_model::cluster::SocketAddress, ClusterId>>,
     pub leaders: leaders::Leaders,
     pub crashes: crashes::Crashes,
     pub disks: disks::Disks,
@@ -231,6 +233,7 @@ impl App {
             pending: Mutex::default(),
             storing_logs: busy::Busy::default(),
             archives: Mutex::default(),
+            claims: tokio::sync::Mutex::default(),
             leaders: leaders::Leaders::default(),
             crashes: crashes::Crashes::default(),
             disks: disks::Disks::default(),

@@ -70,19 +70,26 @@ impl Placing {
     }
 
     /// Replaces ports that are in use by the next free ones. The addresses of clusters in the recycle bin stay
-    /// reserved.
+    /// reserved, and so do those of clusters that are being created.
     pub async fn find_ports(&mut self, cx: &Cx<App>) -> Result<()> {
+        let mut claims = cx.world.claims.lock().await;
+        let alive = store::clusters::all_alive(&mut *cx.world.store.read().await?).await?;
+        claims.retain(|_, holder| alive.iter().any(|cluster| cluster.id == *holder));
         let bin = store::clusters::in_bin(&mut *cx.world.store.read().await?).await?;
         let mut taken: Vec<SocketAddress> = bin.into_iter().flat_map(|c| std::iter::once(c.read_write).chain(c.read_only)).collect();
         let cluster = match self.nodes.first() {
             Some((node, _)) => Some(store::nodes::get(&mut *cx.world.store.read().await?, node).await?.cluster),
             None => None,
         };
+        if let Some(own) = &cluster {
+            taken.extend(claims.iter().filter(|(_, holder)| *holder != own).map(|(address, _)| address.clone()));
+        }
         let nodes = self.nodes.iter_mut().filter_map(|(node, a)| Some((Some(node.clone()), None, a.as_mut()?)));
         let endpoints = self.read_write.iter_mut().chain(&mut self.read_only).map(|a| (None, cluster.clone(), a));
         let all: Vec<(Option<NodeId>, Option<ClusterId>, &mut SocketAddress)> = nodes.chain(endpoints).collect();
         for (node, cluster, address) in all {
-            find_port(cx, address, node, cluster, &taken).await?;
+            find_port(cx, address, node, cluster.clone(), &taken).await?;
+            claims.extend(cluster.map(|cluster| (address.clone(), cluster)));
             taken.push(address.clone());
         }
         Ok(())

@@ -52,3 +52,19 @@ fn a_protected_cluster_is_neither_stopped_nor_deleted() {
     assert_eq!(m.cli(&["cluster", "show", "kv-one"])["status"], "running");
     assert_eq!(m.say(&["cluster", "show", "nobody"]).code, 3);
 }
+
+#[test]
+fn clusters_that_are_created_at_the_same_time_get_different_endpoints() {
+    let m = Mainstay::start_with(&["--endpoint-address", "127.0.77.1"]);
+    let names = ["one", "two", "three"];
+    let create =
+        |name| m.command(&["cluster", "create", name, "--engine", "postgres"]).stdout(std::process::Stdio::null()).spawn().unwrap();
+    for mut creating in names.map(create) {
+        assert!(creating.wait().unwrap().success());
+    }
+    let ports: std::collections::BTreeSet<u16> = names.iter().map(|name| m.credentials(name).port).collect();
+    assert_eq!(ports.len(), names.len(), "{ports:?}");
+    for name in names {
+        assert_eq!(m.psql(name, "select current_user"), name);
+    }
+}
