@@ -31,6 +31,7 @@ mod prove;
 mod replicate;
 mod restore;
 mod script;
+mod short_segment;
 mod sizing;
 mod standby_limits;
 mod survey;

@@ -15,6 +15,7 @@ use super::{
     probe::Standing,
     replicate::{drop_slot, ensure_slot},
     restore::recovered,
+    short_segment,
     tools::{SHORT, Tool, arg, environment, parse_lsn, position, remove_dir},
 };
 use async_trait::async_trait;
@@ -59,6 +60,7 @@ impl WalArchive for Postgres {
         }
         ensure_slot(&session, SLOT).await?;
         if !fresh {
+            short_segment::empty(node, &session, spool).await?;
             next_timeline::lead(node, &session, spool).await?;
         }
         let mut files = vec![pass_file_spec(node)];

@@ -115,6 +115,26 @@ fn code(m: &Mainstay, args: &[&str]) -> String {
 }
 
 #[test]
+fn archiving_goes_on_after_a_crash_while_a_segment_was_made() {
+    let mut m = start();
+    let canary = Canary::start(m.credentials("shop"), 0);
+    reaches(&m, "shop", canary.moment());
+    m.kill();
+    let (keeper, _) = m.processes().into_iter().find(|(_, line)| line.contains("pg_receivewal")).unwrap();
+    rustix::process::kill_process(rustix::process::Pid::from_raw(keeper).unwrap(), rustix::process::Signal::KILL).unwrap();
+    let files = crate::support::files(&m.data().join("logs"));
+    let partial = files.iter().filter(|file| file.extension().is_some_and(|end| end == "partial")).max().unwrap();
+    std::fs::write(partial, vec![0; 300 << 10]).unwrap();
+    m.up();
+    let moment = canary.moment();
+    std::thread::sleep(Duration::from_secs(1));
+    let written = canary.end();
+    reaches(&m, "shop", moment);
+    m.cli(&["restore", "run", "--until", &text(moment), "--from-cluster", "shop", "--new", "shop-then"]);
+    holds_exactly(&m, "shop-then", &written, moment);
+}
+
+#[test]
 fn a_moment_comes_back_to_the_second() {
     let mut m = start();
     let canary = Canary::start(m.credentials("shop"), 0);
