@@ -40,8 +40,8 @@ impl Agent {
         let Some(record) = self.registry.find(&plan.id)? else {
             let name = &plan.cluster_name;
             let sentence = format!(
-                "is not on this host any more; if its data is lost, restore a backup with `mainstay restore run BACKUP --to {name}`, or, if \
-                 another node has the data, make that one the primary and run `mainstay cluster resync {name}`"
+                "is not on this host any more; if another node has the data, make sure that it is the primary and run `mainstay cluster \
+                 resync {name}`; only if none has, restore a backup with `mainstay restore run BACKUP --to {name}`"
             );
             return Ok(Observed { missing: true, ..Observed::unknown(now, sentence) });
         };

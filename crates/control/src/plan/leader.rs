@@ -64,7 +64,7 @@ pub fn outlook(f: &Facts) -> Outlook {
     let hindrance = match (why_not(f.cluster, &whole, f.etcd_answers.is_some()), f.key.filter(|key| !key.paused)) {
         (Some(why), _) => Some(why),
         _ if f.etcd_answers == Some(false) => Some("etcd does not answer; see `mainstay coordination show`"),
-        (_, None) => Some("it is paused while an operation changes the nodes, or until the primary answers"),
+        (_, None) => Some("failover is paused during an operation and for some seconds after it, or until the primary answers"),
         (_, Some(key)) if key.phase != Phase::Open => Some("a failover is under way, or waits for a host that does not answer"),
         (_, Some(key)) if !key.can_be_taken() => Some("no replica on another host is up to date"),
         (_, Some(key)) if silent(key) == key.heirs.len() || key.confirmed && silent(key) > 0 => {
@@ -84,7 +84,14 @@ pub fn outlook(f: &Facts) -> Outlook {
         };
         (node.name.clone(), why.is_none(), why.unwrap_or("it is connected to the primary and on another host").to_string())
     };
+    let can_confirm =
+        |(node, answers): &(&Node, bool)| *answers && node.phase.is_none() && !node.is_fenced() && Some(&node.host) != primary;
     let sentence = match (hindrance, f.replication) {
+        (Some(_), Replication::Strict) if f.key.is_some_and(|key| !key.paused) && !f.nodes.iter().any(can_confirm) => format!(
+            "writes are waiting, because no replica on another host can confirm them; add one with `mainstay node add {0}`, or run \
+             `mainstay cluster replication {0} sync`",
+            f.cluster.name
+        ),
         (Some(why), Replication::Sync | Replication::Strict) if f.key.is_none_or(|key| key.paused) => {
             format!("no replica takes over by itself if the host of the primary is lost, and writes wait for none: {why}")
         }

@@ -26,6 +26,9 @@ pub async fn run(data_dir: &Path, engines: bool) -> Result<()> {
             "databases and their endpoints keep running; to stop them: mainstay down --engines --data-dir {}",
             data_dir.display()
         ));
+        if data_dir.join("agent/lead/setup.json").exists() {
+            note("unless Mainstay is back within 3 s, replicas on other hosts may take over from the primaries on this host");
+        }
         return Ok(());
     }
     orphans::stop(orphans).await?;

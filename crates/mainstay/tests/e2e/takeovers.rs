@@ -259,6 +259,7 @@ fn strict_writes_wait_for_a_replica_and_operations_leave_failover_working() {
     let write = std::thread::spawn(move || shop.connect(&namespace, 1).unwrap()(1 << 40));
     sleep(Duration::from_secs(5));
     assert!(!write.is_finished(), "a write ended without any replica");
+    assert!(fleet.m.cli(&["cluster", "show", "shop"]).to_string().contains("writes are waiting"));
     fleet.b.start(&fleet.m);
     is_ready(&fleet.m, 1);
     assert_eq!(write.join().unwrap(), Some(successor));
