@@ -109,12 +109,13 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteStatus>) -> Resu
     let resumed = futures::future::join_all(ended.iter().map(|n| resume(app, n))).await;
     let mut good = true;
     // A cluster with a phase is handled by its operation.
-    // Nothing can be started on a host that does not answer, and the attempt would be in the way of a promotion.
-    let is_silent = topology.primary().is_ok_and(|primary| app.agent.is_silent(primary.host.as_ref()));
+    // Nothing can be started on a host that does not answer, or without data. The attempt would be in the way of a promotion
+    // or a restore.
+    let is_lost = topology.primary().is_ok_and(|primary| app.agent.is_silent(primary.host.as_ref()) || app.observed(&primary.id).missing);
     // Where the agents decide the roles, they start the primary and open the endpoint.
     let primary_is_ready = cluster.primary.as_ref().is_some_and(|primary| app.observed(primary).state == EngineState::Ready);
     let is_led = app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused) && route.is_some_and(|r| r.held || !primary_is_ready);
-    if cluster.phase.is_none() && !is_silent && !is_led {
+    if cluster.phase.is_none() && !is_lost && !is_led {
         // A node that was left stopped needs an operation. One that keeps crashing is started again later; an operation
         // could not do more.
         let left = !ended.is_empty() && down(app, &topology).await?.iter().any(|n| app.observed(&n.id).state == EngineState::Stopped);

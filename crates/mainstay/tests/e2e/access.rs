@@ -1,9 +1,10 @@
 //! The allow-list at the endpoint, and termination protection.
 
-use crate::support::{Mainstay, Resp};
+use crate::support::{Mainstay, Resp, said};
 use std::{
     io::Read,
     net::{SocketAddr, TcpStream},
+    process::Stdio,
     time::Duration,
 };
 
@@ -57,10 +58,12 @@ fn a_protected_cluster_is_neither_stopped_nor_deleted() {
 fn clusters_that_are_created_at_the_same_time_get_different_endpoints() {
     let m = Mainstay::start_with(&["--endpoint-address", "127.0.77.1"]);
     let names = ["one", "two", "three"];
-    let create =
-        |name| m.command(&["cluster", "create", name, "--engine", "postgres"]).stdout(std::process::Stdio::null()).spawn().unwrap();
-    for mut creating in names.map(create) {
-        assert!(creating.wait().unwrap().success());
+    let create = |name| {
+        m.command(&["cluster", "create", name, "--engine", "postgres"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    for creating in names.map(create) {
+        let said = said(creating.wait_with_output().unwrap());
+        assert_eq!(said.code, 0, "{}", said.err);
     }
     let ports: std::collections::BTreeSet<u16> = names.iter().map(|name| m.credentials(name).port).collect();
     assert_eq!(ports.len(), names.len(), "{ports:?}");
