@@ -118,7 +118,8 @@ async fn remove(cx: &Cx<App>, s: &State, which: fn(&Move) -> &NodeId) -> Result<
         // Without a row it is gone already, but its removal may not have ended, and is waited for.
         let nobody = Upstream { node: node.clone(), name: node.to_string(), ..topology.peer(topology.primary()?)? };
         let (key, peer) = (format!("remove-{node}"), topology.peer_of(node).unwrap_or(nobody));
-        child::<RemoveNode>(cx, &key, &remove_node::State { cluster: s.cluster.clone(), node: node.clone(), peer }).await?;
+        let state = remove_node::State { cluster: s.cluster.clone(), node: node.clone(), peer, ends_read_only: !s.had_read_only };
+        child::<RemoveNode>(cx, &key, &state).await?;
     }
     Ok(())
 }

@@ -8,7 +8,10 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_drivers::engine::Upstream;
-use mainstay_model::{ClusterId, NodeId, Result, cluster::Wanted};
+use mainstay_model::{
+    ClusterId, NodeId, Result,
+    cluster::{Cluster, Wanted},
+};
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{LeaveNode, RemoveNode as RemoveVerb};
 use mainstay_store as store;
@@ -19,6 +22,9 @@ pub struct State {
     pub cluster: ClusterId,
     pub node: NodeId,
     pub peer: Upstream,
+    /// The read-only endpoint goes too: the cluster had it only while its single node was moved.
+    #[serde(default)]
+    pub ends_read_only: bool,
 }
 
 pub struct RemoveNode;
@@ -50,7 +56,12 @@ impl Operation for RemoveNode {
     async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             "forget" => {
-                placing::release(tx, &s.cluster, std::slice::from_ref(&s.node), &[]).await?;
+                let endpoints: &[&str] = if s.ends_read_only { &["ro"] } else { &[] };
+                placing::release(tx, &s.cluster, std::slice::from_ref(&s.node), endpoints).await?;
+                if s.ends_read_only {
+                    let cluster = store::clusters::get(tx, &s.cluster).await?;
+                    store::clusters::update(tx, &Cluster { read_only: None, ..cluster }).await?;
+                }
                 store::restores::forget_aside(tx, &s.node).await?;
                 store::nodes::delete(tx, &s.node).await
             }

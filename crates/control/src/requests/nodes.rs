@@ -146,7 +146,8 @@ pub async fn remove(app: &App, by: &Actor, cluster: &Cluster, node: &str, confir
     let node = removable(app, &topology, node).await?;
     app.agent.agent(node.host.as_ref())?;
     app::confirmed(confirm, &node.name)?;
-    let state = remove_node::State { cluster: cluster.id.clone(), node: node.id.clone(), peer: topology.peer(node)? };
+    let state =
+        remove_node::State { cluster: cluster.id.clone(), node: node.id.clone(), peer: topology.peer(node)?, ends_read_only: false };
     submit_to::<remove_node::RemoveNode>(app, by, cluster, &state, members::instead_of(app, &topology, &node.id)).await
 }
 
