@@ -52,7 +52,7 @@ impl Role<'_> {
     }
 }
 
-/// Who has connected: somebody with a certificate of the CA, or without any.
+/// Who has connected: a peer with a certificate of the CA, or without any.
 #[derive(Debug, Clone)]
 pub struct Peer(Option<CertificateDer<'static>>);
 

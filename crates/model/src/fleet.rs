@@ -18,7 +18,7 @@ const MOST_LABELS: usize = 32;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Host {
     pub id: HostId,
-    /// Empty for the first host until somebody names it: it is then called what its machine is.
+    /// Empty for the first host until it is given a name; until then it has the name of its machine.
     pub name: String,
     /// Where other hosts reach it. The first host has none until it is given one.
     pub address: Option<IpAddr>,

@@ -117,7 +117,7 @@ impl Leads {
         Ok(())
     }
 
-    /// Whether the node may be started: not as a primary that somebody may have replaced.
+    /// Whether the node may be started: not as a primary that another node may have replaced.
     pub fn may_run(&self, node: &NodeId) -> bool {
         match self.local(node) {
             Some(local) => lock(&local.lead).may_run(mainstay_gateway::boot_time()),

@@ -169,7 +169,7 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
         }
         let outcome = leader::outcome(cluster.name.as_str(), (&old.name, replaced), &new.name);
         let detail = serde_json::json!({ "sentence": outcome, "from": old.id, "to": new.id, "lost_bytes": replaced.lost_bytes });
-        store::audit::append(&mut tx, &entry(app, &cluster, detail)).await?;
+        store::audit::append(&mut tx, &entry(app.now(), &cluster, detail)).await?;
         cluster.failover = Some(Failover { at: app.now(), from: old.id.clone(), outcome: Some(outcome) });
         store::nodes::update(&mut tx, &Node { phase: Some(NodeStatus::Fenced), ..old }).await?;
     }
@@ -187,10 +187,11 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
     store::commit(tx).await
 }
 
-fn entry(app: &App, cluster: &Cluster, detail: serde_json::Value) -> AuditEntry {
+/// A failover in the audit log.
+pub(crate) fn entry(at: Time, cluster: &Cluster, detail: serde_json::Value) -> AuditEntry {
     AuditEntry {
         id: AuditId::new(),
-        at: app.now(),
+        at,
         actor: "mainstay".into(),
         action: "failover".into(),
         project: Some(cluster.project.clone()),

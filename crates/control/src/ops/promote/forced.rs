@@ -24,8 +24,8 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_model::{
-    AuditId, BackupId, ClusterId, Error, NodeId, Result, Time,
-    audit::{AuditEntry, AuditResult},
+    BackupId, ClusterId, Error, NodeId, Result, Time,
+    audit::AuditEntry,
     cluster::{Cluster, Failover},
     node::{EngineState, Node, NodeStatus},
 };
@@ -266,19 +266,7 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
 }
 
 fn event(at: Time, cluster: &Cluster, s: &State, outcome: &str) -> AuditEntry {
-    AuditEntry {
-        id: AuditId::new(),
-        at,
-        actor: "mainstay".into(),
-        action: "failover".into(),
-        project: Some(cluster.project.clone()),
-        object_kind: "cluster".into(),
-        object_id: Some(cluster.id.to_string()),
-        object_name: Some(cluster.name.to_string()),
-        result: AuditResult::Done,
-        from: None,
-        detail: serde_json::json!({ "sentence": outcome, "from": s.old, "to": s.node, "lost": s.lost }),
-    }
+    leaders::entry(at, cluster, serde_json::json!({ "sentence": outcome, "from": s.old, "to": s.node, "lost": s.lost }))
 }
 
 async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {
