@@ -64,6 +64,8 @@ export function useCreateCluster(project: string) {
 export function usePatchCluster(project: string, name: string) {
   const client = useQueryClient();
   return useMutation({
+    // One after the other, in the order they were asked for.
+    scope: { id: `patch ${project} ${name}` },
     mutationFn: (body: PatchCluster) => ask(api.PATCH('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project } }, body })),
     onSuccess: (cluster) => client.setQueryData(clusterQuery(project, name).queryKey, cluster),
   });

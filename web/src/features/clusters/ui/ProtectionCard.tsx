@@ -21,7 +21,7 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
       <Switch
         aria-label={label}
         checked={on}
-        disabled={why !== undefined || (patch.isPending && patch.variables[key] !== undefined)}
+        disabled={why !== undefined}
         onChange={(event) => patch.mutate({ [key]: event.currentTarget.checked })}
         label={on ? 'On' : 'Off'}
         labelPosition="right"
