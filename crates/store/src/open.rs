@@ -97,7 +97,10 @@ impl Store {
         if self.0.kind == Kind::Sqlite {
             return self.0.writer.begin_with("BEGIN IMMEDIATE").await.map_err(error);
         }
-        let mut tx = self.0.writer.begin_with("BEGIN ISOLATION LEVEL SERIALIZABLE").await.map_err(error)?;
+        // In a task: if sqlx is dropped while it begins, it returns the connection to the pool inside the transaction.
+        let writer = self.0.writer.clone();
+        let begun = tokio::spawn(async move { writer.begin_with("BEGIN ISOLATION LEVEL SERIALIZABLE").await });
+        let mut tx = begun.await.map_err(|e| Error::internal(format!("a write could not begin: {e}")))?.map_err(error)?;
         // Taken before the first query, hence before the snapshot: what this write reads includes
         // all that the writes before it committed, and it cannot fail to serialise.
         sqlx::raw_sql("LOCK TABLE write_turn IN EXCLUSIVE MODE").execute(&mut *tx).await.map_err(error)?;

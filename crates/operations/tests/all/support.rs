@@ -52,7 +52,12 @@ impl Database for Store {
         if self.away.try_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)).is_ok() {
             return Err(Error::unavailable("store_unavailable", "the store is away"));
         }
-        self.pool.begin_with(self.begin).await.map_err(|e| Error::unavailable("store_unavailable", e.to_string()))
+        // In a task, as the real store does: dropped halfway, sqlx leaves the transaction open for the pool's next reader.
+        let (pool, begin) = (self.pool.clone(), self.begin);
+        tokio::spawn(async move { pool.begin_with(begin).await })
+            .await
+            .unwrap()
+            .map_err(|e| Error::unavailable("store_unavailable", e.to_string()))
     }
 }
 
