@@ -31,6 +31,7 @@ soak:
 	@$(MAKE) --no-print-directory web
 	MAINSTAY_SOAK=1 scripts/test.sh loops schedules simulation 'mainstay-engines conformance'
 	MAINSTAY_SOAK=1 scripts/test.sh --test soak:: 'mainstay e2e'
+	MAINSTAY_SOAK=1 scripts/test.sh --test sessions:: 'mainstay e2e'
 	MAINSTAY_SOAK=1 scripts/test.sh --test hosts:: 'mainstay e2e'
 	MAINSTAY_SOAK=1 scripts/test.sh --test takeovers:: 'mainstay e2e'
 

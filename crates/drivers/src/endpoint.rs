@@ -9,7 +9,7 @@ use mainstay_model::{
     ClusterId, NodeId,
     fleet::{TunnelProblems, Tunnels},
     leader::Gate,
-    route::{ClusterRoute, RouteStatus},
+    route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -21,6 +21,13 @@ pub trait Endpoint: Send + Sync {
 
     /// Closes the cluster's listeners and sessions. Absent is done.
     async fn remove(&self, cluster: &ClusterId) -> Result<()>;
+
+    /// While new connections to `read_write` are held: pauses its open sessions where they can, so that they continue at the
+    /// next target. Returns when none is worth waiting for any more, or after `within_ms`.
+    async fn pause_sessions(&self, cluster: &ClusterId, verifiers: Verifiers, within_ms: u64) -> Result<()>;
+
+    /// What became of the sessions of the last pause. `None` if there was none.
+    async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>>;
 
     /// Every route that is applied, by cluster id.
     async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>>;

@@ -355,6 +355,9 @@ pub trait Engine: Send + Sync {
     fn synchronous(&self) -> Option<&dyn crate::synchronous::Synchronous> {
         None
     }
+    fn sessions(&self) -> Option<&dyn crate::sessions::Sessions> {
+        None
+    }
     fn multi_primary(&self) -> Option<&dyn crate::multi_primary::MultiPrimary> {
         None
     }

@@ -22,6 +22,7 @@ mod place;
 pub mod progress;
 pub mod runtime;
 pub mod script;
+pub mod sessions;
 pub mod storage;
 pub mod synchronous;
 pub mod tested;

@@ -5,7 +5,7 @@ use mainstay_model::{
     ClusterId, Error, NodeId, Result,
     fleet::{TunnelProblems, Tunnels},
     leader::Gate,
-    route::{ClusterRoute, RouteStatus},
+    route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
 use serde::de::DeserializeOwned;
 use std::{
@@ -50,6 +50,15 @@ impl Client {
     /// In place of the gates that were set on behalf of this node. When it returns, no byte passes one that is closed.
     pub async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()> {
         self.call(Call::SetGates(node.clone(), gates.to_vec())).await
+    }
+
+    /// The route must hold new connections. A gateway that is too old for this answers `Malformed`.
+    pub async fn pause_sessions(&self, cluster: &ClusterId, verifiers: Verifiers, within_ms: u64) -> Result<()> {
+        self.call(Call::PauseSessions { cluster: cluster.clone(), verifiers, within_ms }).await
+    }
+
+    pub async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>> {
+        self.call(Call::MovedSessions(cluster.clone())).await
     }
 
     pub async fn status(&self) -> Result<BTreeMap<ClusterId, RouteStatus>> {

@@ -3,14 +3,16 @@
 use crate::{
     certificates::Certificates,
     endpoint::Endpoint,
+    pause::{self, Pause, Tally},
     policy::{Policy, Side},
     refusal,
     session::{self, Session},
     tunnels::Network,
 };
+use mainstay_drivers::{engine::Engine, sessions::Follower};
 use mainstay_model::{
     ClusterId, Error, Result,
-    route::{ClusterRoute, RouteStatus, Target},
+    route::{ClusterRoute, RouteStatus, Target, Verifiers},
 };
 use std::{
     collections::BTreeMap,
@@ -49,6 +51,9 @@ pub(crate) struct Cluster {
     pub(crate) network: Arc<Network>,
     /// When a client's failed handshake was last logged.
     complained: Mutex<Option<Instant>>,
+    engines: Arc<[Arc<dyn Engine>]>,
+    /// Of the last pause.
+    tally: Mutex<Option<Arc<Tally>>>,
 }
 
 /// A client that tries again and again does not fill the log.
@@ -62,9 +67,10 @@ impl Cluster {
         permits: Arc<Semaphore>,
         certificates: Arc<Certificates>,
         network: Arc<Network>,
+        engines: Arc<[Arc<dyn Engine>]>,
     ) -> Arc<Self> {
         let cluster = Arc::new(Cluster {
-            policy: watch::channel(Arc::new(Policy::new(route))).0,
+            policy: watch::channel(Arc::new(Policy::new(route, None))).0,
             leaving: Mutex::default(),
             endpoints: tokio::sync::Mutex::default(),
             problems: Mutex::default(),
@@ -77,6 +83,8 @@ impl Cluster {
             certificates,
             network,
             complained: Mutex::default(),
+            engines,
+            tally: Mutex::default(),
         });
         cluster.listen().await;
         cluster
@@ -110,7 +118,7 @@ impl Cluster {
     /// Puts `route` in force and moves the listeners. Sessions it does not admit are on their
     /// way out when this returns; [`Cluster::settle`] waits for them.
     pub(crate) async fn apply(self: &Arc<Self>, route: ClusterRoute) {
-        self.publish(route);
+        self.publish(route, None);
         self.listen().await;
     }
 
@@ -119,14 +127,50 @@ impl Cluster {
         let mut route = self.route();
         route.read_write.target = Target::Closed;
         route.read_only = None;
-        self.publish(route);
+        self.publish(route, None);
         for endpoint in self.endpoints.lock().await.iter_mut().filter_map(Option::take) {
             endpoint.close().await;
         }
     }
 
-    fn publish(&self, route: ClusterRoute) {
-        let old = self.policy.send_replace(Arc::new(Policy::new(route)));
+    pub(crate) fn follower(&self, protocol: &str) -> Option<Box<dyn Follower>> {
+        Some(self.engines.iter().find(|engine| engine.info().name == protocol)?.sessions()?.follower())
+    }
+
+    pub(crate) fn tally(&self) -> Option<Arc<Tally>> {
+        locked(&self.tally).clone()
+    }
+
+    /// A pause that is repeated counts on with the sessions that wait already.
+    pub(crate) fn begin_pause(&self, verifiers: Verifiers) -> Result<Arc<Pause>> {
+        let route = self.route();
+        if route.read_write.target != Target::Hold || route.protocol.is_none() {
+            return Err(Error::conflict(
+                "not_pausable",
+                format!("the sessions of {} are not followed, or new ones are not held", route.cluster),
+            ));
+        }
+        let tally = self.tally().filter(|tally| tally.under_way.value() > 0).unwrap_or_default();
+        *locked(&self.tally) = Some(tally.clone());
+        let pause = Arc::new(Pause { verifiers, tally, bound: Gauge::default() });
+        self.publish(route, Some(pause.clone()));
+        Ok(pause)
+    }
+
+    pub(crate) async fn until_paused(&self, pause: &Pause, limit: Duration) {
+        pause::until(limit, || self.open[Side::ReadWrite as usize].value() <= pause.bound.value()).await;
+    }
+
+    /// Sessions that have left their node go on waiting.
+    pub(crate) fn end_pause(&self, pause: &Arc<Pause>) {
+        let is_in_force = self.policy.borrow().pause.as_ref().is_some_and(|now| Arc::ptr_eq(now, pause));
+        if is_in_force {
+            self.publish(self.route(), None);
+        }
+    }
+
+    fn publish(&self, route: ClusterRoute, pause: Option<Arc<Pause>>) {
+        let old = self.policy.send_replace(Arc::new(Policy::new(route, pause)));
         let mut leaving = locked(&self.leaving);
         leaving.retain(|gone| !gone.is_cancelled());
         leaving.push(old.gone());
@@ -260,7 +304,7 @@ impl Gauge {
         self.0.fetch_add(1, Relaxed);
         Counted(self.0.clone())
     }
-    fn value(&self) -> u64 {
+    pub(crate) fn value(&self) -> u64 {
         self.0.load(Relaxed)
     }
 }

@@ -7,15 +7,20 @@ use crate::{
     saved::Saved,
     tunnels::Network,
 };
+use mainstay_drivers::engine::Engine;
 use mainstay_model::{
     ClusterId, Error, Result,
-    route::{ClusterRoute, RouteStatus},
+    route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 use tokio::sync::Semaphore;
+
+/// Below the limit of a call.
+const LONGEST_PAUSE_MS: u64 = 10_000;
 
 pub(crate) struct Hub {
     clusters: Mutex<BTreeMap<ClusterId, Arc<Cluster>>>,
@@ -24,12 +29,19 @@ pub(crate) struct Hub {
     permits: Arc<Semaphore>,
     certificates: Arc<Certificates>,
     pub(crate) network: Arc<Network>,
+    engines: Arc<[Arc<dyn Engine>]>,
 }
 
 impl Hub {
-    pub(crate) fn new(saved: Saved, max_sessions: usize, certificates: Arc<Certificates>, network: Arc<Network>) -> Self {
+    pub(crate) fn new(
+        saved: Saved,
+        max_sessions: usize,
+        certificates: Arc<Certificates>,
+        network: Arc<Network>,
+        engines: Vec<Arc<dyn Engine>>,
+    ) -> Self {
         let permits = Arc::new(Semaphore::new(max_sessions.min(Semaphore::MAX_PERMITS)));
-        Hub { clusters: Mutex::default(), saved: tokio::sync::Mutex::new(saved), permits, certificates, network }
+        Hub { clusters: Mutex::default(), saved: tokio::sync::Mutex::new(saved), permits, certificates, network, engines: engines.into() }
     }
 
     /// Serves what the state file held.
@@ -79,6 +91,22 @@ impl Hub {
         cluster.settle().await
     }
 
+    pub(crate) async fn pause_sessions(&self, id: &ClusterId, verifiers: Verifiers, within_ms: u64) -> Result<()> {
+        let cluster = self.find(id).ok_or_else(|| Error::not_found("route", id.as_str()))?;
+        let no_changes = self.saved.lock().await;
+        let pause = cluster.begin_pause(verifiers)?;
+        drop(no_changes);
+        cluster.until_paused(&pause, Duration::from_millis(within_ms.min(LONGEST_PAUSE_MS))).await;
+        let no_changes = self.saved.lock().await;
+        cluster.end_pause(&pause);
+        drop(no_changes);
+        Ok(())
+    }
+
+    pub(crate) async fn moved_sessions(&self, id: &ClusterId) -> Option<MovedSessions> {
+        Some(self.find(id)?.tally()?.result().await)
+    }
+
     pub(crate) fn status(&self) -> BTreeMap<ClusterId, RouteStatus> {
         locked(&self.clusters).iter().map(|(id, cluster)| (id.clone(), cluster.status())).collect()
     }
@@ -100,7 +128,8 @@ impl Hub {
     async fn open(&self, route: ClusterRoute) -> Arc<Cluster> {
         let id = route.cluster.clone();
         tracing::info!("{id} is served at {}", route.read_write.listen);
-        let cluster = Cluster::open(route, self.permits.clone(), self.certificates.clone(), self.network.clone()).await;
+        let cluster =
+            Cluster::open(route, self.permits.clone(), self.certificates.clone(), self.network.clone(), self.engines.clone()).await;
         locked(&self.clusters).insert(id, cluster.clone());
         cluster
     }

@@ -22,6 +22,9 @@
 //! A client that begins with TLS, or with its engine's request for it, speaks TLS with the gateway, and plain text
 //! goes on to the backend ([`tls`]). Every other session is carried as it comes.
 //!
+//! Where the engine can, sessions of the read-write endpoint are followed: they pause for a planned promotion and continue on the
+//! new primary ([`pause`]).
+//!
 //! Nodes on other hosts are reached through the gateways there ([`tunnels`]), and a primary only while it
 //! has its lease ([`gates`]).
 //!
@@ -42,6 +45,7 @@ mod gates;
 mod holder;
 mod hub;
 mod identity;
+mod pause;
 mod policy;
 mod refusal;
 mod saved;
@@ -58,6 +62,7 @@ pub use holder::{holder_of, stranger_at};
 pub use identity::{Identity, Peer, Role, connect_to_join};
 pub use tunnels::TunnelOptions;
 
+use mainstay_drivers::engine::Engine;
 use mainstay_model::Result;
 use std::{path::PathBuf, sync::Arc};
 use tokio_util::sync::CancellationToken;
@@ -65,7 +70,7 @@ use tokio_util::sync::CancellationToken;
 /// Descriptors kept free for listeners, the control socket, the state file and the log.
 const RESERVED_DESCRIPTORS: u64 = 64;
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Options {
     /// The control socket. Its directory is made (0700) where it is missing.
     pub socket: PathBuf,
@@ -77,6 +82,8 @@ pub struct Options {
     pub tls: Option<TlsOptions>,
     /// Without it all nodes are on this host.
     pub tunnels: Option<TunnelOptions>,
+    /// Those whose sessions can be followed.
+    pub engines: Vec<Arc<dyn Engine>>,
 }
 
 /// Serves until `shutdown`, then stops accepting and ends every session. Fails with a conflict
@@ -87,7 +94,7 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<()> {
     let (saved, routes) = saved::Saved::load(&options.state_file)?;
     let certificates = certificates::Certificates::open(options.tls);
     let network = tunnels::Network::open(options.tunnels)?;
-    let hub = Arc::new(hub::Hub::new(saved, affordable(options.max_sessions), certificates.clone(), network.clone()));
+    let hub = Arc::new(hub::Hub::new(saved, affordable(options.max_sessions), certificates.clone(), network.clone(), options.engines));
     hub.restore(routes).await;
     tracing::info!("the gateway is running; its control socket is {}", options.socket.display());
     let serve = async { tokio::join!(control.serve(hub.clone()), certificates.follow(), network.keep_listening()) };

@@ -4,13 +4,14 @@
 //! `Drop` therefore is the event "nobody acts on this any more", and waiting for it costs the
 //! same for ten sessions and ten thousand.
 
+use crate::pause::Pause;
 use mainstay_model::{
     Error, Result,
     allow_list::{self, MAX_ENTRIES},
     cluster::SocketAddress,
     route::{ClusterRoute, Route, Target},
 };
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
 /// Longer holds would only pile up clients that gave up long ago; it also keeps arithmetic on
@@ -25,12 +26,14 @@ pub(crate) enum Side {
 
 pub(crate) struct Policy {
     pub(crate) route: ClusterRoute,
+    /// While it is set, followed sessions leave their node as soon as they can.
+    pub(crate) pause: Option<Arc<Pause>>,
     gone: CancellationToken,
 }
 
 impl Policy {
-    pub(crate) fn new(route: ClusterRoute) -> Self {
-        Policy { route, gone: CancellationToken::new() }
+    pub(crate) fn new(route: ClusterRoute, pause: Option<Arc<Pause>>) -> Self {
+        Policy { route, pause, gone: CancellationToken::new() }
     }
     /// Fires when the last holder let go.
     pub(crate) fn gone(&self) -> CancellationToken {
@@ -114,6 +117,7 @@ mod tests {
             in_order: false,
             hold_ms: 8_000,
             told_to_all: None,
+            protocol: None,
             refusal: vec![],
         }
     }
@@ -134,7 +138,7 @@ mod tests {
             (Target::Hold, false, false, false),
         ] {
             let shown = format!("{target:?} {allowed}");
-            let policy = Policy::new(route(target, if allowed { &["10.0.0.0/8"] } else { &["192.0.2.1"] }));
+            let policy = Policy::new(route(target, if allowed { &["10.0.0.0/8"] } else { &["192.0.2.1"] }), None);
             assert_eq!(policy.admits(Side::ReadWrite, peer), admits, "{shown}");
             assert_eq!(policy.keeps(Side::ReadWrite, peer, &at(5)), keeps, "{shown}");
             assert!(!policy.admits(Side::ReadOnly, peer), "an absent side is closed");

@@ -4,6 +4,9 @@
 //! the first thing looked at is whether the route changed, so that no byte passes under a route
 //! that was replaced.
 
+mod follow;
+mod pump;
+
 use crate::{
     backend::{self, Backend, connect},
     cluster::Cluster,
@@ -51,6 +54,9 @@ pub(crate) struct Session {
     policy: Arc<Policy>,
 }
 
+/// The session ends with a reset.
+struct Cut;
+
 impl Session {
     pub(crate) fn new(
         cluster: Arc<Cluster>,
@@ -65,17 +71,25 @@ impl Session {
 
     pub(crate) async fn run(mut self, client: TcpStream) {
         tune(&client);
-        match self.reach(&client).await {
-            Some((backend, at)) => self.carry(client, backend, &at).await,
-            None => self.cluster.turn_away(client),
+        let Some(to) = self.reach(Some(&client), Duration::ZERO).await else { return self.cluster.turn_away(client) };
+        let protocol = self.policy.route.protocol.as_ref().filter(|_| self.side == Side::ReadWrite);
+        match protocol.and_then(|protocol| self.cluster.follower(protocol)) {
+            Some(follower) => Box::pin(follow::Followed::carry(&mut self, client, to, follower)).await,
+            None => self.carry(client, to.0, &to.1).await,
         }
     }
 
-    /// A connection to a backend, or `None` where the client is to be turned away.
-    async fn reach(&mut self, client: &TcpStream) -> Option<(Backend, SocketAddress)> {
+    /// For a session that has left its node.
+    async fn reach_again(&mut self, patience: Duration) -> Option<(Backend, SocketAddress)> {
+        self.accepted = Instant::now();
+        self.reach(None, patience).await
+    }
+
+    /// A connection to a backend, or `None` where the client is to be turned away. Only a new client is looked at meanwhile.
+    async fn reach(&mut self, client: Option<&TcpStream>, patience: Duration) -> Option<(Backend, SocketAddress)> {
         let _waiting = self.cluster.waiting.enter();
         loop {
-            let deadline = self.accepted + Duration::from_millis(self.policy.route.hold_ms);
+            let deadline = self.accepted + Duration::from_millis(self.policy.route.hold_ms).max(patience);
             tokio::select! {
                 biased;
                 changed = self.changes.changed() => {
@@ -95,28 +109,37 @@ impl Session {
         let _open = self.cluster.opened(self.side);
         let _from = self.cluster.from(self.peer);
         let too = self.told_too(at);
-        let cut = {
-            let copy = transfer(&self.cluster, self.peer, &mut client, &mut backend, too);
-            let fenced = backend::fenced(&self.cluster.network, at);
-            tokio::pin!(copy, fenced);
-            loop {
-                tokio::select! {
-                    biased;
-                    changed = self.changes.changed() => {
-                        let next = self.changes.borrow_and_update().clone();
-                        if changed.is_err() || !next.keeps(self.side, self.peer, at) {
-                            break true;
-                        }
-                        self.policy = next;
-                    }
-                    () = &mut fenced => break true,
-                    ended = &mut copy => break ended == Ended::Silent,
-                }
-            }
-        };
-        if cut {
+        let cluster = self.cluster.clone();
+        let ended = self.finish(at, transfer(&cluster, self.peer, &mut client, &mut backend, too)).await;
+        if !matches!(ended, Ok(Ended::Itself)) {
             reset(client);
             backend::cut(backend);
+        }
+    }
+
+    /// Does `work` with the backend at `at`. `None` if the route changed first and the session may go on.
+    async fn watch<T>(&mut self, at: &SocketAddress, work: impl Future<Output = T>) -> Result<Option<T>, Cut> {
+        tokio::select! {
+            biased;
+            changed = self.changes.changed() => {
+                let next = self.changes.borrow_and_update().clone();
+                if changed.is_err() || !next.keeps(self.side, self.peer, at) {
+                    return Err(Cut);
+                }
+                self.policy = next;
+                Ok(None)
+            }
+            () = backend::fenced(&self.cluster.network, at) => Err(Cut),
+            done = work => Ok(Some(done)),
+        }
+    }
+
+    async fn finish<T>(&mut self, at: &SocketAddress, work: impl Future<Output = T>) -> Result<T, Cut> {
+        tokio::pin!(work);
+        loop {
+            if let Some(done) = self.watch(at, &mut work).await? {
+                return Ok(done);
+            }
         }
     }
 
@@ -128,7 +151,6 @@ impl Session {
     }
 }
 
-#[derive(PartialEq)]
 enum Ended {
     Itself,
     /// One that is there and does not go on.
@@ -137,20 +159,16 @@ enum Ended {
 
 /// Carries bytes both ways until both ends are done.
 async fn transfer(cluster: &Cluster, peer: IpAddr, client: &mut TcpStream, backend: &mut Backend, too: ToldToo) -> Ended {
-    if let Some(notes) = cluster.certificates.notes() {
-        // Without a certificate the engine itself answers the request for TLS: with a refusal.
-        let requests = if cluster.certificates.are_there() { &notes.clients.requests[..] } else { &[] };
-        if tls::begins(client, Some(&mut *backend), requests).await.unwrap_or(false) {
-            // In a place of its own, so that sessions without TLS stay as small as they are.
-            let carried = Box::pin(tls::carry(client, backend, &cluster.certificates, &notes, too)).await;
-            let Err(failed) = carried else { return Ended::Itself };
-            let (why, ended) = match &failed {
-                Failed::Told(why) => (why, Ended::Itself),
-                Failed::Silent(why) => (why, Ended::Silent),
-            };
-            cluster.count_failed_handshake(peer, why);
-            return ended;
-        }
+    if let Some(notes) = tls::wanted(&cluster.certificates, client, backend).await {
+        // In a place of its own, so that sessions without TLS stay as small as they are.
+        let carried = Box::pin(tls::carry(client, backend, &cluster.certificates, &notes, too)).await;
+        let Err(failed) = carried else { return Ended::Itself };
+        let (why, ended) = match &failed {
+            Failed::Told(why) => (why, Ended::Itself),
+            Failed::Silent(why) => (why, Ended::Silent),
+        };
+        cluster.count_failed_handshake(peer, why);
+        return ended;
     }
     // How a session ends is its two ends' affair.
     let _ = copy_bidirectional_with_sizes(client, backend, BUFFER_BYTES, BUFFER_BYTES).await;
@@ -159,12 +177,18 @@ async fn transfer(cluster: &Cluster, peer: IpAddr, client: &mut TcpStream, backe
 
 /// Goes round the targets until one accepts, or until `deadline`. The first round is granted in
 /// full whatever is left of the hold: a cluster without a hold still connects.
-async fn seek(cluster: &Cluster, policy: &Policy, side: Side, client: &TcpStream, deadline: Instant) -> Option<(Backend, SocketAddress)> {
+async fn seek(
+    cluster: &Cluster,
+    policy: &Policy,
+    side: Side,
+    client: Option<&TcpStream>,
+    deadline: Instant,
+) -> Option<(Backend, SocketAddress)> {
     let Target::To(targets) = policy.target(side) else {
         stays_until(client, deadline).await;
         return None;
     };
-    if let (Some(code), [_, _, ..]) = (policy.route.told_to_all, targets.as_slice())
+    if let (Some(code), Some(client), [_, _, ..]) = (policy.route.told_to_all, client, targets.as_slice())
         && let Some(message) = of_another(client, code).await
     {
         return tell(&cluster.network, targets, &message).await;
@@ -240,8 +264,9 @@ async fn tell(network: &Network, targets: &[SocketAddress], message: &[u8]) -> O
 
 /// Waits, and says whether the client is still there. One that hung up without a word has left;
 /// one that wrote and then closed its half may want the answer, so only a reset ends it.
-async fn stays_until(client: &TcpStream, until: Instant) -> bool {
+async fn stays_until(client: Option<&TcpStream>, until: Instant) -> bool {
     let leaves = async {
+        let Some(client) = client else { return std::future::pending().await };
         if let Ok(1..) = client.peek(&mut [0]).await {
             let _ = client.ready(Interest::ERROR).await;
         }

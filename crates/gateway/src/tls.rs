@@ -98,6 +98,24 @@ pub(crate) enum Failed {
     Silent(String),
 }
 
+/// The notes on TLS, if the client begins a handshake.
+pub(crate) async fn wanted(certificates: &Certificates, client: &mut TcpStream, backend: &mut Backend) -> Option<Arc<TlsNotes>> {
+    let notes = certificates.notes()?;
+    // Without a certificate the engine itself answers the request for TLS: with a refusal.
+    let requests = if certificates.are_there() { &notes.clients.requests[..] } else { &[] };
+    begins(client, Some(backend), requests).await.unwrap_or(false).then_some(notes)
+}
+
+pub(crate) async fn accept<'a>(
+    client: &'a mut TcpStream,
+    certificates: &Certificates,
+    notes: &TlsNotes,
+) -> Result<Lenient<TlsStream<&'a mut TcpStream>>, Failed> {
+    let late = |_| Failed::Silent(format!("it did not finish the handshake within {} s", HANDSHAKE_LIMIT.as_secs()));
+    let stream = timeout(HANDSHAKE_LIMIT, shake_hands(client, certificates, notes)).await.map_err(late)?;
+    stream.map(Lenient).map_err(|e| Failed::Told(reason(&e)))
+}
+
 /// Makes the handshake and carries the session to its end.
 pub(crate) async fn carry(
     client: &mut TcpStream,
@@ -106,9 +124,7 @@ pub(crate) async fn carry(
     notes: &TlsNotes,
     too: ToldToo,
 ) -> Result<(), Failed> {
-    let late = |_| Failed::Silent(format!("it did not finish the handshake within {} s", HANDSHAKE_LIMIT.as_secs()));
-    let stream = timeout(HANDSHAKE_LIMIT, shake_hands(client, certificates, notes)).await.map_err(late)?;
-    let mut client = Lenient(stream.map_err(|e| Failed::Told(reason(&e)))?);
+    let mut client = accept(client, certificates, notes).await?;
     // How a session ends is its two ends' affair.
     let _ = async {
         if let Some((code, others, network)) = too {
@@ -190,7 +206,7 @@ async fn pass_first_message(
 
 /// A client that closes its connection without TLS's own goodbye, as many do, has ended its half like a client
 /// without TLS: what it said before is delivered.
-struct Lenient<S>(S);
+pub(crate) struct Lenient<S>(S);
 
 impl<S: AsyncRead + Unpin> AsyncRead for Lenient<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {

@@ -3,7 +3,12 @@
 //! An agent may be newer than the gateway it finds running, because the gateway outlives
 //! upgrades. So every line carries a version, and unknown fields are passed over.
 
-use mainstay_model::{ClusterId, Error, NodeId, Result, fleet::Tunnels, leader::Gate, route::ClusterRoute};
+use mainstay_model::{
+    ClusterId, Error, NodeId, Result,
+    fleet::Tunnels,
+    leader::Gate,
+    route::{ClusterRoute, Verifiers},
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -20,6 +25,8 @@ pub(crate) enum Call {
     Remove(ClusterId),
     SetTunnels(Tunnels),
     SetGates(NodeId, Vec<Gate>),
+    PauseSessions { cluster: ClusterId, verifiers: Verifiers, within_ms: u64 },
+    MovedSessions(ClusterId),
     Status,
     Ping,
 }

@@ -1,6 +1,6 @@
 //! What the gateway is told: for each cluster where to listen, whom to let in, where to lead.
 
-use crate::{AllowEntry, ClusterId, allow_list::allows, cluster::SocketAddress};
+use crate::{AllowEntry, ClusterId, Secret, allow_list::allows, cluster::SocketAddress};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -27,6 +27,36 @@ pub struct ClusterRoute {
     /// it is told nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusal: Vec<u8>,
+    /// The engine, if sessions of `read_write` are followed so that they can move to another node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<String>,
+}
+
+/// By user name: what a login is checked against.
+pub type Verifiers = BTreeMap<String, Secret>;
+
+/// What became of the open sessions in a planned promotion.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovedSessions {
+    pub kept: u64,
+    /// By what kept them from moving.
+    pub closed: BTreeMap<String, u64>,
+    /// Those that had not reached the new primary when they were counted.
+    pub under_way: u64,
+}
+
+impl MovedSessions {
+    pub fn plus(mut self, other: MovedSessions) -> MovedSessions {
+        other.closed.into_iter().for_each(|(why, n)| *self.closed.entry(why).or_default() += n);
+        MovedSessions { kept: self.kept + other.kept, under_way: self.under_way + other.under_way, ..self }
+    }
+
+    pub fn sentence(&self) -> String {
+        let reasons: Vec<_> = self.closed.iter().map(|(why, n)| format!("{why}: {n}")).collect();
+        let reasons = if reasons.is_empty() { String::new() } else { format!(" ({})", reasons.join(", ")) };
+        let rest = if self.under_way == 0 { String::new() } else { format!(", {} not yet connected again", self.under_way) };
+        format!("open connections: {} kept, {} closed{reasons}{rest}", self.kept, self.closed.values().sum::<u64>())
+    }
 }
 
 /// How clients of an engine come to speak TLS, where the endpoint answers them in the engine's place. A client that
@@ -118,6 +148,15 @@ impl RouteStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sessions_of_several_hosts_are_added_up() {
+        let host =
+            |kept, closed: &[&str]| MovedSessions { kept, closed: closed.iter().map(|why| (why.to_string(), 1)).collect(), under_way: 0 };
+        assert_eq!(host(3, &[]).sentence(), "open connections: 3 kept, 0 closed");
+        let both = host(3, &["cursors"]).plus(MovedSessions { under_way: 1, ..host(2, &["cursors", "LISTEN"]) });
+        assert_eq!(both.sentence(), "open connections: 5 kept, 3 closed (LISTEN: 1, cursors: 2), 1 not yet connected again");
+    }
 
     #[test]
     fn a_list_ends_the_sessions_it_does_not_allow() {

@@ -25,7 +25,7 @@ use mainstay_model::{
     fleet::{TunnelProblems, Tunnels},
     leader::{Coordination, Members, Replication, Sealed, Versioned},
     node::{Observed, Position},
-    route::{ClusterRoute, RouteStatus},
+    route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
     size_plan::SizePlan,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -207,6 +207,11 @@ verbs! {
     // ---- the endpoint ----
     SetRoute { route: ClusterRoute, #[serde(default)] engine: String } -> RouteStatus;
     RemoveRoute { cluster: ClusterId } -> Done;
+    /// What gateways need to repeat the logins of open sessions. `None` if sessions of this engine cannot move.
+    SessionVerifiers { plan: NodePlan } -> Option<Verifiers> where on plan.id;
+    /// While new connections are held: open sessions pause where they can, and continue at the route's next target.
+    PauseSessions { cluster: ClusterId, verifiers: Verifiers, within_ms: u64 } -> Done;
+    CountSessions { cluster: ClusterId } -> Option<MovedSessions>;
     RouteStatuses {} -> BTreeMap<String, RouteStatus>;
 
     // ---- backups ----

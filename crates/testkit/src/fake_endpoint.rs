@@ -6,7 +6,7 @@ use mainstay_drivers::{Result, endpoint::Endpoint};
 use mainstay_model::{
     ClusterId, Error,
     fleet::{TunnelProblems, Tunnels},
-    route::{ClusterRoute, RouteStatus},
+    route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
 use std::{collections::BTreeMap, net::SocketAddr, sync::Mutex};
 
@@ -44,6 +44,14 @@ fn status(route: &ClusterRoute) -> RouteStatus {
 impl Endpoint for FakeEndpoint {
     async fn set_gates(&self, _: &mainstay_model::NodeId, _: &[mainstay_model::leader::Gate]) -> Result<()> {
         Ok(())
+    }
+
+    async fn pause_sessions(&self, _: &ClusterId, _: Verifiers, _: u64) -> Result<()> {
+        Ok(())
+    }
+
+    async fn moved_sessions(&self, _: &ClusterId) -> Result<Option<MovedSessions>> {
+        Ok(None)
     }
 
     async fn set_tunnels(&self, _: &Tunnels) -> Result<TunnelProblems> {

@@ -11,9 +11,9 @@ use mainstay_model::{
     ClusterId, NodeId, Result,
     fleet::{TunnelProblems, Tunnels},
     leader::Gate,
-    route::{ClusterRoute, RouteStatus},
+    route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
-use mainstay_rpc::verbs::{Done, RemoveRoute, RouteStatuses, SetRoute};
+use mainstay_rpc::verbs::{CountSessions, Done, PauseSessions, RemoveRoute, RouteStatuses, SessionVerifiers, SetRoute};
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
@@ -37,6 +37,12 @@ impl Endpoint for Gateway {
     async fn remove(&self, cluster: &ClusterId) -> Result<()> {
         self.0.remove(cluster).await
     }
+    async fn pause_sessions(&self, cluster: &ClusterId, verifiers: Verifiers, within_ms: u64) -> Result<()> {
+        self.0.pause_sessions(cluster, verifiers, within_ms).await
+    }
+    async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>> {
+        self.0.moved_sessions(cluster).await
+    }
     async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>> {
         Ok(self.0.status().await?.into_iter().map(|(id, status)| (id.to_string(), status)).collect())
     }
@@ -57,7 +63,21 @@ impl Agent {
         let engine = self.engine(&verb.engine).ok();
         let told_to_all = engine.and_then(|engine| engine.told_to_all());
         let refusal = engine.map(|engine| engine.refusal(NOT_ALLOWED)).unwrap_or_default();
-        self.lead_by(ClusterRoute { told_to_all, refusal, ..verb.route }).await
+        let protocol = engine.and_then(|engine| engine.sessions()).map(|_| verb.engine.clone());
+        self.lead_by(ClusterRoute { told_to_all, refusal, protocol, ..verb.route }).await
+    }
+
+    pub(crate) async fn session_verifiers(&self, verb: SessionVerifiers, _: &Act) -> Result<Option<Verifiers>> {
+        let Some(sessions) = self.engine(&verb.plan.engine)?.sessions() else { return Ok(None) };
+        sessions.verifiers(&self.node(&verb.plan).await?).await.map(Some)
+    }
+
+    pub(crate) async fn pause_sessions(&self, verb: PauseSessions, _: &Act) -> Result<Done> {
+        self.parts.endpoint.pause_sessions(&verb.cluster, verb.verifiers, verb.within_ms).await.map(|()| Done {})
+    }
+
+    pub(crate) async fn count_sessions(&self, verb: CountSessions, _: &Act) -> Result<Option<MovedSessions>> {
+        self.parts.endpoint.moved_sessions(&verb.cluster).await
     }
 
     pub(crate) async fn remove_route(&self, verb: RemoveRoute, _: &Act) -> Result<Done> {

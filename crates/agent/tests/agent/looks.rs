@@ -78,6 +78,7 @@ async fn routes_are_passed_on() {
         in_order: false,
         hold_ms: 8_000,
         told_to_all: None,
+        protocol: None,
         refusal: vec![],
     };
     assert_eq!(host.does(SetRoute { route: route.clone(), engine: String::new() }).await.unwrap().generation, 3);

@@ -142,7 +142,7 @@ async fn move_to(
         let would =
             Would::of::<move_node::MoveNode>(format!("{} is replaced by a new node on host {}", node.name, placed.names.join(", ")));
         let would = match topology.is_primary(node) {
-            true => would.also("it is the primary, so open connections are closed when the new node is promoted"),
+            true => would.also("it is the primary, so connections wait while the new node is promoted; those that cannot move are closed"),
             false => would.without(&["check", "promote"]),
         };
         return would.warning(placed.warnings).locking(cluster.id.as_str()).planned(&s).await;
@@ -196,9 +196,12 @@ async fn promote(
         running(&cluster)?;
         members::refuse_promotion(&cluster)?;
         let node = replica(&topology, &node)?;
+        let keeps_sessions = nodes::keeps_sessions(&s.app, &cluster).await?;
         let would = match nodes::promotion(&s.app, &topology, node, b.allow_data_loss).await? {
             // The old primary becomes a replica.
-            Promotion::Planned(lag) => handed_over(&cluster, node, lag).number("replicas_left", Some(topology.replicas().count() as u64)),
+            Promotion::Planned(lag) => {
+                handed_over(&cluster, node, lag, keeps_sessions).number("replicas_left", Some(topology.replicas().count() as u64))
+            }
             Promotion::Forced(loss) => {
                 forced(&topology, node, &loss)?.number("replicas_left", Some(impact::replicas_without(&topology, &node.id)))
             }
@@ -212,11 +215,14 @@ async fn promote(
     accepted(&s, &operation, None).await
 }
 
-fn handed_over(cluster: &Cluster, node: &Node, lag: u64) -> Would<'static> {
+fn handed_over(cluster: &Cluster, node: &Node, lag: u64, keeps_sessions: bool) -> Would<'static> {
     let summary =
         format!("{} becomes the primary of {}; it is {lag} bytes behind and catches up first, so no data is lost", node.name, cluster.name);
     Would::of::<promote::Promote>(summary)
-        .also("the old primary becomes a replica; new connections wait, open connections are closed")
+        .also(match keeps_sessions {
+            true => "the old primary becomes a replica; connections wait and then continue on the new primary; those that cannot move are closed",
+            false => "the old primary becomes a replica; new connections wait, open connections are closed",
+        })
         .number("bytes_lost", Some(0))
 }
 

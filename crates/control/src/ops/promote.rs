@@ -6,6 +6,7 @@
 
 pub mod forced;
 mod new_primary;
+mod sessions;
 
 use crate::{
     App,
@@ -21,8 +22,9 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_model::{
-    BackupId, ClusterId, Error, NodeId, Result, Time,
+    BackupId, ClusterId, Error, HostId, NodeId, Result, Time,
     node::{EngineState, Node, Position},
+    route::MovedSessions,
 };
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{Promote as PromoteVerb, ResumeWrites, StopWrites, WaitFor};
@@ -42,6 +44,11 @@ pub struct State {
     /// A sentence about tables that are empty on the new primary.
     #[serde(default)]
     pub emptied: Option<String>,
+    /// The hosts whose open sessions were paused, if that is all that answered.
+    #[serde(default)]
+    pub paused_on: Vec<Option<HostId>>,
+    #[serde(default)]
+    pub sessions: Option<MovedSessions>,
 }
 
 impl State {
@@ -55,6 +62,8 @@ impl State {
             opened_at: None,
             backup: None,
             emptied: None,
+            paused_on: vec![],
+            sessions: None,
         }
     }
 }
@@ -71,7 +80,7 @@ impl Operation for Promote {
     const VERSION: i64 = 1;
     const STEPS: &'static [Step] = &[
         Step::effect("check", "Check that the node is healthy, connected and up to date", Undo::Nothing("only looks")),
-        Step::effect("hold", "Pause new client connections", Undo::With),
+        Step::effect("hold", "Pause client connections", Undo::With),
         Step::effect("stop_writes", "Stop writes on the old primary and record its position", Undo::With),
         Step::effect("wait_for_position", "Wait until the node has reached that position", Undo::Nothing("only waits")),
         Step::effect("promote", "Promote the node", FORWARD).no_return(),
@@ -128,7 +137,10 @@ impl Operation for Promote {
 
     fn output(&self, s: &State) -> serde_json::Value {
         let gap = new_primary::gap_seconds(s.held_at, s.opened_at);
-        serde_json::json!({ "cluster": s.cluster, "node": s.node, "gap_seconds": gap, "backup": s.backup, "emptied": s.emptied })
+        serde_json::json!({
+            "cluster": s.cluster, "node": s.node, "gap_seconds": gap, "backup": s.backup, "emptied": s.emptied,
+            "sessions": s.sessions, "connections": s.sessions.as_ref().map(MovedSessions::sentence),
+        })
     }
 }
 
@@ -158,11 +170,16 @@ pub async fn may_promote(app: &App, topology: &Topology, node: &NodeId) -> Resul
 
 async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let verifiers = sessions::verifiers(&cx.world, topology.plan_of(&s.old)?).await;
     s.held_at.get_or_insert(cx.world.now());
-    routes::lead(cx, &topology, &Lead::Hold).await
+    routes::lead(cx, &topology, &Lead::Hold).await?;
+    if let Some(verifiers) = verifiers {
+        s.paused_on = sessions::pause(&cx.world, &s.cluster, verifiers).await;
+    }
+    Ok(())
 }
 
-/// Also closes client connections: an engine allows writes again after a while, or after a restart, and this
+/// Also closes the client connections that have not paused: an engine allows writes again after a while, or after a restart, and this
 /// operation may be interrupted for longer than that.
 async fn stop_writes(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
@@ -187,5 +204,7 @@ async fn promote(cx: &Cx<App>, s: &State) -> Result<()> {
 
 async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
-    new_primary::open(cx, &topology, vec![s.old.clone()], &mut s.opened_at).await
+    new_primary::open(cx, &topology, vec![s.old.clone()], &mut s.opened_at).await?;
+    s.sessions = sessions::count(&cx.world, &s.cluster, &s.paused_on).await;
+    Ok(())
 }

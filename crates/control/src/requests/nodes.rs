@@ -159,6 +159,11 @@ pub enum Promotion {
     Forced(Loss),
 }
 
+/// Whether open connections can continue on the new primary after a planned promotion.
+pub async fn keeps_sessions(app: &App, cluster: &Cluster) -> Result<bool> {
+    Ok(engines::get(app, &cluster.engine).await?.capabilities.iter().any(|c| c == "sessions"))
+}
+
 /// Chooses the planned promotion if it is possible. Data loss is only accepted if there is no other way.
 pub async fn promotion(app: &App, topology: &Topology, node: &Node, allow_data_loss: bool) -> Result<Promotion> {
     members::refuse_promotion(&topology.cluster)?;

@@ -61,6 +61,7 @@ pub fn route(topology: &Topology, lead: &Lead, generation: i64, hold_ms: u64) ->
         in_order: cluster.is_multi_primary(),
         hold_ms,
         told_to_all: None,
+        protocol: None,
         refusal: vec![],
     }
 }

@@ -31,6 +31,7 @@ mod prove;
 mod replicate;
 mod restore;
 mod script;
+mod sessions;
 mod short_segment;
 mod sizing;
 mod standby_limits;
@@ -203,6 +204,9 @@ impl Engine for Postgres {
     }
 
     fn synchronous(&self) -> Option<&dyn mainstay_drivers::synchronous::Synchronous> {
+        Some(self)
+    }
+    fn sessions(&self) -> Option<&dyn mainstay_drivers::sessions::Sessions> {
         Some(self)
     }
     fn failover(&self) -> Option<&dyn Failover> {

@@ -27,6 +27,7 @@ mod rdb;
 mod replicate;
 mod restore;
 mod role;
+mod sessions;
 mod sizing;
 mod stream;
 mod walk;
@@ -191,6 +192,9 @@ impl Engine for RedisFamily {
         config::configure(self.flavour, node).await
     }
 
+    fn sessions(&self) -> Option<&dyn mainstay_drivers::sessions::Sessions> {
+        Some(self)
+    }
     fn failover(&self) -> Option<&dyn Failover> {
         Some(self)
     }

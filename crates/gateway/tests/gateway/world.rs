@@ -77,6 +77,7 @@ impl World {
                 identity: mainstay_gateway::Identity::of(dir),
             }),
             tls: self.tls.clone(),
+            engines: vec![],
         }
     }
 
@@ -112,6 +113,7 @@ pub fn route(listen: SocketAddress, target: Target) -> ClusterRoute {
         in_order: false,
         hold_ms: 5_000,
         told_to_all: None,
+        protocol: None,
         refusal: vec![],
     }
 }

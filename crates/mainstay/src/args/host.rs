@@ -51,7 +51,7 @@ Example:
     /// Move all nodes to other hosts, and place no new ones on this host
     #[command(after_help = "\
 Each node is replaced by a new replica on another host. A primary is removed after its replacement was promoted,
-which closes open connections; no data is lost.
+as by `mainstay node promote`; no data is lost.
 
 Example:
   mainstay host drain db2")]

@@ -25,7 +25,7 @@ pub enum Verb {
     /// Move a node to another host
     #[command(after_help = "\
 A new replica with the next number is added on the other host, then the node is removed. If the node is the primary, the
-new one is promoted first, which closes open connections; no data is lost.
+new one is promoted first, as by `mainstay node promote`; no data is lost.
 
 Example:
   mainstay node move shop shop-2 --host db3")]
@@ -46,7 +46,9 @@ Example:
     Remove(One),
     /// Promote a replica to primary
     #[command(after_help = "\
-New connections wait during the promotion; open connections are closed. The new primary is backed up immediately.
+New connections wait during the promotion. Open connections continue on the new primary, except those of MySQL and
+MariaDB and those with state that cannot move, such as temporary tables or subscriptions: these are closed.
+The new primary is backed up immediately.
 
 The promotion is refused if the primary does not respond, or if acknowledged writes may be missing on the replica.
 With --allow-data-loss, the replica is promoted anyway. Use --dry-run first to see the known data loss.

@@ -49,7 +49,7 @@ async fn drain(s: &Session, host: &str) -> Outcome<()> {
     let host: Host = s.get(path(host)).await?;
     let would = format!("move {} from host {} to other hosts", count(host.node_count, "node"), host.name);
     if host.node_count > 0 && !s.is_dry_run() {
-        s.agree(&format!("{would}; connections to primaries among them are closed"), &host.name).await?;
+        s.agree(&format!("{would}; connections to primaries among them wait, and are closed if they cannot move"), &host.name).await?;
     }
     let Some(mut begun) = s.at_once::<HostDrain>(Ask::post(format!("{}/drain", path(&host.id)), &nothing()), &would).await? else {
         return Ok(());

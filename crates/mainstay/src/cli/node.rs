@@ -85,6 +85,9 @@ async fn promote(s: &Session, a: &One, allow_data_loss: bool) -> Outcome<()> {
     if let Some(gap) = o.output.get("gap_seconds").and_then(|v| v.as_f64()) {
         note(format!("clients had to wait for {}", seconds(gap)));
     }
+    if let Some(connections) = o.output.get("connections").and_then(|v| v.as_str()) {
+        note(connections);
+    }
     tell_emptied(&o);
     if let Some(lost) = o.output.get("lost") {
         let known = lost.get("bytes").and_then(|v| v.as_u64()).map_or("an unknown amount".into(), bytes);

@@ -24,7 +24,14 @@ pub async fn run(data_dir: &Path) -> Result<()> {
     let watching = tokio::spawn(finish::watch(data_dir.into(), mainstay_gateway::Client::new(&socket)));
     let tls = TlsOptions { dir: tls::authority_dir(data_dir), clock: up::now };
     let tunnels = Some(TunnelOptions { file: data_dir.join("agent/tunnels.json"), identity: Identity::of(data_dir) });
-    let options = Options { socket, tunnels, state_file: data_dir.join("agent/routes.json"), max_sessions: MAX_SESSIONS, tls: Some(tls) };
+    let options = Options {
+        socket,
+        tunnels,
+        state_file: data_dir.join("agent/routes.json"),
+        max_sessions: MAX_SESSIONS,
+        tls: Some(tls),
+        engines: mainstay_engines::all(),
+    };
     let served = mainstay_gateway::run(options, shutdown_on_signals()?).await;
     watching.abort();
     served

@@ -29,6 +29,7 @@ mod proof;
 mod recover;
 mod schedules;
 mod servers;
+mod sessions;
 mod snapshots;
 mod soak;
 mod support;

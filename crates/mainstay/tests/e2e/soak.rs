@@ -21,7 +21,7 @@ fn soaks() -> bool {
 }
 
 /// One node after the other becomes the primary. Returns the last one.
-fn promote_around(m: &Mainstay, cluster: &str) -> String {
+pub fn promote_around(m: &Mainstay, cluster: &str) -> String {
     let (count, nodes) = (if soaks() { 100 } else { 3 }, m.nodes(cluster).len());
     let mut node = String::new();
     for n in 1..=count {

@@ -292,6 +292,10 @@ impl Session {
         Session { child, out }
     }
 
+    pub fn pid(&self) -> rustix::process::Pid {
+        rustix::process::Pid::from_child(&self.child)
+    }
+
     /// One line of answer, or `None` when the session has ended.
     pub fn ask(&mut self, sql: &str) -> Option<String> {
         let stdin = self.child.stdin.as_mut()?;
@@ -363,10 +367,14 @@ pub struct Resp {
 }
 
 impl Resp {
-    pub fn connect(c: &Credentials) -> std::io::Result<Self> {
+    /// Not logged in.
+    pub fn unknown(c: &Credentials) -> std::io::Result<Self> {
         let stream = TcpStream::connect((c.host.as_str(), c.port))?;
         stream.set_read_timeout(Some(Duration::from_secs(15)))?;
-        let mut r = Resp { stream: BufReader::new(stream) };
+        Ok(Resp { stream: BufReader::new(stream) })
+    }
+    pub fn connect(c: &Credentials) -> std::io::Result<Self> {
+        let mut r = Resp::unknown(c)?;
         let reply = r.call(&["AUTH", &c.user, &c.password])?;
         if reply == "+OK" { Ok(r) } else { Err(std::io::Error::other(reply)) }
     }
@@ -376,6 +384,9 @@ impl Resp {
             out.push_str(&format!("${}\r\n{p}\r\n", p.len()));
         }
         self.stream.get_mut().write_all(out.as_bytes())?;
+        self.line()
+    }
+    pub fn line(&mut self) -> std::io::Result<String> {
         let mut line = String::new();
         if self.stream.read_line(&mut line)? == 0 {
             return Err(std::io::ErrorKind::UnexpectedEof.into());

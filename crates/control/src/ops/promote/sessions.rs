@@ -1,0 +1,39 @@
+//! Keeps open client sessions through a planned promotion, on all hosts.
+//!
+//! Nothing here fails a promotion: an agent or gateway of an older version cannot do this, and its sessions are closed.
+
+use crate::App;
+use futures::future::join_all;
+use mainstay_drivers::engine::NodePlan;
+use mainstay_model::{
+    ClusterId, HostId, Result,
+    route::{MovedSessions, Verifiers},
+};
+use mainstay_rpc::verbs::{CountSessions, PauseSessions, SessionVerifiers};
+
+/// How long transactions under way are waited for. All other clients wait meanwhile.
+const FOR_TRANSACTIONS_MS: u64 = 3_000;
+
+/// `None` if the sessions cannot be kept.
+pub(super) async fn verifiers(app: &App, primary: NodePlan) -> Option<Verifiers> {
+    logged(&primary.cluster.clone(), app.agent.look(&SessionVerifiers { plan: primary }).await)?
+}
+
+/// Returns the hosts that will count their sessions: all that answer, or none.
+pub(super) async fn pause(app: &App, cluster: &ClusterId, verifiers: Verifiers) -> Vec<Option<HostId>> {
+    let (hosts, verb) = (app.agent.answering(), PauseSessions { cluster: cluster.clone(), verifiers, within_ms: FOR_TRANSACTIONS_MS });
+    let answers = join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).look(&verb))).await;
+    logged(cluster, answers.into_iter().collect::<Result<Vec<_>>>()).map_or(vec![], |_| hosts)
+}
+
+/// `None` unless all hosts tell their numbers.
+pub(super) async fn count(app: &App, cluster: &ClusterId, hosts: &[Option<HostId>]) -> Option<MovedSessions> {
+    let verb = CountSessions { cluster: cluster.clone() };
+    let answers = join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).look(&verb))).await;
+    let counts: Option<Vec<_>> = answers.into_iter().map(|answer| logged(cluster, answer).flatten()).collect();
+    counts?.into_iter().reduce(MovedSessions::plus)
+}
+
+fn logged<T>(cluster: &ClusterId, answer: Result<T>) -> Option<T> {
+    answer.inspect_err(|e| tracing::warn!(%cluster, error = %e, "open connections may not be kept through the promotion")).ok()
+}

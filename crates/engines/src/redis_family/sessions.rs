@@ -1,0 +1,295 @@
+//! A session is at rest when every command has its reply, outside `MULTI` and `WATCH`. The commands that set it up (`AUTH`,
+//! `HELLO`, `SELECT`, some of `CLIENT`) are remembered as they were sent, and sent to the new primary again.
+
+mod frames;
+
+use super::RedisFamily;
+use async_trait::async_trait;
+use frames::{Frames, words};
+use mainstay_drivers::sessions::{Duplex, Follower, LOGIN_REFUSED, NO_ANSWER, Obstacle, Sessions, Standing, UNKNOWN_PROTOCOL};
+use std::collections::VecDeque;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// So much of each command is looked at.
+const HEAD_BYTES: usize = 1024;
+const MOST_SETUP_COMMANDS: usize = 32;
+const TOO_MUCH_SETUP: Obstacle = "session settings";
+
+#[async_trait]
+impl Sessions for RedisFamily {
+    fn follower(&self) -> Box<dyn Follower> {
+        Box::new(Session { commands: Frames::of_client(), ..Session::default() })
+    }
+}
+
+/// What a command does to its session.
+#[derive(Debug, PartialEq)]
+enum Effect {
+    Nothing,
+    /// A later one with the same name takes its place.
+    Sets(&'static str),
+    LogsIn,
+    Resets,
+    Multi,
+    EndsMulti,
+    Watches(bool),
+    Blocks,
+    Binds(Obstacle),
+}
+
+fn effect(command: &[u8]) -> Option<Effect> {
+    let (mut words, mut buffers) = (words(command), ([0; 12], [0; 12]));
+    Some(match lowered(words.next()?, &mut buffers.0) {
+        b"auth" => Effect::LogsIn,
+        b"hello" if words.next().is_some() => Effect::LogsIn,
+        b"select" => Effect::Sets("database"),
+        b"reset" => Effect::Resets,
+        b"multi" => Effect::Multi,
+        b"exec" | b"discard" => Effect::EndsMulti,
+        b"watch" => Effect::Watches(true),
+        b"unwatch" => Effect::Watches(false),
+        b"blpop" | b"brpop" | b"blmove" | b"brpoplpush" | b"blmpop" | b"bzpopmin" | b"bzpopmax" | b"bzmpop" => Effect::Blocks,
+        b"xread" | b"xreadgroup" if words.any(|word| word.eq_ignore_ascii_case(b"block")) => Effect::Blocks,
+        b"subscribe" | b"psubscribe" | b"ssubscribe" => Effect::Binds("subscriptions"),
+        // They have a reply for each channel.
+        b"unsubscribe" | b"punsubscribe" | b"sunsubscribe" if words.nth(1).is_some() => Effect::Binds("subscriptions"),
+        b"monitor" | b"sync" | b"psync" | b"replconf" => Effect::Binds("MONITOR or replication"),
+        b"client" => match lowered(words.next().unwrap_or_default(), &mut buffers.1) {
+            b"setname" => Effect::Sets("name"),
+            b"setinfo" if words.next().is_some_and(|word| word.eq_ignore_ascii_case(b"lib-name")) => Effect::Sets("library"),
+            b"setinfo" => Effect::Sets("version"),
+            b"no-evict" => Effect::Sets("no-evict"),
+            b"no-touch" => Effect::Sets("no-touch"),
+            b"capa" => Effect::Sets("capabilities"),
+            b"tracking" => Effect::Binds("client-side caching"),
+            b"reply" => Effect::Binds("CLIENT REPLY"),
+            _ => Effect::Nothing,
+        },
+        _ => Effect::Nothing,
+    })
+}
+
+/// Empty if it is longer than any word that is looked for.
+fn lowered<'a>(word: &[u8], buffer: &'a mut [u8; 12]) -> &'a [u8] {
+    let Some(room) = buffer.get_mut(..word.len()) else { return &[] };
+    room.copy_from_slice(word);
+    room.make_ascii_lowercase();
+    room
+}
+
+#[derive(Default)]
+struct Session {
+    commands: Frames,
+    replies: Frames,
+    /// The beginning of the command under way.
+    head: Vec<u8>,
+    /// The first byte of the reply under way.
+    reply_kind: u8,
+    sent: u64,
+    answered: u64,
+    /// Commands that count once they have succeeded, by their number.
+    unconfirmed: VecDeque<(u64, Effect, Vec<u8>)>,
+    setup: Vec<(Effect, Vec<u8>)>,
+    is_in_multi: bool,
+    is_watching: bool,
+    /// The number of the last command that may wait without end.
+    blocking: u64,
+    /// Once set, nothing more is looked at.
+    obstacle: Option<Obstacle>,
+}
+
+impl Session {
+    fn is_between_transactions(&self) -> bool {
+        self.commands.is_between() && !self.is_in_multi && !self.is_watching
+    }
+
+    fn note_command(&mut self) {
+        // An empty line has no reply.
+        let Some(effect) = effect(&self.head).or((self.head.len() == HEAD_BYTES).then_some(Effect::Nothing)) else { return };
+        self.sent += 1;
+        match effect {
+            Effect::Multi => self.is_in_multi = true,
+            Effect::EndsMulti if self.is_in_multi => (self.is_in_multi, self.is_watching) = (false, false),
+            Effect::Watches(is_watching) if !self.is_in_multi => self.is_watching = is_watching,
+            Effect::Blocks if !self.is_in_multi => self.blocking = self.sent,
+            Effect::Binds(obstacle) => self.obstacle = Some(obstacle),
+            Effect::Sets(_) | Effect::LogsIn if self.is_in_multi || self.head.len() == HEAD_BYTES => self.obstacle = Some(TOO_MUCH_SETUP),
+            Effect::Sets(_) | Effect::LogsIn | Effect::Resets if self.unconfirmed.len() >= 32 * MOST_SETUP_COMMANDS => {
+                self.obstacle = Some(TOO_MUCH_SETUP);
+            }
+            Effect::Sets(_) | Effect::LogsIn => self.unconfirmed.push_back((self.sent, effect, self.head.clone())),
+            Effect::Resets => {
+                (self.is_in_multi, self.is_watching) = (false, false);
+                self.unconfirmed.push_back((self.sent, effect, vec![]));
+            }
+            _ => {}
+        }
+    }
+
+    fn note_reply(&mut self) {
+        self.answered += 1;
+        if self.answered > self.sent {
+            self.obstacle = Some(UNKNOWN_PROTOCOL);
+        }
+        let Some((_, effect, command)) = self.unconfirmed.pop_front_if(|(number, ..)| *number == self.answered) else { return };
+        let last_login = self.setup.iter().rfind(|(effect, _)| *effect == Effect::LogsIn);
+        match effect {
+            _ if is_error(self.reply_kind) || last_login.is_some_and(|(_, last)| *last == command) => {}
+            Effect::Resets => self.setup.clear(),
+            _ if self.setup.len() == MOST_SETUP_COMMANDS => self.obstacle = Some(TOO_MUCH_SETUP),
+            _ => {
+                self.setup.retain(|(earlier, _)| *earlier != effect || effect == Effect::LogsIn);
+                self.setup.push((effect, command));
+            }
+        }
+    }
+}
+
+fn is_error(kind: u8) -> bool {
+    matches!(kind, b'-' | b'!')
+}
+
+#[async_trait]
+impl Follower for Session {
+    fn client_sent(&mut self, bytes: &mut [u8], is_pausing: bool) -> usize {
+        let mut at = 0;
+        while at < bytes.len() && self.obstacle.is_none() {
+            if is_pausing && self.is_between_transactions() {
+                return at;
+            }
+            let Ok(taken) = self.commands.take(&bytes[at..]) else {
+                self.obstacle = Some(UNKNOWN_PROTOCOL);
+                break;
+            };
+            self.head.extend_from_slice(&bytes[at..at + taken.min(HEAD_BYTES - self.head.len())]);
+            at += taken;
+            if self.commands.is_between() {
+                self.note_command();
+                self.head.clear();
+            }
+        }
+        bytes.len()
+    }
+
+    fn node_sent(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() && self.obstacle.is_none() {
+            if self.replies.is_between() {
+                self.reply_kind = bytes[0];
+            }
+            let Ok(taken) = self.replies.take(bytes) else { return self.obstacle = Some(UNKNOWN_PROTOCOL) };
+            bytes = &bytes[taken..];
+            if self.replies.is_between() {
+                self.note_reply();
+            }
+        }
+    }
+
+    fn standing(&self) -> Standing {
+        match self.obstacle {
+            Some(obstacle) => Standing::Bound(obstacle),
+            None if self.answered < self.blocking => Standing::Bound("blocking commands"),
+            None if self.answered == self.sent && self.replies.is_between() && self.is_between_transactions() => Standing::AtRest,
+            None => Standing::Busy,
+        }
+    }
+
+    async fn arrive(&mut self, node: &mut dyn Duplex) -> Result<(), Obstacle> {
+        let all: Vec<u8> = self.setup.iter().flat_map(|(_, command)| command).copied().collect();
+        node.write_all(&all).await.and(node.flush().await).map_err(|_| NO_ANSWER)?;
+        let (mut replies, mut missing, mut buffer) = (Frames::default(), self.setup.len(), [0; 512]);
+        while missing > 0 {
+            let read = node.read(&mut buffer).await.ok().filter(|read| *read > 0).ok_or(NO_ANSWER)?;
+            let mut bytes = &buffer[..read];
+            while !bytes.is_empty() {
+                if replies.is_between() && (is_error(bytes[0]) || missing == 0) {
+                    return Err(LOGIN_REFUSED);
+                }
+                bytes = &bytes[replies.take(bytes).map_err(|_| UNKNOWN_PROTOCOL)?..];
+                missing -= usize::from(replies.is_between());
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+    fn array(command: &str) -> String {
+        let words: Vec<_> = command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+        format!("*{}\r\n{}", words.len(), words.concat())
+    }
+
+    /// Commands and their replies, in pieces of this size.
+    fn after(talk: &[(&str, &str)], piece: usize) -> Session {
+        let mut session = Session { commands: Frames::of_client(), ..Session::default() };
+        for (command, reply) in talk {
+            let mut sent = if command.ends_with('\n') { command.to_string() } else { array(command) }.into_bytes();
+            sent.chunks_mut(piece).for_each(|bytes| assert_eq!(session.client_sent(bytes, false), bytes.len()));
+            reply.as_bytes().chunks(piece).for_each(|bytes| session.node_sent(bytes));
+        }
+        session
+    }
+
+    #[test]
+    fn every_kind_of_session_has_its_standing() {
+        use Standing::*;
+        let (ok, long) = ("+OK\r\n", format!("set k {}", "\r\n".repeat(2000) + "x"));
+        let rows: &[(&[(&str, &str)], Standing)] = &[
+            (&[], AtRest),
+            (&[("get k", "")], Busy),
+            (&[("get k", "$5\r\na\r\n")], Busy),
+            (&[("get k", "$5\r\na\r\n*3\r\n"), ("get k", "$-1\r\n"), (&long, ok), ("get k", "$0\r\n\r\n")], AtRest),
+            (&[("hgetall k", "|1\r\n+a\r\n:1\r\n%1\r\n$1\r\nk\r\n~2\r\n_\r\n*0\r\n")], AtRest),
+            (&[("\r\n", ""), ("PING\r\n", "+PONG\r\n"), ("$5 x\n", "-ERR unknown\r\n")], AtRest),
+            (&[("MULTI", ok), ("blpop k 0", "+QUEUED\r\n")], Busy),
+            (&[("watch k", ok), ("multi", ok), ("blpop k 0", "+QUEUED\r\n"), ("exec", "*1\r\n*-1\r\n")], AtRest),
+            (&[("watch k", ok), ("exec", "-ERR EXEC without MULTI\r\n")], Busy),
+            (&[("watch k", ok), ("unwatch", ok)], AtRest),
+            (&[("blpop k 0", "")], Bound("blocking commands")),
+            (&[("xread block 0 streams s $", "")], Bound("blocking commands")),
+            (&[("blpop k 1", "*-1\r\n")], AtRest),
+            (&[("subscribe a", "")], Bound("subscriptions")),
+            (&[("client tracking on", ok)], Bound("client-side caching")),
+            (&[("multi", ok), ("select 1", "+QUEUED\r\n")], Bound(TOO_MUCH_SETUP)),
+            (&[("ping", "+PONG\r\n+PONG\r\n")], Bound(UNKNOWN_PROTOCOL)),
+        ];
+        for (talk, standing) in rows {
+            for piece in [1, 3, 10_000] {
+                assert_eq!(after(talk, piece).standing(), *standing, "{:?}", talk.last());
+            }
+        }
+    }
+
+    #[test]
+    fn only_setup_that_succeeded_and_still_holds_is_repeated() {
+        let ok = "+OK\r\n";
+        let talk = [("auth old", ok), ("reset", ok), ("auth a b", ok), ("select 1", ok), ("auth x", "-WRONGPASS\r\n"), ("select 2", ok)];
+        let kept: Vec<_> = after(&[&talk[..], &[("auth a b", ok)]].concat(), 2).setup.into_iter().map(|(_, command)| command).collect();
+        assert_eq!(kept, ["auth a b", "select 2"].map(|command| array(command).into_bytes()));
+    }
+
+    #[test]
+    fn a_pause_lets_only_the_transaction_under_way_pass() {
+        let mut session = after(&[("multi", "+OK\r\n")], 100);
+        let mut bytes = ["incr n", "exec", "incr n"].map(array).concat().into_bytes();
+        assert_eq!(session.client_sent(&mut bytes, true), bytes.len() - array("incr n").len());
+    }
+
+    #[test]
+    fn any_bytes_pass() {
+        const PARTS: &[&str] = &["*", "$", "%", "|", "-", "1", "2", "0", "99999999999", "2147483647", "\r\n", "\n", "auth", "client", " "];
+        for seed in 0..3000 {
+            let (mut rng, mut session) = (StdRng::seed_from_u64(seed), after(&[], 1));
+            for _ in 0..20 {
+                let mut bytes: Vec<u8> = (0..6).flat_map(|_| PARTS[rng.random_range(0..PARTS.len())].bytes()).collect();
+                match rng.random_bool(0.7) {
+                    true => assert_eq!(session.client_sent(&mut bytes, false), bytes.len(), "seed {seed}"),
+                    false => session.node_sent(&bytes),
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! A session whose protocol is followed, so that it can pause for a planned promotion and continue on the new primary.
+
+use super::{Cut, Session, pump::Pump, reset};
+use crate::{
+    backend::{self, Backend},
+    cluster::Counted,
+    pause::{Pause, Tally},
+    tls::{self, Failed},
+};
+use mainstay_drivers::sessions::{Duplex, Follower, NO_ANSWER, Obstacle, Standing};
+use mainstay_model::cluster::SocketAddress;
+use std::{future::poll_fn, sync::Arc, time::Duration};
+use tokio::{net::TcpStream, time::timeout};
+
+/// An open session waits longer for the new primary than a new connection does: it has more to lose.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// For what a follower says with a node.
+const TALK_LIMIT: Duration = Duration::from_secs(10);
+const UNFINISHED: Obstacle = "unfinished transaction or statement";
+const NO_PRIMARY: Obstacle = "no primary in time";
+
+struct Link {
+    backend: Backend,
+    at: SocketAddress,
+    _open: Counted,
+}
+
+pub(super) struct Followed<'a> {
+    session: &'a mut Session,
+    /// `None` between two nodes.
+    link: Option<Link>,
+    /// Where this session is counted, and why, if it is cut now.
+    blame: Option<(Arc<Tally>, Obstacle)>,
+    /// Dropped after the session was counted.
+    under_way: Option<Counted>,
+}
+
+impl Followed<'_> {
+    pub(super) async fn carry(session: &mut Session, mut client: TcpStream, to: (Backend, SocketAddress), follower: Box<dyn Follower>) {
+        let _from = session.cluster.from(session.peer);
+        let mut followed = Followed { session, link: None, blame: None, under_way: None };
+        followed.link_to(to);
+        if followed.converse(&mut client, Pump::new(follower)).await.is_err() {
+            reset(client);
+            followed.link.into_iter().for_each(|link| backend::cut(link.backend));
+            followed.blame.into_iter().for_each(|(tally, obstacle)| tally.count(Err(obstacle)));
+        }
+    }
+
+    fn link_to(&mut self, (backend, at): (Backend, SocketAddress)) {
+        self.link = Some(Link { backend, at, _open: self.session.cluster.opened(self.session.side) });
+    }
+
+    async fn converse(&mut self, client: &mut TcpStream, mut pump: Pump) -> Result<(), Cut> {
+        self.until_first_word(client).await?;
+        let (cluster, peer, link) = (self.session.cluster.clone(), self.session.peer, self.link.as_mut().ok_or(Cut)?);
+        let Some(notes) = self.session.finish(&link.at, tls::wanted(&cluster.certificates, client, &mut link.backend)).await? else {
+            return self.pump(client, &mut pump).await;
+        };
+        match self.session.finish(&link.at, Box::pin(tls::accept(client, &cluster.certificates, &notes))).await? {
+            Ok(stream) => self.pump(&mut Box::new(stream), &mut pump).await,
+            Err(Failed::Told(why)) => {
+                cluster.count_failed_handshake(peer, &why);
+                Ok(())
+            }
+            Err(Failed::Silent(why)) => {
+                cluster.count_failed_handshake(peer, &why);
+                Err(Cut)
+            }
+        }
+    }
+
+    /// A client that has said nothing needs no follower to move.
+    async fn until_first_word(&mut self, client: &TcpStream) -> Result<(), Cut> {
+        loop {
+            if let Some(pause) = self.session.policy.pause.clone() {
+                self.change_node(&pause).await?;
+                self.arrived();
+            }
+            let link = self.link.as_mut().ok_or(Cut)?;
+            let spoken = async {
+                let mut first = [0];
+                tokio::select! {
+                    _ = client.peek(&mut first) => {}
+                    () = backend::speaks(&mut link.backend) => {}
+                }
+            };
+            if self.session.watch(&link.at, spoken).await?.is_some() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn pump(&mut self, client: &mut dyn Duplex, pump: &mut Pump) -> Result<(), Cut> {
+        let mut standing = Standing::Busy;
+        loop {
+            let pause = self.session.policy.pause.clone();
+            let _bound = pause.as_ref().filter(|_| matches!(standing, Standing::Bound(_))).map(|pause| pause.bound.enter());
+            match (&pause, standing) {
+                (Some(pause), Standing::Bound(obstacle)) => self.blame = Some((pause.tally.clone(), obstacle)),
+                (Some(pause), _) => self.blame = Some((pause.tally.clone(), UNFINISHED)),
+                (None, _) if self.session.policy.route.read_write.target.is_held() => standing = Standing::Busy,
+                (None, _) => (self.blame, standing) = (None, Standing::Busy),
+            }
+            let (link, known) = (self.link.as_mut().ok_or(Cut)?, pause.as_ref().map(|_| standing));
+            match (self.session.watch(&link.at, poll_fn(|cx| pump.poll(cx, client, &mut link.backend, known))).await?, pause) {
+                (Some(None), _) => return Ok(()),
+                (Some(Some(Standing::AtRest)), Some(pause)) => {
+                    self.change(&mut *pump.follower, &pause).await?;
+                    standing = Standing::Busy;
+                }
+                (Some(Some(other)), _) => standing = other,
+                (None, _) => {}
+            }
+        }
+    }
+
+    async fn change(&mut self, follower: &mut dyn Follower, pause: &Pause) -> Result<(), Cut> {
+        let link = self.link.as_mut().ok_or(Cut)?;
+        let left = self.session.finish(&link.at, timeout(TALK_LIMIT, follower.leave(&mut link.backend, &pause.verifiers))).await?;
+        self.unless_hindered(pause, left.unwrap_or(Err(NO_ANSWER)))?;
+        self.change_node(pause).await?;
+        let link = self.link.as_mut().ok_or(Cut)?;
+        let arrived = self.session.finish(&link.at, timeout(TALK_LIMIT, follower.arrive(&mut link.backend))).await?;
+        self.unless_hindered(pause, arrived.unwrap_or(Err(NO_ANSWER)))?;
+        self.arrived();
+        Ok(())
+    }
+
+    fn unless_hindered(&mut self, pause: &Pause, outcome: Result<(), Obstacle>) -> Result<(), Cut> {
+        outcome.map_err(|obstacle| {
+            self.blame = Some((pause.tally.clone(), obstacle));
+            Cut
+        })
+    }
+
+    /// The next node is the old one again if the promotion is undone.
+    async fn change_node(&mut self, pause: &Pause) -> Result<(), Cut> {
+        (self.under_way, self.blame) = (Some(pause.tally.under_way.enter()), Some((pause.tally.clone(), NO_PRIMARY)));
+        self.link = None;
+        let to = self.session.reach_again(PATIENCE).await.ok_or(Cut)?;
+        self.link_to(to);
+        Ok(())
+    }
+
+    fn arrived(&mut self) {
+        self.blame.take().into_iter().for_each(|(tally, _)| tally.count(Ok(())));
+        self.under_way = None;
+    }
+}

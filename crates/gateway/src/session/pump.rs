@@ -1,0 +1,109 @@
+//! Carries a session's bytes past its follower. All state is here, so polling can stop at any moment and go on with another node.
+
+use super::BUFFER_BYTES;
+use mainstay_drivers::sessions::{Duplex, Follower, Standing};
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+};
+use tokio::io::ReadBuf;
+
+pub(super) struct Pump {
+    pub(super) follower: Box<dyn Follower>,
+    to_node: Way,
+    to_client: Way,
+}
+
+impl Pump {
+    pub(super) fn new(follower: Box<dyn Follower>) -> Pump {
+        Pump { follower, to_node: Way::new(), to_client: Way::new() }
+    }
+
+    /// Ready with `None` when the session has ended. During a pause, `known` is its last standing, and this is ready with another.
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut dyn Duplex,
+        node: &mut dyn Duplex,
+        known: Option<Standing>,
+    ) -> Poll<Option<Standing>> {
+        loop {
+            let up = self.to_node.step(cx, client, node, |bytes| self.follower.client_sent(bytes, known.is_some()));
+            let down = self.to_client.step(cx, node, client, |bytes| {
+                self.follower.node_sent(bytes);
+                bytes.len()
+            });
+            match (up, down) {
+                (Err(_), _) | (_, Err(_)) => return Poll::Ready(None),
+                _ if self.to_node.is_shut && self.to_client.is_shut => return Poll::Ready(None),
+                _ if known.is_some_and(|known| known != self.standing()) => return Poll::Ready(Some(self.standing())),
+                (Ok(false), Ok(false)) => return Poll::Pending,
+                _ => {}
+            }
+        }
+    }
+
+    fn standing(&self) -> Standing {
+        match self.follower.standing() {
+            Standing::AtRest if !self.to_node.is_idle() || !self.to_client.is_idle() => Standing::Busy,
+            standing => standing,
+        }
+    }
+}
+
+/// One direction. Bytes up to `written` are passed on, those up to `cleared` may be, and the rest up to `read` is held.
+struct Way {
+    buffer: Box<[u8]>,
+    written: usize,
+    cleared: usize,
+    read: usize,
+    needs_flush: bool,
+    has_ended: bool,
+    is_shut: bool,
+}
+
+impl Way {
+    fn new() -> Way {
+        Way { buffer: vec![0; BUFFER_BYTES].into(), written: 0, cleared: 0, read: 0, needs_flush: false, has_ended: false, is_shut: false }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.written == self.cleared && !self.needs_flush && !self.has_ended
+    }
+
+    /// Whether anything was read or written.
+    fn step(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut dyn Duplex,
+        to: &mut dyn Duplex,
+        clear: impl FnOnce(&mut [u8]) -> usize,
+    ) -> io::Result<bool> {
+        let mut has_moved = false;
+        if self.written == self.read && !self.has_ended {
+            let mut buffer = ReadBuf::new(&mut self.buffer);
+            if Pin::new(from).poll_read(cx, &mut buffer)?.is_ready() {
+                (self.written, self.cleared, self.read) = (0, 0, buffer.filled().len());
+                (self.has_ended, has_moved) = (self.read == 0, true);
+            }
+        }
+        if self.cleared < self.read {
+            self.cleared += clear(&mut self.buffer[self.cleared..self.read]);
+        }
+        if self.written < self.cleared {
+            match Pin::new(&mut *to).poll_write(cx, &self.buffer[self.written..self.cleared])? {
+                Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Poll::Ready(n) => (self.written, self.needs_flush, has_moved) = (self.written + n, true, true),
+                Poll::Pending => {}
+            }
+        }
+        if self.needs_flush {
+            self.needs_flush = Pin::new(&mut *to).poll_flush(cx)?.is_pending();
+        }
+        if self.has_ended && !self.needs_flush && !self.is_shut {
+            self.is_shut = Pin::new(to).poll_shutdown(cx)?.is_ready();
+        }
+        Ok(has_moved)
+    }
+}
