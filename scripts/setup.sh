@@ -52,6 +52,7 @@ if [ "$level" = test ]; then
   [ -x /sbin/mkfs.btrfs ] || want btrfs-progs
   [ -x /sbin/mkfs.xfs ] || want xfsprogs
   command -v ip >/dev/null || want iproute2
+  [ -x /usr/sbin/nft ] || want nftables
   command -v zstd >/dev/null || want zstd
 fi
 

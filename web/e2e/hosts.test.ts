@@ -1,7 +1,8 @@
+import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import type { Cluster, Host, HostFailover } from '../src/api/schema';
 import { Asking } from './pages/clusters';
-import { expectComplaints, sharedWorld } from './world';
+import { expectComplaints, sharedWorld, SHOTS } from './world';
 
 const world = sharedWorld();
 
@@ -93,6 +94,8 @@ it('shows failover between hosts and changes the replication mode', async () => 
   const [cluster, login] = [await read<Cluster>('clusters/kept'), await read<object>('clusters/kept/credentials')];
   const nodes = [{ name: 'kept-2', can_take_over: false, reason: 'its host does not answer' }];
   const failover: HostFailover = { ready: false, replication: 'sync', sentence: 'no replica takes over by itself if the host of the primary is lost', nodes };
+  const steps = [{ title: 'Wait until the old primary cannot accept writes', seconds: 5.1 }, { title: 'Choose the replica with the most data' }, { title: 'Promote the replica' }];
+  failover.timeline = { under_way: true, from: 'kept-1', steps };
   await page.route('**/api/v1/clusters/kept?*', (route) => {
     Object.assign(failover, route.request().postDataJSON());
     return route.fulfill({ json: { ...cluster, host_failover: failover } });
@@ -107,6 +110,13 @@ it('shows failover between hosts and changes the replication mode', async () => 
 
   await page.goto('/p/default/clusters/kept/nodes');
   await page.getByText('Node kept-2 cannot take over: its host does not answer.').waitFor();
+  await page.getByRole('region', { name: 'Failover in progress' }).getByText('In progress', { exact: true }).waitFor();
+  await page.screenshot({ path: join(SHOTS, 'failover-under-way.png') });
+  const ended = steps.map((step) => ({ seconds: 0.3, ...step }));
+  failover.timeline = { under_way: false, at: new Date().toISOString(), from: 'kept-1', to: 'kept-2', steps: ended, lost: 'No acknowledged write was lost' };
+  await page.reload();
+  await page.getByRole('region', { name: 'Last failover' }).getByText('from kept-1 to kept-2 in 5.7 s').waitFor();
+  await page.screenshot({ path: join(SHOTS, 'failover-last.png') });
 
   await page.goto('/p/default/clusters/kept/settings');
   await page.getByRole('radio', { name: 'Strict' }).check();

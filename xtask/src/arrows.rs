@@ -17,7 +17,6 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("store", &["model"]),
         ("rpc", &["drivers", "model"]),
         ("gateway", &["drivers", "model"]),
-        ("checker", &[]),
         ("coordination", &["model"]),
         ("agent", &["coordination", "drivers", "rpc", "gateway", "model"]),
         ("control", &["store", "operations", "rpc", "drivers", "model"]),

@@ -175,14 +175,14 @@ pub struct Coordination {
     pub available: bool,
     /// The state in words, with what to do if something is wrong.
     pub sentence: String,
-    /// Members of etcd: three, or none.
+    /// Members of etcd: three, none, or those of an external etcd.
     pub members: Vec<EtcdMember>,
 }
 
 /// A member of etcd.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct EtcdMember {
-    /// Name of the host of the member.
+    /// Name of the host of the member, or the address of a member of an external etcd.
     pub host: String,
     /// Whether the member answers and is part of a majority. `null` if it was not checked yet.
     pub answers: Option<bool>,
@@ -199,6 +199,35 @@ pub struct HostFailover {
     pub sentence: String,
     /// All nodes except the primary.
     pub nodes: Vec<FailoverCandidate>,
+    /// The failover that is in progress, or else the last one. `null` if there was none.
+    pub timeline: Option<FailoverTimeline>,
+}
+
+/// The course of a failover between hosts.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct FailoverTimeline {
+    /// Whether the failover is in progress.
+    pub under_way: bool,
+    /// When Mainstay recorded the failover. `null` while it is in progress.
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub at: Option<Time>,
+    /// Name of the old primary.
+    pub from: String,
+    /// Name of the new primary. `null` until it is chosen.
+    pub to: Option<String>,
+    /// The parts of the failover, in order, from the last sign of life of the old primary.
+    pub steps: Vec<FailoverStep>,
+    /// Which writes were lost, in words. `null` while the failover is in progress.
+    pub lost: Option<String>,
+}
+
+/// A part of a failover between hosts.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct FailoverStep {
+    /// What happens in this part.
+    pub title: String,
+    /// Duration of the part. `null` if it has not ended, or if the duration is unknown.
+    pub seconds: Option<f64>,
 }
 
 /// Whether a node could take over from the primary.

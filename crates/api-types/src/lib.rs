@@ -81,7 +81,7 @@ pub struct Plan {
     /// Expected impact. Only the relevant keys are present: `connections_cut`, `bytes_to_copy`, `replicas_left`, `backups_left`,
     /// `backups_removed`, `bytes_lost` and `seconds_unseen`. `bytes_lost` is how far the replica is behind the last known position of the
     /// primary. `seconds_unseen` is the time since Mainstay last reached the primary; writes during that time are not included in
-    /// `bytes_lost`. A value is `null` if it is unknown.
+    /// `bytes_lost`. In a planned promotion, `connections_cut` is an upper limit. A value is `null` if it is unknown.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub numbers: BTreeMap<String, Option<u64>>,
 }

@@ -56,6 +56,7 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
                 .into_iter()
                 .map(|(name, can_take_over, reason)| dto::FailoverCandidate { name, can_take_over, reason })
                 .collect(),
+            timeline: outlook.takeover.map(timeline),
         }),
         endpoints: dto::Endpoints {
             read_write: endpoint(&v.cluster.read_write),
@@ -80,6 +81,11 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         warnings,
         alerts: v.alerts.into_iter().map(alert).collect(),
     }
+}
+
+fn timeline(t: mainstay_control::plan::leader::Takeover) -> dto::FailoverTimeline {
+    let steps = t.steps().map(|(title, seconds)| dto::FailoverStep { title: title.into(), seconds }).into();
+    dto::FailoverTimeline { under_way: t.at.is_none(), at: t.at, from: t.from, to: t.to, steps, lost: t.lost }
 }
 
 fn previous_version(old: PreviousVersion) -> dto::PreviousVersion {

@@ -86,6 +86,8 @@ pub struct Options {
     pub plans_file: Option<std::path::PathBuf>,
     /// Project owners may add storages on this host only below these directories. Empty: only below that of `local`.
     pub storage_roots: Vec<std::path::PathBuf>,
+    /// The members of the user's own etcd, and the login there. Without it, Mainstay runs etcd on three hosts.
+    pub external_etcd: Option<(Vec<String>, mainstay_model::leader::EtcdLogin)>,
 }
 
 impl Default for Options {
@@ -118,6 +120,7 @@ impl Default for Options {
             default_storage: "/var/lib/mainstay/storages/local".into(),
             plans_file: None,
             storage_roots: vec![],
+            external_etcd: None,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The two calls of etcd that are needed: read what has changed, and replace a key if it has not. Its leases are not used, as a
+//! The two calls of etcd that failover needs: read what has changed, and replace a key if it has not. Its leases are not used, as a
 //! new etcd leader gives each of them its whole time again.
 //!
 //! The messages are those of etcd's `rpc.proto`, with only the fields that are used.
@@ -16,25 +16,26 @@ use tonic_prost::ProstCodec;
 
 /// After this the next call goes to another member.
 const ATTEMPT: Duration = Duration::from_millis(700);
-const PREFIX: &str = "/mainstay/primary/";
-/// The first text after all that begin with the prefix.
-const END: &str = "/mainstay/primary0";
 
 pub struct Etcd {
     members: Vec<Channel>,
+    /// Of all keys, without its last slash. Each life has its own, as an etcd of the user cannot be emptied.
+    folder: String,
     /// The one that answered last.
     turn: AtomicUsize,
 }
 
 impl Etcd {
-    pub fn new(members: Vec<Channel>) -> Etcd {
-        Etcd { members, turn: AtomicUsize::new(0) }
+    pub fn new(members: Vec<Channel>, life: i64) -> Etcd {
+        Etcd { members, folder: format!("/mainstay/{life}/primary"), turn: AtomicUsize::new(0) }
     }
 
     /// The keys that were written after this revision, and the revision now. An etcd that is behind it was set back to a copy,
     /// and counts as one that does not answer.
     pub async fn since(&self, revision: i64) -> Result<(i64, Vec<(ClusterId, Versioned)>)> {
-        let range = Range { key: PREFIX.into(), range_end: END.into(), min_mod_revision: revision + 1 };
+        // `0` follows `/`.
+        let [key, range_end] = ["/", "0"].map(|end| format!("{}{end}", self.folder).into());
+        let range = Range { key, range_end, min_mod_revision: revision + 1 };
         let found: Found = self.call("/etcdserverpb.KV/Range", range).await?;
         let now = found.header.map_or(0, |header| header.revision);
         if now < revision {
@@ -44,7 +45,7 @@ impl Etcd {
     }
 
     pub async fn get(&self, cluster: &ClusterId) -> Result<Option<Versioned>> {
-        let found: Found = self.call("/etcdserverpb.KV/Range", Range { key: name(cluster), ..Range::default() }).await?;
+        let found: Found = self.call("/etcdserverpb.KV/Range", Range { key: self.name(cluster), ..Range::default() }).await?;
         let unreadable = || Error::integrity(format!("the key of {cluster} in etcd is not readable"));
         found.pairs.into_iter().next().map(|pair| Ok(read(pair).ok_or_else(unreadable)?.1)).transpose()
     }
@@ -52,15 +53,28 @@ impl Etcd {
     /// The new revision, or `None` if the key has another than `revision`, which is 0 for one that is absent. After an error it
     /// is unknown whether the key was replaced, or will be.
     pub async fn replace(&self, cluster: &ClusterId, revision: i64, key: &Key) -> Result<Option<i64>> {
-        let compare = vec![Compare { target: MOD_REVISION, key: name(cluster), mod_revision: Some(revision) }];
-        let put = Put { key: name(cluster), value: serde_json::to_vec(key).map_err(Error::internal)? };
+        let compare = vec![Compare { target: MOD_REVISION, key: self.name(cluster), mod_revision: Some(revision) }];
+        let put = Put { key: self.name(cluster), value: serde_json::to_vec(key).map_err(Error::internal)? };
         let done: Done = self.call("/etcdserverpb.KV/Txn", Txn { compare, success: vec![Op { put: Some(put) }] }).await?;
         Ok(done.header.filter(|_| done.succeeded).map(|header| header.revision))
     }
 
     /// An error unless this member answers and is part of a majority.
     pub async fn health(&self, member: usize) -> Result<()> {
-        self.ask::<_, Found>(member, "/etcdserverpb.KV/Range", Range { key: END.into(), ..Range::default() }).await.map(drop)
+        self.ask::<_, Found>(member, "/etcdserverpb.KV/Range", Range { key: self.folder.clone().into(), ..Range::default() })
+            .await
+            .map(drop)
+    }
+
+    /// Why this member, which answers, cannot be relied on.
+    pub async fn doubt(&self, member: usize) -> Option<String> {
+        let status: Status = self.ask(member, "/etcdserverpb.Maintenance/Status", ()).await.ok()?;
+        let list: MemberList = self.ask(member, "/etcdserverpb.Cluster/MemberList", ()).await.ok()?;
+        doubt(&status.version, list.members.len())
+    }
+
+    fn name(&self, cluster: &ClusterId) -> Vec<u8> {
+        format!("{}/{cluster}", self.folder).into()
     }
 
     async fn call<Q: prost::Message + 'static, A: prost::Message + Default + 'static>(&self, path: &'static str, request: Q) -> Result<A> {
@@ -77,10 +91,16 @@ impl Etcd {
         let answer = async {
             grpc.ready().await.map_err(silent)?;
             let answer = grpc.unary(tonic::Request::new(request), PathAndQuery::from_static(path), ProstCodec::<Q, A>::default()).await;
-            answer.map(tonic::Response::into_inner).map_err(|status| silent(status.message()))
+            answer
+                .map(tonic::Response::into_inner)
+                .map_err(|status| silent(std::error::Error::source(&status).map_or(status.message().into(), innermost)))
         };
         tokio::time::timeout(ATTEMPT, answer).await.unwrap_or_else(|_| Err(silent("no answer in time")))
     }
+}
+
+fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
+    error.source().map_or_else(|| error.to_string(), innermost)
 }
 
 fn silent(why: impl std::fmt::Display) -> Error {
@@ -88,12 +108,18 @@ fn silent(why: impl std::fmt::Display) -> Error {
     Error::unavailable("etcd_unreachable", sentence).with_inside(why)
 }
 
-fn name(cluster: &ClusterId) -> Vec<u8> {
-    format!("{PREFIX}{cluster}").into()
+fn doubt(version: &str, members: usize) -> Option<String> {
+    let numbers: Vec<u32> = version.split(['.', '-']).map_while(|number| number.parse().ok()).collect();
+    match numbers[..] {
+        [3, 5, 0..=2, ..] => Some(format!("etcd {version} can corrupt its data; upgrade it to 3.5.20 or later")),
+        _ if numbers[..] < [3, 4, 23][..] => Some(format!("etcd {version} is too old; upgrade it to 3.4.23 or later")),
+        _ if members < 3 => Some(format!("etcd has only {members} of the three members that it needs to survive the loss of one")),
+        _ => None,
+    }
 }
 
 fn read(pair: Pair) -> Option<(ClusterId, Versioned)> {
-    let cluster = ClusterId::parse(str::from_utf8(&pair.key).ok()?.strip_prefix(PREFIX)?)?;
+    let cluster = ClusterId::parse(str::from_utf8(&pair.key).ok()?.rsplit('/').next()?)?;
     Some((cluster, Versioned { revision: pair.mod_revision, key: serde_json::from_slice(&pair.value).ok()? }))
 }
 
@@ -131,6 +157,18 @@ struct Found {
     header: Option<Header>,
     #[prost(message, repeated, tag = "2")]
     pairs: Vec<Pair>,
+}
+
+#[derive(prost::Message)]
+struct Status {
+    #[prost(string, tag = "2")]
+    version: String,
+}
+
+#[derive(prost::Message)]
+struct MemberList {
+    #[prost(bytes, repeated, tag = "2")]
+    members: Vec<Vec<u8>>,
 }
 
 /// For equality.
@@ -172,4 +210,16 @@ struct Done {
     header: Option<Header>,
     #[prost(bool, tag = "2")]
     succeeded: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn versions_and_sizes_have_their_rows() {
+        let rows = [("3.4.23", 3, ""), ("3.6.0-rc.1", 5, ""), ("3.5.2", 3, "corrupt"), ("3.4.9", 3, "too old"), ("3.5.3", 2, "only 2")];
+        for (version, members, part) in rows {
+            let doubt = super::doubt(version, members).unwrap_or_default();
+            assert!(doubt.contains(part) && doubt.is_empty() == part.is_empty(), "{version}: {doubt}");
+        }
+    }
 }

@@ -39,6 +39,8 @@ impl Default for Timing {
 const AGAIN: u64 = 500;
 /// etcd is taken to answer for so long after it did.
 const FRESH: u64 = 1500;
+/// When etcd answers again, the primary has so long to renew the key before that counts as stale: it may have been cut off too.
+const AFTER_OUTAGE: u64 = 2500;
 
 /// What must survive a restart of the agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,6 +130,8 @@ pub struct Lead {
     seen: Option<Versioned>,
     seen_at: u64,
     etcd_at: Option<u64>,
+    /// Since when it has answered without a break.
+    etcd_since: u64,
     look: Look,
     /// The write under way, and when it was sent.
     writing: Option<(Key, u64)>,
@@ -150,6 +154,7 @@ impl Lead {
             seen: None,
             seen_at: now,
             etcd_at: None,
+            etcd_since: now,
             look: Look::default(),
             writing: None,
             working: None,
@@ -204,7 +209,9 @@ impl Lead {
 
     /// etcd has answered a read.
     pub fn heard_etcd(&mut self, now: u64) {
-        self.etcd_at = Some(now);
+        if self.etcd_at.replace(now).is_none_or(|at| now >= at + FRESH) {
+            self.etcd_since = now;
+        }
     }
 
     pub fn looked(&mut self, look: Look, now: u64) {

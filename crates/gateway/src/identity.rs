@@ -151,7 +151,7 @@ async fn handshake(mut config: ClientConfig, to: SocketAddr, role: Role<'_>) -> 
     timeout(HANDSHAKE_LIMIT, TlsConnector::from(Arc::new(config)).connect(role.server_name()?, stream)).await.map_err(silent)?
 }
 
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 

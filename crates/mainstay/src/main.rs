@@ -127,6 +127,7 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> up::Config {
         listen: a.listen,
         endpoint_address: a.endpoint_address,
         host_address: a.host_address,
+        etcd: a.etcd,
         log_spool_bytes: a.log_spool,
         engine_user: a.engine_user,
         engine_dirs: named_dirs(&a.engine_dirs),

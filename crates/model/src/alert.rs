@@ -63,6 +63,8 @@ pub enum AlertKind {
     HostUnreachable,
     /// A member of the etcd that failover between hosts needs does not answer.
     EtcdUnwell,
+    /// A cluster accepts no writes, because replicas or hosts that it needs do not answer.
+    WritesBlocked,
 }
 
 impl AlertKind {
@@ -94,6 +96,7 @@ impl AlertKind {
             AlertKind::ClockBehind => "clock_behind",
             AlertKind::HostUnreachable => "host_unreachable",
             AlertKind::EtcdUnwell => "etcd_unwell",
+            AlertKind::WritesBlocked => "writes_blocked",
         }
     }
 

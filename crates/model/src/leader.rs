@@ -1,7 +1,7 @@
 //! Who the primary is where a cluster's nodes are on several hosts: the value in etcd, and what the control plane tells the
 //! agents for it.
 
-use crate::{ClusterId, HostId, NodeId, node::Position};
+use crate::{ClusterId, HostId, NodeId, Secret, node::Position};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,6 +53,28 @@ pub struct Key {
     pub position: Option<Position>,
     /// Primaries that were replaced since the control plane last decided, oldest first.
     pub replaced: Vec<Replaced>,
+    /// Of the takeover that is under way or began this epoch. For people only.
+    #[serde(default)]
+    pub timeline: Option<Timeline>,
+}
+
+/// How long the parts of a takeover took, as far as they have ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timeline {
+    /// From the old primary's last sign of life.
+    pub noticed_ms: u64,
+    pub chosen_ms: Option<u64>,
+    pub promoted_ms: Option<u64>,
+}
+
+impl Timeline {
+    pub fn noticed(noticed_ms: u64) -> Timeline {
+        Timeline { noticed_ms, chosen_ms: None, promoted_ms: None }
+    }
+
+    pub fn total_ms(self) -> u64 {
+        self.noticed_ms + self.chosen_ms.unwrap_or(0) + self.promoted_ms.unwrap_or(0)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +88,19 @@ impl Key {
     /// The first value after the control plane has decided.
     pub fn led_by(node: &NodeId, epoch: u64, replication: Replication) -> Key {
         let (node, by, heirs) = (node.clone(), node.clone(), BTreeSet::new());
-        Key { epoch, phase: Phase::Open, node, by, heirs, confirmed: false, replication, paused: false, position: None, replaced: vec![] }
+        Key {
+            epoch,
+            phase: Phase::Open,
+            node,
+            by,
+            heirs,
+            confirmed: false,
+            replication,
+            paused: false,
+            position: None,
+            replaced: vec![],
+            timeline: None,
+        }
     }
 
     /// Whether `by` has the role now.
@@ -109,7 +143,29 @@ pub struct Coordination {
     pub life: i64,
     /// Three hosts, or none.
     pub etcd: Vec<HostId>,
+    /// In their place: the members of the user's own etcd, each a host and a port.
+    #[serde(default)]
+    pub external: Vec<String>,
     pub hosts: BTreeMap<HostId, IpAddr>,
+}
+
+impl Coordination {
+    /// The IDs of their hosts, or their addresses.
+    pub fn members(&self) -> Vec<String> {
+        self.etcd.iter().map(ToString::to_string).chain(self.external.iter().cloned()).collect()
+    }
+
+    pub fn has_etcd(&self) -> bool {
+        !self.etcd.is_empty() || !self.external.is_empty()
+    }
+}
+
+/// For the user's own etcd, in PEM format.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct EtcdLogin {
+    pub ca: String,
+    /// A certificate and its key.
+    pub client: Option<(String, Secret)>,
 }
 
 /// Where etcd is called, and where its members call each other.

@@ -23,7 +23,7 @@ use mainstay_model::{
     contents::{BackupContents, ExportFormat},
     engine::{Extension, RecommendedSetting},
     fleet::{TunnelProblems, Tunnels},
-    leader::{Coordination, Members, Replication, Sealed, Versioned},
+    leader::{Coordination, EtcdLogin, Members, Replication, Sealed, Versioned},
     node::{Observed, Position},
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
     size_plan::SizePlan,
@@ -147,7 +147,7 @@ verbs! {
 
     // ---- failover between hosts ----
     /// With a new life of etcd, nodes that led and are not among `primaries` are fenced.
-    SetCoordination { own: HostId, coordination: Coordination, primaries: Vec<NodeId> } -> Done;
+    SetCoordination { own: HostId, coordination: Coordination, primaries: Vec<NodeId>, login: Option<EtcdLogin> } -> Done;
     CheckEtcd {} -> EtcdHealth;
     /// The nodes of this host among them take part in failover, and its endpoint goes by the cluster's key.
     SetMembers { members: Members } -> Done;

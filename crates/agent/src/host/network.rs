@@ -6,13 +6,13 @@ use crate::{
     host::files::blocking,
 };
 use mainstay_drivers::runtime::InstanceId;
-use mainstay_gateway::{Identity, Role};
-use mainstay_model::{Error, HostId, Result, fleet::TunnelProblems};
+use mainstay_gateway::{Foreign, Identity, Role};
+use mainstay_model::{Error, HostId, Result, fleet::TunnelProblems, leader::EtcdLogin};
 use mainstay_rpc::{
     Dial, Io,
     verbs::{Done, SetCertificate, SetTunnels},
 };
-use std::{net::SocketAddr, path::Path, sync::Arc};
+use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 /// Connects to this host, or without one to the control plane, with the certificate of the data directory.
 pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dial {
@@ -22,6 +22,18 @@ pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dial {
         Box::pin(
             async move { Ok(Box::new(identity.connect(to, host.as_ref().map_or(Role::ControlPlane, Role::Host)).await?) as Box<dyn Io>) },
         )
+    })
+}
+
+/// Connects to a member of the user's own etcd.
+pub(crate) fn dial_foreign(login: &EtcdLogin, to: &str) -> Dial {
+    let (foreign, to) = (Foreign::new(login), to.to_string());
+    Arc::new(move || {
+        let (foreign, to) = (foreign.clone(), to.clone());
+        Box::pin(async move {
+            let connected = tokio::time::timeout(Duration::from_secs(3), foreign.map_err(std::io::Error::other)?.connect(&to)).await??;
+            Ok(Box::new(connected) as Box<dyn Io>)
+        })
     })
 }
 

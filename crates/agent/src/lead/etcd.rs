@@ -40,7 +40,7 @@ impl Agent {
         self.parts.data_dir.join("agent/etcd")
     }
 
-    fn etcd_spec(&self, Setup { own, coordination }: &Setup) -> Result<InstanceSpec> {
+    fn etcd_spec(&self, Setup { own, coordination, .. }: &Setup) -> Result<InstanceSpec> {
         let url = |host, port| coordination.hosts.get(host).map(|ip| format!("https://{}", SocketAddr::new(*ip, port))).unwrap_or_default();
         let own = own.as_ref().ok_or_else(|| Error::internal("this host has no ID"))?;
         let all: Vec<String> = coordination.etcd.iter().map(|host| format!("{host}={}", url(host, ETCD_PEER_PORT))).collect();

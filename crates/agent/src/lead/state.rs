@@ -8,7 +8,7 @@ use mainstay_coordination::{Etcd, Kept, Lead};
 use mainstay_drivers::endpoint::Endpoint;
 use mainstay_model::{
     ClusterId, HostId, NodeId, Result,
-    leader::{Coordination, Gate, Members, Versioned},
+    leader::{Coordination, EtcdLogin, Gate, Members, Versioned},
     route::ClusterRoute,
 };
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,7 @@ use std::{
 pub(crate) struct Setup {
     pub own: Option<HostId>,
     pub coordination: Coordination,
+    pub login: Option<EtcdLogin>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -27,8 +27,9 @@ impl Agent {
 
     pub(crate) async fn set_coordination(&self, verb: SetCoordination, _: &Act) -> Result<Done> {
         let _changing = self.leads.changing_etcd.lock().await;
-        let (before, mut setup) = (lock(&self.leads.setup).clone(), Setup { own: Some(verb.own), coordination: verb.coordination });
-        if setup.coordination.life < before.coordination.life && !setup.coordination.etcd.is_empty() {
+        let (before, mut setup) =
+            (lock(&self.leads.setup).clone(), Setup { own: Some(verb.own), coordination: verb.coordination, login: verb.login });
+        if setup.coordination.life < before.coordination.life && setup.coordination.has_etcd() {
             let sentence = "etcd was rebuilt after the time that Mainstay's own database is from; run `mainstay coordination rebuild`";
             return Err(Error::conflict("stale_generation", sentence));
         }
@@ -90,13 +91,19 @@ impl Agent {
     }
 
     pub(crate) async fn check_etcd(&self, _: CheckEtcd, _: &Act) -> Result<EtcdHealth> {
-        let (hosts, etcd) = (lock(&self.leads.setup).coordination.etcd.clone(), lock(&self.leads.etcd).clone());
-        let mut members = BTreeMap::new();
-        if let Some(etcd) = etcd {
-            let answers = futures::future::join_all((0..hosts.len()).map(|member| etcd.health(member))).await;
-            members.extend(hosts.into_iter().zip(answers.iter().map(Result::is_ok)));
+        let (names, etcd) = (lock(&self.leads.setup).coordination.members(), lock(&self.leads.etcd).clone());
+        let mut health = EtcdHealth { is_installed: self.etcd_program().is_some(), members: BTreeMap::new(), silence: None, doubt: None };
+        if let Some(etcd) = &etcd {
+            let ask = |member| async move { Ok::<_, Error>((etcd.health(member).await?, etcd.doubt(member).await).1) };
+            for (name, answer) in names.iter().zip(futures::future::join_all((0..names.len()).map(ask)).await) {
+                health.members.insert(name.clone(), answer.is_ok());
+                match answer {
+                    Ok(doubt) => health.doubt = health.doubt.or(doubt),
+                    Err(e) => health.silence = health.silence.or(e.inside),
+                }
+            }
         }
-        Ok(EtcdHealth { is_installed: self.etcd_program().is_some(), members })
+        Ok(health)
     }
 
     fn etcd(&self) -> Result<Arc<Etcd>> {

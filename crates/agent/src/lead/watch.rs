@@ -3,7 +3,7 @@
 use crate::{
     agent::Agent,
     backup::pipe::lock,
-    host::network::dial,
+    host::network::{dial, dial_foreign},
     lead::state::{Local, Setup},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -34,13 +34,15 @@ impl Agent {
 
     /// By the setup as it is now.
     pub(crate) fn connect_peers(&self) {
-        let Setup { own, coordination } = lock(&self.leads.setup).clone();
+        let Setup { own, coordination, login } = lock(&self.leads.setup).clone();
         let to = |host, port| Some(dial(&self.parts.data_dir, (*coordination.hosts.get(host)?, port).into(), Some(host)));
         let others = coordination.hosts.keys().filter(|host| Some(*host) != own.as_ref());
         let peer = |host| Some((Clone::clone(host), mainstay_rpc::Agent::dialing(to(host, AGENT_PORT)?, "its agent does not answer")));
         *lock(&self.leads.peers) = others.filter_map(peer).collect();
-        let members: Vec<_> = coordination.etcd.iter().filter_map(|host| to(host, ETCD_PORT)).map(mainstay_rpc::channel).collect();
-        *lock(&self.leads.etcd) = (!members.is_empty()).then(|| Arc::new(Etcd::new(members)));
+        let external = login.iter().flat_map(|login| coordination.external.iter().map(|to| dial_foreign(login, to)));
+        let members: Vec<_> =
+            coordination.etcd.iter().filter_map(|host| to(host, ETCD_PORT)).chain(external).map(mainstay_rpc::channel).collect();
+        *lock(&self.leads.etcd) = (!members.is_empty()).then(|| Arc::new(Etcd::new(members, coordination.life)));
     }
 
     async fn read_keys(&self) {

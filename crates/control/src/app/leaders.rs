@@ -57,7 +57,7 @@ impl Leaders {
     }
 
     /// Whether any host gets an answer from this member of etcd; `None` before it was checked.
-    pub fn answers(&self, member: &HostId) -> Option<bool> {
+    pub fn answers(&self, member: &str) -> Option<bool> {
         lock(&self.etcd).values().filter_map(|health| health.members.get(member).copied()).max()
     }
 }

@@ -105,6 +105,14 @@ pub fn etcd_unwell(
     })
 }
 
+/// `why` is set while it is so.
+pub fn writes_blocked(cluster: &Cluster, why: Option<&String>, (open, pending, now): (&[Alert], &mut Pending, Time)) -> Option<Condition> {
+    let (kind, object) = (AlertKind::WritesBlocked, cluster.id.as_str());
+    let told = open.iter().find(|a| a.condition.is(kind, object));
+    pending.lasts((kind, object), Some(why.is_some()), Delays { raise: 5.0, pause: 5.0, clear: 5.0 }, told.map(|a| a.raised_at), now)?;
+    Some(Condition::of_cluster(cluster, kind, why.or(told.map(|a| &a.condition.sentence))?.clone()))
+}
+
 /// Whether the node is down (`None` if unknown), for how many seconds that is normal, and the reason.
 fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>, f64, String) {
     let cluster = &health.cluster;

@@ -1,12 +1,13 @@
 //! Failover between hosts: where etcd runs, which clusters the agents look after, and what to tell users about it.
 
 use mainstay_model::{
-    HostId,
+    HostId, NodeId, Time,
     cluster::{Cluster, Wanted},
     fleet::Host,
-    leader::{Key, Phase, Replaced, Replication},
+    leader::{Key, Phase, Replaced, Replication, Timeline},
     node::Node,
 };
+use serde::{Deserialize, Serialize};
 
 /// Three of these hosts, those that are members now first, then in different regions. None if there are fewer.
 pub fn etcd_members(able: &[&Host], now: &[HostId]) -> Vec<HostId> {
@@ -46,6 +47,63 @@ pub struct Outlook {
     pub sentence: String,
     /// For each node but the primary: its name, whether it can take over, and why.
     pub nodes: Vec<(String, bool, String)>,
+    /// The cluster accepts no writes, and `sentence` says why.
+    pub is_blocked: bool,
+    /// The one that is under way, or else the last one.
+    pub takeover: Option<Takeover>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Takeover {
+    pub epoch: u64,
+    /// When it was recorded. `None` while it is under way.
+    pub at: Option<Time>,
+    pub from: String,
+    pub to: Option<String>,
+    pub timeline: Option<Timeline>,
+    pub lost: Option<String>,
+}
+
+impl Takeover {
+    /// Each with its seconds, once it has ended.
+    pub fn steps(&self) -> [(&'static str, Option<f64>); 3] {
+        let seconds = |part: fn(Timeline) -> Option<u64>| self.timeline.and_then(part).map(|ms| ms as f64 / 1000.0);
+        [
+            ("Wait until the old primary cannot accept writes", seconds(|timeline| Some(timeline.noticed_ms))),
+            ("Choose the replica with the most data", seconds(|timeline| timeline.chosen_ms)),
+            ("Promote the replica", seconds(|timeline| timeline.promoted_ms)),
+        ]
+    }
+}
+
+fn under_way(f: &Facts) -> Option<Takeover> {
+    let key = f.key.filter(|key| !key.paused && key.phase != Phase::Open)?;
+    let name = |id: &NodeId| f.nodes.iter().find(|(node, _)| node.id == *id).map(|(node, _)| node.name.clone());
+    let old = key.replaced.last().filter(|_| key.phase == Phase::Held).map_or(&key.by, |replaced| &replaced.node);
+    let to = name(&key.node).filter(|_| matches!(key.phase, Phase::Given | Phase::Held));
+    Some(Takeover { epoch: key.epoch, at: None, from: name(old)?, to, timeline: key.timeline, lost: None })
+}
+
+/// Why the cluster accepts no writes though its primary's host answers, and what to do.
+fn blockage(f: &Facts) -> Option<String> {
+    let key = f.key.filter(|key| !key.paused && key.phase == Phase::Open)?;
+    let (primary, _) = f.nodes.iter().find(|(node, answers)| node.id == key.by && *answers)?;
+    let can_confirm = |(node, answers): &(&Node, bool)| {
+        *answers && node.phase.is_none() && node.host != primary.host && !f.disconnected.contains(&node.id)
+    };
+    let name = &f.cluster.name;
+    if f.etcd_answers == Some(false) && f.nodes.iter().any(|(node, answers)| key.heirs.contains(&node.id) && !answers) {
+        return Some(format!(
+            "the primary of {name} was stopped, because it reaches neither etcd nor the hosts of all replicas. It starts by itself when one \
+             of these hosts is back; if they are gone for good, remove them with `mainstay host remove --gone`"
+        ));
+    }
+    (key.replication == Replication::Strict && !f.nodes.iter().any(can_confirm)).then(|| {
+        format!(
+            "writes are waiting, because no replica on another host can confirm them; add one with `mainstay node add {name}`, or run \
+             `mainstay cluster replication {name} sync`"
+        )
+    })
 }
 
 pub struct Facts<'a> {
@@ -56,6 +114,9 @@ pub struct Facts<'a> {
     pub key: Option<&'a Key>,
     /// `None` without an etcd.
     pub etcd_answers: Option<bool>,
+    /// Replicas that are known not to follow a primary that runs.
+    pub disconnected: &'a [NodeId],
+    pub last: Option<&'a Takeover>,
 }
 
 pub fn outlook(f: &Facts) -> Outlook {
@@ -84,14 +145,7 @@ pub fn outlook(f: &Facts) -> Outlook {
         };
         (node.name.clone(), why.is_none(), why.unwrap_or("it is connected to the primary and on another host").to_string())
     };
-    let can_confirm =
-        |(node, answers): &(&Node, bool)| *answers && node.phase.is_none() && !node.is_fenced() && Some(&node.host) != primary;
     let sentence = match (hindrance, f.replication) {
-        (Some(_), Replication::Strict) if f.key.is_some_and(|key| !key.paused) && !f.nodes.iter().any(can_confirm) => format!(
-            "writes are waiting, because no replica on another host can confirm them; add one with `mainstay node add {0}`, or run \
-             `mainstay cluster replication {0} sync`",
-            f.cluster.name
-        ),
         (Some(why), Replication::Sync | Replication::Strict) if f.key.is_none_or(|key| key.paused) => {
             format!("no replica takes over by itself if the host of the primary is lost, and writes wait for none: {why}")
         }
@@ -100,16 +154,24 @@ pub fn outlook(f: &Facts) -> Outlook {
         (None, _) => "a replica takes over if the host of the primary is lost; no acknowledged write is lost".into(),
     };
     let nodes = f.nodes.iter().filter(|(node, _)| f.cluster.primary.as_ref() != Some(&node.id)).map(one).collect();
-    Outlook { replication: f.replication, is_ready: hindrance.is_none(), sentence, nodes }
+    let (blockage, takeover) = (blockage(f), under_way(f).or_else(|| f.last.cloned()));
+    let (is_ready, is_blocked) = (hindrance.is_none() && blockage.is_none(), blockage.is_some());
+    Outlook { replication: f.replication, is_ready, sentence: blockage.unwrap_or(sentence), nodes, is_blocked, takeover }
+}
+
+pub fn lost(replaced: &Replaced) -> String {
+    match replaced.lost_bytes {
+        None => "No acknowledged write was lost".into(),
+        Some(0) => "No data loss is known, but writes after the old primary's last sign of life may be missing".into(),
+        Some(bytes) => {
+            format!("About {bytes} bytes of changes are lost, and writes after the old primary's last sign of life may be missing")
+        }
+    }
 }
 
 /// The sentence after a takeover.
 pub fn outcome(cluster: &str, (old, replaced): (&str, &Replaced), new: &str) -> String {
-    let lost = match replaced.lost_bytes {
-        None => "No acknowledged write was lost".into(),
-        Some(0) => "No data loss is known, but writes after its last sign of life may be missing".into(),
-        Some(bytes) => format!("About {bytes} bytes of changes are lost, and writes after its last sign of life may be missing"),
-    };
+    let lost = lost(replaced);
     format!(
         "{old} or its host failed; {new} is now the primary of {cluster}. {lost}. {old} is fenced. It becomes a replica when its host \
          answers and has room for a second copy; its data is kept aside for some days"

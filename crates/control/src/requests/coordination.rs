@@ -5,14 +5,14 @@ use crate::{
     app::lock,
     state::{hosts, leaders},
 };
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, Result, leader::Coordination};
 
 pub struct View {
     pub is_available: bool,
     /// Whether users should do something about it.
     pub is_unwell: bool,
     pub sentence: String,
-    /// Names of hosts, and whether etcd answers there; `None` before it was checked.
+    /// Names of hosts or addresses, and whether etcd answers there; `None` before it was checked.
     pub members: Vec<(String, Option<bool>)>,
 }
 
@@ -21,30 +21,43 @@ pub async fn show(app: &App) -> Result<View> {
     let name = |id: &mainstay_model::HostId| {
         all.iter().find(|host| host.id == *id).map_or("a host that was removed".into(), |host| host.name.clone())
     };
-    let members: Vec<_> = stored.coordination.etcd.iter().map(|id| (name(id), app.leaders.answers(id))).collect();
+    let Coordination { etcd, external, .. } = &stored.coordination;
+    let names = etcd.iter().map(name).chain(external.iter().cloned());
+    let members: Vec<_> = names.zip(stored.coordination.members()).map(|(name, id)| (name, app.leaders.answers(&id))).collect();
+    let (doubt, silence) = {
+        let all = lock(&app.leaders.etcd);
+        (all.values().filter_map(|etcd| etcd.doubt.clone()).min(), all.values().filter_map(|etcd| etcd.silence.clone()).min())
+    };
     let silent: Vec<&str> = members.iter().filter(|(_, answers)| *answers == Some(false)).map(|(name, _)| name.as_str()).collect();
     let is_available = !stored.is_rebuilding && members.iter().any(|(_, answers)| *answers == Some(true));
     let lacks = |host: &&mainstay_model::fleet::Host| lock(&app.leaders.etcd).get(&host.id).is_some_and(|etcd| !etcd.is_installed);
     let lacking: Vec<&str> = all.iter().filter(lacks).map(|host| host.name.as_str()).collect();
-    let mend = "if its host is gone for good, remove that host; if only etcd does not start (see agent/etcd.log in the data directory), run \
-                `mainstay coordination rebuild`";
+    let mend = match external.is_empty() {
+        true => "if its host is gone for good, remove that host; if only etcd does not start (see agent/etcd.log in the data directory), \
+                 run `mainstay coordination rebuild`"
+            .into(),
+        false => format!("check it, and the flags --etcd… of `mainstay up` (last error: {})", silence.as_deref().unwrap_or("none")),
+    };
     let sentence = match (&members[..], &silent[..]) {
         _ if stored.is_rebuilding => {
             "etcd is being rebuilt, which needs all hosts to answer; until then there is no failover between hosts".into()
         }
+        ([], _) if app.options.external_etcd.is_some() => "the external etcd is used as soon as there are two hosts and all answer".into(),
         ([], _) if lacking.is_empty() => format!("failover between hosts needs three hosts; there are {}", all.len()),
         ([], _) => format!("failover between hosts needs etcd on three hosts; run `apt-get install etcd-server` on {}", lacking.join(", ")),
-        (_, []) if is_available => "etcd runs on three hosts".into(),
+        (_, []) if is_available => {
+            doubt.clone().unwrap_or(if external.is_empty() { "etcd runs on three hosts" } else { "the external etcd answers" }.into())
+        }
         (_, []) => "etcd was not checked yet".into(),
         _ if is_available => format!("etcd does not answer on {}; if another member fails, failover stops; {mend}", silent.join(", ")),
         _ => format!("etcd has no majority, so no primary can be replaced or promoted. For each member that is down: {mend}"),
     };
-    Ok(View { is_available, is_unwell: stored.is_rebuilding || !silent.is_empty(), sentence, members })
+    Ok(View { is_available, is_unwell: stored.is_rebuilding || !silent.is_empty() || doubt.is_some(), sentence, members })
 }
 
 /// It is done in the background. Databases go on meanwhile.
 pub async fn rebuild(app: &App) -> Result<()> {
-    if leaders::stored(app).await?.coordination.etcd.is_empty() {
+    if !leaders::stored(app).await?.coordination.has_etcd() {
         return Err(Error::conflict("no_etcd", show(app).await?.sentence));
     }
     for known in app.agent.others() {

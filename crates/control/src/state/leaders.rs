@@ -5,7 +5,7 @@
 
 use crate::{
     App,
-    plan::leader::{self, Facts, Outlook},
+    plan::leader::{self, Facts, Outlook, Takeover},
     state::{engines, topology::Topology},
 };
 use mainstay_model::{
@@ -13,7 +13,7 @@ use mainstay_model::{
     audit::{AuditEntry, AuditResult},
     cluster::{Cluster, Failover},
     leader::{Coordination, Key, Replication},
-    node::{Node, NodeStatus},
+    node::{EngineState, Node, NodeStatus},
 };
 use mainstay_operations::{Lock, Tx};
 use mainstay_rpc::verbs::{NoteKey, PauseLead};
@@ -48,6 +48,8 @@ pub struct Stored {
     /// Former primaries that are to become replicas, each with the time of the next attempt.
     pub to_bring_back: BTreeMap<NodeId, Time>,
     pub asides: Vec<Aside>,
+    /// The last one of each cluster.
+    pub takeovers: BTreeMap<ClusterId, Takeover>,
 }
 
 /// The data that a former primary had.
@@ -98,11 +100,20 @@ pub(crate) async fn outlook(app: &App, cluster: &Cluster, nodes: Vec<&Node>) -> 
     if app.agent.is_alone() || cluster.deleted_at.is_some() {
         return Ok(None);
     }
-    let (members, key) = (stored(app).await?.coordination.etcd, app.leaders.key(&cluster.id));
+    let (stored, key) = (stored(app).await?, app.leaders.key(&cluster.id));
+    let (members, runs) =
+        (stored.coordination.members(), cluster.primary.as_ref().is_some_and(|id| app.observed(id).state == EngineState::Ready));
+    let is_off = |id: &NodeId| {
+        let seen = app.observed(id);
+        runs && (seen.link_up == Some(false) || matches!(seen.state, EngineState::Stopped | EngineState::Crashed))
+    };
+    let disconnected: Vec<_> = nodes.iter().map(|node| node.id.clone()).filter(is_off).collect();
     let nodes: Vec<_> = nodes.into_iter().map(|node| (node, !app.agent.is_silent(node.host.as_ref()))).collect();
     Ok(Some(leader::outlook(&Facts {
         cluster,
         nodes: &nodes,
+        disconnected: &disconnected,
+        last: stored.takeovers.get(&cluster.id),
         replication: replication(app, cluster).await?,
         key: key.as_ref().map(|value| &value.key),
         etcd_answers: (!members.is_empty()).then(|| members.iter().any(|member| app.leaders.answers(member) == Some(true))),
@@ -122,7 +133,7 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
     if !stored.led.contains(id) {
         return Ok(());
     }
-    if !stored.coordination.etcd.is_empty() && stored.coordination.etcd.iter().all(|member| app.leaders.answers(member) == Some(false)) {
+    if stored.coordination.has_etcd() && stored.coordination.members().iter().all(|member| app.leaders.answers(member) == Some(false)) {
         return Err(Error::unavailable(
             "etcd_unreachable",
             "etcd does not answer, so no node can be stopped or promoted; see `mainstay coordination show`",
@@ -156,12 +167,13 @@ fn overtaken(cluster: &Cluster) -> Error {
 /// Records the takeovers that a key which is not paused tells of. The caller has the cluster's turn.
 pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
     if store::clusters::get(&mut *app.store.read().await?, id).await?.primary.as_ref() == Some(&key.by) {
-        return Ok(());
+        return complete_timeline(app, id, key).await;
     }
     let holder = app.runner.blocker(id.as_str(), Lock::Joining).await?;
     let mut tx = app.store.begin_write().await?;
     let mut cluster = store::clusters::get(&mut tx, id).await?;
     let new = store::nodes::get(&mut tx, &key.by).await?;
+    let mut takeover = None;
     for replaced in key.replaced.iter().filter(|replaced| replaced.node != key.by) {
         let old = store::nodes::get(&mut tx, &replaced.node).await?;
         if old.is_fenced() {
@@ -170,6 +182,8 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
         let outcome = leader::outcome(cluster.name.as_str(), (&old.name, replaced), &new.name);
         let detail = serde_json::json!({ "sentence": outcome, "from": old.id, "to": new.id, "lost_bytes": replaced.lost_bytes });
         store::audit::append(&mut tx, &entry(app.now(), &cluster, detail)).await?;
+        let (from, to, lost) = (old.name.clone(), Some(new.name.clone()), Some(leader::lost(replaced)));
+        takeover = Some((id.clone(), Takeover { epoch: key.epoch, at: Some(app.now()), from, to, timeline: key.timeline, lost }));
         cluster.failover = Some(Failover { at: app.now(), from: old.id.clone(), outcome: Some(outcome) });
         store::nodes::update(&mut tx, &Node { phase: Some(NodeStatus::Fenced), ..old }).await?;
     }
@@ -181,10 +195,20 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
         stored.overtaken.retain(|(cluster, _)| cluster != id);
         stored.overtaken.extend(holder.map(|holder| (id.clone(), holder.id.to_string())));
         stored.to_back_up.insert(id.clone());
+        stored.takeovers.extend(takeover);
         stored.to_bring_back.extend(key.replaced.iter().map(|old| (old.node.clone(), app.now().plus_seconds(SETTLE_SECONDS))));
     };
     change_in(&mut tx, note).await?;
     store::commit(tx).await
+}
+
+/// A takeover may be recorded before the promotion has ended.
+async fn complete_timeline(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
+    let is_behind = |last: &Takeover| last.epoch == key.epoch && last.timeline != key.timeline;
+    if key.timeline.is_none() || !stored(app).await?.takeovers.get(id).is_some_and(is_behind) {
+        return Ok(());
+    }
+    change(app, |stored| stored.takeovers.get_mut(id).into_iter().for_each(|last| last.timeline = key.timeline)).await
 }
 
 /// A failover in the audit log.

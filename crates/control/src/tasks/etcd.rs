@@ -1,4 +1,4 @@
-//! Keeps etcd on three hosts, and tells all hosts where it is.
+//! Keeps etcd on three hosts unless the user has one, and tells all hosts where it is.
 //!
 //! A member is never replaced by itself: etcd begins anew, empty, as all that it holds can be made again. That needs every host, as
 //! one that is not asked could go on by an old key. First they all stop using it, so that no takeover can begin; then what they have
@@ -23,7 +23,7 @@ const ANSWERS: std::time::Duration = std::time::Duration::from_secs(2);
 
 pub async fn all(app: &App) -> Result<()> {
     let mut stored = leaders::stored(app).await?;
-    if app.agent.is_alone() && stored.coordination.etcd.is_empty() {
+    if app.agent.is_alone() && !stored.coordination.has_etcd() {
         return Ok(());
     }
     let all = hosts::all(app).await?;
@@ -31,7 +31,8 @@ pub async fn all(app: &App) -> Result<()> {
     let able: Vec<&Host> = all.iter().filter(|host| lock(&app.leaders.etcd).get(&host.id).is_some_and(|etcd| etcd.is_installed)).collect();
     let now = &stored.coordination;
     let is_whole = now.etcd.iter().all(|id| all.iter().any(|host| host.id == *id && host.address.as_ref() == now.hosts.get(id)));
-    let is_due = stored.is_rebuilding || !is_whole || now.etcd.is_empty() && !etcd_members(&able, &[]).is_empty();
+    let can_begin = !now.has_etcd() && !etcd_members(&able, &[]).is_empty();
+    let is_due = stored.is_rebuilding || !is_whole || can_begin || now.external != external(app);
     if is_due && all.iter().all(|host| lock(&app.leaders.etcd).contains_key(&host.id)) {
         rebuild(app, &all, &able, &stored).await?;
         stored = leaders::stored(app).await?;
@@ -41,6 +42,10 @@ pub async fn all(app: &App) -> Result<()> {
     }
     let answering = all.iter().filter(|host| !app.agent.is_silent(host.key().as_ref()));
     join_all(answering.map(|host| tell(app, host, &all, &stored))).await.into_iter().collect()
+}
+
+fn external(app: &App) -> Vec<String> {
+    app.options.external_etcd.as_ref().map(|(members, _)| members.clone()).unwrap_or_default()
 }
 
 async fn check(app: &App, host: &Host) {
@@ -56,7 +61,12 @@ async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<(
     if lock(&app.leaders.told).get(&host.id).is_some_and(|told| told.coordination.as_ref() == Some(&coordination)) {
         return Ok(());
     }
-    let verb = SetCoordination { own: host.id.clone(), coordination, primaries: stored.primaries.clone() };
+    let login = app.options.external_etcd.as_ref().map(|(_, login)| login.clone());
+    if login.is_none() && !coordination.external.is_empty() {
+        // The hosts go on with the login that they have until all of them answer, and etcd can be rebuilt.
+        return Ok(());
+    }
+    let verb = SetCoordination { own: host.id.clone(), coordination, primaries: stored.primaries.clone(), login };
     app.agent.on(host.key().as_ref()).look(&verb).await?;
     lock(&app.leaders.told).entry(host.id.clone()).or_default().coordination = Some(verb.coordination);
     Ok(())
@@ -64,7 +74,7 @@ async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<(
 
 async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Result<()> {
     leaders::change(app, |stored| stored.is_rebuilding = true).await?;
-    let stopped = Stored { coordination: Coordination { etcd: vec![], ..before.coordination.clone() }, ..before.clone() };
+    let stopped = Stored { coordination: Coordination { etcd: vec![], external: vec![], ..before.coordination.clone() }, ..before.clone() };
     join_all(all.iter().map(|host| tell(app, host, all, &stopped))).await.into_iter().collect::<Result<()>>()?;
     let seen = try_join_all(all.iter().map(|host| async { app.agent.on(host.key().as_ref()).look(&Leaders {}).await })).await?;
     seen.into_iter().flatten().for_each(|(cluster, value)| app.leaders.note(&cluster, value));
@@ -77,9 +87,10 @@ async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Re
             unknown.extend(leaders::record(app, &cluster.id, &value.key).await.optional()?.is_none().then_some(value.key.by));
         }
     }
-    let etcd = etcd_members(able, &before.coordination.etcd);
+    let external = external(app);
+    let etcd = if external.is_empty() { etcd_members(able, &before.coordination.etcd) } else { vec![] };
     let hosts = all.iter().filter(|host| etcd.contains(&host.id)).filter_map(|host| Some((host.id.clone(), host.address?))).collect();
-    let coordination = Coordination { life: app.now().micros().max(before.coordination.life + 1), etcd, hosts };
+    let coordination = Coordination { life: app.now().micros().max(before.coordination.life + 1), etcd, external, hosts };
     let mut tx = app.store.begin_write().await?;
     let primaries = store::clusters::all_alive(&mut tx).await?.into_iter().filter_map(|cluster| cluster.primary).chain(unknown).collect();
     let begin =

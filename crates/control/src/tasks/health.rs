@@ -5,7 +5,7 @@ use crate::{
     ops::{back_up::BackUp, extract::Extract, upgrade::rehearse::RehearseUpgrade},
     plan::{certificate, disk, health, usage},
     requests::{activity, coordination, disks, thresholds::AllThresholds},
-    state::{alerts, projects},
+    state::{alerts, leaders, projects},
 };
 use mainstay_model::{
     Kind, Result,
@@ -41,7 +41,7 @@ async fn check(app: &App) -> Result<()> {
         &health::KINDS[..],
         &disk::KINDS,
         &usage::KINDS,
-        &[AlertKind::CertificateExpiring, AlertKind::HostUnreachable, AlertKind::EtcdUnwell],
+        &[AlertKind::CertificateExpiring, AlertKind::HostUnreachable, AlertKind::EtcdUnwell, AlertKind::WritesBlocked],
     ]
     .concat();
     alerts::settle(app, &kinds, &holding).await?;
@@ -57,9 +57,19 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
     let machine = app.description().await?.host_name;
     let held: Vec<_> = clusters.iter().map(|c| (c, thresholds.holding(&c.cluster.project, Some(&c.cluster.id)))).collect();
     let etcd = if app.agent.is_alone() { None } else { Some(coordination::show(app).await?) };
+    let mut blocked = vec![];
+    for health in clusters {
+        let outlook = leaders::outlook(app, &health.cluster, health.nodes.iter().map(|n| &n.node).collect()).await?;
+        blocked.extend(outlook.map(|outlook| (&health.cluster, outlook.is_blocked.then_some(outlook.sentence))));
+    }
     let now = app.now();
     let mut pending = app.pending();
     let mut all = health::nodes_down(clusters, open, &mut pending, now);
+    for (cluster, why) in blocked {
+        // The advice for a primary that is down would mislead.
+        all.retain(|down| why.is_none() || cluster.primary.as_ref().is_none_or(|primary| down.object != primary.as_str()));
+        all.extend(health::writes_blocked(cluster, why.as_ref(), (open, &mut pending, now)));
+    }
     all.extend(usage::machine(&held, &machine, app.machine.now(now), open, &mut pending, now));
     all.extend(usage::lagging(&held, open, &mut pending, now));
     for known in app.agent.others() {

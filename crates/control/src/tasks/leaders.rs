@@ -102,7 +102,7 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
         back_up(app, cluster).await?;
     }
     let replication = leaders::replication(app, cluster).await?;
-    let is_wanted = why_not(cluster, &nodes, !stored.coordination.etcd.is_empty()).is_none();
+    let is_wanted = why_not(cluster, &nodes, stored.coordination.has_etcd()).is_none();
     let is_told = |node: &&Node| told.iter().any(|host| host.key() == node.host);
     match key {
         Some(key) if key.replication != replication || !is_wanted => {

@@ -3,7 +3,7 @@
 use super::{AGAIN, Action, Engine, Lead, Look, Own, Work, heirs::InStep};
 use mainstay_model::{
     NodeId,
-    leader::{Key, Members, Phase, Replication},
+    leader::{Key, Members, Phase, Replication, Timeline},
 };
 use std::collections::BTreeSet;
 
@@ -18,6 +18,7 @@ pub(super) struct State {
     round: Option<(u64, BTreeSet<NodeId>)>,
     renewed_at: Option<u64>,
     ill_since: Option<u64>,
+    held_since: Option<u64>,
     /// Work that ends after another epoch has begun does not count for that one.
     pub is_promoting: bool,
     pub is_promoted: bool,
@@ -85,6 +86,10 @@ impl Lead {
             self.quiet_until = now + AGAIN;
             actions.push(Action::Kill);
         }
+        if !self.may_run(now) && !self.kept.gave_up {
+            // The time in which it must not run is not held against it: it has writes that its heirs may lack.
+            self.primary.ill_since = None;
+        }
         let key = self.key().cloned();
         if key.as_ref().is_some_and(|key| key.by != self.me && key.epoch > epoch) {
             self.work(Work::Fence, now, actions);
@@ -97,7 +102,10 @@ impl Lead {
             }
         }
         match key.filter(|key| key.is_led() && key.epoch == epoch) {
-            Some(key) if self.kept.gave_up => self.write(Key { phase: Phase::Vacant, ..key }, now, actions),
+            Some(key) if self.kept.gave_up => {
+                let timeline = Some(Timeline::noticed(self.primary.ill_since.map_or(self.timing.restart, |since| now - since)));
+                self.write(Key { phase: Phase::Vacant, timeline, ..key }, now, actions);
+            }
             Some(key) if !self.has_lost(epoch) => self.renew(key, members, now, actions),
             _ => {}
         }
@@ -116,10 +124,12 @@ impl Lead {
     fn renew(&mut self, key: Key, members: &Members, now: u64, actions: &mut Vec<Action>) {
         let mut next = key.clone();
         if key.phase == Phase::Held {
+            let held_for = now - *self.primary.held_since.get_or_insert(now);
             if self.primary.is_promoted && key.replication == Replication::Strict && self.primary.waits_for.is_none() {
                 self.change_heirs(&mut next, members, now, actions);
             } else if self.primary.is_promoted {
                 next.phase = Phase::Open;
+                next.timeline = key.timeline.map(|timeline| Timeline { promoted_ms: Some(held_for), ..timeline });
             } else if matches!(self.look.engine, Engine::Primary | Engine::Replica { .. }) {
                 self.primary.is_promoting |= self.work(Work::Promote, now, actions);
             }

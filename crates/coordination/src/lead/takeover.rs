@@ -1,9 +1,9 @@
 //! Taking the role: claim the key, cut all nodes off from the old primary, and give it to the one with the most data.
 
-use super::{AGAIN, Action, Engine, FRESH, Lead};
+use super::{AFTER_OUTAGE, AGAIN, Action, Engine, FRESH, Lead};
 use mainstay_model::{
     NodeId,
-    leader::{Key, Members, Phase, Replaced, Replication, Sealed},
+    leader::{Key, Members, Phase, Replaced, Replication, Sealed, Timeline},
     node::Position,
 };
 use std::{cmp::Reverse, collections::BTreeMap};
@@ -71,14 +71,16 @@ impl Lead {
             Phase::Given if is_mine => self.write(self.held(key), now, actions),
             _ if self.may_claim(&key, now) => {
                 self.takeover.claimed = true;
-                self.write(Key { epoch: key.epoch + 1, phase: Phase::Choosing, node: self.me.clone(), ..key }, now, actions);
+                let before = key.timeline.filter(|_| key.phase != Phase::Open).map_or(0, Timeline::total_ms);
+                let timeline = Some(Timeline::noticed(before + now.saturating_sub(self.seen_at)));
+                self.write(Key { epoch: key.epoch + 1, phase: Phase::Choosing, node: self.me.clone(), timeline, ..key }, now, actions);
             }
             _ => {}
         }
     }
 
     fn may_claim(&self, key: &Key, now: u64) -> bool {
-        let is_stale = now >= self.seen_at + self.timing.stale;
+        let is_stale = now >= (self.seen_at + self.timing.stale).max(self.etcd_since + AFTER_OUTAGE);
         if key.by == self.me {
             return is_stale && !key.is_led();
         }
@@ -96,7 +98,8 @@ impl Lead {
             actions.extend(missing.map(|to| Action::Seal { to: to.clone(), epoch: key.epoch, primary: key.by.clone() }));
         }
         let Some((node, lost_bytes)) = successor(&key, members, &choice.answers, now - choice.began) else { return };
-        let mut next = Key { phase: Phase::Given, node, ..key };
+        let timeline = key.timeline.map(|timeline| Timeline { chosen_ms: Some(now - choice.began), ..timeline });
+        let mut next = Key { phase: Phase::Given, node, timeline, ..key };
         next.replaced.retain(|replaced| replaced.node != next.by);
         next.replaced.extend((next.node != next.by).then(|| Replaced { node: next.by.clone(), lost_bytes }));
         self.write(if next.node == self.me { self.held(next) } else { next }, now, actions);
@@ -104,7 +107,7 @@ impl Lead {
 
     /// Only once this is confirmed may the engine be promoted.
     fn held(&self, key: Key) -> Key {
-        Key { phase: Phase::Held, replaced: key.replaced, ..Key::led_by(&self.me, key.epoch, key.replication) }
+        Key { phase: Phase::Held, replaced: key.replaced, timeline: key.timeline, ..Key::led_by(&self.me, key.epoch, key.replication) }
     }
 }
 

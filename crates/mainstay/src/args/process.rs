@@ -7,6 +7,24 @@ use std::{
     path::PathBuf,
 };
 
+#[derive(Debug, Clone, Default, Args)]
+pub struct EtcdFlags {
+    /// Members of your own etcd for failover between hosts, such as https://e1:2379,https://e2:2379 [default: Mainstay runs etcd]
+    ///
+    /// Give this at every start. All hosts must reach these members, and get the certificate and its key.
+    #[arg(long, value_name = "URLS", value_delimiter = ',', requires = "etcd_ca")]
+    pub etcd: Vec<String>,
+    /// PEM file with the CA certificate of your etcd
+    #[arg(long, value_name = "FILE", requires = "etcd")]
+    pub etcd_ca: Option<PathBuf>,
+    /// PEM file with a client certificate for your etcd
+    #[arg(long, value_name = "FILE", requires_all = ["etcd", "etcd_key"])]
+    pub etcd_cert: Option<PathBuf>,
+    /// PEM file with the private key of that client certificate
+    #[arg(long, value_name = "FILE", requires = "etcd_cert")]
+    pub etcd_key: Option<PathBuf>,
+}
+
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Databases and their endpoints keep running when Mainstay stops; `mainstay down --engines` stops them too.
@@ -35,6 +53,8 @@ pub struct Up {
     /// Hosts talk to each other on the ports 8421 and 8424, with mutual TLS. See `mainstay host token`.
     #[arg(long, value_name = "IP")]
     pub host_address: Option<IpAddr>,
+    #[command(flatten)]
+    pub etcd: EtcdFlags,
     /// System user that runs the databases if Mainstay runs as root [default: the user created by the engine's package]
     #[arg(long, value_name = "USER")]
     pub engine_user: Option<String>,

@@ -6,7 +6,7 @@ use crate::{
     output::{Show, grid, or_dash, yes_no},
     session::{Ask, Session, nothing},
 };
-use mainstay_api_types::{Cluster, Coordination, HostFailover};
+use mainstay_api_types::{Cluster, Coordination, FailoverTimeline, HostFailover};
 
 pub async fn run(s: &Session, verb: CoordinationVerb) -> Outcome {
     let shown: Option<Coordination> = match verb {
@@ -25,12 +25,17 @@ pub fn explain(s: &Session, cluster: &Cluster) -> Outcome {
 impl Show for HostFailover {
     fn people(&self) -> String {
         let nodes = self.nodes.iter().map(|node| vec![node.name.clone(), yes_no(node.can_take_over), node.reason.clone()]);
-        if self.nodes.is_empty() {
-            self.sentence.clone()
-        } else {
-            format!("{}\n\n{}", self.sentence, grid(&["node", "can take over", "why"], nodes))
-        }
+        let nodes = (!self.nodes.is_empty()).then(|| grid(&["node", "can take over", "why"], nodes));
+        [Some(self.sentence.clone()), nodes, self.timeline.as_ref().map(timeline)].into_iter().flatten().collect::<Vec<_>>().join("\n\n")
     }
+}
+
+fn timeline(t: &FailoverTimeline) -> String {
+    let head = t.at.map_or("failover in progress".into(), |at| format!("last failover, {at}"));
+    let to = t.to.as_ref().map(|to| format!(" to {to}")).unwrap_or_default();
+    let lost = t.lost.as_ref().map(|lost| format!(". {lost}")).unwrap_or_default();
+    let steps = t.steps.iter().map(|step| vec![step.title.clone(), or_dash(step.seconds, |seconds| format!("{seconds:.1}"))]);
+    format!("{head}: from {}{to}{lost}\n\n{}", t.from, grid(&["step", "seconds"], steps))
 }
 
 impl Show for Coordination {

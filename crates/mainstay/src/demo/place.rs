@@ -66,6 +66,7 @@ impl Place {
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
             endpoint_address: None,
             host_address: None,
+            etcd: Default::default(),
             log_spool_bytes: 4 << 30,
             engine_user: None,
             engine_dirs,

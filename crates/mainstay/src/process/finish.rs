@@ -73,6 +73,7 @@ pub async fn run(data_dir: &Path) -> Result<()> {
         listen,
         endpoint_address: started.endpoint_address,
         host_address: None,
+        etcd: Default::default(),
         log_spool_bytes: started.log_spool_bytes,
         engine_user: started.engine_user,
         engine_dirs: started.engine_dirs,

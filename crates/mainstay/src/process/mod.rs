@@ -2,6 +2,7 @@
 
 pub mod data_dir;
 pub mod down;
+mod external_etcd;
 pub mod finish;
 pub mod gateway;
 pub mod member;

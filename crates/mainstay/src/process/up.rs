@@ -1,7 +1,7 @@
 //! `mainstay up`: control plane and agent in one process. The agent is served on a Unix socket and
 //! reached through it, as one on another host would be.
 
-use super::{data_dir, finish, gateway, member, network, orphans, outlive_hangups, shutdown_on_signals, tls};
+use super::{data_dir, external_etcd, finish, gateway, member, network, orphans, outlive_hangups, shutdown_on_signals, tls};
 use crate::output::{self, note};
 use mainstay_agent::{Agent, BorrowedStorages, Gateway, ensure_gateway};
 use mainstay_control::{
@@ -32,6 +32,7 @@ pub struct Config {
     pub endpoint_address: Option<IpAddr>,
     /// Where other hosts reach this one. It is remembered.
     pub host_address: Option<IpAddr>,
+    pub etcd: crate::args::process::EtcdFlags,
     pub log_spool_bytes: u64,
     pub engine_user: Option<String>,
     pub engine_dirs: Vec<PathBuf>,
@@ -74,6 +75,8 @@ pub struct Ready<'a> {
 
 /// Serves until `shutdown`; says once where.
 pub async fn serve(config: Config, shutdown: CancellationToken, ready: impl FnOnce(Ready<'_>) + Send) -> Result<()> {
+    // Before anything is started.
+    external_etcd::read(&config.etcd)?;
     let data_dir = data_dir::prepare(&config.data_dir)?;
     orphans::refuse(&data_dir).await?;
     let lock = data_dir::Lock::take(&data_dir)?;
@@ -302,6 +305,7 @@ pub(super) async fn open_app(
         control_plane_copies: Some(data_dir.join(mainstay_agent::COPIES)),
         copy_again_seconds: config.copy_again_after.into(),
         storage_roots: config.storage_roots.clone(),
+        external_etcd: external_etcd::read(&config.etcd)?,
         ..Options::default()
     };
     let agent = mainstay_rpc::Agent::on_socket(socket)?;

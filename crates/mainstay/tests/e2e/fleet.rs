@@ -90,6 +90,21 @@ impl Machine {
         assert!(self.namespace.ip(if is_in { "link set eth0 up" } else { "link set eth0 down" }));
     }
 
+    /// Drops all packets from and to these ports, or none any more.
+    pub fn drop_packets(&self, ports: Option<&str>) {
+        let chain =
+            |ports| format!("chain c {{ type filter hook input priority 0; tcp dport {{ {ports} }} drop; tcp sport {{ {ports} }} drop; }}");
+        let rules = ports.map_or("flush ruleset".into(), |ports| format!("table inet t {{ {}; }}", chain(ports)));
+        assert!(self.namespace.command("nft").arg(rules).status().unwrap().success());
+    }
+
+    /// The processes in its namespace of this program.
+    pub fn named(&self, name: &str) -> Vec<Pid> {
+        let is_it =
+            |pid: &Pid| std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero())).is_ok_and(|comm| comm.trim() == name);
+        self.pids("").into_iter().filter(is_it).collect()
+    }
+
     /// The processes in its namespace whose command line has this text.
     pub fn pids(&self, text: &str) -> Vec<Pid> {
         let own = std::fs::read_link(self.namespace.path()).unwrap();

@@ -5,11 +5,13 @@
 #![allow(clippy::disallowed_methods, reason = "tests play the part of a person at a terminal")]
 
 mod access;
+mod checked;
 mod copies;
 mod damage;
 mod deletes;
 mod drills;
 mod fails_over;
+mod failures;
 mod fleet;
 mod from_nothing;
 mod groups;

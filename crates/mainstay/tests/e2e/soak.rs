@@ -22,10 +22,15 @@ fn soaks() -> bool {
 
 /// One node after the other becomes the primary. Returns the last one.
 pub fn promote_around(m: &Mainstay, cluster: &str) -> String {
+    promote_with(m, cluster, || {})
+}
+
+pub fn promote_with(m: &Mainstay, cluster: &str, before_each: impl Fn()) -> String {
     let (count, nodes) = (if soaks() { 100 } else { 3 }, m.nodes(cluster).len());
     let mut node = String::new();
     for n in 1..=count {
         node = format!("{cluster}-{}", n % nodes + 1);
+        before_each();
         let said = m.say(&["node", "promote", cluster, &node, "--yes"]);
         assert_eq!(said.code, 0, "promotion {n}, of {node}: {}", said.err);
         assert!(said.err.contains("clients had to wait for"), "the gap is not printed: {}", said.err);

@@ -19,7 +19,7 @@ pub struct Mainstay {
     pub dir: PathBuf,
     pub url: String,
     /// What `up` is told beside where it is.
-    flags: Vec<String>,
+    pub flags: Vec<String>,
     up: Option<Child>,
 }
 

@@ -230,5 +230,9 @@ pub struct EtcdHealth {
     /// On this host.
     pub is_installed: bool,
     /// Whether each member answers this host, and is part of a majority.
-    pub members: BTreeMap<mainstay_model::HostId, bool>,
+    pub members: BTreeMap<String, bool>,
+    /// Why the first one that does not answer does not.
+    pub silence: Option<String>,
+    /// Why it cannot be relied on though it answers.
+    pub doubt: Option<String>,
 }

@@ -21,6 +21,7 @@ const kinds: Record<string, string> = {
   storage_unwell: 'Storage unhealthy',
   host_unreachable: 'Host unreachable',
   etcd_unwell: 'etcd unhealthy',
+  writes_blocked: 'Writes blocked',
   notifier_unwell: 'Notification channel unhealthy',
   control_plane_late: 'Mainstay’s own backup overdue',
 };

@@ -12,7 +12,8 @@ export function removeBlocked(c: Cluster, n: Node): string | undefined {
 export function promoteBlocked(c: Cluster, n: Node): string | undefined {
   if (isMultiPrimary(c)) return 'All nodes already accept writes.';
   if (n.role === 'primary') return 'This node is already the primary.';
-  return n.status === 'running' ? undefined : `The node’s status is “${lookOf('node', n.status).word.toLowerCase()}”.`;
+  // A replica that has lost its primary is lagging: the server says what promoting it would cost.
+  return n.status === 'running' || n.status === 'lagging' ? undefined : `The node’s status is “${lookOf('node', n.status).word.toLowerCase()}”.`;
 }
 
 /** Why a node cannot go to another host, or nothing. */

@@ -1,8 +1,10 @@
 import { useState } from 'react';
+import { Checkbox } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster, Node } from '~/api/schema';
+import { enginesQuery } from '~/features/clusters';
 import { HostSelect, useHosts } from '~/features/hosts';
 import { bytes } from '~/shared/lib/bytes';
 import { isMultiPrimary } from '~/shared/lib/nodes';
@@ -29,7 +31,7 @@ function behind(node?: Node): string {
   return node.lag_bytes === 0 ? `The replica is ${lag}: no data is lost.` : `The replica is ${lag}. It catches up before it is promoted.`;
 }
 
-function says(verb: NodeVerb, cluster: Cluster, node?: Node): string {
+function says(verb: NodeVerb, cluster: Cluster, keeps: boolean, node?: Node): string {
   if (isMultiPrimary(cluster) && verb === 'add') return `The new node gets a copy of the data of ${cluster.name}. After that, it accepts writes like the others.`;
   if (isMultiPrimary(cluster) && verb === 'reboot') return `${node?.name} restarts, and its sessions are closed. During the restart, clients are sent to another node.`;
   const primary = cluster.nodes.find((n) => n.role === 'primary');
@@ -39,7 +41,7 @@ function says(verb: NodeVerb, cluster: Cluster, node?: Node): string {
     case 'move':
       return `A new node with a new name gets a copy of the data on another host. After it has caught up, ${node?.name} is removed from host ${node?.host}.`;
     case 'promote':
-      return `This node becomes the primary, and ${primary?.name ?? 'the current primary'} becomes a replica. ${behind(node)} New connections wait. Open connections are closed, and clients must connect again.`;
+      return `This node becomes the primary, and ${primary?.name ?? 'the current primary'} becomes a replica. ${behind(node)} ${keeps ? 'Connections wait and then continue on the new primary. Those that cannot move are closed.' : 'New connections wait. Open connections are closed, and clients must connect again.'}`;
     case 'reboot':
       return node?.role === 'primary'
         ? `${node.name} is the primary: its sessions are closed, and it accepts no writes until the restart is complete.`
@@ -53,7 +55,9 @@ function says(verb: NodeVerb, cluster: Cluster, node?: Node): string {
 export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const hosts = useHosts(project);
   const [host, setHost] = useState<string>();
-  const act = { project, cluster: cluster.name, node, verb, host };
+  const [force, setForce] = useState(false);
+  const keeps = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === cluster.engine)?.capabilities.includes('sessions') ?? false;
+  const act = { project, cluster: cluster.name, node, verb, host, force };
   const found = cluster.nodes.find((n) => n.name === node);
   const placing = (verb === 'add' || verb === 'move') && hosts.length > 1;
   const { data, error, isPending, refetch } = useQuery(nodePlanQuery(act));
@@ -69,15 +73,23 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
       title={`${titles[verb]} ${target}`}
       action={button}
       typed={verb === 'promote' || verb === 'remove' ? node : undefined}
-      danger={verb === 'remove'}
+      danger={verb === 'remove' || force}
       busy={run.isPending}
       error={run.error}
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
       onConfirm={confirm}
     >
-      <p style={{ margin: 0 }}>{says(verb, cluster, found)}</p>
+      {force ? null : <p style={{ margin: 0 }}>{says(verb, cluster, keeps, found)}</p>}
       {placing && !isMultiPrimary(cluster) ? <HostSelect hosts={hosts} automatic="if possible, a host and a region without a node of this cluster." current={found?.host} value={host} onChange={setHost} /> : null}
-      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={placing} /> : <ActError error={error} />}
+      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={placing || force} /> : <ActError error={error} />}
+      {verb === 'promote' && (force || error) ? (
+        <Checkbox
+          label="Promote even if recent writes may be lost"
+          description="If the host of the primary does not answer, make sure that this machine is off."
+          checked={force}
+          onChange={(event) => setForce(event.currentTarget.checked)}
+        />
+      ) : null}
     </ConfirmDialog>
   );
 }

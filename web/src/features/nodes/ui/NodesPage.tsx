@@ -22,6 +22,7 @@ import { clean, sortOf, sortText } from '~/search';
 import { moveBlocked, promoteBlocked, removeBlocked, together } from '../model';
 import { NodeDrawer } from './NodeDrawer';
 import { TakeoverCard } from './TakeoverCard';
+import { TakeoverTimeline } from './TakeoverTimeline';
 import { Topology } from './Topology';
 import classes from './NodesPage.module.css';
 
@@ -49,6 +50,7 @@ export function NodesPage() {
     </Link>
   );
   const lost = together(cluster);
+  const timeline = cluster.host_failover?.timeline;
   return (
     <Stack gap="md">
       <Group justify="space-between" gap="sm">
@@ -74,6 +76,7 @@ export function NodesPage() {
         </Sentence>
       ) : null}
       {cluster.host_failover ? <TakeoverCard failover={cluster.host_failover} /> : null}
+      {timeline?.under_way ? <TakeoverTimeline timeline={timeline} /> : null}
       {search.view === 'topology' ? (
         <Topology cluster={cluster} hosts={hosts} onOpen={show} />
       ) : (
@@ -108,6 +111,7 @@ export function NodesPage() {
           )}
         />
       )}
+      {timeline && !timeline.under_way ? <TakeoverTimeline timeline={timeline} /> : null}
       <NodeDrawer project={project} cluster={cluster} name={search.node} onClose={() => change({ node: undefined })} />
     </Stack>
   );

@@ -1,0 +1,14 @@
+//! The durability checker: writes to a cluster while faults happen, and judges what the cluster kept.
+//!
+//! It uses no code of Mainstay, only the engines' client libraries. All clients run on one machine, so one clock orders their
+//! writes.
+
+mod database;
+mod history;
+mod judge;
+mod load;
+
+pub use database::{Engine, Login, Place};
+pub use history::{Contents, Fault, History, Outcome, Write};
+pub use judge::{Promise, Report, Verdict, Violation, judge};
+pub use load::{Load, read};

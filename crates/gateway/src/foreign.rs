@@ -1,0 +1,47 @@
+//! TLS with a server that is not part of the installation, by the certificates that its operator gave.
+
+use crate::{identity::provider, session::tune};
+use mainstay_model::leader::EtcdLogin;
+use rustls::{
+    ClientConfig, RootCertStore,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+};
+use std::{io, sync::Arc};
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsConnector, client::TlsStream};
+
+#[derive(Clone)]
+pub struct Foreign(TlsConnector);
+
+impl Foreign {
+    /// The error says which part cannot be used.
+    pub fn new(login: &EtcdLogin) -> Result<Foreign, String> {
+        let certificates = |pem: &str| CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect::<Vec<_>>();
+        let mut roots = RootCertStore::empty();
+        if roots.add_parsable_certificates(certificates(&login.ca)).0 == 0 {
+            return Err("the CA file has no certificate in PEM format".into());
+        }
+        let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().map_err(|e| e.to_string())?;
+        let config = config.with_root_certificates(roots);
+        let mut config = match &login.client {
+            None => config.with_no_client_auth(),
+            Some((chain, key)) => {
+                let key =
+                    PrivateKeyDer::from_pem_slice(key.reveal().as_bytes()).map_err(|_| "the key file has no private key in PEM format")?;
+                config
+                    .with_client_auth_cert(certificates(chain), key)
+                    .map_err(|e| format!("the certificate and its key cannot be used: {e}"))?
+            }
+        };
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Ok(Foreign(Arc::new(config).into()))
+    }
+
+    /// `to` is a host and a port. The caller limits the time.
+    pub async fn connect(&self, to: &str) -> io::Result<TlsStream<TcpStream>> {
+        let host = to.rsplit_once(':').map_or(to, |(host, _)| host).trim_matches(['[', ']']);
+        let (name, stream) = (ServerName::try_from(host.to_string()).map_err(io::Error::other)?, TcpStream::connect(to).await?);
+        tune(&stream);
+        self.0.connect(name, stream).await
+    }
+}

@@ -1,0 +1,256 @@
+//! Every failure that can be made on one machine, against PostgreSQL in `sync` mode and Valkey and MariaDB in `async` mode at once.
+//! `make soak` runs them. `MAINSTAY_ROUNDS` says how often (10), `MAINSTAY_FAILURES` which: parts of their names, with commas between.
+
+use crate::{
+    checked::{Checked, is_ready, open, signal},
+    fleet::{FIRST, Fleet, placed},
+    support::{BIN, lose, said, until, until_within},
+};
+use mainstay_checker::{Promise, Verdict, Violation};
+use rustix::process::Signal;
+use std::{io::Write, process::Command, thread::sleep, time::Duration};
+
+const CLUSTERS: [&str; 3] = ["postgres", "valkey", "mariadb"];
+
+/// The clusters have their primaries on `b`.
+struct Run<'a> {
+    fleet: &'a mut Fleet,
+    all: Vec<Checked>,
+    primaries: Vec<String>,
+}
+
+impl Run<'_> {
+    fn taken_over(&self) {
+        self.all.iter().zip(&self.primaries).for_each(|(checked, old)| checked.wait_for_other_than(old));
+    }
+
+    /// For longer than a takeover takes.
+    fn stays(&self) {
+        wait(12);
+        assert_eq!(Vec::from_iter(self.all.iter().map(Checked::primary)), self.primaries);
+    }
+
+    fn then(&self, fault: &str) {
+        self.all.iter().for_each(|checked| checked.load.note_fault(fault));
+    }
+
+    fn stopped(&self, pids: &[rustix::process::Pid], meanwhile: fn(&Self)) {
+        signal(pids, Signal::STOP);
+        meanwhile(self);
+        signal(pids, Signal::CONT);
+    }
+
+    fn filtered(&self, ports: &str, meanwhile: fn(&Self)) {
+        self.fleet.b.drop_packets(Some(ports));
+        meanwhile(self);
+        self.fleet.b.drop_packets(None);
+    }
+}
+
+fn wait(seconds: u64) {
+    sleep(Duration::from_secs(seconds));
+}
+
+/// Its name; whether the primaries are on `b` afterwards, if that is certain; and what makes and heals it.
+type Failure = (&'static str, Option<bool>, fn(&mut Run));
+
+const FAILURES: &[Failure] = &[
+    ("the primary's host is lost", Some(false), |run| {
+        run.fleet.b.cut_power();
+        run.taken_over();
+        run.fleet.b.start(&run.fleet.m);
+    }),
+    ("the engine is killed", None, |run| {
+        signal(&["postgres", "valkey-server", "mariadbd"].map(|name| run.fleet.b.named(name)).concat(), Signal::KILL);
+        wait(10);
+    }),
+    ("the agent is killed", Some(true), |run| {
+        run.fleet.b.kill_agent();
+        run.fleet.b.start(&run.fleet.m);
+        run.stays();
+    }),
+    (AGENT_STOPPED, Some(false), |run| run.stopped(&run.fleet.b.pids("agent run"), Run::taken_over)),
+    (PAUSED, Some(false), |run| {
+        run.stopped(&run.fleet.b.pids(""), |run| {
+            run.taken_over();
+            wait(10);
+        });
+    }),
+    ("the primary is cut off from all", Some(false), |run| {
+        run.fleet.b.plug(false);
+        run.taken_over();
+        run.fleet.b.plug(true);
+    }),
+    ("the primary is cut off from etcd only", Some(true), |run| run.filtered("8422, 8423", Run::stays)),
+    ("the primary is cut off from its replicas only", Some(true), |run| run.filtered("8424", Run::stays)),
+    ("a replica's host is lost", Some(true), |run| {
+        run.fleet.c.cut_power();
+        run.stays();
+        run.fleet.c.start(&run.fleet.m);
+    }),
+    ("a member of etcd is lost", Some(true), |run| run.stopped(&run.fleet.b.pids("bin/etcd"), Run::stays)),
+    ("the majority of etcd is lost", Some(true), |run| {
+        run.stopped(&[run.fleet.b.pids("bin/etcd"), run.fleet.c.pids("bin/etcd")].concat(), Run::stays);
+    }),
+    ("two hosts are lost at once", Some(true), |run| {
+        run.fleet.c.cut_power();
+        run.fleet.m.cut_power();
+        wait(12);
+        assert!(run.all.iter().all(|checked| checked.load.next_primary(Duration::from_secs(1)).is_none()));
+        run.fleet.m.up();
+        run.fleet.c.start(&run.fleet.m);
+    }),
+    ("both other hosts are cut off at once", None, |run| {
+        run.fleet.b.plug(false);
+        run.fleet.c.plug(false);
+        wait(12);
+        run.fleet.b.plug(true);
+        run.fleet.c.plug(true);
+    }),
+    ("two hosts are lost one after the other", Some(true), |run| {
+        run.fleet.c.cut_power();
+        wait(15);
+        run.fleet.m.cut_power();
+        wait(12);
+        run.fleet.m.up();
+        run.fleet.c.start(&run.fleet.m);
+    }),
+    ("the control plane is killed", Some(true), |run| {
+        run.fleet.m.kill();
+        run.stays();
+        run.fleet.m.up();
+    }),
+    ("all hosts lose power", None, |run| {
+        run.fleet.b.cut_power();
+        run.fleet.c.cut_power();
+        run.fleet.m.cut_power();
+        run.fleet.m.up();
+        run.fleet.c.start(&run.fleet.m);
+        run.fleet.b.start(&run.fleet.m);
+    }),
+    ("the new primary's host is lost right after", Some(false), |run| {
+        run.fleet.b.cut_power();
+        run.taken_over();
+        run.then("and the next");
+        run.fleet.c.cut_power();
+        wait(5);
+        run.fleet.b.start(&run.fleet.m);
+        run.fleet.c.start(&run.fleet.m);
+    }),
+];
+
+/// In these, a program on the old primary's host that connects to the node's own address can write to it for a while.
+const AGENT_STOPPED: &str = "the agent is stopped";
+const PAUSED: &str = "the machine is paused";
+
+/// All nodes serve, and the primary is on `b`.
+fn put_in_order(fleet: &Fleet, cluster: &str) {
+    is_ready(&fleet.m, cluster, 2);
+    let (node, is_there) = (format!("{cluster}-1"), || placed(&fleet.m, cluster).contains("@b*"));
+    until_within(120, "the primary is on b", || is_there() || fleet.m.say(&["node", "promote", cluster, &node, "--yes"]).code == 0);
+    is_ready(&fleet.m, cluster, 2);
+}
+
+fn begin<'a>(fleet: &'a mut Fleet, clusters: &[&'static str], fault: &str, is_direct: fn(&str, &str) -> bool) -> Run<'a> {
+    clusters.iter().for_each(|cluster| put_in_order(fleet, cluster));
+    let all: Vec<_> = clusters.iter().map(|cluster| Checked::start(fleet, cluster, is_direct(cluster, fault))).collect();
+    wait(2);
+    let run = Run { primaries: all.iter().map(Checked::primary).collect(), fleet, all };
+    run.then(fault);
+    run
+}
+
+#[test]
+#[ignore = "a round takes a quarter of an hour; make soak runs it"]
+fn every_failure_keeps_the_promise() {
+    let Some(mut fleet) = open(&CLUSTERS, &[]) else { return };
+    let (rounds, wanted) = (std::env::var("MAINSTAY_ROUNDS").map_or(10, |n| n.parse().unwrap()), std::env::var("MAINSTAY_FAILURES"));
+    let is_wanted = |(name, ..): &&Failure| wanted.as_ref().map_or(true, |wanted| wanted.split(',').any(|part| name.contains(part)));
+    let mut wrong = vec![];
+    for (name, stays, make) in (0..rounds).flat_map(|_| FAILURES.iter().filter(is_wanted)) {
+        let mut run = begin(&mut fleet, &CLUSTERS, name, |cluster, name| cluster == "postgres" || ![AGENT_STOPPED, PAUSED].contains(&name));
+        make(&mut run);
+        for checked in &run.all {
+            checked.primary();
+            is_ready(&run.fleet.m, checked.cluster, 2);
+        }
+        for checked in run.all {
+            let (cluster, report) = (checked.cluster, checked.report());
+            let is_on_b = placed(&fleet.m, cluster).contains("@b*");
+            if report.verdict != Verdict::Pass || stays.is_some_and(|stays| stays != is_on_b) {
+                wrong.push(format!("{cluster}, {}: {report}", placed(&fleet.m, cluster)));
+                let _ = writeln!(std::io::stderr(), "wrong: {}", placed(&fleet.m, cluster));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// If these pass, the checker is blind.
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn the_checker_catches_what_is_wrong() {
+    let Some(mut fleet) = open(&["postgres", "valkey"], &[]) else { return };
+    fleet.m.cli(&["cluster", "replication", "postgres", "async"]);
+    until("it holds", || fleet.m.psql("postgres", "show synchronous_standby_names").is_empty());
+    let mut run = begin(&mut fleet, &["postgres"], "async that is called sync", |_, _| false);
+    run.fleet.b.plug(false);
+    run.taken_over();
+    run.fleet.b.plug(true);
+    let checked = run.all.pop().unwrap();
+    assert!(checked.promise == Promise::Sync && checked.report().violations.contains_key(&Violation::Lost));
+
+    until("the takeover is recorded", || !placed(&fleet.m, "valkey").contains("@b*"));
+    let mut run = begin(&mut fleet, &["valkey"], "clients that pass no fence", |_, _| true);
+    run.stopped(&run.fleet.b.pids("agent run"), |run| {
+        run.taken_over();
+        wait(2);
+    });
+    assert!(run.all.pop().unwrap().report().violations.contains_key(&Violation::TwoPrimaries));
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn clusters_serve_whatever_becomes_of_the_control_plane() {
+    let Some(mut fleet) = open(&["postgres"], &[]) else { return };
+    let Run { all, .. } = begin(&mut fleet, &["postgres"], "the control plane is replaced", |_, _| false);
+    let (Fleet { m, b, c, .. }, checked) = (&mut fleet, all.into_iter().next().unwrap());
+    let copy = |from: &std::path::Path, to: &std::path::Path, names: &[&str]| {
+        std::fs::create_dir_all(to).unwrap();
+        assert!(Command::new("cp").arg("-a").args(names.iter().map(|name| from.join(name))).arg(to).status().unwrap().success());
+    };
+    let old = m.dir.join("old");
+    m.kill();
+    let _ = Command::new("cp").arg("-a").arg(m.data()).arg(&old).output();
+    m.up();
+    m.cli(&["cluster", "create", "later", "--engine", "postgres", "--replicas", "1", "--host", "b,c"]);
+    m.cli(&["node", "promote", "postgres", "postgres-2", "--yes"]);
+    is_ready(m, "postgres", 2);
+    let later = crate::support::Credentials { host: "10.77.0.2".into(), ..m.credentials("later") };
+    let serve = || {
+        assert_eq!((&*checked.primary(), later.psql("select 1").code, b.node_directories(), c.node_directories()), ("postgres-2", 0, 2, 2))
+    };
+
+    let second =
+        said(Command::new(BIN).args(["up", "--listen", "127.0.0.1:0", "--host-address", FIRST, "--data-dir"]).arg(&old).output().unwrap());
+    assert_ne!(second.code, 0, "a second control plane runs");
+    serve();
+
+    m.kill();
+    let _ = std::fs::remove_file(m.data().join("mainstay.db-shm"));
+    copy(&old, &m.data(), &["mainstay.db", "mainstay.db-wal"]);
+    m.up();
+    until("the primary is adopted", || placed(m, "postgres").contains("postgres-2@c*"));
+    is_ready(m, "postgres", 2);
+    wait(20);
+    serve();
+    assert!(m.cli(&["audit", "list"]).to_string().contains("databaseSetBack"));
+    checked.pass();
+
+    let on_c = crate::support::Credentials { host: "10.77.0.3".into(), ..m.credentials("postgres") };
+    lose(m);
+    m.up();
+    wait(20);
+    assert_eq!([on_c.psql("create table after_the_loss()").code, later.psql("create table after_the_loss()").code], [0, 0]);
+    assert_eq!([b.node_directories(), c.node_directories()], [2, 2]);
+}
