@@ -27,7 +27,7 @@ test:
 
 # The simulations in full length, every version of every engine, and a hundred promotions of each.
 soak:
-	@scripts/setup.sh test
+	@scripts/setup.sh soak
 	@$(MAKE) --no-print-directory web
 	MAINSTAY_SOAK=1 scripts/test.sh loops schedules simulation 'mainstay-engines conformance'
 	MAINSTAY_SOAK=1 scripts/test.sh --test soak:: 'mainstay e2e'

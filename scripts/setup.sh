@@ -3,10 +3,11 @@
 #
 #   scripts/setup.sh build   a C compiler
 #   scripts/setup.sh demo    and the engines: PostgreSQL, and Valkey or else Redis
-#   scripts/setup.sh test    and what the tests compare with: restic, borg, an SSH server that is not
+#   scripts/setup.sh test    and what the tests compare with: restic, borg, PgBouncer, an SSH server that is not
 #                            started, Chromium, file systems that share blocks; and, unpacked in the user's
 #                            cache directory, further engines and an S3 server
-#   scripts/setup.sh bench   the same, and what the benchmarks compare with: pgBackRest, zstd
+#   scripts/setup.sh soak    the same, and nftables
+#   scripts/setup.sh bench   as for test, and what the benchmarks compare with: pgBackRest, zstd
 #
 # The packages' own services are kept from starting; package sources are not changed.
 set -euo pipefail
@@ -33,6 +34,10 @@ if [ "$level" != build ]; then
     if candidate valkey-server; then want valkey-server; else want redis-server; fi
   fi
 fi
+if [ "$level" = soak ]; then
+  [ -x /usr/sbin/nft ] || want nftables
+  level=test
+fi
 if [ "$level" = bench ]; then
   want pgbackrest zstd python3-zstandard
   if candidate pgcopydb; then want pgcopydb; fi
@@ -52,7 +57,7 @@ if [ "$level" = test ]; then
   [ -x /sbin/mkfs.btrfs ] || want btrfs-progs
   [ -x /sbin/mkfs.xfs ] || want xfsprogs
   command -v ip >/dev/null || want iproute2
-  [ -x /usr/sbin/nft ] || want nftables
+  [ -x /usr/sbin/pgbouncer ] || want pgbouncer
   command -v zstd >/dev/null || want zstd
 fi
 
@@ -85,7 +90,7 @@ install_packages() {
   fi
   rm -f .setup.log
   if [ -d /run/systemd/system ]; then
-    for unit in redis-server valkey-server postgresql; do
+    for unit in redis-server valkey-server postgresql pgbouncer; do
       if printf '%s\n' "${packages[@]}" | grep -q "^${unit}"; then "${sudo[@]}" systemctl disable -q "$unit" 2>/dev/null || true; fi
     done
     if printf '%s\n' "${packages[@]}" | grep -qx openssh-server; then "${sudo[@]}" systemctl disable -q ssh 2>/dev/null || true; fi

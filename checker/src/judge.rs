@@ -55,7 +55,7 @@ pub struct Report {
     pub unknown: usize,
     /// Acknowledged and missing, whether the promise allows it or not.
     pub lost: usize,
-    /// For each fault: the longest time until the next fault in which no endpoint acknowledged a write.
+    /// For each fault: the longest time until the next fault in which no endpoint acknowledged a write that was kept.
     pub seconds_without_writes: Vec<(String, f64)>,
 }
 
@@ -94,7 +94,7 @@ pub fn judge(history: &History, promise: Promise, primary: &Contents, replicas: 
         failed: count(|outcome| matches!(outcome, Outcome::Failed(_))),
         unknown,
         lost: acknowledged(history).filter(|(write, _)| !present.contains(&id(write))).count(),
-        seconds_without_writes: gaps(history),
+        seconds_without_writes: gaps(history, &present),
     }
 }
 
@@ -161,9 +161,10 @@ fn torn(primary: &Contents) -> Found {
     wrong.collect::<BTreeMap<_, _>>().into_iter().map(case).collect()
 }
 
-fn gaps(history: &History) -> Vec<(String, f64)> {
+fn gaps(history: &History, present: &HashSet<(u64, u64)>) -> Vec<(String, f64)> {
     let longest = |period: std::ops::Range<u64>| {
-        let times = acknowledged(history).filter(|(write, _)| !write.is_direct).map(|(write, _)| write.completed);
+        let times =
+            acknowledged(history).filter(|(write, _)| !write.is_direct && present.contains(&id(write))).map(|(write, _)| write.completed);
         let (mut last, mut longest) = (period.start, 0);
         for time in times.chain([history.ended]).filter(|time| *time >= period.start) {
             if last < period.end {

@@ -18,6 +18,7 @@ mod wal;
 
 pub use agent::{Adopted, Agent, Parts};
 pub use backup::control_plane::{COPIES, DATABASE, INSTALLATION, KEY};
+pub use host::pooler::POOLER;
 pub use host::{
     endpoint::{Endpoint, Gateway, ensure_gateway},
     firewall::free_all_ports,

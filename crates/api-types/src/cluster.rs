@@ -40,6 +40,9 @@ pub struct Cluster {
     /// What happens if the host of the primary is lost. Left out if Mainstay has only one host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_failover: Option<crate::HostFailover>,
+    /// Connection pooling of the cluster. Absent if it is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pooling: Option<crate::Pooling>,
     /// Addresses that clients connect to.
     pub endpoints: Endpoints,
     /// IP addresses and networks that can connect. Empty if every address can connect.

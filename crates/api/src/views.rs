@@ -32,6 +32,13 @@ use std::collections::BTreeMap;
 pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let has_replica = v.nodes.len() > 1;
     let endpoint = |a: &SocketAddress| dto::Endpoint { host: a.host.clone(), port: a.port, url: format!("{}://{a}", v.url_scheme) };
+    let pooling = v.cluster.setup.pooling.as_ref().filter(|_| v.cluster.deleted_at.is_none());
+    let pooling = pooling.map(|p| dto::Pooling {
+        mode: p.mode,
+        size: p.size,
+        endpoint: endpoint(&p.route.listen),
+        problem: v.pooler_problem.clone(),
+    });
     let warnings = warnings(&v, hosts);
     let r = v.recoverability;
     let point_in_time = (v.log.keeping.is_some() || !v.log.spans.is_empty()).then(|| point_in_time(v.log));
@@ -47,17 +54,8 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         status_reason: v.status_reason,
         protected: v.cluster.protected,
         auto_failover: v.cluster.auto_failover,
-        host_failover: v.host_failover.map(|outlook| dto::HostFailover {
-            ready: outlook.is_ready,
-            replication: outlook.replication,
-            sentence: outlook.sentence,
-            nodes: outlook
-                .nodes
-                .into_iter()
-                .map(|(name, can_take_over, reason)| dto::FailoverCandidate { name, can_take_over, reason })
-                .collect(),
-            timeline: outlook.takeover.map(timeline),
-        }),
+        host_failover: v.host_failover.map(host_failover),
+        pooling,
         endpoints: dto::Endpoints {
             read_write: endpoint(&v.cluster.read_write),
             read_only: v.cluster.read_only.as_ref().filter(|_| has_replica).map(endpoint),
@@ -81,6 +79,13 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         warnings,
         alerts: v.alerts.into_iter().map(alert).collect(),
     }
+}
+
+fn host_failover(outlook: mainstay_control::plan::leader::Outlook) -> dto::HostFailover {
+    let nodes =
+        outlook.nodes.into_iter().map(|(name, can_take_over, reason)| dto::FailoverCandidate { name, can_take_over, reason }).collect();
+    let timeline = outlook.takeover.map(timeline);
+    dto::HostFailover { ready: outlook.is_ready, replication: outlook.replication, sentence: outlook.sentence, nodes, timeline }
 }
 
 fn timeline(t: mainstay_control::plan::leader::Takeover) -> dto::FailoverTimeline {

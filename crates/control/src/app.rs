@@ -166,6 +166,8 @@ pub struct App {
     /// Addresses that were found for endpoints. They are recorded, and listened on, only some steps later.
     pub(crate) claims: tokio::sync::Mutex<HashMap<mainstay_model::cluster::SocketAddress, ClusterId>>,
     pub leaders: leaders::Leaders,
+    /// What was wrong with the poolers of a cluster at the last check, if anything.
+    pub(crate) poolers: Mutex<HashMap<ClusterId, Option<String>>>,
     pub crashes: crashes::Crashes,
     pub disks: disks::Disks,
     pub machine: machine::Machine,
@@ -234,6 +236,7 @@ impl App {
             keeping_running: start_attempts::StartAttempts::default(),
             outages: outages::Outages::default(),
             pending: Mutex::default(),
+            poolers: Mutex::default(),
             storing_logs: busy::Busy::default(),
             archives: Mutex::default(),
             claims: tokio::sync::Mutex::default(),

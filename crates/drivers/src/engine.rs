@@ -355,6 +355,9 @@ pub trait Engine: Send + Sync {
     fn synchronous(&self) -> Option<&dyn crate::synchronous::Synchronous> {
         None
     }
+    fn pooler(&self) -> Option<&dyn crate::pooler::Pooler> {
+        None
+    }
     fn sessions(&self) -> Option<&dyn crate::sessions::Sessions> {
         None
     }

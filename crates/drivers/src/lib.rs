@@ -19,6 +19,7 @@ pub mod multi_primary;
 pub mod notifier;
 pub mod outgoing;
 mod place;
+pub mod pooler;
 pub mod progress;
 pub mod runtime;
 pub mod script;

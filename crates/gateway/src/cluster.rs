@@ -38,11 +38,11 @@ pub(crate) struct Cluster {
     policy: watch::Sender<Arc<Policy>>,
     /// Policies that were replaced and may still be held.
     leaving: Mutex<Vec<CancellationToken>>,
-    endpoints: tokio::sync::Mutex<[Option<Endpoint>; 2]>,
-    problems: Mutex<[Option<String>; 2]>,
+    endpoints: tokio::sync::Mutex<[Option<Endpoint>; 4]>,
+    problems: Mutex<[Option<String>; 4]>,
     permits: Arc<Semaphore>,
-    turns: [AtomicUsize; 2],
-    open: [Gauge; 2],
+    turns: [AtomicUsize; 4],
+    open: [Gauge; 4],
     pub(crate) waiting: Gauge,
     refused: AtomicU64,
     /// Open sessions by where their clients are.
@@ -105,7 +105,7 @@ impl Cluster {
             generation: policy.route.generation,
             held: policy.route.read_write.target.is_held(),
             listens: policy.route.listens(),
-            read_write_sessions: self.open[Side::ReadWrite as usize].value(),
+            read_write_sessions: self.open[Side::ReadWrite as usize].value() + self.open[Side::Pooled as usize].value(),
             read_only_sessions: self.open[Side::ReadOnly as usize].value(),
             waiting: self.waiting.value(),
             refused: self.refused.load(Relaxed),
@@ -158,7 +158,8 @@ impl Cluster {
     }
 
     pub(crate) async fn until_paused(&self, pause: &Pause, limit: Duration) {
-        pause::until(limit, || self.open[Side::ReadWrite as usize].value() <= pause.bound.value()).await;
+        let open = || self.open[Side::ReadWrite as usize].value() + self.open[Side::FromPooler as usize].value();
+        pause::until(limit, || open() <= pause.bound.value()).await;
     }
 
     /// Sessions that have left their node go on waiting.
@@ -197,7 +198,9 @@ impl Cluster {
     /// closed first, so that two endpoints can swap addresses.
     async fn listen(self: &Arc<Self>) {
         let route = self.route();
-        let wanted = [(Side::ReadWrite, Some(route.read_write.listen)), (Side::ReadOnly, route.read_only.map(|side| side.listen))];
+        let (pooled, back) = route.pooled.map(|pooled| (pooled.listen, pooled.back)).unzip();
+        let (read_write, read_only) = (Some(route.read_write.listen), route.read_only.map(|side| side.listen));
+        let wanted = [(Side::ReadWrite, read_write), (Side::ReadOnly, read_only), (Side::Pooled, pooled), (Side::FromPooler, back)];
         let mut endpoints = self.endpoints.lock().await;
         for (side, listen) in &wanted {
             if let Some(moved) = endpoints[*side as usize].take_if(|open| Some(&open.listen) != listen.as_ref()) {

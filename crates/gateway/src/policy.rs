@@ -22,18 +22,31 @@ const MAX_HOLD_MS: u64 = 3_600_000;
 pub(crate) enum Side {
     ReadWrite,
     ReadOnly,
+    /// Clients of the pooler.
+    Pooled,
+    /// The pooler's own connections to the primary. Its clients have passed the allow-list.
+    FromPooler,
+}
+
+impl Side {
+    pub(crate) fn leads_to_primary(self) -> bool {
+        matches!(self, Side::ReadWrite | Side::FromPooler)
+    }
 }
 
 pub(crate) struct Policy {
     pub(crate) route: ClusterRoute,
     /// While it is set, followed sessions leave their node as soon as they can.
     pub(crate) pause: Option<Arc<Pause>>,
+    to_pooler: Target,
     gone: CancellationToken,
 }
 
 impl Policy {
     pub(crate) fn new(route: ClusterRoute, pause: Option<Arc<Pause>>) -> Self {
-        Policy { route, pause, gone: CancellationToken::new() }
+        let pooled = route.pooled.as_ref().filter(|_| route.read_write.target != Target::Closed);
+        let to_pooler = pooled.map_or(Target::Closed, |pooled| Target::To(vec![pooled.pooler.clone()]));
+        Policy { route, pause, to_pooler, gone: CancellationToken::new() }
     }
     /// Fires when the last holder let go.
     pub(crate) fn gone(&self) -> CancellationToken {
@@ -41,13 +54,16 @@ impl Policy {
     }
     pub(crate) fn target(&self, side: Side) -> &Target {
         match side {
-            Side::ReadWrite => &self.route.read_write.target,
+            Side::FromPooler if self.route.pooled.is_none() => &Target::Closed,
+            Side::ReadWrite | Side::FromPooler => &self.route.read_write.target,
+            Side::Pooled => &self.to_pooler,
             Side::ReadOnly => self.route.read_only.as_ref().map_or(&Target::Closed, |r| &r.target),
         }
     }
     /// Whether a connection may come in, or go on waiting.
     pub(crate) fn admits(&self, side: Side, peer: IpAddr) -> bool {
-        *self.target(side) != Target::Closed && allow_list::allows(&self.route.allow_list, peer)
+        *self.target(side) != Target::Closed
+            && (side == Side::FromPooler && peer.is_loopback() || allow_list::allows(&self.route.allow_list, peer))
     }
     /// Whether an open session to `backend` may go on.
     pub(crate) fn keeps(&self, side: Side, peer: IpAddr, backend: &SocketAddress) -> bool {
@@ -75,6 +91,9 @@ pub(crate) fn validate(route: &ClusterRoute) -> Result<()> {
         return Err(Error::invalid("hold_ms", format!("a connection can be held for at most {MAX_HOLD_MS} ms")));
     }
     validate_side("read_write", &route.read_write)?;
+    if route.pooled.as_ref().is_some_and(|pooled| !pooled.back.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())) {
+        return Err(Error::invalid("pooled.back", "the port for the pooler has no allow-list, so it must be on loopback"));
+    }
     let Some(read_only) = &route.read_only else { return Ok(()) };
     if read_only.listen == route.read_write.listen {
         return Err(Error::invalid("read_only.listen", format!("{} is already the read-write endpoint", read_only.listen)));
@@ -118,6 +137,7 @@ mod tests {
             hold_ms: 8_000,
             told_to_all: None,
             protocol: None,
+            pooled: None,
             refusal: vec![],
         }
     }
@@ -143,6 +163,14 @@ mod tests {
             assert_eq!(policy.keeps(Side::ReadWrite, peer, &at(5)), keeps, "{shown}");
             assert!(!policy.admits(Side::ReadOnly, peer), "an absent side is closed");
         }
+    }
+
+    #[test]
+    fn the_allow_list_is_for_the_poolers_clients_and_not_for_the_pooler() {
+        let pooled = Some(mainstay_model::pooling::PooledRoute { listen: at(2), pooler: at(3), back: at(4) });
+        let policy = Policy::new(ClusterRoute { pooled, ..route(Target::Hold, &["10.0.0.0/8"]) }, None);
+        let admitted = |side| ["10.0.0.1", "127.0.0.1", "192.0.2.1"].map(|peer| policy.admits(side, peer.parse().unwrap()));
+        assert_eq!([admitted(Side::Pooled), admitted(Side::FromPooler)], [[true, false, false], [true, true, false]]);
     }
 
     #[test]

@@ -72,7 +72,7 @@ impl Session {
     pub(crate) async fn run(mut self, client: TcpStream) {
         tune(&client);
         let Some(to) = self.reach(Some(&client), Duration::ZERO).await else { return self.cluster.turn_away(client) };
-        let protocol = self.policy.route.protocol.as_ref().filter(|_| self.side == Side::ReadWrite);
+        let protocol = self.policy.route.protocol.as_ref().filter(|_| self.side.leads_to_primary());
         match protocol.and_then(|protocol| self.cluster.follower(protocol)) {
             Some(follower) => Box::pin(follow::Followed::carry(&mut self, client, to, follower)).await,
             None => self.carry(client, to.0, &to.1).await,

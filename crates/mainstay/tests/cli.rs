@@ -141,6 +141,7 @@ const VERBS: &[&str] = &[
     "coordination show",
     "coordination rebuild",
     "cluster replication abc sync",
+    "cluster pooling abc on",
     "host list",
     "host show db2",
     "host token --region eu",

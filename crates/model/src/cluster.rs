@@ -159,6 +159,8 @@ pub struct Setup {
     /// Where nodes are on several hosts. `None`: the safest that the engine has without waiting for a lost replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<crate::leader::Replication>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pooling: Option<crate::pooling::Pooling>,
     /// Set for a copy of another cluster, such as one for tests.
     #[serde(default)]
     pub copy: Option<CopyOf>,

@@ -31,6 +31,7 @@ pub mod moment;
 pub mod name;
 pub mod node;
 pub mod notice;
+pub mod pooling;
 pub mod project;
 pub mod reading;
 pub mod restore;

@@ -1,6 +1,6 @@
 //! What the gateway is told: for each cluster where to listen, whom to let in, where to lead.
 
-use crate::{AllowEntry, ClusterId, Secret, allow_list::allows, cluster::SocketAddress};
+use crate::{AllowEntry, ClusterId, Secret, allow_list::allows, cluster::SocketAddress, pooling::PooledRoute};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -14,6 +14,8 @@ pub struct ClusterRoute {
     pub allow_list: Vec<AllowEntry>,
     pub read_write: Route,
     pub read_only: Option<Route>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pooled: Option<PooledRoute>,
     /// New connections to `read_write` go to the first of its targets that takes them, not to each in turn.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_order: bool,
@@ -133,7 +135,8 @@ pub struct RouteStatus {
 
 impl ClusterRoute {
     pub fn listens(&self) -> Vec<SocketAddress> {
-        std::iter::once(&self.read_write).chain(&self.read_only).map(|route| route.listen.clone()).collect()
+        let pooled = self.pooled.iter().flat_map(|pooled| [&pooled.listen, &pooled.back]);
+        std::iter::once(&self.read_write).chain(&self.read_only).map(|route| &route.listen).chain(pooled).cloned().collect()
     }
 }
 

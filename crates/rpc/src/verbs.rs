@@ -25,6 +25,7 @@ use mainstay_model::{
     fleet::{TunnelProblems, Tunnels},
     leader::{Coordination, EtcdLogin, Members, Replication, Sealed, Versioned},
     node::{Observed, Position},
+    pooling::Pooling,
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
     size_plan::SizePlan,
 };
@@ -212,6 +213,11 @@ verbs! {
     /// While new connections are held: open sessions pause where they can, and continue at the route's next target.
     PauseSessions { cluster: ClusterId, verifiers: Verifiers, within_ms: u64 } -> Done;
     CountSessions { cluster: ClusterId } -> Option<MovedSessions>;
+    /// An error unless this host can pool connections of this engine.
+    CheckPooler { engine: String } -> Done;
+    PoolerUsers { plan: NodePlan } -> Secret where on plan.id;
+    /// The pooler runs so. Without `users` it keeps those that it has. It ends with a route that has no pooled port.
+    KeepPooler { cluster: ClusterId, engine: String, version: String, pooling: Pooling, users: Option<Secret> } -> Done;
     RouteStatuses {} -> BTreeMap<String, RouteStatus>;
 
     // ---- backups ----

@@ -88,6 +88,7 @@ impl Agent {
             ("failover", engine.failover().is_some()),
             ("synchronous", engine.synchronous().is_some()),
             ("sessions", engine.sessions().is_some()),
+            ("pooling", engine.pooler().is_some()),
             ("backups", engine.backups().is_some()),
             ("accounts", engine.accounts().is_some()),
             ("point_in_time", engine.wal_archive().is_some()),

@@ -64,7 +64,12 @@ impl Agent {
         let told_to_all = engine.and_then(|engine| engine.told_to_all());
         let refusal = engine.map(|engine| engine.refusal(NOT_ALLOWED)).unwrap_or_default();
         let protocol = engine.and_then(|engine| engine.sessions()).map(|_| verb.engine.clone());
-        self.lead_by(ClusterRoute { told_to_all, refusal, protocol, ..verb.route }).await
+        let unpooled = verb.route.pooled.is_none().then(|| verb.route.cluster.clone());
+        let status = self.lead_by(ClusterRoute { told_to_all, refusal, protocol, ..verb.route }).await?;
+        if let Some(cluster) = unpooled {
+            self.remove_pooler(&cluster).await?;
+        }
+        Ok(status)
     }
 
     pub(crate) async fn session_verifiers(&self, verb: SessionVerifiers, _: &Act) -> Result<Option<Verifiers>> {
@@ -83,6 +88,7 @@ impl Agent {
     pub(crate) async fn remove_route(&self, verb: RemoveRoute, _: &Act) -> Result<Done> {
         self.forget_lead(&verb.cluster).await?;
         self.parts.endpoint.remove(&verb.cluster).await?;
+        self.remove_pooler(&verb.cluster).await?;
         self.free_ports(&verb.cluster).await;
         Ok(Done {})
     }

@@ -51,13 +51,15 @@ impl Agent {
             ports.push((plan.address, plan.port));
         }
         let far: Vec<_> = lock(&self.far_nodes).iter().filter(|far| far.cluster == route.cluster).map(|far| far.address).collect();
-        if !far.is_empty() {
-            // For a replica that is added here later.
+        if !far.is_empty() || route.pooled.is_some() {
+            // For the pooler, and for a replica that is added here later.
             for installed in self.installed_of(self.engine(engine)?.as_ref(), Duration::MAX).await {
                 users.extend(Owner::of(self.parts.engine_user.as_deref().or(installed.user.as_deref()))?.map(|owner| owner.uid()));
             }
         }
         ports.extend(far.iter().map(|address| (address.ip(), address.port())));
+        let inner = route.pooled.iter().flat_map(|pooled| [&pooled.pooler, &pooled.back]);
+        ports.extend(inner.filter_map(|at| Some((at.host.parse::<IpAddr>().ok()?, at.port))));
         Ok(rules(table, &ports, &users, &route.allow_list))
     }
 }

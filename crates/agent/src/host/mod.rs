@@ -11,3 +11,4 @@ pub mod installation;
 pub mod machine;
 pub mod network;
 pub mod owner;
+pub mod pooler;

@@ -79,6 +79,7 @@ async fn routes_are_passed_on() {
         hold_ms: 8_000,
         told_to_all: None,
         protocol: None,
+        pooled: None,
         refusal: vec![],
     };
     assert_eq!(host.does(SetRoute { route: route.clone(), engine: String::new() }).await.unwrap().generation, 3);

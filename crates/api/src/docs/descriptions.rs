@@ -40,6 +40,7 @@ const ROWS: &[(&str, &str)] = &[
         "setAllowList",
         "Replaces the list of IP addresses and networks that can connect to the cluster. Open connections from other addresses are closed.",
     ),
+    ("setPooling", "Turns connection pooling on or off, or changes it. Pooled connections use a second port of the endpoint."),
     ("listAssertions", "Queries that every restore test of the cluster runs on the restored data."),
     ("setAssertions", "Replaces the queries that every restore test of the cluster runs on the restored data."),
     ("setBackupPolicy", "Replaces the backup settings of the cluster. Schedules have their own retention."),

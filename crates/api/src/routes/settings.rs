@@ -1,4 +1,4 @@
-//! Engine parameters and the allow list of a cluster.
+//! Engine parameters, the allow list and connection pooling of a cluster.
 
 use crate::endpoint::Method::*;
 use crate::{
@@ -19,8 +19,8 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::{configure, set_allow_list},
-    requests::{clusters, impact, settings},
+    ops::{configure, set_allow_list, set_pooling},
+    requests::{clusters, impact, pooling, settings},
     state::clusters::alive,
 };
 use mainstay_model::{
@@ -55,6 +55,24 @@ pub fn routes() -> Noun {
                 .guarded(),
             set_allow_list,
         )
+        .route(
+            Endpoint::new(Put, "/clusters/{id}/pooling", "setPooling", "Set connection pooling", ADMIN)
+                .body::<dto::SetPooling>()
+                .operation()
+                .dry()
+                .guarded(),
+            set_pooling,
+        )
+}
+
+async fn set_pooling(on: OnCluster, Body(b): Body<dto::SetPooling>) -> Answer {
+    let check = async |cluster: &Cluster| pooling::check(&on.shared.app, cluster, b.mode, b.size).await.map(drop);
+    let act = async |cluster: &Cluster| pooling::set(&on.shared.app, &on.caller.actor, cluster, b.mode, b.size).await;
+    let summary = match b.mode {
+        Some(_) => "a second port of the endpoint accepts pooled connections",
+        None => "the pooled port and its connections are closed",
+    };
+    on.run::<set_pooling::SetPooling, _, _>(summary, check, act).await
 }
 
 async fn show_settings(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {

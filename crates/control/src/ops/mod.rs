@@ -34,6 +34,7 @@ pub mod serving;
 pub mod set_allow_list;
 pub mod set_extension;
 pub mod set_pitr;
+pub mod set_pooling;
 pub mod set_recovery_keys;
 pub mod siblings;
 pub mod start_stop;
@@ -87,6 +88,7 @@ pub fn registry() -> Registry<App> {
         .with(resync_node::ResyncNode)
         .with(rotate::Rotate)
         .with(set_allow_list::SetAllowList)
+        .with(set_pooling::SetPooling)
         .with(set_extension::SetExtension)
         .with(set_pitr::SetLog)
         .with(set_recovery_keys::SetRecoveryKeys)

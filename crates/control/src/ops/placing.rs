@@ -5,6 +5,7 @@ use crate::{App, app::act_on, state::routes};
 use mainstay_model::{
     ClusterId, Error, NodeId, Result,
     cluster::{Cluster, SocketAddress},
+    pooling::PooledRoute,
 };
 use mainstay_operations::{Cx, Tx};
 use mainstay_rpc::verbs::FindPort;
@@ -14,6 +15,9 @@ use std::net::{IpAddr, Ipv4Addr};
 
 /// The first host number that is assigned; `.1` is free for other uses.
 const FIRST: i64 = 2;
+/// Where the search for the pooled port begins, and for the two ports behind it.
+const POOLED_PORT: u16 = 6432;
+const POOLER_PORTS: u16 = 16432;
 
 /// Addresses that are being assigned. Part of an operation's state.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -99,6 +103,24 @@ impl Placing {
         let found = self.nodes.iter().find(|(n, _)| n == node).and_then(|(_, a)| a.clone());
         found.ok_or_else(|| Error::internal(format!("no address was assigned to {node}")))
     }
+}
+
+/// The ports behind the pooled one are at the loopback address that the read-write endpoint has, or would have.
+pub async fn pooled_route(cx: &Cx<App>, cluster: &Cluster) -> Result<PooledRoute> {
+    let numbers = store::addresses::all(&mut *cx.world.store.read().await?).await?;
+    let own = numbers.iter().find(|(owner, _)| *owner == endpoint_owner(&cluster.id, "rw"));
+    let inner = in_block(cx.world.description().await?.block, own.ok_or_else(|| Error::internal("the endpoint has no number"))?.1)?;
+    let mut all = [(&cluster.read_write.host, POOLED_PORT), (&inner, POOLER_PORTS), (&inner, POOLER_PORTS)]
+        .map(|(host, port)| SocketAddress { host: host.clone(), port });
+    let mut claims = cx.world.claims.lock().await;
+    let mut taken: Vec<_> = claims.iter().filter(|(_, holder)| **holder != cluster.id).map(|(address, _)| address.clone()).collect();
+    for address in &mut all {
+        find_port(cx, address, None, None, &taken).await?;
+        claims.insert(address.clone(), cluster.id.clone());
+        taken.push(address.clone());
+    }
+    let [listen, pooler, back] = all;
+    Ok(PooledRoute { listen, pooler, back })
 }
 
 async fn find_port(

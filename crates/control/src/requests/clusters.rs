@@ -59,6 +59,8 @@ pub struct ClusterView {
     pub notes: Vec<String>,
     /// `None` on one machine.
     pub host_failover: Option<Outlook>,
+    /// Counts only if it has pooling.
+    pub pooler_problem: Option<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -187,6 +189,7 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     let mut notes = notes::notes(&cluster, installed, app.now());
     notes.extend(notes::unscheduled(&cluster).filter(|_| !is_scheduled));
     Ok(ClusterView {
+        pooler_problem: crate::state::pooling::problem(app, &cluster.id),
         host_failover: leaders::outlook(app, &cluster, nodes.iter().map(|n| &n.node).collect()).await?,
         cluster,
         project: shared.project.clone(),

@@ -21,6 +21,7 @@ pub mod nodes;
 pub mod notifiers;
 pub mod people;
 pub mod pitr;
+pub mod pooling;
 pub mod projects;
 pub mod reconcile;
 pub mod recovery;

@@ -85,7 +85,7 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
     let mut cluster = Cluster { name, version, wanted: Wanted::Running, deleted_at: None, bin: None, ..deleted.clone() };
     (cluster.phase, cluster.phase_reason) = (Some(ClusterStatus::Restoring), Some("being restored from the recycle bin".into()));
     cluster.read_write.port = entry.default_port;
-    cluster.read_only = None;
+    (cluster.read_only, cluster.setup.pooling) = (None, None);
     // Its backups are of data that was changed already.
     cluster.setup.copy = None;
     (cluster.setup.previous_version, cluster.setup.planned_upgrade) = (None, None);

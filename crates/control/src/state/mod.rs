@@ -16,6 +16,7 @@ pub mod new_backup;
 pub mod notices;
 pub mod placement;
 pub mod plans;
+pub mod pooling;
 pub mod probe;
 pub mod projects;
 pub mod recovery_keys;

@@ -62,6 +62,7 @@ pub fn route(topology: &Topology, lead: &Lead, generation: i64, hold_ms: u64) ->
         hold_ms,
         told_to_all: None,
         protocol: None,
+        pooled: cluster.setup.pooling.as_ref().map(|pooling| pooling.route.clone()),
         refusal: vec![],
     }
 }
@@ -83,6 +84,7 @@ pub fn address_on(address: &SocketAddress, host: &Host) -> SocketAddress {
 
 pub(crate) fn on_host(mut route: ClusterRoute, host: &Host) -> ClusterRoute {
     std::iter::once(&mut route.read_write).chain(&mut route.read_only).for_each(|route| route.listen = address_on(&route.listen, host));
+    route.pooled.iter_mut().for_each(|pooled| pooled.listen = address_on(&pooled.listen, host));
     route
 }
 

@@ -17,6 +17,7 @@ pub mod lock;
 pub mod measure;
 pub mod observe;
 pub mod overdue;
+pub mod pooling;
 pub mod recovery_keys;
 pub mod refresh;
 pub mod retry_copies;
@@ -40,6 +41,7 @@ pub fn start(app: &Arc<App>, shutdown: &CancellationToken) {
     tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { hosts::all(&app).await }));
     tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { failover(&app).await }));
     tokio::spawn(every(Duration::from_secs(2), shutdown.clone(), app.clone(), |app| async move { bring_back::all(&app).await }));
+    tokio::spawn(every(Duration::from_secs(3), shutdown.clone(), app.clone(), |app| async move { pooling::all(&app).await }));
     tokio::spawn(expire::run(app.clone(), shutdown.clone()));
     tokio::spawn(deliver::run(app.clone(), shutdown.clone()));
     tokio::spawn(self_backup::run(app.clone(), shutdown.clone()));

@@ -88,6 +88,7 @@ loops! {
     log_off: logs::Off(LEDGER);
     log_on: logs::On(LEDGER);
     log_on_pair: logs::On(LEDGERS);
+    pooling_off: settings::PoolingOff(MEMOS);
     endpoint_move: settings::MoveEndpoint(MEMOS);
     migrate_live: migrations::Migration(MEMO, MigrationMethod::Live);
     migrate_once: migrations::Migration(LEDGER, MigrationMethod::Once);

@@ -109,6 +109,37 @@ impl Story for MoveEndpoint {
     }
 }
 
+/// The fake engines have no pooler to turn on.
+#[derive(Clone)]
+pub struct PoolingOff(pub Shop);
+
+#[async_trait]
+impl Story for PoolingOff {
+    fn kind(&self) -> &'static str {
+        mainstay_control::ops::set_pooling::SetPooling::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        use mainstay_model::{
+            cluster::SocketAddress,
+            pooling::{PoolMode, PooledRoute, Pooling},
+        };
+        let (cluster, _) = self.0.open(world, desk).await?;
+        let [listen, pooler, back] = [1, 2, 3].map(|port| SocketAddress { port, ..cluster.read_write.clone() });
+        let pooling = Pooling { mode: PoolMode::Session, size: 5, route: PooledRoute { listen, pooler, back } };
+        let cluster = clusters::set_switch(&desk.app, &cluster, |c| c.setup.pooling = Some(pooling)).await?;
+        // Which has the gateway told.
+        desk.done(&clusters::set_allow_list(&desk.app, &somebody(), &cluster, vec![entry("127.0.0.0/8")]).await?).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        mainstay_control::requests::pooling::set(app, &somebody(), &cluster(app, "shop").await?, None, None).await
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let shop = cluster(app, "shop").await?;
+        let is_off = [shop.setup.pooling.is_none(), world.outside.endpoint.routes()[&shop.id].pooled.is_none()];
+        if is_off == [succeeded; 2] { Ok(()) } else { wrong(format!("off in the store and in the gateway: {is_off:?}")) }
+    }
+}
+
 /// Remembers the password from before.
 #[derive(Clone)]
 pub struct Rotate(pub Shop, pub Arc<Mutex<String>>);

@@ -26,6 +26,7 @@ mod names;
 mod next_timeline;
 mod own;
 mod parameters;
+mod pooler;
 mod probe;
 mod prove;
 mod replicate;
@@ -204,6 +205,9 @@ impl Engine for Postgres {
     }
 
     fn synchronous(&self) -> Option<&dyn mainstay_drivers::synchronous::Synchronous> {
+        Some(self)
+    }
+    fn pooler(&self) -> Option<&dyn mainstay_drivers::pooler::Pooler> {
         Some(self)
     }
     fn sessions(&self) -> Option<&dyn mainstay_drivers::sessions::Sessions> {

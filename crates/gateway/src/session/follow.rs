@@ -5,6 +5,7 @@ use crate::{
     backend::{self, Backend},
     cluster::Counted,
     pause::{Pause, Tally},
+    policy::Side,
     tls::{self, Failed},
 };
 use mainstay_drivers::sessions::{Duplex, Follower, NO_ANSWER, Obstacle, Standing};
@@ -37,7 +38,7 @@ pub(super) struct Followed<'a> {
 
 impl Followed<'_> {
     pub(super) async fn carry(session: &mut Session, mut client: TcpStream, to: (Backend, SocketAddress), follower: Box<dyn Follower>) {
-        let _from = session.cluster.from(session.peer);
+        let _from = (session.side != Side::FromPooler).then(|| session.cluster.from(session.peer));
         let mut followed = Followed { session, link: None, blame: None, under_way: None };
         followed.link_to(to);
         if followed.converse(&mut client, Pump::new(follower)).await.is_err() {

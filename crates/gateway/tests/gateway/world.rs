@@ -114,6 +114,7 @@ pub fn route(listen: SocketAddress, target: Target) -> ClusterRoute {
         hold_ms: 5_000,
         told_to_all: None,
         protocol: None,
+        pooled: None,
         refusal: vec![],
     }
 }

@@ -67,6 +67,7 @@ Open connections are closed, and clients need the new address.
 Example:
   mainstay cluster move-endpoint shop")]
     MoveEndpoint(Named),
+    Pooling(super::pooling::Pooling),
     Connect(Connect),
     Settings(Settings),
     Extensions(Extensions),

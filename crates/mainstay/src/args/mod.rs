@@ -13,6 +13,7 @@ pub mod node;
 pub mod notifier;
 pub mod nouns;
 pub mod people;
+pub mod pooling;
 pub mod process;
 pub mod recover;
 pub mod restore;

@@ -37,6 +37,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Restart(a) => simple(s, &a.name, "restart").await,
         Verb::Rotate(a) => rotate(s, &a.name).await,
         Verb::MoveEndpoint(a) => simple(s, &a.name, "move-endpoint").await,
+        Verb::Pooling(a) => pooling(s, a).await,
         Verb::Connect(a) => connect::run(s, a).await,
         Verb::Resync { name, nodes } => resync(s, &name, nodes.concat()).await,
         Verb::Protect(a) => {
@@ -151,6 +152,13 @@ async fn simple(s: &Session, name: &str, verb: &str) -> Outcome {
     shown(s, &get(s, id_in(&o, "cluster", name)).await?)
 }
 
+async fn pooling(s: &Session, a: crate::args::pooling::Pooling) -> Outcome {
+    let mode = serde_json::from_value(if a.mode == "on" { "transaction" } else { &a.mode }.into()).ok();
+    let ask = Ask::put(format!("{}/pooling", path(&a.named.name)), &mainstay_api_types::SetPooling { mode, size: a.size });
+    let Some(o) = s.perform(ask).await? else { return Ok(Exit::Done) };
+    shown(s, &get(s, id_in(&o, "cluster", &a.named.name)).await?)
+}
+
 async fn rotate(s: &Session, name: &str) -> Outcome {
     let exit = simple(s, name, "rotate").await?;
     if !s.is_dry_run() && !s.common.no_wait {
@@ -255,6 +263,10 @@ impl Show for Cluster {
         ];
         fields
             .extend(self.host_failover.iter().map(|f| ("host failure", format!("{} (replication: {})", f.sentence, word(&f.replication)))));
+        fields.extend(self.pooling.iter().map(|p| {
+            let problem = p.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
+            ("pooled", format!("{} ({} mode, pool size {}){problem}", p.endpoint.url, word(&p.mode), p.size))
+        }));
         fields.extend(self.plan.iter().map(|plan| ("plan", plan.clone())));
         let receiver = self.nodes.iter().find(|n| n.receives_clients && self.mode == Mode::MultiPrimary);
         fields.extend(receiver.map(|n| ("clients are sent to", n.name.clone())));

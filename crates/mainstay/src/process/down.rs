@@ -69,7 +69,8 @@ pub async fn stop_engines(data_dir: &Path) -> Result<Stopped> {
     let _lock = data_dir::Lock::take(data_dir)?;
     let runtime = up::open_runtime(data_dir)?;
     let all = runtime.list().await?;
-    let (gateways, engines): (Vec<_>, Vec<_>) = all.iter().partition(|i| ["gateway", "etcd"].contains(&i.id.0.as_str()));
+    let is_no_engine = |i: &&Instance| ["gateway", "etcd"].contains(&i.id.0.as_str()) || i.id.0.starts_with(mainstay_agent::POOLER);
+    let (gateways, engines): (Vec<_>, Vec<_>) = all.iter().partition(is_no_engine);
     futures::future::try_join_all(engines.iter().map(|i| runtime.stop(&i.id, StopMode::Graceful))).await?;
     futures::future::try_join_all(gateways.iter().map(|i| runtime.stop(&i.id, StopMode::Graceful))).await?;
     if let Err(e) = mainstay_agent::free_all_ports(&*runtime, &data_dir.canonicalize()?).await {

@@ -27,6 +27,7 @@ mod orphans;
 mod pitr;
 mod places;
 mod plans;
+mod pooling;
 mod proof;
 mod recover;
 mod schedules;

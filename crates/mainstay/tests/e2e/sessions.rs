@@ -34,10 +34,15 @@ pub struct Bank(Vec<Child>);
 
 impl Bank {
     pub fn open(c: &Credentials) -> Bank {
+        Bank::with(c, &[("simple", "disable"), ("extended", "require"), ("prepared", "require")])
+    }
+
+    pub fn with(c: &Credentials, modes: &[(&str, &str)]) -> Bank {
         let made = said(pgbench(c, "-i -q").output().unwrap());
         assert_eq!(made.code, 0, "{}", made.err);
-        let run = |(mode, tls)| pgbench(c, &format!("-n -c 2 -R 20 -T 36000 -M {mode}")).env("PGSSLMODE", tls).spawn().unwrap();
-        Bank([("simple", "disable"), ("extended", "require"), ("prepared", "require")].map(run).into())
+        let run =
+            |(mode, tls): &(&str, &str)| pgbench(c, &format!("-n -c 2 -R 20 -T 36000 -M {mode}")).env("PGSSLMODE", tls).spawn().unwrap();
+        Bank(modes.iter().map(run).collect())
     }
 
     /// Each transaction that was acknowledged is there once, and none failed.

@@ -29,6 +29,7 @@ const kinds: Record<string, string> = {
   resync_node: 'Resync node',
   rotate_credentials: 'Rotate credentials',
   set_allow_list: 'Apply allow-list',
+  set_pooling: 'Change connection pooling',
   move_endpoint: 'Move endpoint',
   set_log: 'Change PITR',
   set_recovery_keys: 'Change recovery keys',

@@ -20,6 +20,10 @@ pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<O
 pub fn may_move_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
     alive(cluster)?;
     match is_in_place(app, cluster) {
+        false if cluster.setup.pooling.is_some() => Err(Error::conflict(
+            "pooling_is_on",
+            format!("the pooled port of {0} cannot move; first run `mainstay cluster pooling {0} off`", cluster.name),
+        )),
         false => Ok(()),
         true => Err(Error::conflict(
             "endpoint_in_place",

@@ -18,6 +18,7 @@ import { useLeaveGuard } from '~/shared/ui/useLeaveGuard';
 import { changed, fault } from '../model';
 import { settingsQuery } from '../queries';
 import { ParameterRow } from './ParameterRow';
+import { PoolingCard } from './PoolingCard';
 import { ReplicationCard } from './ReplicationCard';
 import { ReviewDialog } from './ReviewDialog';
 import classes from './SettingsPage.module.css';
@@ -39,6 +40,7 @@ export function SettingsPage() {
       ))}
       <Editor project={project} cluster={cluster} {...query.data} reload={() => void query.refetch()} />
       {it ? <ReplicationCard key={it.id} project={project} cluster={it} /> : null}
+      {it ? <PoolingCard key={`pooling ${it.id}`} project={project} cluster={it} /> : null}
       {it ? <SafeguardsCard project={project} cluster={it} /> : null}
     </Stack>
   );

@@ -1,0 +1,100 @@
+//! This host's connection pooler of a cluster: a process like an engine, which outlives the agent. It runs only while the gateway has
+//! its ports.
+
+use crate::{
+    agent::{Act, Agent},
+    host::files::{blocking, own_dir},
+    node::volumes::remove_tree,
+};
+use mainstay_drivers::{
+    pooler::Pooler,
+    progress::Progress,
+    runtime::{InstanceId, InstanceState},
+};
+use mainstay_model::{ClusterId, Error, Result, Secret, cluster::SocketAddress};
+use mainstay_rpc::verbs::{CheckPooler, Done, KeepPooler, PoolerUsers};
+use std::{path::PathBuf, time::Duration};
+use tokio::{net::TcpStream, time::sleep};
+
+/// What the IDs of their instances begin with.
+pub const POOLER: &str = "pooler-";
+const STARTS_WITHIN_MS: u64 = 5000;
+
+fn instance(cluster: &ClusterId) -> InstanceId {
+    InstanceId(format!("{POOLER}{cluster}"))
+}
+
+impl Agent {
+    fn pooler(&self, engine: &str) -> Result<&dyn Pooler> {
+        let engine = self.engine(engine)?;
+        engine
+            .pooler()
+            .ok_or_else(|| Error::conflict("no_pooler", format!("{} has no connection pooling in Mainstay", engine.info().title)))
+    }
+
+    fn pooler_dir(&self, cluster: &ClusterId) -> PathBuf {
+        self.parts.data_dir.join("poolers").join(cluster.as_str())
+    }
+
+    pub(crate) async fn check_pooler(&self, verb: CheckPooler, _: &Act) -> Result<Done> {
+        self.pooler(&verb.engine)?.program(&self.parts.engine_dirs).map(|_| Done {})
+    }
+
+    pub(crate) async fn pooler_users(&self, verb: PoolerUsers, _: &Act) -> Result<Secret> {
+        self.pooler(&verb.plan.engine)?.users(&self.node(&verb.plan).await?).await
+    }
+
+    pub(crate) async fn keep_pooler(&self, verb: KeepPooler, act: &Act) -> Result<Done> {
+        let (id, dir, runtime) = (instance(&verb.cluster), self.pooler_dir(&verb.cluster), &self.parts.runtime);
+        let _held = self.locks.hold(id.0.clone(), &act.progress).await?;
+        let status = self.parts.endpoint.statuses().await?.remove(verb.cluster.as_str());
+        if !status.is_some_and(|status| status.listens.contains(&verb.pooling.route.back)) {
+            let sentence =
+                "the gateway has no port for the pooler; if an older version of Mainstay started it, end it: it starts again by itself";
+            return Err(Error::conflict("no_pooled_route", sentence));
+        }
+        let pooler = self.pooler(&verb.engine)?;
+        let user = self.installed(self.engine(&verb.engine)?.as_ref(), &verb.version).await?.user;
+        let (program, mut files) = (pooler.program(&self.parts.engine_dirs)?, pooler.files(&dir, &verb.pooling, verb.users.as_ref()));
+        let all = self.parts.data_dir.join("poolers");
+        let files = blocking(move || {
+            files.retain(|file| std::fs::read(&file.path).ok().as_ref() != Some(&file.content));
+            own_dir(&all, 0o711).map(|()| files)
+        });
+        let (changed, runs) = (files.await?, runtime.inspect(&id).await?.state == InstanceState::Running);
+        if runs && changed.is_empty() {
+            return Ok(Done {});
+        }
+        runtime.put_dir(user.as_deref(), &dir, 0o700).await?;
+        runtime.put_files(user.as_deref(), changed).await?;
+        if runs {
+            return runtime.reload(&id).await.map(|()| Done {});
+        }
+        runtime.ensure(&id, &pooler.spec(program, &dir, user, self.parts.data_dir.join(format!("agent/{id}.log")))).await?;
+        match listens(&verb.pooling.route.pooler).await {
+            true => Ok(Done {}),
+            false => Err(Error::failed("pooler_down", format!("the pooler does not start: {}", runtime.logs(&id, 1).await?.concat()))),
+        }
+    }
+
+    pub(crate) async fn remove_pooler(&self, cluster: &ClusterId) -> Result<()> {
+        let (id, dir) = (instance(cluster), self.pooler_dir(cluster));
+        if !dir.exists() {
+            return Ok(());
+        }
+        let _held = self.locks.hold(id.0.clone(), &Progress::default()).await?;
+        self.parts.runtime.remove(&id).await?;
+        let log = self.parts.data_dir.join(format!("agent/{id}.log"));
+        blocking(move || crate::host::files::remove_file(&log).and_then(|()| if dir.exists() { remove_tree(&dir) } else { Ok(()) })).await
+    }
+}
+
+async fn listens(at: &SocketAddress) -> bool {
+    for _ in 0..STARTS_WITHIN_MS / 20 {
+        if TcpStream::connect((at.host.as_str(), at.port)).await.is_ok() {
+            return true;
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+    false
+}

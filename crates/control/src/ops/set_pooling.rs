@@ -1,0 +1,102 @@
+//! Turn connection pooling on or off, or change it. Its ports stay the same while it is on.
+
+use crate::{
+    App,
+    ops::placing,
+    state::{pooling, routes, topology::Topology},
+};
+use async_trait::async_trait;
+use mainstay_model::{
+    ClusterId, Result,
+    pooling::{PoolMode, Pooling},
+};
+use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_store as store;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    /// With the size of the pool; `None` is off.
+    pub wanted: Option<(PoolMode, u32)>,
+    pub before: Option<Pooling>,
+    pub after: Option<Pooling>,
+}
+
+pub struct SetPooling;
+
+#[async_trait]
+impl Operation for SetPooling {
+    type World = App;
+    type State = State;
+    const KIND: &'static str = "set_pooling";
+    const VERSION: i64 = 1;
+    const LOCK: Lock = Lock::Joining;
+    const STEPS: &'static [Step] = &[
+        Step::effect("find_ports", "Find free ports", Undo::Nothing("nothing listens there yet")),
+        Step::db("record", "Save the setting", Undo::With),
+        Step::effect("apply", "Apply it to the endpoint and the pooler", Undo::With),
+    ];
+
+    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            "find_ports" => choose(cx, s).await,
+            "apply" => pooling::keep(&cx.world, &lead(cx, &s.cluster, &s.after).await?).await,
+            _ => Err(unknown_step(Self::KIND, step)),
+        }
+    }
+
+    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            "record" => record(tx, &s.cluster, &s.after).await,
+            _ => Err(unknown_step(Self::KIND, step)),
+        }
+    }
+
+    /// The task `pooling` brings the poolers in line.
+    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            "apply" => lead(cx, &s.cluster, &s.before).await.map(drop),
+            _ => Err(unknown_step(Self::KIND, step)),
+        }
+    }
+
+    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            "record" => record(tx, &s.cluster, &s.before).await,
+            _ => Err(unknown_step(Self::KIND, step)),
+        }
+    }
+
+    fn gives_way(&self, _: bool) -> bool {
+        true
+    }
+
+    fn output(&self, s: &State) -> serde_json::Value {
+        serde_json::json!({ "cluster": s.cluster })
+    }
+}
+
+async fn choose(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let cluster = store::clusters::get(&mut *cx.world.store.read().await?, &s.cluster).await?;
+    s.before = cluster.setup.pooling.clone();
+    s.after = match (s.wanted, s.before.clone()) {
+        (None, _) => None,
+        (Some((mode, size)), Some(before)) => Some(Pooling { mode, size, ..before }),
+        (Some((mode, size)), None) => Some(Pooling { mode, size, route: placing::pooled_route(cx, &cluster).await? }),
+    };
+    Ok(())
+}
+
+async fn record(tx: &mut Tx, cluster: &ClusterId, pooling: &Option<Pooling>) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, cluster).await?;
+    cluster.setup.pooling.clone_from(pooling);
+    store::clusters::update(tx, &cluster).await
+}
+
+/// An agent ends the pooler of a route that has none.
+async fn lead(cx: &Cx<App>, cluster: &ClusterId, pooling: &Option<Pooling>) -> Result<Topology> {
+    let mut topology = Topology::load(&cx.world, cluster).await?;
+    topology.cluster.setup.pooling.clone_from(pooling);
+    routes::lead_as_wanted(cx, &topology).await.map(|()| topology)
+}

@@ -1,0 +1,48 @@
+//! The pooled port, with the real PgBouncer.
+
+use crate::{
+    sessions::Bank,
+    support::{Credentials, Mainstay, until},
+};
+use rustix::process::{Pid, Signal, kill_process};
+
+fn poolers(m: &Mainstay) -> Vec<i32> {
+    m.processes().into_iter().filter(|(_, line)| line.contains("pgbouncer")).map(|(pid, _)| pid).collect()
+}
+
+#[test]
+fn clients_share_connections_through_a_promotion() {
+    if !std::path::Path::new("/usr/sbin/pgbouncer").exists() {
+        return mainstay_testkit::skipped("connection pooling: pgbouncer is not installed");
+    }
+    let m = Mainstay::start();
+    assert!(m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"])["pooling"].is_null());
+    assert!(m.say(&["cluster", "pooling", "shop", "on", "--size", "0"]).err.contains("between 1 and"));
+    let shown = m.cli(&["cluster", "pooling", "shop", "on", "--size", "2"])["pooling"].clone();
+    assert!(shown["mode"] == "transaction" && shown["problem"].is_null(), "{shown}");
+    let pooled = || Credentials { port: shown["endpoint"]["port"].as_u64().unwrap() as u16, ..m.credentials("shop") };
+    let works = |c: &Credentials| c.psql("select 1").code == 0;
+
+    let bank = Bank::with(&pooled(), &[("simple", "disable"), ("extended", "require")]);
+    m.cli(&["node", "promote", "shop", "shop-2", "--yes"]);
+    until("all go on", || m.psql("shop", "select count(*) > 60 from pgbench_history") == "t");
+    assert!(m.psql("shop", "select count(*) from pg_stat_activity where usename = user").parse::<u32>().unwrap() <= 3);
+    bank.close(&pooled());
+
+    let old = pooled();
+    m.cli(&["cluster", "rotate", "shop", "--yes"]);
+    m.psql("shop", "create role \"app \"\"one\" login password 'secret'");
+    let other = Credentials { user: "app \"one".into(), password: "secret".into(), ..pooled() };
+    until("it knows the users", || works(&other) && works(&pooled()));
+    assert!(!works(&old) && !works(&Credentials { user: "mainstay".into(), ..pooled() }));
+    kill_process(Pid::from_raw(poolers(&m)[0]).unwrap(), Signal::KILL).unwrap();
+    until("it is started again", || works(&other));
+
+    m.cli(&["cluster", "allow", "shop", "--set", "192.0.2.0/24", "--yes"]);
+    assert!(other.psql("select 1").err.contains("allow-list"));
+    m.cli(&["cluster", "pooling", "shop", "off"]);
+    assert_eq!((poolers(&m), other.psql("select 1").err.contains("refused")), (vec![], true));
+    m.cli(&["cluster", "pooling", "shop", "session"]);
+    m.cli(&["cluster", "delete", "shop", "--skip-final-backup", "--yes"]);
+    assert_eq!((poolers(&m), std::fs::read_dir(m.data().join("poolers")).unwrap().count()), (vec![], 0));
+}

@@ -1,0 +1,63 @@
+import { useState } from 'react';
+import { Card, NumberInput, Radio, Stack } from '@mantine/core';
+import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
+import { api, ask } from '~/api/client';
+import type { Cluster, Operation, PoolMode, SetPooling } from '~/api/schema';
+import { enginesQuery } from '~/features/clusters';
+import { began } from '~/features/operations';
+import { asSentence } from '~/shared/lib/localTimes';
+import { useMay } from '~/shared/lib/role';
+import { CopyField } from '~/shared/ui/CopyField';
+import { ActError } from '~/shared/ui/ErrorCard';
+import { ActButton } from '~/shared/ui/RoleGate';
+import { Sentence } from '~/shared/ui/Sentence';
+import classes from './SettingsPage.module.css';
+
+type Mode = PoolMode | 'off';
+
+const MODES: { value: Mode; label: string; description: string }[] = [
+  { value: 'off', label: 'Off', description: 'The pooled port is closed.' },
+  { value: 'transaction', label: 'Transaction', description: 'Clients share server connections between transactions. SET, LISTEN and temporary tables do not last.' },
+  { value: 'session', label: 'Session', description: 'A client keeps its server connection until it disconnects.' },
+];
+const DEFAULT_SIZE = 20;
+
+/** Only for engines that have a pooler. */
+export function PoolingCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
+  const engine = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === c.engine);
+  const client = useQueryClient();
+  const admin = useMay('admin');
+  const [draft, setDraft] = useState<{ mode?: Mode; size?: number | string }>({});
+  const set = useMutation({
+    mutationFn: (body: SetPooling) => ask(api.PUT('/api/v1/clusters/{id}/pooling', { params: { path: { id: c.name }, query: { project } }, body })),
+    onSuccess: (operation) => began(client, project, operation as Operation),
+  });
+  if (!engine?.capabilities.includes('pooling')) return null;
+  const saved = { mode: c.pooling?.mode ?? 'off', size: c.pooling?.size ?? DEFAULT_SIZE } as const;
+  const { mode, size } = { ...saved, ...draft };
+  const same = mode === saved.mode && (mode === 'off' || size === saved.size);
+  const blocked = same ? 'Change the mode or the size first.' : mode !== 'off' && typeof size !== 'number' && 'Enter a pool size.';
+  return (
+    <Card withBorder padding="md" radius="md" component="section" aria-label="Connection pooling">
+      <Stack gap="sm" align="flex-start">
+        <h2 className={classes.title}>Connection pooling</h2>
+        <Radio.Group label="Pool mode" description="Pooled connections use a second port, with the same users, TLS and allow-list." value={mode} onChange={(value) => setDraft({ ...draft, mode: value as Mode })}>
+          <Stack gap="xs" mt="xs">
+            {MODES.map((m) => (
+              <Radio key={m.value} {...m} disabled={!admin} />
+            ))}
+          </Stack>
+        </Radio.Group>
+        {mode === 'off' ? null : (
+          <NumberInput label="Pool size" description="Server connections for each user and database, on each host" min={1} max={1000} allowDecimal={false} hideControls disabled={!admin} value={size} onChange={(value) => setDraft({ ...draft, size: value })} />
+        )}
+        {c.pooling ? <CopyField what="the pooled endpoint" value={c.pooling.endpoint.url} /> : null}
+        {c.pooling?.problem ? <Sentence tone="warn">{asSentence(c.pooling.problem)}</Sentence> : null}
+        <ActError error={set.error} />
+        <ActButton needs="admin" blocked={blocked} loading={set.isPending} onClick={() => set.mutate(mode === 'off' ? {} : { mode, size: Number(size) })}>
+          Change pooling
+        </ActButton>
+      </Stack>
+    </Card>
+  );
+}
