@@ -7,7 +7,7 @@
 #                            started, Chromium, file systems that share blocks; and, unpacked in the user's
 #                            cache directory, further engines and an S3 server
 #   scripts/setup.sh soak    the same, and nftables
-#   scripts/setup.sh bench   as for test, and what the benchmarks compare with: pgBackRest, zstd
+#   scripts/setup.sh bench   as for test, and what the benchmarks compare with: pgBackRest, zstd, Patroni
 #
 # The packages' own services are kept from starting; package sources are not changed.
 set -euo pipefail
@@ -39,7 +39,7 @@ if [ "$level" = soak ]; then
   level=test
 fi
 if [ "$level" = bench ]; then
-  want pgbackrest zstd python3-zstandard
+  want pgbackrest zstd python3-zstandard patroni python3-etcd python3-psycopg2 python3-redis
   if candidate pgcopydb; then want pgcopydb; fi
   level=test
 fi
@@ -90,7 +90,7 @@ install_packages() {
   fi
   rm -f .setup.log
   if [ -d /run/systemd/system ]; then
-    for unit in redis-server valkey-server postgresql pgbouncer; do
+    for unit in redis-server valkey-server postgresql pgbouncer patroni; do
       if printf '%s\n' "${packages[@]}" | grep -q "^${unit}"; then "${sudo[@]}" systemctl disable -q "$unit" 2>/dev/null || true; fi
     done
     if printf '%s\n' "${packages[@]}" | grep -qx openssh-server; then "${sudo[@]}" systemctl disable -q ssh 2>/dev/null || true; fi

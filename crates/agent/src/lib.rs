@@ -22,7 +22,7 @@ pub use host::pooler::POOLER;
 pub use host::{
     endpoint::{Endpoint, Gateway, ensure_gateway},
     firewall::free_all_ports,
-    network::dial,
+    network::{STANDBY, dial, dial_first},
 };
 pub use node::registry::Wanted;
 pub use peers::borrowed::BorrowedStorages;

@@ -19,6 +19,8 @@ pub struct Host {
     pub status_reason: Option<String>,
     /// Whether this is the first host, which runs the API, the endpoints and the backup storages.
     pub first: bool,
+    /// Whether the host becomes the first host if that one fails.
+    pub standby: bool,
     /// Whether the host gets no new nodes.
     pub drained: bool,
     /// IP address at which other hosts reach it. `null` if Mainstay was never started with `--host-address`.
@@ -120,6 +122,9 @@ pub struct ChangeHost {
     /// Whether the host gets no new nodes. Its current nodes stay.
     #[serde(default)]
     pub drained: Option<bool>,
+    /// Whether the host becomes the first host if that one fails. It then has the keys to all secrets and backups.
+    #[serde(default)]
+    pub standby: Option<bool>,
 }
 
 /// Result of starting to drain a host. The host is empty when all operations have succeeded and `refused` is empty.

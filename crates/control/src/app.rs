@@ -86,6 +86,8 @@ pub struct Options {
     pub plans_file: Option<std::path::PathBuf>,
     /// Project owners may add storages on this host only below these directories. Empty: only below that of `local`.
     pub storage_roots: Vec<std::path::PathBuf>,
+    /// What standbys are given. Without it, there can be none.
+    pub for_standbys: Option<Secret>,
     /// The members of the user's own etcd, and the login there. Without it, Mainstay runs etcd on three hosts.
     pub external_etcd: Option<(Vec<String>, mainstay_model::leader::EtcdLogin)>,
 }
@@ -121,6 +123,7 @@ impl Default for Options {
             plans_file: None,
             storage_roots: vec![],
             external_etcd: None,
+            for_standbys: None,
         }
     }
 }
@@ -168,6 +171,8 @@ pub struct App {
     pub leaders: leaders::Leaders,
     /// What was wrong with the poolers of a cluster at the last check, if anything.
     pub(crate) poolers: Mutex<HashMap<ClusterId, Option<String>>>,
+    /// Why a node of a cluster is not held to its plan.
+    pub(crate) unlimited: Mutex<HashMap<ClusterId, String>>,
     pub crashes: crashes::Crashes,
     pub disks: disks::Disks,
     pub machine: machine::Machine,
@@ -237,6 +242,7 @@ impl App {
             outages: outages::Outages::default(),
             pending: Mutex::default(),
             poolers: Mutex::default(),
+            unlimited: Mutex::default(),
             storing_logs: busy::Busy::default(),
             archives: Mutex::default(),
             claims: tokio::sync::Mutex::default(),

@@ -49,6 +49,12 @@ pub struct InstanceSpec {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limits {
+    pub cpus: u64,
+    pub memory_bytes: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Signal {
     Term,
     Int,
@@ -190,6 +196,12 @@ pub trait Runtime: Send + Sync {
 
     /// Sends the instance's main process a reload (SIGHUP).
     async fn reload(&self, id: &InstanceId) -> Result<()>;
+
+    /// Holds all processes of the instance to these limits, also after it starts again, until a reboot. An error says why that cannot
+    /// be done here.
+    async fn limit(&self, _id: &InstanceId, _limits: Limits) -> Result<()> {
+        Err(crate::Error::conflict("no_limits", format!("the runtime {} has no limits", self.name())))
+    }
 
     /// Stops it and forgets its record. Data is not the runtime's to remove.
     async fn remove(&self, id: &InstanceId) -> Result<()>;

@@ -40,7 +40,7 @@ impl Authority {
         dir.join("ca.pem")
     }
 
-    pub(crate) fn key_file(dir: &Path) -> PathBuf {
+    pub fn key_file(dir: &Path) -> PathBuf {
         dir.join("ca.key")
     }
 

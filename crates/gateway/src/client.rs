@@ -34,7 +34,7 @@ impl Client {
     /// not), and no session is left that the route does not admit. An older generation than the
     /// one in force is a conflict, `stale_generation`; calling it twice is the same as once.
     pub async fn set(&self, route: &ClusterRoute) -> Result<RouteStatus> {
-        self.call(Call::Set(route.clone())).await
+        self.call(Call::Set(route.clone().into())).await
     }
 
     /// Stops serving a cluster and ends its sessions; one that is not served is no error.

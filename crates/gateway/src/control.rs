@@ -134,7 +134,7 @@ async fn converse(caller: UnixStream, hub: &Hub) {
 
 async fn answer(call: Call, hub: &Hub) -> Result<Outcome> {
     match call {
-        Call::Set(route) => ok(hub.set(route).await?),
+        Call::Set(route) => ok(hub.set(*route).await?),
         Call::Remove(cluster) => ok(hub.remove(&cluster).await?),
         Call::SetTunnels(table) => ok(hub.network.set(table).await?),
         Call::SetGates(node, gates) => ok(hub.network.gates.set(node, gates).await?),

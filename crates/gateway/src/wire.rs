@@ -21,7 +21,7 @@ pub(crate) const MAX_REPLY_BYTES: u64 = 32 << 20;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Call {
-    Set(ClusterRoute),
+    Set(Box<ClusterRoute>),
     Remove(ClusterId),
     SetTunnels(Tunnels),
     SetGates(NodeId, Vec<Gate>),

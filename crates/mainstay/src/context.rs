@@ -91,6 +91,10 @@ fn of_data_dir(common: &Common) -> Result<Option<Known>> {
         Err(e) if common.data_dir.is_some() => return Err(e),
         other => other.unwrap_or_default(),
     };
+    if known.is_none() && common.data_dir.is_some() && crate::process::member::has_joined(&dir) {
+        let why = format!("{} is the data directory of an agent; run this on the first host, or use --server", dir.display());
+        return Err(Error::invalid("data_dir", why));
+    }
     if known.is_none() && common.data_dir.is_some() {
         let why = format!(
             "{} does not exist: `mainstay up` was not started with this data directory, or its data was deleted; to recover from backups, \

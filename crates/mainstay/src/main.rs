@@ -17,7 +17,7 @@ use args::{Args, Command, Common, host::AgentVerb, named_dirs};
 use exit::{Exit, Failure, Outcome};
 use mainstay_model::Error;
 use output::note;
-use process::{data_dir, down, finish, gateway, member, up};
+use process::{data_dir, down, finish, gateway, member, role, up};
 use session::{Begun, Session};
 use std::{path::PathBuf, sync::PoisonError, time::Duration};
 use tokio::signal::unix::{SignalKind, signal};
@@ -68,7 +68,7 @@ async fn run(args: Args) -> Outcome {
         Command::Up(a) => {
             alone(&common, "up")?;
             process::log_to_stderr(&a.log)?;
-            up::run(configured(a, common.data_dir)).await?;
+            role::run(configured(a, common.data_dir)?).await?;
         }
         Command::Down(a) => {
             alone(&common, "down")?;
@@ -105,7 +105,9 @@ async fn agent(verb: AgentVerb, data_dir: Option<PathBuf>) -> Result<(), Error> 
         }
         AgentVerb::Run(a) => {
             process::log_to_stderr(&a.log)?;
-            member::run(&chosen(a.data_dir), named_dirs(&a.engine_dirs), a.engine_user).await
+            let data_dir = chosen(a.data_dir);
+            member::require_joined(&data_dir)?;
+            role::run(up::Config { engine_user: a.engine_user, ..up::Config::local(data_dir, named_dirs(&a.engine_dirs)) }).await
         }
     }
 }
@@ -121,13 +123,14 @@ fn alone(common: &Common, command: &str) -> Outcome<()> {
     Ok(())
 }
 
-fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> up::Config {
-    up::Config {
+fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Config, Error> {
+    Ok(up::Config {
         data_dir: a.data_dir.or(data_dir).unwrap_or_else(data_dir::default_path),
         listen: a.listen,
         endpoint_address: a.endpoint_address,
         host_address: a.host_address,
-        etcd: a.etcd,
+        etcd: process::external_etcd::read(&a.etcd)?,
+        store_file: a.store_file,
         log_spool_bytes: a.log_spool,
         engine_user: a.engine_user,
         engine_dirs: named_dirs(&a.engine_dirs),
@@ -135,7 +138,7 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> up::Config {
         tls: a.tls_cert.zip(a.tls_key),
         copy_again_after: a.copy_again_after,
         storage_roots: named_dirs(&a.storage_roots),
-    }
+    })
 }
 
 /// A verb that talks to a server: to its end, to the end of the caller's patience, or to a Ctrl-C.

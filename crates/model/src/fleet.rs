@@ -27,12 +27,25 @@ pub struct Host {
     pub labels: BTreeMap<String, String>,
     /// Whether it gets no new nodes.
     pub drained: bool,
+    /// Whether it may become the first host.
+    #[serde(default)]
+    pub standby: bool,
     /// `None` for the first host: the one that the control plane runs on.
     pub member: Option<Member>,
     /// Former primaries that were replaced while this host did not answer, each with the generation of that promotion.
     #[serde(default)]
     pub to_fence: Vec<(NodeId, i64)>,
     pub joined_at: Time,
+}
+
+/// What a standby keeps, to take over from the first host.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Standby {
+    pub host: HostId,
+    pub name: String,
+    pub address: IpAddr,
+    /// How to open the store, the CA and the flags, as only the program that starts a control plane reads them.
+    pub shared: Secret,
 }
 
 /// What a host that joined is known by.

@@ -147,6 +147,9 @@ pub struct Coordination {
     #[serde(default)]
     pub external: Vec<String>,
     pub hosts: BTreeMap<HostId, IpAddr>,
+    /// The address of the first host, which changes when a standby takes over.
+    #[serde(default)]
+    pub first: Option<IpAddr>,
 }
 
 impl Coordination {

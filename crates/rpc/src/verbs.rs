@@ -22,7 +22,7 @@ use mainstay_model::{
     backup::{Check, Facts, UnloggedTable},
     contents::{BackupContents, ExportFormat},
     engine::{Extension, RecommendedSetting},
-    fleet::{TunnelProblems, Tunnels},
+    fleet::{Standby, TunnelProblems, Tunnels},
     leader::{Coordination, EtcdLogin, Members, Replication, Sealed, Versioned},
     node::{Observed, Position},
     pooling::Pooling,
@@ -96,10 +96,14 @@ verbs! {
     SetTunnels { tunnels: Tunnels } -> TunnelProblems;
     /// The host's renewed certificate and that of the CA, in PEM.
     SetCertificate { chain: String } -> Done;
+    /// The host keeps this, or keeps nothing of that kind.
+    SetStandby { standby: Option<Standby> } -> Done;
 
     // ---- a node's life ----
     /// Directories and identity file. Refuses a directory that belongs to another node.
     PrepareNode { plan: NodePlan } -> Done where on plan.id;
+    /// Holds the node to these limits until its host reboots.
+    LimitNode { node: NodeId, limits: mainstay_drivers::runtime::Limits } -> Done where on node;
     /// A new, empty primary: data, start, readiness, accounts. Where all nodes accept writes, the others join it.
     BootstrapNode { plan: NodePlan } -> Done where on plan.id;
     /// A replica of `upstream`, or where all nodes accept writes one more of them: copy, start, and wait until its link is up

@@ -6,6 +6,7 @@
 //! tells of its end at once and aims every signal, and a mark it carries finds it when the record
 //! is incomplete (see `mark`, `record`, `held`, `family`).
 
+mod cgroup;
 mod doing;
 mod exec;
 mod family;
@@ -121,7 +122,15 @@ impl Runtime for ProcessRuntime {
     }
 
     async fn remove(&self, id: &InstanceId) -> Result<()> {
-        self.core.remove(id).await
+        self.core.remove(id).await.map(|()| cgroup::remove(id))
+    }
+
+    async fn limit(&self, id: &InstanceId, limits: Limits) -> Result<()> {
+        record::check(id)?;
+        let record = self.core.known(id).await.ok().and_then(|slot| slot.record()).filter(|record| record.phase == Phase::Running);
+        let (id, pids) =
+            (id.clone(), move || record.iter().flat_map(|record| record.family().members()).map(|member| member.pid).collect());
+        blocking(move || cgroup::limit(&id, limits, pids)).await
     }
 
     async fn inspect(&self, id: &InstanceId) -> Result<Instance> {

@@ -76,6 +76,8 @@ pub struct OpenStorages {
     borg: Option<borg::Repositories>,
     /// Where the databases' files lie, which snapshots share blocks with.
     nodes: Option<PathBuf>,
+    /// A directory of another host, and that host's name.
+    elsewhere: Option<(PathBuf, String)>,
 }
 
 /// All of this process's users of one repository, and its open handles by the hash of the key.
@@ -120,6 +122,7 @@ impl OpenStorages {
             links,
             paces,
             uploads: None,
+            elsewhere: None,
             owner: Owner::default(),
             borg: None,
             nodes: None,
@@ -150,6 +153,20 @@ impl OpenStorages {
     /// Says where the databases' files lie, so that a look at a snapshot storage tries what it is for.
     pub fn with_nodes(self, nodes: PathBuf) -> Self {
         OpenStorages { nodes: Some(nodes), ..self }
+    }
+
+    /// Storages below this directory are on the host of that name, even if this host has a directory with the same path.
+    pub fn with_elsewhere(self, elsewhere: Option<(PathBuf, String)>) -> Self {
+        OpenStorages { elsewhere, ..self }
+    }
+
+    fn is_here(&self, spec: &StorageSpec) -> Result<()> {
+        let elsewhere = self.elsewhere.as_ref().filter(|(dir, _)| spec.place.directory().is_some_and(|path| path.starts_with(dir)));
+        elsewhere.map_or(Ok(()), |(_, host)| {
+            let why =
+                format!("storage {} is on host {host}, which is not the first host now; use a storage that all hosts reach", spec.name);
+            Err(Error::unavailable("storage_elsewhere", why))
+        })
     }
 
     /// What is known to hold backups and has no repository at all is not there, whatever is in its place: a
@@ -270,6 +287,9 @@ impl Storages for OpenStorages {
     }
 
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport> {
+        if let Err(e) = self.is_here(spec) {
+            return Ok(StorageReport { rows: vec![Check::new("backups", false, e.message)], free_bytes: None, total_bytes: None });
+        }
         if let Err(e) = self.is_meant(spec).await
             && e.code == STORAGE_EMPTY
         {
@@ -299,6 +319,7 @@ impl Storages for OpenStorages {
     }
 
     async fn discover(&self, spec: &StorageSpec) -> Result<Vec<Spot>> {
+        self.is_here(spec)?;
         match spec.place.clone() {
             Place::Local { path } | Place::Snapshot { path } => self.pool.run(Lane::Ask, move |_| local::repositories(&path)).await,
             Place::S3(place) => {
@@ -315,6 +336,7 @@ impl Storages for OpenStorages {
 
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
         let storage = &repository.storage;
+        self.is_here(storage)?;
         let way = match create {
             true if storage.holds_backups => Way::ToWrite,
             true => Way::OrNew,
@@ -334,6 +356,7 @@ impl Storages for OpenStorages {
     }
 
     async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
+        self.is_here(&repository.storage)?;
         if let Place::Borg(place) = &repository.storage.place {
             return self.borg(&repository.storage.place)?.remove(repository, place, self.paces.of(&repository.storage)).await;
         }

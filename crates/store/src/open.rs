@@ -32,6 +32,7 @@ impl Kind {
 
 /// How long a write waits for its turn before it gives up as busy.
 const TURN: Duration = Duration::from_secs(15);
+pub(crate) const WRITE_TURN: &str = "LOCK TABLE write_turn IN EXCLUSIVE MODE";
 const READERS: u32 = 8;
 const ATTEMPTS: u32 = 5;
 
@@ -58,6 +59,7 @@ struct Inner {
     writer: AnyPool,
     kind: Kind,
     sealer: Sealer,
+    term: std::sync::OnceLock<i64>,
 }
 
 /// What [`Store::write`] runs: everything it does, it does through the connection.
@@ -71,9 +73,14 @@ impl Store {
         let writer = writer(url, kind).await?;
         schema::migrate(&writer, kind).await?;
         let readers = pool(kind, true).max_connections(READERS).connect_lazy_with(options(url)?);
-        let store = Store(Arc::new(Inner { readers, writer, kind, sealer }));
+        let store = Store(Arc::new(Inner { readers, writer, kind, sealer, term: Default::default() }));
         store.check_key().await?;
         Ok(store)
+    }
+
+    /// From now on, writes succeed only in this term of the [lease](crate::lease).
+    pub fn lead_in(&self, term: i64) {
+        let _ = self.0.term.set(term);
     }
 
     /// For reads only. Shared with the journal.
@@ -103,7 +110,12 @@ impl Store {
         let mut tx = begun.await.map_err(|e| Error::internal(format!("a write could not begin: {e}")))?.map_err(error)?;
         // Taken before the first query, hence before the snapshot: what this write reads includes
         // all that the writes before it committed, and it cannot fail to serialise.
-        sqlx::raw_sql("LOCK TABLE write_turn IN EXCLUSIVE MODE").execute(&mut *tx).await.map_err(error)?;
+        sqlx::raw_sql(WRITE_TURN).execute(&mut *tx).await.map_err(error)?;
+        if let Some(term) = self.0.term.get()
+            && crate::lease::beat(&mut tx).await?.term() != *term
+        {
+            return Err(Error::unavailable("not_leading", "another control plane has taken over"));
+        }
         Ok(tx)
     }
 
@@ -148,7 +160,7 @@ impl Store {
     /// read. What goes on meanwhile is not held up for longer than the copy takes.
     pub async fn copy_to(&self, target: &Path) -> Result<()> {
         if self.0.kind == Kind::Postgres {
-            let why = "when Mainstay's database is in PostgreSQL, back it up with pg_dump";
+            let why = "a database in PostgreSQL is copied row by row";
             return Err(Error::conflict("store_not_copied", why));
         }
         let mut conn = self.0.writer.acquire().await.map_err(error)?;
@@ -200,6 +212,17 @@ pub(crate) async fn writer(url: &str, kind: Kind) -> Result<AnyPool> {
     }
     let pool = pool(kind, false).max_connections(1).acquire_timeout(TURN);
     pool.connect_with(options(url)?).await.map_err(|e| error(e).context("cannot open Mainstay's database"))
+}
+
+/// One connection to PostgreSQL, made at the first use.
+pub(crate) fn single(url: &str) -> Result<AnyPool> {
+    sqlx::any::install_default_drivers();
+    match Kind::of(url)? {
+        Kind::Postgres => {
+            Ok(pool(Kind::Postgres, false).max_connections(1).acquire_timeout(Duration::from_millis(1500)).connect_lazy_with(options(url)?))
+        }
+        Kind::Sqlite => Err(Error::failed("store_url", "only a database in PostgreSQL can have several control planes")),
+    }
 }
 
 fn pool(kind: Kind, read_only: bool) -> PoolOptions<Any> {

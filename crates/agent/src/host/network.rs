@@ -3,16 +3,29 @@
 use crate::{
     agent::{Act, Agent},
     backup::pipe::lock,
-    host::files::blocking,
+    host::files::{blocking, read_json, remove_file, write_json},
+    lead::state::Setup,
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_gateway::{Foreign, Identity, Role};
 use mainstay_model::{Error, HostId, Result, fleet::TunnelProblems, leader::EtcdLogin};
 use mainstay_rpc::{
     Dial, Io,
-    verbs::{Done, SetCertificate, SetTunnels},
+    verbs::{Done, SetCertificate, SetStandby, SetTunnels},
 };
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
+
+/// In the data directory of a host that may run the control plane.
+pub const STANDBY: &str = "agent/standby.json";
+
+/// Connects to the first host, wherever that was last said to be.
+pub fn dial_first(data_dir: &Path, at_joining: SocketAddr) -> Dial {
+    let data_dir = data_dir.to_owned();
+    Arc::new(move || {
+        let told = read_json::<Setup>(&data_dir.join("agent/lead/setup.json")).ok().flatten().and_then(|setup| setup.coordination.first);
+        dial(&data_dir, told.map_or(at_joining, |address| (address, at_joining.port()).into()), None)()
+    })
+}
 
 /// Connects to this host, or without one to the control plane, with the certificate of the data directory.
 pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dial {
@@ -41,6 +54,11 @@ impl Agent {
     pub(crate) async fn set_certificate(&self, verb: SetCertificate, _: &Act) -> Result<Done> {
         let identity = Identity::of(&self.parts.data_dir);
         blocking(move || identity.install(&verb.chain)).await.map(|()| Done {})
+    }
+
+    pub(crate) async fn set_standby(&self, verb: SetStandby, _: &Act) -> Result<Done> {
+        let file = self.parts.data_dir.join(STANDBY);
+        blocking(move || verb.standby.map_or_else(|| remove_file(&file), |standby| write_json(&file, &standby))).await.map(|()| Done {})
     }
 
     pub(crate) async fn set_tunnels(&self, verb: SetTunnels, _: &Act) -> Result<TunnelProblems> {

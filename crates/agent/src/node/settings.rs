@@ -19,6 +19,11 @@ use mainstay_model::{
 };
 
 impl Agent {
+    pub(crate) async fn limit_node(&self, verb: mainstay_rpc::verbs::LimitNode, _: &Act) -> Result<mainstay_rpc::verbs::Done> {
+        self.registry.get(&verb.node)?;
+        self.parts.runtime.limit(&crate::node::registry::served(&verb.node), verb.limits).await.map(|()| mainstay_rpc::verbs::Done {})
+    }
+
     /// Starts the node and waits until it is ready. Returns how it was started.
     pub(crate) async fn come_up(&self, engine: &dyn Engine, node: &Node, act: &Act, start: Start) -> Result<Service> {
         let record = self.registry.get(&node.plan.id)?;

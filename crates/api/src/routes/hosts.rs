@@ -64,6 +64,7 @@ fn view(HostView { host, status, status_reason, seen, nodes }: HostView, actor: 
         status,
         status_reason,
         first: host.member.is_none(),
+        standby: host.standby && host.member.is_some(),
         drained: host.drained,
         address: host.address.map(|address| address.to_string()),
         region: host.region,
@@ -108,7 +109,7 @@ async fn update(
     Path(id): Path<String>,
     Body(b): Body<dto::ChangeHost>,
 ) -> Answer {
-    let change = Change { name: b.name, region: b.region, labels: b.labels, drained: b.drained };
+    let change = Change { name: b.name, region: b.region, labels: b.labels, drained: b.drained, standby: b.standby };
     let host = hosts::change(&s.app, &find(&s, &c, &id).await?, change).await?;
     Ok(Json(view(hosts::show(&s.app, host).await?, &c.actor)).into_response())
 }

@@ -49,6 +49,8 @@ pub struct Seen {
     pub trouble: Option<String>,
     /// Why clients cannot use an endpoint there.
     pub endpoint_trouble: Option<String>,
+    /// What it was last told of being a standby.
+    pub standby: Option<bool>,
     pub facts: Option<HostFacts>,
     pub description: Option<Description>,
 }

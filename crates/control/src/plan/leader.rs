@@ -194,6 +194,7 @@ mod tests {
                 region: Some(region.into()),
                 labels,
                 drained: false,
+                standby: false,
                 member: None,
                 to_fence,
                 joined_at: Time(0),

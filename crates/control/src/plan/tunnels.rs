@@ -39,6 +39,7 @@ mod tests {
             region: None,
             labels: Default::default(),
             drained: false,
+            standby: false,
             member: (n > 0).then(|| Member { public_key: String::new(), certificate_until: Time(0) }),
             to_fence: vec![],
             joined_at: Time(0),

@@ -188,6 +188,7 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     let is_scheduled = schedules.iter().any(|schedule| schedule.enabled);
     let mut notes = notes::notes(&cluster, installed, app.now());
     notes.extend(notes::unscheduled(&cluster).filter(|_| !is_scheduled));
+    notes.extend(crate::app::lock(&app.unlimited).get(&cluster.id).cloned());
     Ok(ClusterView {
         pooler_problem: crate::state::pooling::problem(app, &cluster.id),
         host_failover: leaders::outlook(app, &cluster, nodes.iter().map(|n| &n.node).collect()).await?,

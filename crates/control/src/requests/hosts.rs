@@ -1,5 +1,6 @@
 //! Hosts: list, change, drain and remove them.
 
+pub mod first;
 pub mod join;
 
 use crate::{
@@ -75,6 +76,10 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
             (if host.drained { HostStatus::Drained } else { HostStatus::Ready }, seen.trouble.clone().or(seen.endpoint_trouble.clone()))
         }
     };
+    let is_standby = host.standby && host.member.is_some() && app.options.for_standbys.is_some();
+    let is_blind = is_standby && !store::lease::is_watched_by(&mut *app.store.read().await?, &host.id).await?;
+    let blind = "it cannot take over as a standby until it reaches Mainstay's database; if this lasts, its log says why";
+    let status_reason = status_reason.or(is_blind.then(|| blind.into()));
     Ok(HostView { nodes: nodes_on(app, &host).await?, host, status, status_reason, seen })
 }
 
@@ -103,6 +108,7 @@ pub struct Change {
     pub region: Option<String>,
     pub labels: Option<BTreeMap<String, String>>,
     pub drained: Option<bool>,
+    pub standby: Option<bool>,
 }
 
 pub async fn change(app: &App, host: &Host, change: Change) -> Result<Host> {
@@ -115,7 +121,16 @@ pub async fn change(app: &App, host: &Host, change: Change) -> Result<Host> {
     if change.drained == Some(true) && app.agent.is_alone() {
         return Err(Error::conflict("only_host", format!("{} is the only host; add another with `mainstay host token`", host.name)));
     }
+    match change.standby {
+        Some(true) if app.options.for_standbys.is_none() => {
+            let why = "a standby needs Mainstay's own database in PostgreSQL; see --store-file in `mainstay up --help`";
+            return Err(Error::conflict("store_not_shared", why));
+        }
+        Some(false) if host.member.is_none() => return Err(Error::conflict("first_host", format!("{} is the first host now", host.name))),
+        _ => {}
+    }
     let apply = |host: &mut Host| {
+        host.standby = change.standby.unwrap_or(host.standby);
         host.name = name.unwrap_or(host.name.clone());
         host.region = region.unwrap_or(host.region.take());
         host.labels = labels.unwrap_or(host.labels.clone());
@@ -167,6 +182,10 @@ pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<St
 pub async fn remove(app: &App, host: &Host, is_gone: bool, confirm: Option<&str>) -> Result<Vec<String>> {
     let lost = plan_remove(app, host, is_gone).await?;
     app::confirmed(confirm, &host.name)?;
+    if host.standby {
+        // One that does not hear it cannot take over either: it has no row.
+        let _ = app.agent.on(Some(&host.id)).look(&mainstay_rpc::verbs::SetStandby { standby: None }).await;
+    }
     let mut tx = app.store.begin_write().await?;
     for node in store::nodes::all(&mut tx).await?.into_iter().filter(|node| node.host == host.key()) {
         let is_deleted = store::clusters::get(&mut tx, &node.cluster).await?.deleted_at.is_some();

@@ -34,8 +34,12 @@ pub(crate) async fn ensure_first(app: &App) -> Result<()> {
 }
 
 pub(crate) fn row(app: &App, name: String) -> Host {
+    row_at(app.now(), name)
+}
+
+pub(crate) fn row_at(joined_at: mainstay_model::Time, name: String) -> Host {
     let (labels, to_fence) = Default::default();
-    Host { id: HostId::new(), name, address: None, region: None, labels, drained: false, member: None, to_fence, joined_at: app.now() }
+    Host { id: HostId::new(), name, address: None, region: None, labels, drained: false, standby: false, member: None, to_fence, joined_at }
 }
 
 pub(crate) async fn change(app: &App, id: &HostId, change: impl FnOnce(&mut Host)) -> Result<()> {
@@ -77,7 +81,7 @@ pub(crate) async fn look(app: &App, known: &Known) {
             (seen.answered_at, seen.silent, seen.facts) = (Some(app.now()), None, facts);
             seen.description = description.or(seen.description.take());
         }
-        Err(why) => (seen.silent, seen.facts) = (Some(why), None),
+        Err(why) => (seen.silent, seen.facts, seen.standby) = (Some(why), None, None),
     });
 }
 

@@ -2,8 +2,16 @@
 
 use async_trait::async_trait;
 use mainstay_model::Result;
-use mainstay_operations::Database;
+use mainstay_operations::{Database, Journal};
 use mainstay_store::Store;
+
+/// Replaces all rows of `to` by those of `from`, the journal's too. One of them is in PostgreSQL, the other in a file.
+pub(crate) async fn transfer(from: &Store, to: &Store) -> Result<()> {
+    for store in [from, to] {
+        Journal::open(std::sync::Arc::new(StoreDatabase(store.clone()))).await?;
+    }
+    mainstay_store::transfer(from, to).await
+}
 
 /// Gives the journal the store's connection pool and its transactions.
 pub(crate) struct StoreDatabase(pub(crate) Store);

@@ -57,7 +57,7 @@ async fn check(app: &App, host: &Host) {
 
 async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<()> {
     let hosts = all.iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
-    let coordination = Coordination { hosts, ..stored.coordination.clone() };
+    let coordination = Coordination { hosts, first: all.first().and_then(|first| first.address), ..stored.coordination.clone() };
     if lock(&app.leaders.told).get(&host.id).is_some_and(|told| told.coordination.as_ref() == Some(&coordination)) {
         return Ok(());
     }
@@ -90,7 +90,7 @@ async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Re
     let external = external(app);
     let etcd = if external.is_empty() { etcd_members(able, &before.coordination.etcd) } else { vec![] };
     let hosts = all.iter().filter(|host| etcd.contains(&host.id)).filter_map(|host| Some((host.id.clone(), host.address?))).collect();
-    let coordination = Coordination { life: app.now().micros().max(before.coordination.life + 1), etcd, external, hosts };
+    let coordination = Coordination { life: app.now().micros().max(before.coordination.life + 1), etcd, external, hosts, first: None };
     let mut tx = app.store.begin_write().await?;
     let primaries = store::clusters::all_alive(&mut tx).await?.into_iter().filter_map(|cluster| cluster.primary).chain(unknown).collect();
     let begin =

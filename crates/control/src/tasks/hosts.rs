@@ -1,4 +1,5 @@
-//! Calls every other host, and gives those that answer what they have missed: fences, tunnels, a renewed certificate.
+//! Calls every other host, and gives those that answer what they have missed: fences, tunnels, a renewed certificate, their
+//! seat as a standby.
 
 use crate::{
     App,
@@ -6,8 +7,11 @@ use crate::{
     state::{hosts, tunnels},
 };
 use futures::future::join_all;
-use mainstay_model::{Result, fleet::Host};
-use mainstay_rpc::verbs::{FenceNode, SetCertificate};
+use mainstay_model::{
+    Result,
+    fleet::{Host, Standby},
+};
+use mainstay_rpc::verbs::{FenceNode, SetCertificate, SetStandby};
 use mainstay_store as store;
 
 /// Of the 90 that a certificate has.
@@ -27,7 +31,8 @@ async fn keep(app: &App, known: &Known) {
     let kept = async {
         let host = store::hosts::get(&mut *app.store.read().await?, &known.host.id).await?;
         fence(app, &host).await?;
-        renew(app, &host).await
+        renew(app, &host).await?;
+        if known.seen.standby == Some(host.standby) { Ok(()) } else { seat(app, &host).await }
     };
     if let Err(e) = kept.await {
         tracing::warn!(inside = e.inside, "host {} could not be brought up to date, retrying: {e}", known.host.name);
@@ -42,6 +47,14 @@ async fn fence(app: &App, host: &Host) -> Result<()> {
             _ => hosts::change(app, &host.id, |host| host.to_fence.retain(|fenced| *fenced != (node.clone(), *generation))).await?,
         }
     }
+    Ok(())
+}
+
+async fn seat(app: &App, host: &Host) -> Result<()> {
+    let shared = app.options.for_standbys.clone().filter(|_| host.standby).zip(host.address);
+    let standby = shared.map(|(shared, address)| Standby { host: host.id.clone(), name: host.name.clone(), address, shared });
+    app.agent.on(Some(&host.id)).look(&SetStandby { standby }).await?;
+    app.agent.note(&host.id, |seen| seen.standby = Some(host.standby));
     Ok(())
 }
 

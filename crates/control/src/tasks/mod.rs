@@ -13,6 +13,7 @@ pub mod health;
 pub mod hosts;
 pub mod keep_running;
 pub mod leaders;
+pub mod limits;
 pub mod lock;
 pub mod measure;
 pub mod observe;
@@ -42,6 +43,7 @@ pub fn start(app: &Arc<App>, shutdown: &CancellationToken) {
     tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { failover(&app).await }));
     tokio::spawn(every(Duration::from_secs(2), shutdown.clone(), app.clone(), |app| async move { bring_back::all(&app).await }));
     tokio::spawn(every(Duration::from_secs(3), shutdown.clone(), app.clone(), |app| async move { pooling::all(&app).await }));
+    tokio::spawn(every(Duration::from_secs(10), shutdown.clone(), app.clone(), |app| async move { limits::all(&app).await }));
     tokio::spawn(expire::run(app.clone(), shutdown.clone()));
     tokio::spawn(deliver::run(app.clone(), shutdown.clone()));
     tokio::spawn(self_backup::run(app.clone(), shutdown.clone()));

@@ -174,7 +174,14 @@ async fn lay(app: &App, dir: &Path, id: &BackupId) -> Result<()> {
         file.write_all(&key)
     })
     .await?;
-    app.store.copy_to(&copy.join("mainstay.db")).await
+    let file = copy.join("mainstay.db");
+    if app.store.kind() == store::Kind::Sqlite {
+        return app.store.copy_to(&file).await;
+    }
+    let target = store::Store::open(&store::sqlite_url(&file)?, store::Sealer::from_key(key)).await?;
+    let copied = crate::state::journal::transfer(&app.store, &target).await;
+    target.close().await;
+    copied
 }
 
 async fn clear(dir: &Path) -> Result<()> {

@@ -47,6 +47,9 @@ Example:
         /// Set a label, or remove it with NAME=; may be repeated
         #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::assignment, group = "change")]
         labels: Vec<(String, String)>,
+        /// Whether the host takes over API, dashboard and backups if the first host fails; needs `mainstay up --store-file`
+        #[arg(long, value_parser = ["on", "off"], num_args = 0..=1, default_missing_value = "on", group = "change")]
+        standby: Option<String>,
     },
     /// Move all nodes to other hosts, and place no new ones on this host
     #[command(after_help = "\

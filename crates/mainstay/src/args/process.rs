@@ -53,6 +53,11 @@ pub struct Up {
     /// Hosts talk to each other on the ports 8421 and 8424, with mutual TLS. See `mainstay host token`.
     #[arg(long, value_name = "IP")]
     pub host_address: Option<IpAddr>,
+    /// File with the URL of an empty PostgreSQL database, to which Mainstay moves its own database; it is remembered
+    ///
+    /// Other hosts can then be standbys of this one: `mainstay host set NAME --standby on`. They must reach that database too.
+    #[arg(long, value_name = "FILE")]
+    pub store_file: Option<PathBuf>,
     #[command(flatten)]
     pub etcd: EtcdFlags,
     /// System user that runs the databases if Mainstay runs as root [default: the user created by the engine's package]

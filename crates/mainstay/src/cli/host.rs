@@ -24,11 +24,19 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
                 s.show(&token)?;
             }
         }
-        Verb::Set { one, name, region, labels } => {
+        Verb::Set { one, name, region, labels, standby } => {
             let mut all = s.get::<Host>(path(&one.host)).await?.labels;
             all.extend(labels.into_iter().map(|(name, value)| (name.to_lowercase(), value)));
             all.retain(|_, value| !value.is_empty());
-            change(s, &one.host, ChangeHost { name, region, labels: Some(all), drained: None }).await?;
+            change(
+                s,
+                &one.host,
+                ChangeHost { name, region, labels: Some(all), drained: None, standby: standby.as_ref().map(|on| on == "on") },
+            )
+            .await?;
+            if standby.is_some_and(|on| on == "on") {
+                note("a standby cannot use the storage `local`: give every cluster's schedule a storage that all hosts reach");
+            }
         }
         Verb::Drain(one) => drain(s, &one.host).await?,
         Verb::Undrain(one) => change(s, &one.host, ChangeHost { drained: Some(false), ..ChangeHost::default() }).await?,
@@ -47,7 +55,9 @@ async fn change(s: &Session, host: &str, change: ChangeHost) -> Outcome<()> {
 
 async fn drain(s: &Session, host: &str) -> Outcome<()> {
     let host: Host = s.get(path(host)).await?;
-    let would = format!("move {} from host {} to other hosts", count(host.node_count, "node"), host.name);
+    let names: Vec<&str> = host.nodes.iter().map(|node| node.name.as_str()).collect();
+    let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
+    let would = format!("move {}{names} from host {} to other hosts", count(host.node_count, "node"), host.name);
     if host.node_count > 0 && !s.is_dry_run() {
         s.agree(&format!("{would}; connections to primaries among them wait, and are closed if they cannot move"), &host.name).await?;
     }
@@ -110,12 +120,22 @@ fn usage(host: &Host) -> [String; 3] {
     [c.cpus.to_string(), of(c.memory_used_bytes, c.memory_bytes), of(c.disk_total_bytes.checked_sub(c.disk_free_bytes), c.disk_total_bytes)]
 }
 
+fn role(host: &Host) -> String {
+    match host {
+        Host { first: true, .. } => "first host",
+        Host { standby: true, .. } => "standby",
+        _ => "agent",
+    }
+    .into()
+}
+
 impl Show for Host {
     fn people(&self) -> String {
         let [cpus, memory, disk] = usage(self);
         let listed = |all: Vec<String>| or_dash(Some(all.join(", ")).filter(|all| !all.is_empty()), |all| all);
         card(&[
-            ("host", format!("{} ({}){}", self.name, self.id, if self.first { ", the first host" } else { "" })),
+            ("host", format!("{} ({})", self.name, self.id)),
+            ("role", role(self)),
             ("status", word(&self.status) + &self.status_reason.as_ref().map(|why| format!(": {why}")).unwrap_or_default()),
             ("address", or_dash(self.address.clone(), |address| address)),
             ("region", or_dash(self.region.clone(), |region| region)),
@@ -133,9 +153,12 @@ impl Show for Host {
 
 impl Row for Host {
     const NONE: &'static str = "no hosts";
-    const HEADER: &'static [&'static str] = &["host", "status", "address", "region", "nodes", "CPUs", "memory used", "disk used"];
+    const HEADER: &'static [&'static str] = &["host", "role", "status", "address", "region", "nodes", "CPUs", "memory used", "disk used"];
     fn cells(&self) -> Vec<String> {
         let (address, region) = (or_dash(self.address.clone(), |address| address), or_dash(self.region.clone(), |region| region));
-        [self.name.clone(), word(&self.status), address, region, self.node_count.to_string()].into_iter().chain(usage(self)).collect()
+        [self.name.clone(), role(self), word(&self.status), address, region, self.node_count.to_string()]
+            .into_iter()
+            .chain(usage(self))
+            .collect()
     }
 }

@@ -44,6 +44,11 @@ pub fn resolve(path: &Path) -> Result<PathBuf> {
     }
 }
 
+/// A directory that only Mainstay's user can enter.
+pub fn private(path: &Path) -> Result<()> {
+    Ok(std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?)
+}
+
 fn set_mode(path: &Path, mode: u32) -> std::io::Result<()> {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
 }
@@ -190,7 +195,7 @@ pub fn sealer(data_dir: &Path) -> Result<Sealer> {
 }
 
 fn new_key(data_dir: &Path, path: &Path) -> Result<Sealer> {
-    if data_dir.join("mainstay.db").exists() {
+    if data_dir.join("mainstay.db").exists() || data_dir.join(mainstay_agent::STANDBY).exists() {
         let why = format!(
             "{} is missing; without this key, the stored secrets cannot be read; restore the file from your backup",
             path.display()

@@ -73,7 +73,8 @@ pub async fn run(data_dir: &Path) -> Result<()> {
         listen,
         endpoint_address: started.endpoint_address,
         host_address: None,
-        etcd: Default::default(),
+        etcd: None,
+        store_file: None,
         log_spool_bytes: started.log_spool_bytes,
         engine_user: started.engine_user,
         engine_dirs: started.engine_dirs,
@@ -83,9 +84,9 @@ pub async fn run(data_dir: &Path) -> Result<()> {
         storage_roots: vec![],
     };
     let shutdown = shutdown_on_signals()?;
-    let agent = up::serve_agent(&config, &data_dir).await?;
+    let agent = up::serve_agent(&config, &data_dir, None).await?;
     let store = Store::open(&mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?, data_dir::sealer(&data_dir)?).await?;
-    let app = up::open_app(&config, &data_dir, listen, None, store.clone(), agent.socket.clone()).await?;
+    let app = up::open_app(&config, &data_dir, listen, None, store.clone(), agent.socket.clone(), None).await?;
     super::network::open(&app, agent.agent.clone(), &data_dir, &shutdown).await?;
     tracing::info!("clients are waiting and Mainstay is not running; finishing the operation that holds them");
     let finished = keep_running::until_let_in(&app, &shutdown).await;
@@ -143,6 +144,10 @@ pub async fn watch(data_dir: PathBuf, client: Client) {
 
 /// In a runtime of the gateway's own: the agent's is only for whoever holds the data directory.
 async fn start(data_dir: &Path, runtime: &mut Option<Arc<dyn Runtime>>) -> Result<()> {
+    // The control plane is elsewhere, or may be by now.
+    if super::member::has_joined(data_dir) || data_dir.join(mainstay_agent::STANDBY).exists() {
+        return Ok(());
+    }
     let started = started(data_dir)?;
     let runtime = match runtime {
         Some(runtime) => runtime,

@@ -1,13 +1,13 @@
 //! `mainstay agent join` and `mainstay agent run`: a machine that runs nodes for a control plane elsewhere.
 
-use super::{data_dir, down, network, orphans, outlive_hangups, shutdown_on_signals, tls, up};
+use super::{data_dir, down, network, orphans, tls, up};
 use crate::{args::host::Join, output, output::note};
 use async_trait::async_trait;
 use mainstay_drivers::progress::Progress;
 use mainstay_gateway::{Identity, Peer, Role, TlsNotes};
 use mainstay_model::{
     Error, HostId, Result,
-    fleet::{self, AGENT_PORT, JoinToken},
+    fleet::{self, AGENT_PORT, JoinToken, Standby},
     host,
 };
 use mainstay_rpc::{Call, Dial, Io, Out, Performer, verbs::peers};
@@ -54,6 +54,8 @@ pub async fn join(asked: Join, data_dir: &Path) -> Result<()> {
     let verb = peers::Join { secret: token.secret, public_key: identity.public_key()?, name, address, has_nodes };
     let joined = mainstay_rpc::Agent::dialing(dial, "the connection was lost; run this command again").look(&verb).await?;
     identity.install(&joined.chain)?;
+    // It may be of another installation. A standby gets it again.
+    let _ = std::fs::remove_file(data_dir.join(mainstay_agent::STANDBY));
     let membership = Membership { host: joined.host, name: joined.name, address, first_host: server.ip() };
     data_dir::write_secret(&file(&data_dir), &serde_json::to_vec(&membership).map_err(Error::internal)?)?;
     let _ = output::write(&format!("This machine is now the host {}, at {address}.", membership.name));
@@ -78,13 +80,15 @@ async fn resolve(server: &str) -> Result<SocketAddr> {
 
 /// The package starts an empty installation on every machine. One that was used does not become an agent.
 async fn refuse_installation(data_dir: &Path) -> Result<()> {
-    let database = data_dir.join("mainstay.db");
-    if has_joined(data_dir) || !database.exists() {
+    let (database, mut is_used) = (data_dir.join("mainstay.db"), data_dir.join(mainstay_agent::STANDBY).exists());
+    if has_joined(data_dir) {
         return Ok(());
     }
-    let store = Store::open(&store::sqlite_url(&database)?, data_dir::sealer(data_dir)?).await?;
-    let is_used = store::hosts::is_installation_used(&mut *store.read().await?).await?;
-    store.close().await;
+    if database.exists() {
+        let store = Store::open(&store::sqlite_url(&database)?, data_dir::sealer(data_dir)?).await?;
+        is_used |= store::hosts::is_installation_used(&mut *store.read().await?).await?;
+        store.close().await;
+    }
     let why = format!(
         "{} belongs to a Mainstay installation with clusters or hosts of its own; run this on the new machine, or use --data-dir",
         data_dir.display()
@@ -104,14 +108,29 @@ async fn connect(server: SocketAddr, token: &JoinToken) -> Result<(Dial, IpAddr)
     Ok((Arc::new(move || Box::pin(std::future::ready(take()))), own))
 }
 
-/// Serves until a signal. Engines and the gateway go on after it.
-pub async fn run(data_dir: &Path, engine_dirs: Vec<PathBuf>, engine_user: Option<String>) -> Result<()> {
-    if !has_joined(data_dir) {
-        let why = format!("{} has not joined yet; `mainstay host token` on the first host prints the command", data_dir.display());
-        return Err(Error::conflict("not_joined", why));
+pub fn require_joined(data_dir: &Path) -> Result<()> {
+    let why = format!("{} has not joined yet; `mainstay host token` on the first host prints the command", data_dir.display());
+    if has_joined(data_dir) { Ok(()) } else { Err(Error::conflict("not_joined", why)) }
+}
+
+/// For a host that may have been the first one. It is told where the first host is now.
+pub(super) fn step_back(data_dir: &Path, own: &Standby) -> Result<()> {
+    let _ = std::fs::remove_file(data_dir.join("server.json"));
+    if has_joined(data_dir) {
+        return Ok(());
     }
-    outlive_hangups()?;
-    let (shutdown, data_dir) = (shutdown_on_signals()?, data_dir::prepare(data_dir)?);
+    let membership = Membership { host: own.host.clone(), name: own.name.clone(), address: own.address, first_host: own.address };
+    data_dir::write_secret(&file(data_dir), &serde_json::to_vec(&membership).map_err(Error::internal)?)
+}
+
+/// Serves until `shutdown`. Engines and the gateway go on after it.
+pub(super) async fn run(
+    data_dir: &Path,
+    engine_dirs: Vec<PathBuf>,
+    engine_user: Option<String>,
+    shutdown: tokio_util::sync::CancellationToken,
+) -> Result<()> {
+    let data_dir = data_dir::prepare(data_dir)?;
     orphans::refuse(&data_dir).await?;
     let lock = data_dir::Lock::take(&data_dir)?;
     let damaged = |_| Error::integrity(format!("{} is damaged; join again", file(&data_dir).display()));
@@ -119,16 +138,16 @@ pub async fn run(data_dir: &Path, engine_dirs: Vec<PathBuf>, engine_user: Option
     let listener = network::listen(address, "if this machine has another address now, join again").await?;
     let [chain, key, _] = Identity::of(&data_dir).files();
     TlsNotes { names: vec![], given: Some((chain, key)), clients: tls::of_clients() }.write(&tls::authority_dir(&data_dir))?;
-    let silent = format!("host {name} cannot reach the first host at {}", SocketAddr::new(first_host, AGENT_PORT));
-    let first = mainstay_rpc::Agent::dialing(mainstay_agent::dial(&data_dir, (first_host, AGENT_PORT).into(), None), &silent);
-    let serving = up::serve_agent_of(Some(first), &data_dir, engine_dirs, engine_user).await?;
+    let silent = format!("host {name} cannot reach the first host on port {AGENT_PORT}");
+    let first = mainstay_rpc::Agent::dialing(mainstay_agent::dial_first(&data_dir, (first_host, AGENT_PORT).into()), &silent);
+    let serving = up::serve_agent_of(Some(first), &data_dir, engine_dirs, engine_user, None).await?;
     let agent = serving.agent.clone();
     let admit = move |peer: &Peer, _| {
         let other = || agent.peers().into_iter().find(|id| peer.is(Role::Host(id))).map(|host| Arc::new(ForHost(agent.clone(), host)) as _);
         let performer: Option<Arc<dyn Performer>> = if peer.is(Role::ControlPlane) { Some(agent.clone()) } else { other() };
         performer.map(|performer| (performer, None::<Duration>))
     };
-    let _ = output::write(&format!("Mainstay is running as the host {name}, at {address}. The first host is {first_host}."));
+    let _ = output::write(&format!("Mainstay is running as the host {name}, at {address}."));
     let served = tokio::select! {
         served = network::serve(listener, &data_dir, admit) => served,
         lost = lock.lost(&data_dir) => Err(lost),

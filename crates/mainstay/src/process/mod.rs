@@ -2,13 +2,15 @@
 
 pub mod data_dir;
 pub mod down;
-mod external_etcd;
+pub mod external_etcd;
 pub mod finish;
 pub mod gateway;
 pub mod member;
 pub mod network;
 pub mod orphans;
 pub mod recover;
+pub mod role;
+mod seat;
 pub mod tls;
 pub mod up;
 

@@ -17,7 +17,6 @@ use mainstay_store::{Sealer, Store};
 use std::{
     fs::{DirBuilder, File, OpenOptions},
     io::{self, ErrorKind, Write},
-    net::{Ipv4Addr, SocketAddr},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::Arc,
@@ -109,7 +108,7 @@ fn choose<'a>(found: &'a [FoundRepository], backup: Option<&str>) -> Result<(&'a
 /// Directories of nodes may be there, their engines running: they are found again. A store is not
 /// written over.
 fn refuse_another(dir: &Path) -> Result<()> {
-    if !dir.join(DATABASE).exists() {
+    if !dir.join(DATABASE).exists() && !dir.join(mainstay_agent::STANDBY).exists() {
         return Ok(());
     }
     let why = format!("{} already has the data of a Mainstay, which is not overwritten; use an empty --data-dir", dir.display());
@@ -255,20 +254,7 @@ pub struct Server {
 
 impl Server {
     pub async fn start(dir: &Path, engine_dirs: Vec<PathBuf>) -> Result<Server> {
-        let config = up::Config {
-            data_dir: dir.into(),
-            listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
-            endpoint_address: None,
-            host_address: None,
-            etcd: Default::default(),
-            log_spool_bytes: 4 << 30,
-            engine_user: None,
-            engine_dirs,
-            public_url: None,
-            tls: None,
-            copy_again_after: 600,
-            storage_roots: vec![],
-        };
+        let config = up::Config::local(dir.into(), engine_dirs);
         let shutdown = CancellationToken::new();
         let (tell, told) = oneshot::channel();
         let serving = up::serve(config, shutdown.clone(), move |ready| {

@@ -1,7 +1,11 @@
 //! `mainstay up`: control plane and agent in one process. The agent is served on a Unix socket and
 //! reached through it, as one on another host would be.
 
-use super::{data_dir, external_etcd, finish, gateway, member, network, orphans, outlive_hangups, shutdown_on_signals, tls};
+use super::{
+    data_dir, finish, gateway, network, orphans,
+    seat::{BothKeys, Seat},
+    tls,
+};
 use crate::output::{self, note};
 use mainstay_agent::{Agent, BorrowedStorages, Gateway, ensure_gateway};
 use mainstay_control::{
@@ -32,7 +36,9 @@ pub struct Config {
     pub endpoint_address: Option<IpAddr>,
     /// Where other hosts reach this one. It is remembered.
     pub host_address: Option<IpAddr>,
-    pub etcd: crate::args::process::EtcdFlags,
+    /// The members of the user's own etcd, and the login there.
+    pub etcd: Option<(Vec<String>, mainstay_model::leader::EtcdLogin)>,
+    pub store_file: Option<PathBuf>,
     pub log_spool_bytes: u64,
     pub engine_user: Option<String>,
     pub engine_dirs: Vec<PathBuf>,
@@ -44,17 +50,34 @@ pub struct Config {
     pub storage_roots: Vec<PathBuf>,
 }
 
+impl Config {
+    /// On a free port of loopback.
+    pub fn local(data_dir: PathBuf, engine_dirs: Vec<PathBuf>) -> Config {
+        Config {
+            data_dir,
+            listen: (Ipv4Addr::LOCALHOST, 0).into(),
+            endpoint_address: None,
+            host_address: None,
+            etcd: None,
+            store_file: None,
+            log_spool_bytes: 4 << 30,
+            engine_user: None,
+            engine_dirs,
+            public_url: None,
+            tls: None,
+            copy_again_after: 600,
+            storage_roots: vec![],
+        }
+    }
+}
+
 /// How long after a signal the process waits for what it is doing before it leaves it to be adopted.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// Serves until a signal. Engines and the gateway go on after it.
-pub async fn run(config: Config) -> Result<()> {
+pub(super) async fn run(config: Config, leading: Option<(Seat, i64)>, shutdown: CancellationToken) -> Result<()> {
     let data_dir = config.data_dir.clone();
-    if member::has_joined(&data_dir) {
-        return member::run(&data_dir, config.engine_dirs, config.engine_user).await;
-    }
-    outlive_hangups()?;
-    serve(config, shutdown_on_signals()?, announce).await?;
+    serve_as(config, leading, shutdown, announce).await?;
     note(format!(
         "Mainstay stopped. Databases and their endpoints keep running; to stop them: mainstay down --engines --data-dir {}",
         data_dir.display()
@@ -75,13 +98,32 @@ pub struct Ready<'a> {
 
 /// Serves until `shutdown`; says once where.
 pub async fn serve(config: Config, shutdown: CancellationToken, ready: impl FnOnce(Ready<'_>) + Send) -> Result<()> {
-    // Before anything is started.
-    external_etcd::read(&config.etcd)?;
+    serve_as(config, None, shutdown, ready).await
+}
+
+async fn open_store(data_dir: &Path, leading: Option<&(Seat, i64)>) -> Result<Store> {
+    let Some((seat, term)) = leading else {
+        return Store::open(&mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?, data_dir::sealer(data_dir)?).await;
+    };
+    let store = Store::open(seat.shared.url.reveal(), seat.sealer()?).await?;
+    store.lead_in(*term);
+    let public_key = mainstay_gateway::Identity::of(data_dir).public_key()?;
+    hosts::first::become_first(&store, &seat.own.host, (&seat.own.name, &public_key), now()).await.map(|()| store)
+}
+
+/// `leading` is set if the store is in PostgreSQL: this host's seat, and its term.
+async fn serve_as(
+    config: Config,
+    leading: Option<(Seat, i64)>,
+    shutdown: CancellationToken,
+    ready: impl FnOnce(Ready<'_>) + Send,
+) -> Result<()> {
     let data_dir = data_dir::prepare(&config.data_dir)?;
     orphans::refuse(&data_dir).await?;
     let lock = data_dir::Lock::take(&data_dir)?;
     super::recover::tidy(&data_dir)?;
-    let sealer = data_dir::sealer(&data_dir)?;
+    data_dir::sealer(&data_dir)?;
+    let seat = leading.as_ref().map(|(seat, _)| seat);
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let tls = tls::prepare(&config, &data_dir, &host_name)?;
     tls::note_for_gateway(&config, &data_dir, &host_name)?;
@@ -89,11 +131,11 @@ pub async fn serve(config: Config, shutdown: CancellationToken, ready: impl FnOn
     if let Some(address) = config.host_address {
         network::listen(fleet::reachable("host_address", address)?, "use another address with --host-address").await?;
     }
-    let agent = serve_agent(&config, &data_dir).await?;
+    let agent = serve_agent(&config, &data_dir, seat).await?;
     finish::note(&config, &data_dir)?;
-    let store = Store::open(&mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?, sealer).await?;
+    let store = open_store(&data_dir, leading.as_ref()).await?;
     let certificate = tls.as_ref().map(|t| Certificate { until: t.until, file: config.tls.as_ref().map(|(file, _)| file.clone()) });
-    let app = open_app(&config, &data_dir, listener.local_addr()?, certificate, store.clone(), agent.socket.clone()).await?;
+    let app = open_app(&config, &data_dir, listener.local_addr()?, certificate, store.clone(), agent.socket.clone(), seat).await?;
     if let Err(e) = set_back::check(&app).await {
         tracing::warn!(inside = e.inside, "could not check whether the database of Mainstay was set back to an older state: {e}");
     }
@@ -198,8 +240,8 @@ impl Drop for Serving {
 }
 
 /// Opens the agent and serves it; what runs already is found again, never restarted.
-pub(super) async fn serve_agent(config: &Config, data_dir: &Path) -> Result<Serving> {
-    serve_agent_of(None, data_dir, config.engine_dirs.clone(), config.engine_user.clone()).await
+pub(super) async fn serve_agent(config: &Config, data_dir: &Path, seat: Option<&Seat>) -> Result<Serving> {
+    serve_agent_of(None, data_dir, config.engine_dirs.clone(), config.engine_user.clone(), seat).await
 }
 
 /// With `first`, that of a host that joined.
@@ -208,6 +250,7 @@ pub(super) async fn serve_agent_of(
     data_dir: &Path,
     engine_dirs: Vec<PathBuf>,
     engine_user: Option<String>,
+    seat: Option<&Seat>,
 ) -> Result<Serving> {
     let runtime = open_runtime(data_dir)?;
     let exe = std::env::current_exe()?;
@@ -216,6 +259,7 @@ pub(super) async fn serve_agent_of(
     tokio::spawn(stop.clone().run_until_cancelled_owned(keep_gateway(runtime.clone(), exe, data_dir.to_path_buf())));
     let borg = mainstay_storages::Borg::new(runtime.clone(), data_dir.join("agent/borg"));
     let own = mainstay_storages::OpenStorages::new().with_borg(borg).with_nodes(data_dir.join("nodes"));
+    let own = own.with_elsewhere(seat.and_then(Seat::elsewhere));
     let storages: Arc<dyn Storages> = match &first {
         None => Arc::new(own.with_uploads(data_dir.join("agent/uploads"))),
         Some(first) => Arc::new(BorrowedStorages(first.clone())),
@@ -226,7 +270,10 @@ pub(super) async fn serve_agent_of(
         runtime,
         storages,
         endpoint: Arc::new(Gateway(mainstay_gateway::Client::new(gateway::socket(data_dir)?))),
-        sealer: Arc::new(data_dir::sealer(data_dir)?),
+        sealer: Arc::new(BothKeys {
+            own: data_dir::sealer(data_dir)?,
+            store: seat.map_or_else(|| data_dir::sealer(data_dir), Seat::sealer)?,
+        }),
         sockets_root: data_dir::sockets_root()?,
         engine_dirs,
         engine_user,
@@ -293,6 +340,7 @@ pub(super) async fn open_app(
     certificate: Option<Certificate>,
     store: Store,
     socket: PathBuf,
+    seat: Option<&Seat>,
 ) -> Result<Arc<App>> {
     let options = Options {
         certificate,
@@ -300,12 +348,13 @@ pub(super) async fn open_app(
         endpoint_address: config.endpoint_address,
         log_spool_bytes: config.log_spool_bytes,
         own_addresses: vec![listen],
-        default_storage: local_storage(data_dir),
+        default_storage: local_storage(&seat.and_then(Seat::elsewhere).map_or(data_dir.into(), |(dir, _)| dir)),
         plans_file: Some(data_dir.join(plans_file::NAME)),
         control_plane_copies: Some(data_dir.join(mainstay_agent::COPIES)),
         copy_again_seconds: config.copy_again_after.into(),
         storage_roots: config.storage_roots.clone(),
-        external_etcd: external_etcd::read(&config.etcd)?,
+        external_etcd: config.etcd.clone(),
+        for_standbys: seat.map(|seat| seat.own.shared.clone()),
         ..Options::default()
     };
     let agent = mainstay_rpc::Agent::on_socket(socket)?;

@@ -75,6 +75,13 @@ impl Machine {
         until("the host answers", || self.shown(m)["status"] != "unreachable");
     }
 
+    /// The command line on this machine.
+    pub fn mainstay(&self) -> Command {
+        let mut command = self.namespace.command(BIN);
+        command.arg("--data-dir").arg(&self.data);
+        command
+    }
+
     pub fn shown(&self, m: &Mainstay) -> Value {
         m.cli(&["host", "show", self.name])
     }

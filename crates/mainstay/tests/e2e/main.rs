@@ -35,6 +35,7 @@ mod servers;
 mod sessions;
 mod snapshots;
 mod soak;
+mod standby;
 mod support;
 mod takeovers;
 mod terminal;

@@ -68,16 +68,20 @@ impl Mainstay {
         self.dir.join("data")
     }
 
-    /// Starts `up` and waits until it serves.
-    pub fn up(&mut self) {
+    pub fn spawn(&mut self) {
         let log = std::fs::File::options().create(true).append(true).open(self.dir.join("up.log")).unwrap();
         let listen = self.url.strip_prefix("http://").unwrap();
         let mut command = Command::new(BIN);
         command.args(["up", "--data-dir"]).arg(self.data()).args(["--listen", listen]).args(&self.flags);
         let child = command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
         self.up = Some(child);
+    }
+
+    /// Starts `up` and waits until it serves.
+    pub fn up(&mut self) {
+        self.spawn();
         let deadline = Instant::now() + Duration::from_secs(60);
-        while !self.ready() {
+        while !self.is_ready() {
             let ended = self.up.as_mut().unwrap().try_wait().unwrap();
             assert!(ended.is_none() && Instant::now() < deadline, "up does not serve: {}", self.log());
             std::thread::sleep(Duration::from_millis(50));
@@ -96,7 +100,7 @@ impl Mainstay {
         std::fs::read_to_string(self.dir.join("up.log")).unwrap_or_default()
     }
 
-    fn ready(&self) -> bool {
+    pub fn is_ready(&self) -> bool {
         let Ok(mut s) = TcpStream::connect(self.url.strip_prefix("http://").unwrap()) else { return false };
         s.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
         let _ = s.write_all(format!("GET /readyz HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", &self.url[7..]).as_bytes());

@@ -112,6 +112,9 @@ impl Runtime for Traced {
     async fn put_dir(&self, user: Option<&str>, path: &Path, mode: u32) -> Result<()> {
         self.inner.put_dir(user, path, mode).await
     }
+    async fn limit(&self, id: &InstanceId, limits: Limits) -> Result<()> {
+        self.inner.limit(id, limits).await
+    }
     async fn logs(&self, id: &InstanceId, lines: usize) -> Result<Vec<String>> {
         self.inner.logs(id, lines).await
     }

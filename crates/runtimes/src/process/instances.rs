@@ -338,6 +338,7 @@ fn spawn_main(record: &Record) -> Result<Main> {
         stderr: Stdio::from(log),
         offline: spec.offline,
     })?;
+    super::cgroup::enter(&record.id, child.id().cast_signed());
     if spec.background {
         procs::put_behind(child.id().cast_signed());
     }

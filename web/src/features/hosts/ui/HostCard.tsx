@@ -45,6 +45,7 @@ export function HostCard({ project, host: h, hosts, onAsk }: { project: string; 
           </Sentence>
         ) : null}
         {h.first && hosts.length > 1 ? <Sentence tone="idle">Runs the dashboard and the API.</Sentence> : null}
+        {h.standby ? <Sentence tone="idle">Standby: takes over the dashboard, the API and backups if the first host fails.</Sentence> : null}
         {h.drained ? <Sentence tone="idle">Gets no new nodes.</Sentence> : null}
         <div className={classes.facts}>
           <Facts

@@ -1,0 +1,123 @@
+//! Whether this process is the first host or only an agent. With a seat that can change: the process then starts anew in the other
+//! role, as after a crash, which databases and endpoints outlive.
+
+use super::{data_dir, member, outlive_hangups, seat::Seat, shutdown_on_signals, up};
+use mainstay_gateway::boot_time;
+use mainstay_model::{Error, Result};
+use mainstay_store::lease::{Beat, Lease};
+use std::{
+    os::unix::process::CommandExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tokio::time::{sleep, timeout};
+
+const EVERY: Duration = Duration::from_secs(1);
+const ATTEMPT: Duration = Duration::from_secs(2);
+/// The leader stops so many milliseconds after it sent the last renewal that succeeded.
+const LEADS_FOR: u64 = 8_000;
+/// A standby takes over when it has seen no renewal for so long.
+const STALE_AFTER: u64 = 12_000;
+
+/// Serves until a signal. Engines and the gateway go on after it.
+pub async fn run(config: up::Config) -> Result<()> {
+    outlive_hangups()?;
+    let (program, shutdown) = (std::env::current_exe()?, shutdown_on_signals()?);
+    let (seat, term) = match config.store_file.is_some() || Seat::read(&config.data_dir)?.is_some() {
+        true => resume(&config).await?,
+        false => (None, None),
+    };
+    let dir = data_dir::resolve(&config.data_dir)?;
+    let why = match (seat, term) {
+        (None, _) if !member::has_joined(&dir) => return up::run(config, None, shutdown).await,
+        (Some(seat), Some(term)) => {
+            let lost = tokio::spawn(keep(Lease::at(seat.shared.url.reveal())?, term));
+            tokio::select! {
+                // After an error another host gets its turn.
+                served = up::run(seat.lead(config, &dir)?, Some((seat, term)), shutdown) => {
+                    return served.inspect_err(|_| drop(std::fs::remove_file(term_file(&dir))));
+                }
+                lost = lost => lost.map_err(Error::internal)?,
+            }
+        }
+        (seat, _) => {
+            seat.map_or(Ok(()), |seat| member::step_back(&dir, &seat.own))?;
+            tokio::select! {
+                served = member::run(&dir, config.engine_dirs, config.engine_user, shutdown) => return served,
+                () = stand_by(&dir) => "no control plane leads; this host takes over",
+            }
+        }
+    };
+    tracing::warn!("{why}");
+    #[allow(clippy::disallowed_methods, reason = "it replaces this process, and starts no child")]
+    Err(std::process::Command::new(program).args(std::env::args_os().skip(1)).exec().into())
+}
+
+/// The term that this host began last. A copy of the machine has it too, so every start begins another.
+fn term_file(data_dir: &Path) -> PathBuf {
+    data_dir.join("agent/term")
+}
+
+async fn take(lease: &Lease, seen: &Beat, data_dir: &Path) -> Option<i64> {
+    let term = timeout(ATTEMPT, lease.take(seen)).await.ok()?.ok()??;
+    data_dir::write_secret(&term_file(data_dir), term.to_string().as_bytes()).ok().map(|()| term)
+}
+
+/// A host goes on leading if no other has taken over since. It does not wait for the store: its nodes need their agent.
+async fn resume(config: &up::Config) -> Result<(Option<Seat>, Option<i64>)> {
+    let dir = data_dir::prepare(&config.data_dir)?;
+    let _lock = data_dir::Lock::take(&dir)?;
+    data_dir::private(&dir.join("agent"))?;
+    let Some(seat) = Seat::prepare(config, &dir).await? else { return Ok((None, None)) };
+    let lease = Lease::at(seat.shared.url.reveal())?;
+    let last = std::fs::read_to_string(term_file(&dir)).ok().and_then(|term| term.parse().ok()).unwrap_or(0);
+    let term = match timeout(ATTEMPT, lease.look()).await {
+        Ok(Ok(seen)) if seen.term() == last => take(&lease, &seen, &dir).await,
+        _ => None,
+    };
+    Ok((Some(seat), term))
+}
+
+/// Returns why this host does not lead any more.
+async fn keep(lease: Lease, term: i64) -> &'static str {
+    let mut confirmed = boot_time();
+    loop {
+        let sent = boot_time();
+        if sent > confirmed + LEADS_FOR {
+            return "Mainstay's database does not answer; this host goes on as an agent until it does";
+        }
+        match timeout(ATTEMPT, lease.renew(term, sent)).await {
+            Ok(Ok(true)) => confirmed = sent,
+            Ok(Ok(false)) => return "another control plane leads; this host goes on as its standby",
+            _ => {}
+        }
+        sleep(EVERY).await;
+    }
+}
+
+/// Returns when this host has begun a term. A host becomes a standby, or stops being one, while it runs.
+async fn stand_by(data_dir: &Path) {
+    let (mut connected, mut seen, mut trouble) = (None, None::<(Beat, u64)>, None);
+    loop {
+        sleep(EVERY).await;
+        let Ok(Some(Seat { own, shared })) = Seat::read(data_dir) else { continue };
+        let known = connected.take().filter(|(url, _)| *url == shared.url);
+        connected = known.or_else(|| Some((shared.url.clone(), Lease::at(shared.url.reveal()).ok()?)));
+        let Some((_, lease)) = &connected else { continue };
+        let looked = timeout(ATTEMPT, async { lease.watch(&own.host).await.and(lease.look().await) }).await;
+        let looked = looked.unwrap_or_else(|_| Err(Error::timed_out("no answer"))).map_err(|e| e.inside.unwrap_or(e.message));
+        if std::mem::replace(&mut trouble, looked.clone().err()) != trouble {
+            trouble.iter().for_each(|why| tracing::warn!("this standby does not reach Mainstay's database: {why}"));
+        }
+        // After an outage of the store, the last leader gets the whole time to go on.
+        seen = looked.ok().map(|beat| seen.take().filter(|(before, _)| *before == beat).unwrap_or((beat, boot_time())));
+        let last = std::fs::read_to_string(term_file(data_dir)).unwrap_or_default();
+        if let Some((beat, since)) = &seen
+            && (beat.term().to_string() == last || boot_time() > since + STALE_AFTER)
+            && matches!(timeout(ATTEMPT, lease.is_standby(&own.host)).await, Ok(Ok(true)))
+            && take(lease, beat, data_dir).await.is_some()
+        {
+            return;
+        }
+    }
+}

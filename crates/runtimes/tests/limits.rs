@@ -1,0 +1,34 @@
+//! Limits by cgroup v2, where the machine has it.
+
+mod common;
+
+use common::{Place, id};
+use mainstay_drivers::runtime::*;
+use std::time::{Duration, Instant};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_instance_is_held_to_its_limits() {
+    let (place, id) = (Place::new(), id(&format!("limited-{}", std::process::id())));
+    let runtime = (mainstay_runtimes::all()[0].open)(place.state()).unwrap();
+    let (limits, group) = (Limits { cpus: 1, memory_bytes: 32 << 20 }, format!("/sys/fs/cgroup/mainstay/{id}"));
+    let running = runtime.ensure(&id, &place.spec("/usr/bin/sleep", &["1000"])).await.unwrap();
+    if let Err(e) = runtime.limit(&id, limits).await {
+        runtime.remove(&id).await.unwrap();
+        assert_eq!(e.code, "no_cgroups");
+        return mainstay_testkit::skipped(&format!("limits of plans: {e}"));
+    }
+    let read = |file: &str| std::fs::read_to_string(format!("{group}/{file}")).unwrap();
+    assert_eq!([read("cgroup.procs"), read("cpu.max")], [format!("{}\n", running.pid.unwrap()), "100000 100000\n".into()]);
+
+    // It fills a buffer of twice the limit.
+    runtime.stop(&id, StopMode::Kill).await.unwrap();
+    let _ = std::fs::write(format!("{group}/memory.swap.max"), "0");
+    let _ = runtime.ensure(&id, &place.spec("/usr/bin/dd", &["if=/dev/zero", "of=/dev/null", "bs=64M"])).await;
+    let began = Instant::now();
+    while read("memory.events").contains("oom_kill 0") {
+        assert!(began.elapsed() < Duration::from_secs(60), "it may take more memory than its limit");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    runtime.remove(&id).await.unwrap();
+    assert!(!std::path::Path::new(&group).exists());
+}

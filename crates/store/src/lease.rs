@@ -1,0 +1,81 @@
+//! Which of several control planes leads: one row with a term, which grows at each change, and a number that the leader keeps
+//! changing. Not an advisory lock: that of a machine that lost power stays until TCP gives up.
+
+use crate::{error::error, kv, open};
+use mainstay_model::{Error, HostId, Result};
+use sqlx::{AnyConnection, AnyPool};
+
+pub(crate) const NAME: &str = "leader";
+/// A standby that has not looked for so many seconds does not count.
+const WATCHES_WITHIN: i64 = 30;
+
+/// The row, as it was at one moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Beat(Option<String>);
+
+impl Beat {
+    /// 0 if nobody has led yet.
+    pub fn term(&self) -> i64 {
+        self.0.as_deref().and_then(|text| text.split(' ').next()?.parse().ok()).unwrap_or(0)
+    }
+}
+
+pub(crate) async fn beat(conn: &mut AnyConnection) -> Result<Beat> {
+    kv::get(conn, NAME).await.map(Beat)
+}
+
+/// A connection of its own, which waits for no other write. It changes no table's definition.
+#[derive(Clone)]
+pub struct Lease(AnyPool);
+
+impl Lease {
+    /// Connects at the first call.
+    pub fn at(url: &str) -> Result<Lease> {
+        open::single(url).map(Lease)
+    }
+
+    pub async fn look(&self) -> Result<Beat> {
+        beat(&mut *self.0.acquire().await.map_err(error)?).await
+    }
+
+    /// The new term, unless the row has changed since it was `seen`. No write of an earlier term succeeds afterwards.
+    pub async fn take(&self, seen: &Beat) -> Result<Option<i64>> {
+        let (pool, seen) = (self.0.clone(), seen.clone());
+        // In a task, as `Store::begin` explains.
+        let take = async move {
+            let mut tx = pool.begin().await.map_err(error)?;
+            sqlx::raw_sql(open::WRITE_TURN).execute(&mut *tx).await.map_err(error)?;
+            let sql =
+                "INSERT INTO kv (name, value) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = excluded.value WHERE kv.value = $3";
+            let query = sqlx::query(sql).bind(NAME).bind(format!("{} 0", seen.term() + 1)).bind(seen.0.clone().unwrap_or_default());
+            let is_taken = query.execute(&mut *tx).await.map_err(error)?.rows_affected() == 1;
+            tx.commit().await.map_err(error).map(|()| is_taken.then_some(seen.term() + 1))
+        };
+        tokio::spawn(take).await.map_err(Error::internal)?
+    }
+
+    /// False if another term has begun.
+    pub async fn renew(&self, term: i64, number: u64) -> Result<bool> {
+        let query = sqlx::query("UPDATE kv SET value = $2 WHERE name = $1 AND value LIKE $3").bind(NAME);
+        Ok(query.bind(format!("{term} {number}")).bind(format!("{term} %")).execute(&self.0).await.map_err(error)?.rows_affected() == 1)
+    }
+
+    /// It may have been removed, or made an ordinary host, while it did not answer.
+    pub async fn is_standby(&self, host: &HostId) -> Result<bool> {
+        Ok(crate::hosts::all(&mut *self.0.acquire().await.map_err(error)?).await?.iter().any(|known| known.id == *host && known.standby))
+    }
+
+    /// Says that this standby reaches the store. By the store's clock.
+    pub async fn watch(&self, host: &HostId) -> Result<()> {
+        let sql = "INSERT INTO kv (name, value) VALUES ($1, extract(epoch FROM now())::bigint::text)
+                   ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+        sqlx::query(sql).bind(format!("standby/{host}")).execute(&self.0).await.map(drop).map_err(error)
+    }
+}
+
+/// Only in PostgreSQL.
+pub async fn is_watched_by(conn: &mut AnyConnection, host: &HostId) -> Result<bool> {
+    let sql = "SELECT extract(epoch FROM now())::bigint - value::bigint FROM kv WHERE name = $1";
+    let age: Option<i64> = sqlx::query_scalar(sql).bind(format!("standby/{host}")).fetch_optional(conn).await.map_err(error)?;
+    Ok(age.is_some_and(|age| age <= WATCHES_WITHIN))
+}

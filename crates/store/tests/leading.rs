@@ -1,0 +1,52 @@
+//! What only a store in PostgreSQL has: the lease, copies to and from a file, and writes that are given up while they begin.
+
+#[allow(dead_code, reason = "other tests use the rest")]
+mod support;
+
+use futures::FutureExt;
+use mainstay_store::{Sealer, Store, commit, kv, lease::Lease, projects, sqlite_url, transfer};
+use std::time::Duration;
+use support::{Server, project};
+
+async fn open(url: &str) -> Store {
+    Store::open(url, Sealer::from_key([9; 32])).await.unwrap()
+}
+
+async fn put(store: &Store, value: &str) -> mainstay_model::Result<()> {
+    let mut tx = store.begin_write().await?;
+    kv::put(&mut tx, "a", value).await?;
+    commit(tx).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_leads_and_only_its_writes_succeed() {
+    let server = tokio::task::spawn_blocking(Server::start).await.unwrap();
+    let url = server.url("leading").await;
+    let (store, lease) = (open(&url).await, Lease::at(&url).unwrap());
+    let empty = lease.look().await.unwrap();
+    assert_eq!([lease.take(&empty).await, lease.take(&empty).await], [Ok(Some(1)), Ok(None)]);
+    store.lead_in(1);
+    for micros in 0..200 {
+        let mut begun = store.begin_write();
+        let _ = (&mut begun).now_or_never();
+        std::thread::sleep(Duration::from_micros(micros * 5));
+        let _ = begun.now_or_never();
+        put(&store, &micros.to_string()).await.unwrap();
+    }
+    let before = lease.look().await.unwrap();
+    assert_eq!((lease.renew(1, 7).await, lease.take(&before).await), (Ok(true), Ok(None)), "it was renewed since");
+    assert_eq!(lease.take(&lease.look().await.unwrap()).await, Ok(Some(2)));
+    assert_eq!(
+        (lease.renew(1, 8).await, put(&store, "late").await.map_err(|e| e.code.to_string())),
+        (Ok(false), Err("not_leading".into()))
+    );
+
+    let (dir, default) = (tempfile::tempdir().unwrap(), project(&open(&url).await).await);
+    let (file, back_url) = (open(&sqlite_url(&dir.path().join("copy.db")).unwrap()).await, server.url("back").await);
+    let back = open(&back_url).await;
+    transfer(&store, &file).await.unwrap();
+    transfer(&file, &back).await.unwrap();
+    let mut conn = back.read().await.unwrap();
+    assert_eq!((projects::list(&mut conn).await, kv::get(&mut conn, "a").await), (Ok(vec![default]), Ok(Some("199".into()))));
+    assert_eq!(Lease::at(&back_url).unwrap().look().await.unwrap().term(), 0);
+}
