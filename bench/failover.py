@@ -12,8 +12,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 import psycopg2
-import redis
 from common import BIN, ROOT, Scratch, arguments, pg, run, table
+
+# The library, not the benchmark of that name.
+sys.path.pop(0)
+import redis  # noqa: E402
 
 A, B, C = HOSTS = ["10.77.0.1", "10.77.0.2", "10.77.0.3"]
 ETCD = os.path.realpath(f"{ROOT}/.deps/etcd")

@@ -21,7 +21,7 @@ async fn put(store: &Store, value: &str) -> mainstay_model::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_leads_and_only_its_writes_succeed() {
     let server = tokio::task::spawn_blocking(Server::start).await.unwrap();
-    let url = server.url("leading").await;
+    let url = server.url("shared").await;
     let (store, lease) = (open(&url).await, Lease::at(&url).unwrap());
     let empty = lease.look().await.unwrap();
     assert_eq!([lease.take(&empty).await, lease.take(&empty).await], [Ok(Some(1)), Ok(None)]);
