@@ -4,7 +4,7 @@ use crate::history::{Contents, Outcome, is_transfer};
 use sqlx::{AssertSqlSafe, ConnectOptions, Row, raw_sql};
 use sqlx_mysql::{MySqlConnectOptions, MySqlConnection, MySqlDatabaseError, MySqlSslMode};
 use std::{net::SocketAddr, path::PathBuf};
-use tokio_postgres::{NoTls, SimpleQueryMessage, error::SqlState};
+use tokio_postgres::{NoTls, SimpleQueryMessage};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Engine {
@@ -32,7 +32,7 @@ pub struct Place {
 
 pub(crate) struct Trouble {
     pub(crate) text: String,
-    /// The server has said that it takes no writes.
+    /// The server has said that it did not execute it.
     is_refusal: bool,
 }
 
@@ -80,8 +80,10 @@ impl Database {
     async fn sql(&mut self, text: String) -> Result<Vec<String>, Trouble> {
         match self {
             Database::Postgres(client) => {
-                let refusal =
-                    |e: tokio_postgres::Error| Trouble { is_refusal: e.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION), ..trouble(e) };
+                let refusal = |e: tokio_postgres::Error| Trouble {
+                    is_refusal: e.as_db_error().is_some_and(|e| e.severity() == "ERROR"),
+                    ..trouble(e)
+                };
                 let first = |message: &SimpleQueryMessage| match message {
                     SimpleQueryMessage::Row(row) => row.get(0).map(String::from),
                     _ => None,
@@ -117,7 +119,10 @@ impl Database {
             Database::Redis(connection) => {
                 let mut command = redis::cmd("EVAL");
                 command.arg(SCRIPT).arg(2).arg(&keys(run)).arg(client).arg(number).arg(u8::from(is_transfer(number)));
-                let refusal = |e: redis::RedisError| Trouble { is_refusal: matches!(e.code(), Some("READONLY" | "LOADING")), ..trouble(e) };
+                let refusal = |e: redis::RedisError| Trouble {
+                    is_refusal: matches!(e.code(), Some("READONLY" | "LOADING" | "MISCONF")),
+                    ..trouble(e)
+                };
                 command.query_async(connection).await.map(|node| vec![node]).map_err(refusal)
             }
             _ if is_transfer(number) => {

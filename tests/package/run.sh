@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Installs, upgrades, removes and purges Mainstay's packages in a fresh Debian that is booted as a container.
 #
-#   tests/package/run.sh [package|adoption|trouble|archive]...    all of them by default
+#   tests/package/run.sh [package|adoption|trouble|archive|hosts]...    all of them by default
 #
 #   MAINSTAY_BINARY    the program to pack [default: target/release/mainstay]
 #   DEBIAN_SUITE       [default: bookworm]
 #   DEBIAN_MIRROR      [default: the one this machine's apt uses]
 #   DEBIAN_SYSTEM      a folder for the system that containers begin with; kept, so that the next run is faster
 #
-# Needs root, debootstrap, systemd-nspawn and overlayfs. The containers have no network.
+# Needs root, debootstrap, systemd-nspawn and overlayfs. The containers have no network but that between them.
 # shellcheck disable=SC2016
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -21,7 +21,8 @@ for tool in debootstrap systemd-nspawn nsenter; do command -v $tool >/dev/null |
 
 work=$(mktemp -d /var/tmp/mainstay-package-test.XXXXXX)
 system=${DEBIAN_SYSTEM:-$work/system}
-machine='' root='' leader=''
+machine='' root='' leader='' network=--private-network
+declare -A leaders=() nspawns=()
 
 # --- containers -------------------------------------------------------------------------------------------
 
@@ -34,7 +35,7 @@ make_system() {
   chroot "$system" apt-get -q update >"$work/apt.log"
   local redis=redis-server
   chroot "$system" apt-cache show valkey-server >/dev/null 2>&1 && redis=valkey-server
-  chroot "$system" apt-get -q -y install --download-only postgresql "$redis" nftables >>"$work/apt.log"
+  chroot "$system" apt-get -q -y install --download-only postgresql "$redis" nftables etcd-server >>"$work/apt.log"
   touch "$system/ready"
 }
 
@@ -49,7 +50,7 @@ begin() {
 }
 
 boot() {
-  systemd-nspawn --register=no --keep-unit --private-network --hostname=db1 -D "$root" -b >"$work/$machine/boot.log" 2>&1 </dev/null &
+  systemd-nspawn --register=no --keep-unit "$network" --hostname="${host_name:-db1}" -D "$root" -b >"$work/$machine/boot.log" 2>&1 </dev/null &
   nspawn=$!
   for _ in $(seq 120); do
     sleep 0.5
@@ -81,6 +82,12 @@ clean_up() {
     wait "$nspawn" 2>/dev/null
     umount "$root" 2>/dev/null
   fi
+  for name in "${!leaders[@]}"; do
+    kill -KILL "${leaders[$name]}" 2>/dev/null
+    wait "${nspawns[$name]}" 2>/dev/null
+    umount "$work/$name/root" 2>/dev/null
+  done
+  for name in switch db1 db2 db3; do ip netns delete "mainstay-$$-$name" 2>/dev/null; done
   rm -rf --one-file-system "$work"
   exit $status
 }
@@ -259,6 +266,45 @@ test_archive() {
   end
 }
 
+on() {
+  local leader=${leaders[$1]}
+  shift
+  in_ "$@"
+}
+
+# As docs/several-hosts.md says. It comes last, as its machines stay until the end.
+test_hosts() {
+  local n join began=$SECONDS
+  ip netns add "mainstay-$$-switch"
+  ip -n "mainstay-$$-switch" link add br0 up type bridge
+  for n in 1 2 3; do
+    ip netns add "mainstay-$$-db$n"
+    ip -n "mainstay-$$-switch" link add "to$n" master br0 up type veth peer name eth0 netns "mainstay-$$-db$n"
+    ip -n "mainstay-$$-db$n" address add "10.77.0.$n/24" dev eth0
+    ip -n "mainstay-$$-db$n" link set eth0 up
+    network=--network-namespace-path=/run/netns/mainstay-$$-db$n host_name=db$n begin "db$n"
+    leaders[db$n]=$leader nspawns[db$n]=$nspawn machine=''
+    says "the package is installed" "Mainstay runs" in_ apt-get install -y /srv/mainstay_1.deb etcd-server
+    in_ systemctl disable -q --now etcd
+  done
+  on db1 sh -c 'echo "MAINSTAY_OPTIONS=\"--host-address 10.77.0.1 --endpoint-address 10.77.0.1\"" >/etc/default/mainstay; systemctl restart mainstay'
+  for _ in $(seq 60); do on db1 mainstay status >/dev/null 2>&1 && break; sleep 1; done
+  for n in 2 3; do
+    join=$(on db1 mainstay host token 2>/dev/null | grep -o 'mainstay agent join.*')
+    # shellcheck disable=SC2086
+    says "db$n joins" "is now the host db$n" on "db$n" $join
+  done
+  for _ in $(seq 60); do [ "$(on db1 mainstay host list | grep -c ready)" = 3 ] && break; sleep 1; done
+  says "a cluster is spread" db3 on db1 mainstay cluster create shop --engine postgres --replicas 2 --host db1,db2,db3
+  for _ in $(seq 60); do [ "$(on db1 mainstay cluster show shop --explain-failover | grep -c ' yes ')" = 2 ] && break; sleep 1; done
+  url=$(on db1 mainstay cluster credentials shop --output json | sed -n 's/^ *"all_hosts_url": "\(.*\)",\{0,1\}$/\1/p')
+  sql "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id" >/dev/null
+  kill -KILL "${leaders[db1]}"
+  for _ in $(seq 30); do sql "INSERT INTO orders VALUES (1001)" >/dev/null && break; sleep 1; done
+  is "it survives the loss of its primary's host" "$(sql 'SELECT count(*) FROM orders')" 1001
+  is "in less than ten minutes ($((SECONDS - began)) s)" "$((SECONDS - began < 600))" 1
+}
+
 make_system
 version=$("${MAINSTAY_BINARY:-target/release/mainstay}" --version | cut -d ' ' -f 2)
 for build in 1 2; do
@@ -267,7 +313,7 @@ for build in 1 2; do
 done
 mv "$work/dist/mainstay-$version.2"-*.tar.gz "$work/mainstay.tar.gz"
 rm -r "$work/dist"
-[ $# -gt 0 ] || set -- package adoption trouble archive
+[ $# -gt 0 ] || set -- package adoption trouble archive hosts
 for name; do "test_$name"; done
 echo
 echo "package test passed: $*"

@@ -8,7 +8,7 @@ use mainstay_model::{
     leader::{Key, Versioned},
 };
 use std::{
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::atomic::{AtomicI64, AtomicUsize, Ordering},
     time::Duration,
 };
 use tonic::{client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
@@ -16,6 +16,7 @@ use tonic_prost::ProstCodec;
 
 /// After this the next call goes to another member.
 const ATTEMPT: Duration = Duration::from_millis(700);
+const SET_BACK: &str = "it has older data than it had";
 
 pub struct Etcd {
     members: Vec<Channel>,
@@ -23,11 +24,13 @@ pub struct Etcd {
     folder: String,
     /// The one that answered last.
     turn: AtomicUsize,
+    /// The highest revision that it has had.
+    highest: AtomicI64,
 }
 
 impl Etcd {
     pub fn new(members: Vec<Channel>, life: i64) -> Etcd {
-        Etcd { members, folder: format!("/mainstay/{life}/primary"), turn: AtomicUsize::new(0) }
+        Etcd { members, folder: format!("/mainstay/{life}/primary"), turn: AtomicUsize::new(0), highest: AtomicI64::new(0) }
     }
 
     /// The keys that were written after this revision, and the revision now. An etcd that is behind it was set back to a copy,
@@ -38,8 +41,8 @@ impl Etcd {
         let range = Range { key, range_end, min_mod_revision: revision + 1 };
         let found: Found = self.call("/etcdserverpb.KV/Range", range).await?;
         let now = found.header.map_or(0, |header| header.revision);
-        if now < revision {
-            return Err(silent("it has older data than it had"));
+        if now < self.highest.fetch_max(now, Ordering::Relaxed).max(revision) {
+            return Err(silent(SET_BACK));
         }
         Ok((now, found.pairs.into_iter().filter_map(read).collect()))
     }
@@ -59,11 +62,11 @@ impl Etcd {
         Ok(done.header.filter(|_| done.succeeded).map(|header| header.revision))
     }
 
-    /// An error unless this member answers and is part of a majority.
+    /// An error unless this member answers, is part of a majority, and was not set back.
     pub async fn health(&self, member: usize) -> Result<()> {
-        self.ask::<_, Found>(member, "/etcdserverpb.KV/Range", Range { key: self.folder.clone().into(), ..Range::default() })
-            .await
-            .map(drop)
+        let (had, range) = (self.highest.load(Ordering::Relaxed), Range { key: self.folder.clone().into(), ..Range::default() });
+        let found: Found = self.ask(member, "/etcdserverpb.KV/Range", range).await?;
+        if found.header.is_some_and(|header| header.revision >= had) { Ok(()) } else { Err(silent(SET_BACK)) }
     }
 
     /// Why this member, which answers, cannot be relied on.

@@ -107,7 +107,12 @@ async fn agent(verb: AgentVerb, data_dir: Option<PathBuf>) -> Result<(), Error> 
             process::log_to_stderr(&a.log)?;
             let data_dir = chosen(a.data_dir);
             member::require_joined(&data_dir)?;
-            role::run(up::Config { engine_user: a.engine_user, ..up::Config::local(data_dir, named_dirs(&a.engine_dirs)) }).await
+            role::run(up::Config {
+                engine_user: a.engine_user,
+                is_of_agent: true,
+                ..up::Config::local(data_dir, named_dirs(&a.engine_dirs))
+            })
+            .await
         }
     }
 }
@@ -131,6 +136,7 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Con
         host_address: a.host_address,
         etcd: process::external_etcd::read(&a.etcd)?,
         store_file: a.store_file,
+        is_of_agent: false,
         log_spool_bytes: a.log_spool,
         engine_user: a.engine_user,
         engine_dirs: named_dirs(&a.engine_dirs),

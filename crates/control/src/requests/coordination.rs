@@ -49,6 +49,9 @@ pub async fn show(app: &App) -> Result<View> {
             doubt.clone().unwrap_or(if external.is_empty() { "etcd runs on three hosts" } else { "the external etcd answers" }.into())
         }
         (_, []) => "etcd was not checked yet".into(),
+        _ if silence.as_deref().is_some_and(|why| why.contains("older data")) => {
+            "etcd was set back to older data, so no primary can be replaced or promoted; run `mainstay coordination rebuild`".into()
+        }
         _ if is_available => format!("etcd does not answer on {}; if another member fails, failover stops; {mend}", silent.join(", ")),
         _ => format!("etcd has no majority, so no primary can be replaced or promoted. For each member that is down: {mend}"),
     };

@@ -68,6 +68,7 @@ impl Place {
             host_address: None,
             etcd: None,
             store_file: None,
+            is_of_agent: false,
             log_spool_bytes: 4 << 30,
             engine_user: None,
             engine_dirs,

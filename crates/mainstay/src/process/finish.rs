@@ -75,6 +75,7 @@ pub async fn run(data_dir: &Path) -> Result<()> {
         host_address: None,
         etcd: None,
         store_file: None,
+        is_of_agent: false,
         log_spool_bytes: started.log_spool_bytes,
         engine_user: started.engine_user,
         engine_dirs: started.engine_dirs,

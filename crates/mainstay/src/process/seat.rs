@@ -59,15 +59,14 @@ impl Seat {
         let given = config.store_file.as_deref().map(url).transpose()?;
         let seat = match (Seat::read(data_dir)?, given) {
             (None, None) => return Ok(None),
+            // It may have been the first host once, and its nodes need their agent.
             (None, Some(_)) if member::has_joined(data_dir) => {
-                return Err(Error::invalid(
-                    "store_file",
-                    "this host has joined another one; there, run `mainstay host set NAME --standby on`",
-                ));
+                tracing::warn!("--store-file is ignored on an agent; to make it a standby, run `mainstay host set NAME --standby on`");
+                return Ok(None);
             }
             (None, Some(url)) => share(config, data_dir, url).await?,
-            (Some(seat), None) if seat.shared.origin != seat.own.host => return Ok(Some(seat)),
-            (Some(mut seat), Some(url)) if seat.shared.origin != seat.own.host => {
+            (Some(seat), None) if !seat.is_set_by(config) => return Ok(Some(seat)),
+            (Some(mut seat), Some(url)) if !seat.is_set_by(config) => {
                 seat.shared.url = url;
                 seat.own.shared = Secret::new(serde_json::to_string(&seat.shared).map_err(Error::internal)?);
                 seat
@@ -110,6 +109,11 @@ impl Seat {
         (self.shared.origin != self.own.host).then(|| self.shared.origin_dir.clone())
     }
 
+    /// Whether these flags count, and not the shared ones.
+    fn is_set_by(&self, config: &up::Config) -> bool {
+        self.shared.origin == self.own.host && !config.is_of_agent
+    }
+
     pub fn sealer(&self) -> Result<Sealer> {
         let key = hex::decode(self.shared.key.reveal()).ok().and_then(|key| key.try_into().ok());
         key.map(Sealer::from_key).ok_or_else(|| Error::integrity("the key of Mainstay's database is damaged"))
@@ -118,7 +122,7 @@ impl Seat {
     /// Makes the data directory that of the first host, and returns the flags for that: those of the origin, with this host's address.
     pub fn lead(&self, own: up::Config, data_dir: &Path) -> Result<up::Config> {
         let (shared, address) = (self.shared.clone(), self.own.address);
-        if shared.origin == self.own.host {
+        if self.is_set_by(&own) {
             return Ok(own);
         }
         data_dir::private(&tls::authority_dir(data_dir))?;

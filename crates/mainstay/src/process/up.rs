@@ -39,6 +39,8 @@ pub struct Config {
     /// The members of the user's own etcd, and the login there.
     pub etcd: Option<(Vec<String>, mainstay_model::leader::EtcdLogin)>,
     pub store_file: Option<PathBuf>,
+    /// `agent run` has none of the flags of a control plane.
+    pub is_of_agent: bool,
     pub log_spool_bytes: u64,
     pub engine_user: Option<String>,
     pub engine_dirs: Vec<PathBuf>,
@@ -60,6 +62,7 @@ impl Config {
             host_address: None,
             etcd: None,
             store_file: None,
+            is_of_agent: false,
             log_spool_bytes: 4 << 30,
             engine_user: None,
             engine_dirs,

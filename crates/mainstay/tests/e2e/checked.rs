@@ -17,10 +17,10 @@ use std::{
 pub const TAKES_AT_MOST: Duration = Duration::from_secs(30);
 
 /// A cluster of each engine, named after it, with its primary on `b`.
-pub fn open(engines: &[&str], for_up: &[&str]) -> Option<Fleet> {
+pub fn open(engines: &[&str], disk_of_b: Option<std::path::PathBuf>) -> Option<Fleet> {
     let unpacked = ["etcd"].iter().chain(engines).filter(|name| **name != "postgres").map(|name| unpacked_dir(name));
     let flags: Vec<String> = unpacked.map(|dir| Some(format!("--engine-dir={}", dir?.display()))).collect::<Option<_>>()?;
-    let fleet = Fleet::with(&Vec::from_iter(flags.iter().map(String::as_str)), &[&["--endpoint-address", FIRST], for_up].concat())?;
+    let fleet = Fleet::with_b_in(&Vec::from_iter(flags.iter().map(String::as_str)), &["--endpoint-address", FIRST], disk_of_b)?;
     for engine in engines {
         fleet.m.cli(&["cluster", "create", engine, "--engine", engine, "--replicas", "2", "--host", "b,c,a"]);
     }

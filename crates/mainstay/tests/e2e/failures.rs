@@ -7,8 +7,8 @@ use crate::{
     support::{BIN, lose, said, until, until_within},
 };
 use mainstay_checker::{Promise, Verdict, Violation};
-use rustix::process::Signal;
-use std::{io::Write, process::Command, thread::sleep, time::Duration};
+use rustix::process::{Pid, Signal};
+use std::{io::Write, path::Path, process::Command, thread::sleep, time::Duration};
 
 const CLUSTERS: [&str; 3] = ["postgres", "valkey", "mariadb"];
 
@@ -34,7 +34,7 @@ impl Run<'_> {
         self.all.iter().for_each(|checked| checked.load.note_fault(fault));
     }
 
-    fn stopped(&self, pids: &[rustix::process::Pid], meanwhile: fn(&Self)) {
+    fn stopped(&self, pids: &[Pid], meanwhile: fn(&Self)) {
         signal(pids, Signal::STOP);
         meanwhile(self);
         signal(pids, Signal::CONT);
@@ -115,6 +115,30 @@ const FAILURES: &[Failure] = &[
         run.fleet.m.up();
         run.fleet.c.start(&run.fleet.m);
     }),
+    ("the disk of the primary and of a member of etcd is full", None, |run| {
+        let (filler, zeros) = (run.fleet.b.data.with_extension("filler"), [0; 4096]);
+        let mut file = std::fs::File::create(&filler).unwrap();
+        while file.write_all(&zeros).is_ok() {}
+        wait(12);
+        file.set_len(0).unwrap();
+    }),
+    ("etcd is set back to a copy", Some(true), |run| {
+        let Fleet { m, b, c, .. } = &*run.fleet;
+        let with_etcd_stopped = |work: fn(&Path, &Path), then| {
+            let first =
+                m.processes().into_iter().filter(|(_, line)| line.contains("bin/etcd --name")).filter_map(|(pid, _)| Pid::from_raw(pid));
+            let all = [first.collect(), b.pids("bin/etcd --name"), c.pids("bin/etcd --name")].concat();
+            signal(&all, Signal::STOP);
+            [&m.data(), &b.data, &c.data].iter().for_each(|data| work(&data.join("agent/etcd"), &data.with_extension("etcd")));
+            signal(&all, then);
+        };
+        with_etcd_stopped(|etcd, copy| assert!(Command::new("cp").arg("-a").args([etcd, copy]).status().unwrap().success()), Signal::CONT);
+        wait(5);
+        with_etcd_stopped(|etcd, copy| std::fs::remove_dir_all(etcd).and_then(|()| std::fs::rename(copy, etcd)).unwrap(), Signal::KILL);
+        run.stays();
+        until("it is told", || m.cli(&["coordination", "show"])["sentence"].as_str().unwrap().contains("was set back"));
+        m.cli(&["coordination", "rebuild"]);
+    }),
     ("the control plane is killed", Some(true), |run| {
         run.fleet.m.kill();
         run.stays();
@@ -163,7 +187,9 @@ fn begin<'a>(fleet: &'a mut Fleet, clusters: &[&'static str], fault: &str, is_di
 #[test]
 #[ignore = "a round takes a quarter of an hour; make soak runs it"]
 fn every_failure_keeps_the_promise() {
-    let Some(mut fleet) = open(&CLUSTERS, &[]) else { return };
+    let Some(disk) = mainstay_testkit::Disk::mount("ext4", 3000) else { return };
+    std::fs::set_permissions(disk.path().parent().unwrap(), std::os::unix::fs::PermissionsExt::from_mode(0o711)).unwrap();
+    let Some(mut fleet) = open(&CLUSTERS, Some(disk.path())) else { return };
     let (rounds, wanted) = (std::env::var("MAINSTAY_ROUNDS").map_or(10, |n| n.parse().unwrap()), std::env::var("MAINSTAY_FAILURES"));
     let is_wanted = |(name, ..): &&Failure| wanted.as_ref().map_or(true, |wanted| wanted.split(',').any(|part| name.contains(part)));
     let mut wrong = vec![];
@@ -190,7 +216,7 @@ fn every_failure_keeps_the_promise() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn the_checker_catches_what_is_wrong() {
-    let Some(mut fleet) = open(&["postgres", "valkey"], &[]) else { return };
+    let Some(mut fleet) = open(&["postgres", "valkey"], None) else { return };
     fleet.m.cli(&["cluster", "replication", "postgres", "async"]);
     until("it holds", || fleet.m.psql("postgres", "show synchronous_standby_names").is_empty());
     let mut run = begin(&mut fleet, &["postgres"], "async that is called sync", |_, _| false);
@@ -207,12 +233,22 @@ fn the_checker_catches_what_is_wrong() {
         wait(2);
     });
     assert!(run.all.pop().unwrap().report().violations.contains_key(&Violation::TwoPrimaries));
+
+    until("the takeover is recorded", || !placed(&fleet.m, "postgres").contains("@b*"));
+    let mut run = begin(&mut fleet, &["postgres"], "a polite stop in place of the fence", |_, _| true);
+    let postmaster = run.fleet.b.pids("bin/postgres ");
+    signal(&run.fleet.b.pids("agent run"), Signal::STOP);
+    signal(&postmaster, Signal::TERM);
+    run.taken_over();
+    wait(2);
+    signal(&run.fleet.b.pids("agent run"), Signal::CONT);
+    assert!(run.all.pop().unwrap().report().violations.contains_key(&Violation::TwoPrimaries));
 }
 
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn clusters_serve_whatever_becomes_of_the_control_plane() {
-    let Some(mut fleet) = open(&["postgres"], &[]) else { return };
+    let Some(mut fleet) = open(&["postgres"], None) else { return };
     let Run { all, .. } = begin(&mut fleet, &["postgres"], "the control plane is replaced", |_, _| false);
     let (Fleet { m, b, c, .. }, checked) = (&mut fleet, all.into_iter().next().unwrap());
     let copy = |from: &std::path::Path, to: &std::path::Path, names: &[&str]| {

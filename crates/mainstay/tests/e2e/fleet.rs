@@ -180,6 +180,11 @@ impl Fleet {
     }
 
     pub fn with(flags: &[&str], for_up: &[&str]) -> Option<Fleet> {
+        Fleet::with_b_in(flags, for_up, None)
+    }
+
+    /// The data directory of `b` is below `disk`, if there is one.
+    pub fn with_b_in(flags: &[&str], for_up: &[&str], disk: Option<PathBuf>) -> Option<Fleet> {
         let first = Namespace::new().filter(|first| first.ip("link add br0 type bridge"));
         let Some(first) = first else {
             mainstay_testkit::skipped("several hosts: network namespaces need root, iproute2 and a kernel with bridges");
@@ -196,7 +201,8 @@ impl Fleet {
             assert!(entered.1.ip(&format!("link set to-{name} master br0 up")));
             assert!(namespace.ip(&format!("address add 10.77.0.{n}/24 dev eth0")) && namespace.ip("link set eth0 up"));
             let flags = flags.iter().map(ToString::to_string).collect();
-            let mut machine = Machine { name, data: m.dir.join(name), flags, namespace, agent: None };
+            let mut machine =
+                Machine { name, data: disk.as_ref().filter(|_| name == "b").unwrap_or(&m.dir).join(name), flags, namespace, agent: None };
             let joined = machine.join(&token(&m, region));
             assert_eq!(joined.code, 0, "{}", joined.err);
             machine.start(&m);

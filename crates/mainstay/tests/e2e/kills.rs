@@ -51,7 +51,7 @@ fn killed(m: &mut Mainstay, verb: &[&str], moment: &Moment) -> Value {
 }
 
 /// Reads the operation's events until the step has begun, or the operation is over.
-fn follow(m: &Mainstay, operation: &str, step: &str) -> String {
+pub fn follow(m: &Mainstay, operation: &str, step: &str) -> String {
     let token = std::fs::read_to_string(m.data().join("admin.token")).unwrap();
     let host = m.url.strip_prefix("http://").unwrap();
     let mut stream = TcpStream::connect(host).unwrap();
@@ -74,7 +74,7 @@ fn follow(m: &Mainstay, operation: &str, step: &str) -> String {
     last
 }
 
-fn end(m: &Mainstay, operation: &str) -> Value {
+pub fn end(m: &Mainstay, operation: &str) -> Value {
     let deadline = Instant::now() + Duration::from_secs(120);
     loop {
         let o = ask(m, &format!("/operations/{operation}"));

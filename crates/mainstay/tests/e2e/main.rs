@@ -18,6 +18,7 @@ mod groups;
 mod hosts;
 mod kill;
 mod kills;
+mod kills_on_hosts;
 mod main_job;
 mod migrations;
 mod nodes;

@@ -34,7 +34,7 @@ fn hosts(list: &Value) -> String {
 
 #[test]
 fn a_standby_takes_over_with_backups_and_operations() {
-    let Some(mut fleet) = open(&["postgres"], &[]) else { return };
+    let Some(mut fleet) = open(&["postgres"], None) else { return };
     let (_other, file) = database();
     let vault = fleet.m.dir.join("vault");
     fleet.m.cli(&["storage", "add", "vault", "--kind", "local", "--path", vault.to_str().unwrap()]);

@@ -14,7 +14,7 @@ use std::{
 };
 
 fn begin(engine: &'static str, is_direct: bool) -> Option<(Fleet, Checked)> {
-    let fleet = open(&[engine], &[])?;
+    let fleet = open(&[engine], None)?;
     let checked = Checked::start(&fleet, engine, is_direct);
     is_ready(&fleet.m, engine, 2);
     Some((fleet, checked))
@@ -77,7 +77,7 @@ fn the_primary_stays_through_the_loss_of_etcd_but_not_of_its_agent() {
 
 #[test]
 fn strict_writes_wait_for_a_replica_and_operations_leave_failover_working() {
-    let Some(mut fleet) = open(&["postgres"], &[]) else { return };
+    let Some(mut fleet) = open(&["postgres"], None) else { return };
     let (Fleet { m, b, .. }, shop) = (&mut fleet, "postgres");
     is_ready(m, shop, 2);
     m.psql(shop, "create table w(n bigint primary key)");
@@ -127,7 +127,7 @@ fn mysql_survives_a_power_cut() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn no_statement_fails_in_planned_promotions_across_hosts() {
-    let Some(fleet) = open(&["postgres", "valkey"], &[]) else { return };
+    let Some(fleet) = open(&["postgres", "valkey"], None) else { return };
     for cluster in ["postgres", "valkey"] {
         is_ready(&fleet.m, cluster, 2);
         let checked = Checked::start(&fleet, cluster, false);
@@ -140,7 +140,7 @@ fn no_statement_fails_in_planned_promotions_across_hosts() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn an_external_etcd_takes_the_place_of_the_managed_one() {
-    let (Some(mut fleet), Some(dir)) = (open(&["valkey"], &[]), unpacked_dir("etcd")) else { return };
+    let (Some(mut fleet), Some(dir)) = (open(&["valkey"], None), unpacked_dir("etcd")) else { return };
     is_ready(&fleet.m, "valkey", 2);
     let (checked, own) = (Checked::start(&fleet, "valkey", true), fleet.m.dir.join("own-etcd"));
     let made = rcgen::generate_simple_self_signed([FIRST.to_string()]).unwrap();
