@@ -1,12 +1,15 @@
 //! A session is at rest when every command has its reply, outside `MULTI` and `WATCH`. The commands that set it up (`AUTH`,
-//! `HELLO`, `SELECT`, some of `CLIENT`) are remembered as they were sent, and sent to the new primary again.
+//! `HELLO`, `SELECT`, some of `CLIENT`) are remembered as they were sent, and sent to the new primary again, and so are its [`scripts`].
 
 mod frames;
+mod scripts;
 
 use super::RedisFamily;
 use async_trait::async_trait;
 use frames::{Frames, words};
 use mainstay_drivers::sessions::{Duplex, Follower, LOGIN_REFUSED, NO_ANSWER, Obstacle, Sessions, Standing, UNKNOWN_PROTOCOL};
+use mainstay_model::route::Verifiers;
+use scripts::Scripts;
 use std::collections::VecDeque;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -34,6 +37,10 @@ enum Effect {
     EndsMulti,
     Watches(bool),
     Blocks,
+    /// The word at this place is a script.
+    SendsScript(usize),
+    /// These words are SHAs of scripts.
+    NamesScripts(std::ops::Range<usize>),
     Binds(Obstacle),
 }
 
@@ -43,6 +50,13 @@ fn effect(command: &[u8]) -> Option<Effect> {
         b"auth" => Effect::LogsIn,
         b"hello" if words.next().is_some() => Effect::LogsIn,
         b"select" => Effect::Sets("database"),
+        b"eval" | b"eval_ro" => Effect::SendsScript(1),
+        b"evalsha" | b"evalsha_ro" => Effect::NamesScripts(1..2),
+        b"script" => match lowered(words.next().unwrap_or_default(), &mut buffers.1) {
+            b"load" => Effect::SendsScript(2),
+            b"exists" => Effect::NamesScripts(2..usize::MAX),
+            _ => Effect::Nothing,
+        },
         b"reset" => Effect::Resets,
         b"multi" => Effect::Multi,
         b"exec" | b"discard" => Effect::EndsMulti,
@@ -90,6 +104,9 @@ struct Session {
     /// Commands that count once they have succeeded, by their number.
     unconfirmed: VecDeque<(u64, Effect, Vec<u8>)>,
     setup: Vec<(Effect, Vec<u8>)>,
+    scripts: Scripts,
+    /// The commands that load them, during a move.
+    loads: Vec<Vec<u8>>,
     is_in_multi: bool,
     is_watching: bool,
     /// The number of the last command that may wait without end.
@@ -103,11 +120,21 @@ impl Session {
         self.commands.is_between() && !self.is_in_multi && !self.is_watching
     }
 
+    fn keep_head(&mut self, bytes: &[u8]) {
+        let (first, rest) = bytes.split_at(bytes.len().min(HEAD_BYTES.saturating_sub(self.head.len())));
+        self.head.extend_from_slice(first);
+        if !rest.is_empty() && matches!(effect(&self.head), Some(Effect::SendsScript(_))) {
+            self.head.extend_from_slice(&rest[..rest.len().min(scripts::COMMAND_BYTES - self.head.len())]);
+        }
+    }
+
     fn note_command(&mut self) {
         // An empty line has no reply.
         let Some(effect) = effect(&self.head).or((self.head.len() == HEAD_BYTES).then_some(Effect::Nothing)) else { return };
         self.sent += 1;
         match effect {
+            Effect::SendsScript(at) => self.scripts.sent(words(&self.head).nth(at)),
+            Effect::NamesScripts(at) => words(&self.head).take(at.end).skip(at.start).for_each(|sha| self.scripts.named(sha)),
             Effect::Multi => self.is_in_multi = true,
             Effect::EndsMulti if self.is_in_multi => (self.is_in_multi, self.is_watching) = (false, false),
             Effect::Watches(is_watching) if !self.is_in_multi => self.is_watching = is_watching,
@@ -161,11 +188,12 @@ impl Follower for Session {
                 self.obstacle = Some(UNKNOWN_PROTOCOL);
                 break;
             };
-            self.head.extend_from_slice(&bytes[at..at + taken.min(HEAD_BYTES - self.head.len())]);
+            self.keep_head(&bytes[at..at + taken]);
             at += taken;
             if self.commands.is_between() {
                 self.note_command();
                 self.head.clear();
+                self.head.shrink_to(HEAD_BYTES);
             }
         }
         bytes.len()
@@ -193,16 +221,21 @@ impl Follower for Session {
         }
     }
 
+    async fn leave(&mut self, _: &mut dyn Duplex, _: &Verifiers) -> Result<(), Obstacle> {
+        self.scripts.commands().map(|loads| self.loads = loads)
+    }
+
     async fn arrive(&mut self, node: &mut dyn Duplex) -> Result<(), Obstacle> {
-        let all: Vec<u8> = self.setup.iter().flat_map(|(_, command)| command).copied().collect();
+        let loads = std::mem::take(&mut self.loads);
+        let all = self.setup.iter().map(|(_, command)| &command[..]).chain(loads.iter().map(Vec::as_slice)).collect::<Vec<_>>().concat();
         node.write_all(&all).await.and(node.flush().await).map_err(|_| NO_ANSWER)?;
-        let (mut replies, mut missing, mut buffer) = (Frames::default(), self.setup.len(), [0; 512]);
+        let (mut replies, mut missing, mut buffer) = (Frames::default(), self.setup.len() + loads.len(), [0; 512]);
         while missing > 0 {
             let read = node.read(&mut buffer).await.ok().filter(|read| *read > 0).ok_or(NO_ANSWER)?;
             let mut bytes = &buffer[..read];
             while !bytes.is_empty() {
                 if replies.is_between() && (is_error(bytes[0]) || missing == 0) {
-                    return Err(LOGIN_REFUSED);
+                    return Err(if missing > loads.len() { LOGIN_REFUSED } else { "Lua scripts" });
                 }
                 bytes = &bytes[replies.take(bytes).map_err(|_| UNKNOWN_PROTOCOL)?..];
                 missing -= usize::from(replies.is_between());
@@ -269,6 +302,17 @@ mod tests {
         let talk = [("auth old", ok), ("reset", ok), ("auth a b", ok), ("select 1", ok), ("auth x", "-WRONGPASS\r\n"), ("select 2", ok)];
         let kept: Vec<_> = after(&[&talk[..], &[("auth a b", ok)]].concat(), 2).setup.into_iter().map(|(_, command)| command).collect();
         assert_eq!(kept, ["auth a b", "select 2"].map(|command| array(command).into_bytes()));
+    }
+
+    #[test]
+    fn a_session_moves_only_with_the_scripts_that_it_calls() {
+        use sha1::Digest;
+        let body = "return'once'".to_string() + &"-".repeat(3 * HEAD_BYTES);
+        let call = format!("evalsha {} 0", hex::encode(sha1::Sha1::digest(&body)));
+        let caller = after(&[(&call, ":1\r\n")], 7);
+        assert!(caller.scripts.commands().is_err());
+        assert_eq!(after(&[(&format!("script load {body}"), "+sha\r\n")], 700).standing(), Standing::AtRest);
+        assert_eq!(caller.scripts.commands(), Ok(vec![array(&format!("SCRIPT LOAD {body}")).into_bytes()]));
     }
 
     #[test]

@@ -112,13 +112,14 @@ fn is_cancelled(m: &Mainstay, mut session: Session) {
     assert_eq!(asked.join().unwrap(), None);
 }
 
-/// Counts up in transactions, on one connection with a database of its own. Returns how many failed.
+/// Counts up with a script in transactions, on one connection with a database of its own. Returns how many failed.
 pub fn counter(c: &Credentials) -> (Load, Arc<AtomicU64>) {
     let (mut session, failed) = (Resp::connect(c).unwrap(), Arc::<AtomicU64>::default());
     assert_eq!(session.call(&["SELECT", "3"]).unwrap(), "+OK");
     let count = failed.clone();
+    let sha = session.call(&["SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])"]).and_then(|_| session.line()).unwrap();
     let load = Load::start(move |n| {
-        let replies = [&["MULTI"][..], &["INCR", "n"], &["EXEC"]].map(|command| session.call(command).unwrap_or_default());
+        let replies = [&["MULTI"][..], &["EVALSHA", &sha, "1", "n"], &["EXEC"]].map(|command| session.call(command).unwrap_or_default());
         let is_right = replies == ["+OK", "+QUEUED", "*1"] && session.line().is_ok_and(|count| count == format!(":{}", n + 1));
         count.fetch_add(u64::from(!is_right), Ordering::Relaxed);
         is_right
