@@ -53,7 +53,8 @@ pub(crate) fn open(main: &Main) -> Result<Option<OwnedFd>> {
     let Some(pid) = Pid::from_raw(main.pid) else { return Ok(None) };
     let fd = match pidfd_open(pid, PidfdFlags::empty()) {
         Ok(fd) => fd,
-        Err(Errno::SRCH | Errno::INVAL) => return Ok(None),
+        // The last two, by the kernel's version: the number is that of a thread now.
+        Err(Errno::SRCH | Errno::INVAL | Errno::NOENT) => return Ok(None),
         Err(Errno::NOSYS) => return Err(Error::failed("old_kernel", "this kernel has no pidfd_open; Mainstay needs Linux 5.3 or later")),
         Err(e) => return Err(e).doing(|| format!("could not watch process {}", main.pid)),
     };
@@ -114,5 +115,16 @@ impl Held {
                 _ => Exit::Unseen,
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pid_that_a_thread_has_now_is_gone() {
+        let look = || open(&Main::of(&procs::look(rustix::thread::gettid().as_raw_nonzero().get()).unwrap())).unwrap();
+        assert!(std::thread::spawn(look).join().unwrap().is_none());
     }
 }
