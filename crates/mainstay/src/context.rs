@@ -92,7 +92,12 @@ fn of_data_dir(common: &Common) -> Result<Option<Known>> {
         other => other.unwrap_or_default(),
     };
     if known.is_none() && common.data_dir.is_some() && crate::process::member::has_joined(&dir) {
-        let why = format!("{} is the data directory of an agent; run this on the first host, or use --server", dir.display());
+        let or = if dir.join(mainstay_agent::STANDBY).exists() {
+            ". If no host leads, Mainstay's database may be down: see this host's log"
+        } else {
+            ""
+        };
+        let why = format!("{} is the data directory of an agent; run this on the first host, or use --server{or}", dir.display());
         return Err(Error::invalid("data_dir", why));
     }
     if known.is_none() && common.data_dir.is_some() {

@@ -73,6 +73,34 @@ impl Lease {
     }
 }
 
+/// What a database has before Mainstay changes anything in it.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Found {
+    /// Nothing, or what an interrupted move has left.
+    Free,
+    /// A control plane has led there.
+    InUse,
+    /// A table of somebody else.
+    Foreign(String),
+}
+
+/// The error is the server's or the network's own sentence.
+pub async fn inspect(url: &str) -> Result<Found, String> {
+    sqlx::any::install_default_drivers();
+    let ask = async {
+        let mut conn = <AnyConnection as sqlx::Connection>::connect(url).await?;
+        let sql = "SELECT tablename::text FROM pg_tables WHERE schemaname = current_schema() ORDER BY tablename <> 'store_schema' LIMIT 1";
+        match sqlx::query_scalar::<_, String>(sql).fetch_optional(&mut conn).await? {
+            Some(table) if table != "store_schema" => Ok(Found::Foreign(table)),
+            Some(_) => Ok(if beat(&mut conn).await.is_ok_and(|beat| beat.term() == 0) { Found::Free } else { Found::InUse }),
+            None => sqlx::raw_sql("BEGIN; CREATE TABLE store_schema (); ROLLBACK").execute(&mut conn).await.map(|_| Found::Free),
+        }
+    };
+    let answer: sqlx::Result<Found> =
+        tokio::time::timeout(std::time::Duration::from_secs(10), ask).await.map_err(|_| "no answer within 10 s")?;
+    answer.map_err(|e| e.as_database_error().map_or_else(|| e.to_string(), |e| e.message().into()))
+}
+
 /// Only in PostgreSQL.
 pub async fn is_watched_by(conn: &mut AnyConnection, host: &HostId) -> Result<bool> {
     let sql = "SELECT extract(epoch FROM now())::bigint - value::bigint FROM kv WHERE name = $1";

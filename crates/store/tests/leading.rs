@@ -4,7 +4,11 @@
 mod support;
 
 use futures::FutureExt;
-use mainstay_store::{Sealer, Store, commit, kv, lease::Lease, projects, sqlite_url, transfer};
+use mainstay_store::{
+    Sealer, Store, commit, kv,
+    lease::{Found, Lease, inspect},
+    projects, sqlite_url, transfer,
+};
 use std::time::Duration;
 use support::{Server, project};
 
@@ -22,9 +26,12 @@ async fn put(store: &Store, value: &str) -> mainstay_model::Result<()> {
 async fn one_leads_and_only_its_writes_succeed() {
     let server = tokio::task::spawn_blocking(Server::start).await.unwrap();
     let url = server.url("shared").await;
+    assert_eq!(inspect(&url).await, Ok(Found::Free));
+    assert!(inspect(&format!("{url}-missing")).await.unwrap_err().contains("does not exist"));
     let (store, lease) = (open(&url).await, Lease::at(&url).unwrap());
     let empty = lease.look().await.unwrap();
     assert_eq!([lease.take(&empty).await, lease.take(&empty).await], [Ok(Some(1)), Ok(None)]);
+    assert_eq!(inspect(&url).await, Ok(Found::InUse));
     store.lead_in(1);
     for micros in 0..200 {
         let mut begun = store.begin_write();

@@ -43,7 +43,9 @@ impl Agent {
             *lock(&self.leads.setup) = setup;
             self.connect_peers();
         }
-        self.keep_etcd().await.map(|()| Done {})
+        // It is tried again and again. Until this verb succeeds, the host gets no endpoints.
+        let _ = self.keep_etcd().await.inspect_err(|e| tracing::warn!("this host's member of etcd does not run: {e}"));
+        Ok(Done {})
     }
 
     /// No key counts any more. A node that led goes on if the control plane names it, and is fenced otherwise.

@@ -38,8 +38,11 @@ impl Operation for Rotate {
     async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             "apply" => {
-                let accounts = Topology::load(&cx.world, &s.cluster).await?.accounts;
-                apply(cx, s, accounts).await
+                let topology = Topology::load(&cx.world, &s.cluster).await?;
+                apply(cx, s, topology.accounts.clone()).await?;
+                // A pooler that does not take it now is shown with the cluster, and gets it later.
+                let _ = crate::state::pooling::keep(&cx.world, &topology).await;
+                Ok(())
             }
             _ => Err(unknown_step(Self::KIND, step)),
         }

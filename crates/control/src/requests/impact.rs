@@ -9,9 +9,22 @@ use mainstay_model::{ClusterId, NodeId, Result, backup::BackupStatus, route::Rou
 use mainstay_rpc::verbs::RouteStatuses;
 use mainstay_store as store;
 
-/// The state of the cluster's endpoints at the gateway.
+/// The sessions of the cluster's endpoints, on all hosts that answer.
 pub async fn route(app: &App, cluster: &ClusterId) -> Option<RouteStatus> {
-    app.agent.look(&RouteStatuses {}).await.ok()?.remove(cluster.as_str())
+    let hosts = app.agent.answering();
+    let mut each =
+        futures::future::join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).look(&RouteStatuses {}))).await.into_iter();
+    let mut all = each.next()?.ok()?.remove(cluster.as_str())?;
+    for statuses in each {
+        let Some(other) = statuses.ok()?.remove(cluster.as_str()) else { continue };
+        all.read_write_sessions += other.read_write_sessions;
+        all.read_only_sessions += other.read_only_sessions;
+        all.peers = all.peers.zip(other.peers).map(|(mut peers, more)| {
+            more.into_iter().for_each(|(peer, sessions)| *peers.entry(peer).or_default() += sessions);
+            peers
+        });
+    }
+    Some(all)
 }
 
 /// Open connections on both endpoints, or only on the one for writes.

@@ -45,7 +45,8 @@ pub async fn all(app: &App) -> Result<()> {
     };
     let told: Vec<&Host> = all.iter().filter(is_told).collect();
     let routes = app.agent.look(&RouteStatuses {}).await?;
-    join_all(told.iter().map(|host| tokio::time::timeout(HEARD_WITHIN, hear(app, host)))).await;
+    let heard = join_all(told.iter().map(|host| tokio::time::timeout(HEARD_WITHIN, hear(app, host)))).await;
+    let told: Vec<&Host> = told.into_iter().zip(heard).filter(|(_, heard)| heard.is_ok()).map(|(host, _)| host).collect();
     let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
     for cluster in clusters {
         if let Err(e) = keep(app, &cluster.id, (&all, &told), routes.get(cluster.id.as_str())).await {

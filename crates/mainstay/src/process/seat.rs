@@ -7,7 +7,10 @@ use mainstay_control::requests::hosts::first;
 use mainstay_gateway::Authority;
 use mainstay_model::{Error, HostId, Result, Seal, Secret, fleet::Standby, leader::EtcdLogin, text};
 use mainstay_rpc::verbs::peers::Ticket;
-use mainstay_store::{Sealer, Store, lease::Lease};
+use mainstay_store::{
+    Sealer, Store,
+    lease::{self, Found, Lease},
+};
 use serde::{Deserialize, Serialize};
 use std::{
     net::SocketAddr,
@@ -57,7 +60,16 @@ impl Seat {
     /// The seat after a start with these flags. The first start with a URL moves the database.
     pub async fn prepare(config: &up::Config, data_dir: &Path) -> Result<Option<Seat>> {
         let given = config.store_file.as_deref().map(url).transpose()?;
-        let seat = match (Seat::read(data_dir)?, given) {
+        let (known, mut given) = (Seat::read(data_dir)?, given);
+        if let (Some(seat), Some(url)) = (&known, &given)
+            && seat.shared.url != *url
+            && let Err(e) = require(url, Found::InUse).await
+        {
+            // Its nodes need their agent.
+            tracing::error!("{}; Mainstay goes on with the database that it had", e.message);
+            given = None;
+        }
+        let seat = match (known, given) {
             (None, None) => return Ok(None),
             // It may have been the first host once, and its nodes need their agent.
             (None, Some(_)) if member::has_joined(data_dir) => {
@@ -148,23 +160,29 @@ fn url(file: &Path) -> Result<Secret> {
     let text = read.map_err(|e| invalid(format!("cannot be read: {e}")))?;
     let url = text.trim().trim_matches(['"', '\'']);
     let is_postgres = Lease::at(url).is_ok();
-    is_postgres
-        .then(|| Secret::new(url))
-        .ok_or_else(|| invalid("must contain one URL, such as postgresql://user:password@host/database".into()))
+    is_postgres.then(|| Secret::new(url)).ok_or_else(|| {
+        invalid("must contain one URL, such as postgresql://user:password@host/database; write # in a password as %23, / as %2F".into())
+    })
+}
+
+async fn require(url: &Secret, wanted: Found) -> Result<()> {
+    let why = match lease::inspect(url.reveal()).await {
+        Ok(found) if found == wanted => return Ok(()),
+        Err(why) => format!("cannot be used: {why}"),
+        Ok(Found::Foreign(table)) => format!("has the table {table}; Mainstay needs a database of its own"),
+        Ok(Found::InUse) => "belongs to another control plane; use an empty one, or join that installation as a standby".into(),
+        Ok(Found::Free) => "is empty; to change the server, copy Mainstay's database there first".into(),
+    };
+    let place = url.reveal().rsplit('@').next().and_then(|rest| rest.split('?').next()).unwrap_or_default();
+    Err(Error::conflict("store_unusable", format!("the database {place} in --store-file {why}")))
 }
 
 /// Can be repeated until the seat is saved.
 async fn share(config: &up::Config, data_dir: &Path, url: Secret) -> Result<Seat> {
-    let (sealer, in_use) = (data_dir::sealer(data_dir)?, || {
-        let why = "the database in --store-file belongs to another control plane; use an empty one, or join that installation as a standby";
-        Error::conflict("store_in_use", why)
-    });
+    require(&url, Found::Free).await?;
+    let sealer = data_dir::sealer(data_dir)?;
     let key = Secret::new(hex::encode(sealer.reveal_key()));
-    if Lease::at(url.reveal())?.look().await.is_ok_and(|beat| beat.term() > 0) {
-        return Err(in_use());
-    }
-    let shared =
-        Store::open(url.reveal(), data_dir::sealer(data_dir)?).await.map_err(|e| if e.code == "wrong_key" { in_use() } else { e })?;
+    let shared = Store::open(url.reveal(), data_dir::sealer(data_dir)?).await?;
     let file = Store::open(&mainstay_store::sqlite_url(&data_dir.join(DATABASE))?, sealer).await?;
     let first = first::share(&file, &shared, config.host_address, up::now()).await;
     tokio::join!(file.close(), shared.close());

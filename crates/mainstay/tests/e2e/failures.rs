@@ -121,6 +121,8 @@ const FAILURES: &[Failure] = &[
         while file.write_all(&zeros).is_ok() {}
         wait(12);
         file.set_len(0).unwrap();
+        // MariaDB tries a full disk again only once a minute.
+        wait(45);
     }),
     ("etcd is set back to a copy", Some(true), |run| {
         let Fleet { m, b, c, .. } = &*run.fleet;

@@ -40,6 +40,10 @@ pub async fn become_first(shared: &Store, id: &HostId, (name, public_key): (&str
         // Its certificate is renewed at once, for a host that is not the first.
         let member = Member { public_key: store::kv::get(&mut tx, PUBLIC_KEY).await?.unwrap_or_default(), certificate_until: now };
         move_endpoints(&mut tx, &new).await?;
+        // This host may not reach what the other one did. Storages without a check are checked at once.
+        for storage in store::storages::all(&mut tx).await? {
+            store::storages::update(&mut tx, &store::storages::StorageRow { last_check: None, ..storage }).await?;
+        }
         store::audit::append(&mut tx, &entry(&old, &new, now)).await?;
         store::hosts::put(&mut tx, &Host { member: Some(member), ..old }).await?;
     }
