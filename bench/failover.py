@@ -164,8 +164,8 @@ def sentinel(hosts: Hosts, port: int, down_after: int) -> list[Write]:
 
 def seconds_after(fault: Callable[[], None], contenders: dict[str, list[Write]]) -> dict[str, float]:
     took: dict[str, float] = {}
-    began = time.monotonic()
     fault()
+    began = time.monotonic()
 
     def client(name: str, write: Write) -> None:
         while name not in took:

@@ -45,12 +45,13 @@ begin() {
   mkdir -p "$work/$1"/{root,upper,work}
   mount -t overlay overlay -o "lowerdir=$system,upperdir=$work/$1/upper,workdir=$work/$1/work" "$root"
   cp "$work"/*.deb "$work"/*.tar.gz tests/package/write.sh "$root/srv/"
+  echo "${host_name:-db1}" >"$root/etc/hostname"
   boot
   printf '\n%s\n' "$machine"
 }
 
 boot() {
-  systemd-nspawn --register=no --keep-unit "$network" --hostname="${host_name:-db1}" -D "$root" -b >"$work/$machine/boot.log" 2>&1 </dev/null &
+  systemd-nspawn --register=no --keep-unit "$network" -D "$root" -b >"$work/$machine/boot.log" 2>&1 </dev/null &
   nspawn=$!
   for _ in $(seq 120); do
     sleep 0.5
@@ -282,6 +283,7 @@ test_hosts() {
     ip -n "mainstay-$$-switch" link add "to$n" master br0 up type veth peer name eth0 netns "mainstay-$$-db$n"
     ip -n "mainstay-$$-db$n" address add "10.77.0.$n/24" dev eth0
     ip -n "mainstay-$$-db$n" link set eth0 up
+    ip -n "mainstay-$$-db$n" link set lo up
     network=--network-namespace-path=/run/netns/mainstay-$$-db$n host_name=db$n begin "db$n"
     leaders[db$n]=$leader nspawns[db$n]=$nspawn machine=''
     says "the package is installed" "Mainstay runs" in_ apt-get install -y /srv/mainstay_1.deb etcd-server
