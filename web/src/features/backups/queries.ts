@@ -135,7 +135,7 @@ export function useOpenBackup(project: string, body: Browsed['when']) {
   });
 }
 
-/** The instance may still be starting when its step begins. */
+/** A large instance may take longer to start than one request waits. */
 export const contentsQuery = (project: string, id: string, database: string | undefined, isOpen: boolean) =>
   queryOptions({
     queryKey: keys.part(project, 'opened-backups', id, 'contents', { database }),

@@ -13,7 +13,7 @@ use crate::{
 use futures::StreamExt;
 use mainstay_drivers::{engine::NodePlan, storage::SNAPSHOT};
 use mainstay_model::{
-    ClusterId, Error, OperationId, OptionalExtension, ProjectId, Result,
+    ClusterId, Error, Kind, OperationId, OptionalExtension, ProjectId, Result,
     cluster::Cluster,
     contents::{BackupContents, ExportFormat},
 };
@@ -23,9 +23,13 @@ use mainstay_rpc::{
     verbs::{ExportPart, ListContents, QueryOpened},
 };
 use mainstay_store as store;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// How long a backup stays open.
 pub const OPEN_SECONDS: u64 = 30 * 60;
+/// How long a request waits for an instance that is starting. Proxies often give up after a minute.
+const STARTS_WITHIN: Duration = Duration::from_secs(50);
 
 pub async fn open(app: &App, by: &Actor, project: &ProjectId, request: &RestoreRequest, seconds: u64) -> Result<(Cluster, OperationId)> {
     let Source { backup, replay } = source::find(app, project, request).await?;
@@ -53,6 +57,7 @@ pub async fn open(app: &App, by: &Actor, project: &ProjectId, request: &RestoreR
 
 /// An opened backup, in one of its databases.
 pub struct Opened {
+    operation: OperationId,
     plan: NodePlan,
     label: String,
 }
@@ -71,12 +76,24 @@ pub async fn opened(app: &App, project: &ProjectId, id: &str, database: Option<&
     if let Some(database) = database {
         plan.accounts.user.database = Some(database.into());
     }
-    Ok(Opened { plan, label })
+    Ok(Opened { operation, plan, label })
 }
 
 impl Opened {
+    /// Waits for the instance, which only begins to start with the step `open`.
     pub async fn contents(self, app: &App) -> Result<BackupContents> {
-        app.agent.look(&ListContents { plan: self.plan, label: self.label }).await
+        let (list, until) = (ListContents { plan: self.plan, label: self.label }, Instant::now() + STARTS_WITHIN);
+        loop {
+            let error = match app.agent.look(&list).await {
+                Err(e) if e.code == "not_open" || e.kind == Kind::Unavailable => e,
+                answer => return answer,
+            };
+            let view = app.runner.get(&self.operation).await?;
+            if view.status.is_final() || view.step.as_deref() != Some("open") || Instant::now() >= until {
+                return Err(error);
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
     }
 
     /// The result of a query that only reads: rows are lines, and a tab separates columns.
