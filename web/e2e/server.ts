@@ -1,5 +1,5 @@
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process';
-import { chmodSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { chmodSync, existsSync, mkdtempSync, readdirSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -88,6 +88,14 @@ export class Server implements Address {
     for (const file of readdirSync(this.dir, { recursive: true, encoding: 'utf8' }).filter((f) => f.endsWith('/postmaster.pid'))) {
       process.kill(Number(readFileSync(join(this.dir, file), 'utf8').split('\n')[0]), 'SIGKILL');
     }
+  }
+
+  /** A PostgreSQL node dies and cannot be started again. */
+  destroy(node: string) {
+    const data = join(this.dir, 'nodes', node, 'data');
+    const pid = Number(readFileSync(join(data, 'postmaster.pid'), 'utf8').split('\n')[0]);
+    renameSync(data, `${data}-lost`);
+    process.kill(pid, 'SIGKILL');
   }
 
   async stop() {

@@ -1,5 +1,5 @@
 import { useState } from 'react';
-import { Card, NumberInput, Radio, Stack } from '@mantine/core';
+import { Box, Card, NumberInput, Radio, Stack } from '@mantine/core';
 import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
 import { api, ask } from '~/api/client';
 import type { Cluster, Operation, PoolMode, SetPooling } from '~/api/schema';
@@ -51,7 +51,11 @@ export function PoolingCard({ project, cluster: c }: { project: string; cluster:
         {mode === 'off' ? null : (
           <NumberInput label="Pool size" description="Server connections for each user and database, on each host" min={1} max={1000} allowDecimal={false} hideControls disabled={!admin} value={size} onChange={(value) => setDraft({ ...draft, size: value })} />
         )}
-        {c.pooling ? <CopyField what="the pooled endpoint" value={c.pooling.endpoint.url} /> : null}
+        {c.pooling ? (
+          <Box w="100%" maw={480}>
+            <CopyField what="the pooled endpoint" value={c.pooling.endpoint.url} />
+          </Box>
+        ) : null}
         {c.pooling?.problem ? <Sentence tone="warn">{asSentence(c.pooling.problem)}</Sentence> : null}
         <ActError error={set.error} />
         <ActButton needs="admin" blocked={blocked} loading={set.isPending} onClick={() => set.mutate(mode === 'off' ? {} : { mode, size: Number(size) })}>
