@@ -173,8 +173,8 @@ async fn require(url: &Secret, wanted: Found) -> Result<()> {
         Ok(Found::InUse) => "belongs to another control plane; use an empty one, or join that installation as a standby".into(),
         Ok(Found::Free) => "is empty; to change the server, copy Mainstay's database there first".into(),
     };
-    let place = url.reveal().rsplit('@').next().and_then(|rest| rest.split('?').next()).unwrap_or_default();
-    Err(Error::conflict("store_unusable", format!("the database {place} in --store-file {why}")))
+    // No part of the URL is shown: a password can be in two places of it.
+    Err(Error::conflict("store_unusable", format!("the database in --store-file {why}")))
 }
 
 /// Can be repeated until the seat is saved.
