@@ -80,7 +80,7 @@ pub enum Found {
     Free,
     /// A control plane has led there.
     InUse,
-    /// A table of somebody else.
+    /// A table of another program.
     Foreign(String),
 }
 

@@ -11,7 +11,6 @@ use crate::{
 };
 use mainstay_model::{Error, Result};
 use std::{
-    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -61,22 +60,7 @@ impl Place {
 
     /// The same server as `mainstay up`, on a free port.
     pub async fn serve(&self, engine_dirs: Vec<PathBuf>) -> Result<Server> {
-        let config = up::Config {
-            data_dir: self.dir.clone(),
-            listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
-            endpoint_address: None,
-            host_address: None,
-            etcd: None,
-            store_file: None,
-            is_of_agent: false,
-            log_spool_bytes: 4 << 30,
-            engine_user: None,
-            engine_dirs,
-            public_url: None,
-            tls: None,
-            copy_again_after: 600,
-            storage_roots: vec![],
-        };
+        let config = up::Config::local(self.dir.clone(), engine_dirs);
         let (tell, told) = oneshot::channel();
         let serving = up::serve(config, self.shutdown.clone(), move |ready| {
             let _ = tell.send(ready.address);

@@ -14,7 +14,7 @@ use mainstay_store::Store;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
@@ -67,27 +67,17 @@ pub async fn run(data_dir: &Path) -> Result<()> {
     let data_dir = data_dir.canonicalize()?;
     let Some(_lock) = data_dir::Lock::take_meanwhile(&data_dir)? else { return Ok(()) };
     let started = started(&data_dir)?;
-    let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let config = up::Config {
-        data_dir: data_dir.clone(),
-        listen,
         endpoint_address: started.endpoint_address,
-        host_address: None,
-        etcd: None,
-        store_file: None,
-        is_of_agent: false,
         log_spool_bytes: started.log_spool_bytes,
         engine_user: started.engine_user,
-        engine_dirs: started.engine_dirs,
-        public_url: None,
-        tls: None,
         copy_again_after: started.copy_again_after,
-        storage_roots: vec![],
+        ..up::Config::local(data_dir.clone(), started.engine_dirs)
     };
     let shutdown = shutdown_on_signals()?;
     let agent = up::serve_agent(&config, &data_dir, None).await?;
     let store = Store::open(&mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?, data_dir::sealer(&data_dir)?).await?;
-    let app = up::open_app(&config, &data_dir, listen, None, store.clone(), agent.socket.clone(), None).await?;
+    let app = up::open_app(&config, &data_dir, config.listen, None, store.clone(), agent.socket.clone(), None).await?;
     super::network::open(&app, agent.agent.clone(), &data_dir, &shutdown).await?;
     tracing::info!("clients are waiting and Mainstay is not running; finishing the operation that holds them");
     let finished = keep_running::until_let_in(&app, &shutdown).await;
