@@ -63,7 +63,12 @@ pub struct Desk {
     shutdown: CancellationToken,
 }
 
-/// StartAttempts again soon, and looks often.
+/// For a runner that starts at the same time as the task that starts nodes: as in the product, its attempts outlast that.
+pub fn patient() -> RunnerOptions {
+    RunnerOptions { retry: Retry { tries: 16, base: Duration::from_millis(1), max: Duration::from_millis(500) }, ..hasty() }
+}
+
+/// Tries again soon, and looks often.
 pub fn hasty() -> RunnerOptions {
     let ms = Duration::from_millis;
     RunnerOptions {

@@ -12,7 +12,7 @@ use mainstay_model::{Error, OperationId, backup::BackupStatus, cluster::Cluster,
 use mainstay_operations::{Faults, Operation, Point, RunnerOptions, Status, Verdict, When};
 use mainstay_testkit::{
     World,
-    world::{Desk, ended, hasty, somebody, topology},
+    world::{Desk, ended, hasty, patient, somebody, topology},
 };
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ impl Stand {
 
     /// Mainstay starts: its runner and the task work at the same time.
     async fn boot(&self) -> Desk {
-        let desk = self.world.desk().await.unwrap();
+        let desk = self.world.desk_with(patient()).await.unwrap();
         tokio::spawn(keep_running::run(desk.app.clone(), Default::default()));
         desk
     }

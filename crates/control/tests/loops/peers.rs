@@ -18,7 +18,7 @@ use mainstay_model::{Error, NodeId, OperationId, Result, backup::BackupKind, clu
 use mainstay_operations::{RunnerOptions, Status, View};
 use mainstay_testkit::{
     World,
-    world::{Ack, Desk, cluster, ended, hasty, somebody, topology},
+    world::{Ack, Desk, cluster, ended, hasty, patient, somebody, topology},
 };
 use std::sync::{Arc, atomic::Ordering};
 
@@ -217,7 +217,7 @@ async fn after_a_power_cut(world: &World, story: impl Story, step: &'static str)
     world.kill_agent().await;
     world.outside.runtime.reboot();
     world.start_agent().await.unwrap();
-    let desk = world.desk().await.unwrap();
+    let desk = world.desk_with(patient()).await.unwrap();
     tokio::spawn(keep_running::run(desk.app.clone(), Default::default()));
     ended(&desk.app.runner, &id).await.unwrap()
 }

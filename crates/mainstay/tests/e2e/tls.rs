@@ -1,6 +1,6 @@
 //! TLS at the endpoint, with the engines' own clients.
 
-use crate::support::{Mainstay, Said, said};
+use crate::support::{Mainstay, Said, said, until};
 use std::process::{Command, Stdio};
 
 fn psql(url: &str, what: &str) -> Said {
@@ -32,8 +32,9 @@ fn clients_speak_tls_and_verify_the_endpoint() {
     let stranger = tls.replace("ca.pem", other.data().join("tls/ca.pem").to_str().unwrap());
     let refused = psql(&stranger, "select 1");
     assert!(refused.code != 0 && refused.err.contains("certificate verify failed"), "{}", refused.err);
-    let log = std::fs::read_to_string(m.data().join("agent/gateway.log")).unwrap();
-    assert!(log.contains("does not trust the certificate"), "{log}");
+    // The client does not wait for the gateway to read its alert.
+    let log = || std::fs::read_to_string(m.data().join("agent/gateway.log")).unwrap();
+    until("the gateway logs the reason", || log().contains("does not trust the certificate"));
 
     let login = m.credentials("kv-one");
     assert_eq!(login.redis(&["--tls", "--cacert", ca.to_str().unwrap(), "set", "a", "1"]).out.trim(), "OK");
