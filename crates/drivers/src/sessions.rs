@@ -11,14 +11,17 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 #[async_trait]
 pub trait Sessions: Send + Sync {
-    /// For a client that has not sent anything yet.
-    fn follower(&self) -> Box<dyn Follower>;
+    /// For the sessions of one cluster. What they learn from each other stays within it.
+    fn followers(&self) -> Followers;
 
     /// What followers need of the running primary to repeat a login. It must not be enough to log in.
     async fn verifiers(&self, _node: &Node) -> Result<Verifiers> {
         Ok(Verifiers::new())
     }
 }
+
+/// Makes the follower of a client that has not sent anything yet.
+pub type Followers = Box<dyn Fn() -> Box<dyn Follower> + Send + Sync>;
 
 /// Why a session cannot move, as a noun: `temporary tables`.
 pub type Obstacle = &'static str;

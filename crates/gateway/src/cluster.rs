@@ -9,7 +9,7 @@ use crate::{
     session::{self, Session},
     tunnels::Network,
 };
-use mainstay_drivers::{engine::Engine, sessions::Follower};
+use mainstay_drivers::{engine::Engine, sessions::{Follower, Followers}};
 use mainstay_model::{
     ClusterId, Error, Result,
     route::{ClusterRoute, RouteStatus, Target, Verifiers},
@@ -52,6 +52,7 @@ pub(crate) struct Cluster {
     /// When a client's failed handshake was last logged.
     complained: Mutex<Option<Instant>>,
     engines: Arc<[Arc<dyn Engine>]>,
+    followers: std::sync::OnceLock<Option<Followers>>,
     /// Of the last pause.
     tally: Mutex<Option<Arc<Tally>>>,
 }
@@ -84,6 +85,7 @@ impl Cluster {
             network,
             complained: Mutex::default(),
             engines,
+            followers: Default::default(),
             tally: Mutex::default(),
         });
         cluster.listen().await;
@@ -134,7 +136,8 @@ impl Cluster {
     }
 
     pub(crate) fn follower(&self, protocol: &str) -> Option<Box<dyn Follower>> {
-        Some(self.engines.iter().find(|engine| engine.info().name == protocol)?.sessions()?.follower())
+        let of_engine = || Some(self.engines.iter().find(|engine| engine.info().name == protocol)?.sessions()?.followers());
+        self.followers.get_or_init(of_engine).as_ref().map(|follower| follower())
     }
 
     pub(crate) fn tally(&self) -> Option<Arc<Tally>> {

@@ -16,7 +16,7 @@ use login::Login;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    sessions::{Duplex, Follower, Obstacle, Sessions, Standing, UNKNOWN_PROTOCOL},
+    sessions::{Duplex, Follower, Followers, Obstacle, Sessions, Standing, UNKNOWN_PROTOCOL},
 };
 use mainstay_model::{Secret, route::Verifiers};
 use state::State;
@@ -41,8 +41,8 @@ fn cancel_keys() -> MutexGuard<'static, BTreeMap<Vec<u8>, Vec<u8>>> {
 
 #[async_trait]
 impl Sessions for Postgres {
-    fn follower(&self) -> Box<dyn Follower> {
-        Box::new(Session::default())
+    fn followers(&self) -> Followers {
+        Box::new(|| Box::new(Session::default()))
     }
 
     async fn verifiers(&self, node: &Node) -> Result<Verifiers> {

@@ -7,9 +7,9 @@ mod scripts;
 use super::RedisFamily;
 use async_trait::async_trait;
 use frames::{Frames, words};
-use mainstay_drivers::sessions::{Duplex, Follower, LOGIN_REFUSED, NO_ANSWER, Obstacle, Sessions, Standing, UNKNOWN_PROTOCOL};
+use mainstay_drivers::sessions::{Duplex, Follower, Followers, LOGIN_REFUSED, NO_ANSWER, Obstacle, Sessions, Standing, UNKNOWN_PROTOCOL};
 use mainstay_model::route::Verifiers;
-use scripts::Scripts;
+use scripts::{Scripts, Shared};
 use std::collections::VecDeque;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -20,8 +20,9 @@ const TOO_MUCH_SETUP: Obstacle = "session settings";
 
 #[async_trait]
 impl Sessions for RedisFamily {
-    fn follower(&self) -> Box<dyn Follower> {
-        Box::new(Session { commands: Frames::of_client(), ..Session::default() })
+    fn followers(&self) -> Followers {
+        let known = Shared::default();
+        Box::new(move || Box::new(Session::new(&known)))
     }
 }
 
@@ -116,6 +117,14 @@ struct Session {
 }
 
 impl Session {
+    fn new(known: &Shared) -> Session {
+        Session { commands: Frames::of_client(), scripts: Scripts::new(known), ..Session::default() }
+    }
+
+    fn is_logged_in(&self) -> bool {
+        self.setup.iter().any(|(effect, _)| *effect == Effect::LogsIn)
+    }
+
     fn is_between_transactions(&self) -> bool {
         self.commands.is_between() && !self.is_in_multi && !self.is_watching
     }
@@ -133,7 +142,10 @@ impl Session {
         let Some(effect) = effect(&self.head).or((self.head.len() == HEAD_BYTES).then_some(Effect::Nothing)) else { return };
         self.sent += 1;
         match effect {
-            Effect::SendsScript(at) => self.scripts.sent(words(&self.head).nth(at)),
+            Effect::SendsScript(at) => {
+                let body = words(&self.head).nth(at).filter(|_| self.is_logged_in());
+                self.scripts.sent(body);
+            }
             Effect::NamesScripts(at) => words(&self.head).take(at.end).skip(at.start).for_each(|sha| self.scripts.named(sha)),
             Effect::Multi => self.is_in_multi = true,
             Effect::EndsMulti if self.is_in_multi => (self.is_in_multi, self.is_watching) = (false, false),
@@ -257,7 +269,11 @@ mod tests {
 
     /// Commands and their replies, in pieces of this size.
     fn after(talk: &[(&str, &str)], piece: usize) -> Session {
-        let mut session = Session { commands: Frames::of_client(), ..Session::default() };
+        after_in(&Shared::default(), talk, piece)
+    }
+
+    fn after_in(cluster: &Shared, talk: &[(&str, &str)], piece: usize) -> Session {
+        let mut session = Session::new(cluster);
         for (command, reply) in talk {
             let mut sent = if command.ends_with('\n') { command.to_string() } else { array(command) }.into_bytes();
             sent.chunks_mut(piece).for_each(|bytes| assert_eq!(session.client_sent(bytes, false), bytes.len()));
@@ -309,9 +325,14 @@ mod tests {
         use sha1::Digest;
         let body = "return'once'".to_string() + &"-".repeat(3 * HEAD_BYTES);
         let call = format!("evalsha {} 0", hex::encode(sha1::Sha1::digest(&body)));
-        let caller = after(&[(&call, ":1\r\n")], 7);
-        assert!(caller.scripts.commands().is_err());
-        assert_eq!(after(&[(&format!("script load {body}"), "+sha\r\n")], 700).standing(), Standing::AtRest);
+        let (cluster, load) = (Shared::default(), format!("script load {body}"));
+        let logged_in = [("auth secret", "+OK\r\n"), (load.as_str(), "+sha\r\n")];
+        let caller = after_in(&cluster, &[(&call, ":1\r\n")], 7);
+        after(&logged_in, 700);
+        assert!(caller.scripts.commands().is_err(), "the script is another cluster's");
+        after_in(&cluster, &[("auth wrong", "-WRONGPASS\r\n"), (&load, "-NOAUTH\r\n")], 700);
+        assert!(caller.scripts.commands().is_err(), "its client had not logged in");
+        assert_eq!(after_in(&cluster, &logged_in, 700).standing(), Standing::AtRest);
         assert_eq!(caller.scripts.commands(), Ok(vec![array(&format!("SCRIPT LOAD {body}")).into_bytes()]));
     }
 

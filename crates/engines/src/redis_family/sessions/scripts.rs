@@ -15,37 +15,48 @@ const UNKNOWN: Obstacle = "Lua scripts that were loaded elsewhere";
 
 type Sha = [u8; 20];
 
-/// Of all sessions, as one connection of a pool loads a script for all.
+/// Of all sessions of a cluster, as one connection of a pool loads a script for all.
+#[derive(Default, Clone)]
+pub(super) struct Shared(Arc<Mutex<Known>>);
+
+#[derive(Default)]
 struct Known {
     scripts: BTreeMap<Sha, Arc<[u8]>>,
     bytes: usize,
 }
 
-fn known() -> MutexGuard<'static, Known> {
-    static KNOWN: Mutex<Known> = Mutex::new(Known { scripts: BTreeMap::new(), bytes: 0 });
-    KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, Known> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Those that a client may take to be loaded.
 #[derive(Default)]
 pub(super) struct Scripts {
+    known: Shared,
     used: BTreeSet<Sha>,
     has_more: bool,
     calls_by_sha: bool,
 }
 
 impl Scripts {
-    /// `None` if it is too long.
+    pub(super) fn new(known: &Shared) -> Scripts {
+        Scripts { known: known.clone(), ..Scripts::default() }
+    }
+
+    /// `None` if it is too long, or its client has not logged in.
     pub(super) fn sent(&mut self, body: Option<&[u8]>) {
         let Some(body) = body else { return self.has_more = true };
-        let (sha, mut known) = (Sha1::digest(body).into(), known());
+        let (sha, mut known) = (Sha1::digest(body).into(), self.known.lock());
         if !known.scripts.contains_key(&sha) {
             if known.bytes > KNOWN_BYTES {
-                *known = Known { scripts: BTreeMap::new(), bytes: 0 };
+                *known = Known::default();
             }
             known.bytes += body.len() + size_of::<Sha>() * 4;
             known.scripts.insert(sha, body.into());
         }
+        drop(known);
         self.add(sha);
     }
 
@@ -66,7 +77,7 @@ impl Scripts {
 
     /// A `SCRIPT LOAD` for each.
     pub(super) fn commands(&self) -> Result<Vec<Vec<u8>>, Obstacle> {
-        let bodies: Vec<Option<Arc<[u8]>>> = self.used.iter().map(|sha| known().scripts.get(sha).cloned()).collect();
+        let bodies: Vec<Option<Arc<[u8]>>> = self.used.iter().map(|sha| self.known.lock().scripts.get(sha).cloned()).collect();
         if self.calls_by_sha && (self.has_more || bodies.contains(&None)) {
             return Err(UNKNOWN);
         }
