@@ -122,6 +122,27 @@ pub enum Work {
     WaitFor(BTreeSet<NodeId>),
 }
 
+/// Tells an engine that hangs from one that answers slowly, or at once with an error.
+#[derive(Debug, Default)]
+pub struct Silence {
+    since: Option<u64>,
+}
+
+impl Silence {
+    /// A look that took so long without a result got no answer.
+    const UNANSWERED: u64 = 2_000;
+    const HANGS_AFTER: u64 = 5_000;
+
+    /// An engine that hangs counts as one that is starting: it has the time of a restart to answer again.
+    pub fn judge(&mut self, look: Look, asked_at: u64, now: u64) -> Look {
+        let is_silent = look.engine == Engine::Unknown && now >= asked_at + Self::UNANSWERED;
+        // Not from `asked_at`: one look that spans a pause of the whole machine says nothing of the engine.
+        self.since = is_silent.then(|| self.since.unwrap_or_else(|| now - Self::UNANSWERED));
+        let hangs = self.since.is_some_and(|since| now >= since + Self::HANGS_AFTER);
+        if hangs { Look { engine: Engine::Starting, ..look } } else { look }
+    }
+}
+
 pub struct Lead {
     me: NodeId,
     timing: Timing,
@@ -286,5 +307,30 @@ impl Lead {
     /// What a node that was sealed answers without looking at its engine.
     pub fn as_sealed_primary(&self) -> Option<Sealed> {
         self.kept.led.map(|_| Sealed::Primary)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_looks_without_any_answer_add_up_to_a_hang() {
+        use Engine::{Primary, Starting, Unknown};
+        let rows: [(&[(Engine, u64)], Engine); 5] = [
+            (&[(Unknown, 2_500); 3], Starting),
+            (&[(Unknown, 2_500); 2], Unknown),
+            (&[(Unknown, 2_500), (Unknown, 2_500), (Primary, 2_400), (Unknown, 2_500)], Unknown),
+            (&[(Unknown, 100); 200], Unknown),
+            (&[(Unknown, 60_000)], Unknown),
+        ];
+        for (looks, judged) in rows {
+            let (mut silence, mut now, mut last) = (Silence::default(), 0, Unknown);
+            for (engine, took) in looks {
+                last = silence.judge(Look { engine: *engine, ..Look::default() }, now, now + took).engine;
+                now += took;
+            }
+            assert_eq!(last, judged, "{looks:?}");
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Runs the state machine of one node: tells it what happens, and does what it says.
 
 use crate::{agent::Agent, backup::pipe::lock, lead::state::Local};
-use mainstay_coordination::{Action, Engine, Lead, Look, Own};
+use mainstay_coordination::{Action, Engine, Lead, Own, Silence};
 use mainstay_gateway::boot_time;
 use mainstay_model::{
     Error, NodeId, Result,
@@ -33,10 +33,12 @@ impl Agent {
         let stays = |members: &Members| members.nodes.contains_key(&local.id) || lock(&local.lead).kept.led.is_some();
         let members = || members().filter(|members| stays(members) && self.registry.get(&local.id).is_ok());
         let look = async {
+            let mut silence = Silence::default();
             while let Some(members) = members() {
                 let epoch =
                     || self.leads.shared(&local.cluster).and_then(|shared| shared.seen).map(|seen| (seen.key.epoch, seen.key.phase));
-                let (before, look) = (epoch(), self.look_for_lead(&local.id, &members).await.unwrap_or_else(|_| Look::default()));
+                let (before, asked_at) = (epoch(), boot_time());
+                let look = silence.judge(self.look_for_lead(&local.id, &members).await.unwrap_or_default(), asked_at, boot_time());
                 let pause = if look.engine == (Engine::Replica { is_connected: true }) { LOOK_SELDOM } else { LOOK_OFTEN };
                 local.tell(|lead, now| lead.looked(look, now));
                 let _ = timeout(pause, async {

@@ -64,6 +64,10 @@ const FAILURES: &[Failure] = &[
         signal(&["postgres", "valkey-server", "mariadbd"].map(|name| run.fleet.b.named(name)).concat(), Signal::KILL);
         wait(10);
     }),
+    ("the engine hangs", Some(false), |run| {
+        signal(&["postgres", "valkey-server", "mariadbd"].map(|name| run.fleet.b.named(name)).concat(), Signal::STOP);
+        run.taken_over();
+    }),
     ("the agent is killed", Some(true), |run| {
         run.fleet.b.kill_agent();
         run.fleet.b.start(&run.fleet.m);
