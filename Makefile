@@ -35,6 +35,7 @@ soak:
 	MAINSTAY_SOAK=1 scripts/test.sh --test hosts:: 'mainstay e2e'
 	MAINSTAY_SOAK=1 scripts/test.sh --test takeovers:: 'mainstay e2e'
 	MAINSTAY_SOAK=1 scripts/test.sh --test failures:: 'mainstay e2e'
+	MAINSTAY_SOAK=1 scripts/test.sh --test many:: 'mainstay e2e'
 
 # The dashboard's files, made anew where something it is made of changed.
 web: web/dist/index.html

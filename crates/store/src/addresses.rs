@@ -1,26 +1,22 @@
-//! Which host numbers of the installation's loopback block are given out, and to whom.
+//! Which host numbers of the installation's loopback blocks are given out, and to whom.
 
 use crate::error::error;
 use mainstay_model::{Error, Kind, Result};
 use sqlx::{AnyConnection, Row};
 
-/// The last host number of a /24.
-pub const LAST: i64 = 254;
+/// 256 blocks of 254 addresses.
+pub const LAST: i64 = 256 * 254;
 
-/// The smallest free host number from `first_host_number` (at least 1) to 254, recorded for
+/// The smallest free host number from `first_host_number` (at least 1) on, recorded for
 /// `owner`. An owner that has one already gets the same again.
 pub async fn take(conn: &mut AnyConnection, owner: &str, first_host_number: i64) -> Result<i64> {
-    let rows = sqlx::query("SELECT owner, host_number FROM addresses ORDER BY host_number").fetch_all(&mut *conn).await.map_err(error)?;
-    let mut free = first_host_number.max(1);
-    for row in &rows {
-        let number: i64 = row.try_get(1).map_err(error)?;
-        if row.try_get::<&str, _>(0).map_err(error)? == owner {
-            return Ok(number);
-        }
-        if number == free {
-            free += 1;
-        }
+    const FREE: &str = "SELECT min(n) FROM (SELECT CAST($1 AS BIGINT) AS n UNION ALL SELECT host_number + 1 FROM addresses WHERE host_number \
+                        >= $1) AS next WHERE NOT EXISTS (SELECT 1 FROM addresses WHERE host_number = n)";
+    let has = sqlx::query_scalar("SELECT host_number FROM addresses WHERE owner = $1").bind(owner);
+    if let Some(number) = has.fetch_optional(&mut *conn).await.map_err(error)? {
+        return Ok(number);
     }
+    let free: i64 = sqlx::query_scalar(FREE).bind(first_host_number.max(1)).fetch_one(&mut *conn).await.map_err(error)?;
     if free > LAST {
         let message = format!("all {LAST} addresses of this installation are in use; delete clusters or nodes that you no longer need");
         return Err(Error::new(Kind::NoSpace, "no_address", message));

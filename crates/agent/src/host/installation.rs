@@ -13,7 +13,7 @@ use std::{
 pub(crate) struct Installation {
     /// Distinguishes this data directory's nodes from all others.
     pub id: String,
-    /// The block `127.A.B.0/24` for nodes and endpoints, with A from 64 to 127.
+    /// The first block `127.A.B.0/24` for nodes and endpoints, with A from 64 to 127.
     pub block: Ipv4Addr,
 }
 

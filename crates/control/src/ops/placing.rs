@@ -15,6 +15,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 /// The first host number that is assigned; `.1` is free for other uses.
 const FIRST: i64 = 2;
+const IN_A_BLOCK: i64 = 254;
 /// Where the search for the pooled port begins, and for the two ports behind it.
 const POOLED_PORT: u16 = 6432;
 const POOLER_PORTS: u16 = 16432;
@@ -188,15 +189,18 @@ pub async fn is_free(app: &App, was: &Cluster) -> Result<bool> {
 
 /// The reverse of [`in_block`].
 fn number_in(block: IpAddr, host: &str) -> Option<i64> {
-    let (IpAddr::V4(block), IpAddr::V4(host)) = (block, host.parse::<IpAddr>().ok()?) else { return None };
-    (block.octets()[..3] == host.octets()[..3]).then_some(i64::from(host.octets()[3]))
+    let (IpAddr::V4(first), IpAddr::V4(address)) = (block, host.parse::<IpAddr>().ok()?) else { return None };
+    let n = i64::from(address.octets()[2].wrapping_sub(first.octets()[2])) * IN_A_BLOCK + i64::from(address.octets()[3]);
+    (in_block(block, n).ok()? == host).then_some(n)
 }
 
+/// After `127.A.B.0/24` come the other blocks of `127.A+64.0.0/16`, where no installation has its first.
 fn in_block(block: IpAddr, n: i64) -> Result<String> {
     let IpAddr::V4(v4) = block else { return Err(Error::internal("the address block is not IPv4")) };
     let [a, b, c, _] = v4.octets();
-    let last = u8::try_from(n).map_err(|_| Error::internal("the address number is outside the address block"))?;
-    Ok(Ipv4Addr::new(a, b, c, last).to_string())
+    let outside = |_| Error::internal("the address number is outside the address blocks");
+    let (further, last) = (u8::try_from((n - 1) / IN_A_BLOCK).map_err(outside)?, u8::try_from((n - 1) % IN_A_BLOCK + 1).map_err(outside)?);
+    Ok(Ipv4Addr::new(a, if further == 0 { b } else { b.wrapping_add(64) }, c.wrapping_add(further), last).to_string())
 }
 
 /// Frees the addresses of these nodes and endpoints.
@@ -208,4 +212,20 @@ pub async fn release(tx: &mut Tx, cluster: &ClusterId, nodes: &[NodeId], endpoin
         store::addresses::release(tx, &endpoint_owner(cluster, which)).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_number_has_an_address_of_its_own() {
+        let block = IpAddr::from([127, 70, 255, 0]);
+        let some = [2, 254, 255, store::addresses::LAST].map(|n| in_block(block, n).unwrap());
+        assert_eq!(some, ["127.70.255.2", "127.70.255.254", "127.134.0.1", "127.134.254.254"]);
+        for n in 1..=store::addresses::LAST {
+            assert_eq!(number_in(block, &in_block(block, n).unwrap()), Some(n));
+        }
+        assert!(["10.70.255.2", "127.70.0.1", "127.134.255.2", "::1"].iter().all(|other| number_in(block, other).is_none()));
+    }
 }
