@@ -145,6 +145,22 @@ const FAILURES: &[Failure] = &[
         until("it is told", || m.cli(&["coordination", "show"])["sentence"].as_str().unwrap().contains("was set back"));
         m.cli(&["coordination", "rebuild"]);
     }),
+    ("the time of day jumps for the primary's agent", Some(true), |run| {
+        let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
+        let offset = run.fleet.b.data.with_extension("offset");
+        std::fs::write(&offset, "+0").unwrap();
+        run.fleet.b.kill_agent();
+        let faked = [("LD_PRELOAD", &*library), ("FAKETIME_TIMESTAMP_FILE", offset.to_str().unwrap())];
+        run.fleet.b.start_with(&run.fleet.m, &[faked, [("FAKETIME_CACHE_DURATION", "1"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")]].concat());
+        let maps = |pid: &Pid| std::fs::read_to_string(format!("/proc/{}/maps", pid.as_raw_nonzero())).unwrap_or_default();
+        assert!(run.fleet.b.pids("agent run").iter().any(|pid| maps(pid).contains("libfaketime")), "install libfaketime");
+        for jump in ["+2h", "-10m"] {
+            std::fs::write(&offset, jump).unwrap();
+            run.stays();
+        }
+        run.fleet.b.kill_agent();
+        run.fleet.b.start(&run.fleet.m);
+    }),
     ("the control plane is killed", Some(true), |run| {
         run.fleet.m.kill();
         run.stays();

@@ -68,10 +68,14 @@ impl Machine {
     }
 
     pub fn start(&mut self, m: &Mainstay) {
+        self.start_with(m, &[]);
+    }
+
+    pub fn start_with(&mut self, m: &Mainstay, environment: &[(&str, &str)]) {
         let log = File::options().create(true).append(true).open(self.data.with_extension("log")).unwrap();
         let mut command = self.namespace.command(BIN);
         command.args(["agent", "run", "--data-dir"]).arg(&self.data).args(&self.flags).stdout(log.try_clone().unwrap()).stderr(log);
-        self.agent = Some(command.spawn().unwrap());
+        self.agent = Some(command.envs(environment.iter().copied()).spawn().unwrap());
         until("the host answers", || self.shown(m)["status"] != "unreachable");
     }
 
