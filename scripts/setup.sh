@@ -4,9 +4,9 @@
 #   scripts/setup.sh build   a C compiler
 #   scripts/setup.sh demo    and the engines: PostgreSQL, and Valkey or else Redis
 #   scripts/setup.sh test    and what the tests compare with: restic, borg, PgBouncer, an SSH server that is not
-#                            started, Chromium, file systems that share blocks; and, unpacked in the user's
-#                            cache directory, further engines and an S3 server
-#   scripts/setup.sh soak    the same, and nftables
+#                            started, an AMQP client, Chromium, file systems that share blocks; and, unpacked in the
+#                            user's cache directory, further engines and an S3 server
+#   scripts/setup.sh soak    the same, and nftables and libfaketime
 #   scripts/setup.sh bench   as for test, and what the benchmarks compare with: pgBackRest, zstd, Patroni
 #
 # The packages' own services are kept from starting; package sources are not changed.
@@ -36,6 +36,7 @@ if [ "$level" != build ]; then
 fi
 if [ "$level" = soak ]; then
   [ -x /usr/sbin/nft ] || want nftables
+  want libfaketime
   level=test
 fi
 if [ "$level" = bench ]; then
@@ -59,6 +60,7 @@ if [ "$level" = test ]; then
   command -v ip >/dev/null || want iproute2
   [ -x /usr/sbin/pgbouncer ] || want pgbouncer
   command -v zstd >/dev/null || want zstd
+  want python3-pika
 fi
 
 install_packages() {
@@ -109,7 +111,7 @@ if [ "$level" = test ]; then
   [ -d .deps ] && [ ! -L .deps ] || ln -sfn "$cache" .deps
   deps=$(realpath .deps)
   # Side by side: a fresh machine waits for it. Tests look for engines below .deps by themselves.
-  for name in valkey postgresql17 mariadb mysql moto etcd; do
+  for name in valkey postgresql17 mariadb mysql moto etcd rabbitmq; do
     scripts/fetch.sh "$name" "$deps/$name" || say "$name cannot be fetched: its tests are counted as skipped" &
   done
   wait

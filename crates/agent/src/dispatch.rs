@@ -84,6 +84,7 @@ table! {
     StartNode => start_node,
     BeginCluster => begin_cluster,
     LastPosition => last_position,
+    MayStop => may_stop,
     ResumeNode => resume_node,
     LimitNode => limit_node,
     StopNode => stop_node,

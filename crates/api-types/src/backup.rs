@@ -49,6 +49,9 @@ pub struct Backup {
     pub engine: String,
     /// Version of the database server that the backup was made from.
     pub engine_version: String,
+    /// What the backup contains, for engines whose backups differ in that, such as `definitions, no messages`. Otherwise `null`.
+    #[serde(default)]
+    pub contents: Option<String>,
     /// Position in the engine's log that the backup restores to: an LSN or a replication offset. `null` if unknown.
     pub position: Option<String>,
     /// Size of the data in bytes, before compression and deduplication. `null` if unknown.

@@ -192,6 +192,7 @@ pub fn backup(b: Backup, why: Explained) -> dto::Backup {
         expires_at: why.expires_at,
         engine: b.engine,
         engine_version: b.engine_version,
+        contents: b.facts.as_ref().and_then(|f| f.contents.clone()),
         position: b.facts.and_then(|f| f.stop).map(|p| p.text),
         data_bytes: b.data_bytes,
         checks: b.checks,

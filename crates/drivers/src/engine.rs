@@ -374,6 +374,15 @@ pub trait Backups: Send + Sync {
     /// Dropping the source releases everything it holds on the engine.
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>>;
 
+    /// What people must know before they rely on a backup, where one does not have all data. Whole sentences.
+    fn note(&self) -> Option<&'static str> {
+        None
+    }
+
+    fn while_stopped(&self) -> Option<&dyn StoppedBackups> {
+        None
+    }
+
     /// Turns `paths.data`, into which a snapshot's entries were written as they were captured,
     /// into a directory that the isolated instance can start from, and checks it against the file
     /// list in the snapshot where there is one. `node.exposure` is `Isolated`.
@@ -413,6 +422,13 @@ pub trait Backups: Send + Sync {
 
     /// Commands for a person with `restic` alone, after `restic restore … --target DIR` ran.
     fn manual_steps(&self, version: &str) -> Vec<String>;
+}
+
+/// For data that can be read consistently only while no server has it open.
+#[async_trait]
+pub trait StoppedBackups: Send + Sync {
+    /// [`Backups::capture`] of a node that a user has stopped. The source fails if the node starts meanwhile.
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>>;
 }
 
 /// What can be added to an engine, in the cluster's own database of a running primary.

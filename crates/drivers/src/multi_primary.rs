@@ -1,8 +1,9 @@
 //! Clusters whose nodes are equals: each accepts writes, and a majority of them decides what counts.
 //!
 //! One node begins such a cluster with the data that it has, and the others join it. A node that starts again looks for the
-//! others by itself. After all were down, the one with the newest data has to begin anew; which one that is, the control
-//! plane finds out by their positions.
+//! others by itself. After all were down there are two ways back. Either one node has to begin anew, the one with the newest
+//! data ([`BeginsAlone`]). Or the nodes **vote**: their data names the members, none serves before a majority of those runs,
+//! and they find the newest data themselves.
 
 use crate::{
     Result,
@@ -11,31 +12,58 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_model::node::Position;
+use serde::{Deserialize, Serialize};
 
 #[async_trait]
 pub trait MultiPrimary: Send + Sync {
     /// What people should know before they choose this mode, one sentence each: what it promises and what it does not.
     fn notes(&self) -> &'static [&'static str];
 
-    /// [`Engine::service`](crate::engine::Engine::service) of the node that begins the cluster: it looks for no others. Its
-    /// process is not started again by itself, or it would begin a second cluster.
-    fn first_service(&self, node: &Node) -> Service;
+    /// `None` where the nodes vote.
+    fn begins_alone(&self) -> Option<&dyn BeginsAlone>;
 
     /// Makes `paths.data` (empty or absent) ready to start beside the others, of which `member` runs. Half done is done
     /// again from the start.
     async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()>;
 
-    /// At the running `node`: `leaving` was stopped for good and no longer counts towards the majority. Forgotten already
-    /// is done. Most engines notice by themselves that a node has left.
+    /// Called again and again for a started node until it serves: does what is left to make a node that joins a full member.
+    /// That it is too early for this is no error.
+    async fn admit(&self, _node: &Node) -> Result<()> {
+        Ok(())
+    }
+
+    /// An error if data would be unavailable while the serving `node` is stopped, although a majority of the nodes runs; or
+    /// would be lost with the node's own data.
+    async fn may_stop(&self, _node: &Node, _purpose: StopFor) -> Result<()> {
+        Ok(())
+    }
+
+    /// At the running `node`: `leaving` no longer counts towards the majority. Where the nodes vote, it may still run.
+    /// Forgotten already is done. Others notice by themselves that a node has left.
     async fn leave(&self, _node: &Node, _leaving: &Upstream) -> Result<()> {
         Ok(())
     }
 
     /// How the running `node` stands with the others.
     async fn membership(&self, node: &Node) -> Result<Membership>;
+}
+
+#[async_trait]
+pub trait BeginsAlone: Send + Sync {
+    /// [`Engine::service`](crate::engine::Engine::service) of the node that begins the cluster: it looks for no others. Its
+    /// process is not started again by itself, or it would begin a second cluster.
+    fn first_service(&self, node: &Node) -> Service;
 
     /// Where the data of the stopped `node` ends. Positions of the same history compare, whichever node wrote.
     async fn last_position(&self, node: &Node) -> Result<Position>;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StopFor {
+    Restart,
+    /// It joins again without its data.
+    Resync,
+    Removal,
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -1,12 +1,17 @@
 //! What every engine needs and none owns.
 
+use aws_lc_rs::hmac;
 use mainstay_drivers::{
     Result,
-    engine::Node,
+    engine::{Exposure, Node},
     progress::Progress,
-    runtime::{Exec, ExecOutput, InstanceId},
+    runtime::{Exec, ExecOutput, FileSpec, InstanceId, InstanceState},
 };
-use mainstay_model::{Error, Kind};
+use mainstay_model::{
+    Error, Kind, Time,
+    backup::Facts,
+    node::{EngineState, Observed},
+};
 use std::{
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
@@ -22,6 +27,50 @@ pub(crate) fn served_instance(node: &Node) -> InstanceId {
 /// Numbers of a version, so that `9.6 < 15.2 < 15.18` sorts as people mean it.
 pub(crate) fn version_key(version: &str) -> Vec<u32> {
     version.split('.').map(|part| part.chars().take_while(char::is_ascii_digit).collect::<String>().parse().unwrap_or(0)).collect()
+}
+
+/// A secret for one purpose that all nodes of a cluster know, and that says nothing of the others.
+pub(crate) fn derived(node: &Node, purpose: &str) -> [u8; 32] {
+    let sum = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, node.plan.accounts.admin.reveal().as_bytes()), purpose.as_bytes());
+    std::array::from_fn(|at| sum.as_ref()[at])
+}
+
+pub(crate) fn private_file(path: PathBuf, content: impl Into<Vec<u8>>) -> FileSpec {
+    FileSpec { path, content: content.into(), mode: 0o600 }
+}
+
+/// What a node is on whose address nobody listens: the runtime knows whether there is a process.
+pub(crate) async fn without_server(node: &Node, now: Time) -> Observed {
+    let unseen = Observed::unknown(now, "the server does not accept connections");
+    let (state, detail) = match node.runtime.inspect(&served_instance(node)).await.map(|instance| instance.state) {
+        _ if node.exposure == Exposure::Isolated => return unseen,
+        Ok(InstanceState::Running) => (EngineState::Starting, Some("the process is running, but does not accept connections yet".into())),
+        Ok(InstanceState::Crashed { detail }) => (EngineState::Crashed, Some(detail)),
+        Ok(InstanceState::Stopped) => (EngineState::Stopped, None),
+        Err(_) => return unseen,
+    };
+    Observed { state, detail, ..unseen }
+}
+
+/// A file's format grows with the server's version: an older server cannot read a newer one's.
+pub(crate) fn not_newer(node: &Node, facts: &Facts) -> Result<()> {
+    let (theirs, ours) = (version_key(&facts.engine_version), version_key(&node.installed.version));
+    let major_minor = |v: &[u32]| [v.first().copied().unwrap_or(0), v.get(1).copied().unwrap_or(0)];
+    if major_minor(&theirs) <= major_minor(&ours) {
+        return Ok(());
+    }
+    let sentence = format!("the backup was made by {} {}, but {} is installed", facts.engine, facts.engine_version, node.installed.version);
+    Err(Error::failed("version_too_old", format!("{sentence}; install {} or later", facts.engine_version)))
+}
+
+/// The error of a node that must not start empty.
+pub(crate) fn data_lost(node: &Node, missing: &Path) -> Error {
+    let (name, cluster) = (&node.plan.name, &node.plan.cluster_name);
+    let way_out = match node.plan.peers.as_ref().is_some_and(|peers| !peers.is_empty()) {
+        true => format!("run `mainstay cluster resync {cluster} --node {name}`"),
+        false => "restore a backup".into(),
+    };
+    Error::failed("data_lost", format!("{name} has lost its data ({} is missing) and does not start empty; {way_out}", missing.display()))
 }
 
 /// Whether the package's user exists here, by the file every Linux has.

@@ -2,11 +2,16 @@
 //! and the conformance tests walk it, and no other crate names an engine. A new engine is one file
 //! or folder here and one line there.
 
+mod at_start;
 mod common;
+mod etcd;
+mod http;
 mod migrating;
 mod mysql_family;
 mod postgres;
+mod rabbitmq;
 mod redis_family;
+mod summed;
 mod tables;
 
 use mainstay_drivers::engine::Engine;
@@ -16,7 +21,8 @@ use std::sync::Arc;
 pub fn all() -> Vec<Arc<dyn Engine>> {
     let redis_family = [redis_family::RedisFamily::REDIS, redis_family::RedisFamily::VALKEY];
     let mysql_family: [Arc<dyn Engine>; 2] = [Arc::new(mysql_family::MariaDb), Arc::new(mysql_family::mysql::MySql)];
-    postgres::all().chain(mysql_family).chain(redis_family.map(|engine| Arc::new(engine) as _)).collect()
+    let voting: [Arc<dyn Engine>; 2] = [Arc::new(rabbitmq::RabbitMq), Arc::new(etcd::Etcd)];
+    postgres::all().chain(mysql_family).chain(redis_family.map(|engine| Arc::new(engine) as _)).chain(voting).collect()
 }
 
 /// The engine of that name.

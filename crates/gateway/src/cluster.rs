@@ -9,7 +9,10 @@ use crate::{
     session::{self, Session},
     tunnels::Network,
 };
-use mainstay_drivers::{engine::Engine, sessions::{Follower, Followers}};
+use mainstay_drivers::{
+    engine::Engine,
+    sessions::{Follower, Followers},
+};
 use mainstay_model::{
     ClusterId, Error, Result,
     route::{ClusterRoute, RouteStatus, Target, Verifiers},

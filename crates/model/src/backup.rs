@@ -142,6 +142,9 @@ pub struct Facts {
     pub estimates: BTreeMap<String, u64>,
     /// Names the data was known under, so that a restore elsewhere can rename them (database, role).
     pub names: BTreeMap<String, String>,
+    /// For people, where backups of an engine differ in what they have: `definitions, no messages`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub contents: Option<String>,
     /// Roles beside those. A cluster that this is restored to cannot be called like one of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,

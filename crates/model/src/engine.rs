@@ -44,8 +44,11 @@ pub struct EngineEntry {
     /// Guarantees and limitations of the mode `multi-primary`, one sentence each. Empty if the engine does not support this mode.
     #[serde(default)]
     pub multi_primary_notes: Vec<String>,
-    /// Features that the engine supports. Possible values: `failover`, `backups`, `accounts`, `point_in_time`, `terminal`, `extract`,
-    /// `locale` and `migration`.
+    /// What a backup of this engine contains and lacks. `null` if every backup contains all data.
+    #[serde(default)]
+    pub backup_note: Option<String>,
+    /// Features that the engine supports. Possible values: `failover`, `synchronous`, `sessions`, `pooling`, `backups`, `stopped_backups`
+    /// (a stopped cluster can be backed up), `accounts`, `point_in_time`, `terminal`, `extract`, `locale`, `scripts` and `migration`.
     pub capabilities: Vec<String>,
     /// Default TCP port of the engine.
     pub default_port: u16,

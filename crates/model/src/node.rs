@@ -101,6 +101,9 @@ pub struct Observed {
     pub missing: bool,
     /// One sentence where something is not as it should be.
     pub detail: Option<String>,
+    /// Why it answers but refuses writes, and what to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<String>,
     /// Settings that take effect at its next start.
     #[serde(default)]
     pub waiting: Vec<WaitingSetting>,
@@ -129,6 +132,7 @@ impl Observed {
             replicas: vec![],
             missing: false,
             detail: Some(why.into()),
+            blocked: None,
             waiting: vec![],
             refused: None,
             crashes: None,

@@ -28,6 +28,9 @@ pub struct Restore {
     pub finished_at: Option<Time>,
     pub previous_label: Option<String>,
     pub previous_node: Option<crate::NodeId>,
+    /// Where nodes vote, the previous data is that of all nodes: these keep theirs under the same label.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub previous_voters: Vec<crate::NodeId>,
     pub previous_until: Option<Time>,
     pub safety_backup: Option<BackupId>,
     pub error: Option<String>,

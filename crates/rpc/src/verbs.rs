@@ -116,6 +116,8 @@ verbs! {
     BeginCluster { plan: NodePlan } -> Done where on plan.id;
     /// Where the data of the stopped node ends, where all nodes accept writes.
     LastPosition { plan: NodePlan } -> Position where on plan.id;
+    /// An error if the nodes that vote cannot do without this one now.
+    MayStop { plan: NodePlan, purpose: mainstay_drivers::multi_primary::StopFor } -> Done where on plan.id;
     /// Starts the node again if it was running, after a crash or a power failure. A node that was stopped, fenced or
     /// never complete is not started. So it needs neither a generation nor the cluster's lock.
     ResumeNode { node: NodeId } -> Done where on node;

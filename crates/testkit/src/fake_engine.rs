@@ -20,6 +20,7 @@ pub mod migration;
 mod script;
 mod shelves;
 mod upgrade;
+pub mod voters;
 mod wal_archive;
 
 pub use database::Database;

@@ -83,7 +83,9 @@ impl Faults {
         let mut state = lock(&self.0);
         let visits = std::mem::take(&mut state.visits);
         let held = std::mem::take(&mut state.held);
-        *state = State { visits, held, ..State::default() };
+        // It is what the engine is like, and no fault.
+        let switches = state.switches.take(crate::fake_engine::voters::VOTES).into_iter().collect();
+        *state = State { visits, held, switches, ..State::default() };
     }
 
     /// How often `point` was visited.

@@ -10,7 +10,7 @@ use crate::{
         snapshot_copy,
     },
     host::files::blocking,
-    node::{lifecycle::refuse_past, probe::tree_bytes, volumes::DATA},
+    node::{lifecycle::refuse_past, probe::tree_bytes, registry::Wanted, volumes::DATA},
     peers::barrier::FarMember,
     text,
 };
@@ -132,6 +132,11 @@ impl Agent {
     async fn source(&self, verb: &Capture, known: Option<Arc<Known>>, act: &Act) -> Result<Box<dyn Source>> {
         let node = self.node(&verb.plan).await?;
         if !self.runs(&verb.plan.id).await? {
+            let record = self.registry.get(&verb.plan.id)?;
+            let is_at_rest = record.initialised && record.wanted == Wanted::Stopped && verb.barrier.is_none();
+            if let Some(stopped) = self.backups(&verb.plan.engine)?.while_stopped().filter(|_| is_at_rest) {
+                return stopped.capture(&node, &act.progress).await;
+            }
             let sentence = format!("{} is not running; start it to make a backup", verb.plan.name);
             return Err(Error::unavailable("node_not_running", sentence));
         }

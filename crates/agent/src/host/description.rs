@@ -90,6 +90,7 @@ impl Agent {
             ("sessions", engine.sessions().is_some()),
             ("pooling", engine.pooler().is_some()),
             ("backups", engine.backups().is_some()),
+            ("stopped_backups", engine.backups().is_some_and(|backups| backups.while_stopped().is_some())),
             ("accounts", engine.accounts().is_some()),
             ("point_in_time", engine.wal_archive().is_some()),
             ("terminal", engine.console().is_some()),
@@ -115,6 +116,7 @@ impl Agent {
                 .copied()
                 .map(String::from)
                 .collect(),
+            backup_note: engine.backups().and_then(|backups| backups.note()).map(Into::into),
             capabilities: can.into_iter().filter(|(_, can)| *can).map(|(name, _)| name.to_string()).collect(),
             default_port: info.default_port,
             parameters: engine.parameters(installed.first().map_or("", |i| &i.version)),
@@ -179,6 +181,7 @@ fn facts(engine: &dyn Engine) -> EngineFacts {
         tls_url: info.tls_url.into(),
         download_extension: info.download_extension.into(),
         consistent: engine.consistency().is_some(),
+        votes: engine.multi_primary().is_some_and(|members| members.begins_alone().is_none()),
         questions: engine.assertion_queries().map(|q| q.form().to_string()),
     }
 }

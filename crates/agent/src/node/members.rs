@@ -2,15 +2,15 @@
 
 use crate::{
     agent::{Act, Agent},
-    node::{lifecycle::Entry, membership::Start, ready::is_ready},
+    node::{heartbeat::going_on, lifecycle::Entry, membership::Start, ready::is_ready},
 };
 use mainstay_drivers::{
     engine::{Node, NodePlan, Upstream},
-    multi_primary::MultiPrimary,
+    multi_primary::{MultiPrimary, StopFor},
     progress::Progress,
 };
 use mainstay_model::{Error, Result, node::Position};
-use mainstay_rpc::verbs::{BeginCluster, Done, LastPosition};
+use mainstay_rpc::verbs::{BeginCluster, Done, LastPosition, MayStop};
 
 impl Agent {
     pub(crate) async fn begin_cluster(&self, verb: BeginCluster, act: &Act) -> Result<Done> {
@@ -43,7 +43,26 @@ impl Agent {
                 format!("{} is running; its last position is known once it is stopped", verb.plan.name),
             ));
         }
-        self.multi_primary(&node)?.last_position(&node).await
+        let alone = self.multi_primary(&node)?.begins_alone().ok_or_else(|| Error::internal("nodes that vote have no last position"))?;
+        alone.last_position(&node).await
+    }
+
+    /// A node that does not serve is not missed.
+    pub(crate) async fn may_stop(&self, verb: MayStop, act: &Act) -> Result<Done> {
+        let seen = self.probe_one(&verb.plan).await;
+        let peers = verb.plan.peers.as_deref().unwrap_or_default();
+        if is_ready(&seen) {
+            let missing: Vec<&str> = peers.iter().map(|peer| &*peer.name).filter(|name| !seen.replicas.iter().any(|r| r == name)).collect();
+            keeps_majority(&verb.plan.name, peers.len() + 1, &missing, verb.purpose)?;
+            let node = self.node(&verb.plan).await?;
+            going_on(
+                &act.progress,
+                "waiting until the other nodes have its data",
+                self.multi_primary(&node)?.may_stop(&node, verb.purpose),
+            )
+            .await?;
+        }
+        Ok(Done {})
     }
 
     /// Copies what a new node needs before its first start.
@@ -58,5 +77,41 @@ impl Agent {
         let engine = self.engine(&node.plan.engine)?;
         let sentence = || format!("{} does not support several primaries", engine.info().title);
         engine.multi_primary().ok_or_else(|| Error::conflict("no_multi_primary", sentence()))
+    }
+}
+
+/// One or two nodes can only restart with an interruption. For a removal, the control plane has counted the nodes that stay.
+fn keeps_majority(node: &str, nodes: usize, missing: &[&str], purpose: StopFor) -> Result<()> {
+    let is_kept = (nodes - 1 - missing.len()) * 2 > nodes;
+    let way_out = match purpose {
+        _ if is_kept => return Ok(()),
+        StopFor::Removal => return Ok(()),
+        StopFor::Restart if nodes <= 2 => return Ok(()),
+        StopFor::Resync if nodes <= 2 => "add a third node first".to_string(),
+        StopFor::Restart | StopFor::Resync => format!("first start or resync {}", missing.join(", ")),
+    };
+    Err(Error::conflict("majority_lost", format!("{node} is not stopped, because the other nodes would have no majority; {way_out}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_stops_only_where_the_others_are_a_majority() {
+        use StopFor::{Restart, Resync};
+        let rows: [(usize, &[&str], StopFor, bool); 8] = [
+            (1, &[], Restart, true),
+            (2, &[], Restart, true),
+            (2, &[], Resync, false),
+            (3, &[], Resync, true),
+            (3, &["c"], Restart, false),
+            (4, &["c"], Restart, false),
+            (5, &["c"], Restart, true),
+            (5, &["c", "d"], Resync, false),
+        ];
+        for (nodes, missing, purpose, may) in rows {
+            assert_eq!(keeps_majority("a", nodes, missing, purpose).is_ok(), may, "{nodes} {missing:?} {purpose:?}");
+        }
     }
 }

@@ -7,7 +7,7 @@ use crate::{
     text::clean,
 };
 use mainstay_drivers::{
-    engine::{Engine, Node, Service},
+    engine::{Engine, Exposure, Node, Service},
     progress::Progress,
     runtime::{InstanceId, InstanceState},
 };
@@ -78,6 +78,7 @@ impl Agent {
 
     async fn until(&self, awaited: &Awaited<'_>, good: impl Fn(&Observed) -> bool) -> Result<Observed> {
         let engine = self.engine(&awaited.node.plan.engine)?;
+        let members = engine.multi_primary().filter(|_| awaited.node.plan.peers.is_some() && awaited.node.exposure == Exposure::Served);
         let stall = STALL.max(awaited.ready_within);
         let (mut sign, mut moved, mut pause) = (None, Instant::now(), FIRST_PAUSE);
         loop {
@@ -90,7 +91,12 @@ impl Agent {
             if awaited.progress.is_cancelled() {
                 return Err(cancelled());
             }
-            let now = Some(self.sign_of_life(awaited, &seen).await);
+            if let Some(members) = members {
+                members.admit(awaited.node).await?;
+            }
+            // A node that waits for votes logs every election that it begins.
+            let waits_for_votes = members.is_some_and(|m| m.begins_alone().is_none()) && seen.link_up == Some(false);
+            let now = Some(self.sign_of_life(awaited, &seen).await).map(|sign| if waits_for_votes { (sign.0, 0, 0) } else { sign });
             if now != sign {
                 (sign, moved) = (now, Instant::now());
             }

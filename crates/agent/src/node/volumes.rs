@@ -263,8 +263,14 @@ impl Volumes {
         match root.stands(DATA)? {
             Stands::Filled => Ok(()),
             Stands::Nothing | Stands::Empty => {
+                let way_out = match plan.peers.as_ref().is_some_and(|peers| !peers.is_empty()) {
+                    true => {
+                        format!("copy it from the other nodes with `mainstay cluster resync {} --node {}`", plan.cluster_name, plan.name)
+                    }
+                    false => "restore a backup".into(),
+                };
                 let sentence = format!(
-                    "the data of {} is missing: {} is empty. Mount the volume that contains the data, or restore a backup",
+                    "the data of {} is missing: {} is empty. Mount the volume that contains the data, or {way_out}",
                     plan.name,
                     root.path.join(DATA).display()
                 );

@@ -37,6 +37,7 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
                 "sessions",
                 "pooling",
                 "backups",
+                "stopped_backups",
                 "accounts",
                 "point_in_time",
                 "terminal",

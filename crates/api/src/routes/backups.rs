@@ -25,7 +25,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     ops::{back_up, copy_backup, delete::backup, drill, verify},
     requests::{self, backups, retention},
-    state::{self, backups::DEFAULT_RETENTION_DAYS, clusters::running, new_backup::NewBackup},
+    state::{self, backups::DEFAULT_RETENTION_DAYS, new_backup::NewBackup},
 };
 use mainstay_model::{ClusterId, Error, Result, backup::Backup, text};
 use mainstay_store::backups::BackupFilter;
@@ -149,16 +149,18 @@ async fn create(
     let cluster = find(&s, &c, &id).await?;
     let new = new_backup(b)?;
     let retention_days = new.retention_days;
+    let note = state::engines::backup_note(&s.app, &cluster.engine).await?;
     if q.is_true("dry_run") {
-        running(&cluster)?;
+        backups::may_create(&s.app, &cluster).await?;
         let kept = match new.by_policy {
             true => retention::manual_default(&s.app, &cluster.id).await?,
             false => retention_days.map_or("until it is deleted".into(), |days| text::count(days, "day")),
         };
-        return Would::of::<back_up::BackUp>(format!("{} is backed up; the backup is kept {kept}", cluster.name)).planned(&s).await;
+        let would = Would::of::<back_up::BackUp>(format!("{} is backed up; the backup is kept {kept}", cluster.name));
+        return would.warning(Vec::from_iter(note)).planned(&s).await;
     }
     let (backup, operation) = backups::create(&s.app, &c.actor, &cluster, new).await?;
-    accepted(&s, &operation, Some(("backup", backup.id.as_str()))).await
+    Ok(super::answers::warned(accepted(&s, &operation, Some(("backup", backup.id.as_str()))).await?, note))
 }
 
 async fn copy(

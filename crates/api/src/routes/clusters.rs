@@ -221,7 +221,9 @@ async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> 
     idle.extend(b.skip_final_backup.then_some("final_backup"));
     idle.extend((!b.delete_backups).then_some("remove_backups"));
     let would = Would::of::<cluster::DeleteCluster>(format!("cluster {} and all its nodes are deleted", cluster.name)).without(&idle);
+    let note = mainstay_control::state::engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| !b.skip_final_backup);
     would
+        .warning(Vec::from_iter(note.map(|note| format!("the final backup is made of the running cluster. {note}"))))
         .also(what_is_made(b))
         .also(what_stays(s, b, left, removed))
         .number("connections_cut", impact::sessions(&s.app, &cluster.id, false).await)

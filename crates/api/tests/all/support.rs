@@ -43,6 +43,7 @@ fn description() -> Description {
         install_command: String::new(),
         modes: Mode::ALL.to_vec(),
         multi_primary_notes: vec![],
+        backup_note: None,
         capabilities: vec![],
         default_port: 7000,
         parameters: vec![],
@@ -53,6 +54,7 @@ fn description() -> Description {
         tls_url: "ledgers://{}".into(),
         download_extension: "tar.zst".into(),
         consistent: true,
+        votes: false,
         questions: Some("a word".into()),
     };
     Description {

@@ -3,8 +3,11 @@
 use crate::{
     App,
     app::act,
-    ops::placing::{self, Placing},
-    state::{probe, routes, topology::Topology, tunnels},
+    ops::{
+        members,
+        placing::{self, Placing},
+    },
+    state::{engines, probe, routes, topology::Topology, tunnels},
 };
 use async_trait::async_trait;
 use mainstay_model::{
@@ -106,7 +109,7 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let number = cluster.next_node;
     cluster.next_node += 1;
     if !cluster.is_multi_primary() {
-        cluster.mode = Mode::PrimaryReplica;
+        cluster.mode = if engines::votes(&cx.world, &cluster.engine).await? { Mode::MultiPrimary } else { Mode::PrimaryReplica };
     }
     store::clusters::update(tx, &cluster).await?;
     let node = Node {
@@ -149,6 +152,7 @@ async fn seed(cx: &Cx<App>, s: &State) -> Result<()> {
 async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     let leaving = topology.peer_of(&s.node)?;
+    members::leave_early(cx, &s.cluster, &s.node).await?;
     act(cx, RemoveNode { node: s.node.clone() }).await?;
     act(cx, LeaveNode { primary: topology.primary_plan()?, leaving }).await.map(drop)
 }

@@ -1,5 +1,5 @@
 //! Starts clusters that may be down as a whole. Where all nodes are primaries, those that start look for the others; if none
-//! serves, the one with the newest data has to begin the cluster anew.
+//! serves, the one with the newest data has to begin the cluster anew, or if they vote, all have to start at once.
 
 use crate::{
     App,
@@ -8,12 +8,14 @@ use crate::{
     plan::members,
     state::{self, probe, topology::Topology},
 };
+use futures::{StreamExt, stream::FuturesUnordered};
+use mainstay_drivers::multi_primary::StopFor;
 use mainstay_model::{
-    Result,
+    ClusterId, Error, NodeId, Result,
     node::{EngineState, Node},
 };
 use mainstay_operations::Cx;
-use mainstay_rpc::verbs::{BeginCluster, LastPosition, StartNode};
+use mainstay_rpc::verbs::{BeginCluster, LastPosition, LeaveNode, MayStop, StartNode};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -23,12 +25,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Starts the node that clients are sent to.
 pub async fn start_primary(cx: &Cx<App>, topology: &Topology) -> Result<()> {
-    start(cx, topology, topology.primary()?).await
+    match start_voters(cx, topology).await? {
+        // Any majority serves clients.
+        true => Ok(()),
+        false => start(cx, topology, topology.primary()?).await,
+    }
 }
 
 /// Starts a node. If all are primaries and none serves, the one with the newest data begins the cluster anew before that.
 pub async fn start(cx: &Cx<App>, topology: &Topology, node: &Node) -> Result<()> {
-    if topology.cluster.is_multi_primary() && !is_served(cx, topology).await? {
+    if topology.cluster.is_multi_primary() && !start_voters(cx, topology).await? && !is_served(cx, topology).await? {
         let first = newest(cx, topology).await?;
         act(cx, BeginCluster { plan: topology.plan(first)? }).await?;
     }
@@ -38,7 +44,7 @@ pub async fn start(cx: &Cx<App>, topology: &Topology, node: &Node) -> Result<()>
 /// Has the node serve that the others are to copy, and that all clients are sent to meanwhile. After a crash it begins the
 /// cluster anew: no other node has data that counts.
 pub async fn ensure_first(cx: &Cx<App>, topology: &Topology) -> Result<()> {
-    if topology.cluster.is_multi_primary() && !is_served(cx, topology).await? {
+    if topology.cluster.is_multi_primary() && !start_voters(cx, topology).await? && !is_served(cx, topology).await? {
         serving::stop_nodes(cx, topology.replicas_first()).await?;
         act(cx, BeginCluster { plan: topology.primary_plan()? }).await?;
     }
@@ -49,6 +55,51 @@ pub async fn ensure_first(cx: &Cx<App>, topology: &Topology) -> Result<()> {
 pub async fn start_all(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     start_primary(cx, topology).await?;
     serving::start_nodes(cx, topology, topology.replicas()).await
+}
+
+/// Returns whether the nodes vote. If so, a majority of them serves afterwards.
+async fn start_voters(cx: &Cx<App>, topology: &Topology) -> Result<bool> {
+    if !state::members::vote(&cx.world, &topology.cluster).await? {
+        return Ok(false);
+    }
+    if probe::look(&cx.world, topology).await?.iter().any(|seen| seen.state == EngineState::Ready) {
+        return Ok(true);
+    }
+    let mut starts: FuturesUnordered<_> = topology.plans()?.into_iter().map(|plan| act(cx, StartNode { plan })).collect();
+    let (mut voters, mut failed) = (starts.len(), vec![]);
+    while let Some(started) = starts.next().await {
+        match started {
+            Ok(_) => {}
+            // It has not joined yet.
+            Err(e) if e.code == "not_initialised" && voters > 1 => voters -= 1,
+            Err(e) => failed.push(e),
+        }
+        if failed.len() * 2 >= voters {
+            let all: Vec<_> = failed.iter().map(|e| e.message.clone()).collect();
+            let message = format!("a majority of the nodes must run, but too many do not start: {}", all.join("; "));
+            return Err(Error { message, ..failed.swap_remove(0) });
+        }
+    }
+    Ok(true)
+}
+
+/// Where nodes vote: an error if the others cannot do without this one now.
+pub async fn may_stop(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId, purpose: StopFor) -> Result<()> {
+    let topology = Topology::load(&cx.world, cluster).await?;
+    if state::members::vote(&cx.world, &topology.cluster).await? {
+        act(cx, MayStop { plan: topology.plan_of(node)?, purpose }).await?;
+    }
+    Ok(())
+}
+
+/// Where nodes vote, a node leaves before it is stopped: one of two has no majority to remove the other.
+pub async fn leave_early(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
+    let topology = Topology::load(&cx.world, cluster).await?;
+    if state::members::vote(&cx.world, &topology.cluster).await? {
+        start_voters(cx, &topology).await?;
+        act(cx, LeaveNode { primary: topology.primary_plan()?, leaving: topology.peer_of(node)? }).await?;
+    }
+    Ok(())
 }
 
 /// Whether any node serves. Those that run and do not yet are given some time. An error if one does not answer.

@@ -3,11 +3,11 @@
 use crate::{
     App,
     app::act,
-    ops::{placing, serving},
+    ops::{members, placing, serving},
     state::{routes, topology::Topology},
 };
 use async_trait::async_trait;
-use mainstay_drivers::engine::Upstream;
+use mainstay_drivers::{engine::Upstream, multi_primary::StopFor};
 use mainstay_model::{
     ClusterId, NodeId, Result,
     cluster::{Cluster, Wanted},
@@ -46,7 +46,10 @@ impl Operation for RemoveNode {
     async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             "drain" => drain(cx, s).await,
-            "remove" => act(cx, RemoveVerb { node: s.node.clone() }).await.map(drop),
+            "remove" => {
+                members::leave_early(cx, &s.cluster, &s.node).await?;
+                act(cx, RemoveVerb { node: s.node.clone() }).await.map(drop)
+            }
             "clean_up" => clean_up(cx, s).await,
             "open_endpoint" => open_endpoint(cx, s).await,
             _ => Err(unknown_step(Self::KIND, step)),
@@ -87,6 +90,7 @@ impl Operation for RemoveNode {
 
 /// The endpoints of a stopped cluster stay closed.
 async fn drain(cx: &Cx<App>, s: &State) -> Result<()> {
+    members::may_stop(cx, &s.cluster, &s.node, StopFor::Removal).await?;
     match Topology::load(&cx.world, &s.cluster).await?.cluster.wanted {
         Wanted::Running => serving::lead_past_replica(cx, &s.cluster, &s.node).await,
         Wanted::Stopped | Wanted::Deleted => Ok(()),

@@ -7,7 +7,7 @@ use crate::{
     App,
     app::act,
     ops::{
-        child_backup,
+        child_backup, create_cluster,
         drill::Refused,
         members, restore_new, serving,
         submit::label,
@@ -62,6 +62,9 @@ pub struct State {
     /// Whether a copy of another cluster gets newer data. What it replaces is not kept.
     #[serde(default)]
     pub refresh: bool,
+    /// The other nodes that keep their previous data.
+    #[serde(default)]
+    pub voters: Vec<NodeId>,
 }
 
 pub struct RestoreInPlace;
@@ -110,7 +113,10 @@ impl Operation for RestoreInPlace {
                 s.away_until.get_or_insert(cx.world.now());
                 Ok(())
             }
-            "reseed" => reseed(cx, &topology).await,
+            "reseed" => {
+                s.voters = voters(cx, &topology, &s.node).await?;
+                if s.voters.is_empty() { reseed(cx, &topology).await } else { create_cluster::seed_replicas(cx, &s.cluster).await }
+            }
             "wait_running" => serving::wait_running(cx, &s.cluster).await,
             "open_endpoint" => routes::lead_by_role(cx, &s.cluster).await,
             _ => Err(unknown_step(Self::KIND, step)),
@@ -140,7 +146,12 @@ impl Operation for RestoreInPlace {
             "hold" => routes::lead_by_role(cx, &s.cluster).await,
             "stop" if s.was_stopped => Ok(()),
             "stop" => members::start_all(cx, &topology).await,
-            "swap" => act(cx, SwapBack { plan, label: new, aside: old }).await.map(drop),
+            "swap" => {
+                for voter in voters(cx, &topology, &s.node).await? {
+                    act(cx, SwapBack { plan: topology.plan_of(&voter)?, label: String::new(), aside: old.clone() }).await?;
+                }
+                act(cx, SwapBack { plan, label: new, aside: old }).await.map(drop)
+            }
             "start" => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
             _ => Err(unknown_step(Self::KIND, step)),
         }
@@ -209,7 +220,19 @@ async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()>
 
 async fn swap(cx: &Cx<App>, s: &State, topology: &Topology) -> Result<()> {
     let plan = topology.plan_of(&s.node)?;
-    act(cx, SwapData { plan, label: label("restored", &cx.operation), aside: label("previous", &cx.operation) }).await.map(drop)
+    let aside = label("previous", &cx.operation);
+    for voter in voters(cx, topology, &s.node).await? {
+        let plan = topology.plan_of(&voter)?;
+        act(cx, ReclaimNode { plan: plan.clone() }).await?;
+        act(cx, SwapData { plan, label: String::new(), aside: aside.clone() }).await?;
+    }
+    act(cx, SwapData { plan, label: label("restored", &cx.operation), aside }).await.map(drop)
+}
+
+/// The other nodes, where nodes vote. The previous data of one is of no use without theirs, so they keep it too.
+async fn voters(cx: &Cx<App>, topology: &Topology, node: &NodeId) -> Result<Vec<NodeId>> {
+    let vote = crate::state::members::vote(&cx.world, &topology.cluster).await?;
+    Ok(topology.nodes.iter().map(|n| n.id.clone()).filter(|id| vote && id != node).collect())
 }
 
 /// Rebuilds every replica: their data has another history now. A replica's old data is kept until the new copy is
@@ -242,6 +265,7 @@ async fn finish(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let mut row = store::restores::get(tx, &s.restore).await?;
     row.previous_label = Some(label("previous", &cx.operation));
     row.previous_node = Some(s.node.clone());
+    row.previous_voters.clone_from(&s.voters);
     row.previous_until = Some(cx.world.now().plus_days(if s.refresh { 0 } else { cx.world.options.previous_days }));
     row.safety_backup.clone_from(&s.safety);
     store::restores::update(tx, &row).await?;

@@ -3,7 +3,7 @@
 use crate::{
     App,
     app::act,
-    ops::{serving, submit::label},
+    ops::{members, serving, submit::label},
     state::{
         leaders::{self, Aside},
         routes,
@@ -11,6 +11,7 @@ use crate::{
     },
 };
 use async_trait::async_trait;
+use mainstay_drivers::multi_primary::StopFor;
 use mainstay_model::{
     ClusterId, NodeId, Result,
     node::{Node, NodeStatus},
@@ -58,7 +59,10 @@ impl Operation for ResyncNode {
 
     async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "drain" => serving::lead_past_replica(cx, &s.cluster, &s.node).await,
+            "drain" => {
+                members::may_stop(cx, &s.cluster, &s.node, StopFor::Resync).await?;
+                serving::lead_past_replica(cx, &s.cluster, &s.node).await
+            }
             "stop" => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
             "put_aside" => put_aside(cx, s).await,
             "seed" => seed(cx, s).await,

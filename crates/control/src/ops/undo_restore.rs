@@ -12,9 +12,10 @@ use crate::{
     },
 };
 use async_trait::async_trait;
+use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, restore::RestoreStatus};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::{StopNode, SwapBack, SwapData};
+use mainstay_rpc::verbs::{EnsureAccounts, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,15 @@ pub struct State {
     pub node: NodeId,
     /// The directory of the previous data.
     pub aside: String,
+    /// The other nodes, where nodes vote: each returns to its own previous data.
+    #[serde(default)]
+    pub voters: Vec<NodeId>,
+}
+
+impl State {
+    fn plans(&self, topology: &Topology) -> Result<Vec<NodePlan>> {
+        std::iter::once(&self.node).chain(&self.voters).map(|node| topology.plan_of(node)).collect()
+    }
 }
 
 pub struct UndoRestore;
@@ -56,10 +66,20 @@ impl Operation for UndoRestore {
         match step {
             "hold" => routes::lead(cx, &topology, &Lead::HoldAndCut).await,
             "stop" => serving::stop_nodes(cx, topology.replicas_first()).await,
-            "swap" => act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside: s.aside.clone() }).await.map(drop),
-            "start" => serving::start_restored(cx, plan).await,
+            "swap" => {
+                for plan in s.plans(&topology)? {
+                    act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside: s.aside.clone() }).await?;
+                }
+                Ok(())
+            }
+            "start" if s.voters.is_empty() => serving::start_restored(cx, plan).await,
+            "start" => {
+                members::start(cx, &topology, topology.node(&s.node)?).await?;
+                act(cx, EnsureAccounts { plan }).await.map(drop)
+            }
             "serve" => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
-            "reseed" => restore_in_place::reseed(cx, &topology).await,
+            "reseed" if s.voters.is_empty() => restore_in_place::reseed(cx, &topology).await,
+            "reseed" => members::start_all(cx, &topology).await,
             "wait_running" => serving::wait_running(cx, &s.cluster).await,
             "open_endpoint" => routes::lead_by_role(cx, &s.cluster).await,
             _ => Err(unknown_step(Self::KIND, step)),
@@ -90,12 +110,16 @@ impl Operation for UndoRestore {
 
     async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
-        let plan = topology.plan_of(&s.node)?;
         match step {
             "hold" => routes::lead_by_role(cx, &s.cluster).await,
             "stop" => members::start_all(cx, &topology).await,
-            "swap" => act(cx, SwapData { plan, label: label("undone", &cx.operation), aside: s.aside.clone() }).await.map(drop),
-            "start" => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
+            "swap" => {
+                for plan in s.plans(&topology)? {
+                    act(cx, SwapData { plan, label: label("undone", &cx.operation), aside: s.aside.clone() }).await?;
+                }
+                Ok(())
+            }
+            "start" => serving::stop_nodes(cx, topology.replicas_first()).await,
             _ => Err(unknown_step(Self::KIND, step)),
         }
     }

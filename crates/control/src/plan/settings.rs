@@ -123,6 +123,7 @@ mod tests {
             install_command: String::new(),
             modes: vec![],
             multi_primary_notes: vec![],
+            backup_note: None,
             capabilities: vec![],
             default_port: 1,
             parameters: parameters(),

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 /// The reason, if the backup is suspicious. `previous` comes from [`measure`].
 pub fn suspicious(data_bytes: u64, facts: &Facts, previous: Option<&Backup>) -> Option<String> {
-    let previous = previous?;
+    let previous = previous.filter(|p| p.facts.as_ref().is_none_or(|was| was.contents == facts.contents))?;
     let smaller = previous.data_bytes.and_then(|before| fewer_bytes(data_bytes, before));
     let was = previous.facts.as_ref();
     let other = || {
@@ -87,7 +87,7 @@ pub fn doubts(found: &[FoundBackup]) -> BTreeMap<BackupId, String> {
         let doubt = match &backup.tested {
             Some(Tested::Passed) => None,
             Some(Tested::Damaged(why) | Tested::Doubtful(why)) => Some(why.clone()),
-            None => measure.and_then(smaller),
+            None => measure.filter(|m| m.facts.contents == backup.facts.contents).and_then(smaller),
         };
         match doubt {
             Some(why) => drop(doubts.insert(backup.backup.clone(), why)),
@@ -220,6 +220,8 @@ pub(crate) mod tests {
         assert!(suspicious(900, &facts("7.0", 0), Some(&before)).is_some());
         assert!(suspicious(900, &facts("7.2", 100), Some(&before)).is_some());
         assert_eq!(suspicious(1, &facts("7.0", 0), None), None);
+        let other_kind = Facts { contents: Some("definitions".into()), ..facts("7.0", 0) };
+        assert_eq!(suspicious(1, &other_kind, Some(&before)), None);
     }
 
     fn counted(exact: &[(&str, u64)], estimates: &[(&str, u64)]) -> Facts {
@@ -260,6 +262,7 @@ pub(crate) mod tests {
             finished_at: Some(Time(at)),
             previous_label: None,
             previous_node: None,
+            previous_voters: vec![],
             previous_until: None,
             safety_backup: None,
             error: None,

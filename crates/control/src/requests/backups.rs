@@ -5,6 +5,7 @@ use crate::{
     ops::{back_up, child_backup, delete::backup, drill, submit, verify},
     state::{
         backups::{self, DEFAULT_RETENTION_DAYS},
+        clusters, engines,
         new_backup::{self, NewBackup},
         storages,
     },
@@ -30,6 +31,12 @@ pub async fn create(app: &App, by: &Actor, cluster: &Cluster, new: NewBackup) ->
     store::commit(tx).await?;
     app.runner.wake();
     Ok((backup, operation))
+}
+
+/// An error unless the cluster can be backed up as it is now.
+pub async fn may_create(app: &App, cluster: &Cluster) -> Result<()> {
+    let reads_stopped = engines::get(app, &cluster.engine).await?.capabilities.iter().any(|c| c == "stopped_backups");
+    if reads_stopped { clusters::alive(cluster) } else { clusters::running(cluster) }
 }
 
 /// Starts a scheduled backup, in the transaction that marks the run as used.

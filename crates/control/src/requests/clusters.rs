@@ -179,7 +179,8 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     let nodes: Vec<NodeView> = nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
     let rows: Vec<_> = nodes.iter().map(|n| (n.node.name.clone(), n.role, n.status, n.status_reason.clone())).collect();
     let full_disk = app.disks.trouble_of(nodes.iter().map(|n| &n.node.id));
-    let (status, status_reason) = status::with_disk(status::cluster_status(&cluster, &rows), full_disk);
+    let blocked = nodes.iter().find_map(|n| Some(format!("{} refuses writes: {}", n.node.name, n.observed.blocked.as_ref()?)));
+    let (status, status_reason) = status::with_disk(status::cluster_status(&cluster, &rows), full_disk.or(blocked));
     let url_scheme = shared.url_schemes.get(&cluster.engine).cloned().unwrap_or_default();
     let log = pitr::view(app, &cluster).await?;
     let moment = log.window().map(|w| w.to);

@@ -102,8 +102,8 @@ pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, host: Option<&str>
 pub async fn plan_move(app: &App, topology: &Topology, nodes: &[String], to: Option<&str>) -> Result<Placement> {
     let cluster = &topology.cluster;
     state::clusters::running(cluster)?;
-    if cluster.is_multi_primary() {
-        let why = format!("{} has several primaries, which must be on one host; restore a backup to a new cluster instead", cluster.name);
+    if cluster.is_multi_primary() || engines::votes(app, &cluster.engine).await? {
+        let why = format!("the nodes of {} must be on one host; restore a backup to a new cluster instead", cluster.name);
         return Err(Error::conflict("multi_primary", why));
     }
     topology.nodes.iter().try_for_each(|node| app.agent.agent(node.host.as_ref()).map(drop))?;

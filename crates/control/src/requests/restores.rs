@@ -113,6 +113,7 @@ pub(crate) fn begun(app: &App, backup: &BackupId, target: &Cluster, in_place: bo
         finished_at: None,
         previous_label: None,
         previous_node: None,
+        previous_voters: vec![],
         previous_until: None,
         safety_backup: None,
         error: None,
@@ -138,6 +139,7 @@ fn prepare_into(app: &App, by: &Actor, planned: Planned, target: Cluster, group:
         refused: None,
         emptied: None,
         refresh,
+        voters: vec![],
     };
     let submit = ops::submit::submission::<restore_in_place::RestoreInPlace>(
         &state,
@@ -225,6 +227,14 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     if cluster.primary.as_ref() != Some(&node) && !cluster.is_multi_primary() {
         return Err(Error::conflict("primary_changed", "another node was promoted after the restore; promote the restored node first"));
     }
-    let state = undo_restore::State { cluster: cluster.id.clone(), restore: restore.id.clone(), node, aside };
+    let voters = restore.previous_voters.clone();
+    if state::members::vote(app, &cluster).await? {
+        let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+        if nodes.len() != voters.len() + 1 || !nodes.iter().all(|n| n.id == node || voters.contains(&n.id)) {
+            let backup = restore.safety_backup.as_ref().map_or(String::new(), |b| format!("; backup {b} was made before the restore"));
+            return Err(gone(&format!("nodes were added or removed since, and the previous data needs the previous nodes{backup}")));
+        }
+    }
+    let state = undo_restore::State { cluster: cluster.id.clone(), restore: restore.id.clone(), node, aside, voters };
     Ok((cluster, state))
 }

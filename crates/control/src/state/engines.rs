@@ -40,3 +40,13 @@ pub async fn choose(app: &App, name: &str, version: Option<&str>, mode: Mode) ->
     })?;
     Ok((entry, chosen))
 }
+
+/// Whether no node of such a cluster serves before a majority runs. These engines have no replicas.
+pub async fn votes(app: &App, engine: &str) -> Result<bool> {
+    Ok(app.description().await?.facts.get(engine).is_some_and(|facts| facts.votes))
+}
+
+/// What backups of this engine lack, if anything.
+pub async fn backup_note(app: &App, engine: &str) -> Result<Option<String>> {
+    Ok(app.description().await?.engines.into_iter().find(|entry| entry.name == engine).and_then(|entry| entry.backup_note))
+}

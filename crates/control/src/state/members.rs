@@ -3,7 +3,7 @@
 use crate::{
     App,
     plan::members,
-    state::{probe, topology::Topology},
+    state::{engines, probe, topology::Topology},
 };
 use mainstay_model::{
     ClusterId, Error, NodeId, Result,
@@ -15,6 +15,11 @@ use mainstay_store as store;
 
 pub fn serves(app: &App, node: &Node) -> bool {
     node.phase.is_none() && app.observed(&node.id).state == EngineState::Ready
+}
+
+/// Whether the cluster has nodes that vote.
+pub async fn vote(app: &App, cluster: &Cluster) -> Result<bool> {
+    Ok(cluster.is_multi_primary() && engines::votes(app, &cluster.engine).await?)
 }
 
 /// Another node that clients can be sent to: one that serves, if there is any.
@@ -56,6 +61,15 @@ pub fn refuse_silent(app: &App, topology: &Topology) -> Result<()> {
 pub async fn may_leave(app: &App, topology: &Topology, node: &Node) -> Result<()> {
     probe::look(app, topology).await?;
     let nodes: Vec<_> = topology.nodes.iter().map(|n| (n.name.as_str(), serves(app, n))).collect();
+    if vote(app, &topology.cluster).await? && !nodes.iter().any(|(_, serves)| *serves) {
+        let name = &topology.cluster.name;
+        let sentence = format!(
+            "a majority of the nodes must run to remove {}; run `mainstay cluster start {name}`. If most nodes have lost their data, \
+             restore a backup",
+            node.name
+        );
+        return Err(Error::conflict("majority_lost", sentence));
+    }
     members::may_leave(&node.name, &nodes)
 }
 
@@ -67,7 +81,7 @@ pub fn refuse_promotion(cluster: &Cluster) -> Result<()> {
     let name = &cluster.name;
     let sentence = format!(
         "all nodes of {name} accept writes, so none is promoted. If a node fails, clients are sent to another one automatically; to take \
-         a node out of service, run `mainstay node remove {name} NODE`"
+         a node out of service, run `mainstay node restart {name} NODE` or `mainstay node remove {name} NODE`"
     );
     Err(Error::conflict("multi_primary", sentence))
 }

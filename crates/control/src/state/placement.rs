@@ -31,7 +31,8 @@ pub(crate) async fn choose(app: &App, cluster: &Cluster, count: usize, named: &[
     }
     let stays = |n: &&Node| n.cluster == cluster.id && leaving.is_none_or(|leaving| leaving.id != n.id);
     let beside: Vec<Option<HostId>> = nodes.iter().filter(stays).map(|n| n.host.clone()).collect();
-    placement::place(&rooms, &Wish { count, beside: &beside, named, together: cluster.is_multi_primary() })
+    let together = cluster.is_multi_primary() || super::engines::votes(app, &cluster.engine).await?;
+    placement::place(&rooms, &Wish { count, beside: &beside, named, together })
 }
 
 async fn room(app: &App, host: &Host, cluster: &Cluster, nodes: usize, planned_bytes: u64) -> Room {

@@ -101,7 +101,9 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteStatus>) -> Resu
         if cluster.phase.is_some() {
             return Ok(true);
         }
-        members::refuse_silent(app, &topology)?;
+        if !members::vote(app, cluster).await? {
+            members::refuse_silent(app, &topology)?;
+        }
         // Which node has the newest data and starts first is for an operation to find out.
         return start(app, cluster).await.map(|()| false);
     }

@@ -16,7 +16,9 @@ pub async fn all(app: &App) -> Result<()> {
             if app.runner.holder(restore.target.as_str()).await?.is_some() {
                 continue;
             }
-            app.agent.perform("tidy", app.now().micros(), &DropBeside { node, label }, |_| {}).await?;
+            for node in restore.previous_voters.iter().cloned().chain([node]) {
+                app.agent.perform("tidy", app.now().micros(), &DropBeside { node, label: label.clone() }, |_| {}).await?;
+            }
         }
         (restore.previous_label, restore.previous_until) = (None, None);
         let mut tx = app.store.begin_write().await?;

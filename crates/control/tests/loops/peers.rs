@@ -18,13 +18,14 @@ use mainstay_model::{Error, NodeId, OperationId, Result, backup::BackupKind, clu
 use mainstay_operations::{RunnerOptions, Status, View};
 use mainstay_testkit::{
     World,
+    fake_engine::voters::VOTES,
     world::{Ack, Desk, cluster, ended, hasty, patient, somebody, topology},
 };
 use std::sync::{Arc, atomic::Ordering};
 
 /// The same story with nodes that all take writes.
 #[derive(Clone)]
-pub struct Equals<S>(pub S);
+pub struct Equals<S>(S, bool);
 
 #[async_trait]
 impl<S: Story> Story for Equals<S> {
@@ -33,6 +34,7 @@ impl<S: Story> Story for Equals<S> {
     }
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         desk.equals.store(true, Ordering::Relaxed);
+        world.outside.faults.switch(VOTES, self.1);
         self.0.prepare(world, desk).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -49,6 +51,15 @@ impl<S: Story> Story for Equals<S> {
     }
 }
 
+/// The same story with nodes that vote.
+pub fn voting<S: Story>(story: S) -> Equals<S> {
+    Equals(story, true)
+}
+
+pub fn equals<S: Story>(story: S) -> Equals<S> {
+    Equals(story, false)
+}
+
 struct Stand {
     world: World,
     desk: Desk,
@@ -58,7 +69,12 @@ struct Stand {
 
 impl Stand {
     async fn new() -> Stand {
+        Stand::of(false).await
+    }
+
+    async fn of(votes: bool) -> Stand {
         let world = World::new().await.unwrap();
+        world.outside.faults.switch(VOTES, votes);
         world.clients.stay_away(true);
         let desk = world.desk().await.unwrap();
         desk.equals.store(true, Ordering::Relaxed);
@@ -225,8 +241,8 @@ async fn after_a_power_cut(world: &World, story: impl Story, step: &'static str)
 /// The others have not copied the restored data yet, and their old data has more rows.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_outlives_a_power_cut() {
-    for step in ["serve", "reseed"] {
-        let Stand { world, desk, nodes, .. } = Stand::new().await;
+    for (votes, step) in [(false, "serve"), (false, "reseed"), (true, "swap"), (true, "start"), (true, "serve"), (true, "reseed")] {
+        let Stand { world, desk, nodes, .. } = Stand::of(votes).await;
         desk.close().await;
         let end = after_a_power_cut(&world, InPlace(THREE, "shop"), step).await;
         assert_eq!(end.status, Status::Succeeded, "{step}: {end:?}");
@@ -242,4 +258,20 @@ async fn a_deletion_outlives_a_power_cut() {
     desk.close().await;
     let end = after_a_power_cut(&world, Delete(THREE, Is::Running, Backups::Final), "final_backup").await;
     assert_eq!(end.status, Status::Succeeded, "{end:?}");
+}
+
+/// One of two has no majority to remove the other, and a stopped cluster has none at all.
+#[tokio::test]
+async fn nodes_that_vote_leave_until_one_is_left() {
+    let s = Stand::of(true).await;
+    s.desk.done(&clusters::stop(s.app(), &somebody(), &s.shop).await.unwrap()).await.unwrap();
+    let refused = nodes::remove(s.app(), &somebody(), &s.now().await, "shop-1", Some("shop-1")).await.unwrap_err();
+    assert!(refused.message.contains("`mainstay cluster start shop`"), "{refused}");
+    s.desk.done(&clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap()).await.unwrap();
+    for node in ["shop-1", "shop-3"] {
+        s.desk.done(&nodes::remove(s.app(), &somebody(), &s.now().await, node, Some(node)).await.unwrap()).await.unwrap();
+    }
+    s.world.outside.memo.write(&s.nodes[1], "alone").unwrap();
+    s.is_sound().await;
+    s.desk.close().await;
 }

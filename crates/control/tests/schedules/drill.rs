@@ -216,6 +216,7 @@ async fn a_recovery_forgets_no_suspicion() {
         finished_at: Some(now),
         previous_label: None,
         previous_node: None,
+        previous_voters: vec![],
         previous_until: None,
         safety_backup: None,
         error: None,

@@ -21,7 +21,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node, Service, Upstream},
-    multi_primary::{Membership, MultiPrimary},
+    multi_primary::{BeginsAlone, Membership, MultiPrimary},
     progress::Progress,
     runtime::{FileSpec, InstanceState},
 };
@@ -62,10 +62,8 @@ impl MultiPrimary for MariaDb {
         ]
     }
 
-    fn first_service(&self, node: &Node) -> Service {
-        let mut service = config::service(node);
-        service.spec.args.push("--wsrep-new-cluster".into());
-        service
+    fn begins_alone(&self) -> Option<&dyn BeginsAlone> {
+        Some(self)
     }
 
     /// The directory is not empty, or it would count as lost.
@@ -91,6 +89,15 @@ impl MultiPrimary for MariaDb {
             text("wsrep_local_state_comment")
         );
         Ok(Membership { serves, others, position: position_in(&standing), detail: (!serves).then_some(why) })
+    }
+}
+
+#[async_trait]
+impl BeginsAlone for MariaDb {
+    fn first_service(&self, node: &Node) -> Service {
+        let mut service = config::service(node);
+        service.spec.args.push("--wsrep-new-cluster".into());
+        service
     }
 
     async fn last_position(&self, node: &Node) -> Result<Position> {

@@ -15,7 +15,7 @@ use super::{
     role::{self, LOG_DIR, Role},
     walk::read_all,
 };
-use crate::common::{give_to, version_key};
+use crate::common::{give_to, not_newer};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -115,17 +115,6 @@ impl Backups for RedisFamily {
             format!("{name}-cli CONFIG SET appendonly yes"),
         ]
     }
-}
-
-/// A file's format grows with the server's version: an older server cannot read a newer one's.
-fn not_newer(node: &Node, facts: &Facts) -> Result<()> {
-    let (theirs, ours) = (version_key(&facts.engine_version), version_key(&node.installed.version));
-    let major_minor = |v: &[u32]| [v.first().copied().unwrap_or(0), v.get(1).copied().unwrap_or(0)];
-    if major_minor(&theirs) <= major_minor(&ours) {
-        return Ok(());
-    }
-    let sentence = format!("the backup was made by {} {}, but {} is installed", facts.engine, facts.engine_version, node.installed.version);
-    Err(Error::failed("version_too_old", format!("{sentence}; install {} or later", facts.engine_version)))
 }
 
 /// The server's own tool reads every value of the file, without a server.

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn customers_own_their_data_and_nothing_else() {
-    everywhere(async |bed| {
+    with_voting(Range::All, async |bed| {
         let node = bed.primary("accounts").await;
         bed.keeper().ensure(&node).await.unwrap();
         let user = &node.plan.accounts.user;
@@ -34,7 +34,7 @@ async fn customers_own_their_data_and_nothing_else() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn secrets_are_in_no_argument_log_or_readable_file() {
-    on_newest(async |bed| {
+    with_voting(Range::Newest, async |bed| {
         let node = bed.primary("secrets").await;
         drop(bed.client(&node).await);
         let accounts = &node.plan.accounts;
@@ -56,7 +56,7 @@ async fn secrets_are_in_no_argument_log_or_readable_file() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_are_refused_until_accounts_are_set_up_again() {
-    on_newest(async |bed| {
+    with_voting(Range::Newest, async |bed| {
         let node = bed.primary("refusing").await;
         let mut open = bed.client(&node).await;
         open.set_up().await.unwrap();

@@ -99,7 +99,7 @@ async fn end_all(runtime: Arc<dyn Runtime>) {
     }
 }
 
-/// Runs a case for every version of every engine that is installed here.
+/// Runs a case for every version of every engine with replicas that is installed here.
 pub async fn everywhere(case: impl AsyncFn(&Bed)) {
     run(Range::All, case).await;
 }
@@ -114,18 +114,34 @@ pub async fn on_newest(case: impl AsyncFn(&Bed)) {
     run(Range::Newest, case).await;
 }
 
+/// For engines without replicas, whose nodes vote.
+pub async fn on_voting(case: impl AsyncFn(&Bed)) {
+    run_on(true, Range::All, &case).await;
+}
+
+/// For what all engines owe.
+pub async fn with_voting(range: Range, case: impl AsyncFn(&Bed)) {
+    run(range, &case).await;
+    on_voting(&case).await;
+}
+
 #[derive(Clone, Copy, PartialEq)]
-enum Range {
+pub enum Range {
     All,
     Versions,
     Newest,
 }
 
 async fn run(range: Range, case: impl AsyncFn(&Bed)) {
+    assert!(run_on(false, range, &case).await, "no engine of the list is installed here");
+}
+
+/// Returns whether there was any.
+async fn run_on(voting: bool, range: Range, case: &impl AsyncFn(&Bed)) -> bool {
     end_what_killed_runs_left().await;
     let range = if mainstay_testkit::soaks() { Range::All } else { range };
     let (mut servers, _kept_between_beds) = (BTreeSet::new(), templates());
-    for (engine, versions) in installed().await {
+    for (engine, versions) in installed().await.iter().filter(|(engine, _)| engine.failover().is_none() == voting) {
         let most = if range == Range::Newest { 1 } else { versions.len() };
         for installed in versions.iter().take(most) {
             let bed = Bed::new(engine.clone(), installed.clone(), versions.clone()).await;
@@ -140,7 +156,7 @@ async fn run(range: Range, case: impl AsyncFn(&Bed)) {
             eprintln!("{} took {:?}", engine.info().title, begun.elapsed());
         }
     }
-    assert!(!servers.is_empty(), "no engine of the list is installed here");
+    !servers.is_empty()
 }
 
 type Engines = Vec<(Arc<dyn Engine>, Vec<Installed>)>;

@@ -30,7 +30,10 @@ async fn a_person_with_restic_alone_gets_the_data_back() {
     if !on_path("restic") {
         return skipped("restic is not installed; apt install restic");
     }
-    everywhere(async |bed| {
+    with_voting(Range::All, async |bed| {
+        if bed.backups().note().is_some() {
+            return skipped(&format!("the steps by hand of {}: they need its package's own service", bed.engine.info().title));
+        }
         let node = bed.primary("by-hand").await;
         let mut client = bed.client(&node).await;
         client.set_up().await.unwrap();

@@ -93,7 +93,7 @@ async fn an_engine_that_dies_while_it_is_captured_leaves_no_backup() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_files_are_never_served() {
-    on_newest(async |bed| {
+    with_voting(Range::Newest, async |bed| {
         let node = bed.primary("damaged").await;
         bed.client(&node).await.set_up().await.unwrap();
         bed.client(&node).await.fill(2).await.unwrap();
@@ -119,7 +119,7 @@ async fn damaged_files_are_never_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_major_version_is_refused_in_words() {
-    everywhere(async |bed| {
+    with_voting(Range::All, async |bed| {
         let node = bed.primary("major").await;
         let stored = bed.backup(&node).await;
         let mine = major(&bed.installed.version);
@@ -164,6 +164,8 @@ fn largest(dir: &Path) -> PathBuf {
     walk(dir, &mut found);
     // Log segments are as long as they are whatever is in them.
     found.retain(|(_, path)| !path.to_string_lossy().contains("pg_wal"));
+    // In a repository with a small backup, they are larger than the data.
+    found.retain(|(_, path)| !path.to_string_lossy().contains("/keys/"));
     found.into_iter().max().expect("files").1
 }
 

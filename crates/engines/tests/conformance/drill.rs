@@ -32,7 +32,10 @@ async fn answers(bed: &Bed, node: &Node) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn questions_are_answered_and_change_nothing() {
-    everywhere(async |bed| {
+    with_voting(Range::All, async |bed| {
+        if bed.probe.questions.is_empty() {
+            return assert!(bed.engine.assertion_queries().is_none());
+        }
         let node = bed.primary("asked").await;
         let mut client = bed.client(&node).await;
         client.set_up().await.unwrap();
@@ -76,6 +79,9 @@ async fn stays_inside(bed: &Bed, beside: &Node, instance: &InstanceId) {
     assert!(bed.runtime.inspect(instance).await.unwrap().is_offline);
     let ear = TcpListener::bind("127.0.0.1:0").unwrap();
     ear.set_nonblocking(true).unwrap();
+    if (bed.probe.call_out)(1).is_empty() {
+        return;
+    }
     let mut at = beside.clone();
     at.plan.port = 1;
     let mut admin = bed.admin(&at).await;

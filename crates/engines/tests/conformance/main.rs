@@ -32,6 +32,8 @@ mod restore;
 mod settings;
 mod states;
 mod upgrade;
+mod voting;
+mod voting_probes;
 mod wal_archive;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

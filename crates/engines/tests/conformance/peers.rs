@@ -45,7 +45,7 @@ impl<'a> Peers<'a> {
     }
 
     async fn begin(&self, node: &Node) {
-        let service = self.engine.first_service(&self.bed.engine.startable(node).await.unwrap());
+        let service = self.engine.begins_alone().unwrap().first_service(&self.bed.engine.startable(node).await.unwrap());
         self.bed.runtime.put_files(node.installed.user.as_deref(), service.files).await.unwrap();
         self.bed.runtime.ensure(&served(node), &service.spec).await.unwrap();
         self.has_started(node).await;
@@ -147,7 +147,7 @@ async fn the_newest_begins_after_a_full_stop(peers: &Peers<'_>) {
         bed.client(node).await.write(n).await.unwrap();
         peers.hold(&peers.nodes[at..], &BTreeSet::from([n])).await;
         bed.stop(node).await;
-        positions.push(peers.engine.last_position(node).await.unwrap());
+        positions.push(peers.engine.begins_alone().unwrap().last_position(node).await.unwrap());
     }
     let is_newer = |pair: &[Position]| matches!(pair, [a, b] if a.history == b.history && a.bytes < b.bytes);
     assert!(positions.windows(2).all(is_newer), "{positions:?}");

@@ -29,11 +29,17 @@ pub trait Session: Send {
     async fn numbers(&mut self) -> Told<BTreeSet<u64>>;
     async fn run(&mut self, statement: &str) -> Told<()>;
     /// What the server has now, sizes in bytes and durations in milliseconds.
-    async fn setting(&mut self, name: &str) -> Told<String>;
+    async fn setting(&mut self, name: &str) -> Told<String> {
+        Err(format!("the server does not tell {name}"))
+    }
     /// What other nodes have left on a primary that it must not keep without them.
-    async fn left_behind(&mut self) -> Told<Vec<String>>;
+    async fn left_behind(&mut self) -> Told<Vec<String>> {
+        Err("the server has no replicas".into())
+    }
     /// How many times a primary has sent all its data, where it counts that.
-    async fn full_copies(&mut self) -> Told<Option<u64>>;
+    async fn full_copies(&mut self) -> Told<Option<u64>> {
+        Ok(None)
+    }
 }
 
 /// Where a session goes to.
@@ -102,7 +108,9 @@ pub struct Ordinary {
     pub known_to_admin: &'static [&'static str],
 }
 
-const ALL: [Probe; 4] = [
+const ALL: [Probe; 6] = [
+    crate::voting_probes::ETCD,
+    crate::voting_probes::RABBITMQ,
     crate::mysql::MARIADB,
     crate::mysql::MYSQL,
     Probe {
@@ -290,6 +298,8 @@ impl Probe {
             match self.scheme {
                 "postgresql" => sql(at).await,
                 "mysql" | "mariadb" => crate::mysql::session(at).await,
+                "amqp" => crate::voting_probes::amqp(at).await,
+                "etcd" => crate::voting_probes::etcd(at).await,
                 _ => keys(redis::ConnectionAddr::Tcp(at.address.to_string(), at.port), &at.user, &at.password).await,
             }
         };

@@ -161,6 +161,7 @@ impl Show for Backup {
             ("expires", or_dash(self.expires_at, local)),
             ("pinned", yes_no(self.pinned)),
         ];
+        fields.extend(self.contents.clone().map(|contents| ("contains", contents)));
         fields.extend(self.group_backup.clone().map(|g| ("group backup", g)));
         fields.extend(self.deleting_until.map(|t| ("undelete until", local(t))));
         fields.extend(self.drill.as_ref().map(|d| {

@@ -50,7 +50,8 @@ impl Show for Engine {
         ]);
         let notes: String = self.multi_primary_notes.iter().map(|note| format!("\n  {note}")).collect();
         let notes = if notes.is_empty() { notes } else { format!("\n\nmode multi-primary:{notes}") };
-        format!("{head}{notes}\n\n{}", parameters(&self.parameters, |_| None))
+        let backups = self.backup_note.as_ref().map(|note| format!("\n\nbackups:\n  {note}")).unwrap_or_default();
+        format!("{head}{backups}{notes}\n\n{}", parameters(&self.parameters, |_| None))
     }
 }
 

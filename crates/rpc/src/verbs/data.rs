@@ -133,6 +133,9 @@ pub struct EngineFacts {
     pub download_extension: String,
     /// Whether its point can be decided together with others'.
     pub consistent: bool,
+    /// Whether no node of a cluster serves before a majority runs.
+    #[serde(default)]
+    pub votes: bool,
     /// What a user's question about the data is, for people; nothing where none can be asked.
     #[serde(default)]
     pub questions: Option<String>,

@@ -256,6 +256,7 @@ pub fn restore(backup: &Backup, started_at: Time) -> Restore {
         finished_at: None,
         previous_label: None,
         previous_node: None,
+        previous_voters: vec![],
         previous_until: None,
         safety_backup: None,
         error: None,

@@ -4,13 +4,14 @@
 use super::{
     FakeEngine, accounts_of,
     database::{Database, log_length, position_of, read_db, read_log, write_db, write_log},
+    voters::VOTES,
 };
 use crate::{fake_runtime::Process, lock};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Engine as _, Node, Service, Upstream},
-    multi_primary::{Membership, MultiPrimary},
+    multi_primary::{BeginsAlone, Membership, MultiPrimary},
     progress::Progress,
     runtime::InstanceId,
 };
@@ -29,11 +30,16 @@ impl MultiPrimary for FakeEngine {
         &["Every node takes lines.", "Two lines written at once may be in any order."]
     }
 
-    fn first_service(&self, node: &Node) -> Service {
-        let mut service = self.service(node);
-        service.spec.args.extend([FIRST.to_string(), "yes".to_string()]);
-        service.spec.restarts = 0;
-        service
+    fn begins_alone(&self) -> Option<&dyn BeginsAlone> {
+        (!self.faults.is_on(VOTES)).then_some(self as &dyn BeginsAlone)
+    }
+
+    async fn admit(&self, node: &Node) -> Result<()> {
+        self.change_voters(node, |voters| voters.insert(node.plan.id.to_string())).or(Ok(()))
+    }
+
+    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+        self.change_voters(node, |voters| voters.remove(leaving.node.as_str()))
     }
 
     async fn join(&self, node: &Node, member: &Upstream, _: &Progress) -> Result<()> {
@@ -44,6 +50,7 @@ impl MultiPrimary for FakeEngine {
         self.faults.before("engine.join.half").await?;
         let db = Database { slots: BTreeSet::new(), accounts: accounts_of(node), ..read_db(&source.data)? };
         write_db(&node.paths.data, &db)?;
+        self.join_council(node, &source.id, &source.data)?;
         self.faults.after("engine.join")
     }
 
@@ -56,6 +63,16 @@ impl MultiPrimary for FakeEngine {
         let serves = belongs(node.plan.id.as_str());
         let position = Some(position_of(&read_db(&node.paths.data)?, log_length(&node.paths.data)));
         Ok(Membership { serves, others, position, detail: (!serves).then(|| "it found no other node".into()) })
+    }
+}
+
+#[async_trait]
+impl BeginsAlone for FakeEngine {
+    fn first_service(&self, node: &Node) -> Service {
+        let mut service = self.service(node);
+        service.spec.args.extend([FIRST.to_string(), "yes".to_string()]);
+        service.spec.restarts = 0;
+        service
     }
 
     async fn last_position(&self, node: &Node) -> Result<Position> {
@@ -74,6 +91,9 @@ impl FakeEngine {
         let program = self.program();
         let all = self.runtime.processes().into_iter().filter(|(_, p)| p.runs() && p.spec.program == program);
         let all: Vec<(InstanceId, Process)> = all.filter(|(_, p)| p.argument(GROUP).is_some()).collect();
+        if self.faults.is_on(VOTES) {
+            return self.vote(&all);
+        }
         let inside = |p: &Process| p.memory.contains_key(MEMBER) || p.argument(FIRST).is_some();
         for (id, process) in &all {
             let same = all.iter().map(|(_, p)| p).filter(|p| p.argument(GROUP) == process.argument(GROUP) && inside(p));
@@ -81,13 +101,17 @@ impl FakeEngine {
                 continue;
             };
             let Some(data) = process.argument("--data").map(Path::new) else { continue };
-            if data != newest && read_log(data) != read_log(newest) {
-                write_log(data, &read_log(newest))?;
-            }
-            let theirs = read_db(newest)?;
-            write_db(data, &Database { history: theirs.history, timeline: theirs.timeline, accounts: theirs.accounts, ..read_db(data)? })?;
+            catch_up(data, newest)?;
             self.runtime.remember(id, MEMBER, Some("yes"));
         }
         Ok(())
     }
+}
+
+pub(super) fn catch_up(data: &Path, newest: &Path) -> Result<()> {
+    if data != newest && read_log(data) != read_log(newest) {
+        write_log(data, &read_log(newest))?;
+    }
+    let theirs = read_db(newest)?;
+    write_db(data, &Database { history: theirs.history, timeline: theirs.timeline, accounts: theirs.accounts, ..read_db(data)? })
 }

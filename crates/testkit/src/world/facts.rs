@@ -225,7 +225,7 @@ impl Scrutiny<'_> {
     /// Data put aside by a restore or an upgrade whose time is not over.
     fn is_kept(&self, node: &str, aside: &str) -> bool {
         let keeps = |r: &mainstay_model::restore::Restore| {
-            r.previous_node.as_ref().is_some_and(|n| n.as_str() == node) && r.previous_label.as_deref() == Some(aside)
+            r.previous_node.iter().chain(&r.previous_voters).any(|n| n.as_str() == node) && r.previous_label.as_deref() == Some(aside)
         };
         let is_old_version =
             |c: &Cluster| c.setup.previous_version.as_ref().is_some_and(|old| old.node.as_str() == node && old.label == aside);

@@ -88,7 +88,7 @@ export function nodesText({ mode, replicas }: Choice): string {
 /** What to know before a mode is chosen, one sentence each. */
 export function modeNotes(engine: EngineEntry, mode: Mode): readonly string[] {
   if (mode === 'multi-primary') return engine.multi_primary_notes ?? [];
-  return mode === 'single' ? ['You can add replicas later without downtime.'] : [];
+  return mode === 'single' ? [`You can add ${engine.modes.includes('primary-replica') ? 'replicas' : 'nodes'} later without downtime.`] : [];
 }
 
 export const nodesOf = ({ mode, replicas }: Choice): number => (mode === 'single' ? 1 : 1 + replicas);

@@ -18,6 +18,7 @@ const engines: Record<string, string> = {
   dragonfly: 'Dragonfly',
   clickhouse: 'ClickHouse',
   rabbitmq: 'RabbitMQ',
+  etcd: 'etcd',
   keycloak: 'Keycloak',
   rke2: 'RKE2',
   camunda: 'Camunda',

@@ -58,18 +58,43 @@ function mysql({ user, password, host, port, database }: Login, engine: string):
   ];
 }
 
+function amqp({ user, password, host, port }: Login): Snippet[] {
+  const url = `amqp://${enc(user)}:${enc(password)}@${bracketed(host)}:${port}`;
+  return [
+    { kind: 'url', label: 'URL', text: url },
+    { kind: 'python', label: 'Python', text: `import pika\n\nconnection = pika.BlockingConnection(pika.URLParameters("${url}"))` },
+    { kind: 'node', label: 'Node', text: `import amqp from 'amqplib';\n\nconst connection = await amqp.connect('${url}');` },
+    { kind: 'go', label: 'Go', text: `conn, err := amqp.Dial("${url}")` },
+    { kind: 'java', label: 'Java', text: `ConnectionFactory factory = new ConnectionFactory();\nfactory.setUri("${url}");` },
+    { kind: 'env', label: '.env', text: `AMQP_URL=${url}` },
+  ];
+}
+
+/** Its clients take the login apart from the address. */
+function etcd({ user, password, host, port }: Login): Snippet[] {
+  const url = `http://${bracketed(host)}:${port}`;
+  return [
+    { kind: 'url', label: 'URL', text: url },
+    { kind: 'shell', label: 'etcdctl', text: `etcdctl --endpoints=${url} --user='${user}:${password}' endpoint health` },
+    { kind: 'go', label: 'Go', text: `client, err := clientv3.New(clientv3.Config{\n    Endpoints: []string{"${url}"}, Username: "${user}", Password: "${password}"})` },
+    { kind: 'env', label: '.env', text: `ETCDCTL_ENDPOINTS=${url}\nETCDCTL_USER=${user}:${password}` },
+  ];
+}
+
 const bracketed = (host: string) => (host.includes(':') ? `[${host}]` : host);
 
 export function snippets(engine: string, login: Login): Snippet[] {
   if (['redis', 'valkey', 'keydb', 'dragonfly'].includes(engine)) return redis(login);
   if (['postgres', 'timescaledb', 'hydra'].includes(engine)) return sql(login);
   if (['mysql', 'mariadb'].includes(engine)) return mysql(login, engine);
+  if (engine === 'rabbitmq') return amqp(login);
+  if (engine === 'etcd') return etcd(login);
   return [{ kind: 'url', label: 'Address', text: `${bracketed(login.host)}:${login.port}` }];
 }
 
 /** The user and database before anybody looked: the role of PostgreSQL is named after the cluster, others are the same everywhere. */
 export function guessed(engine: string, cluster: string, host: string, port: number): Login {
-  const same = ['redis', 'valkey', 'keydb', 'dragonfly'].includes(engine) ? 'default' : ['mysql', 'mariadb'].includes(engine) ? 'app' : undefined;
+  const same = ['redis', 'valkey', 'keydb', 'dragonfly'].includes(engine) ? 'default' : ['mysql', 'mariadb', 'etcd'].includes(engine) ? 'app' : engine === 'rabbitmq' ? 'admin' : undefined;
   const user = same ?? cluster.replaceAll('-', '_');
   return { user, password: HIDDEN, host, port, database: user };
 }

@@ -7,6 +7,7 @@ use crate::{
     state::{probe, routes, settings, topology::Topology},
 };
 use async_trait::async_trait;
+use mainstay_drivers::multi_primary::StopFor;
 use mainstay_model::{ClusterId, Error, NodeId, Result};
 use mainstay_operations::{Cx, Operation, Step, Undo, unknown_step};
 use mainstay_rpc::verbs::StopNode;
@@ -36,7 +37,10 @@ impl Operation for RestartNode {
 
     async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "drain" => serving::lead_past(cx, &s.cluster, &s.node).await,
+            "drain" => {
+                members::may_stop(cx, &s.cluster, &s.node, StopFor::Restart).await?;
+                serving::lead_past(cx, &s.cluster, &s.node).await
+            }
             "stop" => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
             "start" => {
                 start(cx, s).await?;

@@ -88,7 +88,8 @@ impl Operation for StartCluster {
 /// Starts all replicas at once; one whose host does not answer is started when that is back. Where all nodes are primaries, one after the other joins.
 async fn start_replicas(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     if topology.cluster.is_multi_primary() {
-        return serving::start_nodes(cx, topology, topology.replicas()).await;
+        // The first too: where nodes vote, the others may have started without it.
+        return serving::start_nodes(cx, topology, topology.primary_first()).await;
     }
     let plans =
         topology.replicas().filter(|n| !cx.world.agent.is_silent(n.host.as_ref())).map(|n| topology.plan(n)).collect::<Result<Vec<_>>>()?;

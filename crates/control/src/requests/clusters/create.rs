@@ -53,12 +53,14 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
         Some(Mode::MultiPrimary) => 2,
     };
     let replicas = new.replicas.unwrap_or(usual);
-    let mode = new.mode.unwrap_or(if replicas > 0 { Mode::PrimaryReplica } else { Mode::Single });
+    let modes = engines::get(app, &new.engine).await.map(|entry| entry.modes).unwrap_or_default();
+    let several = if modes == [Mode::Single, Mode::MultiPrimary] { Mode::MultiPrimary } else { Mode::PrimaryReplica };
+    let mode = new.mode.unwrap_or(if replicas > 0 { several } else { Mode::Single });
     if replicas > MAX_REPLICAS {
         return Err(Error::invalid("replicas", format!("must be 0 to {MAX_REPLICAS}")));
     }
     if mode == Mode::Single && replicas > 0 {
-        return Err(Error::invalid("replicas", "a single cluster has no replicas; use the mode primary-replica"));
+        return Err(Error::invalid("replicas", format!("a single cluster has no replicas; use the mode {}", several.as_str())));
     }
     if mode != Mode::Single && replicas == 0 {
         return Err(Error::invalid("replicas", format!("the mode {} needs at least one node besides the first", mode.as_str())));
@@ -85,6 +87,7 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
         warnings.extend(members::too_few(replicas + 1));
         warnings.extend(entry.multi_primary_notes.clone());
     }
+    warnings.extend(entry.backup_note);
     deployment.warnings = warnings;
     Ok(deployment)
 }

@@ -132,6 +132,9 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
         plan.warnings.push(format!("{} is stopped, so no safety backup can be made; the cluster runs after the restore", target.name));
     }
     plan.warnings.push(format!("the current data is kept for {} days; return to it with `restore undo`", app.options.previous_days));
+    if !is_stopped && let Some(note) = engines::backup_note(app, &target.engine).await? {
+        plan.warnings.push(format!("the safety backup is made of the running cluster. {note}"));
+    }
     if !is_stopped {
         plan.warnings.push("the safety backup does not have what is written while the restore runs; only the kept data has it".into());
     }

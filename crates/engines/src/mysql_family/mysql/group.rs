@@ -29,7 +29,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node, Service, Upstream},
-    multi_primary::{Membership, MultiPrimary},
+    multi_primary::{BeginsAlone, Membership, MultiPrimary},
     progress::Progress,
     runtime::InstanceState,
 };
@@ -63,10 +63,8 @@ impl MultiPrimary for MySql {
         ]
     }
 
-    fn first_service(&self, node: &Node) -> Service {
-        let mut service = config::service(node);
-        service.spec.args.push("--group-replication-bootstrap-group=ON".into());
-        service
+    fn begins_alone(&self) -> Option<&dyn BeginsAlone> {
+        Some(self)
     }
 
     async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
@@ -82,6 +80,15 @@ impl MultiPrimary for MySql {
         let serves = is_online && held.get("refuses").is_some_and(|value| value == "0");
         let detail = (!serves).then(|| "it is not connected to a majority of the nodes, or is still catching up".into());
         Ok(Membership { serves, others, position: held.get("held").map(|set| position_of(node, transactions(set))), detail })
+    }
+}
+
+#[async_trait]
+impl BeginsAlone for MySql {
+    fn first_service(&self, node: &Node) -> Service {
+        let mut service = config::service(node);
+        service.spec.args.push("--group-replication-bootstrap-group=ON".into());
+        service
     }
 
     async fn last_position(&self, node: &Node) -> Result<Position> {

@@ -87,9 +87,15 @@ function VerbDialog({ project, backup, verb, all, onClose }: Omit<Props, 'asked'
   );
 }
 
+const downloads = new Map([
+  ['mariadb', 'one .xb file, which mbstream unpacks'],
+  ['etcd', 'one .db file, which etcdutl restores'],
+  ['rabbitmq', 'one .tar.zst file with the definitions, or with the data directory'],
+]);
+
 /** What leaves here is readable by whoever has it; said before, and in the audit log after. */
 function DownloadDialog({ project, backup: b, onClose }: Omit<Props, 'asked' | 'all'> & { backup: Backup }) {
-  const what = ['redis', 'valkey', 'keydb'].includes(b.engine) ? 'one .rdb file' : b.engine === 'mariadb' ? 'one .xb file, which mbstream unpacks' : 'one .tar.zst file of the data directory';
+  const what = ['redis', 'valkey', 'keydb'].includes(b.engine) ? 'one .rdb file' : (downloads.get(b.engine) ?? 'one .tar.zst file of the data directory');
   const download = () => {
     location.assign(downloadAddress(project, b.id));
     onClose();

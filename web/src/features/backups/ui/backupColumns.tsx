@@ -57,6 +57,7 @@ export function backupColumns(link: (b: Backup) => ReactNode, cluster?: (b: Back
         <span className={classes.taken}>
           {link(b)} {b.pinned ? <IconPin size={14} stroke={1.75} role="img" aria-label="Pinned" /> : null}
         </span>
+        {b.contents ? <span className={classes.description}>{b.contents}</span> : null}
         {b.description ? (
           <span className={classes.description} title={b.description}>
             {b.description}

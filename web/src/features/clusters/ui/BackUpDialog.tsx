@@ -7,7 +7,9 @@ import type { Cluster } from '~/api/schema';
 import { CopyDays, copyBodyOf, copyFaults, hasFaults, type DaysOf } from '~/features/copies';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { DaysInput } from '~/shared/ui/DaysInput';
+import { Sentence } from '~/shared/ui/Sentence';
 import { snapshotStoragesQuery, storageNamesQuery, useBackUp } from '../queries';
+import { useEngine } from './useEngine';
 
 /** One Enter suffices: everything has its usual value. */
 export function BackUpDialog({ project, cluster, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
@@ -18,6 +20,7 @@ export function BackUpDialog({ project, cluster, onClose }: { project: string; c
   const [copyDays, setCopyDays] = useState<DaysOf>({});
   const { data } = useQuery(storageNamesQuery(project));
   const { data: snapshots } = useQuery(snapshotStoragesQuery(project));
+  const note = useEngine(project, cluster)?.backup_note;
   const [key] = useState(newKey);
   const act = useBackUp(project, cluster.name);
   const wrong = !keep && (typeof days !== 'number' || days < 1);
@@ -40,6 +43,7 @@ export function BackUpDialog({ project, cluster, onClose }: { project: string; c
   return (
     <ConfirmDialog opened onClose={onClose} title={`Back up ${cluster.name}`} action="Back up now" busy={act.isPending} error={refused ? undefined : act.error} blocked={wrong ? 'Enter the number of days to keep the backup.' : hasFaults(copies) ? 'Enter a valid number of days for each storage, or leave its field empty.' : undefined} onConfirm={confirm} focus="action">
       <Stack gap="md">
+        {note ? <Sentence tone={cluster.status === 'stopped' ? 'idle' : 'warn'}>{note}</Sentence> : null}
         <TextInput label="Description" placeholder="before the migration" value={description} onChange={(e) => setDescription(e.currentTarget.value)} maxLength={200} />
         <DaysInput label="Keep for" description="In days. The last good backup is never deleted automatically" value={days} onChange={setDays} disabled={keep} error={wrong ? 'Enter at least 1 day.' : undefined} />
         <Checkbox label="Keep until deleted" checked={keep} onChange={(e) => setKeep(e.currentTarget.checked)} />

@@ -1,21 +1,21 @@
 import { ActionIcon, Menu } from '@mantine/core';
 import { IconArrowBackUp, IconArrowUp, IconDatabaseImport, IconDots, IconKey, IconPlayerPlay, IconPlayerStop, IconRefresh, IconReload, IconTrash } from '@tabler/icons-react';
-import { useQuery } from '@tanstack/react-query';
 import type { Cluster } from '~/api/schema';
 import { useMay } from '~/shared/lib/role';
 import { Item } from '~/shared/ui/DataTable';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { protection } from '../model';
-import { enginesQuery } from '../queries';
 import type { Dialog } from './dialogContext';
+import { useEngine } from './useEngine';
 
 const icon = { size: 16, stroke: 1.75, 'aria-hidden': true };
 
 export function ClusterActions({ project, cluster: c, open }: { project: string; cluster: Cluster; open: (dialog: Dialog) => void }) {
   const admin = useMay('admin');
   const owner = useMay('owner');
-  const { data: engines } = useQuery(enginesQuery(project));
-  const migrates = engines?.items.some((e) => e.name === c.engine && e.capabilities.includes('migration'));
+  const capabilities = useEngine(project, c)?.capabilities;
+  const migrates = capabilities?.includes('migration');
+  const readsStopped = c.status === 'stopped' && capabilities?.includes('stopped_backups');
   const serving = c.status === 'running' || c.status === 'degraded';
   return (
     <>
@@ -24,7 +24,7 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
           Start
         </ActButton>
       ) : null}
-      <ActButton needs="operator" blocked={!serving && `${c.name} is not running.`} onClick={() => open({ what: 'backup' })}>
+      <ActButton needs="operator" blocked={!serving && !readsStopped && `${c.name} is not running.`} onClick={() => open({ what: 'backup' })}>
         Back up now
       </ActButton>
       <ActButton needs="admin" variant="default" blocked={!serving && `${c.name} is not running.`} onClick={() => open({ what: 'add' })}>

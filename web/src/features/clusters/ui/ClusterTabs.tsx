@@ -2,6 +2,7 @@ import { useEffect, useRef } from 'react';
 import { Link, useLocation } from '@tanstack/react-router';
 import type { Cluster } from '~/api/schema';
 import classes from './ClusterTabs.module.css';
+import { useEngine } from './useEngine';
 
 export interface Tab {
   label: string;
@@ -26,7 +27,8 @@ export function useTabs(project: string, c: Cluster): Tab[] {
     { label: 'Terminal', to: `${base}/terminal` },
     { label: 'Audit', to: `${base}/audit` },
   ];
-  return c.status === 'deleted' ? all.filter((tab) => LEFT.includes(tab.label)) : all;
+  const hasTerminal = useEngine(project, c)?.capabilities.includes('terminal') ?? true;
+  return all.filter((tab) => (c.status === 'deleted' ? LEFT.includes(tab.label) : hasTerminal || tab.label !== 'Terminal'));
 }
 
 export function ClusterTabs({ project, cluster }: { project: string; cluster: Cluster }) {

@@ -1,7 +1,7 @@
 import { useState, type ReactNode } from 'react';
 import { notifications } from '@mantine/notifications';
 import { IconCopy, IconDatabaseExport, IconExternalLink, IconPlayerPlay, IconPlayerStop, IconTrash } from '@tabler/icons-react';
-import { useQueryClient } from '@tanstack/react-query';
+import { useQuery, useQueryClient } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { api, ask, newKey } from '~/api/client';
 import type { Cluster, Operation } from '~/api/schema';
@@ -11,12 +11,14 @@ import { useMay } from '~/shared/lib/role';
 import type { MenuItem } from '~/shared/ui/DataTable';
 import { useOffline } from '~/shared/ui/RoleGate';
 import { protection } from '../model';
+import { enginesQuery } from '../queries';
+import { BackUpDialog } from './BackUpDialog';
 import { DeleteDialog } from './DeleteDialog';
 import { VerbDialog } from './VerbDialog';
 
 const icon = { size: 16, stroke: 1.75, 'aria-hidden': true };
 
-type Open = { what: 'delete' | 'start' | 'stop'; cluster: Cluster };
+type Open = { what: 'backup' | 'delete' | 'start' | 'stop'; cluster: Cluster };
 
 /** What can be done with a cluster from a list. */
 export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuItem[]; dialogs: ReactNode; backUpAll: (all: readonly Cluster[]) => void } {
@@ -26,6 +28,9 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
   const admin = useMay('admin');
   const operator = useMay('operator');
   const offline = useOffline();
+  const { data: engines } = useQuery(enginesQuery(project));
+  // What such a backup lacks is said before it is made.
+  const hasNote = (c: Cluster) => engines?.items.some((e) => e.name === c.engine && e.backup_note);
   const backUp = async (c: Cluster) => {
     const params = { path: { id: c.name }, query: { project }, header: { 'Idempotency-Key': newKey() } };
     try {
@@ -49,7 +54,7 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
         label: 'Back up now',
         icon: <IconDatabaseExport {...icon} />,
         blocked: offline ?? (running ? undefined : `${c.name} is not running.`),
-        onClick: () => void backUp(c),
+        onClick: () => (hasNote(c) ? setOpen({ what: 'backup', cluster: c }) : void backUp(c)),
       },
       { label: 'Copy read-write URL', icon: <IconCopy {...icon} />, onClick: () => void copy(c.endpoints.read_write.url) },
       admin && c.status === 'stopped' && { label: 'Start', icon: <IconPlayerPlay {...icon} />, divided: true, onClick: () => setOpen({ what: 'start', cluster: c }) },
@@ -63,6 +68,8 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
   const dialogs =
     open?.what === 'delete' ? (
       <DeleteDialog project={project} cluster={open.cluster} onClose={close} />
+    ) : open?.what === 'backup' ? (
+      <BackUpDialog project={project} cluster={open.cluster} onClose={close} />
     ) : open ? (
       <VerbDialog project={project} cluster={open.cluster} verb={open.what} onClose={close} />
     ) : null;

@@ -22,7 +22,7 @@ export function BackupChoice({ backups, chosen, onChoose, storage, setStorage }:
       <Group grow align="flex-start" preventGrowOverflow={false}>
         <Select
           label="Backup"
-          data={able.map((b) => ({ value: b.id, label: `${nameOf(b, serverNow(), clock)}${b.description ? `, ${b.description}` : ''}` }))}
+          data={able.map((b) => ({ value: b.id, label: [nameOf(b, serverNow(), clock), b.contents, b.description].filter(Boolean).join(', ') }))}
           value={chosen?.id ?? null}
           onChange={(id) => {
             const found = able.find((b) => b.id === id);

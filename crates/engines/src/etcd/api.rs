@@ -1,0 +1,160 @@
+//! etcd's JSON gateway as `root`, and the state of a node.
+
+use super::config::{self, CLIENT_SOCKET, METRICS_SOCKET, token_key};
+use crate::{
+    at_start,
+    common::without_server,
+    http::{Api, At, NO_SERVER, SILENT, each, text},
+};
+use aws_lc_rs::hmac;
+use base64::{
+    Engine as _,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node, Upstream},
+};
+use mainstay_model::{
+    Time,
+    amount::size,
+    node::{EngineState, NodeRole, Observed, Position},
+};
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// A token counts while no account changed after the revision in it.
+const EVERY_REVISION: u64 = 1 << 52;
+pub(super) const NO_MAJORITY: &str = "it is not connected to a majority of the nodes";
+
+pub(super) fn root(node: &Node) -> Api {
+    let at = match node.exposure {
+        Exposure::Served => At::Tcp((node.plan.address, node.plan.port).into()),
+        Exposure::Isolated => At::Socket(node.paths.sockets.join(CLIENT_SOCKET)),
+    };
+    Api::new(&node.plan.name, at, token(node, EVERY_REVISION))
+}
+
+pub(super) fn root_at(node: &Node, other: &Upstream) -> Api {
+    Api::new(&other.name, At::Tcp((other.address, other.port).into()), token(node, EVERY_REVISION))
+}
+
+fn token(node: &Node, revision: u64) -> String {
+    let claims = json!({ "username": "root", "revision": revision, "exp": jiff::Timestamp::now().as_second() + 300 });
+    let signed = [r#"{"alg":"HS256","typ":"JWT"}"#, &claims.to_string()].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
+    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, token_key(node).as_bytes()), signed.as_bytes());
+    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
+}
+
+pub(super) async fn call(api: &Api, doing: &str, path: &str, body: Value) -> Result<Value> {
+    api.ask(doing, Method::POST, &format!("/v3/{path}"), Some(&body)).await
+}
+
+/// Numbers come as strings, and zero is left out.
+pub(super) fn number(value: &Value) -> u64 {
+    text(value).parse().unwrap_or(0)
+}
+
+pub(super) fn encoded(key: impl AsRef<[u8]>) -> String {
+    STANDARD.encode(key)
+}
+
+/// Reads keys. For that, the token must have exactly the current revision of the accounts.
+pub(super) async fn range(node: &Node, request: Value, within: Duration) -> Result<Value> {
+    let api = root(node).within(within);
+    let revision = number(&call(&api, "reading keys", "auth/status", json!({})).await?["authRevision"]);
+    call(&Api { authorization: token(node, revision), ..api }, "reading keys", "kv/range", request).await
+}
+
+pub(super) struct Status {
+    pub member: String,
+    pub position: Position,
+    pub has_leader: bool,
+    pub is_learner: bool,
+    bytes: u64,
+    alarms: Vec<String>,
+}
+
+pub(super) fn position(answer: &Value) -> Position {
+    let (header, revision) = (&answer["header"], number(&answer["header"]["revision"]));
+    Position { history: text(&header["cluster_id"]).into(), text: format!("revision {revision}"), bytes: revision }
+}
+
+pub(super) async fn status(api: &Api) -> Result<Status> {
+    let said = call(api, "asking for its status", "maintenance/status", json!({})).await?;
+    Ok(Status {
+        member: text(&said["header"]["member_id"]).into(),
+        position: position(&said),
+        has_leader: number(&said["leader"]) != 0,
+        is_learner: said["isLearner"] == true,
+        bytes: number(&said["dbSize"]),
+        alarms: each(&said["errors"]).map(|error| text(error).to_string()).collect(),
+    })
+}
+
+impl Status {
+    fn has_alarm(&self, name: &str) -> bool {
+        self.alarms.iter().any(|alarm| alarm.contains(name))
+    }
+
+    fn blocked(&self, node: &Node) -> Option<String> {
+        let cluster = &node.plan.cluster_name;
+        let full = || {
+            format!(
+                "the database has reached quota-backend-bytes; raise that setting, or delete keys, then run \
+                 `mainstay cluster restart {cluster}`"
+            )
+        };
+        let corrupt = || "etcd reports that its nodes have different data; restore a backup".to_string();
+        self.has_alarm("CORRUPT").then(corrupt).or_else(|| self.has_alarm("NOSPACE").then(full))
+    }
+}
+
+pub(super) async fn probe(node: &Node, now: Time) -> Observed {
+    let alone = Observed { state: EngineState::Starting, link_up: Some(false), ..Observed::unknown(now, NO_MAJORITY) };
+    match status(&root(node).within(Duration::from_millis(1800))).await {
+        Ok(status) if status.has_leader => Observed {
+            state: EngineState::Ready,
+            role: Some(NodeRole::Primary),
+            detail: None,
+            blocked: status.blocked(node),
+            position: Some(status.position),
+            waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
+            ..Observed::unknown(now, "")
+        },
+        Ok(_) => alone,
+        Err(e) if e.code == NO_SERVER => without_server(node, now).await,
+        Err(e) if e.code == SILENT && lacks_leader(node).await => alone,
+        Err(e) => Observed::unknown(now, e.message),
+    }
+}
+
+/// A node that has not found a majority since its start accepts connections of clients, but answers none.
+async fn lacks_leader(node: &Node) -> bool {
+    let metrics = Api::new(&node.plan.name, At::Socket(node.paths.sockets.join(METRICS_SOCKET)), String::new());
+    let Ok(answer) = metrics.within(Duration::from_millis(700)).send(Method::GET, "/metrics", None).await else { return false };
+    answer.text().await.is_ok_and(|all| all.lines().any(|line| line == "etcd_server_has_leader 0"))
+}
+
+/// A full database stays closed for writes until somebody says otherwise. If it is still too large, the next write closes it again.
+pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
+    let api = root(node).within(Duration::from_secs(600));
+    let status = status(&api).await?;
+    if status.has_alarm("NOSPACE") {
+        let all = config::parameters();
+        let quota = at_start::wanted(&all, node).find(|(parameter, _)| parameter.name == config::QUOTA).and_then(|(_, value)| size(value));
+        // Unless the quota was raised. Only `root` may compact, and deleted keys take room until then.
+        if quota.is_some_and(|quota| status.bytes > quota / 10 * 8) {
+            let compaction = json!({ "revision": status.position.bytes, "physical": true });
+            let answer = api.answer(Method::POST, "/v3/kv/compaction", Some(&compaction)).await?;
+            if !answer.status.is_success() && !answer.reason().contains("has been compacted") {
+                return Err(api.refused("compacting its database", &answer));
+            }
+        }
+        call(&api, "defragmenting its database", "maintenance/defragment", json!({})).await?;
+        let disarm = json!({ "action": "DEACTIVATE", "memberID": status.member, "alarm": "NOSPACE" });
+        call(&api, "allowing writes again", "maintenance/alarm", disarm).await?;
+    }
+    Ok(())
+}

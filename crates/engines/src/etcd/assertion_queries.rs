@@ -1,0 +1,46 @@
+//! Questions about the keys.
+
+use super::{
+    Etcd,
+    api::{encoded, number, range},
+};
+use crate::http::text;
+use async_trait::async_trait;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use mainstay_drivers::{
+    Result,
+    engine::{ANSWER_BYTES, AssertionQueries, Node},
+};
+use mainstay_model::Error;
+use serde_json::json;
+use std::time::Duration;
+
+#[async_trait]
+impl AssertionQueries for Etcd {
+    fn form(&self) -> &'static str {
+        "get KEY, or count PREFIX"
+    }
+
+    async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
+        let (verb, key) = question.trim().split_once(' ').map_or((question.trim(), ""), |(verb, key)| (verb, key.trim_start()));
+        match &*verb.to_ascii_lowercase() {
+            "get" if !key.is_empty() => {
+                let found = range(node, json!({ "key": encoded(key) }), within).await?;
+                let value = STANDARD.decode(text(&found["kvs"][0]["value"])).map_err(Error::internal)?;
+                if value.len() > ANSWER_BYTES {
+                    return Err(Error::invalid("query", format!("the value has more than {ANSWER_BYTES} bytes; ask for a smaller one")));
+                }
+                Ok(String::from_utf8_lossy(&value).into_owned())
+            }
+            "count" => {
+                // No byte of a text is 0xff. A zero byte stands for the first and for the last key.
+                let (first, mut end) = (if key.is_empty() { "\0" } else { key }, key.as_bytes().to_vec());
+                let last = end.pop().map_or(0, |byte| byte + 1);
+                end.push(last);
+                let found = range(node, json!({ "key": encoded(first), "range_end": encoded(end), "count_only": true }), within).await?;
+                Ok(number(&found["count"]).to_string())
+            }
+            _ => Err(Error::invalid("query", format!("must be {}", self.form()))),
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! The process of a node, and its parameters.
+
+use crate::{
+    at_start::{self, parameter},
+    common::{arg, derived, private_file},
+};
+use mainstay_drivers::{
+    engine::{Exposure, Node, Service},
+    runtime::{InstanceSpec, Signal},
+};
+use mainstay_model::engine::{Parameter, ParameterKind};
+use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
+use std::{
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
+
+/// In the data directory: all that etcd writes.
+pub(super) const MEMBER_DIR: &str = "member";
+/// In the data directory of a node that has not joined yet: the members. `startable` passes them on as a setting of this name.
+pub(super) const JOINS: &str = "initial-cluster";
+pub(super) const QUOTA: &str = "quota-backend-bytes";
+/// etcd wants a port in the name of a socket.
+pub(super) const CLIENT_SOCKET: &str = "client:0";
+pub(super) const METRICS_SOCKET: &str = "metrics:0";
+/// At each node's own address. Not 2380, which another etcd may have at all addresses.
+const PEER_PORT: u16 = 23800;
+
+pub(super) fn parameters() -> Vec<Parameter> {
+    use ParameterKind::{Duration, Integer, Size};
+    vec![
+        parameter(
+            "auto-compaction-retention",
+            Duration { min: 0, max: 30 * 86_400_000 },
+            "1h",
+            "How long old revisions of keys are kept. 0 keeps them until the database is full.",
+        ),
+        parameter("max-request-bytes", Size { min: 64 << 10, max: 10 << 20 }, "1536kB", "Largest request, and so the largest value."),
+        parameter("max-txn-ops", Integer { min: 16, max: 100_000, unit: None }, "128", "Most operations in one transaction."),
+        parameter(QUOTA, Size { min: 1 << 20, max: 8 << 30 }, "2GB", "Size of the database at which writes are refused."),
+    ]
+}
+
+pub(super) fn peer_url(address: IpAddr) -> String {
+    format!("https://{}", SocketAddr::new(address, PEER_PORT))
+}
+
+/// A cluster of this node alone.
+pub(super) fn alone(node: &Node) -> String {
+    format!("{}={}", node.plan.name, peer_url(node.plan.address))
+}
+
+pub(super) fn token_key(node: &Node) -> String {
+    hex::encode(derived(node, "tokens"))
+}
+
+/// With the `state` `existing`, a node that has lost its data does not begin an empty cluster.
+pub(super) fn service(node: &Node, state: &str) -> Service {
+    let (plan, run) = (&node.plan, |name: &str| node.paths.run.join(name));
+    let (client, peer) = match node.exposure {
+        Exposure::Served => (format!("http://{}", SocketAddr::new(plan.address, plan.port)), peer_url(plan.address)),
+        Exposure::Isolated => (format!("unix://{CLIENT_SOCKET}"), "unix://peer:0".into()),
+    };
+    let all = parameters();
+    let mut flags = vec![
+        ("name", plan.name.clone()),
+        ("data-dir", arg(&node.paths.data)),
+        ("listen-client-urls", client.clone()),
+        ("advertise-client-urls", client),
+        ("listen-metrics-urls", format!("unix://{METRICS_SOCKET}")),
+        ("listen-peer-urls", peer),
+        ("initial-advertise-peer-urls", peer_url(plan.address)),
+        ("initial-cluster", plan.settings.get(JOINS).cloned().unwrap_or_else(|| alone(node))),
+        ("initial-cluster-state", state.into()),
+        ("initial-cluster-token", plan.id.to_string()),
+        ("peer-client-cert-auth", "true".into()),
+        ("peer-trusted-ca-file", arg(&run("ca.pem"))),
+        ("peer-cert-file", arg(&run("peer.pem"))),
+        ("peer-key-file", arg(&run("peer.key"))),
+        ("auth-token", format!("jwt,sign-method=HS256,priv-key={}", arg(&run("tokens.key")))),
+        ("socket-reuse-address", "true".into()),
+    ];
+    for (parameter, value) in at_start::wanted(&all, node) {
+        let unit = if matches!(parameter.kind, ParameterKind::Duration { .. }) { "ms" } else { "" };
+        flags.push((&parameter.name, at_start::plain(parameter, value) + unit));
+    }
+    // Without them the server says that it cannot read its certificate.
+    let [ca, certificate, key] = certificates(node).unwrap_or_default();
+    let files = [("ca.pem", ca), ("peer.pem", certificate), ("peer.key", key), ("tokens.key", token_key(node))];
+    let files = files.into_iter().map(|(name, text)| private_file(run(name), text)).chain([at_start::file(&all, node)]).collect();
+    let spec = InstanceSpec {
+        program: node.installed.bin_dir.join(super::NAME),
+        args: flags.iter().map(|(name, value)| format!("--{name}={value}")).collect(),
+        env: node.installed.env.clone(),
+        working_dir: node.paths.sockets.clone(),
+        user: node.installed.user.clone(),
+        log_file: node.paths.log.join("etcd.log"),
+        stop_signal: Signal::Term,
+        grace: Duration::from_secs(15),
+        restarts: 5,
+        offline: node.exposure == Exposure::Isolated,
+        background: false,
+    };
+    Service { files, spec, ready_within: Duration::from_secs(60) }
+}
+
+/// The CA of the cluster, and the certificate and key of the node. Whoever reaches the port of the peers without them could write.
+fn certificates(node: &Node) -> Result<[String; 3], rcgen::Error> {
+    /// What precedes the seed of an Ed25519 key in PKCS #8.
+    const PREFIX: [u8; 16] = [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
+    let key = |purpose: &str| KeyPair::try_from([&PREFIX[..], &derived(node, purpose)].concat());
+    let (ca_key, own_key) = (key("ca")?, key("peer")?);
+    let mut ca = CertificateParams::default();
+    ca.distinguished_name.push(DnType::CommonName, "nodes");
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    // Connections between loopback addresses come from 127.0.0.1, and etcd compares that with the certificate.
+    let mut own = CertificateParams::new([node.plan.address.to_string(), "127.0.0.1".into()])?;
+    own.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    let signed = own.signed_by(&own_key, &Issuer::from_params(&ca, &ca_key))?;
+    Ok([ca.self_signed(&ca_key)?.pem(), signed.pem(), own_key.serialize_pem()])
+}

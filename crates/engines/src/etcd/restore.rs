@@ -1,0 +1,140 @@
+//! From a snapshot to a cluster of one node, which others join.
+
+use super::{
+    Etcd,
+    api::{call, root},
+    capture::{KEYS, SNAPSHOT, SUM_BYTES, capture, count},
+    config::{MEMBER_DIR, alone, peer_url},
+};
+use crate::{
+    common::{arg, give_to, last_words, not_newer, remove_dir, remove_file},
+    summed::sum_of,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{AccountKeeper, Backups, Node},
+    progress::Progress,
+    runtime::Exec,
+    storage::Source,
+};
+use mainstay_model::{
+    Error,
+    backup::{Check, Facts},
+    text::count as counted,
+};
+use serde_json::json;
+use std::{
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+pub(super) const TOOL: &str = "etcdutl";
+/// Added to the revision, so that clients that have seen later revisions read all keys again.
+const REVISION_JUMP: u64 = 1_000_000_000;
+const STILL: Duration = Duration::from_secs(15 * 60);
+
+#[async_trait]
+impl Backups for Etcd {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+        capture(node, progress).await
+    }
+
+    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        not_newer(node, facts)?;
+        let file = node.paths.data.join(SNAPSHOT);
+        if !tokio::task::spawn_blocking(move || is_whole(&file)).await.map_err(Error::internal)?? {
+            return Ok(vec![Check::new("snapshot_file", false, format!("{SNAPSHOT} is missing or differs from its checksum"))]);
+        }
+        unpack(node).await?;
+        Ok(vec![Check::new("snapshot_file", true, "the snapshot matches its checksum")])
+    }
+
+    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        self.ensure(node).await?;
+        let (keys, _) = count(node).await?;
+        Ok(vec![match facts.exact.get(KEYS) {
+            Some(had) => Check::new("key_counts", keys == *had, format!("{}; the source had {had}", counted(keys, "key"))),
+            None => {
+                Check::new("keys_read", true, format!("{}; the source changed meanwhile, or has keys that expire", counted(keys, "key")))
+            }
+        }])
+    }
+
+    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+        call(&root(node).within(STILL), "reading all keys", "maintenance/hash", json!({})).await?;
+        Ok(vec![Check::new("all_keys", true, "the server read every key and value")])
+    }
+
+    fn is_alarm(&self, line: &str) -> bool {
+        ["\"level\":\"panic\"", "invalid page type", "corrupt"].iter().any(|words| line.contains(words))
+            && !line.contains("\"level\":\"info\"")
+    }
+
+    async fn settle(&self, _node: &Node) -> Result<()> {
+        Ok(())
+    }
+
+    fn download_file(&self) -> Option<&'static str> {
+        Some(SNAPSHOT)
+    }
+
+    fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
+        (captured == Path::new(SNAPSHOT)).then(|| SNAPSHOT.into())
+    }
+
+    fn manual_steps(&self, version: &str) -> Vec<String> {
+        vec![
+            format!("# etcd {version} or later; DIR is the folder to which {SNAPSHOT} was restored"),
+            format!("{TOOL} snapshot restore DIR/{SNAPSHOT} --data-dir DIR/data --bump-revision {REVISION_JUMP} --mark-compacted"),
+            "# The user app has the password that it had at the time of the backup.".into(),
+            "etcd --data-dir DIR/data".into(),
+        ]
+    }
+}
+
+fn is_whole(path: &Path) -> std::io::Result<bool> {
+    let size = std::fs::metadata(path).map_or(0, |metadata| metadata.len());
+    let Some(at) = size.checked_sub(SUM_BYTES as u64) else { return Ok(false) };
+    let mut sum = [0; SUM_BYTES];
+    std::fs::File::open(path)?.read_exact_at(&mut sum, at)?;
+    Ok(sum_of(path, at)? == sum)
+}
+
+/// The tool leaves a half directory behind when it fails, from which etcd would start empty: only a whole one gets the name.
+async fn unpack(node: &Node) -> Result<()> {
+    let (data, user) = (&node.paths.data, node.installed.user.as_deref());
+    let (snapshot, fresh) = (data.join(SNAPSHOT), data.join("unpacked"));
+    give_to(user, data).await?;
+    let args = vec![
+        "snapshot".into(),
+        "restore".into(),
+        arg(&snapshot),
+        format!("--data-dir={}", arg(&fresh)),
+        format!("--name={}", node.plan.name),
+        format!("--initial-cluster={}", alone(node)),
+        format!("--initial-advertise-peer-urls={}", peer_url(node.plan.address)),
+        // Nodes with the data of before then belong to another cluster.
+        format!("--initial-cluster-token={}", hex::encode(rand::random::<[u8; 16]>())),
+        format!("--bump-revision={REVISION_JUMP}"),
+        "--mark-compacted".into(),
+    ];
+    let exec = Exec {
+        program: node.installed.bin_dir.join(TOOL),
+        args,
+        env: node.installed.env.clone(),
+        working_dir: data.clone(),
+        user: user.map(Into::into),
+        stdin: vec![],
+        timeout: STILL,
+        background: false,
+    };
+    let out = node.runtime.exec(exec).await?;
+    if out.status != 0 {
+        return Err(Error::failed("tool_failed", format!("{TOOL} could not restore the snapshot: {}", last_words(&out))));
+    }
+    tokio::fs::rename(fresh.join(MEMBER_DIR), data.join(MEMBER_DIR)).await?;
+    remove_dir(&fresh).await?;
+    remove_file(&snapshot).await
+}

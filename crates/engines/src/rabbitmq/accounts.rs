@@ -1,0 +1,85 @@
+//! The customer's user is an administrator of the broker: virtual hosts, users and policies are theirs. Mainstay's own user is
+//! imported from a file at every start, so it also gets into restored data.
+
+use super::{
+    RabbitMq,
+    api::{api, get, put, tool},
+    member::Member,
+};
+use crate::{
+    common::{derived, private_file, remove_file},
+    http::each,
+};
+use async_trait::async_trait;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use mainstay_drivers::{
+    Result,
+    engine::{AccountKeeper, Node},
+};
+use mainstay_model::{ClusterName, Secret, credentials::Credentials};
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+pub(super) const OWN_USER: &str = "mainstay";
+const USER: &str = "admin";
+/// In the run directory, from when clients are refused until they are let in again.
+const REFUSING: &str = "refuses-clients";
+const DOING: &str = "setting up its accounts";
+
+pub(super) fn own_password(node: &Node) -> String {
+    hex::encode(derived(node, "management"))
+}
+
+/// As definitions. A broker that imports some at its start has no user `guest`.
+pub(super) fn own_user(node: &Node) -> String {
+    let salt = &derived(node, "salt")[..4];
+    let hash = STANDARD.encode([salt, &Sha256::digest([salt, own_password(node).as_bytes()].concat())].concat());
+    let algorithm = "rabbit_password_hashing_sha256";
+    json!({ "users": [{ "name": OWN_USER, "password_hash": hash, "hashing_algorithm": algorithm, "tags": ["administrator"] }] }).to_string()
+}
+
+#[async_trait]
+impl AccountKeeper for RabbitMq {
+    fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
+        Credentials { user: USER.into(), password, database: None }
+    }
+
+    /// Virtual hosts and permissions are given to a new user only: afterwards they are the customer's to change.
+    async fn ensure(&self, node: &Node) -> Result<()> {
+        let api = api(node);
+        let flags = get(&api, DOING, "feature-flags").await?;
+        // The default before 4.2 does not start without the node that stopped last.
+        if each(&flags).any(|flag| flag["name"] == "khepri_db" && flag["state"] == "disabled") {
+            put(&api, DOING, "feature-flags/khepri_db/enable", json!({ "name": "khepri_db" })).await?;
+        }
+        let user = json!({ "password": node.plan.accounts.user.password.reveal(), "tags": "administrator" });
+        if each(&get(&api, DOING, "users").await?).any(|user| user["name"] == USER) {
+            put(&api, DOING, &format!("users/{USER}"), user).await?;
+        } else {
+            // In one request, so that an interruption leaves no user without permissions.
+            let new = json!({
+                "vhosts": [{ "name": "/" }],
+                "users": [{ "name": USER, "password": user["password"], "tags": ["administrator"] }],
+                "permissions": [{ "user": USER, "vhost": "/", "configure": ".*", "write": ".*", "read": ".*" }],
+            });
+            api.ask(DOING, reqwest::Method::POST, "/api/definitions", Some(&new)).await?;
+        }
+        if node.paths.run.join(REFUSING).exists() {
+            limit_connections(node, "infinity").await?;
+        }
+        remove_file(&node.paths.run.join(REFUSING)).await
+    }
+
+    async fn refuse_clients(&self, node: &Node) -> Result<()> {
+        node.runtime.put_files(node.installed.user.as_deref(), vec![private_file(node.paths.run.join(REFUSING), "")]).await?;
+        limit_connections(node, "0").await?;
+        let name = Member::read(node).await?.name(node);
+        tool(node, "rabbitmqctl", &name, &["close_all_connections", "--global", "the cluster is being deleted"]).await
+    }
+}
+
+/// In the running process only. A limit of a virtual host would be in the backup.
+async fn limit_connections(node: &Node, most: &str) -> Result<()> {
+    let name = Member::read(node).await?.name(node);
+    tool(node, "rabbitmqctl", &name, &["eval", &format!("application:set_env(rabbit, connection_max, {most}).")]).await
+}

@@ -1,0 +1,133 @@
+//! The management API, the command line tools for what that cannot do, and the state of a node.
+
+use super::{
+    accounts::{OWN_USER, own_password},
+    config::{self, HOME, NO_EPMD, environment, management, management_socket},
+};
+use crate::{
+    at_start,
+    common::{served_instance, without_server},
+    http::{Api, At, NO_SERVER, each, text},
+};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node, Upstream},
+    runtime::Exec,
+};
+use mainstay_model::{
+    Error, Time,
+    node::{EngineState, NodeRole, Observed},
+};
+use reqwest::{Method, StatusCode};
+use serde_json::Value;
+use std::time::Duration;
+
+pub(super) fn api(node: &Node) -> Api {
+    let at = match node.exposure {
+        Exposure::Served => At::Tcp(management(node.plan.address, node.plan.port)),
+        Exposure::Isolated => At::Socket(management_socket(node)),
+    };
+    Api::new(&node.plan.name, at, authorization(node))
+}
+
+pub(super) fn api_at(node: &Node, other: &Upstream) -> Api {
+    Api::new(&other.name, At::Tcp(management(other.address, other.port)), authorization(node))
+}
+
+fn authorization(node: &Node) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{OWN_USER}:{}", own_password(node))))
+}
+
+pub(super) async fn get(api: &Api, doing: &str, path: &str) -> Result<Value> {
+    api.ask(doing, Method::GET, &format!("/api/{path}"), None).await
+}
+
+pub(super) async fn put(api: &Api, doing: &str, path: &str, body: Value) -> Result<()> {
+    api.ask(doing, Method::PUT, &format!("/api/{path}"), Some(&body)).await.map(drop)
+}
+
+/// Of all virtual hosts.
+pub(super) async fn queues(api: &Api) -> Result<Vec<Value>> {
+    Ok(each(&get(api, "listing queues", "queues?disable_stats=true&enable_queue_totals=true").await?).cloned().collect())
+}
+
+/// The first few, for people.
+pub(super) fn named<'a>(queues: impl IntoIterator<Item = &'a Value>) -> String {
+    let one = |queue: &Value| match queue["vhost"].as_str().or(queue["virtual_host"].as_str()) {
+        Some("/") | None => text(&queue["name"]).to_string(),
+        Some(vhost) => format!("{} in {vhost}", text(&queue["name"])),
+    };
+    let all: Vec<_> = queues.into_iter().map(one).collect();
+    let more = if all.len() > 5 { format!(" and {} more", all.len() - 5) } else { String::new() };
+    all[..all.len().min(5)].join(", ") + &more
+}
+
+/// Runs one of the tools against the member `target`. Each start takes about a second.
+pub(super) async fn tool(node: &Node, name: &str, target: &str, args: &[&str]) -> Result<()> {
+    let mut env = environment(node);
+    env.insert("ERL_FLAGS".into(), format!("-noinput {NO_EPMD} -dist_listen false"));
+    // Without it, the tool turns to the system's resolver, which does not know the first node.
+    env.insert("RABBITMQ_NODENAME".into(), target.into());
+    let script = format!("{}/escript/{name}", env.get(HOME).map_or("", String::as_str));
+    let exec = Exec {
+        program: node.installed.bin_dir.join("escript"),
+        args: [&script, "--longnames", "--node", target].iter().chain(args).map(ToString::to_string).collect(),
+        env,
+        working_dir: node.paths.run.clone(),
+        user: node.installed.user.clone(),
+        stdin: vec![],
+        timeout: Duration::from_secs(15 * 60),
+        background: false,
+    };
+    let out = node.runtime.exec(exec).await?;
+    if out.status == 0 {
+        return Ok(());
+    }
+    let said = out.stderr.lines().map(str::trim).filter(|line| !line.is_empty()).take(2).collect::<Vec<_>>().join(" ");
+    Err(Error::unavailable("tool_failed", format!("{name} {} failed for {}: {said}", args.first().unwrap_or(&""), node.plan.name)))
+}
+
+/// Asks nothing that the node would ask the others, one of which may hang.
+pub(super) async fn probe(node: &Node, now: Time) -> Observed {
+    let starting = |why: &str| Observed { state: EngineState::Starting, ..Observed::unknown(now, why) };
+    let api = api(node).within(Duration::from_millis(2500));
+    let answer = match api.answer(Method::GET, "/api/health/checks/local-alarms", None).await {
+        Ok(answer) => answer,
+        Err(e) if e.code == NO_SERVER => return without_server(node, now).await,
+        Err(e) => return Observed::unknown(now, e.message),
+    };
+    let is_served = node.exposure == Exposure::Served;
+    if is_served && tokio::net::TcpStream::connect((node.plan.address, node.plan.port)).await.is_err() {
+        return starting("the process is running, but does not accept clients yet");
+    }
+    let alarm = |alarm: &Value| match text(&alarm["resource"]) {
+        "memory" => "it uses more memory than vm_memory_high_watermark.absolute; consume messages, or raise that setting".to_string(),
+        _ => "less disk space is free than disk_free_limit.absolute; free some, or consume messages".into(),
+    };
+    let blocked = each(&answer.body["alarms"]).next().map(alarm);
+    match answer.status {
+        status if status.is_success() || blocked.is_some() => Observed {
+            state: EngineState::Ready,
+            role: Some(NodeRole::Primary),
+            detail: None,
+            blocked,
+            waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
+            ..Observed::unknown(now, "")
+        },
+        StatusCode::UNAUTHORIZED if !is_served || has_just_started(node, now).await => starting("it is loading its users"),
+        StatusCode::UNAUTHORIZED => {
+            let (cluster, name) = (&node.plan.cluster_name, &node.plan.name);
+            Observed::unknown(
+                now,
+                format!("the user {OWN_USER} was changed or deleted; `mainstay node restart {cluster} {name}` restores it"),
+            )
+        }
+        _ => Observed::unknown(now, answer.reason()),
+    }
+}
+
+async fn has_just_started(node: &Node, now: Time) -> bool {
+    let started = node.runtime.inspect(&served_instance(node)).await.ok().and_then(|instance| instance.started_at);
+    started.is_some_and(|at| now.seconds_since(at) < 15.0)
+}

@@ -1,0 +1,191 @@
+//! The two kinds of backups, and the way back from each to a first node that others join.
+
+use super::{
+    NAME, RabbitMq,
+    api::{api, named, queues},
+    config::NODE_DIR,
+    definitions,
+    member::{self, FIRST, Member},
+    members::is_first_and_alone,
+};
+use crate::{
+    common::{give_to, not_newer, remove_file, served_instance},
+    http::each,
+    summed::{self, Item, SUMS, Summed},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{AccountKeeper, Backups, Node, StoppedBackups},
+    progress::Progress,
+    runtime::InstanceState,
+    storage::Source,
+    upgrade::same_series,
+};
+use mainstay_model::{
+    Error,
+    backup::{Check, Facts},
+    node::NodeRole,
+    text::count,
+};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tokio::{
+    runtime::Handle,
+    time::{Instant, sleep},
+};
+
+const DEFINITIONS: &str = "definitions, no messages";
+const ALL: &str = "definitions and messages";
+/// How long no further queue may come up.
+const STILL: Duration = Duration::from_secs(120);
+
+pub(super) fn has_messages(facts: &Facts) -> bool {
+    facts.contents.as_deref() == Some(ALL)
+}
+
+fn facts(node: &Node, contents: &str) -> Facts {
+    Facts {
+        engine: NAME.into(),
+        engine_version: node.installed.version.clone(),
+        contents: Some(contents.into()),
+        node: node.plan.name.clone(),
+        role: Some(NodeRole::Primary),
+        as_of: Some(jiff::Timestamp::now().into()),
+        ..Facts::default()
+    }
+}
+
+#[async_trait]
+impl StoppedBackups for RabbitMq {
+    async fn capture(&self, node: &Node, _progress: &Progress) -> Result<Box<dyn Source>> {
+        if !is_first_and_alone(node).await? {
+            let cluster = &node.plan.cluster_name;
+            let sentence = format!(
+                "messages can be backed up only in a cluster that has no node but the one that it began with; to back up the definitions \
+                 of {cluster}, run `mainstay cluster start {cluster}` first"
+            );
+            return Err(Error::conflict("several_nodes", sentence));
+        }
+        let (before, data) = (node.runtime.inspect(&served_instance(node)).await?, node.paths.data.clone());
+        let mut items = tokio::task::spawn_blocking(move || summed::below(&data)).await.map_err(Error::internal)??;
+        items.remove(Path::new(member::FILE));
+        let (facts, node, handle) = (facts(node, ALL), node.clone(), Handle::current());
+        let finish = move || {
+            let after = handle.block_on(node.runtime.inspect(&served_instance(&node)))?;
+            match after.state != InstanceState::Running && after == before {
+                true => Ok(facts.clone()),
+                false => Err(Error::conflict("started_meanwhile", format!("{} was started during its backup; try again", node.plan.name))),
+            }
+        };
+        Ok(Box::new(Summed::new(items, finish)))
+    }
+}
+
+#[async_trait]
+impl Backups for RabbitMq {
+    async fn capture(&self, node: &Node, _progress: &Progress) -> Result<Box<dyn Source>> {
+        let mut facts = facts(node, DEFINITIONS);
+        let all = definitions::export(node).await?;
+        facts.exact.extend(definitions::KINDS.map(|kind| (format!("definitions.{kind}"), each(&all[kind]).count() as u64)));
+        let file = Item::Bytes(serde_json::to_vec_pretty(&all).map_err(Error::internal)?);
+        Ok(Box::new(Summed::new([(definitions::FILE.into(), file)].into(), move || Ok(facts.clone()))))
+    }
+
+    fn note(&self) -> Option<&'static str> {
+        Some(
+            "A backup of a running RabbitMQ has its definitions (users, exchanges, queues, bindings, policies), but no messages. To back up \
+             the messages too, stop the cluster first; that works for a cluster of one node.",
+        )
+    }
+
+    fn while_stopped(&self) -> Option<&dyn StoppedBackups> {
+        Some(self)
+    }
+
+    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        not_newer(node, facts)?;
+        let series = |version: &str| version.split('.').take(2).collect::<Vec<_>>().join(".");
+        if has_messages(facts) && !same_series(&series(&facts.engine_version), &series(&node.installed.version), 2) {
+            let sentence =
+                format!("messages are restored by the series that wrote them; install RabbitMQ {}", series(&facts.engine_version));
+            return Err(Error::failed("wrong_version", sentence));
+        }
+        let checked = summed::verify(&node.paths.data).await?;
+        Member::default().write(node).await?;
+        give_to(node.installed.user.as_deref(), &node.paths.data).await?;
+        Ok(vec![checked])
+    }
+
+    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        let mut checks = vec![];
+        if !has_messages(facts) {
+            let wanted = tokio::fs::read(node.paths.data.join(definitions::FILE)).await?;
+            let wanted =
+                serde_json::from_slice(&wanted).map_err(|e| Error::integrity(format!("{} is not readable: {e}", definitions::FILE)))?;
+            checks.push(definitions::import(node, &wanted).await?);
+        }
+        self.ensure(node).await?;
+        checks.push(queues_run(node, facts).await?);
+        Ok(checks)
+    }
+
+    fn is_alarm(&self, line: &str) -> bool {
+        ["checksum_validation_failure", "ra_log_segment_crc_check_failure", "ra_log_segment_unexpected_eof"]
+            .iter()
+            .any(|words| line.contains(words))
+    }
+
+    async fn settle(&self, node: &Node) -> Result<()> {
+        remove_file(&node.paths.data.join(definitions::FILE)).await
+    }
+
+    fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
+        Some(captured.into())
+    }
+
+    fn manual_steps(&self, version: &str) -> Vec<String> {
+        vec![
+            "# DIR is the folder to which the backup was restored".into(),
+            format!("env -C DIR sha256sum --check --quiet {SUMS}"),
+            format!("# If DIR has {}, import it into a running RabbitMQ {version} or later:", definitions::FILE),
+            format!("rabbitmqctl import_definitions DIR/{}", definitions::FILE),
+            format!("# Otherwise add '127.0.0.1 {}' to /etc/hosts, and start RabbitMQ {version} on the files:", member::FIRST_HOST),
+            "chown -R rabbitmq: DIR".into(),
+            format!(
+                "env RABBITMQ_NODENAME={FIRST} RABBITMQ_USE_LONGNAME=true RABBITMQ_MNESIA_DIR=DIR/{NODE_DIR} \
+                 RABBITMQ_FEATURE_FLAGS_FILE=DIR/feature_flags rabbitmq-server"
+            ),
+        ]
+    }
+}
+
+/// A queue that does not come up may be slow as well as damaged, so that is an error and no failed check.
+async fn queues_run(node: &Node, facts: &Facts) -> Result<Check> {
+    let (mut fewest, mut since) = (usize::MAX, Instant::now());
+    loop {
+        let all = queues(&api(node)).await?;
+        let down: Vec<_> = all.iter().filter(|queue| !matches!(queue["state"].as_str(), Some("running" | "idle" | "live"))).collect();
+        if let Some(crashed) = down.iter().find(|queue| queue["state"] == "crashed") {
+            return Ok(Check::new("queues", false, format!("the queue {} crashed when it read its files", named([*crashed]))));
+        }
+        if down.is_empty() {
+            let messages = if has_messages(facts) { format!(", with {}", count(messages(node).await?, "message")) } else { String::new() };
+            return Ok(Check::new("queues", true, format!("{} running{messages}", count(all.len(), "queue"))));
+        }
+        if down.len() < fewest {
+            (fewest, since) = (down.len(), Instant::now());
+        } else if since.elapsed() > STILL {
+            return Err(Error::timed_out(format!("these queues of the restored data did not start: {}", named(down))));
+        }
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// Queues report their length twice a second here.
+async fn messages(node: &Node) -> Result<u64> {
+    sleep(Duration::from_millis(1500)).await;
+    Ok(queues(&api(node)).await?.iter().filter_map(|queue| queue["messages"].as_u64()).sum())
+}

@@ -1,0 +1,181 @@
+//! The process of a node, its files and its parameters.
+
+use super::{
+    accounts,
+    member::{FIRST, FIRST_HOST, name_at},
+};
+use crate::{
+    at_start::{self, parameter},
+    common::{arg, derived, private_file},
+};
+use mainstay_drivers::{
+    engine::{Exposure, Node, Service, Share},
+    runtime::{FileSpec, InstanceSpec, Signal},
+};
+use mainstay_model::{
+    amount::write_size,
+    engine::{Parameter, ParameterKind, RecommendedSetting},
+};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
+
+/// The variable with the directory of the installed version.
+pub(super) const HOME: &str = "RABBITMQ_HOME";
+/// The setting by which `startable` passes on the address of the first node, in all others.
+pub(super) const FIRST_AT: &str = "first";
+/// In the data directory.
+pub(super) const NODE_DIR: &str = "node";
+/// All nodes have this port, each at its own address. Not 25672, which the package's own service has at all addresses.
+pub(super) const NO_EPMD: &str = "-start_epmd false -erl_epmd_port 25670";
+const MEMORY: &str = "vm_memory_high_watermark.absolute";
+
+pub(super) fn parameters() -> Vec<Parameter> {
+    use ParameterKind::{Duration, Integer, Size};
+    vec![
+        parameter("channel_max", Integer { min: 1, max: 65_535, unit: None }, "2047", "Most channels of one connection."),
+        parameter(
+            "consumer_timeout",
+            Duration { min: 60_000, max: 30 * 86_400_000 },
+            "30min",
+            "How long a consumer may keep a message without acknowledging it.",
+        ),
+        parameter(
+            "disk_free_limit.absolute",
+            Size { min: 1 << 20, max: 1 << 50 },
+            "50MB",
+            "Publishers wait while less disk space is free.",
+        ),
+        parameter(
+            "heartbeat",
+            Integer { min: 0, max: 3600, unit: None },
+            "60",
+            "Heartbeat timeout in seconds that is proposed to clients.",
+        ),
+        parameter("max_message_size", Size { min: 1 << 10, max: 512 << 20 }, "16MB", "Largest message."),
+        parameter(MEMORY, Size { min: 0, max: 1 << 40 }, "0", "Publishers wait while a node uses more memory. 0 is 60 % of the machine."),
+    ]
+}
+
+pub(super) fn recommended(share: &Share) -> Vec<RecommendedSetting> {
+    let value = write_size(((share.memory_bytes / 10 * 6) >> 20).max(512) << 20);
+    vec![RecommendedSetting { name: MEMORY.into(), value, reason: "60 % of the memory of a node, and at least 512MB".into() }]
+}
+
+/// 15672 beside 5672.
+pub(super) fn management(address: IpAddr, port: u16) -> SocketAddr {
+    SocketAddr::new(address, port.checked_add(10_000).unwrap_or_else(|| port - 10_000))
+}
+
+pub(super) fn management_socket(node: &Node) -> PathBuf {
+    node.paths.sockets.join("api.sock")
+}
+
+/// For the server and its tools.
+pub(super) fn environment(node: &Node) -> BTreeMap<String, String> {
+    let (run, data) = (|name: &str| arg(&node.paths.run.join(name)), |name: &str| arg(&node.paths.data.join(name)));
+    let own = [
+        ("HOME", arg(&node.paths.run)),
+        ("LANG", "C.UTF-8".into()),
+        ("ERL_INETRC", run("inetrc")),
+        ("ERL_CRASH_DUMP_SECONDS", "0".into()),
+        ("RABBITMQ_CONF_ENV_FILE", run("absent.conf")),
+        ("RABBITMQ_CONFIG_FILE", run("rabbitmq.conf")),
+        ("RABBITMQ_CONFIG_FILES", run("absent.d")),
+        ("RABBITMQ_ADVANCED_CONFIG_FILE", run("advanced.config")),
+        ("RABBITMQ_ENABLED_PLUGINS_FILE", run("enabled_plugins")),
+        ("RABBITMQ_PLUGINS_EXPAND_DIR", run("plugins")),
+        ("RABBITMQ_PID_FILE", run("pid")),
+        ("RABBITMQ_LOG_BASE", arg(&node.paths.log)),
+        ("RABBITMQ_MNESIA_BASE", arg(&node.paths.data)),
+        ("RABBITMQ_MNESIA_DIR", data(NODE_DIR)),
+        ("RABBITMQ_FEATURE_FLAGS_FILE", data("feature_flags")),
+        ("RABBITMQ_USE_LONGNAME", "true".into()),
+    ];
+    node.installed.env.clone().into_iter().chain(own.map(|(name, value)| (name.into(), value))).collect()
+}
+
+pub(super) fn service(node: &Node) -> Service {
+    /// Those of the package's script, without binding schedulers to processors, which other nodes use too.
+    const FLAGS: &str = "-noinput -s rabbit boot -boot start_sasl +W w +pc unicode +P 1048576 +t 5000000 +Q 65536 +zdbbl 128000 +B i \
+                         +sbwt none +sbwtdcpu none +sbwtdio none +MBas ageffcbf +MHas ageffcbf +MBlmbcs 512 +MHlmbcs 512 +MMmcs 30 \
+                         -syslog logger [] -syslog syslog_error_logger false -kernel prevent_overlapping_partitions false";
+    let first = node.plan.settings.get(FIRST_AT).and_then(|address| address.parse().ok());
+    let name = if first.is_some() { name_at(node.plan.address) } else { FIRST.into() };
+    let reach = match node.exposure {
+        Exposure::Served => format!("-kernel inet_dist_use_interface {}", term(node.plan.address)),
+        Exposure::Isolated => "-dist_listen false".into(),
+    };
+    let mut env = environment(node);
+    env.insert("RABBITMQ_NODENAME".into(), name.clone());
+    let spec = InstanceSpec {
+        program: node.installed.bin_dir.join("erl"),
+        args: format!("{FLAGS} {NO_EPMD} {reach} -name {name}").split_whitespace().map(String::from).collect(),
+        env,
+        // A server whose data directory is gone is not started again empty.
+        working_dir: node.paths.data.clone(),
+        user: node.installed.user.clone(),
+        log_file: node.paths.log.join("rabbitmq.log"),
+        stop_signal: Signal::Term,
+        grace: Duration::from_secs(60),
+        restarts: 5,
+        offline: node.exposure == Exposure::Isolated,
+        background: false,
+    };
+    Service { files: files(node, first.unwrap_or(node.plan.address)), spec, ready_within: Duration::from_secs(120) }
+}
+
+fn files(node: &Node, first: IpAddr) -> Vec<FileSpec> {
+    let advanced = match node.exposure {
+        Exposure::Served => "[].\n".into(),
+        Exposure::Isolated => {
+            let listener = format!("[{{ip, {{local, {:?}}}}}, {{port, 0}}]", arg(&management_socket(node)));
+            format!("[{{rabbit, [{{quorum_tick_interval, 500}}]}}, {{rabbitmq_management, [{{tcp_config, {listener}}}]}}].\n")
+        }
+    };
+    let all = [
+        (".erlang.cookie", hex::encode(derived(node, "cookie"))),
+        ("inetrc", format!("{{lookup, [file]}}.\n{{host, {}, [\"{FIRST_HOST}\"]}}.\n", term(first))),
+        ("enabled_plugins", "[rabbitmq_management].\n".into()),
+        ("own-user.json", accounts::own_user(node)),
+        ("rabbitmq.conf", configuration(node)),
+        ("advanced.config", advanced),
+    ];
+    all.into_iter().map(|(name, text)| private_file(node.paths.run.join(name), text)).chain([at_start::file(&parameters(), node)]).collect()
+}
+
+fn configuration(node: &Node) -> String {
+    let plan = &node.plan;
+    let mut lines = vec![
+        format!("cluster_name = {}", plan.cluster_name),
+        "default_queue_type = quorum".into(),
+        "definitions.import_backend = local_filesystem".into(),
+        format!("definitions.local.path = {}", arg(&node.paths.run.join("own-user.json"))),
+        "log.console = true".into(),
+        "log.console.use_colors = off".into(),
+        "log.file = false".into(),
+    ];
+    lines.extend(match node.exposure {
+        Exposure::Served => [
+            format!("listeners.tcp.1 = {}", SocketAddr::new(plan.address, plan.port)),
+            format!("management.tcp.ip = {}", plan.address),
+            format!("management.tcp.port = {}", management(plan.address, plan.port).port()),
+        ],
+        // Definitions of any size are imported here.
+        Exposure::Isolated => {
+            ["listeners.tcp = none", "management.http.max_body_size = 2000000000", "collect_statistics_interval = 500"].map(String::from)
+        }
+    });
+    let all = parameters();
+    let chosen = at_start::wanted(&all, node).map(|(parameter, value)| (&parameter.name, at_start::plain(parameter, value)));
+    lines.extend(chosen.filter(|(name, value)| *name != MEMORY || value != "0").map(|(name, value)| format!("{name} = {value}")));
+    lines.join("\n") + "\n"
+}
+
+/// As Erlang writes it. Nodes have addresses in 127.0.0.0/8.
+fn term(address: IpAddr) -> String {
+    format!("{{{}}}", address.to_string().replace('.', ","))
+}

@@ -1,0 +1,74 @@
+//! Users, virtual hosts, permissions, policies, exchanges, queues and bindings, as RabbitMQ exports and imports them.
+
+use super::{
+    accounts::OWN_USER,
+    api::{api, get},
+    members::FIRST_PARAMETER,
+};
+use crate::http::{each, text};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_model::{Error, backup::Check};
+use reqwest::Method;
+use serde_json::Value;
+use std::{collections::BTreeSet, time::Duration};
+
+pub(super) const FILE: &str = "definitions.json";
+pub(super) const KINDS: [&str; 9] =
+    ["users", "vhosts", "permissions", "topic_permissions", "parameters", "policies", "exchanges", "queues", "bindings"];
+/// The server sends nothing before it has done all.
+const PATIENCE: Duration = Duration::from_secs(30 * 60);
+
+/// Without what belongs to this cluster and to Mainstay.
+pub(super) async fn export(node: &Node) -> Result<Value> {
+    let mut all = get(&api(node).within(PATIENCE), "exporting definitions", "definitions").await?;
+    if !["users", "vhosts", "queues"].iter().all(|kind| all[kind].is_array()) {
+        return Err(Error::failed("engine_refused", format!("{} exported incomplete definitions", node.plan.name)));
+    }
+    let own = [OWN_USER, FIRST_PARAMETER, "cluster_name", "internal_cluster_id"];
+    for (kind, field, names) in [
+        ("users", "name", &own[..1]),
+        ("permissions", "user", &own[..1]),
+        ("topic_permissions", "user", &own[..1]),
+        ("global_parameters", "name", &own[1..]),
+    ] {
+        if let Some(listed) = all.get_mut(kind).and_then(Value::as_array_mut) {
+            listed.retain(|one| !names.contains(&text(&one[field])));
+        }
+    }
+    Ok(all)
+}
+
+/// Into an empty broker.
+pub(super) async fn import(node: &Node, wanted: &Value) -> Result<Check> {
+    api(node).within(PATIENCE).ask("importing definitions", Method::POST, "/api/definitions", Some(wanted)).await?;
+    Ok(compare(wanted, &export(node).await?))
+}
+
+fn compare(wanted: &Value, found: &Value) -> Check {
+    let identity = |one: &Value| {
+        let fields = ["name", "user", "exchange", "source", "destination", "routing_key", "vhost"];
+        fields.iter().filter_map(|field| one[field].as_str()).collect::<Vec<_>>().join(", ")
+    };
+    for kind in KINDS {
+        let there: BTreeSet<String> = each(&found[kind]).map(identity).collect();
+        if let Some(missing) = each(&wanted[kind]).map(identity).find(|one| !there.contains(one)) {
+            return Check::new("definitions", false, format!("one of the {kind} is missing after the import: {missing}"));
+        }
+    }
+    let counts = ["users", "vhosts", "exchanges", "queues", "bindings"].map(|kind| format!("{kind}: {}", each(&wanted[kind]).count()));
+    Check::new("definitions", true, format!("all were imported ({})", counts.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn what_an_import_leaves_out_is_named() {
+        let with = |vhost: &str| json!({ "queues": [{ "name": "orders", "vhost": vhost }] });
+        assert!(compare(&with("/"), &with("/")).ok);
+        let other = compare(&with("shop"), &with("/"));
+        assert!(!other.ok && other.detail.ends_with("orders, shop"), "{other:?}");
+    }
+}

@@ -1,0 +1,51 @@
+//! What a node is in its cluster: a file in its data directory. Without the file, the data is lost and nothing starts.
+
+use crate::common::{data_lost, private_file};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_model::Error;
+use serde::{Deserialize, Serialize};
+use std::{io::ErrorKind, net::IpAddr};
+
+pub(super) const FILE: &str = "member.json";
+pub(super) const FIRST_HOST: &str = "first.mainstay";
+pub(super) const FIRST: &str = "rabbit@first.mainstay";
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Member {
+    /// The address of the node that began the cluster; `None` in that node itself.
+    pub first: Option<IpAddr>,
+    /// The member that it has yet to join. Until then it is an empty broker of its own.
+    pub joins: Option<String>,
+}
+
+/// Of every node but the first.
+pub(super) fn name_at(address: IpAddr) -> String {
+    format!("rabbit@{address}")
+}
+
+impl Member {
+    pub async fn read(node: &Node) -> Result<Member> {
+        let path = node.paths.data.join(FILE);
+        match tokio::fs::read(&path).await {
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| data_lost(node, &path)),
+            Err(e) if e.kind() == ErrorKind::NotFound => Err(data_lost(node, &path)),
+            Err(e) => Err(Error::from(e).context(format!("reading {}", path.display()))),
+        }
+    }
+
+    pub async fn write(&self, node: &Node) -> Result<()> {
+        let (user, content) = (node.installed.user.as_deref(), serde_json::to_vec(self).map_err(Error::internal)?);
+        node.runtime.put_dir(user, &node.paths.data, 0o700).await?;
+        node.runtime.put_files(user, vec![private_file(node.paths.data.join(FILE), content)]).await
+    }
+
+    pub fn name(&self, node: &Node) -> String {
+        if self.first.is_some() { name_at(node.plan.address) } else { FIRST.into() }
+    }
+
+    /// The names that a node at this address may have: one that replaced the first has the same address.
+    pub fn names_at(&self, node: &Node, address: IpAddr) -> Vec<String> {
+        let is_first = self.first.unwrap_or(node.plan.address) == address;
+        std::iter::once(name_at(address)).chain(is_first.then(|| FIRST.into())).collect()
+    }
+}

@@ -1,0 +1,210 @@
+//! How nodes join and leave, and what must hold before one stops.
+
+use super::{
+    RabbitMq,
+    api::{api, api_at, get, named, probe, put, queues, tool},
+    member::{FIRST, Member},
+};
+use crate::http::{Api, each, text};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Node, Upstream},
+    multi_primary::{BeginsAlone, Membership, MultiPrimary, StopFor},
+    progress::Progress,
+};
+use mainstay_model::{Error, Time, node::EngineState};
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::{Instant, sleep, timeout};
+
+/// The global parameter by which nodes that join learn the address of the first.
+pub(super) const FIRST_PARAMETER: &str = "mainstay-first-node";
+/// How long the queues of a node that has just started may take to catch up.
+const CATCH_UP: Duration = Duration::from_secs(60);
+
+#[async_trait]
+impl MultiPrimary for RabbitMq {
+    fn notes(&self) -> &'static [&'static str] {
+        &[
+            "Durable queues are quorum queues: a message is confirmed when a majority of the nodes has it on disk.",
+            "A classic, exclusive or auto-delete queue is on one node only. It is unavailable while that node is down, and lost with its data.",
+            "Without a majority, no node accepts messages. Three nodes survive the crash of one, five nodes that of two.",
+            "Backups of several nodes have definitions only, no messages.",
+        ]
+    }
+
+    fn begins_alone(&self) -> Option<&dyn BeginsAlone> {
+        None
+    }
+
+    async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
+        progress.say("adding the node to the cluster");
+        let api = api_at(node, member);
+        let first = get(&api, "looking for the first node", &format!("global-parameters/{FIRST_PARAMETER}")).await?;
+        let first = text(&first["value"]).parse().map_err(|_| Error::failed("no_first_node", format!("{FIRST_PARAMETER} was changed")))?;
+        let (own, all) = (Member { first: Some(first), joins: None }, members(&api).await?);
+        let joins = own.names_at(node, member.address).into_iter().find(|name| all.get(name) == Some(&true));
+        let joins = joins.ok_or_else(|| Error::unavailable("upstream", format!("{} is not running in the cluster", member.name)))?;
+        Member { joins: Some(joins), ..own }.write(node).await
+    }
+
+    async fn admit(&self, node: &Node) -> Result<()> {
+        let own = Member::read(node).await?;
+        let Some(member) = &own.joins else { return Ok(()) };
+        if probe(node, Time::default()).await.state != EngineState::Ready {
+            return Ok(());
+        }
+        let (api, name) = (api(node), own.name(node));
+        if members(&api).await?.len() == 1 {
+            forget_predecessor(node, &own, member).await?;
+            tool(node, "rabbitmqctl", &name, &["join_cluster", member]).await?;
+        }
+        copy_queues(node, &name).await?;
+        Member { joins: None, ..own }.write(node).await
+    }
+
+    async fn may_stop(&self, node: &Node, purpose: StopFor) -> Result<()> {
+        let (api, name) = (api(node), Member::read(node).await?.name(node));
+        if purpose != StopFor::Restart {
+            let all = queues(&api).await?;
+            let only_here: Vec<_> = all.iter().filter(|queue| is_only_on(queue, &name)).collect();
+            if !only_here.is_empty() {
+                let sentence = format!(
+                    "these queues are only on {} and would be lost with its data: {}. Consume their messages and delete them first; quorum \
+                     queues are on several nodes",
+                    node.plan.name,
+                    named(only_here)
+                );
+                return Err(Error::conflict("only_copy", sentence));
+            }
+        }
+        // The queues give up a node that is removed before it stops. One or two nodes cannot keep a quorum.
+        if purpose == StopFor::Removal || members(&api).await?.len() <= 2 { Ok(()) } else { keeps_quorum(node, &api).await }
+    }
+
+    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+        let (own, all) = (Member::read(node).await?, members(&api(node)).await?);
+        let name = own.name(node);
+        for (gone, runs) in own.names_at(node, leaving.address).iter().filter_map(|name| all.get_key_value(name)) {
+            if *runs {
+                // While it runs: one member of two cannot remove the other.
+                tool(node, "rabbitmq-queues", &name, &["shrink", gone]).await?;
+                tool(node, "rabbitmqctl", gone, &["stop_app"]).await?;
+            }
+            tool(node, "rabbitmqctl", &name, &["forget_cluster_node", gone]).await?;
+        }
+        Ok(())
+    }
+
+    async fn membership(&self, node: &Node) -> Result<Membership> {
+        let own = Member::read(node).await?;
+        if own.joins.is_some() {
+            return Ok(Membership { serves: false, others: vec![], position: None, detail: Some("it is joining the others".into()) });
+        }
+        let all = members(&api(node)).await?;
+        let runs = |peer: &&Upstream| own.names_at(node, peer.address).iter().any(|name| all.get(name) == Some(&true));
+        let others = node.plan.peers.iter().flatten().filter(runs).map(|peer| peer.name.clone()).collect();
+        let serves = running(&all) * 2 > all.len();
+        Ok(Membership {
+            serves,
+            others,
+            position: None,
+            detail: (!serves).then(|| "it is not connected to a majority of the nodes".into()),
+        })
+    }
+}
+
+/// Whether each runs, by its name.
+async fn members(api: &Api) -> Result<BTreeMap<String, bool>> {
+    let listed = get(api, "listing the nodes", "nodes?columns=name,running").await?;
+    Ok(each(&listed).map(|node| (text(&node["name"]).to_string(), node["running"] == true)).collect())
+}
+
+fn running(members: &BTreeMap<String, bool>) -> usize {
+    members.values().filter(|runs| **runs).count()
+}
+
+fn is_only_on(queue: &Value, name: &str) -> bool {
+    match queue["members"].as_array() {
+        Some(members) => members == &[name],
+        None => queue["durable"] == true && queue["exclusive"] != true && queue["owner_pid"].is_null() && queue["node"] == name,
+    }
+}
+
+async fn keeps_quorum(node: &Node, api: &Api) -> Result<()> {
+    let begun = Instant::now();
+    loop {
+        let answer = api.answer(Method::GET, "/api/health/checks/node-is-quorum-critical", None).await?;
+        match answer.body["queues"].as_array() {
+            _ if answer.status.is_success() => return Ok(()),
+            None => return Err(api.refused("checking its queues", &answer)),
+            Some(_) if begun.elapsed() < CATCH_UP => sleep(Duration::from_millis(500)).await,
+            Some(critical) => {
+                let sentence = format!(
+                    "{} is not stopped, because these queues would lose their quorum: {}. Give them more members, or stop and start the \
+                     whole cluster",
+                    node.plan.name,
+                    named(critical)
+                );
+                return Err(Error::conflict("majority_lost", sentence));
+            }
+        }
+    }
+}
+
+/// The member that this node was before its data was replaced must not get its vote back without its data.
+async fn forget_predecessor(node: &Node, own: &Member, member: &str) -> Result<()> {
+    let is_it = |peer: &&Upstream| own.names_at(node, peer.address).iter().any(|name| name == member);
+    let peer = node.plan.peers.iter().flatten().find(is_it).ok_or_else(|| Error::not_found("node", member))?;
+    let all = members(&api_at(node, peer)).await?;
+    for name in own.names_at(node, node.plan.address).iter().filter(|name| all.contains_key(*name)) {
+        tool(node, "rabbitmqctl", member, &["forget_cluster_node", name]).await?;
+    }
+    Ok(())
+}
+
+/// Queues that existed before a node came do not use it by themselves.
+async fn copy_queues(node: &Node, name: &str) -> Result<()> {
+    let lacking = async || {
+        let lacks = |queue: &Value| queue["members"].as_array().is_some_and(|members| !members.iter().any(|member| member == name));
+        Ok::<Vec<_>, Error>(queues(&api(node)).await?.into_iter().filter(lacks).collect())
+    };
+    let before = lacking().await?;
+    if before.iter().any(|queue| queue["type"] == "quorum") {
+        tool(node, "rabbitmq-queues", name, &["grow", name, "all"]).await?;
+    }
+    for stream in before.iter().filter(|queue| queue["type"] == "stream") {
+        let vhost = format!("--vhost={}", text(&stream["vhost"]));
+        tool(node, "rabbitmq-streams", name, &["add_replica", &vhost, "--", text(&stream["name"]), name]).await?;
+    }
+    let begun = Instant::now();
+    loop {
+        match lacking().await? {
+            left if left.is_empty() => return Ok(()),
+            _ if begun.elapsed() < Duration::from_secs(10) => sleep(Duration::from_millis(200)).await,
+            left => return Err(Error::unavailable("not_copied", format!("{} is not a member of {} yet", node.plan.name, named(&left)))),
+        }
+    }
+}
+
+pub(super) async fn announce_first(node: &Node) -> Result<()> {
+    let address = Member::read(node).await?.first.unwrap_or(node.plan.address);
+    let parameter = json!({ "name": FIRST_PARAMETER, "value": address });
+    put(&api(node), "recording the first node", &format!("global-parameters/{FIRST_PARAMETER}"), parameter).await
+}
+
+/// Closes its clients' connections and hands its queues to other leaders, if the others go on without it. The next start ends that.
+pub(super) async fn drain(node: &Node) -> Result<()> {
+    let (own, all) = (Member::read(node).await?, members(&api(node).within(Duration::from_secs(5))).await?);
+    if running(&all).saturating_sub(1) * 2 <= all.len() {
+        return Ok(());
+    }
+    let drained = timeout(CATCH_UP, tool(node, "rabbitmq-upgrade", &own.name(node), &["drain"])).await;
+    drained.unwrap_or_else(|_| Err(Error::timed_out("handing over its queues took too long")))
+}
+
+pub(super) async fn is_first_and_alone(node: &Node) -> Result<bool> {
+    Ok(Member::read(node).await?.name(node) == FIRST && node.plan.peers.as_ref().is_none_or(Vec::is_empty))
+}

@@ -1,0 +1,110 @@
+//! One node of an engine whose nodes vote. What several do together is tried with the whole product, which starts them.
+
+use crate::{bed::*, load::Load};
+use mainstay_drivers::{
+    engine::{Configured, Node},
+    progress::Progress,
+    runtime::StopMode,
+    storage::Stored,
+};
+use mainstay_model::{Secret, node::EngineState};
+use rustix::process::Signal;
+use std::collections::BTreeSet;
+
+/// A backup of all data, also where that takes a stop.
+async fn whole_backup(bed: &Bed, node: &Node) -> Stored {
+    let Some(stopped) = bed.backups().while_stopped() else { return bed.backup(node).await };
+    bed.stop(node).await;
+    let progress = Progress::default();
+    let stored = bed.put(node, stopped.capture(node, &progress).await.unwrap(), &progress).await.unwrap();
+    let overtaken = stopped.capture(node, &progress).await.unwrap();
+    bed.start(node).await;
+    refused(bed.put(node, overtaken, &progress).await, "a backup of a node that started meanwhile");
+    stored
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_was_acknowledged_outlives_a_crash_and_comes_back_in_another_cluster() {
+    on_voting(async |bed| {
+        let node = bed.primary("source").await;
+        let load = Load::on(bed, &node, 1).await;
+        load.more(30).await;
+        bed.signal(&node, Signal::KILL).await;
+        load.more(10).await;
+        let before = load.acknowledged();
+        let stored = whole_backup(bed, &node).await;
+        let after = load.not_sent();
+        load.more(10).await;
+        let written = load.end().await;
+        assert!(bed.numbers(&node).await.is_superset(&written));
+
+        let copy = bed.restored("copy", &stored.snapshot).await;
+        assert!(bed.probe.login(&copy, &node.plan.accounts.user).await.is_err(), "the old cluster's password opens the new one");
+        let found = bed.numbers(&copy).await;
+        assert!(found.is_superset(&before) && found.last() < Some(&after), "{found:?} is not between {before:?} and {after}");
+        bed.client(&copy).await.write(1_000_000).await.unwrap();
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_says_what_it_is_and_never_starts_empty() {
+    on_voting(async |bed| {
+        let node = bed.primary("states").await;
+        bed.signal(&node, Signal::STOP).await;
+        let frozen = bed.look(&node).await;
+        bed.signal(&node, Signal::CONT).await;
+        assert_eq!(frozen.state, EngineState::Unknown, "{frozen:?}");
+        bed.wait(&node, &served(&node), is_primary).await;
+        bed.runtime.stop(&served(&node), StopMode::Kill).await.unwrap();
+        assert_eq!(bed.look(&node).await.state, EngineState::Stopped);
+        std::fs::remove_dir_all(&node.paths.data).unwrap();
+        bed.prepare(&node).await;
+        assert_eq!(refused(bed.engine.startable(&node).await, "a start without data").code, "data_lost");
+    })
+    .await;
+}
+
+/// For each engine: other values of all its parameters, with which it soon refuses writes.
+const SMALL: [(&str, &[(&str, &str)]); 2] = [
+    (
+        "rabbitmq",
+        &[
+            ("channel_max", "10"),
+            ("consumer_timeout", "2min"),
+            ("disk_free_limit.absolute", "500TB"),
+            ("heartbeat", "30"),
+            ("max_message_size", "1MB"),
+            ("vm_memory_high_watermark.absolute", "1GB"),
+        ],
+    ),
+    ("etcd", &[("auto-compaction-retention", "0"), ("max-request-bytes", "2MB"), ("max-txn-ops", "16"), ("quota-backend-bytes", "2MB")]),
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn settings_and_passwords_change_and_a_full_node_says_so() {
+    on_voting(async |bed| {
+        let mut node = bed.primary("tuned").await;
+        let old = node.plan.accounts.user.clone();
+        node.plan.accounts.user.password = Secret::new("n'ew \\pass\"word");
+        bed.keeper().ensure(&node).await.unwrap();
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
+        let small = SMALL.iter().find(|(name, _)| *name == node.plan.engine).expect("a row in SMALL").1;
+        node.plan.settings = small.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::RestartNeeded);
+        assert_eq!(bed.look(&node).await.waiting.len(), bed.engine.parameters(&bed.installed.version).len());
+        bed.restart(&node).await;
+        assert_eq!(bed.engine.settings(&node).await.unwrap(), node.plan.settings);
+        assert!(bed.probe.login(&node, &old).await.is_err(), "the old password is back");
+
+        eventually("it is full", async || bed.client(&node).await.fill(1).await.is_err() && bed.look(&node).await.blocked.is_some()).await;
+        // Old revisions fill etcd, and go at a restart.
+        node.plan.settings.remove("disk_free_limit.absolute");
+        bed.restart(&node).await;
+        let mut client = bed.client(&node).await;
+        client.set_up().await.unwrap();
+        client.write(1).await.unwrap();
+        assert_eq!((bed.look(&node).await.blocked, bed.numbers(&node).await), (None, BTreeSet::from([1])));
+    })
+    .await;
+}

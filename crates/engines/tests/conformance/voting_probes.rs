@@ -1,0 +1,144 @@
+//! How engines whose nodes vote are spoken to.
+
+use crate::probes::{Ordinary, Probe, Session, Target, Told, megabyte};
+use async_trait::async_trait;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::{Value, json};
+use std::{collections::BTreeSet, process::Stdio, time::Duration};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+    process::{Child, ChildStdout, Command},
+};
+
+const ANSWER: Duration = Duration::from_secs(30);
+
+pub const RABBITMQ: Probe = Probe {
+    scheme: "amqp",
+    allowed: &["declare theirs", "declare kept stream", "declare old classic", "delete theirs"],
+    forbidden: &["declare amq.theirs"],
+    questions: &[],
+    no_questions: &[],
+    call_out: |_| vec![],
+    admin: "mainstay",
+    aim: |_, _| vec![],
+    ordinary: Ordinary { made: &[], made_by_admin: &[], found: &[], known_to_admin: &[] },
+    backup_tool: None,
+    moving: None,
+};
+
+/// A statement is a path and its JSON.
+pub const ETCD: Probe = Probe {
+    scheme: "etcd",
+    allowed: &[r#"kv/put {"key":"YQ==","value":"YQ=="}"#, r#"lease/grant {"TTL":60}"#],
+    forbidden: &[
+        "auth/disable {}",
+        r#"auth/user/changepw {"name":"root","password":"x"}"#,
+        r#"auth/user/grant {"user":"app","role":"root"}"#,
+        r#"cluster/member/add {"peerURLs":["http://127.0.0.1:1"],"isLearner":true}"#,
+    ],
+    questions: &[("count n/", "3"), ("GET n/2", "2"), ("get absent", ""), ("count", "3"), ("count n0", "0")],
+    no_questions: &["put a b", "del n/1", "get", ""],
+    admin: "root",
+    aim: |_, port| {
+        let url = format!("http://127.0.0.1:{port}");
+        let peer = format!("--listen-peer-urls=http://127.0.0.1:{}", crate::bed::free_port([127, 0, 0, 1].into()));
+        vec![format!("--listen-client-urls={url}"), format!("--advertise-client-urls={url}"), peer]
+    },
+    ..RABBITMQ
+};
+
+/// `tests/amqp.py`.
+struct Amqp(Child, BufReader<ChildStdout>);
+
+#[allow(clippy::disallowed_methods, reason = "the client of a customer")]
+pub async fn amqp(at: &Target) -> Told<Box<dyn Session>> {
+    let mut client = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/amqp.py"));
+    let mut child = client.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    let out = BufReader::new(child.stdout.take().unwrap());
+    let (mut session, password) = (Amqp(child, out), at.password.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>());
+    session.ask(&format!("amqp://{}:{password}@{}:{}", at.user, at.address, at.port)).await?;
+    Ok(Box::new(session))
+}
+
+impl Amqp {
+    async fn ask(&mut self, command: &str) -> Told<String> {
+        let mut line = String::new();
+        self.0.stdin.as_mut().unwrap().write_all(format!("{command}\n").as_bytes()).await.map_err(|e| e.to_string())?;
+        tokio::time::timeout(ANSWER, self.1.read_line(&mut line)).await.map_err(|_| "no answer")?.map_err(|e| e.to_string())?;
+        line.strip_prefix("ok").map(String::from).ok_or_else(|| format!("refused: {line}"))
+    }
+}
+
+#[async_trait]
+impl Session for Amqp {
+    async fn set_up(&mut self) -> Told<()> {
+        self.run("declare numbers").await
+    }
+    async fn write(&mut self, n: u64) -> Told<()> {
+        self.run(&format!("publish numbers {n}")).await
+    }
+    async fn fill(&mut self, megabytes: usize) -> Told<()> {
+        self.run(&format!("fill {megabytes}")).await
+    }
+    async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
+        Ok(self.ask("read numbers").await?.split_whitespace().map(|n| n.parse().unwrap()).collect())
+    }
+    async fn run(&mut self, statement: &str) -> Told<()> {
+        self.ask(statement).await.map(drop)
+    }
+}
+
+struct Keys {
+    client: reqwest::Client,
+    url: String,
+    token: String,
+}
+
+pub async fn etcd(at: &Target) -> Told<Box<dyn Session>> {
+    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER).build().unwrap();
+    let mut keys = Keys { client, url: format!("http://{}:{}/v3", at.address, at.port), token: String::new() };
+    let login = keys.call("auth/authenticate", json!({ "name": at.user, "password": at.password })).await?;
+    keys.token = login["token"].as_str().ok_or("no token")?.into();
+    // A user without rights gets a token too.
+    keys.numbers().await?;
+    Ok(Box::new(keys))
+}
+
+impl Keys {
+    async fn call(&self, path: &str, body: Value) -> Told<Value> {
+        let request = self.client.post(format!("{}/{path}", self.url)).json(&body);
+        let request = if self.token.is_empty() { request } else { request.header("authorization", &self.token) };
+        let answer: Value = request.send().await.map_err(|e| e.to_string())?.json().await.map_err(|e| e.to_string())?;
+        if answer["code"].is_null() { Ok(answer) } else { Err(answer["message"].to_string()) }
+    }
+
+    async fn put(&self, key: &str, value: &str) -> Told<()> {
+        self.call("kv/put", json!({ "key": STANDARD.encode(key), "value": STANDARD.encode(value) })).await.map(drop)
+    }
+}
+
+#[async_trait]
+impl Session for Keys {
+    async fn set_up(&mut self) -> Told<()> {
+        Ok(())
+    }
+    async fn write(&mut self, n: u64) -> Told<()> {
+        self.put(&format!("n/{n}"), &n.to_string()).await
+    }
+    async fn fill(&mut self, megabytes: usize) -> Told<()> {
+        let value = megabyte();
+        for _ in 0..megabytes {
+            self.put("filler", &value).await?;
+        }
+        Ok(())
+    }
+    async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
+        let found = self.call("kv/range", json!({ "key": STANDARD.encode("n/"), "range_end": STANDARD.encode("n0") })).await?;
+        let number = |pair: &Value| String::from_utf8(STANDARD.decode(pair["value"].as_str().unwrap()).unwrap()).unwrap().parse().unwrap();
+        Ok(found["kvs"].as_array().into_iter().flatten().map(number).collect())
+    }
+    async fn run(&mut self, statement: &str) -> Told<()> {
+        let (path, body) = statement.split_once(' ').unwrap();
+        self.call(path, serde_json::from_str(body).unwrap()).await.map(drop)
+    }
+}

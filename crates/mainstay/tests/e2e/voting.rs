@@ -1,0 +1,210 @@
+//! The whole job for engines whose nodes vote, with their own clients: `etcdctl`, and RabbitMQ's library for Python.
+
+use crate::support::{Credentials, Load, Mainstay, said, until};
+use rustix::process::{Pid, Signal, kill_process};
+use std::{
+    collections::BTreeSet,
+    io::Write,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+fn project() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+/// `None` where it is not installed.
+fn with(engine: &str) -> Option<Mainstay> {
+    let Ok(dir) = project().join(".deps").join(engine).canonicalize() else {
+        mainstay_testkit::skipped(&format!("{engine} is not unpacked; run scripts/setup.sh test"));
+        return None;
+    };
+    Some(Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]))
+}
+
+/// The result of the last command, if all succeeded.
+fn amqp(url: &str, ca: Option<&Path>, commands: &[&str]) -> Option<String> {
+    let mut client = Command::new(project().join("tests/amqp.py"));
+    client.envs(ca.map(|ca| ("AMQP_CA", ca))).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut client = client.spawn().unwrap();
+    writeln!(client.stdin.take().unwrap(), "{url}\n{}", commands.join("\n")).unwrap();
+    let out = said(client.wait_with_output().unwrap()).out;
+    let results: Vec<_> = out.lines().map_while(|line| line.strip_prefix("ok")).collect();
+    results.get(commands.len()).map(|last| last.trim().to_string())
+}
+
+fn etcdctl(login: &Credentials, scheme: &str, args: &[&str]) -> Option<String> {
+    let mut client = Command::new(project().join(".deps/etcd/usr/bin/etcdctl"));
+    client.env("ETCDCTL_USER", format!("{}:{}", login.user, login.password));
+    client.arg(format!("--endpoints={scheme}://{}:{}", login.host, login.port)).args(["--dial-timeout=10s", "--command-timeout=10s"]);
+    let said = said(client.args(args).stdin(Stdio::null()).output().unwrap());
+    (said.code == 0).then_some(said.out)
+}
+
+#[derive(Clone)]
+struct Client {
+    is_broker: bool,
+    login: Credentials,
+}
+
+impl Client {
+    fn of(m: &Mainstay, cluster: &str) -> Client {
+        Client { is_broker: m.cli(&["cluster", "show", cluster])["engine"] == "rabbitmq", login: m.credentials(cluster) }
+    }
+
+    fn amqp(&self, commands: &[&str]) -> Option<String> {
+        let Credentials { user, password, host, port, .. } = &self.login;
+        amqp(&format!("amqp://{user}:{password}@{host}:{port}"), None, commands)
+    }
+
+    fn write(&self, n: u64) -> bool {
+        match self.is_broker {
+            true => self.amqp(&["declare numbers", &format!("publish numbers {n}")]).is_some(),
+            false => etcdctl(&self.login, "http", &["put", &format!("n/{n}"), &n.to_string()]).is_some(),
+        }
+    }
+
+    /// `None` without an answer, or without the queue.
+    fn numbers(&self) -> Option<BTreeSet<u64>> {
+        let found = match self.is_broker {
+            true => self.amqp(&["read numbers"]),
+            false => etcdctl(&self.login, "http", &["get", "n/", "--prefix", "--print-value-only"]),
+        };
+        Some(found?.split_whitespace().map(|n| n.parse().unwrap()).collect())
+    }
+
+    fn delete_all(&self) {
+        let deleted =
+            if self.is_broker { self.amqp(&["delete numbers"]) } else { etcdctl(&self.login, "http", &["del", "", "--from-key"]) };
+        assert!(deleted.is_some());
+    }
+
+    #[track_caller]
+    fn has(&self, written: &BTreeSet<u64>) {
+        let mut found = None;
+        until("it answers", || {
+            found = self.numbers();
+            found.is_some()
+        });
+        assert_eq!(written.difference(&found.unwrap()).collect::<Vec<_>>(), Vec::<&u64>::new(), "acknowledged and lost");
+    }
+}
+
+fn runs(m: &Mainstay, cluster: &str, nodes: usize) {
+    until("all nodes run", || {
+        let shown = m.cli(&["cluster", "show", cluster]);
+        let all = shown["nodes"].as_array().unwrap();
+        shown["status"] == "running" && all.len() == nodes && all.iter().all(|node| node["status"] == "running")
+    });
+}
+
+fn id_of(m: &Mainstay, cluster: &str, node: &str) -> String {
+    m.nodes(cluster).iter().find(|found| found["name"] == node).unwrap()["id"].as_str().unwrap().into()
+}
+
+/// The server has its node's directory in its arguments, or works in it.
+fn kill(m: &Mainstay, node: &str) {
+    let is_it = |(pid, line): &(i32, String)| {
+        line.contains(node) || std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.to_string_lossy().contains(node))
+    };
+    let all: Vec<_> = m.processes().into_iter().filter(is_it).collect();
+    assert!(!all.is_empty(), "{node} does not run");
+    all.iter().for_each(|(pid, _)| _ = kill_process(Pid::from_raw(*pid).unwrap(), Signal::KILL));
+}
+
+/// Nothing that was acknowledged is lost by a drain, a crash, a power cut, a lost disk, or by leaving one node of three.
+fn three_nodes_keep_their_writes(engine: &str) {
+    let Some(mut m) = with(engine) else { return };
+    assert_eq!(m.cli(&["cluster", "create", "shop", "--engine", engine, "--replicas", "2"])["mode"], "multi-primary");
+    let client = Client::of(&m, "shop");
+    let load = Load::start({
+        let client = client.clone();
+        move |n| (client.write(n), std::thread::sleep(std::time::Duration::from_millis(400))).0
+    });
+    m.cli(&["node", "restart", "shop", "shop-1", "--yes"]);
+    kill(&m, &id_of(&m, "shop", "shop-2"));
+    until("the others serve", || client.write(1_000_000));
+    runs(&m, "shop", 3);
+    let mut written: BTreeSet<u64> = load.end().into_iter().chain([1_000_000]).collect();
+    assert!(written.len() > 3, "{written:?}");
+
+    let first = id_of(&m, "shop", "shop-1");
+    m.cut_power();
+    std::fs::remove_dir_all(m.data().join("nodes").join(first).join("data")).unwrap();
+    m.up();
+    client.has(&written);
+    let refused = || m.say(&["node", "restart", "shop", "shop-2", "--yes"]).err.contains("would have no majority");
+    until("the majority is protected", refused);
+    until("the node is rebuilt", || m.say(&["cluster", "resync", "shop", "--node", "shop-1", "--yes"]).code == 0);
+    runs(&m, "shop", 3);
+
+    for node in ["shop-2", "shop-3"] {
+        m.cli(&["node", "remove", "shop", node, "--yes"]);
+        written.insert(written.last().unwrap() + 1);
+        until("it serves", || client.write(*written.last().unwrap()));
+    }
+    client.has(&written);
+}
+
+#[test]
+fn three_nodes_of_etcd_keep_their_writes() {
+    three_nodes_keep_their_writes("etcd");
+}
+
+#[test]
+fn three_nodes_of_rabbitmq_keep_their_writes() {
+    three_nodes_keep_their_writes("rabbitmq");
+}
+
+fn restore(m: &Mainstay, backup: &serde_json::Value, how: &str, cluster: &str) {
+    m.cli(&["restore", "run", backup["id"].as_str().unwrap(), how, cluster, "--yes"]);
+}
+
+/// The backup of `shop` has 1 and 2. It comes back in a new cluster, which grows, and there in place, and that is undone.
+fn comes_back(m: &Mainstay, backup: &serde_json::Value) {
+    Client::of(m, "shop").delete_all();
+    assert_eq!(m.cli(&["backup", "test", backup["id"].as_str().unwrap()])["drill"]["ok"], true);
+    restore(m, backup, "--new", "copy");
+    m.cli(&["cluster", "delete", "shop", "--yes"]);
+    let copy = Client::of(m, "copy");
+    assert_eq!(copy.numbers(), Some([1, 2].into()));
+    m.cli(&["node", "add", "copy"]);
+    m.cli(&["node", "add", "copy"]);
+    assert!(copy.write(3));
+    restore(m, backup, "--to", "copy");
+    assert_eq!(copy.numbers(), Some([1, 2].into()));
+    runs(m, "copy", 3);
+    m.cli(&["restore", "undo", m.cli(&["restore", "list"])[0]["id"].as_str().unwrap(), "--yes"]);
+    copy.has(&[1, 2, 3].into());
+    m.cli(&["cluster", "delete", "copy", "--skip-final-backup", "--yes"]);
+    assert_eq!(m.remnants(), Vec::<String>::new());
+}
+
+#[test]
+fn etcd_comes_back_to_one_node_and_to_three() {
+    let Some(m) = with("etcd") else { return };
+    m.cli(&["cluster", "create", "shop", "--engine", "etcd"]);
+    let (client, ca) = (Client::of(&m, "shop"), m.data().join("tls/ca.pem"));
+    assert!(client.write(1) && etcdctl(&client.login, "https", &["--cacert", ca.to_str().unwrap(), "put", "n/2", "2"]).is_some());
+    comes_back(&m, &m.cli(&["backup", "create", "shop"]));
+}
+
+#[test]
+fn rabbitmq_comes_back_with_and_without_its_messages() {
+    let Some(m) = with("rabbitmq") else { return };
+    m.cli(&["cluster", "create", "shop", "--engine", "rabbitmq"]);
+    let (client, ca) = (Client::of(&m, "shop"), m.data().join("tls/ca.pem"));
+    let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
+    assert!(client.write(1) && amqp(&tls, Some(&ca), &["publish numbers 2", "declare events stream"]).is_some());
+    let online = m.say(&["backup", "create", "shop"]);
+    assert!(online.err.contains("but no messages") && online.json()["contents"] == "definitions, no messages", "{}", online.err);
+    m.cli(&["cluster", "stop", "shop", "--yes"]);
+    let whole = m.cli(&["backup", "create", "shop"]);
+    assert_eq!((&whole["contents"], &whole["proof"]), (&"definitions and messages".into(), &"verified".into()));
+
+    let plan = m.cli(&["restore", "plan", online.json()["id"].as_str().unwrap(), "--to", "shop"]);
+    assert!(plan["warnings"].to_string().contains("all queues are empty afterwards"), "{plan}");
+    restore(&m, &online.json(), "--to", "shop");
+    assert_eq!(client.numbers(), Some(BTreeSet::new()));
+    comes_back(&m, &whole);
+}

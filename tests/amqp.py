@@ -1,0 +1,65 @@
+#!/usr/bin/python3
+"""An AMQP client for tests, with RabbitMQ's own library. The first line of input is the URL. Each further one is a command, and gets
+one line: `ok` with its result, or `error` with the reason.
+
+    declare QUEUE [TYPE]    publish QUEUE BODY...    fill MEGABYTES    read QUEUE    delete QUEUE
+"""
+
+import os
+import ssl
+import sys
+
+import pika
+from pika.adapters.blocking_connection import BlockingChannel
+
+
+def declare(channel: BlockingChannel, queue: str, kind: str = "") -> None:
+    # Reading returns every message to its queue, which counts as a failed delivery.
+    arguments = {"x-queue-type": kind} if kind else {"x-delivery-limit": -1}
+    channel.queue_declare(queue, durable=True, arguments=arguments)
+
+
+def publish(channel: BlockingChannel, queue: str, body: bytes) -> None:
+    channel.basic_publish("", queue, body, pika.BasicProperties(delivery_mode=2), mandatory=True)
+
+
+def perform(channel: BlockingChannel, verb: str, words: list[str]) -> list[str]:
+    found = []
+    if verb == "declare":
+        declare(channel, *words)
+    elif verb == "publish":
+        for body in words[1:]:
+            publish(channel, words[0], body.encode())
+    elif verb == "fill":
+        declare(channel, "filler")
+        publish(channel, "filler", os.urandom(int(words[0]) << 20))
+    elif verb == "read":
+        while (body := channel.basic_get(words[0])[2]) is not None:
+            found.append(body.decode())
+        channel.basic_nack(0, multiple=True)
+    elif verb == "delete":
+        channel.queue_delete(words[0])
+    else:
+        raise ValueError(verb)
+    return found
+
+
+def main() -> None:
+    parameters = pika.URLParameters(input())
+    parameters.blocked_connection_timeout = 5
+    if authority := os.environ.get("AMQP_CA"):
+        parameters.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile=authority), parameters.host)
+    with pika.BlockingConnection(parameters) as connection:
+        print("ok", flush=True)
+        for line in sys.stdin:
+            verb, *words = line.split()
+            try:
+                with connection.channel() as channel:
+                    channel.confirm_delivery()
+                    found = perform(channel, verb, words)
+                print("ok", *found, flush=True)
+            except pika.exceptions.AMQPError as error:
+                print("error", repr(error), flush=True)
+
+
+main()

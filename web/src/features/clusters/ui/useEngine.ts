@@ -1,0 +1,6 @@
+import { useQuery } from '@tanstack/react-query';
+import type { Cluster, EngineEntry } from '~/api/schema';
+import { enginesQuery } from '../queries';
+
+/** The catalogue's entry for a cluster, once that has loaded. */
+export const useEngine = (project: string, c: Pick<Cluster, 'engine'>): EngineEntry | undefined => useQuery(enginesQuery(project)).data?.items.find((e) => e.name === c.engine);
