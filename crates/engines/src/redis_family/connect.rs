@@ -66,7 +66,7 @@ pub(super) async fn admin(node: &Node) -> Result<Session> {
 
 /// One whose questions take as long as that.
 pub(super) async fn admin_within(node: &Node, answer: Duration) -> Result<Session> {
-    let link = link(node, answer).await.map_err(|e| reading(&node.plan.name, "logging in", &e))?;
+    let link = link(node, CONNECT, answer).await.map_err(|e| reading(&node.plan.name, "logging in", &e))?;
     Ok(Session { link, whom: node.plan.name.clone() })
 }
 
@@ -81,12 +81,13 @@ pub(super) async fn admin_if_running(node: &Node) -> Result<Option<Session>> {
     }
 }
 
+/// The caller limits the time: a server that answers slowly does not hang.
 pub(super) async fn try_admin(node: &Node) -> RedisResult<MultiplexedConnection> {
-    link(node, ANSWER).await
+    link(node, ANSWER, ANSWER).await
 }
 
-async fn link(node: &Node, answer: Duration) -> RedisResult<MultiplexedConnection> {
-    let config = AsyncConnectionConfig::new().set_connection_timeout(Some(CONNECT)).set_response_timeout(Some(answer));
+async fn link(node: &Node, login: Duration, answer: Duration) -> RedisResult<MultiplexedConnection> {
+    let config = AsyncConnectionConfig::new().set_connection_timeout(Some(login)).set_response_timeout(Some(answer));
     let access = Access::admin(node);
     let opened = access.client()?.get_multiplexed_async_connection_with_config(&config).await;
     let may_be_full = opened.as_ref().is_err_and(may_be_full);
