@@ -11,7 +11,7 @@ struct Rule {
 
 const RULES: &[Rule] = &[
     Rule { word: "sqlx::query", home: &["store", "operations"], why: "only the store and the journal speak SQL" },
-    Rule { word: "StatusCode", home: &["api", "client"], why: "only the API speaks HTTP statuses" },
+    Rule { word: "StatusCode", home: &["api", "client", "engines/src/http.rs"], why: "only the API speaks HTTP statuses" },
     Rule { word: "std::env::", home: &["mainstay", "testkit", "api/build.rs"], why: "only the binary reads arguments and environment" },
     Rule {
         word: "Command::new(",

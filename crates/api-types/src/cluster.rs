@@ -150,6 +150,9 @@ pub struct Recoverability {
     pub last_drill_at: Option<Time>,
     /// Duration of the last successful restore test in seconds. `null` if none succeeded.
     pub last_drill_seconds: Option<f64>,
+    /// What the latest good backup contains, for engines whose backups differ in that. Otherwise `null`.
+    #[serde(default)]
+    pub contents: Option<String>,
     /// Summary in one sentence.
     pub sentence: String,
     /// Whether the backups follow the 3-2-1 rule (three copies, two kinds of storage, one off-site) and what is

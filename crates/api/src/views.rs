@@ -71,6 +71,7 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
             copies: r.copies,
             last_drill_at: r.last_drill_at,
             last_drill_seconds: r.last_drill_seconds,
+            contents: r.contents,
             sentence: r.sentence,
             three_two_one: r.three_two_one,
         },

@@ -3,7 +3,6 @@
 //!
 //! An engine decides nothing about a cluster: the control plane names the verbs and their order.
 
-pub use crate::failover::{Failover, LogTaken, WritesStopped};
 use crate::{
     Result,
     gate::Gate,
@@ -11,10 +10,14 @@ use crate::{
     runtime::{FileSpec, InstanceSpec, Runtime},
     storage::{Known, Source},
 };
+pub use crate::{
+    backups::{Backups, StoppedBackups},
+    failover::{Failover, LogTaken, WritesStopped},
+};
 use async_trait::async_trait;
 use mainstay_model::{
     ClusterId, ClusterName, NodeId, Time,
-    backup::{Check, Facts, UnloggedTable},
+    backup::{Facts, UnloggedTable},
     cluster::Mode,
     credentials::{Accounts, Credentials},
     engine::{EngineCategory, Extension, Parameter, RecommendedSetting, Tuning},
@@ -22,13 +25,7 @@ use mainstay_model::{
     route::ClientTls,
 };
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 /// What does not change about an engine.
 #[derive(Debug, Clone)]
@@ -364,71 +361,6 @@ pub trait Engine: Send + Sync {
     fn multi_primary(&self) -> Option<&dyn crate::multi_primary::MultiPrimary> {
         None
     }
-}
-
-/// Capture and restore. Capture happens next to a running engine without stopping it.
-#[async_trait]
-pub trait Backups: Send + Sync {
-    /// A source that reads the running `node` at one consistent point. Entries come in path order.
-    /// Late entries (WAL, label) may wait until earlier ones have been read to their end.
-    /// Dropping the source releases everything it holds on the engine.
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>>;
-
-    /// What people must know before they rely on a backup, where one does not have all data. Whole sentences.
-    fn note(&self) -> Option<&'static str> {
-        None
-    }
-
-    fn while_stopped(&self) -> Option<&dyn StoppedBackups> {
-        None
-    }
-
-    /// Turns `paths.data`, into which a snapshot's entries were written as they were captured,
-    /// into a directory that the isolated instance can start from, and checks it against the file
-    /// list in the snapshot where there is one. `node.exposure` is `Isolated`.
-    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>>;
-
-    /// With the isolated instance running and ready: ends recovery, sets `accounts`' passwords,
-    /// renames database and role from `facts.names` to those of the plan, runs the engine's own
-    /// integrity checks and compares counts, where `facts` has any. Errors mean the check could not be done; a check that
-    /// was done and failed is in the list with `ok: false`.
-    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>>;
-
-    /// In a throw-away instance only, after [`Self::check`]: whatever more the engine's own tools can say
-    /// of the data. They may write into it; it is thrown away. A tool that is not installed is an absent
-    /// check, not an error. `facts` as in [`Self::check`].
-    async fn prove(&self, _node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
-        Ok(vec![])
-    }
-
-    /// Whether the server says with this line of its log that its data is damaged, or that it broke down.
-    fn is_alarm(&self, _line: &str) -> bool {
-        false
-    }
-
-    /// After the isolated instance stopped cleanly: removes what must not be there for a normal
-    /// start (recovery settings, isolated configuration), so that a normal start is a primary.
-    async fn settle(&self, node: &Node) -> Result<()>;
-
-    /// Where, inside the snapshot, the file lies that is downloaded alone; `None` downloads a tar
-    /// of `restored_layout` paths.
-    fn download_file(&self) -> Option<&'static str> {
-        None
-    }
-
-    /// Where a captured path belongs in the data directory of a plain copy made without Mainstay;
-    /// `None` leaves it out. `late/backup_label` -> `backup_label`.
-    fn restored_path(&self, captured: &Path) -> Option<PathBuf>;
-
-    /// Commands for a person with `restic` alone, after `restic restore … --target DIR` ran.
-    fn manual_steps(&self, version: &str) -> Vec<String>;
-}
-
-/// For data that can be read consistently only while no server has it open.
-#[async_trait]
-pub trait StoppedBackups: Send + Sync {
-    /// [`Backups::capture`] of a node that a user has stopped. The source fails if the node starts meanwhile.
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>>;
 }
 
 /// What can be added to an engine, in the cluster's own database of a running primary.

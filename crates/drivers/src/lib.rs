@@ -7,6 +7,7 @@
 //! its presence is the capability.
 
 pub mod background;
+mod backups;
 pub mod console;
 mod edition;
 pub mod endpoint;

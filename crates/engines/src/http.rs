@@ -87,6 +87,10 @@ impl Api {
 }
 
 impl Answer {
+    pub fn refuses_login(&self) -> bool {
+        self.status == StatusCode::UNAUTHORIZED
+    }
+
     pub fn reason(&self) -> String {
         let said = ["reason", "message", "error"].iter().find_map(|key| self.body[key].as_str());
         said.map_or_else(|| format!("HTTP status {}", self.status), |said| said.chars().take(400).collect())

@@ -15,6 +15,8 @@ pub struct Recoverability {
     pub copies: u32,
     pub last_drill_at: Option<Time>,
     pub last_drill_seconds: Option<f64>,
+    /// Of the latest good backup, where backups differ in that.
+    pub contents: Option<String>,
     pub sentence: String,
     /// What is missing for the 3-2-1 rule: three copies, on two kinds of storage, one on another host.
     pub three_two_one: String,
@@ -56,6 +58,7 @@ pub fn recoverability(
     let to = newest_good.map(Backup::data_as_of).max(moment);
     let verified = newest_good.map_or(0, |b| b.copies.iter().filter(|c| c.is_good()).count() as u32);
     let copies = newest_good.map_or(0, |b| b.copies.iter().filter(|c| !c.is_let_go()).count() as u32);
+    let contents = newest_good.and_then(|b| b.facts.as_ref()?.contents.clone());
     Recoverability {
         to,
         copies_verified: verified,
@@ -63,15 +66,17 @@ pub fn recoverability(
         last_drill_at: drill.map(|d| d.at),
         last_drill_seconds: drill.and_then(|d| d.seconds),
         three_two_one: three_two_one(&places),
-        sentence: sentence(to, verified, copies, drills),
+        sentence: sentence(to, contents.as_deref(), verified, copies, drills),
+        contents,
     }
 }
 
-fn sentence(to: Option<Time>, verified: u32, copies: u32, drills: &Drills) -> String {
+fn sentence(to: Option<Time>, contents: Option<&str>, verified: u32, copies: u32, drills: &Drills) -> String {
     let Some(to) = to else {
         return "Not recoverable: no good backup yet.".into();
     };
-    format!("You can restore to {to}. {verified} of {copies} copies verified; {}.", drilled(drills))
+    let contents = contents.map(|contents| format!(" ({contents})")).unwrap_or_default();
+    format!("You can restore to {to}{contents}. {verified} of {copies} copies verified; {}.", drilled(drills))
 }
 
 /// If a later test did not pass, the sentence says so.
@@ -149,7 +154,8 @@ mod tests {
             reason: reason.map(Into::into),
             checks: vec![],
         };
-        let said = |newest: Option<DrillRecord>, passed: Option<DrillRecord>| sentence(Some(Time(0)), 1, 2, &Drills { newest, passed });
+        let said =
+            |newest: Option<DrillRecord>, passed: Option<DrillRecord>| sentence(Some(Time(0)), None, 1, 2, &Drills { newest, passed });
         let passed = Some(drill(DrillResult::Passed, Some(41.2), None));
         let s = said(passed.clone(), passed.clone());
         assert!(s.contains("1 of 2 copies verified") && s.ends_with("restore tested in 41 s."), "{s}");

@@ -19,7 +19,7 @@ use mainstay_model::{
     Error, Time,
     node::{EngineState, NodeRole, Observed},
 };
-use reqwest::{Method, StatusCode};
+use reqwest::Method;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -115,8 +115,8 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
             waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
             ..Observed::unknown(now, "")
         },
-        StatusCode::UNAUTHORIZED if !is_served || has_just_started(node, now).await => starting("it is loading its users"),
-        StatusCode::UNAUTHORIZED => {
+        _ if answer.refuses_login() && (!is_served || has_just_started(node, now).await) => starting("it is loading its users"),
+        _ if answer.refuses_login() => {
             let (cluster, name) = (&node.plan.cluster_name, &node.plan.name);
             Observed::unknown(
                 now,

@@ -132,6 +132,15 @@ impl Backups for RabbitMq {
         Ok(checks)
     }
 
+    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+        let answer = api(node).answer(reqwest::Method::GET, "/api/health/checks/virtual-hosts", None).await?;
+        Ok(vec![match answer.body["status"].as_str() {
+            Some("ok") => Check::new("virtual_hosts", true, "every virtual host has opened its message store"),
+            Some("failed") => Check::new("virtual_hosts", false, answer.reason()),
+            _ => Check::absent("virtual_hosts", answer.reason()),
+        }])
+    }
+
     fn is_alarm(&self, line: &str) -> bool {
         ["checksum_validation_failure", "ra_log_segment_crc_check_failure", "ra_log_segment_unexpected_eof"]
             .iter()

@@ -7,6 +7,7 @@
 
 mod accounts;
 mod api;
+mod assertion_queries;
 mod backups;
 mod config;
 mod definitions;
@@ -20,7 +21,9 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Chunking, Configured, Engine, Info, Installed, Node, Service, Share, Target, Upstream},
+    engine::{
+        AccountKeeper, AssertionQueries, Backups, Chunking, Configured, Engine, Info, Installed, Node, Service, Share, Target, Upstream,
+    },
     multi_primary::MultiPrimary,
     progress::Progress,
     runtime::Runtime,
@@ -139,6 +142,9 @@ impl Engine for RabbitMq {
         Some(self)
     }
     fn accounts(&self) -> Option<&dyn AccountKeeper> {
+        Some(self)
+    }
+    fn assertion_queries(&self) -> Option<&dyn AssertionQueries> {
         Some(self)
     }
     fn multi_primary(&self) -> Option<&dyn MultiPrimary> {

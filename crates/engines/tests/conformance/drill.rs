@@ -33,9 +33,6 @@ async fn answers(bed: &Bed, node: &Node) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn questions_are_answered_and_change_nothing() {
     with_voting(Range::All, async |bed| {
-        if bed.probe.questions.is_empty() {
-            return assert!(bed.engine.assertion_queries().is_none());
-        }
         let node = bed.primary("asked").await;
         let mut client = bed.client(&node).await;
         client.set_up().await.unwrap();

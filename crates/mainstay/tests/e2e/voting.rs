@@ -198,7 +198,9 @@ fn rabbitmq_comes_back_with_and_without_its_messages() {
     assert!(client.write(1) && amqp(&tls, Some(&ca), &["publish numbers 2", "declare events stream"]).is_some());
     let online = m.say(&["backup", "create", "shop"]);
     assert!(online.err.contains("but no messages") && online.json()["contents"] == "definitions, no messages", "{}", online.err);
+    assert!(m.cli(&["cluster", "show", "shop"])["recoverability"]["sentence"].as_str().unwrap().contains("(definitions, no messages)"));
     m.cli(&["cluster", "stop", "shop", "--yes"]);
+    m.cli(&["cluster", "assertions", "shop", "--add", "kept", "--query", "messages numbers", "--expect", "equals 2"]);
     let whole = m.cli(&["backup", "create", "shop"]);
     assert_eq!((&whole["contents"], &whole["proof"]), (&"definitions and messages".into(), &"verified".into()));
 

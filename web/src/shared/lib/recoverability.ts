@@ -8,6 +8,7 @@ export interface Facts {
   copies_verified: number;
   last_drill_at?: string | null;
   last_drill_seconds?: number | null;
+  contents?: string | null;
   sentence: string;
 }
 
@@ -35,7 +36,7 @@ const WEEK = 8 * 24 * 3_600_000;
 export function recoverability(facts: Facts, now: number, context: Context = {}, clock: Clock = {}): Said {
   const to = parse(facts.to);
   if (to === undefined) return { tone: 'bad', text: 'Not recoverable: no good backup yet.', way: 'back_up' };
-  const point = moment(to, now, clock);
+  const point = moment(to, now, clock) + (facts.contents ? ` (${facts.contents})` : '');
   if (context.unreachable && context.heardAt !== undefined) {
     return { tone: 'unknown', text: `You can restore to ${point}. Mainstay has not reached the cluster for ${duration((now - context.heardAt) / 1000)}.`, way: 'look' };
   }

@@ -1,0 +1,38 @@
+//! Questions about the queues.
+
+use super::{
+    RabbitMq,
+    api::{api, queues},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{AssertionQueries, NOT_THERE, Node},
+};
+use mainstay_model::{Error, error::shown};
+use std::time::Duration;
+
+#[async_trait]
+impl AssertionQueries for RabbitMq {
+    fn form(&self) -> &'static str {
+        "queues, or messages QUEUE (in all virtual hosts together)"
+    }
+
+    async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
+        let (verb, name) = question.trim().split_once(' ').map_or((question.trim(), ""), |(verb, name)| (verb, name.trim_start()));
+        let all = async || queues(&api(node).within(within)).await;
+        match (&*verb.to_ascii_lowercase(), name) {
+            ("queues", "") => Ok(all().await?.len().to_string()),
+            ("messages", name) if !name.is_empty() => {
+                let lengths: Vec<_> =
+                    all().await?.iter().filter(|queue| queue["name"] == name).map(|queue| queue["messages"].as_u64()).collect();
+                if lengths.is_empty() {
+                    return Err(Error::failed(NOT_THERE, format!("there is no queue {}", shown(name))));
+                }
+                let unknown = || Error::failed("not_reported", format!("the queue {} has not reported its length yet", shown(name)));
+                lengths.into_iter().sum::<Option<u64>>().map(|sum| sum.to_string()).ok_or_else(unknown)
+            }
+            _ => Err(Error::invalid("query", format!("must be {}", self.form()))),
+        }
+    }
+}
