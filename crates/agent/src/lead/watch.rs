@@ -6,12 +6,11 @@ use crate::{
     host::network::{dial, dial_foreign},
     lead::state::{Local, Setup},
 };
-use futures::{StreamExt, stream::FuturesUnordered};
 use mainstay_coordination::{Etcd, Kept, Lead, Timing};
 use mainstay_gateway::boot_time;
 use mainstay_model::{ClusterId, NodeId, Result, fleet::AGENT_PORT, leader::ETCD_PORT};
 use std::{sync::Arc, time::Duration};
-use tokio::time::sleep;
+use tokio::{task::JoinSet, time::sleep};
 
 const READ_EVERY: Duration = Duration::from_millis(150);
 const KEEP_EVERY: Duration = Duration::from_secs(2);
@@ -72,22 +71,25 @@ impl Agent {
     }
 
     async fn run_leads(self: &Arc<Self>) {
-        let mut running = FuturesUnordered::new();
+        // Each in a task of its own, so that many nodes do not delay each other's renewals.
+        let mut running = JoinSet::new();
         loop {
             let all: Vec<_> = lock(&self.leads.clusters).values().map(|shared| shared.members.clone()).collect();
             for (cluster, node) in all.iter().flat_map(|members| members.nodes.keys().map(|node| (&members.cluster, node))) {
                 if self.leads.local(node).is_none() && self.registry.get(node).is_ok() {
                     match self.new_local(cluster, node) {
-                        Ok(local) => running.push(self.run_to_its_end(local)),
+                        Ok(local) => drop(running.spawn(self.clone().run_to_its_end(local))),
                         Err(e) => tracing::error!("{node} takes no part in failover: {e}"),
                     }
                 }
             }
-            let _ = tokio::time::timeout(READ_EVERY, async {
-                while running.next().await.is_some() {}
-                std::future::pending::<()>().await
-            })
-            .await;
+            while let Some(ended) = running.try_join_next() {
+                // A node without its state machine must not go unnoticed.
+                if let Err(Ok(panic)) = ended.map_err(tokio::task::JoinError::try_into_panic) {
+                    std::panic::resume_unwind(panic);
+                }
+            }
+            sleep(READ_EVERY).await;
         }
     }
 
@@ -101,7 +103,7 @@ impl Agent {
     }
 
     /// Its address may be given to another node, so its gates must not stay.
-    async fn run_to_its_end(self: &Arc<Self>, local: Arc<Local>) {
+    async fn run_to_its_end(self: Arc<Self>, local: Arc<Local>) {
         self.run_lead(&local).await;
         while self.parts.endpoint.set_gates(&local.id, &[]).await.and(self.leads.save::<Kept>(local.id.as_str(), None).await).is_err() {
             sleep(KEEP_EVERY).await;

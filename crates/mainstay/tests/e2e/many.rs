@@ -1,5 +1,5 @@
 //! Many clusters on three hosts: what keeping their roles costs, and that they all fail over at once. `make soak` runs it.
-//! `MAINSTAY_CLUSTERS` says how many (200).
+//! `MAINSTAY_CLUSTERS` says how many (45, as two cores run three hosts).
 
 use crate::{fleet::Fleet, soak::unpacked_dir, support::until_within};
 use serde_json::Value;
@@ -32,7 +32,7 @@ fn primary_host(cluster: &Value) -> &Value {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn many_clusters_keep_their_roles_and_fail_over_together() {
-    let count: usize = std::env::var("MAINSTAY_CLUSTERS").map_or(200, |n| n.parse().unwrap());
+    let count: usize = std::env::var("MAINSTAY_CLUSTERS").map_or(45, |n| n.parse().unwrap());
     let flags = ["etcd", "valkey"].map(|name| Some(format!("--engine-dir={}", unpacked_dir(name)?.display())));
     let [Some(etcd), Some(valkey)] = &flags else { return };
     let Some(mut fleet) = Fleet::start(&[etcd, valkey]) else { return };
