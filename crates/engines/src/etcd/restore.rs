@@ -31,7 +31,7 @@ use std::{
 };
 
 pub(super) const TOOL: &str = "etcdutl";
-/// Added to the revision, so that clients that have seen later revisions read all keys again.
+/// Added to the revision in a restore by hand, so that clients that have seen later revisions read all keys again.
 const REVISION_JUMP: u64 = 1_000_000_000;
 const STILL: Duration = Duration::from_secs(15 * 60);
 
@@ -47,7 +47,7 @@ impl Backups for Etcd {
         if !tokio::task::spawn_blocking(move || is_whole(&file)).await.map_err(Error::internal)?? {
             return Ok(vec![Check::new("snapshot_file", false, format!("{SNAPSHOT} is missing or differs from its checksum"))]);
         }
-        unpack(node).await?;
+        unpack(node, facts).await?;
         Ok(vec![Check::new("snapshot_file", true, "the snapshot matches its checksum")])
     }
 
@@ -102,8 +102,14 @@ fn is_whole(path: &Path) -> std::io::Result<bool> {
     Ok(sum_of(path, at)? == sum)
 }
 
+/// A fixed jump would give the same revisions again when a backup is restored twice. The clock counts faster than etcd writes.
+fn revision_jump(facts: &Facts) -> u64 {
+    let by_clock = jiff::Timestamp::now().as_microsecond().unsigned_abs() / 10;
+    by_clock.saturating_sub(facts.start.as_ref().map_or(0, |position| position.bytes)).max(1)
+}
+
 /// The tool leaves a half directory behind when it fails, from which etcd would start empty: only a whole one gets the name.
-async fn unpack(node: &Node) -> Result<()> {
+async fn unpack(node: &Node, facts: &Facts) -> Result<()> {
     let (data, user) = (&node.paths.data, node.installed.user.as_deref());
     let (snapshot, fresh) = (data.join(SNAPSHOT), data.join("unpacked"));
     give_to(user, data).await?;
@@ -117,7 +123,7 @@ async fn unpack(node: &Node) -> Result<()> {
         format!("--initial-advertise-peer-urls={}", peer_url(node.plan.address)),
         // Nodes with the data of before then belong to another cluster.
         format!("--initial-cluster-token={}", hex::encode(rand::random::<[u8; 16]>())),
-        format!("--bump-revision={REVISION_JUMP}"),
+        format!("--bump-revision={}", revision_jump(facts)),
         "--mark-compacted".into(),
     ];
     let exec = Exec {
