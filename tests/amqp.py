@@ -2,7 +2,7 @@
 """An AMQP client for tests, with RabbitMQ's own library. The first line of input is the URL. Each further one is a command, and gets
 one line: `ok` with its result, or `error` with the reason.
 
-    declare QUEUE [TYPE]    publish QUEUE BODY...    fill MEGABYTES    read QUEUE    delete QUEUE
+    declare QUEUE [TYPE]    publish QUEUE BODY...    fill MEGABYTES    read QUEUE    first STREAM    delete QUEUE
 """
 
 import os
@@ -37,6 +37,10 @@ def perform(channel: BlockingChannel, verb: str, words: list[str]) -> list[str]:
         while (body := channel.basic_get(words[0])[2]) is not None:
             found.append(body.decode())
         channel.basic_nack(0, multiple=True)
+    elif verb == "first":
+        channel.basic_qos(prefetch_count=1)
+        body = next(channel.consume(words[0], arguments={"x-stream-offset": "first"}, inactivity_timeout=5))[2]
+        found.append((body or b"").decode())
     elif verb == "delete":
         channel.queue_delete(words[0])
     else:

@@ -35,6 +35,13 @@ pub(crate) fn derived(node: &Node, purpose: &str) -> [u8; 32] {
     std::array::from_fn(|at| sum.as_ref()[at])
 }
 
+/// The first word of a question, in lower case, and the name that follows it, without quotes around it.
+pub(crate) fn verb_and_name(question: &str) -> (String, &str) {
+    let (verb, name) = question.trim().split_once(' ').map_or((question.trim(), ""), |(verb, name)| (verb, name.trim_start()));
+    let bare = ['"', '\''].iter().find_map(|quote| name.strip_prefix(*quote)?.strip_suffix(*quote));
+    (verb.to_ascii_lowercase(), bare.unwrap_or(name))
+}
+
 pub(crate) fn private_file(path: PathBuf, content: impl Into<Vec<u8>>) -> FileSpec {
     FileSpec { path, content: content.into(), mode: 0o600 }
 }

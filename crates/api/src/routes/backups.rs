@@ -149,7 +149,7 @@ async fn create(
     let cluster = find(&s, &c, &id).await?;
     let new = new_backup(b)?;
     let retention_days = new.retention_days;
-    let note = state::engines::backup_note(&s.app, &cluster.engine).await?;
+    let note = state::engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| state::clusters::running(&cluster).is_ok());
     if q.is_true("dry_run") {
         backups::may_create(&s.app, &cluster).await?;
         let kept = match new.by_policy {

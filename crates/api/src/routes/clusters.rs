@@ -208,9 +208,15 @@ async fn delete(
         clusters::may_delete(&s.app, &cluster, b.skip_final_backup).await?;
         return would_delete(&s, &cluster, &b).await;
     }
+    let lacks = final_backup_lacks(&s, &cluster, &b).await?;
     let dto::DeleteCluster { skip_final_backup, delete_backups, keep_backups, confirm, .. } = b;
     let how = Deletion { skip_final_backup, delete_backups, keep_backups, confirm };
-    accepted(&s, &clusters::delete(&s.app, &c.actor, &cluster, how).await?, None).await
+    Ok(super::answers::warned(accepted(&s, &clusters::delete(&s.app, &c.actor, &cluster, how).await?, None).await?, lacks))
+}
+
+async fn final_backup_lacks(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> mainstay_model::Result<Vec<String>> {
+    let note = mainstay_control::state::engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| !b.skip_final_backup);
+    Ok(Vec::from_iter(note.map(|note| format!("the final backup is made of the running cluster. {note}"))))
 }
 
 async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> Answer {
@@ -221,9 +227,8 @@ async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> 
     idle.extend(b.skip_final_backup.then_some("final_backup"));
     idle.extend((!b.delete_backups).then_some("remove_backups"));
     let would = Would::of::<cluster::DeleteCluster>(format!("cluster {} and all its nodes are deleted", cluster.name)).without(&idle);
-    let note = mainstay_control::state::engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| !b.skip_final_backup);
     would
-        .warning(Vec::from_iter(note.map(|note| format!("the final backup is made of the running cluster. {note}"))))
+        .warning(final_backup_lacks(s, cluster, b).await?)
         .also(what_is_made(b))
         .also(what_stays(s, b, left, removed))
         .number("connections_cut", impact::sessions(&s.app, &cluster.id, false).await)

@@ -117,7 +117,8 @@ async fn add(
     still(&headers, &[&tag(&cluster)])?;
     if q.is_true("dry_run") {
         let placed = nodes::plan_add(&s.app, &cluster, b.host.as_deref()).await?;
-        let kind = if cluster.is_multi_primary() { "node that accepts writes" } else { "replica" };
+        let votes = mainstay_control::state::engines::votes(&s.app, &cluster.engine).await?;
+        let kind = if cluster.is_multi_primary() || votes { "node that accepts writes" } else { "replica" };
         let would = Would::of::<add_node::AddNode>(format!("a {kind} is added to {}", cluster.name));
         let would = if s.app.agent.is_alone() { would } else { would.also(format!("it runs on host {}", placed.names.join(", "))) };
         return would.warning(placed.warnings).locking(cluster.id.as_str()).planned(&s).await;

@@ -75,7 +75,11 @@ pub async fn add(app: &App, by: &Actor, cluster: &Cluster) -> Result<(NodeId, Op
 /// Where a new node would be.
 pub async fn plan_add(app: &App, cluster: &Cluster, host: Option<&str>) -> Result<Placement> {
     state::clusters::running(cluster)?;
-    placement::choose(app, cluster, 1, &Vec::from_iter(host.map(String::from)), None).await
+    let mut placed = placement::choose(app, cluster, 1, &Vec::from_iter(host.map(String::from)), None).await?;
+    if cluster.is_multi_primary() || engines::votes(app, &cluster.engine).await? {
+        placed.warnings.extend(crate::plan::members::too_few(Topology::load(app, &cluster.id).await?.nodes.len() as u32 + 1));
+    }
+    Ok(placed)
 }
 
 pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, host: Option<&str>) -> Result<(NodeId, OperationId)> {

@@ -5,12 +5,14 @@ use crate::{
     plan::members,
     state::{engines, probe, topology::Topology},
 };
+use mainstay_drivers::multi_primary::StopFor;
 use mainstay_model::{
     ClusterId, Error, NodeId, Result,
     cluster::Cluster,
     node::{EngineState, Node},
 };
 use mainstay_operations::Tx;
+use mainstay_rpc::verbs::MayStop;
 use mainstay_store as store;
 
 pub fn serves(app: &App, node: &Node) -> bool {
@@ -70,7 +72,11 @@ pub async fn may_leave(app: &App, topology: &Topology, node: &Node) -> Result<()
         );
         return Err(Error::conflict("majority_lost", sentence));
     }
-    members::may_leave(&node.name, &nodes)
+    members::may_leave(&node.name, &nodes)?;
+    if vote(app, &topology.cluster).await? {
+        app.agent.look(&MayStop { plan: topology.plan(node)?, purpose: StopFor::Removal }).await?;
+    }
+    Ok(())
 }
 
 /// Why a node of such a cluster is not promoted, and what to do instead.

@@ -22,8 +22,8 @@ impl AssertionQueries for Etcd {
     }
 
     async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        let (verb, key) = question.trim().split_once(' ').map_or((question.trim(), ""), |(verb, key)| (verb, key.trim_start()));
-        match &*verb.to_ascii_lowercase() {
+        let (verb, key) = crate::common::verb_and_name(question);
+        match &*verb {
             "get" if !key.is_empty() => {
                 let found = range(node, json!({ "key": encoded(key) }), within).await?;
                 let value = STANDARD.decode(text(&found["kvs"][0]["value"])).map_err(Error::internal)?;

@@ -52,6 +52,11 @@ pub(super) async fn queues(api: &Api) -> Result<Vec<Value>> {
     Ok(each(&get(api, "listing queues", "queues?disable_stats=true&enable_queue_totals=true").await?).cloned().collect())
 }
 
+/// How and where each queue is now. The other list has their lengths, from statistics that can be minutes old after a leader changed.
+pub(super) async fn placed_queues(api: &Api) -> Result<Vec<Value>> {
+    Ok(each(&get(api, "listing queues", "queues?disable_stats=true").await?).cloned().collect())
+}
+
 /// The first few, for people.
 pub(super) fn named<'a>(queues: impl IntoIterator<Item = &'a Value>) -> String {
     let one = |queue: &Value| match queue["vhost"].as_str().or(queue["virtual_host"].as_str()) {

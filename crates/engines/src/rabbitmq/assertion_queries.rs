@@ -19,9 +19,9 @@ impl AssertionQueries for RabbitMq {
     }
 
     async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        let (verb, name) = question.trim().split_once(' ').map_or((question.trim(), ""), |(verb, name)| (verb, name.trim_start()));
+        let (verb, name) = crate::common::verb_and_name(question);
         let all = async || queues(&api(node).within(within)).await;
-        match (&*verb.to_ascii_lowercase(), name) {
+        match (&*verb, name) {
             ("queues", "") => Ok(all().await?.len().to_string()),
             ("messages", name) if !name.is_empty() => {
                 let lengths: Vec<_> =

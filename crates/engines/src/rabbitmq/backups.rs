@@ -2,7 +2,7 @@
 
 use super::{
     NAME, RabbitMq,
-    api::{api, named, queues},
+    api::{api, named, placed_queues, queues},
     config::NODE_DIR,
     definitions,
     member::{self, FIRST, Member},
@@ -175,7 +175,7 @@ impl Backups for RabbitMq {
 async fn queues_run(node: &Node, facts: &Facts) -> Result<Check> {
     let (mut fewest, mut since) = (usize::MAX, Instant::now());
     loop {
-        let all = queues(&api(node)).await?;
+        let all = placed_queues(&api(node)).await?;
         let down: Vec<_> = all.iter().filter(|queue| !matches!(queue["state"].as_str(), Some("running" | "idle" | "live"))).collect();
         if let Some(crashed) = down.iter().find(|queue| queue["state"] == "crashed") {
             return Ok(Check::new("queues", false, format!("the queue {} crashed when it read its files", named([*crashed]))));

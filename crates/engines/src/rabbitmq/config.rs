@@ -130,7 +130,8 @@ pub(super) fn service(node: &Node) -> Service {
 
 fn files(node: &Node, first: IpAddr) -> Vec<FileSpec> {
     let advanced = match node.exposure {
-        Exposure::Served => "[].\n".into(),
+        // At each tick, one more node gets a vote on streams. By default that is once a minute.
+        Exposure::Served => "[{rabbit, [{stream_tick_interval, 1000}]}].\n".into(),
         Exposure::Isolated => {
             let listener = format!("[{{ip, {{local, {:?}}}}}, {{port, 0}}]", arg(&management_socket(node)));
             format!("[{{rabbit, [{{quorum_tick_interval, 500}}]}}, {{rabbitmq_management, [{{tcp_config, {listener}}}]}}].\n")

@@ -2,14 +2,14 @@
 
 use super::{
     RabbitMq,
-    api::{api, api_at, get, named, probe, put, queues, tool},
+    api::{api, api_at, get, named, placed_queues, probe, put, tool},
     member::{FIRST, Member},
 };
 use crate::http::{Api, each, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{Engine, Node, Upstream},
     multi_primary::{BeginsAlone, Membership, MultiPrimary, StopFor},
     progress::Progress,
 };
@@ -47,7 +47,14 @@ impl MultiPrimary for RabbitMq {
         let (own, all) = (Member { first: Some(first), joins: None }, members(&api).await?);
         let joins = own.names_at(node, member.address).into_iter().find(|name| all.get(name) == Some(&true));
         let joins = joins.ok_or_else(|| Error::unavailable("upstream", format!("{} is not running in the cluster", member.name)))?;
-        Member { joins: Some(joins), ..own }.write(node).await
+        let own = Member { joins: Some(joins.clone()), ..own };
+        own.write(node).await?;
+        // The member that this node was before its data was replaced must not get its vote back without that data.
+        for name in own.names_at(node, node.plan.address).iter().filter(|name| all.contains_key(*name)) {
+            node.runtime.put_files(node.installed.user.as_deref(), self.service(&self.startable(node).await?).files).await?;
+            tool(node, "rabbitmqctl", &joins, &["forget_cluster_node", name]).await?;
+        }
+        Ok(())
     }
 
     async fn admit(&self, node: &Node) -> Result<()> {
@@ -57,8 +64,8 @@ impl MultiPrimary for RabbitMq {
             return Ok(());
         }
         let (api, name) = (api(node), own.name(node));
-        if members(&api).await?.len() == 1 {
-            forget_predecessor(node, &own, member).await?;
+        let Ok(all) = members(&api).await else { return Ok(()) };
+        if all.len() == 1 {
             tool(node, "rabbitmqctl", &name, &["join_cluster", member]).await?;
         }
         copy_queues(node, &name).await?;
@@ -68,20 +75,20 @@ impl MultiPrimary for RabbitMq {
     async fn may_stop(&self, node: &Node, purpose: StopFor) -> Result<()> {
         let (api, name) = (api(node), Member::read(node).await?.name(node));
         if purpose != StopFor::Restart {
-            let all = queues(&api).await?;
-            let only_here: Vec<_> = all.iter().filter(|queue| is_only_on(queue, &name)).collect();
-            if !only_here.is_empty() {
+            let all = placed_queues(&api).await?;
+            let endangered: Vec<_> = all.iter().filter(|queue| needs(queue, &name)).collect();
+            if !endangered.is_empty() {
                 let sentence = format!(
-                    "these queues are only on {} and would be lost with its data: {}. Consume their messages and delete them first; quorum \
-                     queues are on several nodes",
+                    "messages could be lost with the data of {}: it has the classic queues, streams or only copies {}. Consume their \
+                     messages and delete them first",
                     node.plan.name,
-                    named(only_here)
+                    named(endangered)
                 );
                 return Err(Error::conflict("only_copy", sentence));
             }
         }
         // The queues give up a node that is removed before it stops. One or two nodes cannot keep a quorum.
-        if purpose == StopFor::Removal || members(&api).await?.len() <= 2 { Ok(()) } else { keeps_quorum(node, &api).await }
+        if purpose == StopFor::Removal || members(&api).await?.len() <= 2 { Ok(()) } else { keeps_quorum(node, &api, &name).await }
     }
 
     async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
@@ -118,7 +125,9 @@ impl MultiPrimary for RabbitMq {
 
 /// Whether each runs, by its name.
 async fn members(api: &Api) -> Result<BTreeMap<String, bool>> {
-    let listed = get(api, "listing the nodes", "nodes?columns=name,running").await?;
+    // For a moment after its start, a node answers with an internal error.
+    let listed =
+        get(api, "listing the nodes", "nodes?columns=name,running").await.map_err(|e| Error::unavailable("no_members", e.message))?;
     Ok(each(&listed).map(|node| (text(&node["name"]).to_string(), node["running"] == true)).collect())
 }
 
@@ -126,50 +135,55 @@ fn running(members: &BTreeMap<String, bool>) -> usize {
     members.values().filter(|runs| **runs).count()
 }
 
-fn is_only_on(queue: &Value, name: &str) -> bool {
-    match queue["members"].as_array() {
-        Some(members) => members == &[name],
-        None => queue["durable"] == true && queue["exclusive"] != true && queue["owner_pid"].is_null() && queue["node"] == name,
+fn has(nodes: &Value, name: &str) -> bool {
+    each(nodes).any(|node| node == name)
+}
+
+/// Nothing tells whether the other members of a stream have caught up.
+fn needs(queue: &Value, name: &str) -> bool {
+    match text(&queue["type"]) {
+        "quorum" => !each(&queue["members"]).any(|member| member != name),
+        "stream" => !queue["members"].is_array() || has(&queue["members"], name),
+        _ => queue["durable"] == true && queue["exclusive"] != true && queue["node"] == name,
     }
 }
 
-async fn keeps_quorum(node: &Node, api: &Api) -> Result<()> {
+/// A queue of one or two members has no quorum to keep.
+fn is_critical(queue: &Value, name: &str, said: &Value) -> bool {
+    let (members, others) = (each(&queue["members"]).count(), each(&queue["online"]).filter(|member| *member != name).count());
+    // Only the server knows which members are still catching up.
+    let is_named = each(said).any(|named| named["name"] == queue["name"] && named["virtual_host"] == queue["vhost"]);
+    members > 2 && has(&queue["members"], name) && (is_named || others * 2 <= members)
+}
+
+async fn keeps_quorum(node: &Node, api: &Api, name: &str) -> Result<()> {
     let begun = Instant::now();
     loop {
-        let answer = api.answer(Method::GET, "/api/health/checks/node-is-quorum-critical", None).await?;
-        match answer.body["queues"].as_array() {
-            _ if answer.status.is_success() => return Ok(()),
-            None => return Err(api.refused("checking its queues", &answer)),
-            Some(_) if begun.elapsed() < CATCH_UP => sleep(Duration::from_millis(500)).await,
-            Some(critical) => {
-                let sentence = format!(
-                    "{} is not stopped, because these queues would lose their quorum: {}. Give them more members, or stop and start the \
-                     whole cluster",
-                    node.plan.name,
-                    named(critical)
-                );
-                return Err(Error::conflict("majority_lost", sentence));
-            }
+        // It fails instead of naming a queue whose name is not ASCII.
+        let said = api.answer(Method::GET, "/api/health/checks/node-is-quorum-critical", None).await?.body;
+        let all = placed_queues(api).await?;
+        let critical: Vec<_> = all.iter().filter(|queue| is_critical(queue, name, &said["queues"])).collect();
+        if critical.is_empty() {
+            return Ok(());
         }
+        if begun.elapsed() > CATCH_UP {
+            let sentence = format!(
+                "{} is not stopped, because these queues would lose their quorum: {}. Try again when their other members run, or stop and \
+                 start the whole cluster",
+                node.plan.name,
+                named(critical)
+            );
+            return Err(Error::conflict("majority_lost", sentence));
+        }
+        sleep(Duration::from_millis(500)).await;
     }
-}
-
-/// The member that this node was before its data was replaced must not get its vote back without its data.
-async fn forget_predecessor(node: &Node, own: &Member, member: &str) -> Result<()> {
-    let is_it = |peer: &&Upstream| own.names_at(node, peer.address).iter().any(|name| name == member);
-    let peer = node.plan.peers.iter().flatten().find(is_it).ok_or_else(|| Error::not_found("node", member))?;
-    let all = members(&api_at(node, peer)).await?;
-    for name in own.names_at(node, node.plan.address).iter().filter(|name| all.contains_key(*name)) {
-        tool(node, "rabbitmqctl", member, &["forget_cluster_node", name]).await?;
-    }
-    Ok(())
 }
 
 /// Queues that existed before a node came do not use it by themselves.
 async fn copy_queues(node: &Node, name: &str) -> Result<()> {
     let lacking = async || {
-        let lacks = |queue: &Value| queue["members"].as_array().is_some_and(|members| !members.iter().any(|member| member == name));
-        Ok::<Vec<_>, Error>(queues(&api(node)).await?.into_iter().filter(lacks).collect())
+        let lacks = |queue: &Value| matches!(text(&queue["type"]), "quorum" | "stream") && !has(&queue["online"], name);
+        Ok::<Vec<_>, Error>(placed_queues(&api(node)).await?.into_iter().filter(lacks).collect())
     };
     let before = lacking().await?;
     if before.iter().any(|queue| queue["type"] == "quorum") {
@@ -183,7 +197,7 @@ async fn copy_queues(node: &Node, name: &str) -> Result<()> {
     loop {
         match lacking().await? {
             left if left.is_empty() => return Ok(()),
-            _ if begun.elapsed() < Duration::from_secs(10) => sleep(Duration::from_millis(200)).await,
+            _ if begun.elapsed() < CATCH_UP => sleep(Duration::from_millis(200)).await,
             left => return Err(Error::unavailable("not_copied", format!("{} is not a member of {} yet", node.plan.name, named(&left)))),
         }
     }
@@ -207,4 +221,29 @@ pub(super) async fn drain(node: &Node) -> Result<()> {
 
 pub(super) async fn is_first_and_alone(node: &Node) -> Result<bool> {
     Ok(Member::read(node).await?.name(node) == FIRST && node.plan.peers.as_ref().is_none_or(Vec::is_empty))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_depends_on_a_node() {
+        let queue = |kind: &str, members: &[&str], online: &[&str]| json!({ "type": kind, "members": members, "online": online });
+        let classic = |node: &str, exclusive: bool| json!({ "type": "classic", "durable": true, "exclusive": exclusive, "node": node });
+        let all = ["a", "b", "c"];
+        for (queue, is_needed, loses_quorum) in [
+            (queue("quorum", &all, &all), false, false),
+            (queue("quorum", &all, &["a", "b"]), false, true),
+            (queue("quorum", &["a"], &["a"]), true, false),
+            (queue("stream", &all, &all), true, false),
+            (queue("stream", &["b"], &["b"]), false, false),
+            (json!({ "type": "stream" }), true, false),
+            (classic("a", false), true, false),
+            (classic("a", true), false, false),
+            (classic("b", false), false, false),
+        ] {
+            assert_eq!((needs(&queue, "a"), is_critical(&queue, "a", &Value::Null)), (is_needed, loses_quorum), "{queue}");
+        }
+    }
 }

@@ -164,8 +164,8 @@ fn largest(dir: &Path) -> PathBuf {
     walk(dir, &mut found);
     // Log segments are as long as they are whatever is in them.
     found.retain(|(_, path)| !path.to_string_lossy().contains("pg_wal"));
-    // In a repository with a small backup, they are larger than the data.
-    found.retain(|(_, path)| !path.to_string_lossy().contains("/keys/"));
+    // In a repository with a small backup, its keys and its index are larger than its data.
+    found.retain(|(_, path)| !dir.ends_with("backups") || path.to_string_lossy().contains("/data/"));
     found.into_iter().max().expect("files").1
 }
 

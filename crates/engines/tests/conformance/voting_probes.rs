@@ -36,7 +36,7 @@ pub const ETCD: Probe = Probe {
         r#"auth/user/grant {"user":"app","role":"root"}"#,
         r#"cluster/member/add {"peerURLs":["http://127.0.0.1:1"],"isLearner":true}"#,
     ],
-    questions: &[("count n/", "3"), ("GET n/2", "2"), ("get absent", ""), ("count", "3"), ("count n0", "0")],
+    questions: &[("count n/", "3"), ("GET \"n/2\"", "2"), ("get absent", ""), ("count", "3"), ("count n0", "0")],
     no_questions: &["put a b", "del n/1", "get", ""],
     admin: "root",
     aim: |_, port| {

@@ -14,7 +14,9 @@ pub enum Verb {
     #[command(after_help = "Example:\n  mainstay node list shop")]
     List(Of),
     /// Add a node to a cluster: a replica, or another primary in multi-primary mode
-    #[command(after_help = "The mode of a single-node cluster changes to primary-replica.\n\nExample:\n  mainstay node add shop")]
+    #[command(
+        after_help = "The mode of a single-node cluster changes to primary-replica, or to multi-primary if its engine has no replicas.\n\nExample:\n  mainstay node add shop"
+    )]
     Add {
         #[command(flatten)]
         of: Of,

@@ -90,6 +90,15 @@ impl Client {
     }
 }
 
+/// After an election, Mainstay may be sending clients to another node by an operation of its own.
+fn change(m: &Mainstay, args: &[&str]) {
+    until("no other operation is in the way", || {
+        let said = m.say(args);
+        assert!(said.code == 0 || said.err.contains("is locked by"), "{args:?}: {} {}", said.out, said.err);
+        said.code == 0
+    });
+}
+
 fn runs(m: &Mainstay, cluster: &str, nodes: usize) {
     until("all nodes run", || {
         let shown = m.cli(&["cluster", "show", cluster]);
@@ -115,13 +124,19 @@ fn kill(m: &Mainstay, node: &str) {
 /// Nothing that was acknowledged is lost by a drain, a crash, a power cut, a lost disk, or by leaving one node of three.
 fn three_nodes_keep_their_writes(engine: &str) {
     let Some(mut m) = with(engine) else { return };
-    assert_eq!(m.cli(&["cluster", "create", "shop", "--engine", engine, "--replicas", "2"])["mode"], "multi-primary");
+    m.cli(&["cluster", "create", "shop", "--engine", engine, "--replicas", if engine == "etcd" { "2" } else { "0" }]);
     let client = Client::of(&m, "shop");
+    if client.is_broker {
+        // What was there before them has to get to the other nodes too.
+        assert!(client.amqp(&["declare größe stream", "publish größe early", "declare numbers"]).is_some());
+        (0..2).for_each(|_| change(&m, &["node", "add", "shop"]));
+    }
+    assert_eq!(m.cli(&["cluster", "show", "shop"])["mode"], "multi-primary");
     let load = Load::start({
         let client = client.clone();
         move |n| (client.write(n), std::thread::sleep(std::time::Duration::from_millis(400))).0
     });
-    m.cli(&["node", "restart", "shop", "shop-1", "--yes"]);
+    change(&m, &["node", "restart", "shop", "shop-1", "--yes"]);
     kill(&m, &id_of(&m, "shop", "shop-2"));
     until("the others serve", || client.write(1_000_000));
     runs(&m, "shop", 3);
@@ -138,8 +153,14 @@ fn three_nodes_keep_their_writes(engine: &str) {
     until("the node is rebuilt", || m.say(&["cluster", "resync", "shop", "--node", "shop-1", "--yes"]).code == 0);
     runs(&m, "shop", 3);
 
+    if client.is_broker {
+        until("the stream is read", || client.amqp(&["first größe"]).as_deref() == Some("early"));
+        assert!(m.say(&["node", "remove", "shop", "shop-2", "--dry-run"]).err.contains("größe"));
+        assert!(client.amqp(&["delete größe"]).is_some());
+    }
+    change(&m, &["cluster", "resync", "shop", "--node", "shop-2", "--yes"]);
     for node in ["shop-2", "shop-3"] {
-        m.cli(&["node", "remove", "shop", node, "--yes"]);
+        change(&m, &["node", "remove", "shop", node, "--yes"]);
         written.insert(written.last().unwrap() + 1);
         until("it serves", || client.write(*written.last().unwrap()));
     }
@@ -157,7 +178,7 @@ fn three_nodes_of_rabbitmq_keep_their_writes() {
 }
 
 fn restore(m: &Mainstay, backup: &serde_json::Value, how: &str, cluster: &str) {
-    m.cli(&["restore", "run", backup["id"].as_str().unwrap(), how, cluster, "--yes"]);
+    change(m, &["restore", "run", backup["id"].as_str().unwrap(), how, cluster, "--yes"]);
 }
 
 /// The backup of `shop` has 1 and 2. It comes back in a new cluster, which grows, and there in place, and that is undone.
@@ -165,18 +186,18 @@ fn comes_back(m: &Mainstay, backup: &serde_json::Value) {
     Client::of(m, "shop").delete_all();
     assert_eq!(m.cli(&["backup", "test", backup["id"].as_str().unwrap()])["drill"]["ok"], true);
     restore(m, backup, "--new", "copy");
-    m.cli(&["cluster", "delete", "shop", "--yes"]);
+    change(m, &["cluster", "delete", "shop", "--yes"]);
     let copy = Client::of(m, "copy");
     assert_eq!(copy.numbers(), Some([1, 2].into()));
-    m.cli(&["node", "add", "copy"]);
-    m.cli(&["node", "add", "copy"]);
+    change(m, &["node", "add", "copy"]);
+    change(m, &["node", "add", "copy"]);
     assert!(copy.write(3));
     restore(m, backup, "--to", "copy");
     assert_eq!(copy.numbers(), Some([1, 2].into()));
     runs(m, "copy", 3);
-    m.cli(&["restore", "undo", m.cli(&["restore", "list"])[0]["id"].as_str().unwrap(), "--yes"]);
+    change(m, &["restore", "undo", m.cli(&["restore", "list"])[0]["id"].as_str().unwrap(), "--yes"]);
     copy.has(&[1, 2, 3].into());
-    m.cli(&["cluster", "delete", "copy", "--skip-final-backup", "--yes"]);
+    change(m, &["cluster", "delete", "copy", "--skip-final-backup", "--yes"]);
     assert_eq!(m.remnants(), Vec::<String>::new());
 }
 
@@ -199,7 +220,7 @@ fn rabbitmq_comes_back_with_and_without_its_messages() {
     let online = m.say(&["backup", "create", "shop"]);
     assert!(online.err.contains("but no messages") && online.json()["contents"] == "definitions, no messages", "{}", online.err);
     assert!(m.cli(&["cluster", "show", "shop"])["recoverability"]["sentence"].as_str().unwrap().contains("(definitions, no messages)"));
-    m.cli(&["cluster", "stop", "shop", "--yes"]);
+    change(&m, &["cluster", "stop", "shop", "--yes"]);
     m.cli(&["cluster", "assertions", "shop", "--add", "kept", "--query", "messages numbers", "--expect", "equals 2"]);
     let whole = m.cli(&["backup", "create", "shop"]);
     assert_eq!((&whole["contents"], &whole["proof"]), (&"definitions and messages".into(), &"verified".into()));

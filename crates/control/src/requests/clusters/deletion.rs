@@ -32,7 +32,10 @@ pub async fn may_delete(app: &App, cluster: &Cluster, skip_final_backup: bool) -
         return Ok(());
     }
     if cluster.wanted == Wanted::Stopped {
-        let way_out = "start it, or delete it without a final backup (`--skip-final-backup`)";
+        let way_out = match crate::requests::backups::may_create(app, cluster).await {
+            Ok(()) => "back it up as it is with `mainstay backup create`, then delete it with `--skip-final-backup`",
+            Err(_) => "start it, or delete it without a final backup (`--skip-final-backup`)",
+        };
         let why = format!("cluster {} is stopped, so no final backup can be made; {way_out}", cluster.name);
         return Err(Error::conflict("cluster_stopped", why));
     }
