@@ -40,15 +40,17 @@ describe('a group', () => {
   });
 
   it('has a schedule set, shown with its next run, paused and removed', async () => {
+    // Not one that comes while the test runs, as the schedule would make a backup.
+    const hour = (await page.evaluate(() => new Date().getHours())) < 12 ? '18:00' : '06:00';
     await card().getByRole('button', { name: 'Add schedule' }).click();
     expect(page.url()).toContain('schedule=');
     const ask = new Asking(page, 'Add a schedule to shop');
     await ask.dialog.getByRole('textbox', { name: 'Name' }).fill('nightly');
-    await ask.dialog.getByRole('group', { name: 'Hours' }).getByRole('button', { name: '15:00' }).click();
+    await ask.dialog.getByRole('group', { name: 'Hours' }).getByRole('button', { name: hour }).click();
     await until(async () => (await ask.dialog.getByRole('region', { name: 'Preview' }).getByRole('listitem').count()) === 5, 20_000);
     await ask.confirm('Save schedule');
     const row = card().getByRole('listitem').filter({ hasText: 'nightly' });
-    await row.getByText('every day at 03:00, 15:00').waitFor();
+    await row.getByText(`every day at 03:00, ${hour}`).waitFor();
     await row.getByText(/next in/).waitFor();
     // The schedules of its members stay their own, and their pages as they were.
     await page.goto('/p/default/clusters/kept/backups');
@@ -60,9 +62,9 @@ describe('a group', () => {
     await row.getByRole('status', { name: 'Paused' }).waitFor();
     await row.getByRole('button', { name: 'Edit the schedule nightly of shop' }).click();
     const edit = new Asking(page, 'Edit the schedule nightly');
-    await edit.dialog.getByRole('group', { name: 'Hours' }).getByRole('button', { name: '15:00' }).click();
+    await edit.dialog.getByRole('group', { name: 'Hours' }).getByRole('button', { name: hour }).click();
     await edit.confirm('Save schedule');
-    await row.getByText(/every day at 03:00(?!, 15)/i).waitFor();
+    await row.getByText(/every day at 03:00(?!, \d\d:)/i).waitFor();
     await row.getByRole('button', { name: 'More actions for the schedule nightly of shop' }).click();
     await page.getByRole('menuitem', { name: 'Remove…' }).click();
     const remove = new Asking(page, 'Remove the schedule nightly');
