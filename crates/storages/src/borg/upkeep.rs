@@ -75,7 +75,7 @@ fn says_append_only(path: &Path) -> bool {
 
 /// How often a server says nothing before that counts. Borg ends when it has the server's answer, and what the server said before
 /// that may still be on its way.
-const SILENT: u32 = 3;
+const SILENT: u32 = 8;
 
 /// Bytes given back; `None` where nothing was compacted because that is not allowed.
 async fn compact(repo: &Repo) -> Result<Option<u64>> {
