@@ -16,7 +16,11 @@ use mainstay_drivers::{
 use mainstay_model::{Error, Time, node::EngineState};
 use reqwest::Method;
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The global parameter by which nodes that join learn the address of the first.
@@ -43,7 +47,10 @@ impl MultiPrimary for RabbitMq {
         progress.say("adding the node to the cluster");
         let api = api_at(node, member);
         let first = get(&api, "looking for the first node", &format!("global-parameters/{FIRST_PARAMETER}")).await?;
-        let first = text(&first["value"]).parse().map_err(|_| Error::failed("no_first_node", format!("{FIRST_PARAMETER} was changed")))?;
+        // The customer can change it, and the node connects to it.
+        let first = text(&first["value"]).parse().ok().filter(Ipv4Addr::is_loopback).map(IpAddr::V4);
+        let changed = format!("the global parameter {FIRST_PARAMETER} was changed; restart {} to restore it", member.name);
+        let first = first.ok_or_else(|| Error::failed("no_first_node", changed))?;
         let (own, all) = (Member { first: Some(first), joins: None }, members(&api).await?);
         let joins = own.names_at(node, member.address).into_iter().find(|name| all.get(name) == Some(&true));
         let joins = joins.ok_or_else(|| Error::unavailable("upstream", format!("{} is not running in the cluster", member.name)))?;
