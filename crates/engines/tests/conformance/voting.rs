@@ -28,6 +28,8 @@ async fn what_was_acknowledged_outlives_a_crash_and_comes_back_in_another_cluste
     on_voting(async |bed| {
         let node = bed.primary("source").await;
         let load = Load::on(bed, &node, 1).await;
+        // RabbitMQ writes the name of a new queue to its disk only after a moment.
+        tokio::time::sleep(DURABLE_AFTER).await;
         load.more(30).await;
         bed.signal(&node, Signal::KILL).await;
         load.more(10).await;

@@ -52,6 +52,8 @@ struct Amqp(Child, BufReader<ChildStdout>);
 
 #[allow(clippy::disallowed_methods, reason = "the client of a customer")]
 pub async fn amqp(at: &Target) -> Told<Box<dyn Session>> {
+    // A client that is started again and again would take the processors from a server that is starting.
+    tokio::net::TcpStream::connect((at.address, at.port)).await.map_err(|e| e.to_string())?;
     let mut client = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/amqp.py"));
     let mut child = client.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     let out = BufReader::new(child.stdout.take().unwrap());
