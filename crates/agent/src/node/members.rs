@@ -9,7 +9,10 @@ use mainstay_drivers::{
     multi_primary::{MultiPrimary, StopFor},
     progress::Progress,
 };
-use mainstay_model::{Error, Result, node::Position};
+use mainstay_model::{
+    Error, Result,
+    node::{EngineState, Observed, Position},
+};
 use mainstay_rpc::verbs::{BeginCluster, Done, LastPosition, MayStop};
 
 impl Agent {
@@ -47,11 +50,10 @@ impl Agent {
         alone.last_position(&node).await
     }
 
-    /// A node that does not serve is not missed.
     pub(crate) async fn may_stop(&self, verb: MayStop, act: &Act) -> Result<Done> {
         let seen = self.probe_one(&verb.plan).await;
         let peers = verb.plan.peers.as_deref().unwrap_or_default();
-        if is_ready(&seen) {
+        if may_be_missed(&verb.plan.name, &seen, verb.purpose)? {
             let missing: Vec<&str> = peers.iter().map(|peer| &*peer.name).filter(|name| !seen.replicas.iter().any(|r| r == name)).collect();
             keeps_majority(&verb.plan.name, peers.len() + 1, &missing, verb.purpose)?;
             let node = self.node(&verb.plan).await?;
@@ -80,6 +82,16 @@ impl Agent {
     }
 }
 
+/// A node that does not serve is not missed. One that does not answer may serve, so it may restart but keeps its data.
+fn may_be_missed(node: &str, seen: &Observed, purpose: StopFor) -> Result<bool> {
+    if seen.state == EngineState::Unknown && !seen.missing && purpose != StopFor::Restart {
+        let why = seen.detail.as_deref().unwrap_or("no answer");
+        let sentence = format!("it is unknown whether {node} has data that no other node has: {why}. Try again, or restart the node first");
+        return Err(Error::conflict("node_silent", sentence));
+    }
+    Ok(is_ready(seen))
+}
+
 /// One or two nodes can only restart with an interruption. For a removal, the control plane has counted the nodes that stay.
 fn keeps_majority(node: &str, nodes: usize, missing: &[&str], purpose: StopFor) -> Result<()> {
     let is_kept = (nodes - 1 - missing.len()) * 2 > nodes;
@@ -96,6 +108,17 @@ fn keeps_majority(node: &str, nodes: usize, missing: &[&str], purpose: StopFor) 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_does_not_answer_keeps_its_data() {
+        let silent = Observed::unknown(mainstay_model::Time(0), "no answer");
+        let all =
+            |seen: &Observed| [StopFor::Restart, StopFor::Resync, StopFor::Removal].map(|purpose| may_be_missed("a", seen, purpose).ok());
+        assert_eq!(all(&silent), [Some(false), None, None]);
+        assert_eq!(all(&Observed { missing: true, ..silent.clone() }), [Some(false); 3]);
+        assert_eq!(all(&Observed { state: EngineState::Crashed, ..silent.clone() }), [Some(false); 3]);
+        assert_eq!(all(&Observed { state: EngineState::Ready, ..silent }), [Some(true); 3]);
+    }
 
     #[test]
     fn a_node_stops_only_where_the_others_are_a_majority() {
