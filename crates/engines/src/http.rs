@@ -6,9 +6,9 @@ use reqwest::{Client, Method, Response, StatusCode, header::AUTHORIZATION, redir
 use serde_json::Value;
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
-/// The code of an error where nobody listens.
+/// The code of an error if no server listens.
 pub(crate) const NO_SERVER: &str = "no_server";
-/// The code of an error where somebody listens and does not answer.
+/// The code of an error if the server listens and does not answer.
 pub(crate) const SILENT: &str = "engine_silent";
 const SILENCE: Duration = Duration::from_secs(60);
 

@@ -137,7 +137,7 @@ async fn lacks_leader(node: &Node) -> bool {
     answer.text().await.is_ok_and(|all| all.lines().any(|line| line == "etcd_server_has_leader 0"))
 }
 
-/// A full database stays closed for writes until somebody says otherwise. If it is still too large, the next write closes it again.
+/// A full database stays closed for writes until its alarm is cleared. If it is still too large, the next write closes it again.
 pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
     let api = root(node).within(Duration::from_secs(600));
     let status = status(&api).await?;

@@ -2,6 +2,7 @@
 //! the verbs of an agent in an agent's order. Whatever a case starts ends with its bed.
 
 use crate::probes::{self, Probe, Session};
+pub use crate::ranges::*;
 use mainstay_drivers::{
     engine::*,
     progress::Progress,
@@ -17,7 +18,7 @@ use mainstay_runtimes::{Options, ProcessRuntime};
 use mainstay_storages::OpenStorages;
 pub use mainstay_testkit::skipped;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, TcpListener},
     os::unix::fs::{PermissionsExt, chown},
     path::{Path, PathBuf},
@@ -54,9 +55,9 @@ pub struct Bed {
 
 /// Data of new servers by engine and version, for all beds that there are at a time.
 #[derive(Default)]
-struct Templates(tokio::sync::Mutex<BTreeMap<String, tempfile::TempDir>>);
+pub struct Templates(tokio::sync::Mutex<BTreeMap<String, tempfile::TempDir>>);
 
-fn templates() -> Arc<Templates> {
+pub fn templates() -> Arc<Templates> {
     static SHARED: std::sync::Mutex<Weak<Templates>> = std::sync::Mutex::new(Weak::new());
     let mut shared = SHARED.lock().unwrap();
     let found = shared.upgrade().unwrap_or_default();
@@ -77,7 +78,7 @@ const BED: &str = "mainstay-bed-";
 
 /// A run that was killed could not end what it started. The next one does, by the records that run
 /// left: never by a name.
-async fn end_what_killed_runs_left() {
+pub async fn end_what_killed_runs_left() {
     static ONCE: tokio::sync::OnceCell<()> = tokio::sync::OnceCell::const_new();
     let sweep = async {
         for entry in std::fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten() {
@@ -99,108 +100,8 @@ async fn end_all(runtime: Arc<dyn Runtime>) {
     }
 }
 
-/// Runs a case for every version of every engine with replicas that is installed here.
-pub async fn everywhere(case: impl AsyncFn(&Bed)) {
-    run(Range::All, case).await;
-}
-
-/// The same without engines that are another one with an extension.
-pub async fn on_every_version(case: impl AsyncFn(&Bed)) {
-    run(Range::Versions, case).await;
-}
-
-/// For cases about which versions of an engine do not differ: its newest one.
-pub async fn on_newest(case: impl AsyncFn(&Bed)) {
-    run(Range::Newest, case).await;
-}
-
-/// For engines without replicas, whose nodes vote.
-pub async fn on_voting(case: impl AsyncFn(&Bed)) {
-    run_on(true, Range::All, &case).await;
-}
-
-/// For what all engines owe.
-pub async fn with_voting(range: Range, case: impl AsyncFn(&Bed)) {
-    run(range, &case).await;
-    on_voting(&case).await;
-}
-
-#[derive(Clone, Copy, PartialEq)]
-pub enum Range {
-    All,
-    Versions,
-    Newest,
-}
-
-async fn run(range: Range, case: impl AsyncFn(&Bed)) {
-    assert!(run_on(false, range, &case).await, "no engine of the list is installed here");
-}
-
-/// Returns whether there was any.
-async fn run_on(voting: bool, range: Range, case: &impl AsyncFn(&Bed)) -> bool {
-    end_what_killed_runs_left().await;
-    let range = if mainstay_testkit::soaks() { Range::All } else { range };
-    let (mut servers, _kept_between_beds) = (BTreeSet::new(), templates());
-    for (engine, versions) in installed().await.iter().filter(|(engine, _)| engine.failover().is_none() == voting) {
-        let most = if range == Range::Newest { 1 } else { versions.len() };
-        for installed in versions.iter().take(most) {
-            let bed = Bed::new(engine.clone(), installed.clone(), versions.clone()).await;
-            let is_new = servers.insert(engine.service(&bed.node("any")).spec.program);
-            if !is_new && range != Range::All {
-                continue;
-            }
-            // Shown where the case fails.
-            eprintln!("{} {}", engine.info().title, installed.version);
-            let begun = Instant::now();
-            case(&bed).await;
-            eprintln!("{} took {:?}", engine.info().title, begun.elapsed());
-        }
-    }
-    !servers.is_empty()
-}
-
-type Engines = Vec<(Arc<dyn Engine>, Vec<Installed>)>;
-
-/// Every engine of the list with its versions here, newest first. Asked once: each answer is the start of a program.
-async fn installed() -> &'static Engines {
-    static FOUND: tokio::sync::OnceCell<Engines> = tokio::sync::OnceCell::const_new();
-    let ask = || async {
-        let scratch = tempfile::tempdir().unwrap();
-        let runtime = ProcessRuntime::new(scratch.path().join("runtime"), Options::default()).unwrap();
-        let mut all = vec![];
-        for engine in mainstay_engines::all() {
-            let versions = engine.discover(runtime.as_ref(), &extra_dirs()).await;
-            all.push((engine, versions));
-        }
-        all
-    };
-    FOUND.get_or_init(ask).await
-}
-
-/// Says once which engines of the list are not tried, past the capture of tests that succeed.
-pub async fn tell_absent() {
-    for (engine, versions) in installed().await {
-        if versions.is_empty() {
-            let info = engine.info();
-            skipped(&format!("{}: no version of it is installed here; {}", info.name, info.install_hint));
-        }
-    }
-}
-
-/// Folders with unpacked packages: those that are named, and those that scripts fetched.
-fn extra_dirs() -> Vec<PathBuf> {
-    let named = std::env::var_os("MAINSTAY_ENGINE_DIRS").unwrap_or_default();
-    let named = std::env::split_paths(&named).filter(|p| p.is_dir()).filter_map(|p| p.canonicalize().ok());
-    let fetched = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps");
-    let fetched = std::fs::read_dir(fetched).into_iter().flatten().flatten().filter_map(|e| e.path().canonicalize().ok());
-    let mut all: Vec<_> = named.chain(fetched).collect();
-    all.sort();
-    all.dedup();
-    all
-}
-
 impl Bed {
-    async fn new(engine: Arc<dyn Engine>, installed: Installed, versions: Vec<Installed>) -> Bed {
+    pub async fn new(engine: Arc<dyn Engine>, installed: Installed, versions: Vec<Installed>) -> Bed {
         let dir = tempfile::Builder::new().prefix(&format!("{BED}{}.", std::process::id())).tempdir().unwrap();
         std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
         let runtime = ProcessRuntime::new(dir.path().join("runtime"), Options::default()).unwrap();

@@ -27,6 +27,7 @@ mod mysql;
 mod ordinary;
 mod peers;
 mod probes;
+mod ranges;
 mod replicas;
 mod restore;
 mod settings;
