@@ -15,9 +15,17 @@ pub trait Synchronous: Send + Sync {
     /// restarts, but no replica and no restored backup inherits it.
     async fn wait_for_one_of(&self, node: &Node, replicas: &[Upstream]) -> Result<Position>;
 
-    /// How much each replica that has caught up with the running primary has on its disk, in bytes, by its name.
-    async fn confirmed(&self, node: &Node) -> Result<BTreeMap<String, u64>>;
+    /// Of the running primary.
+    async fn watch(&self, node: &Node) -> Result<Box<dyn Watch>>;
 
     /// All that the running replica has ever confirmed. An error while that is not known, as just after its start.
     async fn received(&self, node: &Node) -> Result<Position>;
+}
+
+/// A session that stays open, as a primary is asked twice a second and a login costs far more than the question.
+#[async_trait]
+pub trait Watch: Send + Sync {
+    /// The primary's position, and how much each replica that has caught up has on its disk, in bytes, by its name. An error if
+    /// the node is no primary any more.
+    async fn confirmed(&self) -> Result<(Position, BTreeMap<String, u64>)>;
 }

@@ -33,12 +33,13 @@ impl Agent {
         let stays = |members: &Members| members.nodes.contains_key(&local.id) || lock(&local.lead).kept.led.is_some();
         let members = || members().filter(|members| stays(members) && self.registry.get(&local.id).is_ok());
         let look = async {
-            let mut silence = Silence::default();
+            let (mut silence, mut watched) = (Silence::default(), None);
             while let Some(members) = members() {
                 let epoch =
                     || self.leads.shared(&local.cluster).and_then(|shared| shared.seen).map(|seen| (seen.key.epoch, seen.key.phase));
                 let (before, asked_at) = (epoch(), boot_time());
-                let look = silence.judge(self.look_for_lead(&local.id, &members).await.unwrap_or_default(), asked_at, boot_time());
+                let look = self.look_for_lead(&local.id, &members, &mut watched).await.unwrap_or_default();
+                let look = silence.judge(look, asked_at, boot_time());
                 let pause = if look.engine == (Engine::Replica { is_connected: true }) { LOOK_SELDOM } else { LOOK_OFTEN };
                 local.tell(|lead, now| lead.looked(look, now));
                 let _ = timeout(pause, async {
@@ -162,9 +163,11 @@ impl Agent {
         }
         self.apply(&local).await?;
         let as_primary = lock(&local.lead).as_sealed_primary();
-        Ok(Some(match as_primary {
-            Some(answer) => answer,
-            None => Sealed::Replica(self.sealed_position(&verb.node).await?),
-        }))
+        if as_primary.is_some() {
+            return Ok(as_primary);
+        }
+        // The question comes twice a second. On a busy host, looks that run beside each other would all end too late.
+        let Ok(_only_one) = local.sealing.try_lock() else { return Ok(None) };
+        Ok(Some(Sealed::Replica(self.sealed_position(&verb.node).await?)))
     }
 }

@@ -45,6 +45,8 @@ pub(crate) struct Local {
     /// What is on the disk, and what the gateway has confirmed. Locked while they are brought up to date.
     pub applied: tokio::sync::Mutex<(Kept, Option<SetAt>)>,
     pub wake: tokio::sync::Notify,
+    /// Locked while the position of the sealed node is read.
+    pub sealing: tokio::sync::Mutex<()>,
 }
 
 pub(crate) struct Leads {

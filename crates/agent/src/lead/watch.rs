@@ -96,8 +96,8 @@ impl Agent {
     fn new_local(&self, cluster: &ClusterId, node: &NodeId) -> Result<Arc<Local>> {
         let kept = self.leads.kept(node)?;
         let lead = Lead::new(node.clone(), kept.clone(), Timing::default(), boot_time()).into();
-        let local =
-            Arc::new(Local { id: node.clone(), cluster: cluster.clone(), lead, applied: (kept, None).into(), wake: Default::default() });
+        let (wake, sealing) = Default::default();
+        let local = Arc::new(Local { id: node.clone(), cluster: cluster.clone(), lead, applied: (kept, None).into(), wake, sealing });
         lock(&self.leads.locals).insert(node.clone(), local.clone());
         Ok(local)
     }

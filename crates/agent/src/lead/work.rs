@@ -5,7 +5,7 @@ use crate::{
     node::registry::{Record, Wanted, served},
 };
 use mainstay_coordination::{Engine, Look, Work};
-use mainstay_drivers::{engine::Upstream, progress::Progress, runtime::StopMode};
+use mainstay_drivers::{engine::Upstream, progress::Progress, runtime::StopMode, synchronous::Watch};
 use mainstay_model::{
     Error, NodeId, Result,
     leader::{MemberNode, Members},
@@ -16,9 +16,16 @@ use mainstay_rpc::{
     verbs::{FenceNode, Promote, ResumeNode},
 };
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// For work that takes moments if all is well. It must not keep a takeover waiting.
 const BRIEF: Duration = Duration::from_secs(3);
+
+/// A session that stays open does not show whether new ones are accepted.
+const LOG_IN_AGAIN: Duration = Duration::from_secs(3);
+
+/// The session on a primary, and when it was opened.
+pub(crate) type Watched = Option<(Box<dyn Watch>, Instant)>;
 
 fn upstream((id, node): (&NodeId, &MemberNode)) -> Upstream {
     Upstream { node: id.clone(), name: node.name.clone(), address: node.address.ip(), port: node.address.port() }
@@ -30,8 +37,24 @@ fn serves(record: &Record) -> bool {
 }
 
 impl Agent {
-    pub(crate) async fn look_for_lead(&self, id: &NodeId, members: &Members) -> Result<Look> {
+    pub(crate) async fn look_for_lead(&self, id: &NodeId, members: &Members, watched: &mut Watched) -> Result<Look> {
         let record = self.registry.get(id)?;
+        let by_watch = async |watch: &dyn Watch| {
+            let (position, confirmed) = brief(watch.confirmed()).await?;
+            let replicas = members.nodes.iter().filter_map(|(id, node)| Some((id.clone(), Some(*confirmed.get(&node.name)?)))).collect();
+            Ok::<_, Error>(Look { engine: Engine::Primary, position: Some(position), replicas })
+        };
+        if let Some((watch, opened)) = watched.take().filter(|(_, opened)| opened.elapsed() < LOG_IN_AGAIN) {
+            match by_watch(watch.as_ref()).await {
+                Ok(look) => {
+                    *watched = Some((watch, opened));
+                    return Ok(look);
+                }
+                // It hangs. A session that has ended says nothing yet.
+                Err(e) if opened.elapsed() > BRIEF => return Err(e),
+                Err(_) => {}
+            }
+        }
         let seen = self.probe_one(&record.plan).await;
         let engine = match (seen.state, seen.role) {
             (EngineState::Stopped | EngineState::Crashed, _) => Engine::Down,
@@ -42,37 +65,36 @@ impl Agent {
             }
             _ => Engine::Unknown,
         };
-        let confirmed = match self.engine(&record.plan.engine)?.synchronous().filter(|_| engine == Engine::Primary) {
-            Some(able) => Some(brief(able.confirmed(&self.node(&record.plan).await?)).await?),
-            None => None,
-        };
-        let has = |node: &MemberNode| match &confirmed {
-            Some(confirmed) => confirmed.get(&node.name).map(|bytes| Some(*bytes)),
-            None => (seen.replicas.contains(&node.name) || seen.replicas.contains(&node.address.to_string())).then_some(None),
-        };
-        let replicas = members.nodes.iter().filter_map(|(id, node)| Some((id.clone(), has(node)?))).collect();
+        if let Some(able) = self.engine(&record.plan.engine)?.synchronous().filter(|_| engine == Engine::Primary) {
+            let watch = brief(able.watch(&self.node(&record.plan).await?)).await?;
+            return by_watch(watched.insert((watch, Instant::now())).0.as_ref()).await;
+        }
+        let is_connected = |node: &MemberNode| seen.replicas.contains(&node.name) || seen.replicas.contains(&node.address.to_string());
+        let replicas = members.nodes.iter().filter(|(_, node)| is_connected(node)).map(|(id, _)| (id.clone(), None)).collect();
         Ok(Look { engine, position: seen.position, replicas })
     }
 
     /// All that a replica has, once it has noticed that it is cut off and its position stands still.
     pub(crate) async fn sealed_position(&self, id: &NodeId) -> Result<Position> {
         let record = self.registry.get(id)?;
-        let mut last = None;
+        let engine = self.engine(&record.plan.engine)?;
+        let if_cut_off = async || {
+            let seen = self.probe_one(&record.plan).await;
+            let is_replica = serves(&record) && seen.state == EngineState::Ready && seen.role == Some(NodeRole::Replica);
+            seen.position.filter(|_| is_replica && seen.link_up != Some(true))
+        };
         brief(async {
             loop {
-                let seen = self.probe_one(&record.plan).await;
-                let is_cut = serves(&record)
-                    && seen.state == EngineState::Ready
-                    && seen.role == Some(NodeRole::Replica)
-                    && seen.link_up != Some(true);
-                let now = match self.engine(&record.plan.engine)?.synchronous() {
-                    Some(able) if is_cut => able.received(&self.node(&record.plan).await?).await.ok(),
-                    _ => seen.position.filter(|_| is_cut),
-                };
-                if let Some(still) = std::mem::replace(&mut last, now).filter(|before| Some(before) == last.as_ref()) {
-                    return Ok(still);
-                }
+                let before = if_cut_off().await;
                 tokio::time::sleep(Duration::from_millis(40)).await;
+                let Some(before) = before else { continue };
+                let now = match engine.synchronous() {
+                    Some(able) => able.received(&self.node(&record.plan).await?).await.ok(),
+                    None => if_cut_off().await,
+                };
+                if now.as_ref() == Some(&before) {
+                    return Ok(before);
+                }
             }
         })
         .await

@@ -19,7 +19,10 @@ use std::{net::SocketAddr, path::Path, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+/// Each look is a login. A long wait gets longer pauses, and ends at most a twentieth later for it.
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// Measuring an engine reads all processes of the machine.
+const SIGN_EVERY: Duration = Duration::from_secs(2);
 /// An engine without any sign of progress for this long hangs.
 const STALL: Duration = Duration::from_secs(120);
 /// The time limit for one probe of a running engine.
@@ -80,7 +83,8 @@ impl Agent {
         let engine = self.engine(&awaited.node.plan.engine)?;
         let members = engine.multi_primary().filter(|_| awaited.node.plan.peers.is_some() && awaited.node.exposure == Exposure::Served);
         let stall = STALL.max(awaited.ready_within);
-        let (mut sign, mut moved, mut pause) = (None, Instant::now(), FIRST_PAUSE);
+        let begun = Instant::now();
+        let (mut sign, mut measured, mut moved, mut pause) = (None, begun, begun, FIRST_PAUSE);
         loop {
             self.still_runs(awaited).await?;
             let seen = self.look(engine.as_ref(), awaited.node).await;
@@ -96,15 +100,18 @@ impl Agent {
             }
             // A node that waits for votes logs every election that it begins.
             let waits_for_votes = members.is_some_and(|m| m.begins_alone().is_none()) && seen.link_up == Some(false);
-            let now = Some(self.sign_of_life(awaited, &seen).await).map(|sign| if waits_for_votes { (sign.0, 0, 0) } else { sign });
-            if now != sign {
-                (sign, moved) = (now, Instant::now());
+            if measured.elapsed() >= SIGN_EVERY {
+                let now = Some(self.sign_of_life(awaited, &seen).await).map(|sign| if waits_for_votes { (sign.0, 0, 0) } else { sign });
+                measured = Instant::now();
+                if now != sign {
+                    (sign, moved) = (now, measured);
+                }
             }
             if moved.elapsed() > stall {
                 return Err(self.hangs(awaited, &seen).await);
             }
             sleep(pause).await;
-            pause = (pause * 3 / 2).min(LONGEST_PAUSE);
+            pause = (pause * 3 / 2).min((begun.elapsed() / 20).clamp(5 * FIRST_PAUSE, LONGEST_PAUSE));
         }
     }
 

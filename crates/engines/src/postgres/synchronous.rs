@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Node, Upstream},
-    synchronous::Synchronous,
+    synchronous::{Synchronous, Watch},
 };
 use mainstay_model::{Error, node::Position};
 use std::{collections::BTreeMap, time::Duration};
@@ -49,9 +49,8 @@ impl Synchronous for Postgres {
         Err(Error::timed_out(format!("{} has not applied which replicas confirm writes", node.plan.name)))
     }
 
-    async fn confirmed(&self, node: &Node) -> Result<BTreeMap<String, u64>> {
-        let rows = admin(node).await?.query(CONFIRMED, &[]).await.map_err(sql("reading what the replicas have"))?;
-        Ok(rows.iter().filter_map(|row| Some((row.get(0), parse_lsn(row.get(1))?))).collect())
+    async fn watch(&self, node: &Node) -> Result<Box<dyn Watch>> {
+        Ok(Box::new(admin(node).await?))
     }
 
     /// It asks its primary for more only when it has replayed what is on its own disk.
@@ -62,6 +61,17 @@ impl Synchronous for Postgres {
             true => position(&session, node).await,
             false => Err(unknown(node)),
         }
+    }
+}
+
+#[async_trait]
+impl Watch for Session {
+    async fn confirmed(&self) -> Result<(Position, BTreeMap<String, u64>)> {
+        let asked = tokio::try_join!(Standing::look(self), self.query(CONFIRMED, &[]));
+        let (standing, rows) = asked.map_err(sql("reading what the replicas have"))?;
+        let position = standing.position().filter(|_| !standing.recovering);
+        let position = position.ok_or_else(|| Error::conflict("not_primary", "the node is not the primary"))?;
+        Ok((position, rows.iter().filter_map(|row| Some((row.get(0), parse_lsn(row.get(1))?))).collect()))
     }
 }
 
