@@ -14,6 +14,8 @@ use tokio::time::{sleep, timeout};
 
 const EVERY: Duration = Duration::from_secs(1);
 const ATTEMPT: Duration = Duration::from_secs(2);
+/// Passes a term, and when it was begun, to the same process after it has started anew.
+const BEGUN: &str = "MAINSTAY_TERM_BEGUN";
 /// The leader stops so many milliseconds after it sent the last renewal that succeeded.
 const LEADS_FOR: u64 = 8_000;
 /// A standby takes over when it has seen no renewal for so long.
@@ -28,29 +30,29 @@ pub async fn run(config: up::Config) -> Result<()> {
         false => (None, None),
     };
     let dir = data_dir::resolve(&config.data_dir)?;
-    let why = match (seat, term) {
+    let (why, begun) = match (seat, term) {
         (None, _) if !member::has_joined(&dir) => return up::run(config, None, shutdown).await,
-        (Some(seat), Some(term)) => {
-            let lost = tokio::spawn(keep(Lease::at(seat.shared.url.reveal())?, term));
+        (Some(seat), Some(Begun { term, at })) => {
+            let lost = tokio::spawn(keep(Lease::at(seat.shared.url.reveal())?, term, at));
             tokio::select! {
                 // After an error another host gets its turn.
                 served = up::run(seat.lead(config, &dir)?, Some((seat, term)), shutdown) => {
                     return served.inspect_err(|_| drop(std::fs::remove_file(term_file(&dir))));
                 }
-                lost = lost => lost.map_err(Error::internal)?,
+                lost = lost => (lost.map_err(Error::internal)?, String::new()),
             }
         }
         (seat, _) => {
             seat.map_or(Ok(()), |seat| member::step_back(&dir, &seat.own))?;
             tokio::select! {
                 served = member::run(&dir, config.engine_dirs, config.engine_user, shutdown) => return served,
-                () = stand_by(&dir) => "no control plane leads; this host takes over",
+                Begun { term, at } = stand_by(&dir) => ("no control plane leads; this host takes over", format!("{term} {at}")),
             }
         }
     };
     tracing::warn!("{why}");
     #[allow(clippy::disallowed_methods, reason = "it replaces this process, and starts no child")]
-    Err(std::process::Command::new(program).args(std::env::args_os().skip(1)).exec().into())
+    Err(std::process::Command::new(program).args(std::env::args_os().skip(1)).env(BEGUN, begun).exec().into())
 }
 
 /// The term that this host began last. A copy of the machine has it too, so every start begins another.
@@ -58,19 +60,40 @@ fn term_file(data_dir: &Path) -> PathBuf {
     data_dir.join("agent/term")
 }
 
-async fn take(lease: &Lease, seen: &Beat, data_dir: &Path) -> Option<i64> {
+/// A term of this host, and when it was asked for.
+struct Begun {
+    term: i64,
+    at: u64,
+}
+
+async fn take(lease: &Lease, seen: &Beat, data_dir: &Path) -> Option<Begun> {
+    let at = boot_time();
     let term = timeout(ATTEMPT, lease.take(seen)).await.ok()?.ok()??;
-    data_dir::write_secret(&term_file(data_dir), term.to_string().as_bytes()).ok().map(|()| term)
+    data_dir::write_secret(&term_file(data_dir), term.to_string().as_bytes()).ok().map(|()| Begun { term, at })
+}
+
+fn begun_before_restart() -> Option<Begun> {
+    let passed = std::env::var(BEGUN).ok()?;
+    let (term, at) = passed.split_once(' ')?;
+    Some(Begun { term: term.parse().ok()?, at: at.parse().ok()? })
+}
+
+/// An attempt that has to log in first gets more time: one that is cut short would have to begin with the login again.
+fn attempt(is_connected: bool) -> Duration {
+    if is_connected { ATTEMPT } else { Duration::from_millis(LEADS_FOR) }
 }
 
 /// A host goes on leading if no other has taken over since. It does not wait for the store: its nodes need their agent.
-async fn resume(config: &up::Config) -> Result<(Option<Seat>, Option<i64>)> {
+async fn resume(config: &up::Config) -> Result<(Option<Seat>, Option<Begun>)> {
     let dir = data_dir::prepare(&config.data_dir)?;
     let _lock = data_dir::Lock::take(&dir)?;
     data_dir::private(&dir.join("agent"))?;
     let Some(seat) = Seat::prepare(config, &dir).await? else { return Ok((None, None)) };
     let lease = Lease::at(seat.shared.url.reveal())?;
     let last = std::fs::read_to_string(term_file(&dir)).ok().and_then(|term| term.parse().ok()).unwrap_or(0);
+    if let Some(begun) = begun_before_restart().filter(|begun| begun.term == last && boot_time() < begun.at + LEADS_FOR) {
+        return Ok((Some(seat), Some(begun)));
+    }
     let term = match timeout(ATTEMPT, lease.look()).await {
         Ok(Ok(seen)) if seen.term() == last => take(&lease, &seen, &dir).await,
         _ => None,
@@ -79,14 +102,17 @@ async fn resume(config: &up::Config) -> Result<(Option<Seat>, Option<i64>)> {
 }
 
 /// Returns why this host does not lead any more.
-async fn keep(lease: Lease, term: i64) -> &'static str {
-    let mut confirmed = boot_time();
+async fn keep(lease: Lease, term: i64, mut confirmed: u64) -> &'static str {
+    let mut is_connected = false;
     loop {
         let sent = boot_time();
         if sent > confirmed + LEADS_FOR {
             return "Mainstay's database does not answer; this host goes on as an agent until it does";
         }
-        match timeout(ATTEMPT, lease.renew(term, sent)).await {
+        let left = Duration::from_millis(confirmed + LEADS_FOR - sent);
+        let renewed = timeout(attempt(is_connected).min(left), lease.renew(term, sent)).await;
+        is_connected = matches!(renewed, Ok(Ok(_)));
+        match renewed {
             Ok(Ok(true)) => confirmed = sent,
             Ok(Ok(false)) => return "another control plane leads; this host goes on as its standby",
             _ => {}
@@ -96,7 +122,7 @@ async fn keep(lease: Lease, term: i64) -> &'static str {
 }
 
 /// Returns when this host has begun a term. A host becomes a standby, or stops being one, while it runs.
-async fn stand_by(data_dir: &Path) {
+async fn stand_by(data_dir: &Path) -> Begun {
     let (mut connected, mut seen, mut trouble) = (None, None::<(Beat, u64)>, None);
     loop {
         sleep(EVERY).await;
@@ -104,7 +130,7 @@ async fn stand_by(data_dir: &Path) {
         let known = connected.take().filter(|(url, _)| *url == shared.url);
         connected = known.or_else(|| Some((shared.url.clone(), Lease::at(shared.url.reveal()).ok()?)));
         let Some((_, lease)) = &connected else { continue };
-        let looked = timeout(ATTEMPT, async { lease.watch(&own.host).await.and(lease.look().await) }).await;
+        let looked = timeout(attempt(seen.is_some()), async { lease.watch(&own.host).await.and(lease.look().await) }).await;
         let looked = looked.unwrap_or_else(|_| Err(Error::timed_out("no answer"))).map_err(|e| e.inside.unwrap_or(e.message));
         if std::mem::replace(&mut trouble, looked.clone().err()) != trouble {
             trouble.iter().for_each(|why| tracing::warn!("this standby does not reach Mainstay's database: {why}"));
@@ -115,9 +141,9 @@ async fn stand_by(data_dir: &Path) {
         if let Some((beat, since)) = &seen
             && (beat.term().to_string() == last || boot_time() > since + STALE_AFTER)
             && matches!(timeout(ATTEMPT, lease.is_standby(&own.host)).await, Ok(Ok(true)))
-            && take(lease, beat, data_dir).await.is_some()
+            && let Some(begun) = take(lease, beat, data_dir).await
         {
-            return;
+            return begun;
         }
     }
 }
