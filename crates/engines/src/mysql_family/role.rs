@@ -14,6 +14,7 @@ use std::{
 };
 
 const REPLICA: &str = "-- replica";
+const WRITABLE: &str = "SET GLOBAL read_only = OFF";
 
 pub(super) enum Role<'a> {
     Primary,
@@ -40,7 +41,7 @@ impl Role<'_> {
                 "SET SESSION server_id = @@GLOBAL.server_id".into(),
                 // Nothing but a first transaction of this reign, so that its position is told apart from the last one's.
                 "FLUSH USER_RESOURCES".into(),
-                "SET GLOBAL read_only = OFF".into(),
+                WRITABLE.into(),
             ],
             Role::ReplicaOf { address, port, password } => vec![
                 id,
@@ -90,12 +91,38 @@ pub(super) async fn read(data: &Path) -> Result<String> {
 pub(super) async fn take(node: &Node, session: &mut Session, doing: &str, role: &Role<'_>) -> Result<()> {
     let former = read(&node.paths.data).await?;
     let statements = write(node, &node.paths.data, role).await?;
-    let done = session.run_all(doing, &statements).await;
+    let done = run(session, doing, &statements).await;
     if matches!(role, Role::Primary) && done.as_ref().is_err_and(|e| !e.is_transient()) {
         // Had it not answered at all, it might have done it.
         put(node, &node.paths.data, former).await?;
     }
     done
+}
+
+/// A session keeps the server id that it began with. If one from before could write, the log would go back and forth between two
+/// reigns, and a copy made at such a moment would name the promotion as its position.
+async fn run(session: &mut Session, doing: &str, statements: &[String]) -> Result<()> {
+    for statement in statements {
+        if statement == WRITABLE {
+            wait_for_logins(session).await?;
+            session.end_clients().await?;
+        }
+        session.run(doing, statement).await?;
+    }
+    Ok(())
+}
+
+/// Until the logins that are under way have ended, for a second at most: whose they are is unknown before.
+async fn wait_for_logins(session: &mut Session) -> Result<()> {
+    const LOGGING_IN: &str = "FROM information_schema.PROCESSLIST WHERE USER = 'unauthenticated user'";
+    let last = session.one("looking for clients", &format!("SELECT COALESCE(MAX(ID), 0) {LOGGING_IN}")).await?;
+    for _ in 0..100 {
+        if last == "0" || session.one("looking for clients", &format!("SELECT COUNT(*) {LOGGING_IN} AND ID <= {last}")).await? == "0" {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    Ok(())
 }
 
 /// Whether it logs in at its primary with this password.

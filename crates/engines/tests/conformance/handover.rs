@@ -32,9 +32,14 @@ async fn a_hand_over_under_writes_loses_nothing() {
         let load = Load::on(bed, &first, 4).await;
         load.more(100).await;
         let history = bed.look(&first).await.position.unwrap().history;
+        let mut reader = bed.client(&second).await;
 
         let begun = Instant::now();
         hand_over(bed, &first, &second, &[&third]).await;
+        // A session from its time as a replica is ended, or writes like any other.
+        let promoted = bed.look(&second).await.position.unwrap().history;
+        let _ = reader.write(888_888).await;
+        assert_eq!(bed.look(&second).await.position.unwrap().history, promoted);
         load.lead_to(&second);
         load.more(1).await;
         eprintln!("{}: writes again after {:?}", bed.engine.info().title, begun.elapsed());
