@@ -101,7 +101,14 @@ impl Agent {
             // A node that waits for votes logs every election that it begins.
             let waits_for_votes = members.is_some_and(|m| m.begins_alone().is_none()) && seen.link_up == Some(false);
             if measured.elapsed() >= SIGN_EVERY {
-                let now = Some(self.sign_of_life(awaited, &seen).await).map(|sign| if waits_for_votes { (sign.0, 0, 0) } else { sign });
+                let now = Some(match self.sign_of_life(awaited, &seen).await {
+                    (seen, ..) if waits_for_votes => (seen, 0, 0),
+                    // Clients and attempts to connect keep it busy, and bring it no further.
+                    (seen, ..) if is_ready(&seen) && seen.link_up == Some(false) => {
+                        (Observed { position: seen.position, ..Observed::unknown(seen.at, "") }, 0, 0)
+                    }
+                    sign => sign,
+                });
                 measured = Instant::now();
                 if now != sign {
                     (sign, moved) = (now, measured);
