@@ -2,6 +2,7 @@
 
 pub mod agents;
 pub mod busy;
+pub mod census;
 pub mod crashes;
 pub mod dirty;
 pub mod disks;
@@ -28,6 +29,7 @@ use std::{
     collections::HashMap,
     net::{IpAddr, SocketAddr},
     sync::{Arc, Mutex, MutexGuard},
+    time::Instant,
 };
 
 /// Limits and intervals that a user may change. The names say the unit.
@@ -169,6 +171,8 @@ pub struct App {
     /// Addresses that were found for endpoints. They are recorded, and listened on, only some steps later.
     pub(crate) claims: tokio::sync::Mutex<HashMap<mainstay_model::cluster::SocketAddress, ClusterId>>,
     pub leaders: leaders::Leaders,
+    /// With the number of the last change that it has.
+    pub(crate) census: tokio::sync::Mutex<Option<(i64, Arc<census::Census>)>>,
     /// What was wrong with the poolers of a cluster at the last check, if anything.
     pub(crate) poolers: Mutex<HashMap<ClusterId, Option<String>>>,
     /// Why a node of a cluster is not held to its plan.
@@ -181,7 +185,8 @@ pub struct App {
     /// Who writes to which storage, and who waits.
     pub write_queue: write_queue::WriteQueue,
     pub terminals: terminals::Terminals,
-    observed: Mutex<HashMap<NodeId, Observed>>,
+    /// With the time at which the probe began.
+    observed: Mutex<HashMap<NodeId, (Observed, Instant)>>,
     /// The last known position of each node, for nodes that do not respond.
     positions: Mutex<HashMap<NodeId, LastKnown>>,
     description: Mutex<Option<Description>>,
@@ -247,6 +252,7 @@ impl App {
             archives: Mutex::default(),
             claims: tokio::sync::Mutex::default(),
             leaders: leaders::Leaders::default(),
+            census: Default::default(),
             crashes: crashes::Crashes::default(),
             disks: disks::Disks::default(),
             machine: machine::Machine::default(),
@@ -273,6 +279,15 @@ impl App {
         Ok(fresh)
     }
 
+    pub(crate) async fn engine_can(&self, engine: &str, capability: &str) -> Result<bool> {
+        let can = |d: &Description| d.engines.iter().any(|e| e.name == engine && e.capabilities.iter().any(|c| c == capability));
+        let known = lock(&self.description).as_ref().map(can);
+        match known {
+            Some(known) => Ok(known),
+            None => Ok(can(&self.description().await?)),
+        }
+    }
+
     /// Call this after an engine was installed: the next [`App::description`] asks the agent again.
     pub fn forget_description(&self) {
         *lock(&self.description) = None;
@@ -285,17 +300,19 @@ impl App {
 
     /// The result of the latest probe of a node.
     pub fn observed(&self, node: &NodeId) -> Observed {
-        lock(&self.observed).get(node).cloned().unwrap_or_else(|| Observed::unknown(self.now(), "not checked yet"))
+        lock(&self.observed).get(node).map_or_else(|| Observed::unknown(self.now(), "not checked yet"), |(seen, _)| seen.clone())
     }
 
-    /// Stores the result of a probe. Returns whether anything but its time changed.
-    pub fn note_observed(&self, node: NodeId, observed: Observed) -> bool {
-        let at = observed.at;
+    /// Stores the result of a probe, unless there is one that began later. Returns whether anything but its time changed.
+    pub fn note_observed(&self, node: NodeId, observed: Observed, began: Instant) -> bool {
+        let (at, mut all) = (observed.at, lock(&self.observed));
+        if all.get(&node).is_some_and(|(_, later)| *later > began) {
+            return false;
+        }
         if let Some(position) = &observed.position {
             lock(&self.positions).insert(node.clone(), (position.clone(), at));
         }
-        let before = lock(&self.observed).insert(node, observed.clone());
-        before.is_none_or(|before| Observed { at, ..before } != observed)
+        all.insert(node, (observed.clone(), began)).is_none_or(|(before, _)| Observed { at, ..before } != observed)
     }
 
     /// The last known position of a node, and its time.

@@ -1,13 +1,15 @@
 //! The accounts on a cluster's nodes, sealed as one secret of the cluster.
 
-use crate::{Sealer, doc, secrets};
+use crate::{Sealer, doc, error::error, secrets};
 use mainstay_model::{ClusterId, Error, Result, Secret, credentials::Accounts};
 use sqlx::AnyConnection;
 
 const KIND: &str = "accounts";
 
 pub async fn put(conn: &mut AnyConnection, sealer: &Sealer, cluster: &ClusterId, accounts: &Accounts) -> Result<()> {
-    secrets::put(conn, sealer, cluster.as_str(), KIND, &Secret::new(doc::write(accounts)?)).await
+    secrets::put(conn, sealer, cluster.as_str(), KIND, &Secret::new(doc::write(accounts)?)).await?;
+    // So that it is among the changes of the cluster.
+    sqlx::query("UPDATE clusters SET doc = doc WHERE id = $1").bind(cluster.as_str()).execute(conn).await.map(drop).map_err(error)
 }
 
 pub async fn get(conn: &mut AnyConnection, sealer: &Sealer, cluster: &ClusterId) -> Result<Accounts> {

@@ -25,7 +25,9 @@ mod wal_archive;
 
 pub use database::Database;
 use hold::HELD;
-pub(crate) use members::{GROUP, MEMBER};
+pub(crate) use members::GROUP;
+#[cfg(feature = "world")]
+pub(crate) use members::MEMBER;
 use shelves::settings_file;
 
 use crate::{FakeRuntime, Faults, fake_runtime, lock};

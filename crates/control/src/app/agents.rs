@@ -63,6 +63,8 @@ pub struct Agents {
     known: Mutex<BTreeMap<HostId, Known>>,
     /// What each host's gateway has confirmed. Locked while they are told, so that an older table never comes last.
     pub(crate) tunnels: tokio::sync::Mutex<HashMap<Option<HostId>, Tunnels>>,
+    /// The version of the nodes, and the hosts, that the tables were last made of.
+    pub(crate) tunnels_of: Mutex<(u64, Vec<Host>)>,
 }
 
 /// The agent of one host.
@@ -74,7 +76,8 @@ pub struct On<'a> {
 
 impl Agents {
     pub(crate) fn new(first: Agent, store: Store, clock: Arc<dyn Clock>) -> Agents {
-        Agents { first, store, clock, network: OnceLock::new(), known: Mutex::default(), tunnels: Default::default() }
+        let (network, known, tunnels, tunnels_of) = Default::default();
+        Agents { first, store, clock, network, known, tunnels, tunnels_of }
     }
 
     pub(crate) fn set_network(&self, network: Arc<dyn Network>) {

@@ -47,6 +47,6 @@ impl Disks {
     /// Why these nodes cannot write, if their disk was full at the latest measurement.
     pub(crate) fn trouble_of<'a>(&self, mut nodes: impl Iterator<Item = &'a NodeId>) -> Option<String> {
         let all = self.lock();
-        nodes.find_map(|node| all.iter().map(|k| &k.disk).find(|d| d.nodes.contains(node) && disk::is_full(d)).map(disk::full))
+        nodes.find_map(|node| all.iter().map(|k| &k.disk).find(|d| disk::is_full(d) && d.nodes.contains(node)).map(disk::full))
     }
 }

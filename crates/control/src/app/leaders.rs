@@ -1,18 +1,56 @@
 //! What is known of failover between hosts, and what each host was told.
 
+use crate::plan::{leader::Takeover, topology::Topology};
 use mainstay_model::{
-    ClusterId, HostId,
-    leader::{Coordination, Members, Versioned},
+    ClusterId, HostId, NodeId, Time,
+    fleet::Host,
+    leader::{Coordination, Key, Members, Versioned},
     route::ClusterRoute,
 };
 use mainstay_rpc::verbs::EtcdHealth;
+use serde::{Deserialize, Serialize};
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, BTreeSet, HashMap},
+    net::IpAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Stored {
+    /// Without its hosts, which have rows of their own. Only those of the members are kept.
+    pub coordination: Coordination,
+    /// etcd is to begin anew.
+    pub is_rebuilding: bool,
+    /// The primaries when this life began.
+    pub primaries: Vec<NodeId>,
+    /// Clusters whose key may not be paused.
+    pub led: BTreeSet<ClusterId>,
+    /// Clusters that had a takeover, each with the operation that was working on it and does not know of that.
+    pub overtaken: Vec<(ClusterId, String)>,
+    /// Clusters whose new primary was not backed up yet.
+    pub to_back_up: BTreeSet<ClusterId>,
+    /// Former primaries that are to become replicas, each with the time of the next attempt.
+    pub to_bring_back: BTreeMap<NodeId, Time>,
+    pub asides: Vec<Aside>,
+    /// The last one of each cluster.
+    pub takeovers: BTreeMap<ClusterId, Takeover>,
+}
+
+/// The data that a former primary had.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Aside {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    pub label: String,
+    pub since: Time,
+}
+
 #[derive(Default)]
 pub struct Leaders {
+    /// With the version that it was read at.
+    pub(crate) stored: Mutex<Option<(Option<String>, Arc<Stored>)>>,
+    pub(crate) settled: Mutex<Settled>,
     keys: Mutex<HashMap<ClusterId, Versioned>>,
     turns: Mutex<HashMap<ClusterId, Arc<tokio::sync::Mutex<()>>>>,
     /// Forgotten when a host does not answer.
@@ -21,11 +59,38 @@ pub struct Leaders {
     pub(crate) etcd: Mutex<HashMap<HostId, EtcdHealth>>,
 }
 
+/// Clusters for which nothing was left to do, with what that was decided by.
+#[derive(Default)]
+pub(crate) struct Settled {
+    pub hosts: Vec<Host>,
+    /// Those that know of them all.
+    pub told: Vec<HostId>,
+    pub clusters: HashMap<ClusterId, Standing>,
+    /// Counts the rounds, so that hosts are heard in turn.
+    pub round: usize,
+}
+
+#[derive(Clone)]
+pub(crate) struct Standing {
+    pub topology: Arc<Topology>,
+    /// Without its position.
+    pub key: Option<Key>,
+    /// The generation of the route, and whether it holds clients.
+    pub route: Option<(i64, bool)>,
+}
+
+impl PartialEq for Standing {
+    fn eq(&self, other: &Standing) -> bool {
+        Arc::ptr_eq(&self.topology, &other.topology) && self.key == other.key && self.route == other.route
+    }
+}
+
 #[derive(Default, Clone)]
 pub(crate) struct Told {
     pub coordination: Option<Coordination>,
-    pub members: HashMap<ClusterId, Members>,
-    pub routes: HashMap<ClusterId, ClusterRoute>,
+    /// Shared by all hosts. A route is that of the first host, and comes with the address of the host that got it.
+    pub members: HashMap<ClusterId, Arc<Members>>,
+    pub routes: HashMap<ClusterId, (Arc<ClusterRoute>, Option<IpAddr>)>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -48,6 +113,13 @@ impl Leaders {
     pub(crate) fn forget_keys(&self) {
         lock(&self.keys).clear();
         lock(&self.told).clear();
+        lock(&self.settled).clusters.clear();
+    }
+
+    /// The hosts may not have the cluster's route as it should be at rest.
+    pub(crate) fn unsettle(&self, cluster: &ClusterId) {
+        lock(&self.told).values_mut().for_each(|told| _ = told.routes.remove(cluster));
+        lock(&self.settled).clusters.remove(cluster);
     }
 
     /// Held while it is changed who decides the cluster's roles, and while a takeover is recorded.

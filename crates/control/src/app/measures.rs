@@ -13,6 +13,8 @@ use std::{
 
 /// Between measurements that lie further apart nothing is known of the rate.
 const LONGEST_GAP: f64 = 30.0;
+/// So many nodes are measured at every step. More are measured less often, which limits the memory that the last hour takes.
+const NODES_A_STEP: usize = 5_000;
 /// A forecast of when a disk will be full needs at least this much history.
 const TREND_SECONDS: f64 = 1800.0;
 const LONGEST_FORECAST_DAYS: f64 = 3650.0;
@@ -71,9 +73,9 @@ impl Sample {
     }
 
     /// Computes the rates since the previous measurement. A counter that decreased belongs to a new process.
-    fn after(mut self, before: &Sample) -> Self {
+    fn after(mut self, before: &Sample, longest_gap: f64) -> Self {
         let seconds = (self.at.micros() - before.at.micros()) as f64 / 1e6;
-        if !(0.5..=LONGEST_GAP).contains(&seconds) {
+        if !(0.5..=longest_gap).contains(&seconds) {
             return self;
         }
         let rate = |grown: f64| if grown < 0.0 { f32::NAN } else { (grown / seconds) as f32 };
@@ -102,6 +104,13 @@ pub struct Measures {
     nodes: Mutex<HashMap<NodeId, Node>>,
     /// Up to when averages are stored, in seconds since 1970.
     stored_until: AtomicI64,
+    /// How many steps are left out after each measurement, and when the last one was.
+    skipped: AtomicI64,
+    measured_at: AtomicI64,
+}
+
+fn skipped(nodes: usize) -> i64 {
+    (nodes.saturating_sub(1) / NODES_A_STEP) as i64
 }
 
 /// By series.
@@ -112,6 +121,21 @@ impl Measures {
         self.nodes.lock().unwrap_or_else(|e| e.into_inner())
     }
 
+    /// Whether so many nodes are measured at this step.
+    pub fn is_due(&self, nodes: usize, now: Time) -> bool {
+        let (skipped, now) = (skipped(nodes), now.micros().div_euclid(1_000_000));
+        self.skipped.store(skipped, Ordering::Relaxed);
+        let is_due = skipped == 0 || !(0..=skipped * STEP_SECONDS + 1).contains(&(now - self.measured_at.load(Ordering::Relaxed)));
+        if is_due {
+            self.measured_at.store(now, Ordering::Relaxed);
+        }
+        is_due
+    }
+
+    fn longest_gap(&self) -> f64 {
+        LONGEST_GAP + (self.skipped.load(Ordering::Relaxed) * STEP_SECONDS) as f64
+    }
+
     /// After a start: the averages that were stored in the last hour stand for its measurements.
     pub(crate) fn recall(&self, stored: &[Bucket]) {
         let mut nodes = self.lock();
@@ -119,14 +143,15 @@ impl Measures {
             for (id, usage) in &bucket.nodes {
                 let value = |i: usize| usage.average.get(i).copied().flatten().map_or(f32::NAN, |v| v as f32);
                 let values = std::array::from_fn(value);
-                let steps = (0..bucket.seconds / STEP_SECONDS).map(|i| (bucket.at + i * STEP_SECONDS, values));
+                let steps = (0..bucket.seconds / STEP_SECONDS).step_by(1 + skipped(bucket.nodes.len()) as usize);
+                let steps = steps.map(|i| (bucket.at + i * STEP_SECONDS, values));
                 nodes.entry(id.clone()).or_default().kept.extend(steps);
             }
             self.stored(bucket.at + bucket.seconds);
         }
     }
 
-    pub(crate) fn stored(&self, until: i64) {
+    pub fn stored(&self, until: i64) {
         self.stored_until.store(until, Ordering::Relaxed);
     }
 
@@ -153,7 +178,7 @@ impl Measures {
         let mut nodes = self.lock();
         let node = nodes.entry(node).or_default();
         let sample = match &node.last {
-            Some(before) => sample.after(before),
+            Some(before) => sample.after(before, self.longest_gap()),
             None => sample,
         };
         let at = sample.at.micros().div_euclid(1_000_000);
@@ -176,7 +201,10 @@ impl Measures {
     pub(crate) fn curves(&self, node: &NodeId, range: &Range, to: i64) -> Series {
         let nodes = self.lock();
         let kept = || nodes.get(node).into_iter().flat_map(|n| &n.kept);
-        let points = |i: usize| kept().filter(move |(_, v)| !v[i].is_nan()).map(move |(at, v)| (*at, f64::from(v[i])));
+        // A measurement stands for the steps that were left out before it.
+        let steps = |at: i64| (0..=self.skipped.load(Ordering::Relaxed)).rev().map(move |before| at - before * STEP_SECONDS);
+        let points =
+            |i: usize| kept().filter(move |(_, v)| !v[i].is_nan()).flat_map(move |(at, v)| steps(*at).map(move |at| (at, f64::from(v[i]))));
         SERIES.iter().enumerate().map(|(i, name)| (*name, range.curve(to, points(i), average))).collect()
     }
 
@@ -184,7 +212,7 @@ impl Measures {
     pub fn newest(&self, node: &NodeId, now: Time) -> Vec<(&'static str, f64)> {
         let nodes = self.lock();
         let Some((at, values)) = nodes.get(node).and_then(|n| n.kept.back()) else { return vec![] };
-        if now.micros() as f64 / 1e6 - *at as f64 > LONGEST_GAP {
+        if now.micros() as f64 / 1e6 - *at as f64 > self.longest_gap() {
             return vec![];
         }
         SERIES.iter().zip(values).filter(|(_, v)| !v.is_nan()).map(|(name, v)| (*name, f64::from(*v))).collect()
@@ -281,6 +309,16 @@ mod tests {
     fn curves(m: &Measures, node: &NodeId, now: i64) -> Series {
         let range = Range::parse("15m").unwrap();
         m.curves(node, &range, range.times(now).0)
+    }
+
+    #[test]
+    fn very_many_nodes_are_measured_less_often_and_have_no_gaps() {
+        let (m, node) = (Measures::default(), NodeId::new());
+        let due: Vec<i64> = (1000..=1070).step_by(5).filter(|second| m.is_due(35_000, Time::from_micros(second * 1_000_000))).collect();
+        assert_eq!(due, [1000, 1035, 1070]);
+        due.iter().for_each(|second| m.note(node.clone(), at(*second, *second as f64, None)));
+        let cpu = &curves(&m, &node, 1071)["cpu_percent"];
+        assert_eq!(cpu[cpu.len() - 14..], [Some(50.0); 14]);
     }
 
     #[test]

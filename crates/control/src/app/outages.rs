@@ -7,7 +7,7 @@ use mainstay_model::{
     node::Observed,
 };
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     sync::{Mutex, PoisonError},
 };
 
@@ -28,8 +28,8 @@ impl Outages {
         outage.clone()
     }
 
-    pub(crate) fn keep_only(&self, clusters: &[Cluster]) {
-        let leads = |node: &NodeId| clusters.iter().any(|c| serving(c) == Some(node));
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|node, _| leads(node));
+    pub(crate) fn keep_only<'a>(&self, clusters: impl Iterator<Item = &'a Cluster>) {
+        let leading: HashSet<&NodeId> = clusters.filter_map(serving).collect();
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|node, _| leading.contains(node));
     }
 }

@@ -35,6 +35,7 @@ pub mod sizes;
 pub mod status;
 pub mod storage;
 pub mod suspicious;
+pub mod topology;
 pub mod tunnels;
 pub mod usage;
 pub mod write_queue;

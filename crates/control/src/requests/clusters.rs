@@ -28,6 +28,7 @@ use crate::{
     },
     state::{clusters, leaders, probe, topology::Topology},
 };
+use futures::{StreamExt, TryStreamExt};
 use mainstay_model::{
     AllowEntry, ClusterId, Error, Kind, OperationId, ProjectId, Result,
     alert::Alert,
@@ -110,10 +111,12 @@ pub async fn show(app: &App, cluster: &Cluster) -> Result<ClusterView> {
 pub async fn list(app: &App, project: &ProjectId, deleted: bool, paging: &Paging) -> Result<Page<ClusterView>> {
     let page = store::clusters::list(&mut *app.store.read().await?, project, deleted, paging).await?;
     let shared = Shared::of(app, project).await?;
-    let mut items = Vec::with_capacity(page.items.len());
+    let mut views = vec![];
     for cluster in page.items {
-        items.push(view_with(app, cluster, &shared).await?);
+        views.push(Box::pin(view_with(app, cluster, &shared)));
     }
+    // Each is several short queries, which wait for their threads longer than they take.
+    let items = futures::stream::iter(views).buffered(4).try_collect().await?;
     Ok(Page { items, next: page.next })
 }
 
@@ -124,10 +127,12 @@ struct Shared {
     url_schemes: BTreeMap<String, String>,
     /// Installed versions of each engine.
     versions: BTreeMap<String, Vec<String>>,
+    leaders: std::sync::Arc<leaders::Stored>,
 }
 
 impl Shared {
     async fn of(app: &App, project: &ProjectId) -> Result<Shared> {
+        let leaders = leaders::stored(app).await?;
         let mut conn = app.store.read().await?;
         let storages = store::storages::list(&mut conn, project).await?;
         let (facts, engines) = app.description().await.map(|d| (d.facts, d.engines)).unwrap_or_default();
@@ -136,6 +141,7 @@ impl Shared {
             kept: storages.into_iter().map(kept).collect(),
             url_schemes: facts.into_iter().map(|(engine, f)| (engine, f.url_scheme)).collect(),
             versions: engines.into_iter().map(|e| (e.name, e.versions)).collect(),
+            leaders,
         })
     }
 }
@@ -192,7 +198,7 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     notes.extend(crate::app::lock(&app.unlimited).get(&cluster.id).cloned());
     Ok(ClusterView {
         pooler_problem: crate::state::pooling::problem(app, &cluster.id),
-        host_failover: leaders::outlook(app, &cluster, nodes.iter().map(|n| &n.node).collect()).await?,
+        host_failover: leaders::outlook(app, &shared.leaders, &cluster, nodes.iter().map(|n| &n.node).collect()).await?,
         cluster,
         project: shared.project.clone(),
         status,

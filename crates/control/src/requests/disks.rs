@@ -8,23 +8,20 @@ use crate::{
         storage,
     },
     requests::thresholds::AllThresholds,
+    state::topology::census,
 };
 use mainstay_drivers::storage::Place;
-use mainstay_model::{ProjectId, Result, cluster::Wanted};
+use mainstay_model::{ProjectId, Result};
 use mainstay_rpc::verbs::{self, Disk, GiveReserve, KeepReserve};
 use mainstay_store::{self as store, storages::StorageRow};
-use std::path::PathBuf;
+use std::{collections::HashSet, path::PathBuf};
 
 /// Asks the agents for all disks. Those of other hosts are named `host:path`.
 pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
-    let (clusters, nodes, storages, thresholds) = {
+    let census = census(app).await?;
+    let (storages, thresholds) = {
         let mut conn = app.store.read().await?;
-        (
-            store::clusters::all_alive(&mut conn).await?,
-            store::nodes::all(&mut conn).await?,
-            store::storages::all(&mut conn).await?,
-            AllThresholds::read(&mut conn).await?,
-        )
+        (store::storages::all(&mut conn).await?, AllThresholds::read(&mut conn).await?)
     };
     let places: Vec<(PathBuf, StorageRow)> = storages.into_iter().filter_map(|row| Some((directory(&row)?, row))).collect();
     let now = app.now();
@@ -36,8 +33,8 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
     app.disks.note(found, now);
     let tenants = |disk: &Disk| {
         let mut all = vec![];
-        let lies_there = |id| nodes.iter().any(|n| &n.cluster == id && disk.nodes.contains(&n.id));
-        for cluster in clusters.iter().filter(|c| c.wanted != Wanted::Deleted && lies_there(&c.id)) {
+        let there: HashSet<_> = disk.nodes.iter().collect();
+        for cluster in census.staying().filter(|t| t.nodes.iter().any(|n| there.contains(&n.id))).map(|topology| &topology.cluster) {
             let held = thresholds.holding(&cluster.project, Some(&cluster.id));
             let tenant = Tenant::among(&mut all, &cluster.project, &held);
             tenant.clusters.push((cluster.id.clone(), cluster.name.to_string()));
@@ -49,12 +46,14 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
         all
     };
     let usage = |k: &Known| DiskUsage {
-        tenants: tenants(&k.disk),
+        tenants: vec![],
         days_to_full: measures::days_to_full(&k.past),
         is_known: k.at == now,
         disk: k.disk.clone(),
     };
-    Ok(app.disks.lock().iter().map(usage).collect())
+    // Every request for a cluster needs the lock.
+    let all: Vec<DiskUsage> = app.disks.lock().iter().map(usage).collect();
+    Ok(all.into_iter().map(|usage| DiskUsage { tenants: tenants(&usage.disk), ..usage }).collect())
 }
 
 fn directory(row: &StorageRow) -> Option<PathBuf> {

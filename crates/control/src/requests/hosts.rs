@@ -94,10 +94,9 @@ fn unreachable(host: &Host, why: &str) -> String {
 }
 
 pub(crate) async fn nodes_on(app: &App, host: &Host) -> Result<Vec<(Cluster, Node)>> {
-    let mut conn = app.store.read().await?;
-    let clusters = store::clusters::all_alive(&mut conn).await?;
-    let there = store::nodes::all(&mut conn).await?.into_iter().filter(|node| node.host == host.key());
-    Ok(there.filter_map(|node| Some((clusters.iter().find(|c| c.id == node.cluster)?.clone(), node))).collect())
+    let (census, key) = (crate::state::topology::census(app).await?, host.key());
+    let all = census.all().flat_map(|topology| topology.nodes.iter().map(|node| (&topology.cluster, node)));
+    Ok(all.filter(|(_, node)| node.host == key).map(|(cluster, node)| (cluster.clone(), node.clone())).collect())
 }
 
 /// What is `None` stays.

@@ -3,8 +3,10 @@
 //! The agents decide whenever they can. An operation pauses the key before it keeps clients from a node, so none of its steps has
 //! to reckon with a takeover. [`crate::tasks::leaders`] gives the decision back when it has ended.
 
+pub use crate::app::leaders::{Aside, Stored};
 use crate::{
     App,
+    app::lock,
     plan::leader::{self, Facts, Outlook, Takeover},
     state::{engines, topology::Topology},
 };
@@ -12,78 +14,52 @@ use mainstay_model::{
     AuditId, ClusterId, Error, NodeId, Result, Time,
     audit::{AuditEntry, AuditResult},
     cluster::{Cluster, Failover},
-    leader::{Coordination, Key, Replication},
+    leader::{Key, Replication},
     node::{EngineState, Node, NodeStatus},
 };
 use mainstay_operations::{Lock, Tx};
 use mainstay_rpc::verbs::{NoteKey, PauseLead};
 use mainstay_store as store;
-use serde::{Deserialize, Serialize};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 const STATE: &str = "coordination";
+/// Changes with the state, which names every cluster and is asked for often.
+const VERSION: &str = "coordination/version";
 /// A former primary is left alone for so long, in case its host fails again.
 const SETTLE_SECONDS: i64 = 15;
 /// Longer than a lease that was granted just before.
 const LEASE_ENDS: Duration = Duration::from_secs(6);
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Stored {
-    /// Without its hosts, which have rows of their own. Only those of the members are kept.
-    pub coordination: Coordination,
-    /// etcd is to begin anew.
-    pub is_rebuilding: bool,
-    /// The primaries when this life began.
-    pub primaries: Vec<NodeId>,
-    /// Clusters whose key may not be paused.
-    pub led: BTreeSet<ClusterId>,
-    /// Clusters that had a takeover, each with the operation that was working on it and does not know of that.
-    pub overtaken: Vec<(ClusterId, String)>,
-    /// Clusters whose new primary was not backed up yet.
-    pub to_back_up: BTreeSet<ClusterId>,
-    /// Former primaries that are to become replicas, each with the time of the next attempt.
-    pub to_bring_back: BTreeMap<NodeId, Time>,
-    pub asides: Vec<Aside>,
-    /// The last one of each cluster.
-    pub takeovers: BTreeMap<ClusterId, Takeover>,
-}
-
-/// The data that a former primary had.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Aside {
-    pub cluster: ClusterId,
-    pub node: NodeId,
-    pub label: String,
-    pub since: Time,
-}
-
 fn parsed(text: Option<String>) -> Result<Stored> {
     text.map_or(Ok(Stored::default()), |text| serde_json::from_str(&text).map_err(Error::internal))
 }
 
-pub async fn stored(app: &App) -> Result<Stored> {
-    parsed(store::kv::get(&mut *app.store.read().await?, STATE).await?)
+pub async fn stored(app: &App) -> Result<Arc<Stored>> {
+    let mut conn = app.store.read().await?;
+    let version = store::kv::get(&mut conn, VERSION).await?;
+    if let Some((_, known)) = lock(&app.leaders.stored).as_ref().filter(|(read_at, _)| *read_at == version) {
+        return Ok(known.clone());
+    }
+    let stored = Arc::new(parsed(store::kv::get(&mut conn, STATE).await?)?);
+    *lock(&app.leaders.stored) = Some((version, stored.clone()));
+    Ok(stored)
 }
 
 pub(crate) async fn change_in(tx: &mut Tx, change: impl FnOnce(&mut Stored)) -> Result<()> {
     let mut stored = parsed(store::kv::get(tx, STATE).await?)?;
     change(&mut stored);
+    store::kv::put(tx, VERSION, &rand::random::<u64>().to_string()).await?;
     store::kv::put(tx, STATE, &serde_json::to_string(&stored).map_err(Error::internal)?).await
 }
 
-pub(crate) async fn change(app: &App, change: impl FnOnce(&mut Stored)) -> Result<()> {
+pub async fn change(app: &App, change: impl FnOnce(&mut Stored)) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     change_in(&mut tx, change).await?;
     store::commit(tx).await
 }
 
 pub(crate) async fn replication(app: &App, cluster: &Cluster) -> Result<Replication> {
-    let can_wait = |e: &mainstay_model::engine::EngineEntry| e.name == cluster.engine && e.capabilities.iter().any(|c| c == "synchronous");
-    Ok(leader::replication(cluster, app.description().await?.engines.iter().any(can_wait)))
+    Ok(leader::replication(cluster, app.engine_can(&cluster.engine, "synchronous").await?))
 }
 
 /// An error unless the engine can do that.
@@ -96,11 +72,11 @@ pub async fn allow(app: &App, engine: &str, wanted: Replication) -> Result<()> {
 }
 
 /// `None` on one machine.
-pub(crate) async fn outlook(app: &App, cluster: &Cluster, nodes: Vec<&Node>) -> Result<Option<Outlook>> {
+pub(crate) async fn outlook(app: &App, stored: &Stored, cluster: &Cluster, nodes: Vec<&Node>) -> Result<Option<Outlook>> {
     if app.agent.is_alone() || cluster.deleted_at.is_some() {
         return Ok(None);
     }
-    let (stored, key) = (stored(app).await?, app.leaders.key(&cluster.id));
+    let key = app.leaders.key(&cluster.id);
     let (members, runs) =
         (stored.coordination.members(), cluster.primary.as_ref().is_some_and(|id| app.observed(id).state == EngineState::Ready));
     let is_off = |id: &NodeId| {

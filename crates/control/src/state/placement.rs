@@ -15,11 +15,8 @@ use mainstay_store as store;
 
 /// Hosts for `count` more nodes of the cluster. `leaving` is a node that they replace: its host is not chosen.
 pub(crate) async fn choose(app: &App, cluster: &Cluster, count: usize, named: &[String], leaving: Option<&Node>) -> Result<Placement> {
-    let (clusters, nodes) = {
-        let mut conn = app.store.read().await?;
-        (store::clusters::all_alive(&mut conn).await?, store::nodes::all(&mut conn).await?)
-    };
-    let memory = |node: &Node| clusters.iter().find(|c| c.id == node.cluster).and_then(|c| Some(c.setup.plan.as_ref()?.memory_bytes));
+    let (census, nodes) = (super::topology::census(app).await?, store::nodes::all(&mut *app.store.read().await?).await?);
+    let memory = |node: &Node| Some(census.get(&node.cluster)?.cluster.setup.plan.as_ref()?.memory_bytes);
     let (all, mut asked) = (hosts::all(app).await?, vec![]);
     for host in &all {
         let there: Vec<&Node> = nodes.iter().filter(|n| n.host == host.key()).collect();

@@ -102,7 +102,7 @@ pub(crate) async fn lead(cx: &Cx<App>, topology: &Topology, lead: &Lead) -> Resu
     }
     let here = act(cx, SetRoute { route: route.clone(), engine: engine.clone() });
     let (here, there) = tokio::join!(here, futures::future::try_join_all(all));
-    lock(&cx.world.leaders.told).values_mut().for_each(|told| _ = told.routes.remove(&topology.cluster.id));
+    cx.world.leaders.unsettle(&topology.cluster.id);
     here.and(there).map(drop)
 }
 
@@ -143,5 +143,6 @@ pub(crate) async fn close(cx: &Cx<App>, cluster: &mainstay_model::ClusterId) -> 
         act_on(cx, Some(&known.host.id), RemoveRoute { cluster: cluster.clone() }).await.map(drop).or_else(unless_silent)?;
     }
     lock(&cx.world.leaders.told).values_mut().for_each(|told| _ = told.members.remove(cluster));
+    cx.world.leaders.unsettle(cluster);
     act(cx, RemoveRoute { cluster: cluster.clone() }).await.map(drop)
 }

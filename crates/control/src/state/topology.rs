@@ -1,126 +1,58 @@
-//! A cluster with its nodes and credentials.
+//! Reads a cluster with its nodes and credentials, or all of them.
 
-use crate::App;
-use mainstay_drivers::engine::{NodePlan, Upstream};
-use mainstay_model::{
-    Error, NodeId, Result,
-    cluster::Cluster,
-    credentials::Accounts,
-    node::{Node, NodeRole},
-};
+pub use crate::plan::topology::Topology;
+use crate::{App, app::census::Census};
+use mainstay_model::{ClusterId, Kind, Result};
 use mainstay_store as store;
-use std::net::IpAddr;
+use std::sync::Arc;
 
-/// Everything that requests to the agent need to know about a cluster.
-#[derive(Debug, Clone)]
-pub struct Topology {
-    pub cluster: Cluster,
-    pub nodes: Vec<Node>,
-    pub accounts: Accounts,
-}
+const CHANGES_AT_ONCE: i64 = 1000;
 
 impl Topology {
-    pub async fn load(app: &App, cluster: &mainstay_model::ClusterId) -> Result<Self> {
+    pub async fn load(app: &App, cluster: &ClusterId) -> Result<Self> {
         let mut conn = app.store.read().await?;
         let cluster = store::clusters::get(&mut conn, cluster).await?;
         let nodes = store::nodes::of_cluster(&mut conn, &cluster.id).await?;
         let accounts = store::accounts::get(&mut conn, app.store.sealer(), &cluster.id).await?;
         Ok(Topology { cluster, nodes, accounts })
     }
-
-    pub fn node(&self, id: &NodeId) -> Result<&Node> {
-        self.nodes.iter().find(|n| &n.id == id).ok_or_else(|| Error::not_found("node", id.as_str()))
-    }
-
-    pub fn primary(&self) -> Result<&Node> {
-        let id = self.cluster.primary.as_ref().ok_or_else(|| no_primary(&self.cluster))?;
-        self.node(id)
-    }
-
-    pub fn is_primary(&self, node: &Node) -> bool {
-        self.cluster.primary.as_ref() == Some(&node.id)
-    }
-
-    /// The nodes that replicate from the primary, or should. A fenced node is not a replica until it was seeded again.
-    pub fn replicas(&self) -> impl Iterator<Item = &Node> {
-        self.beside_primary().filter(|n| !n.is_fenced())
-    }
-
-    /// The primary, if there is one, then its replicas.
-    pub fn primary_first(&self) -> impl Iterator<Item = &Node> {
-        self.primary().ok().into_iter().chain(self.replicas())
-    }
-
-    /// The replicas, then their primary, if there is one.
-    pub fn replicas_first(&self) -> impl Iterator<Item = &Node> {
-        self.replicas().chain(self.primary().ok())
-    }
-
-    /// All nodes except the primary.
-    pub fn beside_primary(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().filter(|n| !self.is_primary(n))
-    }
-
-    pub fn plan(&self, node: &Node) -> Result<NodePlan> {
-        Ok(NodePlan {
-            id: node.id.clone(),
-            name: node.name.clone(),
-            cluster: self.cluster.id.clone(),
-            cluster_name: self.cluster.name.clone(),
-            engine: self.cluster.engine.clone(),
-            version: self.cluster.version.clone(),
-            address: address(node)?,
-            port: node.address.port,
-            settings: self.cluster.settings.clone(),
-            accounts: self.accounts.clone(),
-            keeps_log: self.cluster.log.is_some(),
-            server_defaults: self.cluster.setup.server_defaults,
-            locale: self.cluster.setup.locale.clone(),
-            peers: if self.cluster.is_multi_primary() { Some(self.peers_of(node)?) } else { None },
-        })
-    }
-
-    pub fn plan_of(&self, node: &NodeId) -> Result<NodePlan> {
-        self.plan(self.node(node)?)
-    }
-
-    pub fn primary_plan(&self) -> Result<NodePlan> {
-        self.plan(self.primary()?)
-    }
-
-    pub fn plans(&self) -> Result<Vec<NodePlan>> {
-        self.nodes.iter().map(|n| self.plan(n)).collect()
-    }
-
-    /// `node` as the other side of a replication.
-    pub fn peer(&self, node: &Node) -> Result<Upstream> {
-        Ok(Upstream { node: node.id.clone(), name: node.name.clone(), address: address(node)?, port: node.address.port })
-    }
-
-    pub fn peer_of(&self, node: &NodeId) -> Result<Upstream> {
-        self.peer(self.node(node)?)
-    }
-
-    /// The other nodes that have an address already.
-    fn peers_of(&self, node: &Node) -> Result<Vec<Upstream>> {
-        self.nodes.iter().filter(|n| n.id != node.id && !n.address.host.is_empty()).map(|n| self.peer(n)).collect()
-    }
-
-    /// The nodes that accept writes.
-    pub fn writable(&self) -> impl Iterator<Item = &Node> {
-        self.primary_first().filter(|n| self.cluster.role_of(&n.id) == NodeRole::Primary)
-    }
-
-    /// The nodes that may replicate from `node`.
-    pub fn others(&self, node: &NodeId) -> Result<Vec<Upstream>> {
-        self.nodes.iter().filter(|n| &n.id != node && !n.is_fenced()).map(|n| self.peer(n)).collect()
-    }
 }
 
-fn address(node: &Node) -> Result<IpAddr> {
-    node.address.host.parse().map_err(|_| Error::internal(format!("node {} has no address yet", node.name)))
+/// All clusters as they are now. Only those that have changed since the last call are read.
+pub async fn census(app: &App) -> Result<Arc<Census>> {
+    let mut known = app.census.lock().await;
+    let (head, changed) = changed_since(app, known.as_ref().map(|(seq, _)| *seq)).await?;
+    let mut census = known.as_ref().map(|(_, census)| census.clone()).unwrap_or_default();
+    for id in changed {
+        let now = match Topology::load(app, &id).await {
+            Ok(topology) => Some(topology).filter(|topology| topology.cluster.deleted_at.is_none()),
+            Err(e) if e.kind == Kind::NotFound => None,
+            // The others are still looked after.
+            Err(e) if e.kind == Kind::Integrity => {
+                tracing::error!("cluster {id} is not checked any more: {e}");
+                None
+            }
+            Err(e) => return Err(e),
+        };
+        if census.get(&id) != now.as_ref() {
+            Arc::make_mut(&mut census).replace(id, now);
+        }
+    }
+    Ok(known.insert((head, census)).1.clone())
 }
 
-fn no_primary(cluster: &Cluster) -> Error {
-    Error::conflict("no_primary", format!("cluster {} has no primary", cluster.name))
+/// With the number of the last change. That is read first, so a later one is found again next time.
+async fn changed_since(app: &App, seq: Option<i64>) -> Result<(i64, Vec<ClusterId>)> {
+    let mut conn = app.store.read().await?;
+    let head = store::changes::head(&mut conn).await?;
+    let Some(mut seq) = seq else {
+        return Ok((head, store::clusters::all_alive(&mut conn).await?.into_iter().map(|cluster| cluster.id).collect()));
+    };
+    let mut changed = vec![];
+    while seq < head {
+        let some = store::changes::since(&mut conn, seq, CHANGES_AT_ONCE).await?;
+        seq = some.last().map_or(head, |last| last.seq);
+        changed.extend(some.iter().filter(|change| change.noun == "cluster").filter_map(|change| ClusterId::parse(&change.id)));
+    }
+    Ok((head, changed))
 }

@@ -1,6 +1,11 @@
 //! Tells the gateways how to reach the nodes of other hosts.
 
-use crate::{App, plan::tunnels::table, state::hosts};
+use crate::{
+    App,
+    app::lock,
+    plan::tunnels::table,
+    state::{hosts, topology::census},
+};
 use futures::future::join_all;
 use mainstay_model::{
     ClusterId, Error, Result,
@@ -14,6 +19,21 @@ pub(crate) struct Trouble {
     pub host: Host,
     pub error: Error,
     pub clusters: Vec<ClusterId>,
+}
+
+/// Does nothing while nodes and hosts are as before, and every host that answers has its table.
+pub(crate) async fn update_if_changed(app: &App) -> Result<()> {
+    let made_of = (census(app).await?.nodes_version, hosts::all(app).await?);
+    let are_told = {
+        let mut confirmed = app.agent.tunnels.lock().await;
+        confirmed.retain(|host, _| !app.agent.is_silent(host.as_ref()));
+        app.agent.answering().iter().all(|host| confirmed.contains_key(host))
+    };
+    if !are_told || *lock(&app.agent.tunnels_of) != made_of {
+        update(app).await?;
+        *lock(&app.agent.tunnels_of) = made_of;
+    }
+    Ok(())
 }
 
 /// Sends each host its table unless it has confirmed it. A host that does not answer gets it when it is back.

@@ -7,7 +7,7 @@ use crate::{
     requests::{backups, pitr},
     state::{
         archive_wal, repositories,
-        topology::Topology,
+        topology::{Topology, census},
         undeletable,
         wal_archive::{self, Catalogue, close},
     },
@@ -47,9 +47,8 @@ pub async fn all(app: &Arc<App>) -> Result<()> {
 
 /// Clusters with WAL archiving, and clusters that still have an archive.
 async fn concerned(app: &App) -> Result<BTreeSet<ClusterId>> {
-    let mut conn = app.store.read().await?;
-    let mut all: BTreeSet<ClusterId> = store::log::clusters(&mut conn).await?.into_iter().collect();
-    all.extend(store::clusters::all_alive(&mut conn).await?.into_iter().filter(|c| c.log.is_some()).map(|c| c.id));
+    let mut all: BTreeSet<ClusterId> = store::log::clusters(&mut *app.store.read().await?).await?.into_iter().collect();
+    all.extend(census(app).await?.clusters().filter(|c| c.log.is_some()).map(|c| c.id.clone()));
     Ok(all)
 }
 

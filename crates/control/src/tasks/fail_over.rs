@@ -6,8 +6,12 @@ use crate::{
     app::outages,
     ops::{promote::forced, start_stop::start, submit},
     plan::failover::{Candidate, Decision, Facts, Outage, decide},
-    state::{alerts, clusters, hosts, members, probe, topology::Topology},
+    state::{
+        alerts, clusters, hosts, members, probe,
+        topology::{Topology, census},
+    },
 };
+use futures::{StreamExt, stream};
 use mainstay_model::{
     Error, Kind, NodeId, Result,
     alert::{AlertKind, Condition},
@@ -18,6 +22,9 @@ use mainstay_model::{
 use mainstay_operations::Lock;
 use mainstay_store as store;
 
+/// How many clusters whose primary is not known to be ready are looked at together.
+const AT_ONCE: usize = 64;
+
 /// What the alerts say about a cluster's primary.
 enum Told {
     Nothing,
@@ -26,14 +33,17 @@ enum Told {
 }
 
 pub async fn all(app: &App) -> Result<()> {
-    let (clusters, open) = {
-        let mut conn = app.store.read().await?;
-        (store::clusters::all_alive(&mut conn).await?, store::alerts::all_open(&mut conn).await?)
-    };
-    app.outages.keep_only(&clusters);
-    let looks = futures::future::join_all(clusters.iter().map(|c| check_cluster(app, c))).await;
-    let mut holding = vec![];
-    for (cluster, told) in clusters.iter().zip(looks) {
+    let census = census(app).await?;
+    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    app.outages.keep_only(census.clusters());
+    let (mut holding, mut looks) = (vec![], vec![]);
+    for topology in census.all() {
+        holding.extend(taken_over(topology));
+        if let Some(primary) = in_doubt(app, &topology.cluster) {
+            looks.push(Box::pin(async move { (&topology.cluster, check_cluster(app, &topology.cluster, primary).await) }));
+        }
+    }
+    for (cluster, told) in stream::iter(looks).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await {
         let told = told.unwrap_or_else(|e| {
             tracing::warn!(inside = e.inside, "could not find out whether cluster {} needs a failover: {e}", cluster.name);
             Told::AsBefore
@@ -46,18 +56,21 @@ pub async fn all(app: &App) -> Result<()> {
                 holding.extend(before.cloned());
             }
         }
-        holding.extend(taken_over(app, cluster).await?);
     }
     alerts::settle(app, &[AlertKind::PrimaryLost], &holding).await
 }
 
-async fn check_cluster(app: &App, cluster: &Cluster) -> Result<Told> {
-    let Some(primary) = outages::serving(cluster) else { return Ok(Told::Nothing) };
+/// The primary, if it should serve and is not known to be ready.
+fn in_doubt<'a>(app: &App, cluster: &'a Cluster) -> Option<&'a NodeId> {
+    let primary = outages::serving(cluster)?;
     let last = app.observed(primary);
     if last.state == EngineState::Ready {
         app.outages.note(primary, &last, app.now());
-        return Ok(Told::Nothing);
     }
+    (last.state != EngineState::Ready).then_some(primary)
+}
+
+async fn check_cluster(app: &App, cluster: &Cluster, primary: &NodeId) -> Result<Told> {
     let topology = Topology::load(app, &cluster.id).await?;
     if topology.nodes.len() == 1 {
         return Ok(Told::Nothing);
@@ -152,11 +165,10 @@ async fn promote(app: &App, topology: &Topology, node: &Node) -> Result<()> {
 }
 
 /// The alert stays open until the old primary is a replica or deleted.
-async fn taken_over(app: &App, cluster: &Cluster) -> Result<Option<Condition>> {
-    let Some(Failover { from, outcome: Some(outcome), .. }) = &cluster.failover else { return Ok(None) };
-    let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
-    let old = nodes.iter().find(|n| &n.id == from && n.is_fenced());
-    Ok(old.map(|n| condition(cluster, "node", n.id.as_str(), &n.name, outcome.clone())))
+fn taken_over(Topology { cluster, nodes, .. }: &Topology) -> Option<Condition> {
+    let Failover { from, outcome, .. } = cluster.failover.as_ref()?;
+    let old = nodes.iter().find(|n| &n.id == from && n.is_fenced())?;
+    Some(condition(cluster, "node", old.id.as_str(), &old.name, outcome.clone()?))
 }
 
 fn condition(cluster: &Cluster, object_kind: &str, object: &str, name: &str, sentence: String) -> Condition {

@@ -5,12 +5,12 @@ use crate::{
     ops::{back_up::BackUp, extract::Extract, upgrade::rehearse::RehearseUpgrade},
     plan::{certificate, disk, health, usage},
     requests::{activity, coordination, disks, thresholds::AllThresholds},
-    state::{alerts, leaders, projects},
+    state::{alerts, leaders, projects, topology::census},
 };
 use mainstay_model::{
     Kind, Result,
     alert::{Alert, AlertKind, Condition},
-    cluster::{Cluster, Wanted},
+    cluster::Cluster,
     node::{EngineState, Node},
     threshold::Threshold,
 };
@@ -57,9 +57,9 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
     let machine = app.description().await?.host_name;
     let held: Vec<_> = clusters.iter().map(|c| (c, thresholds.holding(&c.cluster.project, Some(&c.cluster.id)))).collect();
     let etcd = if app.agent.is_alone() { None } else { Some(coordination::show(app).await?) };
-    let mut blocked = vec![];
+    let (mut blocked, stored) = (vec![], leaders::stored(app).await?);
     for health in clusters {
-        let outlook = leaders::outlook(app, &health.cluster, health.nodes.iter().map(|n| &n.node).collect()).await?;
+        let outlook = leaders::outlook(app, &stored, &health.cluster, health.nodes.iter().map(|n| &n.node).collect()).await?;
         blocked.extend(outlook.map(|outlook| (&health.cluster, outlook.is_blocked.then_some(outlook.sentence))));
     }
     let now = app.now();
@@ -67,7 +67,9 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
     let mut all = health::nodes_down(clusters, open, &mut pending, now);
     for (cluster, why) in blocked {
         // The advice for a primary that is down would mislead.
-        all.retain(|down| why.is_none() || cluster.primary.as_ref().is_none_or(|primary| down.object != primary.as_str()));
+        if let Some(primary) = cluster.primary.as_ref().filter(|_| why.is_some()) {
+            all.retain(|down| down.object != primary.as_str());
+        }
         all.extend(health::writes_blocked(cluster, why.as_ref(), (open, &mut pending, now)));
     }
     all.extend(usage::machine(&held, &machine, app.machine.now(now), open, &mut pending, now));
@@ -84,14 +86,9 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
 }
 
 async fn clusters(app: &App) -> Result<Vec<health::ClusterHealth>> {
-    let (clusters, nodes) = {
-        let mut conn = app.store.read().await?;
-        (store::clusters::all_alive(&mut conn).await?, store::nodes::all(&mut conn).await?)
-    };
     let mut all = vec![];
-    for cluster in clusters.into_iter().filter(|c| c.wanted != Wanted::Deleted) {
-        let own: Vec<Node> = nodes.iter().filter(|n| n.cluster == cluster.id).cloned().collect();
-        all.push(cluster_health(app, cluster, own).await?);
+    for topology in census(app).await?.staying() {
+        all.push(cluster_health(app, topology.cluster.clone(), topology.nodes.clone()).await?);
     }
     Ok(all)
 }

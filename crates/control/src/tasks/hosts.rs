@@ -20,7 +20,7 @@ const RENEW_DAYS_LEFT: i64 = 60;
 pub async fn all(app: &App) -> Result<()> {
     let others = app.agent.others();
     join_all(others.iter().map(|known| keep(app, known))).await;
-    if others.is_empty() { Ok(()) } else { tunnels::update(app).await.map(drop) }
+    if others.is_empty() { Ok(()) } else { tunnels::update_if_changed(app).await }
 }
 
 async fn keep(app: &App, known: &Known) {

@@ -7,7 +7,10 @@
 use crate::{
     Actor, App,
     requests::clusters,
-    state::{members, probe, topology::Topology},
+    state::{
+        members, probe,
+        topology::{Topology, census},
+    },
 };
 use mainstay_model::{
     Error, Kind, Result,
@@ -17,15 +20,18 @@ use mainstay_model::{
 };
 use mainstay_operations::Status;
 use mainstay_rpc::verbs::{ResumeNode, RouteStatuses};
-use mainstay_store as store;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 const EVERY: Duration = Duration::from_secs(3);
+/// How many clusters are worked on at once.
+const AT_ONCE: usize = 256;
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
+    let turns = Arc::new(Semaphore::new(AT_ONCE));
     loop {
-        if let Err(e) = check_clusters(&app).await {
+        if let Err(e) = check_clusters(&app, &turns).await {
             tracing::warn!(inside = e.inside, "could not check whether all clusters are running, retrying: {e}");
         }
         tokio::select! {
@@ -36,15 +42,21 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 }
 
 /// Starts with every cluster that does not run as it should. A slow one does not delay the others.
-async fn check_clusters(app: &Arc<App>) -> Result<()> {
+async fn check_clusters(app: &Arc<App>, turns: &Arc<Semaphore>) -> Result<()> {
     let routes = app.agent.look(&RouteStatuses {}).await?;
-    for cluster in wanted(app).await? {
-        if !app.keeping_running.begin(&cluster.id) {
+    for topology in wanted(app).await? {
+        let (id, route) = (&topology.cluster.id, routes.get(topology.cluster.id.as_str()));
+        if !app.keeping_running.begin(id) {
             continue;
         }
-        let (app, route) = (app.clone(), routes.get(cluster.id.as_str()).cloned());
+        if is_well(app, &topology, route) {
+            app.keeping_running.end(id, true);
+            continue;
+        }
+        let (app, route, turn) = (app.clone(), route.cloned(), turns.clone().acquire_owned().await);
         tokio::spawn(async move {
-            let kept = keep(&app, &cluster, route.as_ref()).await;
+            let (cluster, _turn) = (&topology.cluster, turn);
+            let kept = keep(&app, cluster, route.as_ref()).await;
             if let Err(e) = &kept {
                 tracing::warn!(inside = e.inside, "cluster {} is not running correctly, retrying: {e}", cluster.name);
             }
@@ -57,8 +69,8 @@ async fn check_clusters(app: &Arc<App>) -> Result<()> {
 /// Handles every cluster once, and waits for everything that needs no operation.
 pub async fn once(app: &App) -> Result<()> {
     let routes: BTreeMap<String, RouteStatus> = app.agent.look(&RouteStatuses {}).await?;
-    for cluster in wanted(app).await? {
-        keep(app, &cluster, routes.get(cluster.id.as_str())).await?;
+    for topology in wanted(app).await? {
+        keep(app, &topology.cluster, routes.get(topology.cluster.id.as_str())).await?;
     }
     Ok(())
 }
@@ -89,9 +101,18 @@ async fn are_let_in(app: &App, held: &[String]) -> Result<bool> {
     Ok(true)
 }
 
-async fn wanted(app: &App) -> Result<Vec<Cluster>> {
-    let all = store::clusters::all_alive(&mut *app.store.read().await?).await?;
-    Ok(all.into_iter().filter(|c| c.wanted == Wanted::Running).collect())
+async fn wanted(app: &App) -> Result<Vec<Arc<Topology>>> {
+    Ok(census(app).await?.all().filter(|topology| topology.cluster.wanted == Wanted::Running).cloned().collect())
+}
+
+/// Whether [`keep`] would find nothing to do, by the latest probes.
+fn is_well(app: &App, topology: &Topology, route: Option<&RouteStatus>) -> bool {
+    let is_served = !topology.cluster.is_multi_primary() || topology.nodes.iter().any(|n| members::serves(app, n));
+    is_served && route.is_some_and(|route| !route.held) && all_run(app, topology)
+}
+
+fn all_run(app: &App, topology: &Topology) -> bool {
+    topology.nodes.iter().all(|n| n.is_fenced() || matches!(app.observed(&n.id).state, EngineState::Ready | EngineState::Starting))
 }
 
 /// Returns whether the cluster runs as it should.
@@ -140,7 +161,7 @@ async fn is_served(app: &App, topology: &Topology) -> Result<bool> {
 /// Nodes without a process.
 async fn down(app: &App, topology: &Topology) -> Result<Vec<Node>> {
     let state = |n: &Node| app.observed(&n.id).state;
-    if topology.nodes.iter().all(|n| n.is_fenced() || matches!(state(n), EngineState::Ready | EngineState::Starting)) {
+    if all_run(app, topology) {
         return Ok(vec![]);
     }
     probe::look(app, topology).await?;

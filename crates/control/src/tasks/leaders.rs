@@ -3,14 +3,14 @@
 
 use crate::{
     App,
-    app::lock,
+    app::{census::Census, leaders::Standing, lock},
     ops::child_backup,
     plan::leader::why_not,
     state::{
         copies, hosts,
         leaders::{self, Stored},
         routes::{self, Lead},
-        topology::Topology,
+        topology::{Topology, census},
     },
 };
 use futures::future::join_all;
@@ -18,17 +18,26 @@ use mainstay_model::{
     ClusterId, Kind, OptionalExtension, Result,
     cluster::{Cluster, Wanted},
     fleet::Host,
-    leader::{MemberNode, Members, Phase},
+    leader::{Key, MemberNode, Members, Phase},
     node::{EngineState, Node, NodeRole},
-    route::RouteStatus,
+    route::{ClusterRoute, RouteStatus},
 };
 use mainstay_operations::Lock;
 use mainstay_rpc::verbs::{BeginLead, Leaders, PauseLead, RemoveRoute, RouteStatuses, SetMembers, SetRoute};
 use mainstay_store as store;
-use std::collections::BTreeMap;
+use rand::seq::SliceRandom;
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 /// A host that has just failed must not delay the news of it.
-const HEARD_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
+const HEARD_WITHIN: Duration = Duration::from_secs(2);
+/// After so long the other clusters wait for the next round, so that new takeovers are recorded first.
+const ROUND: Duration = Duration::from_secs(3);
+/// Every host tells of every cluster. The first one is heard in each round, and of the others as many as stay within this number.
+const HEARD_A_ROUND: usize = 5_000;
 
 pub async fn all(app: &App) -> Result<()> {
     let stored = leaders::stored(app).await?;
@@ -44,41 +53,88 @@ pub async fn all(app: &App) -> Result<()> {
             .is_some_and(|told| told.life == stored.coordination.life)
     };
     let told: Vec<&Host> = all.iter().filter(is_told).collect();
-    let routes = app.agent.look(&RouteStatuses {}).await?;
-    let heard = join_all(told.iter().map(|host| tokio::time::timeout(HEARD_WITHIN, hear(app, host)))).await;
-    let told: Vec<&Host> = told.into_iter().zip(heard).filter(|(_, heard)| heard.is_ok()).map(|(host, _)| host).collect();
-    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
-    for cluster in clusters {
-        if let Err(e) = keep(app, &cluster.id, (&all, &told), routes.get(cluster.id.as_str())).await {
-            tracing::warn!(inside = e.inside, "failover and endpoints of {} are not up to date, retrying: {e}", cluster.name);
+    let (routes, census) = (app.agent.look(&RouteStatuses {}).await?, census(app).await?);
+    let told = hear_in_turn(app, told, &census).await;
+    note_hosts(app, &all, &told);
+    lock(&app.leaders.settled).clusters.retain(|id, _| census.get(id).is_some());
+    let mut open = vec![];
+    for topology in census.all() {
+        let (id, route) = (&topology.cluster.id, routes.get(topology.cluster.id.as_str()));
+        let key = app.leaders.key(id).map(|value| Key { position: None, ..value.key });
+        let standing = Standing { topology: topology.clone(), key, route: route.map(|route| (route.generation, route.held)) };
+        if stored.to_back_up.contains(id) || lock(&app.leaders.settled).clusters.get(id) != Some(&standing) {
+            open.push((id, route, standing));
+        }
+    }
+    // In any order, or those that are never settled could take up every round.
+    open.shuffle(&mut rand::rng());
+    open.sort_by_key(|(_, _, standing)| {
+        standing.key.as_ref().is_none_or(|key| standing.topology.cluster.primary.as_ref() == Some(&key.by))
+    });
+    let began = Instant::now();
+    for (id, route, standing) in open.into_iter().take_while(|_| began.elapsed() < ROUND) {
+        match keep(app, id, (&all, &told), route).await {
+            Ok(true) => drop(lock(&app.leaders.settled).clusters.insert(id.clone(), standing)),
+            Ok(false) => drop(lock(&app.leaders.settled).clusters.remove(id)),
+            Err(e) => {
+                let name = &standing.topology.cluster.name;
+                tracing::warn!(inside = e.inside, "failover and endpoints of {name} are not up to date, retrying: {e}");
+            }
         }
     }
     Ok(())
 }
 
+/// Returns the hosts without those that did not answer in time.
+async fn hear_in_turn<'a>(app: &App, told: Vec<&'a Host>, census: &Census) -> Vec<&'a Host> {
+    let round = {
+        let mut settled = lock(&app.leaders.settled);
+        settled.round += 1;
+        settled.round
+    };
+    let rounds = (told.len() * census.all().len()).div_ceil(HEARD_A_ROUND).max(1);
+    let mut heard = vec![];
+    for (n, host) in told.into_iter().enumerate() {
+        let is_due = host.key().is_none() || (n + round).is_multiple_of(rounds);
+        heard.push(async move { (!is_due || tokio::time::timeout(HEARD_WITHIN, hear(app, host, census)).await.is_ok()).then_some(host) });
+    }
+    join_all(heard).await.into_iter().flatten().collect()
+}
+
+/// All clusters are gone through again for a host that has changed, or is new or back.
+fn note_hosts(app: &App, all: &[Host], told: &[&Host]) {
+    let mut settled = lock(&app.leaders.settled);
+    if settled.hosts != all || told.iter().any(|host| !settled.told.contains(&host.id)) {
+        settled.clusters.clear();
+        settled.hosts = all.to_vec();
+    }
+    settled.told = told.iter().map(|host| host.id.clone()).collect();
+}
+
 /// Takes in the keys that a host has seen, and closes its endpoints of clusters that were deleted.
-async fn hear(app: &App, host: &Host) -> Result<()> {
+async fn hear(app: &App, host: &Host, census: &Census) -> Result<()> {
     let key = host.key();
     let agent = app.agent.on(key.as_ref());
     agent.look(&Leaders {}).await?.into_iter().for_each(|(cluster, value)| app.leaders.note(&cluster, value));
     let mut problem = None;
-    for (id, status) in agent.look(&RouteStatuses {}).await? {
-        let Some(id) = ClusterId::parse(&id).filter(|_| key.is_some()) else { continue };
+    for (id, status) in if key.is_some() { agent.look(&RouteStatuses {}).await? } else { BTreeMap::new() } {
+        let Some(id) = ClusterId::parse(&id) else { continue };
+        if let Some(Topology { cluster, .. }) = census.get(&id) {
+            problem = problem.or(status.problem.map(|why| format!("clients cannot reach {} on this host: {why}", cluster.name)));
+            continue;
+        }
         // One that is unknown may be missing because Mainstay's own database is an old copy.
         let cluster = store::clusters::get(&mut *app.store.read().await?, &id).await.optional()?;
-        match cluster {
-            Some(cluster) if cluster.deleted_at.is_some() => drop(agent.look(&RemoveRoute { cluster: id }).await?),
-            Some(cluster) => {
-                problem = problem.or(status.problem.map(|why| format!("clients cannot reach {} on this host: {why}", cluster.name)))
-            }
-            None => {}
+        if cluster.is_some_and(|cluster| cluster.deleted_at.is_some()) {
+            agent.look(&RemoveRoute { cluster: id }).await?;
         }
     }
     app.agent.note(&host.id, |seen| seen.endpoint_trouble = problem);
     Ok(())
 }
 
-async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route: Option<&RouteStatus>) -> Result<()> {
+/// Returns whether nothing is left to do until the cluster, its key, its route or a host changes.
+async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route: Option<&RouteStatus>) -> Result<bool> {
     let turn = app.leaders.turn(id).await;
     let (key, stored) = (app.leaders.key(id).map(|value| value.key).filter(|key| !key.paused), leaders::stored(app).await?);
     if let Some(key) = &key {
@@ -96,9 +152,12 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
     let route = route.filter(|_| is_idle && cluster.phase.is_none() && cluster.wanted != Wanted::Deleted);
     // A route that an operation left paused is mended by starting the cluster; one that the key pauses is not meant here.
     let Some(generation) = route.filter(|route| !route.held || key.is_some()).map(|route| route.generation) else {
-        return Ok(());
+        return Ok(false);
     };
-    join_all(told.iter().map(|host| tell(app, host, all, &topology, generation))).await.into_iter().collect::<Result<()>>()?;
+    let lead = if cluster.wanted == Wanted::Running { Lead::Roles { without: vec![] } } else { Lead::Closed };
+    let (members, route) = (Arc::new(members(&topology, all)), Arc::new(routes::route(&topology, &lead, generation, app.options.hold_ms)));
+    let are_told = join_all(told.iter().map(|host| tell(app, host, cluster, &members, &route))).await;
+    let are_told = !are_told.into_iter().collect::<Result<Vec<bool>>>()?.contains(&false);
     if stored.to_back_up.contains(id) && serves(app, &topology) {
         back_up(app, cluster).await?;
     }
@@ -108,15 +167,16 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
     match key {
         Some(key) if key.replication != replication || !is_wanted => {
             drop(turn);
-            leaders::pause(app, &topology, false).await
+            leaders::pause(app, &topology, false).await.map(|()| false)
         }
         None if is_wanted && serves(app, &topology) && is_told(&topology.primary()?) => {
             leaders::change(app, |stored| _ = stored.led.insert(id.clone())).await?;
             let value = app.agent.look(&BeginLead { node: topology.primary()?.id.clone(), replication }).await?;
             value.into_iter().for_each(|value| app.leaders.note(id, value));
-            Ok(())
+            Ok(false)
         }
-        _ => Ok(()),
+        Some(_) => Ok(are_told),
+        None => Ok(are_told && !is_wanted && app.leaders.key(id).is_none_or(|value| value.key.phase != Phase::Vacant)),
     }
 }
 
@@ -138,28 +198,26 @@ fn serves(app: &App, topology: &Topology) -> bool {
         .is_ok_and(|seen| seen.state == EngineState::Ready && seen.role == Some(NodeRole::Primary))
 }
 
-/// What the host has not confirmed of the cluster's nodes and route.
-async fn tell(app: &App, host: &Host, all: &[Host], topology: &Topology, generation: i64) -> Result<()> {
-    let (id, key) = (&topology.cluster.id, host.key());
-    let (agent, members) = (app.agent.on(key.as_ref()), members(topology, all));
-    let lead = if topology.cluster.wanted == Wanted::Running { Lead::Roles { without: vec![] } } else { Lead::Closed };
-    let route = routes::on_host(routes::route(topology, &lead, generation, app.options.hold_ms), host);
-    let is_new = lock(&app.leaders.told).get(&host.id).is_none_or(|told| told.members.get(id) != Some(&members));
+/// What the host has not confirmed of the cluster's nodes and route. Returns whether it has them now.
+async fn tell(app: &App, host: &Host, cluster: &Cluster, members: &Arc<Members>, route: &Arc<ClusterRoute>) -> Result<bool> {
+    let (id, key, route) = (&cluster.id, host.key(), (route.clone(), host.address));
+    let agent = app.agent.on(key.as_ref());
+    let is_new = lock(&app.leaders.told).get(&host.id).is_none_or(|told| told.members.get(id) != Some(members));
     if is_new {
-        agent.look(&SetMembers { members: members.clone() }).await?;
+        agent.look(&SetMembers { members: Members::clone(members) }).await?;
     }
     if is_new || lock(&app.leaders.told).get(&host.id).is_none_or(|told| told.routes.get(id) != Some(&route)) {
-        match agent.look(&SetRoute { route: route.clone(), engine: topology.cluster.engine.clone() }).await {
+        match agent.look(&SetRoute { route: routes::on_host(ClusterRoute::clone(&route.0), host), engine: cluster.engine.clone() }).await {
             // An operation has begun meanwhile.
-            Err(e) if e.code == "stale_generation" => return Ok(()),
+            Err(e) if e.code == "stale_generation" => return Ok(false),
             set => drop(set?),
         }
     }
     if let Some(told) = lock(&app.leaders.told).get_mut(&host.id) {
-        told.members.insert(id.clone(), members);
+        told.members.insert(id.clone(), members.clone());
         told.routes.insert(id.clone(), route);
     }
-    Ok(())
+    Ok(true)
 }
 
 fn members(topology: &Topology, all: &[Host]) -> Members {

@@ -4,36 +4,30 @@ use crate::{
     App,
     app::measures::Sample,
     plan::metrics::{BUCKET_SECONDS, HOUR, fine_since, hourly, stored_since},
-    state::hosts,
+    state::{hosts, topology::census},
 };
-use mainstay_model::{Result, cluster::Wanted, node::Node};
+use mainstay_model::{Result, node::Node};
 use mainstay_rpc::verbs::Measured;
 use mainstay_store as store;
-use std::collections::HashSet;
 
 pub async fn all(app: &App) -> Result<()> {
-    let nodes: Vec<Node> = {
-        let mut conn = app.store.read().await?;
-        let clusters = store::clusters::all_alive(&mut conn).await?;
-        let alive: HashSet<_> = clusters.iter().filter(|c| c.wanted != Wanted::Deleted).map(|c| &c.id).collect();
-        let nodes = store::nodes::all(&mut conn).await?;
-        nodes.into_iter().filter(|n| alive.contains(&n.cluster)).collect()
-    };
+    let census = census(app).await?;
+    let nodes: Vec<&Node> = census.staying().flat_map(|topology| &topology.nodes).collect();
     app.measures.keep_only(&nodes.iter().map(|n| n.id.clone()).collect::<Vec<_>>());
-    if !nodes.is_empty() {
+    if !nodes.is_empty() && app.measures.is_due(nodes.len(), app.now()) {
         measure(app, nodes).await?;
     }
     record(app).await
 }
 
-async fn measure(app: &App, nodes: Vec<Node>) -> Result<()> {
-    let Measured { nodes: measured, host } = hosts::measure(app, nodes.iter().collect()).await?;
+async fn measure(app: &App, nodes: Vec<&Node>) -> Result<()> {
+    let Measured { nodes: measured, host } = hosts::measure(app, nodes.clone()).await?;
     let now = app.now();
     app.machine.note(now, host);
     for Node { id: node, .. } in nodes {
         if let Some(found) = measured.get(node.as_str()) {
-            let seen = app.observed(&node);
-            app.measures.note(node, Sample::of(now, found, &seen));
+            let seen = app.observed(node);
+            app.measures.note(node.clone(), Sample::of(now, found, &seen));
         }
     }
     Ok(())

@@ -35,8 +35,17 @@ use crate::{App, plan::metrics, requests::people};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-/// Starts all tasks. They end with `shutdown`.
-pub fn start(app: &Arc<App>, shutdown: &CancellationToken) {
+/// Starts all tasks. They end with `shutdown`. They have threads of their own: going through thousands of clusters takes long
+/// enough to delay requests, and the leases of this host's nodes.
+pub fn start(app: &Arc<App>, shutdown: &CancellationToken) -> std::io::Result<()> {
+    let threads = tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name("tasks").enable_all().build()?;
+    // They last as long as the process, as others go on using the connections that were opened there.
+    let _entered = Box::leak(Box::new(threads)).enter();
+    spawn_all(app, shutdown);
+    Ok(())
+}
+
+fn spawn_all(app: &Arc<App>, shutdown: &CancellationToken) {
     tokio::spawn(keep_running::run(app.clone(), shutdown.clone()));
     tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { fail_over::all(&app).await }));
     tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { hosts::all(&app).await }));

@@ -3,14 +3,16 @@
 use crate::{
     App,
     app::lock,
-    state::{pooling, topology::Topology},
+    state::{
+        pooling,
+        topology::{Topology, census},
+    },
 };
-use mainstay_model::{Result, cluster::Wanted};
-use mainstay_store as store;
+use mainstay_model::Result;
 
 pub async fn all(app: &App) -> Result<()> {
-    let mut clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
-    clusters.retain(|cluster| cluster.setup.pooling.is_some() && cluster.wanted != Wanted::Deleted);
+    let census = census(app).await?;
+    let clusters: Vec<_> = census.staying().map(|topology| &topology.cluster).filter(|cluster| cluster.setup.pooling.is_some()).collect();
     lock(&app.poolers).retain(|id, _| clusters.iter().any(|cluster| cluster.id == *id));
     let keep = async |id| pooling::keep(app, &Topology::load(app, id).await?).await;
     // What went wrong is shown with the cluster.

@@ -4,20 +4,20 @@
 use crate::{
     App,
     ops::{configure, submit},
-    state::{settings, topology::Topology},
+    state::{
+        settings,
+        topology::{Topology, census},
+    },
 };
-use mainstay_model::{Error, Kind, Result, cluster::Wanted, engine::RefusedTuning};
+use mainstay_model::{Error, Kind, Result, engine::RefusedTuning};
 use mainstay_operations::Operation;
-use mainstay_store as store;
 
 /// Uses the latest probes.
 pub async fn all(app: &App) -> Result<()> {
-    let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
-    for cluster in clusters.into_iter().filter(|c| c.wanted == Wanted::Running && c.phase.is_none()) {
-        let topology = Topology::load(app, &cluster.id).await?;
+    for topology in census(app).await?.serving() {
         let refused = topology.nodes.iter().find_map(|n| app.observed(&n.id).refused);
         if let Some(refused) = refused {
-            return_to_previous(app, &topology, refused).await?;
+            return_to_previous(app, &Topology::load(app, &topology.cluster.id).await?, refused).await?;
         }
     }
     Ok(())

@@ -5,6 +5,7 @@ mod able;
 mod backups;
 mod bin;
 mod calendar;
+mod census;
 mod clusters;
 mod comes_up;
 mod copies;

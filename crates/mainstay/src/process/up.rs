@@ -145,7 +145,7 @@ async fn serve_as(
     network::open(&app, agent.agent.clone(), &data_dir, &shutdown).await?;
     let runner = app.runner.start(shutdown.clone()).await;
     let fatal = stop_without_data(&app, lock.lost(&data_dir), &shutdown);
-    tasks::start(&app, &shutdown);
+    tasks::start(&app, &shutdown)?;
     write_token(&app, &data_dir).await?;
     let address = listener.local_addr()?;
     let url = url_here(address, tls.is_some());

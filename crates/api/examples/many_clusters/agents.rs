@@ -1,0 +1,161 @@
+//! Agents whose nodes are all well, and whose keys are renewed all the time.
+
+use mainstay_drivers::{
+    progress::Progress,
+    runtime::{HostFacts, Usage},
+};
+use mainstay_model::{
+    ClusterId, Error, NodeId, Result,
+    leader::{Key, Replication, Versioned},
+    node::{EngineState, NodeRole, Observed, Position},
+    route::RouteStatus,
+};
+use mainstay_operations::{Clock, SystemClock};
+use mainstay_rpc::{
+    Call, Out, Performer,
+    verbs::{Disk, EtcdHealth, Measure, Measured, NodeMeasured, Probe, SetCoordination},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{json, to_string};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+/// The file with all clusters, and the one that says that every host has got the route of each.
+pub const PLACED: &str = "placed.json";
+pub const TOLD: &str = "told";
+
+#[derive(Serialize, Deserialize)]
+pub struct Placed {
+    pub cluster: ClusterId,
+    /// With their hosts. The first is the primary.
+    pub nodes: [(NodeId, usize); 3],
+}
+
+/// Replies that are the same on all hosts are written once: real agents have processors of their own.
+struct Shared {
+    keys: String,
+    routes: String,
+    routes_to_come: AtomicUsize,
+    told: PathBuf,
+}
+
+struct Simulated {
+    shared: Arc<Shared>,
+    nodes: Vec<NodeId>,
+    members_of_etcd: Mutex<Vec<String>>,
+}
+
+fn position(bytes: u64) -> Option<Position> {
+    Some(Position { history: "7723647405424201183/1".into(), text: format!("0/{bytes:X}"), bytes })
+}
+
+pub fn measured() -> NodeMeasured {
+    let host = HostFacts {
+        cpus: 64,
+        memory_bytes: 1 << 40,
+        disk_total_bytes: 1 << 44,
+        disk_free_bytes: 1 << 43,
+        boot_id: "simulated".into(),
+        is_root: true,
+        memory_used_bytes: Some(1 << 39),
+        processors: None,
+    };
+    NodeMeasured { usage: Usage { memory_bytes: 1 << 27, ..Usage::default() }, host }
+}
+
+fn observed(name: &str) -> Observed {
+    let (now, is_primary) = (SystemClock.now(), name.ends_with("-1"));
+    Observed {
+        state: EngineState::Ready,
+        role: Some(if is_primary { NodeRole::Primary } else { NodeRole::Replica }),
+        position: position(now.micros() as u64 >> 20),
+        link_up: (!is_primary).then_some(true),
+        lag_bytes: (!is_primary).then_some(0),
+        connections: Some(3),
+        detail: None,
+        ..Observed::unknown(now, "")
+    }
+}
+
+#[async_trait::async_trait]
+impl Performer for Simulated {
+    async fn perform(&self, call: Call, _: Progress, _: Out) -> Result<String> {
+        let mut members = self.members_of_etcd.lock().map_err(Error::internal)?;
+        let reply = match &*call.verb {
+            "Leaders" => {
+                let revision = format!("\"revision\":{}", SystemClock.now().micros());
+                Ok(self.shared.keys.replace("\"revision\":0", &revision))
+            }
+            "RouteStatuses" => Ok(self.shared.routes.clone()),
+            "Probe" => to_string(&BTreeMap::from_iter(call.read::<Probe>()?.plans.iter().map(|plan| (&plan.id, observed(&plan.name))))),
+            "Measure" => {
+                let nodes = call.read::<Measure>()?.nodes.iter().map(|node| (node.to_string(), measured())).collect();
+                to_string(&Measured { nodes, host: Some(measured().host) })
+            }
+            "Describe" => {
+                let engine = json!({
+                    "name": "postgres", "title": "PostgreSQL", "versions": ["15"], "available": true, "install_hint": "",
+                    "modes": [], "capabilities": ["synchronous"], "default_port": 5432, "parameters": [],
+                });
+                to_string(&json!({
+                    "version": "0", "host_name": "h", "host": measured().host, "engines": [engine], "block": "127.64.0.0",
+                    "runtime": "simulated", "storage_kinds": ["local"], "facts": {},
+                }))
+            }
+            "Disks" => {
+                let (nodes, places) = (self.nodes.clone(), vec![]);
+                to_string(&[Disk { path: "/".into(), total_bytes: 1 << 44, free_bytes: 1 << 43, nodes, places, reserve_bytes: 1 << 30 }])
+            }
+            "CheckEtcd" => {
+                let members = members.iter().map(|member| (member.clone(), true)).collect();
+                to_string(&EtcdHealth { is_installed: true, members, ..EtcdHealth::default() })
+            }
+            "SetCoordination" => {
+                *members = call.read::<SetCoordination>()?.coordination.members();
+                Ok("{}".into())
+            }
+            "SetRoute" => {
+                if self.shared.routes_to_come.fetch_sub(1, Ordering::Relaxed) == 1 {
+                    std::fs::write(&self.shared.told, "")?;
+                }
+                to_string(&RouteStatus::default())
+            }
+            "CheckStorage" => to_string(&json!({ "rows": [] })),
+            "SetMembers" | "SetTunnels" | "SetStandby" | "KeepReserve" => Ok("{}".into()),
+            other => return Err(Error::internal(format!("{other} is not simulated"))),
+        };
+        reply.map_err(Error::internal)
+    }
+}
+
+/// Each host on a socket of its name, until the input ends.
+pub async fn serve(dir: &Path) -> Result<()> {
+    let all: Vec<Placed> = serde_json::from_slice(&std::fs::read(dir.join(PLACED))?).map_err(Error::internal)?;
+    let key = |placed: &Placed| {
+        let heirs = placed.nodes[1..].iter().map(|(node, _)| node.clone()).collect();
+        let key = Key { heirs, confirmed: true, position: position(1), ..Key::led_by(&placed.nodes[0].0, 1, Replication::Sync) };
+        (placed.cluster.clone(), Versioned { revision: 0, key })
+    };
+    let route = |placed: &Placed| (placed.cluster.clone(), RouteStatus { generation: 1, ..RouteStatus::default() });
+    let hosts = all.iter().flat_map(|placed| &placed.nodes).map(|(_, host)| host + 1).max().unwrap_or_default();
+    let shared = Arc::new(Shared {
+        keys: to_string(&BTreeMap::from_iter(all.iter().map(key))).map_err(Error::internal)?,
+        routes: to_string(&BTreeMap::from_iter(all.iter().map(route))).map_err(Error::internal)?,
+        routes_to_come: (hosts * all.len()).into(),
+        told: dir.join(TOLD),
+    });
+    for host in 0..hosts {
+        let nodes = all.iter().flat_map(|placed| &placed.nodes).filter(|(_, on)| *on == host).map(|(node, _)| node.clone()).collect();
+        let agent = Arc::new(Simulated { shared: shared.clone(), nodes, members_of_etcd: Mutex::default() });
+        let socket = dir.join(format!("h{host}"));
+        tokio::spawn(async move { mainstay_rpc::serve(&socket, agent, std::future::pending()).await });
+    }
+    tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new())).await.map_err(Error::internal)??;
+    Ok(())
+}

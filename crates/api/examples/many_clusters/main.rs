@@ -1,0 +1,254 @@
+//! A control plane with very many clusters of three nodes each, and all of its background tasks. The agents are simulated, in a
+//! second process. It fails if a goal is missed, other than that for the time of requests, which depends too much on the machine.
+//!
+//! `cargo run --release -p mainstay-api --example many_clusters [-- CLUSTERS HOSTS SECONDS]`
+
+mod agents;
+
+use agents::Placed;
+use mainstay_control::{
+    App, Options, Parts,
+    app::{agents::Network, measures::Sample},
+    requests::{hosts, tokens},
+    state::{self, leaders, projects},
+    tasks,
+};
+use mainstay_model::{
+    ClusterId, ClusterName, Error, HostId, NodeId, Result, Secret, Time,
+    cluster::{Cluster, Mode, SocketAddress, Wanted},
+    credentials::{Accounts, Credentials},
+    fleet::{Host, Member},
+    node::{EngineState, Node},
+};
+use mainstay_operations::{RunnerOptions, SystemClock};
+use mainstay_rpc::Agent;
+use mainstay_store::{self as store, Sealer, Store};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    process::{ExitCode, Stdio},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+/// What clients ask, in turn, twenty times a second. `N` is a cluster.
+const ASKED: [&str; 8] = [
+    "/clusters?limit=50",
+    "/clusters/N",
+    "/clusters/N/nodes",
+    "/clusters/N/backups",
+    "/clusters/N/metrics",
+    "/alerts",
+    "/operations",
+    "/coordination",
+];
+
+struct Sockets(PathBuf);
+
+impl Network for Sockets {
+    fn agent(&self, host: &Host) -> Agent {
+        Agent::on_socket(self.0.join(&host.name)).expect("an agent")
+    }
+    fn fingerprint(&self) -> Result<String> {
+        Err(Error::internal("no host joins"))
+    }
+    fn sign(&self, _: &Host, _: &str) -> Result<(String, Time)> {
+        Err(Error::internal("no certificate ends"))
+    }
+}
+
+async fn add_hosts(app: &App, count: usize) -> Result<Vec<Host>> {
+    let first = Host { name: "h0".into(), address: Some([10, 77, 0, 1].into()), ..state::hosts::first(app).await? };
+    let member = Some(Member { public_key: String::new(), certificate_until: app.now().plus_days(90) });
+    let other = |n: usize| {
+        let address = Some([10, 77, 0, n as u8 + 1].into());
+        Host { id: HostId::new(), name: format!("h{n}"), address, member: member.clone(), ..first.clone() }
+    };
+    let all: Vec<Host> = std::iter::once(first.clone()).chain((1..count).map(other)).collect();
+    let mut tx = app.store.begin_write().await?;
+    for host in &all {
+        store::hosts::put(&mut tx, host).await?;
+    }
+    store::commit(tx).await.map(|()| all)
+}
+
+fn address(n: usize) -> SocketAddress {
+    SocketAddress { host: format!("127.64.{}.{}", n / 250, n % 250 + 1), port: 5432 }
+}
+
+/// As they are after they were created one by one, and have run for an hour.
+async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Placed>> {
+    let (project, password) = (projects::resolve(app, projects::DEFAULT).await?.id, Secret::new("x".repeat(28)));
+    let user = Credentials { user: "app".into(), password: password.clone(), database: Some("app".into()) };
+    let accounts = Accounts { user, admin: password.clone(), replication: password };
+    let (mut tx, mut all) = (app.store.begin_write().await?, vec![]);
+    for n in 0..count {
+        let placed = Placed { cluster: ClusterId::new(), nodes: [0, 1, 2].map(|i| (NodeId::new(), (n + i) % hosts.len())) };
+        let cluster = Cluster {
+            id: placed.cluster.clone(),
+            project: project.clone(),
+            name: ClusterName::parse(&format!("shop-{n}"))?,
+            engine: "postgres".into(),
+            version: "15".into(),
+            mode: Mode::PrimaryReplica,
+            wanted: Wanted::Running,
+            phase: None,
+            phase_reason: None,
+            primary: Some(placed.nodes[0].0.clone()),
+            protected: false,
+            auto_failover: true,
+            settings: Default::default(),
+            allow_list: vec![],
+            read_write: address(4 * n),
+            read_only: Some(SocketAddress { port: 5433, ..address(4 * n) }),
+            next_node: 4,
+            generation: 1,
+            created_at: app.now(),
+            deleted_at: None,
+            bin: None,
+            setup: Default::default(),
+            failover: None,
+            log: None,
+        };
+        store::clusters::insert(&mut tx, &cluster).await?;
+        store::accounts::put(&mut tx, app.store.sealer(), &cluster.id, &accounts).await?;
+        for (i, (id, host)) in (1..).zip(placed.nodes.clone()) {
+            let (name, host, address) = (format!("shop-{n}-{i}"), hosts[host].key(), address(4 * n + i as usize));
+            let node = Node { id, cluster: cluster.id.clone(), name, number: i, host, address, phase: None, created_at: app.now() };
+            store::nodes::insert(&mut tx, &node).await?;
+        }
+        all.push(placed);
+    }
+    store::commit(tx).await?;
+    leaders::change(app, |stored| {
+        stored.led = all.iter().map(|placed| placed.cluster.clone()).collect();
+        stored.coordination.etcd = hosts[..3].iter().map(|host| host.id.clone()).collect();
+        stored.coordination.hosts = hosts[..3].iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
+    })
+    .await?;
+    let (began, measured) = (app.now().plus_seconds(-3600), agents::measured());
+    for at in (0..3600).step_by(5).map(|seconds| began.plus_seconds(seconds)).filter(|at| app.measures.is_due(3 * count, *at)) {
+        let sample = Sample::of(at, &measured, &app.observed(&NodeId::new()));
+        all.iter().flat_map(|placed| &placed.nodes).for_each(|(node, _)| app.measures.note(node.clone(), sample.clone()));
+    }
+    app.measures.stored(app.now().micros() / 300_000_000 * 300 - 300);
+    Ok(all)
+}
+
+fn own(file: &str) -> String {
+    std::fs::read_to_string(Path::new("/proc/self").join(file)).expect("Linux")
+}
+
+fn processor_seconds() -> f64 {
+    let stat = own("stat");
+    stat.rsplit(") ").next().into_iter().flat_map(|rest| rest.split(' ').skip(11).take(2)).flat_map(str::parse::<f64>).sum::<f64>() / 100.0
+}
+
+fn peak_mib() -> f64 {
+    own("status").lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok()).unwrap_or(f64::NAN) / 1024.0
+}
+
+/// Milliseconds by path. A request is sent on time even if earlier ones are still under way.
+async fn ask(url: &str, token: &str, clusters: usize, seconds: u64) -> BTreeMap<&'static str, Vec<f64>> {
+    let (http, mut tick, mut asked) = (reqwest::Client::new(), tokio::time::interval(Duration::from_millis(50)), vec![]);
+    for (n, path) in ASKED.into_iter().cycle().take(20 * seconds as usize).enumerate() {
+        let due = tick.tick().await;
+        let request = http.get(format!("{url}/api/v1{}", path.replace('N', &format!("shop-{}", n * 7919 % clusters)))).bearer_auth(token);
+        asked.push(tokio::spawn(async move {
+            request.send().await.and_then(|answer| answer.error_for_status()).expect(path).bytes().await.expect(path);
+            (path, due.elapsed().as_secs_f64() * 1e3)
+        }));
+    }
+    let mut took = BTreeMap::<_, Vec<_>>::new();
+    for answer in asked {
+        let (path, ms) = answer.await.expect("an answer");
+        took.entry(path).or_default().push(ms);
+    }
+    took
+}
+
+fn quantile(mut all: Vec<f64>, share: f64) -> f64 {
+    all.sort_by(f64::total_cmp);
+    all[((all.len() - 1) as f64 * share).round() as usize]
+}
+
+/// Of the node that was probed longest ago, in seconds. `None` unless all are ready.
+fn oldest_probe(app: &App, all: &[Placed]) -> Option<f64> {
+    let age = |node| Some(app.observed(node)).filter(|seen| seen.state == EngineState::Ready).map(|seen| app.now().seconds_since(seen.at));
+    all.iter().step_by(20).flat_map(|placed| &placed.nodes).try_fold(0.0, |oldest: f64, (node, _)| Some(oldest.max(age(node)?)))
+}
+
+async fn run(clusters: usize, host_count: usize, seconds: u64) -> Result<bool> {
+    let temporary = tempfile::tempdir()?;
+    let dir = temporary.path();
+    let app = App::open(Parts {
+        store: Store::open(&store::sqlite_url(&dir.join("db"))?, Sealer::from_key([5; 32])).await?,
+        agent: Agent::on_socket(dir.join("h0"))?,
+        clock: Arc::new(SystemClock),
+        options: Options { default_storage: dir.join("storage"), ..Options::default() },
+        runner_options: RunnerOptions::default(),
+        notifiers: Arc::new(mainstay_testkit::FakeNotifiers::default()),
+    })
+    .await?;
+    let token = tokens::ensure_administrator(&app, None).await?.expect("a new store");
+    let all = add_clusters(&app, &add_hosts(&app, host_count).await?, clusters).await?;
+    std::fs::write(dir.join(agents::PLACED), serde_json::to_vec(&all).map_err(Error::internal)?)?;
+    #[allow(clippy::disallowed_methods, reason = "this program again, which ends with its input")]
+    let mut agents = std::process::Command::new(std::env::current_exe()?).arg("--agents").arg(dir).stdin(Stdio::piped()).spawn()?;
+    let (began, stop) = (Instant::now(), CancellationToken::new());
+    let until = async |what: &str, holds: &dyn Fn() -> bool| {
+        while !holds() {
+            assert!(began.elapsed() < Duration::from_secs(600), "not within ten minutes: {what}");
+            sleep(Duration::from_millis(100)).await;
+        }
+        println!("{what} after {:.1} s", began.elapsed().as_secs_f64());
+    };
+    until("the agents answer", &|| (0..host_count).all(|n| dir.join(format!("h{n}")).exists())).await;
+    hosts::open(&app, Arc::new(Sockets(dir.into())), None).await?;
+    let runner = app.runner.start(stop.clone()).await;
+    tasks::start(&app, &stop)?;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let url = format!("http://{}", listener.local_addr()?);
+    tokio::spawn(mainstay_api::serve(listener, app.clone(), mainstay_api::Options::default(), stop.clone()));
+    until("all nodes are probed", &|| oldest_probe(&app, &all).is_some()).await;
+    until("all hosts have all endpoints", &|| dir.join(agents::TOLD).exists()).await;
+
+    let (before, mut oldest) = (processor_seconds(), 0.0_f64);
+    let watch = async {
+        for _ in 0..seconds {
+            oldest = oldest.max(oldest_probe(&app, &all).unwrap_or(f64::INFINITY));
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    let (took, ()) = tokio::join!(ask(&url, token.reveal(), clusters, seconds), watch);
+    println!("{clusters} clusters on {host_count} hosts take {:.2} cores", (processor_seconds() - before) / seconds as f64);
+    for (path, ms) in &took {
+        println!("{path:<24} median {:6.1} ms, slowest {:6.1} ms", quantile(ms.clone(), 0.5), quantile(ms.clone(), 1.0));
+    }
+    let alerts = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let goals = [
+        ("p99 of all requests, ms", quantile(took.into_values().flatten().collect(), 0.99), 50.0),
+        ("oldest probe, s", oldest, 10.0),
+        ("most memory, MiB", peak_mib(), 1024.0),
+        ("alerts", alerts.len() as f64, 0.0),
+    ];
+    goals.iter().for_each(|(what, is, most)| println!("{what:<24} {is:7.1} (at most {most}){}", if is <= most { "" } else { " MISSED" }));
+    alerts.iter().take(3).for_each(|alert| println!("{}", alert.condition.sentence));
+    stop.cancel();
+    runner.await.map_err(Error::internal)?;
+    agents.wait()?;
+    Ok(goals[1..].iter().all(|(_, is, most)| is <= most))
+}
+
+#[tokio::main]
+async fn main() -> Result<ExitCode> {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    if args.first().is_some_and(|first| first == "--agents") {
+        return agents::serve(Path::new(&args[1])).await.map(|()| ExitCode::SUCCESS);
+    }
+    let number = |at: usize, default| args.get(at).map_or(default, |arg| arg.parse().expect("CLUSTERS, HOSTS and SECONDS are numbers"));
+    let is_met = run(number(0, 10_000), number(1, 10).max(3), number(2, 60) as u64).await?;
+    Ok(if is_met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}

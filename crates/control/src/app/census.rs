@@ -1,0 +1,53 @@
+//! All clusters that are not deleted, for tasks that go through them every few seconds. A task that finds something to do reads
+//! that cluster again before it acts.
+
+use crate::plan::topology::Topology;
+use mainstay_model::{
+    ClusterId,
+    cluster::{Cluster, Wanted},
+    node::Node,
+};
+use std::{collections::BTreeMap, sync::Arc};
+
+#[derive(Debug, Clone, Default)]
+pub struct Census {
+    clusters: BTreeMap<ClusterId, Arc<Topology>>,
+    /// Grows whenever a node has changed.
+    pub nodes_version: u64,
+}
+
+impl Census {
+    pub fn get(&self, id: &ClusterId) -> Option<&Topology> {
+        self.clusters.get(id).map(|topology| &**topology)
+    }
+
+    /// A cluster that has not changed is the same `Arc` as before.
+    pub fn all(&self) -> impl ExactSizeIterator<Item = &Arc<Topology>> {
+        self.clusters.values()
+    }
+
+    pub fn clusters(&self) -> impl Iterator<Item = &Cluster> {
+        self.all().map(|topology| &topology.cluster)
+    }
+
+    /// Without those that are being deleted.
+    pub fn staying(&self) -> impl Iterator<Item = &Arc<Topology>> {
+        self.all().filter(|topology| topology.cluster.wanted != Wanted::Deleted)
+    }
+
+    /// Those that should run, and are not being created or restored.
+    pub fn serving(&self) -> impl Iterator<Item = &Arc<Topology>> {
+        self.all().filter(|topology| topology.cluster.wanted == Wanted::Running && topology.cluster.phase.is_none())
+    }
+
+    pub(crate) fn replace(&mut self, id: ClusterId, now: Option<Topology>) {
+        fn nodes(topology: Option<&Topology>) -> Option<&[Node]> {
+            topology.map(|topology| &topology.nodes[..])
+        }
+        self.nodes_version += u64::from(nodes(self.get(&id)) != nodes(now.as_ref()));
+        match now {
+            Some(topology) => self.clusters.insert(id, Arc::new(topology)),
+            None => self.clusters.remove(&id),
+        };
+    }
+}
