@@ -11,7 +11,7 @@ use mainstay_rpc::{
     Call, Out, Performer,
     verbs::{
         self, Verb,
-        peers::{Meet, UseRepository},
+        peers::{CopyNode, Meet, UseRepository},
     },
 };
 
@@ -39,6 +39,7 @@ impl Agent {
         let act = Act { generation: 0, progress, out };
         match call.verb.as_str() {
             verbs::Promise::NAME | verbs::Seal::NAME => perform(self, &call, &act).await,
+            CopyNode::NAME => reply::<CopyNode>(Box::pin(self.copy_node(call.read()?, &act)).await),
             _ if self.first_host.get().is_some() => Err(Error::forbidden("other hosts are not allowed to do that")),
             UseRepository::NAME => reply::<UseRepository>(Box::pin(self.use_repository(host, call.read()?, &act)).await),
             Meet::NAME => reply::<Meet>(self.meet_for_member(call.read()?, &act).await),

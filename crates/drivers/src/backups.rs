@@ -1,6 +1,11 @@
 //! How an engine's data gets into a backup, and back.
 
-use crate::{Result, engine::Node, progress::Progress, storage::Source};
+use crate::{
+    Result,
+    engine::{Node, Upstream},
+    progress::Progress,
+    storage::Source,
+};
 use async_trait::async_trait;
 use mainstay_model::backup::{Check, Facts};
 use std::path::{Path, PathBuf};
@@ -19,6 +24,10 @@ pub trait Backups: Send + Sync {
     }
 
     fn while_stopped(&self) -> Option<&dyn StoppedBackups> {
+        None
+    }
+
+    fn seeds(&self) -> Option<&dyn Seeds> {
         None
     }
 
@@ -61,6 +70,13 @@ pub trait Backups: Send + Sync {
 
     /// Commands for a person with `restic` alone, after `restic restore … --target DIR` ran.
     fn manual_steps(&self, version: &str) -> Vec<String>;
+}
+
+/// For engines whose own way to copy a primary works only on its host. A replica elsewhere begins with a capture.
+#[async_trait]
+pub trait Seeds: Send + Sync {
+    /// After [`Backups::prepare`] of a capture of `upstream` in `paths.data`: what is left of [`Engine::join`](crate::engine::Engine::join).
+    async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()>;
 }
 
 /// For data that can be read consistently only while no server has it open.

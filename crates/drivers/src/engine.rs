@@ -11,7 +11,7 @@ use crate::{
     storage::{Known, Source},
 };
 pub use crate::{
-    backups::{Backups, StoppedBackups},
+    backups::{Backups, Seeds, StoppedBackups},
     failover::{Failover, LogTaken, WritesStopped},
 };
 use async_trait::async_trait;
@@ -164,7 +164,7 @@ pub struct Share {
 pub enum Exposure {
     /// On the node's address and port.
     Served,
-    /// On a Unix socket in `paths.sockets` only: no TCP, no archiving, no replication, no jobs.
+    /// For the agent only, on a Unix socket in `paths.sockets` if the server can: no archiving, no replication, no jobs.
     Isolated,
 }
 

@@ -108,7 +108,12 @@ verbs! {
     BootstrapNode { plan: NodePlan } -> Done where on plan.id;
     /// A replica of `upstream`, or where all nodes accept writes one more of them: copy, start, and wait until its link is up
     /// and it has caught up once.
-    JoinNode { plan: NodePlan, upstream: Upstream } -> Done where on plan.id;
+    JoinNode {
+        plan: NodePlan,
+        upstream: Upstream,
+        /// The host of `upstream`, if that is another.
+        #[serde(default)] from: Option<HostId>,
+    } -> Done where on plan.id;
     /// Runs and is ready (as what its data directory says: primary or replica).
     StartNode { plan: NodePlan } -> Done where on plan.id;
     /// The stopped node begins the cluster anew with its data, where all nodes accept writes: the others join it then. An

@@ -86,7 +86,10 @@ impl Agent {
         if !self.registry.get(id)?.initialised {
             self.clear_half_copy(id).await?;
             let node = self.prepared(&verb.plan).await?;
-            self.join(&node, &verb.upstream, &act.progress).await?;
+            match verb.from.as_ref().zip(self.engine(&verb.plan.engine)?.backups().and_then(|backups| backups.seeds())) {
+                Some((host, seeds)) => self.seed_from(host, seeds, &node, &verb.upstream, &act.progress).await?,
+                None => self.join(&node, &verb.upstream, &act.progress).await?,
+            }
             self.registry.change(id, |r| r.initialised = true).await?;
         }
         let node = self.prepared(&verb.plan).await?;

@@ -85,7 +85,7 @@ impl Borrowed {
     }
 }
 
-async fn next(chunks: &mut Chunks, progress: &Progress) -> Result<Option<Vec<u8>>> {
+pub(crate) async fn next(chunks: &mut Chunks, progress: &Progress) -> Result<Option<Vec<u8>>> {
     while !progress.is_cancelled() {
         if let Ok(chunk) = tokio::time::timeout(TICK, chunks.next()).await {
             return Ok(chunk.transpose()?.map(Vec::from));

@@ -4,3 +4,4 @@ pub mod barrier;
 pub mod borrowed;
 pub mod lent;
 pub mod relay;
+pub mod seed;

@@ -53,17 +53,13 @@ impl Agent {
         Ok(proof)
     }
 
-    /// Whether the instance has no network. Without root rights it does not listen on any address, but could connect to
-    /// others.
+    /// Whether the instance has no network. Without root rights no client gets in, but it could connect to others.
     async fn apart(&self, instance: &InstanceId) -> Result<Check> {
         const NAME: &str = "no_network";
         if self.parts.runtime.inspect(instance).await?.is_offline {
             return Ok(Check::new(NAME, true, "the temporary instance ran in its own isolated network"));
         }
-        Ok(Check::absent(
-            NAME,
-            "the temporary instance accepted no network connections, but was not in an isolated network; that needs root",
-        ))
+        Ok(Check::absent(NAME, "the temporary instance was closed to clients, but was not in an isolated network; that needs root"))
     }
 
     /// One check for each assertion, in order.

@@ -88,7 +88,7 @@ async fn data_that_is_gone_is_never_made_anew() {
             }
             gone(host.fails(StartNode { plan: plan.clone() }).await);
             gone(host.fails(BootstrapNode { plan: plan.clone() }).await);
-            gone(host.fails(JoinNode { plan: plan.clone(), upstream: host.world.upstream(&one) }).await);
+            gone(host.fails(JoinNode { from: None, plan: plan.clone(), upstream: host.world.upstream(&one) }).await);
             gone(host.fails(ResumeWrites { plan: plan.clone() }).await);
         }
         assert!(!data.join("db.json").exists());
@@ -272,7 +272,7 @@ async fn a_fenced_node_is_started_by_nothing_until_its_data_was_replaced() {
             host.fails(StartNode { plan: one.clone() }).await,
             host.fails(ResumeWrites { plan: one.clone() }).await,
             host.fails(Follow { plan: one.clone(), upstream: upstream.clone() }).await,
-            host.fails(JoinNode { plan: one.clone(), upstream: upstream.clone() }).await,
+            host.fails(JoinNode { from: None, plan: one.clone(), upstream: upstream.clone() }).await,
             host.fails(BootstrapNode { plan: one.clone() }).await,
         ] {
             assert_eq!((e.kind, e.code.as_str()), (Kind::Conflict, "fenced"), "{e}");
@@ -283,13 +283,13 @@ async fn a_fenced_node_is_started_by_nothing_until_its_data_was_replaced() {
     let back = SwapBack { plan: one.clone(), label: String::new(), aside: "old".into() };
     for _ in 0..2 {
         host.does(aside.clone()).await.unwrap();
-        host.does(JoinNode { plan: one.clone(), upstream: upstream.clone() }).await.unwrap();
+        host.does(JoinNode { from: None, plan: one.clone(), upstream: upstream.clone() }).await.unwrap();
         host.does(StopNode { node: one.id.clone() }).await.unwrap();
         host.does(back.clone()).await.unwrap();
         assert_eq!(host.fails(StartNode { plan: one.clone() }).await.code, "fenced");
     }
     host.does(aside).await.unwrap();
-    host.does(JoinNode { plan: one.clone(), upstream }).await.unwrap();
+    host.does(JoinNode { from: None, plan: one.clone(), upstream }).await.unwrap();
     host.does(DropBeside { node: one.id.clone(), label: "old".into() }).await.unwrap();
     host.does(StopNode { node: one.id.clone() }).await.unwrap();
     host.does(StartNode { plan: one.clone() }).await.unwrap();

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub async fn pair(host: &Host, engine: &str) -> (mainstay_drivers::engine::NodePlan, mainstay_drivers::engine::NodePlan) {
     let [one, two] = [1, 2].map(|n| host.world.plan(engine, &host.cluster, n));
     host.does(BootstrapNode { plan: one.clone() }).await.unwrap();
-    host.does(JoinNode { plan: two.clone(), upstream: host.world.upstream(&one) }).await.unwrap();
+    host.does(JoinNode { from: None, plan: two.clone(), upstream: host.world.upstream(&one) }).await.unwrap();
     for row in ["a", "b"] {
         host.world.engine(engine).write(&one.id, row).unwrap();
     }
@@ -150,7 +150,7 @@ async fn a_removal_does_not_wait_for_what_it_makes_pointless() {
     let (one, _) = pair(&host, "memo").await;
     let three = host.world.plan("memo", &host.cluster, 3);
     host.world.faults.delay("engine.startup", Duration::from_secs(3600));
-    let (client, join) = (host.client(), JoinNode { plan: three.clone(), upstream: host.world.upstream(&one) });
+    let (client, join) = (host.client(), JoinNode { from: None, plan: three.clone(), upstream: host.world.upstream(&one) });
     let joining = tokio::spawn(async move { client.perform("op", 1, &join, |_| {}).await });
     while !host.runs(&three.id) {
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -181,4 +181,27 @@ async fn a_dump_stays_until_the_last_node_of_its_cluster_goes() {
         host.does(RemoveNode { node: node.id }).await.unwrap();
     }
     assert!(!dump.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_host_gets_a_copy_only_with_the_password_of_the_replicas() {
+    let host = Host::new().await;
+    let (one, _) = pair(&host, "memo").await;
+    let copy = async |node: &mainstay_model::NodeId, password: &mainstay_model::Secret| {
+        let arguments = serde_json::to_string(&peers::CopyNode { node: node.clone(), password: password.clone() }).unwrap();
+        let call = mainstay_rpc::Call { verb: peers::CopyNode::NAME.into(), arguments, operation: String::new(), generation: 0 };
+        let ((out, mut heard), other) = (mainstay_rpc::Out::pair(), mainstay_model::HostId::new());
+        let frames = async {
+            let mut count = 0;
+            while heard.next().await.is_some() {
+                count += 1;
+            }
+            count
+        };
+        let (done, frames) = tokio::join!(host.agent().perform_for(&other, call, Default::default(), out), frames);
+        (done.map(drop).map_err(|e| e.kind), frames > 0)
+    };
+    assert_eq!(copy(&one.id, &one.accounts.replication).await, (Ok(()), true));
+    assert_eq!(copy(&one.id, &one.accounts.user.password).await, (Err(Kind::Forbidden), false));
+    assert_eq!(copy(&mainstay_model::NodeId::new(), &one.accounts.replication).await, (Err(Kind::Forbidden), false));
 }

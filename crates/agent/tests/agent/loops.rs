@@ -46,7 +46,7 @@ async fn story(host: &mut Host, engine: &str, point: Option<&str>) -> Result<(No
     does(host, point, PrepareNode { plan: one.clone() }).await?;
     does(host, point, BootstrapNode { plan: one.clone() }).await?;
     host.world.engine(engine).write(&one.id, "a")?;
-    does(host, point, JoinNode { plan: two.clone(), upstream: first.clone() }).await?;
+    does(host, point, JoinNode { from: None, plan: two.clone(), upstream: first.clone() }).await?;
     let (repository, label) = (host.world.repository(&host.cluster), host.world.label(&host.cluster));
     let capture = Capture {
         plan: two.clone(),
@@ -77,7 +77,7 @@ async fn story(host: &mut Host, engine: &str, point: Option<&str>) -> Result<(No
     does(host, point, StartNode { plan: two.clone() }).await?;
     does(host, point, EnsureAccounts { plan: two.clone() }).await?;
     does(host, point, SwapData { plan: one.clone(), label: String::new(), aside: old.clone() }).await?;
-    does(host, point, JoinNode { plan: one.clone(), upstream: second }).await?;
+    does(host, point, JoinNode { from: None, plan: one.clone(), upstream: second }).await?;
     for node in [&one, &two] {
         does(host, point, DropBeside { node: node.id.clone(), label: old.clone() }).await?;
     }

@@ -165,7 +165,7 @@ async fn data_is_put_aside_for_a_new_copy_and_taken_back() {
 
     host.does(StopNode { node: two.id.clone() }).await.unwrap();
     host.does(aside).await.unwrap();
-    host.does(JoinNode { plan: two.clone(), upstream: host.world.upstream(&one) }).await.unwrap();
+    host.does(JoinNode { from: None, plan: two.clone(), upstream: host.world.upstream(&one) }).await.unwrap();
     assert_eq!(host.world.memo.read(&two.id).unwrap(), ["a", "b"]);
     host.does(StopNode { node: two.id.clone() }).await.unwrap();
     host.does(back).await.unwrap();

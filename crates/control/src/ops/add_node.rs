@@ -7,7 +7,7 @@ use crate::{
         members,
         placing::{self, Placing},
     },
-    state::{engines, probe, routes, topology::Topology, tunnels},
+    state::{engines, hosts, probe, routes, topology::Topology, tunnels},
 };
 use async_trait::async_trait;
 use mainstay_model::{
@@ -16,7 +16,7 @@ use mainstay_model::{
     node::{Node, NodeStatus},
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::{JoinNode, LeaveNode, PrepareNode, RemoveNode};
+use mainstay_rpc::verbs::{LeaveNode, PrepareNode, RemoveNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -144,9 +144,7 @@ async fn prepare(cx: &Cx<App>, s: &State) -> Result<()> {
 
 async fn seed(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
-    let plan = topology.plan_of(&s.node)?;
-    let upstream = topology.peer(topology.primary()?)?;
-    act(cx, JoinNode { plan, upstream }).await.map(drop)
+    act(cx, hosts::joining(&cx.world, &topology, topology.node(&s.node)?).await?).await.map(drop)
 }
 
 async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {

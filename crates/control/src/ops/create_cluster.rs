@@ -11,12 +11,12 @@ use crate::{
         placing::{self, Placing},
         serving,
     },
-    state::{probe, routes, topology::Topology, tunnels},
+    state::{hosts, probe, routes, topology::Topology, tunnels},
 };
 use async_trait::async_trait;
 use mainstay_model::{ClusterId, NodeId, Result};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::{BootstrapNode, JoinNode, PrepareNode, RemoveNode};
+use mainstay_rpc::verbs::{BootstrapNode, PrepareNode, RemoveNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -122,9 +122,10 @@ async fn start_primary(cx: &Cx<App>, s: &State) -> Result<()> {
 
 pub(crate) async fn seed_replicas(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     let topology = Topology::load(&cx.world, cluster).await?;
-    let upstream = topology.peer(topology.primary()?)?;
-    let joins = topology.replicas().map(|n| Ok(JoinNode { plan: topology.plan(n)?, upstream: upstream.clone() }));
-    let joins = joins.collect::<Result<Vec<_>>>()?;
+    let mut joins = vec![];
+    for replica in topology.replicas() {
+        joins.push(hosts::joining(&cx.world, &topology, replica).await?);
+    }
     if topology.cluster.is_multi_primary() {
         members::ensure_first(cx, &topology).await?;
         // A node that joins has to be a part of the whole before the next one comes.

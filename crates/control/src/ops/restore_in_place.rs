@@ -15,7 +15,7 @@ use crate::{
     },
     plan::damage,
     state::{
-        backups, probe,
+        backups, hosts, probe,
         routes::{self, Lead},
         topology::Topology,
         wal_archive,
@@ -29,7 +29,7 @@ use mainstay_model::{
     node::{EngineState, Node},
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::{DropBeside, JoinNode, ReclaimNode, RestoreBeside, StopNode, SwapBack, SwapData};
+use mainstay_rpc::verbs::{DropBeside, ReclaimNode, RestoreBeside, StopNode, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -245,10 +245,9 @@ pub(crate) async fn reseed(cx: &Cx<App>, topology: &Topology) -> Result<()> {
         }
         members::ensure_first(cx, topology).await?;
     }
-    let upstream = topology.peer(topology.primary()?)?;
     for replica in topology.replicas() {
         put_aside(cx, topology, replica).await?;
-        act(cx, JoinNode { plan: topology.plan(replica)?, upstream: upstream.clone() }).await?;
+        act(cx, hosts::joining(&cx.world, topology, replica).await?).await?;
         act(cx, DropBeside { node: replica.id.clone(), label: label("old", &cx.operation) }).await?;
     }
     Ok(())

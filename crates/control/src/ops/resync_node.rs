@@ -5,6 +5,7 @@ use crate::{
     app::act,
     ops::{members, serving, submit::label},
     state::{
+        hosts,
         leaders::{self, Aside},
         routes,
         topology::Topology,
@@ -17,7 +18,7 @@ use mainstay_model::{
     node::{Node, NodeStatus},
 };
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::{DropBeside, JoinNode, ReclaimNode, StartNode, StopNode, SwapBack, SwapData};
+use mainstay_rpc::verbs::{DropBeside, ReclaimNode, StartNode, StopNode, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -139,7 +140,5 @@ async fn keep_old(cx: &Cx<App>, s: &State) -> Result<()> {
 
 async fn seed(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
-    let plan = topology.plan_of(&s.node)?;
-    let upstream = topology.peer(topology.primary()?)?;
-    act(cx, JoinNode { plan, upstream }).await.map(drop)
+    act(cx, hosts::joining(&cx.world, &topology, topology.node(&s.node)?).await?).await.map(drop)
 }

@@ -1,9 +1,9 @@
 //! Hosts: their rows, whether they answer, and what all of them are asked at once.
 
-use crate::{App, app::agents::Known};
+use crate::{App, app::agents::Known, plan::topology::Topology};
 use futures::future::join_all;
 use mainstay_model::{ClusterId, Error, HostId, Result, fleet::Host, node::Node};
-use mainstay_rpc::verbs::{Describe, Measure, Measured};
+use mainstay_rpc::verbs::{Describe, JoinNode, Measure, Measured};
 use mainstay_store as store;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -57,6 +57,17 @@ pub(crate) async fn of_primary(app: &App, cluster: &ClusterId) -> Result<Option<
         Some(primary) => Ok(store::nodes::get(&mut conn, &primary).await?.host),
         None => Ok(None),
     }
+}
+
+/// Makes `node` a replica of the primary.
+pub(crate) async fn joining(app: &App, topology: &Topology, node: &Node) -> Result<JoinNode> {
+    let primary = topology.primary()?;
+    let from = match &primary.host {
+        host if *host == node.host => None,
+        None => Some(first(app).await?.id),
+        other => other.clone(),
+    };
+    Ok(JoinNode { plan: topology.plan(node)?, upstream: topology.peer(primary)?, from })
 }
 
 pub(crate) fn by_host<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> BTreeMap<Option<HostId>, Vec<&'a Node>> {

@@ -1,6 +1,7 @@
 //! New nodes: an empty primary, and replicas that begin with a copy of their primary's files, made while it works.
 
 use super::{
+    MariaDb,
     accounts::{REPLICATION, first_statements},
     config::{private, text},
     connect::peer,
@@ -8,10 +9,11 @@ use super::{
     role::{self, Role},
     tools::{base_dir, completed, run_offline, succeeded, tool},
 };
-use crate::common::{publish, remove_dir, remove_file, sibling, watch};
+use crate::common::{publish, remove_dir, remove_file, sibling, sync_file_system, watch};
+use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{Node, Seeds, Upstream},
     progress::Progress,
 };
 use mainstay_model::Error;
@@ -74,11 +76,24 @@ pub(super) async fn join(node: &Node, upstream: &Upstream, progress: &Progress) 
     publish(&fresh, data).await
 }
 
+#[async_trait]
+impl Seeds for MariaDb {
+    async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+        let role = Role::ReplicaOf { address: upstream.address, port: upstream.port, password: &node.plan.accounts.replication };
+        begin_after_copy(node, &node.paths.data).await?;
+        role::write(node, &node.paths.data, &role).await?;
+        sync_file_system(&node.paths.data).await
+    }
+}
+
 /// `mariadb-backup` reads the files of the server that it asks for their meaning, so both are on one host.
 async fn copy(node: &Node, upstream: &Upstream, fresh: &Path) -> Result<()> {
     let source = peer(node, upstream).await?.one("looking for its data", "SELECT @@datadir").await?;
     if !Path::new(&source).join("mysql").is_dir() {
-        let sentence = format!("the data of {} is not on this host; a MariaDB replica must be on the host of its primary", upstream.name);
+        let sentence = format!(
+            "the data of {} is not on this host, although Mainstay has both nodes there; see `mainstay cluster show`",
+            upstream.name
+        );
         return Err(Error::conflict("other_host", sentence));
     }
     let login = node.paths.run.join("join.cnf");

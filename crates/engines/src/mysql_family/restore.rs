@@ -17,7 +17,7 @@ use crate::common::{give_to, last_words, remove_file, version_key};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Node},
+    engine::{AccountKeeper, Backups, Node, Seeds},
     progress::Progress,
     runtime::Streams,
     storage::Source,
@@ -62,6 +62,10 @@ impl Backups for MariaDb {
 
     async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
         read_all(node).await
+    }
+
+    fn seeds(&self) -> Option<&dyn Seeds> {
+        Some(self)
     }
 
     fn is_alarm(&self, line: &str) -> bool {

@@ -1,5 +1,7 @@
 //! Three hosts on this machine. Each is a network namespace without a way out, and the test's thread is in the first one.
-//! The namespaces have no names: they end with their processes.
+//! No host sees the data directory of another.
+//! The namespaces have no names: they end with their processes. Each host's Mainstay has a session of its own, as a service has:
+//! Linux shares the processors among sessions, and every engine is one.
 
 use crate::support::{BIN, Mainstay, Said, said, until};
 use rustix::{
@@ -11,7 +13,7 @@ use std::{
     fs::File,
     io::{BufRead, BufReader, Write},
     os::fd::AsFd,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
 
@@ -21,13 +23,28 @@ pub const FIRST: &str = "10.77.0.1";
 struct Namespace(Child);
 
 impl Namespace {
-    fn new() -> Option<Namespace> {
+    /// Of the disks that tests have mounted, it keeps only `own`.
+    fn new(own: Option<&Path>) -> Option<Namespace> {
         let mut command = Command::new("unshare");
-        let mut cat = command.args(["--net", "cat"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
+        let mut cat =
+            command.args(["--net", "--mount", "cat"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
         let _ = cat.stdin.as_mut()?.write_all(b"\n");
         let echoed = BufReader::new(cat.stdout.take()?).read_line(&mut String::new()).ok()?;
         let made = Namespace(cat);
-        (echoed == 1 && made.ip("link set lo up")).then_some(made)
+        let mounts = std::fs::read_to_string(format!("/proc/{}/mounts", made.0.id())).ok().filter(|_| echoed == 1)?;
+        let disks = mounts.lines().filter(|line| line.starts_with("/dev/loop")).filter_map(|line| line.split(' ').nth(1)).map(Path::new);
+        for disk in disks.filter(|disk| disk.starts_with(std::env::temp_dir()) && Some(*disk) != own) {
+            let _ = made.command("umount").arg("--lazy").arg(disk).output();
+        }
+        made.ip("link set lo up").then_some(made)
+    }
+
+    fn mounts(&self) -> String {
+        format!("--mount=/proc/{}/ns/mnt", self.0.id())
+    }
+
+    fn hide(&self, dir: &Path) {
+        assert!(self.command("mount").args(["-t", "tmpfs", "-o", "ro", "hidden"]).arg(dir).status().unwrap().success());
     }
 
     fn path(&self) -> String {
@@ -36,7 +53,7 @@ impl Namespace {
 
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.path())).arg(program).stdin(Stdio::null());
+        command.arg(format!("--net={}", self.path())).arg(self.mounts()).arg(program).stdin(Stdio::null());
         command
     }
 
@@ -73,10 +90,14 @@ impl Machine {
 
     pub fn start_with(&mut self, m: &Mainstay, environment: &[(&str, &str)]) {
         let log = File::options().create(true).append(true).open(self.data.with_extension("log")).unwrap();
-        let mut command = self.namespace.command(BIN);
-        command.args(["agent", "run", "--data-dir"]).arg(&self.data).args(&self.flags).stdout(log.try_clone().unwrap()).stderr(log);
+        let mut command = self.namespace.command("setsid");
+        command.args([BIN, "agent", "run", "--data-dir"]).arg(&self.data).args(&self.flags).stdout(log.try_clone().unwrap()).stderr(log);
         self.agent = Some(command.envs(environment.iter().copied()).spawn().unwrap());
         until("the host answers", || self.shown(m)["status"] != "unreachable");
+    }
+
+    pub fn command(&self, program: &str) -> Command {
+        self.namespace.command(program)
     }
 
     /// The command line on this machine.
@@ -189,7 +210,7 @@ impl Fleet {
 
     /// The data directory of `b` is below `disk`, if there is one.
     pub fn with_b_in(flags: &[&str], for_up: &[&str], disk: Option<PathBuf>) -> Option<Fleet> {
-        let first = Namespace::new().filter(|first| first.ip("link add br0 type bridge"));
+        let first = Namespace::new(disk.as_deref()).filter(|first| first.ip("link add br0 type bridge"));
         let Some(first) = first else {
             mainstay_testkit::skipped("several hosts: network namespaces need root, iproute2 and a kernel with bridges");
             return None;
@@ -197,10 +218,10 @@ impl Fleet {
         assert!(first.ip(&format!("address add {FIRST}/24 dev br0")) && first.ip("link set br0 up"));
         let entered = Entered(File::open("/proc/thread-self/ns/net").unwrap(), first);
         move_into_link_name_space(File::open(entered.1.path()).unwrap().as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-        let m = Mainstay::start_with(&[&["--host-address", FIRST], flags, for_up].concat());
+        let m = Mainstay::start_through(&["nsenter", &entered.1.mounts(), "setsid"], &[&["--host-address", FIRST], flags, for_up].concat());
         m.cli(&["host", "set", m.cli(&["host", "list"])[0]["id"].as_str().unwrap(), "--name", "a", "--region", "eu"]);
         let [b, c] = [("b", 2, "eu"), ("c", 3, "us")].map(|(name, n, region)| {
-            let namespace = Namespace::new().unwrap();
+            let namespace = Namespace::new(disk.as_deref()).unwrap();
             assert!(entered.1.ip(&format!("link add to-{name} type veth peer name eth0 netns {}", namespace.0.id())));
             assert!(entered.1.ip(&format!("link set to-{name} master br0 up")));
             assert!(namespace.ip(&format!("address add 10.77.0.{n}/24 dev eth0")) && namespace.ip("link set eth0 up"));
@@ -212,6 +233,10 @@ impl Fleet {
             machine.start(&m);
             machine
         });
+        let all = [(&entered.1, m.data()), (&b.namespace, b.data.clone()), (&c.namespace, c.data.clone())];
+        for (namespace, own) in &all {
+            all.iter().filter(|(_, data)| data != own).for_each(|(_, data)| namespace.hide(data));
+        }
         Some(Fleet { b, c, m, entered })
     }
 }

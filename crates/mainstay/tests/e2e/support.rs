@@ -20,6 +20,8 @@ pub struct Mainstay {
     pub url: String,
     /// What `up` is told beside where it is.
     pub flags: Vec<String>,
+    /// The command that starts `up`, if any.
+    through: Vec<String>,
     up: Option<Child>,
 }
 
@@ -51,15 +53,23 @@ impl Mainstay {
         Self::begin(&std::env::temp_dir(), flags)
     }
 
+    pub fn start_through(through: &[&str], flags: &[&str]) -> Self {
+        Self::begin_through(&std::env::temp_dir(), through, flags)
+    }
+
     fn begin(parent: &Path, flags: &[&str]) -> Self {
+        Self::begin_through(parent, &[], flags)
+    }
+
+    fn begin_through(parent: &Path, through: &[&str], flags: &[&str]) -> Self {
         static COUNT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
         let n = COUNT.fetch_add(1, Ordering::Relaxed);
         let dir = parent.join(format!("mainstay-e2e-{}-{n}", std::process::id()));
         let _ = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir).unwrap();
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let mut m =
-            Mainstay { dir, url: format!("http://127.0.0.1:{port}"), flags: flags.iter().map(|f| f.to_string()).collect(), up: None };
+        let [flags, through] = [flags, through].map(|words| words.iter().map(ToString::to_string).collect());
+        let mut m = Mainstay { dir, url: format!("http://127.0.0.1:{port}"), flags, through, up: None };
         m.up();
         m
     }
@@ -71,8 +81,9 @@ impl Mainstay {
     pub fn spawn(&mut self) {
         let log = std::fs::File::options().create(true).append(true).open(self.dir.join("up.log")).unwrap();
         let listen = self.url.strip_prefix("http://").unwrap();
-        let mut command = Command::new(BIN);
-        command.args(["up", "--data-dir"]).arg(self.data()).args(["--listen", listen]).args(&self.flags);
+        let mut words = self.through.iter().map(String::as_str).chain([BIN]);
+        let mut command = Command::new(words.next().unwrap());
+        command.args(words).args(["up", "--data-dir"]).arg(self.data()).args(["--listen", listen]).args(&self.flags);
         let child = command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
         self.up = Some(child);
     }

@@ -1,12 +1,14 @@
 //! New nodes: an empty primary, and replicas that begin with a clone of their primary.
 
 use super::{
+    MySql,
     clone::{Of, clone_to},
     config::places,
     role,
+    sums::LIST,
 };
 use crate::{
-    common::{publish, remove_dir, remove_file, sibling},
+    common::{publish, remove_dir, remove_file, sibling, sync_file_system},
     mysql_family::{
         config::{private, text, written},
         connect::peer,
@@ -14,9 +16,10 @@ use crate::{
         tools::{succeeded, tool},
     },
 };
+use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Node, Upstream},
+    engine::{Node, Seeds, Upstream},
     progress::Progress,
 };
 use mainstay_model::Error;
@@ -64,6 +67,16 @@ pub(super) async fn join(node: &Node, upstream: &Upstream, progress: &Progress) 
     publish(&fresh, data).await
 }
 
+#[async_trait]
+impl Seeds for MySql {
+    async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+        let data = &node.paths.data;
+        remove_file(&data.join(LIST)).await?;
+        role::settle(node, data, &role::replica_of(node, upstream.address, upstream.port)).await?;
+        sync_file_system(data).await
+    }
+}
+
 /// For a node that accepts writes like the others: it gets what came after the copy from them.
 pub(super) async fn join_group(node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
     let fresh = copy(node, member, progress).await?;
@@ -87,6 +100,7 @@ async fn refuse_other_host(node: &Node, upstream: &Upstream) -> Result<()> {
     if file(Path::new(&source)).is_file() {
         return Ok(());
     }
-    let sentence = format!("the data of {} is not on this host; a MySQL replica must be on the host of its primary", upstream.name);
+    let sentence =
+        format!("the data of {} is not on this host, although Mainstay has both nodes there; see `mainstay cluster show`", upstream.name);
     Err(Error::conflict("other_host", sentence))
 }

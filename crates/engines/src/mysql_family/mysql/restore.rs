@@ -24,7 +24,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Node},
+    engine::{AccountKeeper, Backups, Node, Seeds},
     progress::Progress,
     storage::Source,
 };
@@ -61,6 +61,10 @@ impl Backups for MySql {
 
     async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
         read_all(node).await
+    }
+
+    fn seeds(&self) -> Option<&dyn Seeds> {
+        Some(self)
     }
 
     fn is_alarm(&self, line: &str) -> bool {
