@@ -53,6 +53,11 @@ pub struct Checked {
 impl Checked {
     /// With `is_direct`, also a client on every node's own address.
     pub fn start(fleet: &Fleet, cluster: &'static str, is_direct: bool) -> Checked {
+        Checked::with_port_on_b(fleet, cluster, is_direct, None)
+    }
+
+    /// The client on `b` uses that port in place of the endpoint's.
+    pub fn with_port_on_b(fleet: &Fleet, cluster: &'static str, is_direct: bool, on_b: Option<u16>) -> Checked {
         let (c, namespaces) = (fleet.m.credentials(cluster), fleet.namespaces());
         let (engine, promise) = match cluster {
             "postgres" => (Engine::Postgres, Promise::Sync),
@@ -61,7 +66,8 @@ impl Checked {
         };
         let place =
             |host: usize, address: String| Place { address: address.parse().unwrap(), namespace: Some(namespaces[host].clone().into()) };
-        let endpoints: Vec<_> = (0..3).map(|host| place(host, format!("10.77.0.{}:{}", host + 1, c.port))).collect();
+        let port = |host| on_b.filter(|_| host == 1).map_or(c.port.to_string(), |port| port.to_string());
+        let endpoints: Vec<_> = (0..3).map(|host| place(host, format!("10.77.0.{}:{}", host + 1, port(host)))).collect();
         let own = |n: &Value| {
             let host = ["a", "b", "c"].iter().position(|host| n["host"] == *host).unwrap();
             place(host, format!("{}:{}", n["address"].as_str().unwrap(), n["port"]))

@@ -6,21 +6,21 @@ use crate::{
     fleet::{FIRST, Fleet, placed},
     support::{BIN, lose, said, until, until_within},
 };
-use mainstay_checker::{Promise, Verdict, Violation};
+use mainstay_checker::Verdict;
 use rustix::process::{Pid, Signal};
 use std::{io::Write, path::Path, process::Command, thread::sleep, time::Duration};
 
 const CLUSTERS: [&str; 3] = ["postgres", "valkey", "mariadb"];
 
 /// The clusters have their primaries on `b`.
-struct Run<'a> {
-    fleet: &'a mut Fleet,
-    all: Vec<Checked>,
+pub struct Run<'a> {
+    pub fleet: &'a mut Fleet,
+    pub all: Vec<Checked>,
     primaries: Vec<String>,
 }
 
 impl Run<'_> {
-    fn taken_over(&self) {
+    pub fn taken_over(&self) {
         self.all.iter().zip(&self.primaries).for_each(|(checked, old)| checked.wait_for_other_than(old));
     }
 
@@ -34,7 +34,7 @@ impl Run<'_> {
         self.all.iter().for_each(|checked| checked.load.note_fault(fault));
     }
 
-    fn stopped(&self, pids: &[Pid], meanwhile: fn(&Self)) {
+    pub fn stopped(&self, pids: &[Pid], meanwhile: fn(&Self)) {
         signal(pids, Signal::STOP);
         meanwhile(self);
         signal(pids, Signal::CONT);
@@ -47,7 +47,7 @@ impl Run<'_> {
     }
 }
 
-fn wait(seconds: u64) {
+pub fn wait(seconds: u64) {
     sleep(Duration::from_secs(seconds));
 }
 
@@ -190,14 +190,14 @@ const AGENT_STOPPED: &str = "the agent is stopped";
 const PAUSED: &str = "the machine is paused";
 
 /// All nodes serve, and the primary is on `b`.
-fn put_in_order(fleet: &Fleet, cluster: &str) {
+pub fn put_in_order(fleet: &Fleet, cluster: &str) {
     is_ready(&fleet.m, cluster, 2);
     let (node, is_there) = (format!("{cluster}-1"), || placed(&fleet.m, cluster).contains("@b*"));
     until_within(120, "the primary is on b", || is_there() || fleet.m.say(&["node", "promote", cluster, &node, "--yes"]).code == 0);
     is_ready(&fleet.m, cluster, 2);
 }
 
-fn begin<'a>(fleet: &'a mut Fleet, clusters: &[&'static str], fault: &str, is_direct: fn(&str, &str) -> bool) -> Run<'a> {
+pub fn begin<'a>(fleet: &'a mut Fleet, clusters: &[&'static str], fault: &str, is_direct: fn(&str, &str) -> bool) -> Run<'a> {
     clusters.iter().for_each(|cluster| put_in_order(fleet, cluster));
     let all: Vec<_> = clusters.iter().map(|cluster| Checked::start(fleet, cluster, is_direct(cluster, fault))).collect();
     wait(2);
@@ -232,39 +232,6 @@ fn every_failure_keeps_the_promise() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-}
-
-/// If these pass, the checker is blind.
-#[test]
-#[ignore = "it takes minutes; make soak runs it"]
-fn the_checker_catches_what_is_wrong() {
-    let Some(mut fleet) = open(&["postgres", "valkey"], None) else { return };
-    fleet.m.cli(&["cluster", "replication", "postgres", "async"]);
-    until("it holds", || fleet.m.psql("postgres", "show synchronous_standby_names").is_empty());
-    let mut run = begin(&mut fleet, &["postgres"], "async that is called sync", |_, _| false);
-    run.fleet.b.plug(false);
-    run.taken_over();
-    run.fleet.b.plug(true);
-    let checked = run.all.pop().unwrap();
-    assert!(checked.promise == Promise::Sync && checked.report().violations.contains_key(&Violation::Lost));
-
-    until("the takeover is recorded", || !placed(&fleet.m, "valkey").contains("@b*"));
-    let mut run = begin(&mut fleet, &["valkey"], "clients that pass no fence", |_, _| true);
-    run.stopped(&run.fleet.b.pids("agent run"), |run| {
-        run.taken_over();
-        wait(2);
-    });
-    assert!(run.all.pop().unwrap().report().violations.contains_key(&Violation::TwoPrimaries));
-
-    until("the takeover is recorded", || !placed(&fleet.m, "postgres").contains("@b*"));
-    let mut run = begin(&mut fleet, &["postgres"], "a polite stop in place of the fence", |_, _| true);
-    let postmaster = run.fleet.b.pids("bin/postgres ");
-    signal(&run.fleet.b.pids("agent run"), Signal::STOP);
-    signal(&postmaster, Signal::TERM);
-    run.taken_over();
-    wait(2);
-    signal(&run.fleet.b.pids("agent run"), Signal::CONT);
-    assert!(run.all.pop().unwrap().report().violations.contains_key(&Violation::TwoPrimaries));
 }
 
 #[test]

@@ -44,3 +44,4 @@ mod terminal;
 mod tls;
 mod upgrade;
 mod voting;
+mod wrong_setups;
