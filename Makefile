@@ -35,7 +35,11 @@ soak:
 	MAINSTAY_SOAK=1 scripts/test.sh --test hosts:: 'mainstay e2e'
 	MAINSTAY_SOAK=1 scripts/test.sh --test takeovers:: 'mainstay e2e'
 	MAINSTAY_SOAK=1 scripts/test.sh --test failures:: 'mainstay e2e'
+	MAINSTAY_SOAK=1 scripts/test.sh --test wrong_setups:: 'mainstay e2e'
+	MAINSTAY_SOAK=1 scripts/test.sh --test voting:: 'mainstay e2e'
+	MAINSTAY_SOAK=1 scripts/test.sh 'web e2e'
 	MAINSTAY_SOAK=1 scripts/test.sh --test many:: 'mainstay e2e'
+	$(CARGO) run --release --locked -p mainstay-api --example many_clusters
 
 # The dashboard's files, made anew where something it is made of changed.
 web: web/dist/index.html

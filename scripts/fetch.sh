@@ -18,12 +18,31 @@ fetch() {
   etcd) debian sid 'etcd-server etcd-client' usr/bin/etcd{,ctl,utl} ;;
   rabbitmq) debian trixie 'rabbitmq-server libsctp1' usr/lib/{erlang,rabbitmq}
     sed -i "s#ROOTDIR=/usr/lib/erlang#ROOTDIR=$dir/usr/lib/erlang#" "$dir"/usr/lib/erlang/{bin,erts-*/bin}/{erl,start} ;;
+  opensearch) opensearch 2.19.1 ;;
   moto) python moto-requirements.txt ;;
   *) say "unknown program" >&2; exit 2 ;;
   esac
 }
 
 say() { printf 'fetch %s: %s\n' "$name" "$*"; }
+
+# conda-forge's build lacks the security plugin, which the official packages have. It runs on the machine's Java.
+opensearch() {
+  local home=$dir/usr/share/opensearch
+  [[ ! -e $home ]] || { say "$dir has it already"; return; }
+  command -v micromamba >/dev/null && command -v mvn >/dev/null || { say "it needs micromamba and mvn" >&2; exit 1; }
+  work=$dir/.work
+  trap 'rm -rf "$work"' EXIT
+  rm -rf "$work"
+  micromamba create -q -y --no-deps --always-copy -p "$work" -c conda-forge "opensearch=$1" >/dev/null
+  mvn -q -B org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy "-DoutputDirectory=$work" \
+    "-Dartifact=org.opensearch.plugin:opensearch-security:$1.0:zip"
+  python3 -m zipfile -e "$work"/opensearch-security-*.zip "$work/libexec/opensearch/plugins/opensearch-security"
+  chmod -R a+rX "$work"
+  mkdir -p "${home%/*}"
+  mv "$work/libexec/opensearch" "$home"
+  say "done: $dir"
+}
 
 # Packages may be of a newer release than this machine. Their programs get all libraries that they need, libc
 # included, in DIR/library, and are made to look there by themselves: a library path in the environment would
@@ -114,7 +133,7 @@ python() {
 here=$(cd "$(dirname "$0")" && pwd)
 name=${1:?NAME is missing} dir=$(realpath -m "${2:?DIR is missing}")
 # What is there is replaced, so it has to be a program that was fetched before.
-if find "$dir" -mindepth 1 -maxdepth 1 2>/dev/null | grep -qvE '/(usr|library|\.apt|bin|include|lib|lib64|share|pyvenv\.cfg|requirements\.txt)$'; then
+if find "$dir" -mindepth 1 -maxdepth 1 2>/dev/null | grep -qvE '/(usr|library|\.apt|\.work|bin|include|lib|lib64|share|pyvenv\.cfg|requirements\.txt)$'; then
   say "$dir has other files" >&2
   exit 1
 fi

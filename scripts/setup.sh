@@ -60,6 +60,7 @@ if [ "$level" = test ]; then
   command -v ip >/dev/null || want iproute2
   [ -x /usr/sbin/pgbouncer ] || want pgbouncer
   command -v zstd >/dev/null || want zstd
+  command -v curl >/dev/null || want curl
   want python3-pika
 fi
 
@@ -111,7 +112,7 @@ if [ "$level" = test ]; then
   [ -d .deps ] && [ ! -L .deps ] || ln -sfn "$cache" .deps
   deps=$(realpath .deps)
   # Side by side: a fresh machine waits for it. Tests look for engines below .deps by themselves.
-  for name in valkey postgresql17 mariadb mysql moto etcd rabbitmq; do
+  for name in valkey postgresql17 mariadb mysql moto etcd rabbitmq opensearch; do
     scripts/fetch.sh "$name" "$deps/$name" || say "$name cannot be fetched: its tests are counted as skipped" &
   done
   wait

@@ -8,13 +8,14 @@ import { Mouse } from './pages/mouse';
 import { ownWorld, SHOTS } from './world';
 
 const inProject = (path: string) => join(import.meta.dirname, '../..', path);
-const unpacked = ['rabbitmq', 'etcd'].map((name) => inProject(`.deps/${name}`)).filter((dir) => existsSync(dir));
+const unpacked = ['rabbitmq', 'etcd', ...(process.env.MAINSTAY_SOAK ? ['opensearch'] : [])].map((name) => inProject(`.deps/${name}`)).filter((dir) => existsSync(dir));
 process.env.MAINSTAY_ENGINE_DIRS = unpacked.map((dir) => realpathSync(dir)).join(':');
 const world = ownWorld();
 
 const amqp = (c: Credentials, ...commands: string[]) => execFileSync(inProject('tests/amqp.py'), { input: [c.url, ...commands].join('\n'), encoding: 'utf8', timeout: 60_000 });
 const etcdctl = (c: Credentials, ...args: string[]) =>
   execFileSync(inProject('.deps/etcd/usr/bin/etcdctl'), [`--endpoints=${c.host}:${c.port}`, '--command-timeout=30s', ...args], { env: { ETCDCTL_USER: `${c.user}:${c.password}` }, encoding: 'utf8' });
+const curl = (c: Credentials, method: string, path: string, body = '') => execFileSync('curl', ['-s', '--noproxy', '*', '-X', method, c.url + path, '--json', body], { encoding: 'utf8', timeout: 60_000 });
 
 const engines = [
   {
@@ -31,7 +32,15 @@ const engines = [
     remove: (c: Credentials) => etcdctl(c, 'del', 'key'),
     read: (c: Credentials) => etcdctl(c, 'get', 'key'),
   },
-];
+  {
+    title: 'OpenSearch',
+    name: 'search',
+    write: (c: Credentials) => curl(c, 'PUT', '/notes/_doc/1', '{"text":"kept"}'),
+    remove: (c: Credentials) => curl(c, 'DELETE', '/notes'),
+    read: (c: Credentials) => curl(c, 'GET', '/notes/_doc/1'),
+  },
+  // Its starts take minutes together.
+].filter(({ title }) => title !== 'OpenSearch' || process.env.MAINSTAY_SOAK);
 
 it.skipIf(unpacked.length < engines.length).each(engines)('creates, backs up and restores $title', async ({ title, name, write, remove, read }) => {
   const page = await world.newPage();

@@ -11,7 +11,7 @@ use mainstay_rpc::{
     Call, Out, Performer,
     verbs::{
         self, Verb,
-        peers::{CopyNode, Meet, UseRepository},
+        peers::{Meet, UseRepository},
     },
 };
 
@@ -38,8 +38,7 @@ impl Agent {
     pub async fn perform_for(&self, host: &HostId, call: Call, progress: Progress, out: Out) -> Result<String> {
         let act = Act { generation: 0, progress, out };
         match call.verb.as_str() {
-            verbs::Promise::NAME | verbs::Seal::NAME => perform(self, &call, &act).await,
-            CopyNode::NAME => reply::<CopyNode>(Box::pin(self.copy_node(call.read()?, &act)).await),
+            verb if verbs::peers::OF_EVERY_HOST.contains(&verb) => perform(self, &call, &act).await,
             _ if self.first_host.get().is_some() => Err(Error::forbidden("other hosts are not allowed to do that")),
             UseRepository::NAME => reply::<UseRepository>(Box::pin(self.use_repository(host, call.read()?, &act)).await),
             Meet::NAME => reply::<Meet>(self.meet_for_member(call.read()?, &act).await),
@@ -111,6 +110,7 @@ table! {
     NoteKey => take_key,
     Promise => promise,
     Seal => seal,
+    CopyNode => copy_node,
     Probe => probe,
     UnloggedTables => unlogged_tables,
     NodeUsage => node_usage,

@@ -8,9 +8,11 @@ mod etcd;
 mod http;
 mod migrating;
 mod mysql_family;
+mod opensearch;
 mod postgres;
 mod rabbitmq;
 mod redis_family;
+mod signed;
 mod summed;
 mod tables;
 
@@ -21,7 +23,7 @@ use std::sync::Arc;
 pub fn all() -> Vec<Arc<dyn Engine>> {
     let redis_family = [redis_family::RedisFamily::REDIS, redis_family::RedisFamily::VALKEY];
     let mysql_family: [Arc<dyn Engine>; 2] = [Arc::new(mysql_family::MariaDb), Arc::new(mysql_family::mysql::MySql)];
-    let voting: [Arc<dyn Engine>; 2] = [Arc::new(rabbitmq::RabbitMq), Arc::new(etcd::Etcd)];
+    let voting: [Arc<dyn Engine>; 3] = [Arc::new(opensearch::OpenSearch), Arc::new(rabbitmq::RabbitMq), Arc::new(etcd::Etcd)];
     postgres::all().chain(mysql_family).chain(redis_family.map(|engine| Arc::new(engine) as _)).chain(voting).collect()
 }
 

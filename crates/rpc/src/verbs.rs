@@ -176,6 +176,8 @@ verbs! {
     Promise { node: NodeId, epoch: u64 } -> bool;
     /// From the agent that chooses a successor: the node is cut off from `primary`, and then says what it has.
     Seal { node: NodeId, epoch: u64, primary: NodeId } -> Option<Sealed>;
+    /// A capture for a new replica, as frames of the agent's `relay`. `password` is that of the cluster's replicas.
+    CopyNode { node: NodeId, password: Secret } -> Done;
 
     // ---- looks ----
     /// Looks at these nodes at once; each answer is bounded in time and never missing.

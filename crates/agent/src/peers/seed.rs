@@ -18,7 +18,7 @@ use mainstay_drivers::{
     storage::{Entry, EntryKind, Sink, SnapshotEntry, SnapshotEntryKind, Source},
 };
 use mainstay_model::{Error, HostId, Result, Secret, backup::Facts};
-use mainstay_rpc::verbs::{Done, peers::CopyNode};
+use mainstay_rpc::verbs::{CopyNode, Done};
 use sha2::{Digest, Sha256};
 use std::{
     path::Path,

@@ -1,16 +1,12 @@
 //! etcd's JSON gateway as `root`, and the state of a node.
 
-use super::config::{self, CLIENT_SOCKET, METRICS_SOCKET, token_key};
+use super::config::{self, CLIENT_SOCKET, METRICS_SOCKET};
 use crate::{
     at_start,
     common::without_server,
     http::{Api, At, NO_SERVER, SILENT, each, text},
 };
-use aws_lc_rs::hmac;
-use base64::{
-    Engine as _,
-    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
-};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node, Upstream},
@@ -41,10 +37,7 @@ pub(super) fn root_at(node: &Node, other: &Upstream) -> Api {
 }
 
 fn token(node: &Node, revision: u64) -> String {
-    let claims = json!({ "username": "root", "revision": revision, "exp": jiff::Timestamp::now().as_second() + 300 });
-    let signed = [r#"{"alg":"HS256","typ":"JWT"}"#, &claims.to_string()].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
-    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, token_key(node).as_bytes()), signed.as_bytes());
-    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
+    crate::signed::token(node, json!({ "username": "root", "revision": revision }))
 }
 
 pub(super) async fn call(api: &Api, doing: &str, path: &str, body: Value) -> Result<Value> {

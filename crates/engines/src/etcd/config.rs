@@ -2,14 +2,14 @@
 
 use crate::{
     at_start::{self, parameter},
-    common::{arg, derived, private_file},
+    common::{arg, private_file},
+    signed::{ED25519, certificates, token_key},
 };
 use mainstay_drivers::{
     engine::{Exposure, Node, Service},
     runtime::{InstanceSpec, Signal},
 };
 use mainstay_model::engine::{Parameter, ParameterKind};
-use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use std::{
     net::{IpAddr, SocketAddr},
     time::Duration,
@@ -50,10 +50,6 @@ pub(super) fn alone(node: &Node) -> String {
     format!("{}={}", node.plan.name, peer_url(node.plan.address))
 }
 
-pub(super) fn token_key(node: &Node) -> String {
-    hex::encode(derived(node, "tokens"))
-}
-
 /// With the `state` `existing`, a node that has lost its data does not begin an empty cluster.
 pub(super) fn service(node: &Node, state: &str) -> Service {
     let (plan, run) = (&node.plan, |name: &str| node.paths.run.join(name));
@@ -84,8 +80,8 @@ pub(super) fn service(node: &Node, state: &str) -> Service {
         let unit = if matches!(parameter.kind, ParameterKind::Duration { .. }) { "ms" } else { "" };
         flags.push((&parameter.name, at_start::plain(parameter, value) + unit));
     }
-    // Without them the server says that it cannot read its certificate.
-    let [ca, certificate, key] = certificates(node).unwrap_or_default();
+    // Whoever reached the port of the peers without a certificate could write. If this fails, the server says that it cannot read it.
+    let [ca, certificate, key] = certificates(node, "peer", ED25519).unwrap_or_default();
     let files = [("ca.pem", ca), ("peer.pem", certificate), ("peer.key", key), ("tokens.key", token_key(node))];
     let files = files.into_iter().map(|(name, text)| private_file(run(name), text)).chain([at_start::file(&all, node)]).collect();
     let spec = InstanceSpec {
@@ -102,20 +98,4 @@ pub(super) fn service(node: &Node, state: &str) -> Service {
         background: false,
     };
     Service { files, spec, ready_within: Duration::from_secs(60) }
-}
-
-/// The CA of the cluster, and the certificate and key of the node. Whoever reaches the port of the peers without them could write.
-fn certificates(node: &Node) -> Result<[String; 3], rcgen::Error> {
-    /// What precedes the seed of an Ed25519 key in PKCS #8.
-    const PREFIX: [u8; 16] = [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
-    let key = |purpose: &str| KeyPair::try_from([&PREFIX[..], &derived(node, purpose)].concat());
-    let (ca_key, own_key) = (key("ca")?, key("peer")?);
-    let mut ca = CertificateParams::default();
-    ca.distinguished_name.push(DnType::CommonName, "nodes");
-    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    // Connections between loopback addresses come from 127.0.0.1, and etcd compares that with the certificate.
-    let mut own = CertificateParams::new([node.plan.address.to_string(), "127.0.0.1".into()])?;
-    own.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let signed = own.signed_by(&own_key, &Issuer::from_params(&ca, &ca_key))?;
-    Ok([ca.self_signed(&ca_key)?.pem(), signed.pem(), own_key.serialize_pem()])
 }

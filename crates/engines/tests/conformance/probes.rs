@@ -108,7 +108,8 @@ pub struct Ordinary {
     pub known_to_admin: &'static [&'static str],
 }
 
-const ALL: [Probe; 6] = [
+const ALL: [Probe; 7] = [
+    crate::voting_probes::OPENSEARCH,
     crate::voting_probes::ETCD,
     crate::voting_probes::RABBITMQ,
     crate::mysql::MARIADB,
@@ -299,6 +300,7 @@ impl Probe {
                 "postgresql" => sql(at).await,
                 "mysql" | "mariadb" => crate::mysql::session(at).await,
                 "amqp" => crate::voting_probes::amqp(at).await,
+                "opensearch" => crate::voting_probes::opensearch(at).await,
                 "etcd" => crate::voting_probes::etcd(at).await,
                 _ => keys(redis::ConnectionAddr::Tcp(at.address.to_string(), at.port), &at.user, &at.password).await,
             }

@@ -44,7 +44,7 @@ pub enum Range {
 }
 
 async fn run(range: Range, case: impl AsyncFn(&Bed)) {
-    assert!(run_on(false, range, &case).await, "no engine of the list is installed here");
+    assert!(run_on(false, range, &case).await || std::env::var_os(ONLY).is_some(), "no engine of the list is installed here");
 }
 
 /// Returns whether there was any.
@@ -70,6 +70,15 @@ async fn run_on(voting: bool, range: Range, case: &impl AsyncFn(&Bed)) -> bool {
     !servers.is_empty()
 }
 
+/// Names the one engine to try.
+const ONLY: &str = "MAINSTAY_ENGINE";
+/// Servers whose every start takes half a minute of a processor. `make test` tries them with the whole product, once.
+const HEAVY: [&str; 1] = ["opensearch"];
+
+fn is_left_to_soak(engine: &str) -> bool {
+    HEAVY.contains(&engine) && !mainstay_testkit::soaks()
+}
+
 type Engines = Vec<(Arc<dyn Engine>, Vec<Installed>)>;
 
 /// Every engine of the list with its versions here, newest first. Asked once: each answer is the start of a program.
@@ -78,10 +87,12 @@ async fn installed() -> &'static Engines {
     let ask = || async {
         let scratch = tempfile::tempdir().unwrap();
         let runtime = ProcessRuntime::new(scratch.path().join("runtime"), Options::default()).unwrap();
-        let mut all = vec![];
+        let (mut all, only) = (vec![], std::env::var(ONLY).ok());
         for engine in mainstay_engines::all() {
-            let versions = engine.discover(runtime.as_ref(), &extra_dirs()).await;
-            all.push((engine, versions));
+            if only.as_deref().map_or(!is_left_to_soak(engine.info().name), |only| only == engine.info().name) {
+                let versions = engine.discover(runtime.as_ref(), &extra_dirs()).await;
+                all.push((engine, versions));
+            }
         }
         all
     };
@@ -90,6 +101,9 @@ async fn installed() -> &'static Engines {
 
 /// Says once which engines of the list are not tried, past the capture of tests that succeed.
 pub async fn tell_absent() {
+    for engine in HEAVY.into_iter().filter(|engine| is_left_to_soak(engine)) {
+        skipped(&format!("{engine}: its conformance takes minutes; make soak runs it"));
+    }
     for (engine, versions) in installed().await {
         if versions.is_empty() {
             let info = engine.info();

@@ -68,7 +68,17 @@ async fn a_node_says_what_it_is_and_never_starts_empty() {
 }
 
 /// For each engine: other values of all its parameters, with which it soon refuses writes.
-const SMALL: [(&str, &[(&str, &str)]); 2] = [
+const SMALL: [(&str, &[(&str, &str)]); 3] = [
+    (
+        "opensearch",
+        &[
+            ("cluster.max_shards_per_node", "50"),
+            ("disk_free_limit", "500TB"),
+            ("heap_size", "400MB"),
+            ("http.max_content_length", "5MB"),
+            ("indices.query.bool.max_clause_count", "10"),
+        ],
+    ),
     (
         "rabbitmq",
         &[
@@ -101,10 +111,11 @@ async fn settings_and_passwords_change_and_a_full_node_says_so() {
 
         eventually("it is full", async || bed.client(&node).await.fill(1).await.is_err() && bed.look(&node).await.blocked.is_some()).await;
         // Old revisions fill etcd, and go at a restart.
-        node.plan.settings.remove("disk_free_limit.absolute");
+        node.plan.settings.retain(|name, _| !name.starts_with("disk_free_limit"));
         bed.restart(&node).await;
         let mut client = bed.client(&node).await;
-        client.set_up().await.unwrap();
+        // OpenSearch looks at its disk every ten seconds.
+        eventually("it has room", async || client.set_up().await.is_ok()).await;
         client.write(1).await.unwrap();
         assert_eq!((bed.look(&node).await.blocked, bed.numbers(&node).await), (None, BTreeSet::from([1])));
     })

@@ -47,6 +47,34 @@ pub const ETCD: Probe = Probe {
     ..RABBITMQ
 };
 
+/// A statement is a method, a path and its JSON.
+pub const OPENSEARCH: Probe = Probe {
+    scheme: "opensearch",
+    allowed: &[
+        r#"PUT /theirs {"settings":{"number_of_shards":2},"aliases":{"alias":{}}}"#,
+        r#"PUT /_index_template/logs {"index_patterns":["logs*"],"data_stream":{}}"#,
+        r#"PUT /_ingest/pipeline/theirs {"processors":[]}"#,
+        "PUT /.kibana/_doc/1 {}",
+        "DELETE /theirs",
+    ],
+    forbidden: &[
+        r#"PUT /_cluster/settings {"persistent":{"cluster.routing.allocation.enable":"none"}}"#,
+        r#"PUT /_snapshot/theirs {"type":"fs","settings":{"location":"theirs"}}"#,
+        r#"PUT /_plugins/_security/api/internalusers/app {"backend_roles":["mainstay"]}"#,
+        "POST /_cluster/voting_config_exclusions?node_names=accounts-1",
+        "GET /.opendistro_security/_doc/config",
+        "DELETE /.opendistro_security",
+    ],
+    questions: &[
+        ("count numbers", "3"),
+        ("COUNT num* n:>1 AND n:<3", "1"),
+        ("count numbers n:7", "0"),
+        ("count .opendistro_security", "0"),
+    ],
+    no_questions: &["count absent", "count numbers n:(", "count numbers/_close?", "count ..", "delete numbers", "count", ""],
+    ..RABBITMQ
+};
+
 /// `tests/amqp.py`.
 struct Amqp(Child, BufReader<ChildStdout>);
 
@@ -142,5 +170,53 @@ impl Session for Keys {
     async fn run(&mut self, statement: &str) -> Told<()> {
         let (path, body) = statement.split_once(' ').unwrap();
         self.call(path, serde_json::from_str(body).unwrap()).await.map(drop)
+    }
+}
+
+struct Documents {
+    client: reqwest::Client,
+    url: String,
+    login: (String, String),
+}
+
+pub async fn opensearch(at: &Target) -> Told<Box<dyn Session>> {
+    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER).build().unwrap();
+    let documents = Documents { client, url: format!("http://{}:{}", at.address, at.port), login: (at.user.clone(), at.password.clone()) };
+    documents.call("GET /").await?;
+    Ok(Box::new(documents))
+}
+
+impl Documents {
+    async fn call(&self, statement: &str) -> Told<Value> {
+        let mut words = statement.splitn(3, ' ');
+        let request = self.client.request(words.next().unwrap().parse().unwrap(), format!("{}{}", self.url, words.next().unwrap()));
+        let request = request.basic_auth(&self.login.0, Some(&self.login.1)).header("content-type", "application/json");
+        let answer = request.body(words.next().unwrap_or_default().to_string()).send().await.map_err(|e| e.to_string())?;
+        let (status, body) = (answer.status(), answer.text().await.map_err(|e| e.to_string())?);
+        if status.is_success() { Ok(serde_json::from_str(&body).unwrap_or_default()) } else { Err(format!("{status}: {body}")) }
+    }
+}
+
+#[async_trait]
+impl Session for Documents {
+    async fn set_up(&mut self) -> Told<()> {
+        self.run("PUT /numbers").await.or_else(|e| if e.contains("already_exists") { Ok(()) } else { Err(e) })
+    }
+    async fn write(&mut self, n: u64) -> Told<()> {
+        self.run(&format!("PUT /numbers/_doc/{n}?refresh=true {}", json!({ "n": n }))).await
+    }
+    async fn fill(&mut self, megabytes: usize) -> Told<()> {
+        let _ = self.run(r#"PUT /filler {"mappings":{"enabled":false}}"#).await;
+        for _ in 0..megabytes {
+            self.run(&format!("POST /filler/_doc {}", json!({ "text": megabyte() }))).await?;
+        }
+        Ok(())
+    }
+    async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
+        let found = self.call("GET /numbers*/_search?size=10000&allow_partial_search_results=false").await?;
+        Ok(found["hits"]["hits"].as_array().unwrap().iter().map(|hit| hit["_source"]["n"].as_u64().unwrap()).collect())
+    }
+    async fn run(&mut self, statement: &str) -> Told<()> {
+        self.call(statement).await.map(drop)
     }
 }

@@ -1,6 +1,6 @@
-//! The whole job for engines whose nodes vote, with their own clients: `etcdctl`, and RabbitMQ's library for Python.
+//! The whole job for engines whose nodes vote, with their own clients: `etcdctl`, RabbitMQ's library for Python, and `curl`.
 
-use crate::support::{Credentials, Load, Mainstay, said, until};
+use crate::support::{Credentials, Load, Mainstay, said, until_within};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
     collections::BTreeSet,
@@ -8,6 +8,11 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
+
+/// Three servers may start at once.
+fn until(what: &str, holds: impl FnMut() -> bool) {
+    until_within(180, what, holds);
+}
 
 fn project() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -41,15 +46,39 @@ fn etcdctl(login: &Credentials, scheme: &str, args: &[&str]) -> Option<String> {
     (said.code == 0).then_some(said.out)
 }
 
+/// `more` are further arguments.
+fn curl(url: &str, method: &str, path: &str, more: &[&str]) -> Option<serde_json::Value> {
+    let mut client = Command::new("curl");
+    client.args(["--silent", "--fail", "--noproxy", "*", "--max-time", "20", "-X", method, &format!("{url}{path}")]).args(more);
+    serde_json::from_str(&said(client.stdin(Stdio::null()).output().unwrap()).out).ok()
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Keys,
+    Broker,
+    Search,
+}
+
 #[derive(Clone)]
 struct Client {
-    is_broker: bool,
+    kind: Kind,
     login: Credentials,
 }
 
 impl Client {
     fn of(m: &Mainstay, cluster: &str) -> Client {
-        Client { is_broker: m.cli(&["cluster", "show", cluster])["engine"] == "rabbitmq", login: m.credentials(cluster) }
+        let kind = match m.cli(&["cluster", "show", cluster])["engine"].as_str() {
+            Some("rabbitmq") => Kind::Broker,
+            Some("opensearch") => Kind::Search,
+            _ => Kind::Keys,
+        };
+        Client { kind, login: m.credentials(cluster) }
+    }
+
+    fn http(&self, method: &str, path: &str, body: &str) -> Option<serde_json::Value> {
+        let Credentials { user, password, host, port, .. } = &self.login;
+        curl(&format!("http://{user}:{password}@{host}:{port}"), method, path, &["--json", body])
     }
 
     fn amqp(&self, commands: &[&str]) -> Option<String> {
@@ -58,25 +87,31 @@ impl Client {
     }
 
     fn write(&self, n: u64) -> bool {
-        match self.is_broker {
-            true => self.amqp(&["declare numbers", &format!("publish numbers {n}")]).is_some(),
-            false => etcdctl(&self.login, "http", &["put", &format!("n/{n}"), &n.to_string()]).is_some(),
+        match self.kind {
+            Kind::Search => self.http("PUT", &format!("/numbers/_doc/{n}?refresh=true"), "{}").is_some(),
+            Kind::Broker => self.amqp(&["declare numbers", &format!("publish numbers {n}")]).is_some(),
+            Kind::Keys => etcdctl(&self.login, "http", &["put", &format!("n/{n}"), &n.to_string()]).is_some(),
         }
     }
 
     /// `None` without an answer, or without the queue.
     fn numbers(&self) -> Option<BTreeSet<u64>> {
-        let found = match self.is_broker {
-            true => self.amqp(&["read numbers"]),
-            false => etcdctl(&self.login, "http", &["get", "n/", "--prefix", "--print-value-only"]),
+        let found = match self.kind {
+            Kind::Search => self.http("GET", "/numbers/_search?size=10000&allow_partial_search_results=false", "").and_then(|found| {
+                Some(found["hits"]["hits"].as_array()?.iter().filter_map(|hit| hit["_id"].as_str()).collect::<Vec<_>>().join(" "))
+            }),
+            Kind::Broker => self.amqp(&["read numbers"]),
+            Kind::Keys => etcdctl(&self.login, "http", &["get", "n/", "--prefix", "--print-value-only"]),
         };
         Some(found?.split_whitespace().map(|n| n.parse().unwrap()).collect())
     }
 
     fn delete_all(&self) {
-        let deleted =
-            if self.is_broker { self.amqp(&["delete numbers"]) } else { etcdctl(&self.login, "http", &["del", "", "--from-key"]) };
-        assert!(deleted.is_some());
+        assert!(match self.kind {
+            Kind::Search => self.http("DELETE", "/numbers", "").is_some(),
+            Kind::Broker => self.amqp(&["delete numbers"]).is_some(),
+            Kind::Keys => etcdctl(&self.login, "http", &["del", "", "--from-key"]).is_some(),
+        });
     }
 
     #[track_caller]
@@ -124,9 +159,9 @@ fn kill(m: &Mainstay, node: &str) {
 /// Nothing that was acknowledged is lost by a drain, a crash, a power cut, a lost disk, or by leaving one node of three.
 fn three_nodes_keep_their_writes(engine: &str) {
     let Some(mut m) = with(engine) else { return };
-    m.cli(&["cluster", "create", "shop", "--engine", engine, "--replicas", if engine == "etcd" { "2" } else { "0" }]);
+    m.cli(&["cluster", "create", "shop", "--engine", engine, "--replicas", if engine == "rabbitmq" { "0" } else { "2" }]);
     let client = Client::of(&m, "shop");
-    if client.is_broker {
+    if client.kind == Kind::Broker {
         // What was there before them has to get to the other nodes too.
         assert!(client.amqp(&["declare größe stream", "publish größe early", "declare numbers"]).is_some());
         (0..2).for_each(|_| change(&m, &["node", "add", "shop"]));
@@ -153,18 +188,33 @@ fn three_nodes_keep_their_writes(engine: &str) {
     until("the node is rebuilt", || m.say(&["cluster", "resync", "shop", "--node", "shop-1", "--yes"]).code == 0);
     runs(&m, "shop", 3);
 
-    if client.is_broker {
+    if client.kind == Kind::Broker {
         until("the stream is read", || client.amqp(&["first größe"]).as_deref() == Some("early"));
         assert!(m.say(&["node", "remove", "shop", "shop-2", "--dry-run"]).err.contains("größe"));
         assert!(client.amqp(&["delete größe"]).is_some());
     }
     change(&m, &["cluster", "resync", "shop", "--node", "shop-2", "--yes"]);
+    if client.kind == Kind::Search {
+        // Every node has shards that no other one has.
+        assert!(client.http("PUT", "/once", r#"{"settings":{"number_of_shards":6,"number_of_replicas":0}}"#).is_some());
+        (0..20).for_each(|_| assert!(client.http("POST", "/once/_doc?refresh=true", "{}").is_some()));
+        assert!(m.say(&["cluster", "resync", "shop", "--node", "shop-2", "--yes"]).err.contains("only it has all of"));
+        m.cli(&["cluster", "assertions", "shop", "--add", "all", "--query", "count once", "--expect", "equals 20"]);
+        assert_eq!(m.cli(&["backup", "test", m.cli(&["backup", "create", "shop"])["id"].as_str().unwrap()])["drill"]["ok"], true);
+    }
     for node in ["shop-2", "shop-3"] {
         change(&m, &["node", "remove", "shop", node, "--yes"]);
         written.insert(written.last().unwrap() + 1);
         until("it serves", || client.write(*written.last().unwrap()));
     }
     client.has(&written);
+    assert!(client.kind != Kind::Search || client.http("GET", "/once/_count", "").unwrap()["count"] == 20);
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn three_nodes_of_opensearch_keep_their_writes() {
+    three_nodes_keep_their_writes("opensearch");
 }
 
 #[test]
@@ -208,6 +258,41 @@ fn etcd_comes_back_to_one_node_and_to_three() {
     let (client, ca) = (Client::of(&m, "shop"), m.data().join("tls/ca.pem"));
     assert!(client.write(1) && etcdctl(&client.login, "https", &["--cacert", ca.to_str().unwrap(), "put", "n/2", "2"]).is_some());
     comes_back(&m, &m.cli(&["backup", "create", "shop"]));
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn opensearch_comes_back_to_one_node_and_to_three() {
+    let Some(m) = with("opensearch") else { return };
+    m.cli(&["cluster", "create", "shop", "--engine", "opensearch"]);
+    assert!(Client::of(&m, "shop").write(1) && Client::of(&m, "shop").write(2));
+    comes_back(&m, &m.cli(&["backup", "create", "shop"]));
+}
+
+#[test]
+fn opensearch_comes_back_with_what_people_keep_beside_documents() {
+    let Some(m) = with("opensearch") else { return };
+    m.cli(&["cluster", "create", "shop", "--engine", "opensearch"]);
+    let (shop, ca) = (Client::of(&m, "shop"), m.data().join("tls/ca.pem"));
+    let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
+    assert!(shop.write(1) && curl(&tls, "PUT", "/numbers/_doc/2", &["--json", "{}", "--cacert", ca.to_str().unwrap()]).is_some());
+    for (method, path, body) in [
+        ("PUT", "/_index_template/logs", r#"{"index_patterns":["logs*"],"data_stream":{}}"#),
+        ("POST", "/logs/_doc", r#"{"@timestamp":1}"#),
+        ("PUT", "/_ingest/pipeline/tidy", r#"{"processors":[]}"#),
+        ("PUT", "/gr%C3%B6%C3%9Fe", r#"{"aliases":{"sizes":{}}}"#),
+        ("POST", "/sizes/_close", ""),
+    ] {
+        assert!(shop.http(method, path, body).is_some(), "{path}");
+    }
+    let backup = m.cli(&["backup", "create", "shop"]);
+    change(&m, &["cluster", "delete", "shop", "--skip-final-backup", "--yes"]);
+    restore(&m, &backup, "--new", "copy");
+    let copy = Client::of(&m, "copy");
+    assert_eq!(copy.numbers(), Some([1, 2].into()));
+    assert!(["/_data_stream/logs", "/_ingest/pipeline/tidy"].iter().all(|path| copy.http("GET", path, "").is_some()));
+    assert_eq!(copy.http("GET", "/logs/_count", "").unwrap()["count"], 1);
+    assert_eq!(copy.http("GET", "/_cat/indices/sizes?format=json", "").unwrap()[0]["status"], "close");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::{Done, GroupBarrier, Verb};
 use mainstay_drivers::storage::{RepositoryRef, SnapshotLabel};
-use mainstay_model::{BackupId, HostId, NodeId, Secret, Time};
+use mainstay_model::{BackupId, HostId, Secret, Time};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
@@ -13,12 +13,10 @@ verbs! {
     UseRepository { ticket: Secret, work: RepositoryWork } -> Done;
     /// A capture on another host takes part in a group's barrier, for as long as its input is open.
     Meet { barrier: GroupBarrier, waits_for_transactions: bool } -> Done;
-    /// A capture of a running node for a new replica, as frames of `relay`. `password` is that of the cluster's replicas.
-    CopyNode { node: NodeId, password: Secret } -> Done;
 }
 
 /// What hosts may ask of each other, the first one or not.
-pub const OF_EVERY_HOST: [&str; 3] = [super::Promise::NAME, super::Seal::NAME, CopyNode::NAME];
+pub const OF_EVERY_HOST: [&str; 3] = [super::Promise::NAME, super::Seal::NAME, super::CopyNode::NAME];
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Joined {

@@ -46,16 +46,31 @@ pub(crate) fn spawn(launch: Launch<'_>) -> Result<Box<dyn ChildWrapper>> {
 }
 
 /// A child is born into the network of the thread that starts it: so a thread of its own leaves ours for
-/// an empty one, in which not even loopback is up, starts the child and ends. Where we may not do that
+/// one that has nothing but its own loopback, starts the child and ends. Where we may not do that
 /// (without root) the child has our network, and whoever asked sees that from the instance.
 fn spawn_offline(command: &mut CommandWrap) -> io::Result<Box<dyn ChildWrapper>> {
     let start = || {
-        if let Err(e) = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET) {
-            tracing::debug!("could not create an isolated network for a process: {e}");
+        match nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET) {
+            Ok(()) => drop(raise_loopback().inspect_err(|e| tracing::warn!("an isolated network has no loopback: {e}"))),
+            Err(e) => tracing::debug!("could not create an isolated network for a process: {e}"),
         }
         command.spawn()
     };
     std::thread::scope(|s| s.spawn(start).join().unwrap_or_else(|_| Err(io::Error::other("the thread that starts a child ended early"))))
+}
+
+/// For servers that cannot listen on a Unix socket. The kernel does it before the request returns.
+fn raise_loopback() -> io::Result<()> {
+    use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, send, socket_with};
+    const RTM_NEWLINK: u16 = 16;
+    const NLM_F_REQUEST: u16 = 1;
+    const LOOPBACK: u32 = 1;
+    const IFF_UP: u32 = 1;
+    // `nlmsghdr`: length, type, flags, number, sender. `ifinfomsg`: family and type, index, flags, and which of them change.
+    let rest = [0, 0, 0, LOOPBACK, IFF_UP, IFF_UP].map(u32::to_ne_bytes).concat();
+    let request = [&32_u32.to_ne_bytes()[..], &RTM_NEWLINK.to_ne_bytes(), &NLM_F_REQUEST.to_ne_bytes(), &rest].concat();
+    let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
+    Ok(send(socket, &request, SendFlags::empty()).map(drop)?)
 }
 
 fn check(launch: &Launch<'_>) -> Result<()> {

@@ -17,6 +17,7 @@ const engines: Record<string, string> = {
   keydb: 'KeyDB',
   dragonfly: 'Dragonfly',
   clickhouse: 'ClickHouse',
+  opensearch: 'OpenSearch',
   rabbitmq: 'RabbitMQ',
   etcd: 'etcd',
   keycloak: 'Keycloak',

@@ -81,6 +81,17 @@ function etcd({ user, password, host, port }: Login): Snippet[] {
   ];
 }
 
+function opensearch({ user, password, host, port }: Login): Snippet[] {
+  const url = `http://${enc(user)}:${enc(password)}@${bracketed(host)}:${port}`;
+  return [
+    { kind: 'url', label: 'URL', text: url },
+    { kind: 'shell', label: 'curl', text: `curl '${url}/_cat/indices?v'` },
+    { kind: 'python', label: 'Python', text: `from opensearchpy import OpenSearch\n\nclient = OpenSearch("${url}")` },
+    { kind: 'node', label: 'Node', text: `import { Client } from '@opensearch-project/opensearch';\n\nconst client = new Client({ node: '${url}' });` },
+    { kind: 'env', label: '.env', text: `OPENSEARCH_URL=${url}` },
+  ];
+}
+
 const bracketed = (host: string) => (host.includes(':') ? `[${host}]` : host);
 
 export function snippets(engine: string, login: Login): Snippet[] {
@@ -88,13 +99,14 @@ export function snippets(engine: string, login: Login): Snippet[] {
   if (['postgres', 'timescaledb', 'hydra'].includes(engine)) return sql(login);
   if (['mysql', 'mariadb'].includes(engine)) return mysql(login, engine);
   if (engine === 'rabbitmq') return amqp(login);
+  if (engine === 'opensearch') return opensearch(login);
   if (engine === 'etcd') return etcd(login);
   return [{ kind: 'url', label: 'Address', text: `${bracketed(login.host)}:${login.port}` }];
 }
 
 /** The user and database before anybody looked: the role of PostgreSQL is named after the cluster, others are the same everywhere. */
 export function guessed(engine: string, cluster: string, host: string, port: number): Login {
-  const same = ['redis', 'valkey', 'keydb', 'dragonfly'].includes(engine) ? 'default' : ['mysql', 'mariadb', 'etcd'].includes(engine) ? 'app' : engine === 'rabbitmq' ? 'admin' : undefined;
+  const same = ['redis', 'valkey', 'keydb', 'dragonfly'].includes(engine) ? 'default' : ['mysql', 'mariadb', 'etcd', 'opensearch'].includes(engine) ? 'app' : engine === 'rabbitmq' ? 'admin' : undefined;
   const user = same ?? cluster.replaceAll('-', '_');
   return { user, password: HIDDEN, host, port, database: user };
 }

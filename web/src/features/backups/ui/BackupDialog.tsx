@@ -90,6 +90,7 @@ function VerbDialog({ project, backup, verb, all, onClose }: Omit<Props, 'asked'
 const downloads = new Map([
   ['mariadb', 'one .xb file, which mbstream unpacks'],
   ['etcd', 'one .db file, which etcdutl restores'],
+  ['opensearch', 'one .tar.zst file with a snapshot repository'],
   ['rabbitmq', 'one .tar.zst file with the definitions, or with the data directory'],
 ]);
 

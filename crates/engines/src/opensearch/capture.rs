@@ -1,0 +1,213 @@
+//! A backup: a snapshot into an empty repository beside the node's data, whose files are then read and deleted.
+//!
+//! All nodes write into it. Each has a link to it in its own directory for repositories, as that is fixed when a node starts.
+
+use super::{
+    api::{admin, get},
+    config::{SNAPSHOT_DIR, repositories},
+    shards::{Shards, values},
+};
+use crate::{
+    common::{remove_dir, watch},
+    http::{Api, each, text},
+    summed::{self, Item, Summed},
+};
+use mainstay_drivers::{Result, engine::Node, progress::Progress, storage::Source};
+use mainstay_model::{Error, backup::Facts, node::NodeRole};
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// The name of the one snapshot in a backup.
+pub(super) const SNAPSHOT: &str = "backup";
+/// What the keys of counts begin with.
+pub(super) const DOCUMENTS: &str = "documents.";
+/// For requests that take as long as there is data. They are given up when nothing moves.
+pub(super) const LONG: Duration = Duration::from_secs(7 * 86_400);
+pub(super) const STILL: Duration = Duration::from_secs(600);
+/// Indices of plugins, which have accounts and jobs. The customer's user cannot use them.
+const OF_PLUGINS: [&str; 5] = [".opendistro", ".opensearch-", ".plugins-", ".ql-", ".tasks"];
+
+/// The repositories of backups that are under way. Any other is left from one that was interrupted.
+fn in_use() -> MutexGuard<'static, BTreeSet<String>> {
+    static NAMES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    NAMES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Deleted when it is dropped.
+struct Repository {
+    name: String,
+    dir: PathBuf,
+    links: Vec<PathBuf>,
+}
+
+impl Repository {
+    async fn new(node: &Node) -> Result<Repository> {
+        let (name, own) = (format!("mainstay-{}", hex::encode(rand::random::<[u8; 8]>())), repositories(node));
+        in_use().insert(name.clone());
+        let mut made = Repository { dir: own.join(&name), name, links: vec![] };
+        node.runtime.put_dir(node.installed.user.as_deref(), &made.dir, 0o700).await?;
+        let below_root = own.strip_prefix(&node.paths.root).map_err(Error::internal)?;
+        for theirs in node.plan.peers.iter().flatten().map(|peer| node.paths.root.with_file_name(peer.node.as_str()).join(below_root)) {
+            if theirs.is_dir() {
+                made.links.push(theirs.join(&made.name));
+                tokio::fs::symlink(&made.dir, theirs.join(&made.name)).await?;
+            }
+        }
+        Ok(made)
+    }
+}
+
+impl Drop for Repository {
+    fn drop(&mut self) {
+        self.links.iter().for_each(|link| drop(std::fs::remove_file(link)));
+        let _ = std::fs::remove_dir_all(&self.dir);
+        in_use().remove(&self.name);
+    }
+}
+
+/// On the disk of this node.
+pub(super) async fn remove_leftovers(node: &Node) -> Result<()> {
+    for entry in std::fs::read_dir(repositories(node)).into_iter().flatten().flatten() {
+        if !in_use().contains(&*entry.file_name().to_string_lossy()) {
+            remove_dir(&entry.path()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Ends the snapshots of backups that were given up.
+async fn unregister_leftovers(api: &Api) -> Result<()> {
+    let all = get(api, "listing its repositories", "/_snapshot").await?;
+    let left: Vec<&String> = all.as_object().into_iter().flatten().map(|(name, _)| name).filter(|name| !in_use().contains(*name)).collect();
+    for name in left {
+        unregister(api, name, true).await;
+    }
+    Ok(())
+}
+
+/// What fails here is done before the next backup.
+async fn unregister(api: &Api, name: &str, may_run: bool) {
+    if may_run {
+        let _ = api.answer(Method::DELETE, &format!("/_snapshot/{name}/{SNAPSHOT}"), None).await;
+    }
+    let _ = api.answer(Method::DELETE, &format!("/_snapshot/{name}"), None).await;
+}
+
+/// Of the primary shards of an index.
+#[derive(Default, Clone, Copy)]
+pub(super) struct Counted {
+    pub documents: u64,
+    /// Sums of the numbers of the last write that has begun, and of the last before which all have ended.
+    begun: i64,
+    ended: i64,
+}
+
+pub(super) async fn count(api: &Api) -> Result<BTreeMap<String, Counted>> {
+    let stats = get(api, "counting documents", "/_stats/docs?level=shards&expand_wildcards=open,hidden").await?;
+    let one = |(name, index): (&String, &Value)| {
+        let mut counted = Counted::default();
+        for shard in values(&index["shards"]).flat_map(each).filter(|shard| shard["routing"]["primary"] == true) {
+            counted.documents += shard["docs"]["count"].as_u64()?;
+            counted.begun += shard["seq_no"]["max_seq_no"].as_i64()?;
+            counted.ended += shard["seq_no"]["local_checkpoint"].as_i64()?;
+        }
+        (stats["_shards"]["failed"] == 0).then(|| (name.clone(), counted))
+    };
+    Ok(stats["indices"].as_object().into_iter().flatten().filter_map(one).collect())
+}
+
+/// Afterwards, counts have all writes that had ended before.
+pub(super) async fn refresh(api: &Api) -> Result<()> {
+    api.within(STILL).ask("counting documents", Method::POST, "/_refresh?expand_wildcards=open,hidden", None).await.map(drop)
+}
+
+pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+    let (api, as_of) = (admin(node)?, Some(jiff::Timestamp::now().into()));
+    if let Some(why) = Shards::read(&api).await?.missing() {
+        return Err(Error::conflict("shards_missing", format!("a backup would not be complete: {why}")));
+    }
+    remove_leftovers(node).await?;
+    unregister_leftovers(&api).await?;
+    let before = count(&api).await?;
+    refresh(&api).await?;
+    let (counts, repository) = (count(&api).await?, Repository::new(node).await?);
+    progress.say("writing a snapshot to the disk of the node");
+    let made = snapshot(&api, &repository, progress).await;
+    // Tokens last for minutes.
+    let api = admin(node)?;
+    unregister(&api, &repository.name, made.is_err()).await;
+    let (made, after) = (made?, count(&api).await?);
+    let mut facts = Facts {
+        engine: super::NAME.into(),
+        engine_version: node.installed.version.clone(),
+        node: node.plan.name.clone(),
+        role: Some(NodeRole::Primary),
+        as_of,
+        ..Facts::default()
+    };
+    for (index, counted) in each(&made["indices"]).map(text).filter_map(|index| Some((index, counts.get(index)?))) {
+        facts.estimates.insert(format!("{DOCUMENTS}{index}"), counted.documents);
+        if before.get(index).zip(after.get(index)).is_some_and(|(before, after)| before.ended == after.begun) {
+            facts.exact.insert(format!("{DOCUMENTS}{index}"), counted.documents);
+        }
+    }
+    let dir = repository.dir.clone();
+    let files = tokio::task::spawn_blocking(move || summed::below(&dir)).await.map_err(Error::internal)??;
+    let items = files.into_iter().map(|(path, item)| (Path::new(SNAPSHOT_DIR).join(path), item)).chain([(SNAPSHOT_DIR.into(), Item::Dir)]);
+    Ok(Box::new(Summed::new(items.collect(), move || {
+        let _until_the_source_is_dropped = &repository;
+        Ok(facts.clone())
+    })))
+}
+
+/// Returns what the server says of it.
+async fn snapshot(api: &Api, repository: &Repository, progress: &Progress) -> Result<Value> {
+    const DOING: &str = "making a snapshot";
+    let all = get(api, DOING, "/_resolve/index/*?expand_wildcards=all").await?;
+    let is_wanted = |one: &&Value| one["data_stream"].is_null() && !OF_PLUGINS.iter().any(|prefix| text(&one["name"]).starts_with(prefix));
+    let wanted: Vec<&Value> = each(&all["indices"]).chain(each(&all["data_streams"])).filter(is_wanted).collect();
+    let closed: Vec<_> = wanted.iter().filter(|one| each(&one["attributes"]).any(|is| is == "closed")).map(|one| &one["name"]).collect();
+    // An empty list would mean all.
+    let names: Vec<&str> = if wanted.is_empty() { vec!["-*"] } else { wanted.iter().map(|one| text(&one["name"])).collect() };
+    let name = &repository.name;
+    api.ask(DOING, Method::PUT, &format!("/_snapshot/{name}"), Some(&json!({ "type": "fs", "settings": { "location": name } }))).await?;
+    let request = json!({ "indices": names, "include_global_state": true, "metadata": { "closed": closed } });
+    let (patient, path) = (api.within(LONG), format!("/_snapshot/{name}/{SNAPSHOT}?wait_for_completion=true"));
+    let mut made =
+        while_it_grows(patient.ask(DOING, Method::PUT, &path, Some(&request)), &repository.dir, progress).await?["snapshot"].take();
+    if made["state"] != "SUCCESS" || made["shards"]["failed"] != 0 {
+        let why = made["failures"][0]["reason"].take();
+        return Err(Error::failed("snapshot_failed", format!("the snapshot of {} is {}: {}", api.name, text(&made["state"]), text(&why))));
+    }
+    Ok(made)
+}
+
+/// Gives up if it is cancelled, or nothing is written below `dir` for a long time.
+pub(super) async fn while_it_grows<T>(work: impl Future<Output = Result<T>>, dir: &Path, progress: &Progress) -> Result<T> {
+    let written = Progress::default();
+    let stands_still = async {
+        let (mut last, mut moved) = (0, tokio::time::Instant::now());
+        while moved.elapsed() < STILL && !progress.is_cancelled() {
+            tokio::time::sleep(Duration::from_millis(250)).await;
+            if std::mem::replace(&mut last, written.look().done) != last {
+                moved = tokio::time::Instant::now();
+                progress.say(&format!("the server has written {} MiB", last >> 20));
+            }
+        }
+    };
+    tokio::select! {
+        done = work => return done,
+        () = watch(dir, &written) => {}
+        () = stands_still => {}
+    }
+    Err(match progress.is_cancelled() {
+        true => Error::conflict("cancelled", "the snapshot was cancelled"),
+        false => Error::timed_out(format!("the server has written nothing for {} s; its log may say why", STILL.as_secs())),
+    })
+}

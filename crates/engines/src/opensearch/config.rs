@@ -1,0 +1,198 @@
+//! The process of a node, and its parameters.
+
+use super::accounts;
+use crate::{
+    at_start::{self, parameter},
+    common::{arg, private_file, version_key},
+    signed::{P256, certificates},
+};
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Need, Node, Resource, Service, Share},
+    runtime::{InstanceSpec, Signal},
+};
+use mainstay_model::{
+    amount::{size, write_size},
+    engine::{Parameter, ParameterKind, RecommendedSetting},
+};
+use serde_json::{Value, json};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
+
+pub(super) const HOME: &str = "OPENSEARCH_HOME";
+/// `startable` passes on by a setting of this name that the node begins a cluster.
+pub(super) const BEGINS: &str = "begins";
+/// In the data directory of a restore: the repository.
+pub(super) const SNAPSHOT_DIR: &str = "snapshot";
+/// In the data directory: an empty file of options, without which Java does not start. A process that is restarted after a crash
+/// would otherwise begin an empty cluster where the data is lost.
+pub(super) const NEEDED: &str = "needed.options";
+/// In the sockets' directory of an isolated instance.
+pub(super) const PID_FILE: &str = "pid";
+/// The name in the certificate with which Mainstay may do everything in an isolated instance.
+pub(super) const ADMIN: &str = "mainstay";
+const HEAP: &str = "heap_size";
+const DISK_FREE: &str = "disk_free_limit";
+/// At each node's own address. Not 9300, which another OpenSearch may have at all addresses.
+const TRANSPORT_PORT: u16 = 29300;
+
+const LOGGING: &str = "\
+appender.console.type = Console
+appender.console.name = console
+appender.console.layout.type = PatternLayout
+appender.console.layout.pattern = %d{ISO8601} %p %c{1} %m%n
+rootLogger.level = info
+rootLogger.appenderRef.console.ref = console
+logger.plugins.name = org.opensearch.plugins
+logger.plugins.level = warn
+logger.security.name = org.opensearch.security
+logger.security.level = warn
+logger.stdout.name = stdout
+logger.stdout.level = warn
+logger.wlm.name = org.opensearch.wlm
+logger.wlm.level = error
+";
+
+pub(super) fn parameters() -> Vec<Parameter> {
+    use ParameterKind::{Integer, Size};
+    let count = |max| Integer { min: 1, max, unit: None };
+    vec![
+        parameter("cluster.max_shards_per_node", count(100_000), "1000", "Most shards for each node, replicas included."),
+        parameter(DISK_FREE, Size { min: 50 << 20, max: 1 << 50 }, "500MB", "Free disk space below which writes are refused."),
+        parameter(
+            HEAP,
+            Size { min: 256 << 20, max: 31 << 30 },
+            "512MB",
+            "Memory of the Java heap. Leave as much again for the file cache.",
+        ),
+        parameter("http.max_content_length", Size { min: 1 << 20, max: 1 << 30 }, "100MB", "Largest request."),
+        parameter("indices.query.bool.max_clause_count", count(100_000), "1024", "Most clauses in one query."),
+    ]
+}
+
+pub(super) fn needs(settings: &BTreeMap<String, String>) -> Vec<Need> {
+    Vec::from_iter(settings.get(HEAP).and_then(|heap| size(heap)).map(|bytes| Need { bytes, of: Resource::Memory, settings: vec![HEAP] }))
+}
+
+pub(super) fn recommended(share: &Share) -> Vec<RecommendedSetting> {
+    let value = write_size((share.memory_bytes >> 21).clamp(512, 31 << 10) << 20);
+    vec![RecommendedSetting { name: HEAP.into(), value, reason: "half of the memory of a node, between 512MB and 31GB".into() }]
+}
+
+/// The limit that the node has started with.
+pub(super) async fn disk_free_limit(node: &Node) -> Option<u64> {
+    size(at_start::in_force(node).await.ok()?.get(DISK_FREE)?)
+}
+
+/// The only place where the server may have repositories.
+pub(super) fn repositories(node: &Node) -> PathBuf {
+    match node.exposure {
+        Exposure::Served => node.paths.root.join("snapshots"),
+        Exposure::Isolated => node.paths.data.join(SNAPSHOT_DIR),
+    }
+}
+
+fn config_dir(node: &Node) -> PathBuf {
+    node.paths.run.join("config")
+}
+
+fn temporary(node: &Node) -> PathBuf {
+    node.paths.run.join("tmp")
+}
+
+pub(super) async fn make_directories(node: &Node) -> Result<()> {
+    for dir in [config_dir(node), config_dir(node).join("opensearch-security"), temporary(node)] {
+        node.runtime.put_dir(node.installed.user.as_deref(), &dir, 0o700).await?;
+    }
+    Ok(())
+}
+
+fn tls(side: &str) -> Value {
+    let files = [("pemcert", "node.pem"), ("pemkey", "node.key"), ("pemtrustedcas", "ca.pem")];
+    files.into_iter().map(|(what, file)| (format!("plugins.security.ssl.{side}.{what}_filepath"), file)).collect()
+}
+
+/// An isolated instance has ports of the system's choice, and answers only clients with a certificate of its cluster.
+fn network(node: &Node) -> [Value; 2] {
+    let plan = &node.plan;
+    let seeds: Vec<_> = plan.peers.iter().flatten().map(|peer| SocketAddr::new(peer.address, TRANSPORT_PORT).to_string()).collect();
+    match node.exposure {
+        Exposure::Served => [
+            json!({ "network.host": plan.address, "http.port": plan.port, "transport.port": TRANSPORT_PORT, "discovery.seed_hosts": seeds }),
+            json!({ "path.logs": node.paths.log }),
+        ],
+        Exposure::Isolated => [
+            json!({
+                "network.host": "127.0.0.1", "http.port": 0, "transport.port": 0, "discovery.seed_hosts": [],
+                "path.logs": node.paths.sockets, "node.portsfile": true, "node.pidfile": node.paths.sockets.join(PID_FILE),
+                "plugins.security.ssl.http.enabled": true, "plugins.security.ssl.http.clientauth_mode": "REQUIRE",
+                "plugins.security.authcz.admin_dn": [format!("CN={ADMIN}")],
+            }),
+            tls("http"),
+        ],
+    }
+}
+
+pub(super) fn service(node: &Node) -> Service {
+    let (plan, all, dir) = (&node.plan, parameters(), config_dir(node));
+    let mut own: BTreeMap<&str, String> =
+        at_start::wanted(&all, node).map(|(parameter, value)| (parameter.name.as_str(), with_unit(parameter, value))).collect();
+    let (heap, disk_free) = (own.remove(HEAP).unwrap_or_default(), own.remove(DISK_FREE).unwrap_or_default());
+    let watermark = |level| (format!("cluster.routing.allocation.disk.watermark.{level}"), disk_free.as_str());
+    let fixed = json!({
+        "cluster.name": plan.cluster, "node.name": plan.name, "path.data": node.paths.data, "path.repo": [repositories(node)],
+        "cluster.initial_cluster_manager_nodes": Vec::from_iter(plan.settings.contains_key(BEGINS).then_some(&plan.name)),
+        "cluster.info.update.interval": "10s",
+        "plugins.security.nodes_dn": ["CN=node"], "plugins.security.ssl.transport.enforce_hostname_verification": false,
+        "plugins.security.allow_default_init_securityindex": true, "plugins.security.restapi.roles_enabled": ["all_access"],
+        "plugins.security.password.hashing.algorithm": "pbkdf2", "plugins.security.password.hashing.pbkdf2.iterations": accounts::ROUNDS,
+    });
+    let parts = [fixed, tls("transport"), json!(own), ["low", "high", "flood_stage"].map(watermark).into_iter().collect()];
+    let settings: serde_json::Map<_, _> =
+        parts.iter().chain(&network(node)).filter_map(Value::as_object).flatten().map(|(k, v)| (k.clone(), v.clone())).collect();
+    // Without them the server says that it cannot read its certificate.
+    let [ca, certificate, key] = certificates(node, "node", P256).unwrap_or_default();
+    // JSON is YAML too.
+    let files = [("opensearch.yml", format!("{:#}", Value::from(settings))), ("log4j2.properties", LOGGING.into())];
+    let files = files.into_iter().chain([("ca.pem", ca), ("node.pem", certificate), ("node.key", key)]);
+    let security = accounts::first_files(node).map(|(name, text)| private_file(dir.join("opensearch-security").join(name), text));
+    let spec = InstanceSpec {
+        program: node.installed.bin_dir.join("java"),
+        args: arguments(node, heap.trim_end_matches('b')),
+        env: node.installed.env.clone(),
+        working_dir: node.paths.run.clone(),
+        user: node.installed.user.clone(),
+        log_file: node.paths.log.join("opensearch.log"),
+        stop_signal: Signal::Term,
+        grace: Duration::from_secs(60),
+        restarts: 5,
+        offline: node.exposure == Exposure::Isolated,
+        background: false,
+    };
+    let files = files.map(|(name, text)| private_file(dir.join(name), text)).chain(security).chain([at_start::file(&all, node)]).collect();
+    Service { files, spec, ready_within: Duration::from_secs(180) }
+}
+
+fn with_unit(parameter: &Parameter, value: &str) -> String {
+    at_start::plain(parameter, value) + if matches!(parameter.kind, ParameterKind::Size { .. }) { "b" } else { "" }
+}
+
+/// As the package's script has them, which would start two further Java processes first.
+fn arguments(node: &Node, heap: &str) -> Vec<String> {
+    const FIXED: &str = "-XX:+UseG1GC -XX:G1ReservePercent=25 -XX:InitiatingHeapOccupancyPercent=30 -XX:+ExitOnOutOfMemoryError \
+        -XX:-UsePerfData -Dfile.encoding=UTF-8 -Djava.awt.headless=true -Djna.nosys=true -Dio.netty.noUnsafe=true \
+        -Dio.netty.noKeySetOptimization=true -Dio.netty.recycler.maxCapacityPerThread=0 -Dlog4j.shutdownHookEnabled=false \
+        -Dlog4j2.disable.jmx=true -Dopensearch.distribution.type=tar -Dopensearch.bundled_jdk=false";
+    let home = node.installed.env.get(HOME).cloned().unwrap_or_default();
+    let mut args: Vec<String> = FIXED.split_whitespace().map(String::from).collect();
+    args.extend(match version_key(&node.installed.version) < vec![3] {
+        true => ["-Djava.security.manager=allow".into(), "-Djava.locale.providers=SPI,COMPAT".into()],
+        false => [format!("-javaagent:{home}/agent/opensearch-agent.jar"), "-Djava.locale.providers=SPI,CLDR".into()],
+    });
+    args.push(format!("-XX:VMOptionsFile={}", arg(&node.paths.data.join(NEEDED))));
+    // It ends before better machine code would pay.
+    args.extend((node.exposure == Exposure::Isolated).then(|| "-XX:TieredStopAtLevel=1".into()));
+    args.extend([format!("-Xms{heap}"), format!("-Xmx{heap}"), format!("-Djava.io.tmpdir={}", arg(&temporary(node)))]);
+    args.extend([format!("-Dopensearch.path.home={home}"), format!("-Dopensearch.path.conf={}", arg(&config_dir(node)))]);
+    args.extend(["-cp".into(), format!("{home}/lib/*"), "org.opensearch.bootstrap.OpenSearch".into()]);
+    args
+}

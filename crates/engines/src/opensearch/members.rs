@@ -1,0 +1,145 @@
+//! How nodes join and leave. Joining is the server's own business; a node leaves only when others have all of its shards.
+
+use super::{
+    OpenSearch,
+    api::{NO_MAJORITY, admin, get},
+    config::NEEDED,
+    shards::{Shards, named, values},
+};
+use crate::{
+    common::{data_lost, private_file},
+    http::{each, text},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Node, Upstream},
+    multi_primary::{BeginsAlone, Membership, MultiPrimary, StopFor},
+    progress::Progress,
+};
+use mainstay_model::Error;
+use reqwest::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::{io::ErrorKind, time::Duration};
+use tokio::time::{Instant, sleep};
+
+const FILE: &str = "standing.json";
+/// Where the server keeps everything.
+const SERVER_DIR: &str = "nodes";
+/// How long no shard may be copied. The server waits a minute for a node that has left before it copies.
+const STILL: Duration = Duration::from_secs(90);
+const EXCLUSIONS: &str = "/_cluster/voting_config_exclusions";
+
+/// What a node is in its cluster: a file in its data directory. Without the file, the data is lost and nothing starts.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Standing {
+    Begins,
+    Joins,
+    Member,
+}
+
+impl Standing {
+    pub async fn read(node: &Node) -> Result<Standing> {
+        let (path, files) = (node.paths.data.join(FILE), node.paths.data.join(SERVER_DIR));
+        match tokio::fs::read(&path).await.map(|bytes| serde_json::from_slice(&bytes)) {
+            Ok(Ok(Standing::Member)) if !files.is_dir() => Err(data_lost(node, &files)),
+            Ok(Ok(standing)) => Ok(standing),
+            Err(e) if e.kind() != ErrorKind::NotFound => Err(Error::from(e).context(format!("reading {}", path.display()))),
+            _ => Err(data_lost(node, &path)),
+        }
+    }
+
+    pub async fn write(self, node: &Node) -> Result<()> {
+        let user = node.installed.user.as_deref();
+        node.runtime.put_dir(user, &node.paths.data, 0o700).await?;
+        let files = [(NEEDED, String::new()), (FILE, json!(self).to_string())];
+        node.runtime.put_files(user, files.map(|(name, text)| private_file(node.paths.data.join(name), text)).into()).await
+    }
+}
+
+#[async_trait]
+impl MultiPrimary for OpenSearch {
+    fn notes(&self) -> &'static [&'static str] {
+        &[
+            "Every node accepts reads and writes. A write is acknowledged when all copies of its shard that run have it on disk.",
+            "An index has two copies unless it asks for another number. One without replicas is lost with its node.",
+            "Without a majority, no node accepts writes. Three nodes survive the crash of one.",
+        ]
+    }
+
+    fn begins_alone(&self) -> Option<&dyn BeginsAlone> {
+        None
+    }
+
+    async fn join(&self, node: &Node, _member: &Upstream, _progress: &Progress) -> Result<()> {
+        Standing::Joins.write(node).await
+    }
+
+    async fn may_stop(&self, node: &Node, purpose: StopFor) -> Result<()> {
+        let name = &node.plan.name;
+        if purpose == StopFor::Removal || node.plan.peers.as_ref().is_none_or(Vec::is_empty) {
+            return Ok(());
+        }
+        let Some(indices) = wait_for_copies(node, name, true).await? else {
+            let shards = Shards::read(&admin(node)?).await?;
+            let alone = Some(shards.only_at(name, false)).filter(|alone| purpose == StopFor::Resync && !alone.is_empty());
+            return alone.map_or(Ok(()), |alone| Err(only_copy(name, &named(&alone), "give them a replica, or remove the node instead")));
+        };
+        Err(only_copy(name, &indices, "start the other nodes, and see that their disks have room"))
+    }
+
+    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+        const DOING: &str = "taking the vote from a node";
+        let shards = Shards::read(&admin(node)?).await?;
+        // One that is down loses its vote by itself.
+        let Some(id) = shards.id_of(&leaving.name) else { return Ok(()) };
+        keep_shards_off(node, id.into()).await?;
+        if let Some(indices) = wait_for_copies(node, &leaving.name, false).await? {
+            keep_shards_off(node, Value::Null).await?;
+            return Err(only_copy(&leaving.name, &indices, "the other nodes do not take them; see that they run and have room"));
+        }
+        let api = admin(node)?;
+        // There is room for ten.
+        api.ask(DOING, Method::DELETE, &format!("{EXCLUSIONS}?wait_for_removal=false"), None).await?;
+        api.ask(DOING, Method::POST, &format!("{EXCLUSIONS}?node_ids={id}"), None).await.map(drop)
+    }
+
+    async fn membership(&self, node: &Node) -> Result<Membership> {
+        let path = "/_cluster/state/cluster_manager_node,nodes?local=true&filter_path=cluster_manager_node,nodes.*.name";
+        let state = admin(node)?.within(Duration::from_secs(2)).answer(Method::GET, path, None).await?.body;
+        let serves = state["cluster_manager_node"].is_string();
+        let names = values(&state["nodes"]).map(|other| text(&other["name"]).to_string());
+        let others = names.filter(|name| serves && *name != node.plan.name).collect();
+        Ok(Membership { serves, others, position: None, detail: (!serves).then(|| NO_MAJORITY.into()) })
+    }
+}
+
+fn only_copy(node: &str, indices: &str, way_out: &str) -> Error {
+    Error::conflict("only_copy", format!("{node} is not stopped, because only it has all of {indices}; {way_out}"))
+}
+
+async fn keep_shards_off(node: &Node, id: Value) -> Result<()> {
+    let setting = json!({ "persistent": { "cluster.routing.allocation.exclude._id": id } });
+    admin(node)?.ask("moving shards to other nodes", Method::PUT, "/_cluster/settings", Some(&setting)).await.map(drop)
+}
+
+/// Until other nodes have the shards of the node `name`, as long as any are being copied. Returns the indices that only it has.
+async fn wait_for_copies(node: &Node, name: &str, replicated: bool) -> Result<Option<String>> {
+    let (mut last, mut moved) = (None, Instant::now());
+    loop {
+        let api = admin(node)?;
+        let shards = Shards::read(&api).await?;
+        let alone = shards.only_at(name, replicated);
+        if alone.is_empty() || moved.elapsed() > STILL {
+            return Ok(Some(named(&alone)).filter(|_| !alone.is_empty()));
+        }
+        let path = "/_cat/recovery?active_only=true&format=json&bytes=b&h=index,shard,stage,bytes_recovered,translog_ops_recovered";
+        let copying = get(&api, "waiting for copies of shards", path).await?;
+        if each(&copying).next().is_some() && last.replace(copying.clone()) != Some(copying) {
+            moved = Instant::now();
+        }
+        sleep(Duration::from_millis(500)).await;
+    }
+}

@@ -1,0 +1,132 @@
+//! From a snapshot to a cluster of one node, which others join: an empty server restores it.
+
+use super::{
+    OpenSearch,
+    api::{admin, get},
+    assertion_queries::in_path,
+    capture::{DOCUMENTS, LONG, SNAPSHOT, STILL, capture, count, refresh, while_it_grows},
+    config::SNAPSHOT_DIR,
+    members::Standing,
+    shards::named,
+};
+use crate::{
+    common::{give_to, not_newer, remove_dir},
+    http::{each, text},
+    summed::{self, SUMS},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{AccountKeeper, Backups, Node},
+    progress::Progress,
+    storage::Source,
+};
+use mainstay_model::{
+    Error,
+    backup::{Check, Facts},
+    text::count as counted,
+};
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+
+const REPOSITORY: &str = "/_snapshot/restored";
+const DOING: &str = "restoring the snapshot";
+
+#[async_trait]
+impl Backups for OpenSearch {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+        capture(node, progress).await
+    }
+
+    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        not_newer(node, facts)?;
+        let checked = summed::verify(&node.paths.data).await?;
+        Standing::Begins.write(node).await?;
+        give_to(node.installed.user.as_deref(), &node.paths.data).await?;
+        Ok(vec![checked])
+    }
+
+    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        self.ensure(node).await?;
+        let snapshot = restore(node).await?;
+        let api = admin(node)?;
+        refresh(&api).await?;
+        let now = count(&api).await?;
+        let exact = facts.exact.iter().filter_map(|(key, had)| Some((key.strip_prefix(DOCUMENTS)?, *had)));
+        let wrong: BTreeSet<&str> =
+            exact.filter(|(index, had)| now.get(*index).map(|now| now.documents) != Some(*had)).map(|(index, _)| index).collect();
+        // They come back open.
+        for index in each(&snapshot["metadata"]["closed"]) {
+            api.ask(DOING, Method::POST, &format!("/{}/_close", in_path(text(index))), None).await?;
+        }
+        let all = each(&snapshot["indices"]).count();
+        let detail = match facts.exact.len() {
+            _ if !wrong.is_empty() => format!("{} had another number of documents in the source", named(&wrong)),
+            compared if compared == all => "each index has as many documents as in the source".into(),
+            compared => format!("{compared} of {all} indices compared; the others were closed, or changed during the backup"),
+        };
+        Ok(vec![Check::new("document_counts", wrong.is_empty(), detail)])
+    }
+
+    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+        let path = "/_search?size=100&track_total_hits=true&expand_wildcards=open&allow_partial_search_results=false";
+        let found = get(&super::accounts::as_user(node)?.within(STILL), "searching all indices", path).await?;
+        let documents = counted(found["hits"]["total"]["value"].as_u64().unwrap_or(0), "document");
+        Ok(vec![Check::new("search", true, format!("a search of all indices found {documents}"))])
+    }
+
+    fn is_alarm(&self, line: &str) -> bool {
+        ["CorruptIndexException", "TranslogCorruptedException", "CorruptStateException"].iter().any(|words| line.contains(words))
+    }
+
+    async fn settle(&self, node: &Node) -> Result<()> {
+        Standing::Member.write(node).await?;
+        remove_dir(&node.paths.data.join(SNAPSHOT_DIR)).await
+    }
+
+    fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
+        Some(captured.into())
+    }
+
+    fn manual_steps(&self, version: &str) -> Vec<String> {
+        let repository = format!(r#"{{"type":"fs","settings":{{"location":"DIR/{SNAPSHOT_DIR}","readonly":true}}}}"#);
+        vec![
+            "# DIR is the folder to which the backup was restored".into(),
+            format!("env -C DIR sha256sum --check --quiet {SUMS}"),
+            "chown -R opensearch: DIR".into(),
+            format!("# Start OpenSearch {version} or later with 'path.repo: DIR/{SNAPSHOT_DIR}'. Add your login to these commands:"),
+            format!("curl -X PUT http://localhost:9200{REPOSITORY} --json '{repository}'"),
+            "# For templates and pipelines, add \"include_global_state\":true; the security plugin wants an admin certificate then.".into(),
+            format!(
+                "curl -X POST http://localhost:9200{REPOSITORY}/{SNAPSHOT}/_restore?wait_for_completion=true --json '{{\"indices\":\"*\"}}'"
+            ),
+        ]
+    }
+}
+
+/// Returns what the server says of the snapshot. Its files were checked before, so a failure here says nothing about them.
+async fn restore(node: &Node) -> Result<Value> {
+    let api = admin(node)?;
+    let settings = json!({ "location": node.paths.data.join(SNAPSHOT_DIR), "readonly": true });
+    api.ask(DOING, Method::PUT, REPOSITORY, Some(&json!({ "type": "fs", "settings": settings }))).await?;
+    let snapshot = get(&api, DOING, &format!("{REPOSITORY}/{SNAPSHOT}")).await?["snapshots"][0].take();
+    let (patient, path) = (api.within(LONG), format!("{REPOSITORY}/{SNAPSHOT}/_restore?wait_for_completion=true"));
+    // Without the `*`, the server restores only the data streams of a snapshot that has any, and reports a success.
+    let request = json!({ "indices": "*", "include_global_state": true });
+    let done = while_it_grows(patient.ask(DOING, Method::POST, &path, Some(&request)), &node.paths.data, &Progress::default()).await?;
+    if done["snapshot"]["shards"]["failed"].as_u64().unwrap_or(0) > 0 {
+        let sentence = "some shards could not be restored; it takes free space of twice the size of the backup, and disk_free_limit";
+        return Err(Error::failed("restore_failed", sentence));
+    }
+    let restored: BTreeSet<&str> = each(&done["snapshot"]["indices"]).map(text).collect();
+    let missing: BTreeSet<&str> = each(&snapshot["indices"]).map(text).filter(|index| !restored.contains(index)).collect();
+    if !missing.is_empty() {
+        return Err(Error::failed("restore_failed", format!("the server did not restore {}, which the backup has", named(&missing))));
+    }
+    admin(node)?.ask(DOING, Method::DELETE, REPOSITORY, None).await?;
+    Ok(snapshot)
+}
