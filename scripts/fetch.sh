@@ -32,7 +32,8 @@ opensearch() {
   [[ ! -e $home ]] || { say "$dir has it already"; return; }
   command -v micromamba >/dev/null && command -v mvn >/dev/null || { say "it needs micromamba and mvn" >&2; exit 1; }
   work=$dir/.work
-  trap 'rm -rf "$work"' EXIT
+  # Tests take the directory to mean that the server is there.
+  trap 'rm -rf "$work"; [[ -e $dir/usr ]] || rm -rf "$dir"' EXIT
   rm -rf "$work"
   micromamba create -q -y --no-deps --always-copy -p "$work" -c conda-forge "opensearch=$1" >/dev/null
   mvn -q -B org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy "-DoutputDirectory=$work" \

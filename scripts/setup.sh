@@ -5,7 +5,8 @@
 #   scripts/setup.sh demo    and the engines: PostgreSQL, and Valkey or else Redis
 #   scripts/setup.sh test    and what the tests compare with: restic, borg, PgBouncer, an SSH server that is not
 #                            started, an AMQP client, Chromium, file systems that share blocks; and, unpacked in the
-#                            user's cache directory, further engines and an S3 server
+#                            user's cache directory, further engines and an S3 server (OpenSearch only where
+#                            micromamba, Maven and Java are installed)
 #   scripts/setup.sh soak    the same, and nftables and libfaketime
 #   scripts/setup.sh bench   as for test, and what the benchmarks compare with: pgBackRest, zstd, Patroni
 #
