@@ -50,13 +50,14 @@ pub fn outlive_hangups() -> Result<()> {
 /// Logs go to standard error, for people; `filter` as in `RUST_LOG`.
 pub fn log_to_stderr(filter: &str) -> Result<()> {
     let format = tracing_subscriber::fmt().with_env_filter(parsed(filter)?).with_writer(std::io::stderr).with_target(false);
-    let _ = format.with_ansi(std::io::stderr().is_terminal()).try_init();
+    // That a line could not be written, as on a full disk, would be said on stderr, and panic the task that logs.
+    let _ = format.log_internal_errors(false).with_ansi(std::io::stderr().is_terminal()).try_init();
     Ok(())
 }
 
 pub fn log_to_file(filter: &str, file: std::fs::File) -> Result<()> {
     let format = tracing_subscriber::fmt().with_env_filter(parsed(filter)?).with_writer(Arc::new(file)).with_target(false);
-    let _ = format.with_ansi(false).try_init();
+    let _ = format.log_internal_errors(false).with_ansi(false).try_init();
     Ok(())
 }
 

@@ -285,7 +285,13 @@ pub(super) async fn serve_agent_of(
     })
     .await?;
     first.into_iter().for_each(|first| agent.belongs_to(first));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().lead()));
+    let leading = tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().lead()));
+    // An agent that answers, but takes no part in failover any more, is worse than one that is restarted.
+    tokio::spawn(async move {
+        if leading.await.is_err_and(|e| e.is_panic()) {
+            std::process::abort();
+        }
+    });
     for found in agent.adopt().await? {
         tracing::info!("found node {} ({:?}, wanted {:?})", found.name, found.state, found.wanted);
     }

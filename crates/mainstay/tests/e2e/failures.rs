@@ -123,6 +123,10 @@ const FAILURES: &[Failure] = &[
         let (filler, zeros) = (run.fleet.b.data.with_extension("filler"), [0; 4096]);
         let mut file = std::fs::File::create(&filler).unwrap();
         while file.write_all(&zeros).is_ok() {}
+        // The agent's log has no room either, and it has something to say.
+        let mut log = std::fs::File::options().append(true).open(run.fleet.b.data.with_extension("log")).unwrap();
+        while log.write_all(b"\n").is_ok() {}
+        signal(&run.fleet.b.pids("bin/etcd --name"), Signal::KILL);
         wait(12);
         file.set_len(0).unwrap();
         // MariaDB tries a full disk again only once a minute.
