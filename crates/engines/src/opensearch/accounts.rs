@@ -82,7 +82,7 @@ pub(super) fn first_files(node: &Node) -> impl Iterator<Item = (String, String)>
     let role = json!({
         "cluster_permissions": [
             "cluster_monitor", "indices:*", "cluster:admin/component_template/*", "cluster:admin/ingest/*", "cluster:admin/script*",
-            "cluster:admin/search/pipeline/*", "cluster:admin/reindex/*",
+            "cluster:admin/search/pipeline/*", "cluster:admin/reindex/*", "cluster:admin/tasks/cancel",
         ],
         "index_permissions": [{ "index_patterns": ["*"], "allowed_actions": ["indices:*"] }],
     });

@@ -138,7 +138,13 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     refresh(&api).await?;
     let (counts, repository) = (count(&api).await?, Repository::new(node).await?);
     progress.say("writing a snapshot to the disk of the node");
-    let made = snapshot(&api, &repository, progress).await;
+    let mut made = snapshot(&api, &repository, progress).await;
+    // An index may be deleted just after it was listed.
+    for _ in 0..10 {
+        if made.as_ref().is_err_and(|e| e.message.contains("no such index")) {
+            made = snapshot(&api, &repository, progress).await;
+        }
+    }
     // Tokens last for minutes.
     let api = admin(node)?;
     unregister(&api, &repository.name, made.is_err()).await;

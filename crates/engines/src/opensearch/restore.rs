@@ -74,7 +74,12 @@ impl Backups for OpenSearch {
 
     async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
         let path = "/_search?size=100&track_total_hits=true&expand_wildcards=open&allow_partial_search_results=false";
-        let found = get(&super::accounts::as_user(node)?.within(STILL), "searching all indices", path).await?;
+        let api = super::accounts::as_user(node)?.within(STILL);
+        let found = match api.answer(Method::GET, path, None).await? {
+            blocked if blocked.status == 403 => return Ok(vec![Check::absent("search", blocked.reason())]),
+            failed if !failed.status.is_success() => return Err(api.refused("searching all indices", &failed)),
+            found => found.body,
+        };
         let documents = counted(found["hits"]["total"]["value"].as_u64().unwrap_or(0), "document");
         Ok(vec![Check::new("search", true, format!("a search of all indices found {documents}"))])
     }
@@ -116,10 +121,11 @@ async fn restore(node: &Node) -> Result<Value> {
     let snapshot = get(&api, DOING, &format!("{REPOSITORY}/{SNAPSHOT}")).await?["snapshots"][0].take();
     let (patient, path) = (api.within(LONG), format!("{REPOSITORY}/{SNAPSHOT}/_restore?wait_for_completion=true"));
     // Without the `*`, the server restores only the data streams of a snapshot that has any, and reports a success.
-    let request = json!({ "indices": "*", "include_global_state": true });
+    // Rules that tie an index to nodes name those of the source, and would leave it without any.
+    let request = json!({ "indices": "*", "include_global_state": true, "ignore_index_settings": "index.routing.allocation.*" });
     let done = while_it_grows(patient.ask(DOING, Method::POST, &path, Some(&request)), &node.paths.data, &Progress::default()).await?;
     if done["snapshot"]["shards"]["failed"].as_u64().unwrap_or(0) > 0 {
-        let sentence = "some shards could not be restored; it takes free space of twice the size of the backup, and disk_free_limit";
+        let sentence = "some shards could not be restored; check that the disk has twice the size of the backup free, plus disk_free_limit";
         return Err(Error::failed("restore_failed", sentence));
     }
     let restored: BTreeSet<&str> = each(&done["snapshot"]["indices"]).map(text).collect();

@@ -64,8 +64,8 @@ impl Shards {
     /// What to do about indices that lack a shard.
     pub fn missing(&self) -> Option<String> {
         let indices: BTreeSet<_> = self.primaries().filter(|copy| copy["state"] == "UNASSIGNED").map(|copy| text(&copy["index"])).collect();
-        let way_out = "start the nodes that are down; otherwise restore a backup, or delete these indices";
-        (!indices.is_empty()).then(|| format!("no running node has all of {}; {way_out}", named(&indices)))
+        let way_out = "start the nodes that are down, or delete these indices, or stop the cluster and restore a backup";
+        (!indices.is_empty()).then(|| format!("no running node has some shards of the indices {}; {way_out}", named(&indices)))
     }
 
     /// Indices with a shard that only this node serves. With `replicated`, only those that should have another copy.

@@ -282,6 +282,7 @@ fn opensearch_comes_back_with_what_people_keep_beside_documents() {
         ("PUT", "/_ingest/pipeline/tidy", r#"{"processors":[]}"#),
         ("PUT", "/gr%C3%B6%C3%9Fe", r#"{"aliases":{"sizes":{}}}"#),
         ("POST", "/sizes/_close", ""),
+        ("PUT", "/numbers/_settings", r#"{"index.routing.allocation.require._name":"shop-1"}"#),
     ] {
         assert!(shop.http(method, path, body).is_some(), "{path}");
     }
