@@ -30,6 +30,8 @@ pub(super) const DOCUMENTS: &str = "documents.";
 /// For requests that take as long as there is data. They are given up when nothing moves.
 pub(super) const LONG: Duration = Duration::from_secs(7 * 86_400);
 pub(super) const STILL: Duration = Duration::from_secs(600);
+/// Of the name of a repository. 16 hexadecimal digits follow.
+const PREFIX: &str = "mainstay-";
 /// Indices of plugins, which have accounts and jobs. The customer's user cannot use them.
 const OF_PLUGINS: [&str; 5] = [".opendistro", ".opensearch-", ".plugins-", ".ql-", ".tasks"];
 
@@ -48,7 +50,7 @@ struct Repository {
 
 impl Repository {
     async fn new(node: &Node) -> Result<Repository> {
-        let (name, own) = (format!("mainstay-{}", hex::encode(rand::random::<[u8; 8]>())), repositories(node));
+        let (name, own) = (format!("{PREFIX}{}", hex::encode(rand::random::<[u8; 8]>())), repositories(node));
         in_use().insert(name.clone());
         let mut made = Repository { dir: own.join(&name), name, links: vec![] };
         node.runtime.put_dir(node.installed.user.as_deref(), &made.dir, 0o700).await?;
@@ -71,10 +73,16 @@ impl Drop for Repository {
     }
 }
 
+/// The server's user could point its directory of repositories anywhere, so only what has such a name is deleted there.
+fn is_leftover(name: &str) -> bool {
+    let is_ours = name.strip_prefix(PREFIX).is_some_and(|rest| rest.len() == 16 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    is_ours && !in_use().contains(name)
+}
+
 /// On the disk of this node.
 pub(super) async fn remove_leftovers(node: &Node) -> Result<()> {
     for entry in std::fs::read_dir(repositories(node)).into_iter().flatten().flatten() {
-        if !in_use().contains(&*entry.file_name().to_string_lossy()) {
+        if is_leftover(&entry.file_name().to_string_lossy()) {
             remove_dir(&entry.path()).await?;
         }
     }
@@ -84,7 +92,7 @@ pub(super) async fn remove_leftovers(node: &Node) -> Result<()> {
 /// Ends the snapshots of backups that were given up.
 async fn unregister_leftovers(api: &Api) -> Result<()> {
     let all = get(api, "listing its repositories", "/_snapshot").await?;
-    let left: Vec<&String> = all.as_object().into_iter().flatten().map(|(name, _)| name).filter(|name| !in_use().contains(*name)).collect();
+    let left: Vec<&String> = all.as_object().into_iter().flatten().map(|(name, _)| name).filter(|name| is_leftover(name)).collect();
     for name in left {
         unregister(api, name, true).await;
     }
@@ -216,4 +224,16 @@ pub(super) async fn while_it_grows<T>(work: impl Future<Output = Result<T>>, dir
         true => Error::conflict("cancelled", "the snapshot was cancelled"),
         false => Error::timed_out(format!("the server has written nothing for {} s; its log may say why", STILL.as_secs())),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_our_own_repositories_that_nobody_uses_are_leftovers() {
+        in_use().insert("mainstay-00000000000000aa".into());
+        let names = ["mainstay-00000000000000bb", "mainstay-00000000000000aa", "mainstay-", "mainstay-data", "etc"];
+        assert_eq!(names.map(is_leftover), [true, false, false, false, false]);
+    }
 }
