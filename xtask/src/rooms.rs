@@ -49,8 +49,23 @@ const PURE: &[&str] = &["model/src/", "coordination/src/lead", "control/src/plan
 const IMPURE: &[&str] = &["async fn", ".await", "std::fs", "std::net::Tcp", "tokio::"];
 
 /// Engines are named in their own room alone, so that forms, help and tests enumerate the list.
-const ENGINES: &[&str] =
-    &["\"postgres\"", "\"mariadb\"", "\"mysql\"", "\"opensearch\"", "\"rabbitmq\"", "\"redis\"", "\"timescaledb\"", "\"valkey\""];
+const ENGINES: &[&str] = &[
+    "\"postgres\"",
+    "\"camunda\"",
+    "\"clickhouse\"",
+    "\"dragonfly\"",
+    "\"kafka\"",
+    "\"keycloak\"",
+    "\"keydb\"",
+    "\"rke2\"",
+    "\"mariadb\"",
+    "\"mysql\"",
+    "\"opensearch\"",
+    "\"rabbitmq\"",
+    "\"redis\"",
+    "\"timescaledb\"",
+    "\"valkey\"",
+];
 /// The store's own database is PostgreSQL or SQLite, whatever engines there are.
 const MAY_NAME_ENGINES: &[&str] = &["engines", "mainstay/src/demo", "store/src/open.rs"];
 

@@ -153,6 +153,8 @@ table! {
     ReclaimNode => reclaim_node,
     DownloadSnapshot => download_snapshot,
     ManualCommands => manual_commands,
+    ExamineAttached => examine_attached,
+    RestoreSteps => restore_steps,
     RestoreBeside => restore_beside,
     Assert => assert_all,
     SwapData => swap_data,

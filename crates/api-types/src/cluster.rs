@@ -31,6 +31,9 @@ pub struct Cluster {
     pub status: ClusterStatus,
     /// Why the cluster has this status and what to do about it. `null` if the status needs no explanation.
     pub status_reason: Option<String>,
+    /// Whether the cluster runs without Mainstay, which only backs it up. It has no nodes, and `endpoints` has its own address.
+    #[serde(default)]
+    pub attached: bool,
     /// Nodes of the cluster.
     pub nodes: Vec<Node>,
     /// Whether termination protection is on. A protected cluster cannot be deleted or stopped.
@@ -122,6 +125,10 @@ pub struct Endpoints {
     /// Endpoint for reads. Connections go to the replicas. In the mode `multi-primary`, they go to the other nodes, which also accept
     /// writes. `null` if there are no such nodes.
     pub read_only: Option<Endpoint>,
+    /// One endpoint for each node, for engines whose clients connect to every node. Clients learn them through `read_write` and must be
+    /// able to reach them. Absent for other engines.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<Endpoint>,
 }
 
 /// An address that clients connect to.

@@ -7,7 +7,8 @@
 
 pub mod alert;
 pub mod assertion;
-pub mod audit;
+pub mod attached;
+mod audit;
 pub mod backup;
 pub mod cluster;
 pub mod disk;
@@ -31,6 +32,7 @@ pub mod token;
 
 pub use alert::*;
 pub use assertion::*;
+pub use attached::*;
 pub use audit::*;
 pub use backup::*;
 pub use cluster::*;

@@ -59,8 +59,10 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         endpoints: dto::Endpoints {
             read_write: endpoint(&v.cluster.read_write),
             read_only: v.cluster.read_only.as_ref().filter(|_| has_replica).map(endpoint),
+            nodes: v.nodes.iter().filter_map(|n| v.cluster.setup.node_endpoints.get(&n.node.name)).map(endpoint).collect(),
         },
-        nodes: v.nodes.into_iter().map(|n| node(n, hosts)).collect(),
+        attached: v.cluster.setup.attached,
+        nodes: v.nodes.into_iter().filter(|_| !v.cluster.setup.attached).map(|n| node(n, hosts)).collect(),
         allow_list: v.cluster.allow_list,
         created_at: v.cluster.created_at,
         deleted_at: v.cluster.deleted_at,

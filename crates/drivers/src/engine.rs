@@ -5,22 +5,21 @@
 
 use crate::{
     Result,
-    gate::Gate,
     progress::Progress,
     runtime::{FileSpec, InstanceSpec, Runtime},
-    storage::{Known, Source},
 };
 pub use crate::{
+    abilities::{ANSWER_BYTES, AssertionQueries, Consistency, Extensions, Held, Incremental, NOT_THERE},
     backups::{Backups, Seeds, StoppedBackups},
     failover::{Failover, LogTaken, WritesStopped},
 };
 use async_trait::async_trait;
 use mainstay_model::{
-    ClusterId, ClusterName, NodeId, Time,
+    ClusterId, ClusterName, Error, NodeId, Time,
     backup::{Facts, UnloggedTable},
-    cluster::Mode,
+    cluster::{Mode, SocketAddress},
     credentials::{Accounts, Credentials},
-    engine::{EngineCategory, Extension, Parameter, RecommendedSetting, Tuning},
+    engine::{EngineCategory, Parameter, RecommendedSetting, Tuning},
     node::Observed,
     route::ClientTls,
 };
@@ -101,6 +100,9 @@ pub struct NodePlan {
     /// The cluster's other nodes, where all of them accept writes. `None` in every other mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peers: Option<Vec<Upstream>>,
+    /// Where clients reach this node, with [`Clients::EveryNode`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<SocketAddress>,
 }
 
 impl NodePlan {
@@ -196,6 +198,18 @@ pub enum Configured {
     RestartNeeded,
 }
 
+/// Which nodes clients connect to. Except with `ByRole`, a cluster has no read-only endpoint, and its nodes are on one host.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Clients {
+    /// The read-write endpoint leads to the primary, the read-only one to the others.
+    #[default]
+    ByRole,
+    /// Replicas serve nobody.
+    PrimaryOnly,
+    /// The endpoint tells them of all nodes, each of which has an endpoint of its own.
+    EveryNode,
+}
+
 /// A cluster that data is to be restored to.
 pub struct Target<'a> {
     pub user: &'a str,
@@ -207,6 +221,11 @@ pub struct Target<'a> {
 pub trait Engine: Send + Sync {
     fn info(&self) -> Info;
 
+    /// What was and was not tested, in whole sentences, as long as no tests run its real server.
+    fn experimental(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Versions on this machine, newest first. Looks at well-known places and at the folders in
     /// `extra` (unpacked packages). An empty list is not an error.
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed>;
@@ -214,6 +233,20 @@ pub trait Engine: Send + Sync {
     /// Whether a server of `to` serves the data of `from` as they are, so that a restart is the whole upgrade.
     fn serves_data_of(&self, from: &str, to: &str) -> bool {
         crate::upgrade::same_series(from, to, 1)
+    }
+
+    /// Whether a backup is restored only with the very version that made it.
+    fn is_pinned(&self) -> bool {
+        false
+    }
+
+    /// Other engines whose backups it restores too.
+    fn reads_backups_of(&self) -> &'static [&'static str] {
+        &[]
+    }
+
+    fn clients(&self) -> Clients {
+        Clients::default()
     }
 
     /// What a user may set for `version`. What is not listed is refused.
@@ -278,10 +311,14 @@ pub trait Engine: Send + Sync {
 
     /// Makes `paths.data` (empty or absent) ready to start as a replica of `upstream`, copying
     /// what must be copied before the start. Half done is done again from the start.
-    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()>;
+    async fn join(&self, _node: &Node, _upstream: &Upstream, _progress: &Progress) -> Result<()> {
+        Err(Error::conflict("no_replicas", format!("{} has no replicas in Mainstay", self.info().title)))
+    }
 
     /// On the primary `node`: removes what `leaving` left behind (slots, ACLs). Absent is done.
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()>;
+    async fn leave(&self, _node: &Node, _leaving: &Upstream) -> Result<()> {
+        Ok(())
+    }
 
     /// Looks at the running instance. Never fails: what cannot be seen is unknown. Bounded to 3 s.
     async fn probe(&self, node: &Node, now: Time) -> Observed;
@@ -293,7 +330,7 @@ pub trait Engine: Send + Sync {
     async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>>;
 
     /// Runs right after a start became ready, on primaries and replicas alike, and brings
-    /// run-time-only state in line (a Redis replica's `masterauth`, say). Most need nothing.
+    /// run-time-only state in line (a Redis replica's `masterauth`, say). Runs again while a probe reports `trouble`.
     async fn started(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
@@ -358,78 +395,12 @@ pub trait Engine: Send + Sync {
     fn sessions(&self) -> Option<&dyn crate::sessions::Sessions> {
         None
     }
+    fn attached(&self) -> Option<&dyn crate::attached::Attached> {
+        None
+    }
     fn multi_primary(&self) -> Option<&dyn crate::multi_primary::MultiPrimary> {
         None
     }
-}
-
-/// What can be added to an engine, in the cluster's own database of a running primary.
-#[async_trait]
-pub trait Extensions: Send + Sync {
-    /// Those that are safe for the cluster's owner, whether this machine has them or not.
-    async fn list(&self, node: &Node) -> Result<Vec<Extension>>;
-    /// Makes it be there. One that is there already is left alone.
-    async fn create(&self, node: &Node, name: &str) -> Result<()>;
-    /// Makes it not be there.
-    async fn remove(&self, node: &Node, name: &str) -> Result<()>;
-}
-
-/// AssertionQueries of a user's own about the data of a running node, served or isolated.
-#[async_trait]
-pub trait AssertionQueries: Send + Sync {
-    /// What a question is here, for people: `one SELECT, with or without WITH`.
-    fn form(&self) -> &'static str;
-
-    /// The answer as text: rows one a line, columns apart by a tab, nothing for what is null; at most
-    /// [`ANSWER_BYTES`]. Asked as the cluster's user, with what that user may see, and in a way that
-    /// changes nothing. The engine itself gives up after `within`, whatever becomes of us. That what is asked
-    /// about is not in the data is an error of the code [`NOT_THERE`], that the data is damaged one of the kind
-    /// `Integrity`. Every other error says nothing about the data.
-    async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String>;
-}
-
-/// What a question is about is not there: no such table, say, or a value of another kind.
-pub const NOT_THERE: &str = "not_there";
-
-/// A longer answer is refused: assertions are about a value, not about all the data.
-pub const ANSWER_BYTES: usize = 64 << 10;
-
-/// Captures that read only what changed since an earlier one. The result is a backup like any other:
-/// nothing but the storage's own pieces is shared with the earlier one.
-#[async_trait]
-pub trait Incremental: Send + Sync {
-    /// Files of the earlier snapshot whose content the engine needs, as they were captured.
-    fn lists(&self) -> &'static [&'static str];
-
-    /// [`Backups::capture`] (with a gate, [`Consistency::capture_at`]), where `known` may be built on.
-    /// The engine looks for itself whether it may: whatever does not fit costs a full read.
-    async fn capture_on(&self, node: &Node, known: Arc<Known>, gate: Option<Arc<dyn Gate>>, progress: &Progress)
-    -> Result<Box<dyn Source>>;
-}
-
-/// What a member of a group can do beside being captured: have its point decided together with others'.
-#[async_trait]
-pub trait Consistency: Send + Sync {
-    /// Whether a hold waits for transactions under way. Those that do are held first, so that a
-    /// client in the middle of one can still finish it with the others.
-    fn waits_for_transactions(&self) -> bool;
-
-    /// From when this returns until the hold is released or dropped, or `at_most` is over, the running
-    /// primary `node` acknowledges no write; writers wait and get no error. The engine itself ends the
-    /// hold when its time is over or the session that asked for it is gone: nobody else may be alive.
-    async fn hold(&self, node: &Node, at_most: Duration) -> Result<Box<dyn Held>>;
-
-    /// [`Backups::capture`], with its point decided between `gate.pass()` and `gate.passed()`.
-    async fn capture_at(&self, node: &Node, gate: Arc<dyn Gate>, progress: &Progress) -> Result<Box<dyn Source>>;
-}
-
-/// A hold on writes. One that is dropped ends by itself, at the latest when its time is over.
-#[async_trait]
-pub trait Held: Send {
-    /// An error unless no write was acknowledged since the hold began.
-    async fn confirm(&mut self) -> Result<()>;
-    /// Writers go on.
-    async fn release(self: Box<Self>) -> Result<()>;
 }
 
 /// The accounts of a cluster.

@@ -6,6 +6,8 @@
 //! changes nothing. What only some implementations can do is an accessor to a narrow trait, and
 //! its presence is the capability.
 
+mod abilities;
+pub mod attached;
 pub mod background;
 mod backups;
 pub mod console;

@@ -63,6 +63,20 @@ impl Outgoing {
     }
 }
 
+/// Of an `http` or `https` URL without a login, a query or a fragment.
+pub fn host_and_port(field: &str, url: &str) -> Result<(String, u16)> {
+    let read = || {
+        let (rest, usual) = url.strip_prefix("http://").map(|rest| (rest, 80)).or_else(|| Some((url.strip_prefix("https://")?, 443)))?;
+        let authority = rest.split('/').next().filter(|_| !rest.contains(['@', '?', '#', '\\', ' ']))?;
+        let (host, port) = match authority.rsplit_once(':').filter(|(_, port)| !port.contains(']')) {
+            Some((host, port)) => (host, port.parse().ok().filter(|port| *port != 0)?),
+            None => (authority, usual),
+        };
+        Some((host.trim_matches(['[', ']']).to_string(), port)).filter(|(host, _)| !host.is_empty())
+    };
+    read().ok_or_else(|| Error::invalid(field, "must be a URL such as http://host:port, without user and password"))
+}
+
 /// An IPv4 address that is written as an IPv6 one is the IPv4 one.
 fn plain(ip: IpAddr) -> IpAddr {
     let IpAddr::V6(v6) = ip else { return ip };
@@ -88,6 +102,19 @@ fn is_own(own: SocketAddr, ip: IpAddr, port: u16) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_url_names_one_host() {
+        let read = |url| host_and_port("url", url).ok().map(|(host, port)| format!("{host} {port}"));
+        for (url, found) in
+            [("http://a:9600/", "a 9600"), ("https://a.b/x:1", "a.b 443"), ("http://[::1]", "::1 80"), ("http://[::1]:2", "::1 2")]
+        {
+            assert_eq!(read(url).as_deref(), Some(found));
+        }
+        for url in ["a:9600", "ftp://a", "http://", "http://u:p@a", "http://a:0", "http://a:x", "http://a#@b", "http://a\\@b"] {
+            assert_eq!(read(url), None, "{url}");
+        }
+    }
 
     fn judged(text: &str) -> Result<()> {
         let own = vec!["127.0.0.1:8420".parse().unwrap(), "127.70.1.2:5432".parse().unwrap()];

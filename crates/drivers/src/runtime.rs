@@ -15,6 +15,13 @@ use tokio::sync::broadcast;
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct InstanceId(pub String);
 
+impl InstanceId {
+    /// A second process that needs this one. It is stopped and removed first, whenever this one is, and counts in its usage.
+    pub fn companion(&self) -> InstanceId {
+        InstanceId(format!("{}-companion", self.0))
+    }
+}
+
 impl std::fmt::Display for InstanceId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.0)

@@ -3,9 +3,9 @@
 use aws_lc_rs::hmac;
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node},
+    engine::{Exposure, Installed, Node},
     progress::Progress,
-    runtime::{Exec, ExecOutput, FileSpec, InstanceId, InstanceState},
+    runtime::{Exec, ExecOutput, FileSpec, InstanceId, InstanceState, Runtime},
 };
 use mainstay_model::{
     Error, Kind, Time,
@@ -13,6 +13,7 @@ use mainstay_model::{
     node::{EngineState, Observed},
 };
 use std::{
+    collections::BTreeMap,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::Duration,
@@ -27,6 +28,49 @@ pub(crate) fn served_instance(node: &Node) -> InstanceId {
 /// Numbers of a version, so that `9.6 < 15.2 < 15.18` sorts as people mean it.
 pub(crate) fn version_key(version: &str) -> Vec<u32> {
     version.split('.').map(|part| part.chars().take_while(char::is_ascii_digit).collect::<String>().parse().unwrap_or(0)).collect()
+}
+
+/// Where packages may be: the system, and the folders into which one was unpacked.
+pub(crate) fn roots(extra: &[PathBuf]) -> impl Iterator<Item = &Path> {
+    std::iter::once(Path::new("/")).chain(extra.iter().map(PathBuf::as_path))
+}
+
+pub(crate) fn newest_first(mut found: Vec<Installed>) -> Vec<Installed> {
+    found.sort_by_key(|installed| std::cmp::Reverse(version_key(&installed.version)));
+    found.dedup_by(|a, b| a.version == b.version);
+    found
+}
+
+/// Every `program` in `usr/bin` or `usr/local/bin`, whose version `read` finds in what it prints with `args`.
+pub(crate) async fn programs(
+    runtime: &dyn Runtime,
+    extra: &[PathBuf],
+    (program, args): (&str, &[&str]),
+    read: fn(&str) -> Option<String>,
+) -> Vec<Installed> {
+    let (mut found, user) = (vec![], os_user(program).or_else(|| os_user("nobody")));
+    let places: Vec<_> = roots(extra).flat_map(|root| ["usr/bin", "usr/local/bin"].map(|place| root.join(place))).collect();
+    for bin_dir in places {
+        if bin_dir.join(program).is_file() {
+            let asked = runtime.exec(Exec { timeout: Duration::from_secs(10), ..tool(bin_dir.join(program), args, None) }).await;
+            let version = asked.ok().and_then(|out| read(&String::from_utf8_lossy(&out.stdout)));
+            found.extend(version.map(|version| Installed { version, bin_dir, user: user.clone(), env: BTreeMap::new() }));
+        }
+    }
+    newest_first(found)
+}
+
+pub(crate) fn tool(program: PathBuf, args: &[impl ToString], user: Option<String>) -> Exec {
+    let (args, timeout) = (args.iter().map(ToString::to_string).collect(), Duration::from_secs(600));
+    Exec { program, args, env: BTreeMap::new(), working_dir: "/".into(), user, stdin: vec![], timeout, background: false }
+}
+
+/// The version in the name of a file in `dir` that is called `<prefix><version>.jar`.
+pub(crate) fn jar_version(dir: &Path, prefix: &str) -> Option<String> {
+    std::fs::read_dir(dir).ok()?.flatten().find_map(|jar| {
+        let version = jar.file_name().to_str()?.strip_prefix(prefix)?.strip_suffix(".jar")?.to_string();
+        version.starts_with(|c: char| c.is_ascii_digit()).then_some(version)
+    })
 }
 
 /// A secret for one purpose that all nodes of a cluster know, and that says nothing of the others.

@@ -1,11 +1,15 @@
 //! For engines that are managed through JSON over HTTP.
 
-use mainstay_drivers::Result;
+use crate::enclosed::in_network_of;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use mainstay_drivers::{
+    Result,
+    outgoing::{Outgoing, host_and_port},
+};
 use mainstay_model::Error;
 use reqwest::{Certificate, Client, Identity, Method, Response, StatusCode, header::AUTHORIZATION, redirect::Policy};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
-use std::{net::SocketAddr, os::fd::AsFd, path::PathBuf, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 /// The code of an error if no server listens.
 pub(crate) const NO_SERVER: &str = "no_server";
@@ -18,6 +22,10 @@ pub(crate) enum At {
     Tcp(SocketAddr),
     Socket(PathBuf),
     Enclosed(Enclosed),
+    /// An isolated server that asks for a password, in the network of this process.
+    Within(SocketAddr, u32),
+    /// A URL that a user has typed, and the PEM of a CA to trust beside the system's.
+    Remote(String, Option<Vec<u8>>),
 }
 
 /// An isolated server that cannot listen on a Unix socket. It is called from within the network of its process; where that is
@@ -43,7 +51,7 @@ pub(crate) struct Api {
 
 pub(crate) struct Answer {
     pub status: StatusCode,
-    /// `Null` unless it is JSON.
+    /// A string unless it is JSON.
     pub body: Value,
 }
 
@@ -56,11 +64,20 @@ impl Api {
         Api { silence, ..self.clone() }
     }
 
+    /// A `body` that is a string is sent as it is.
     pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Response> {
-        let client = Client::builder().no_proxy().redirect(Policy::none()).tls_certs_only([]).read_timeout(self.silence);
+        let client = Client::builder().no_proxy().redirect(Policy::none()).read_timeout(self.silence);
         let (client, server) = match &self.at {
-            At::Tcp(address) => (client, format!("http://{address}")),
-            At::Socket(path) => (client.unix_socket(path.clone()), "http://localhost".into()),
+            At::Tcp(address) | At::Within(address, _) => (client.tls_certs_only([]), format!("http://{address}")),
+            At::Socket(path) => (client.tls_certs_only([]).unix_socket(path.clone()), "http://localhost".into()),
+            At::Remote(url, ca) => {
+                let (host, port) = host_and_port("url", url)?;
+                let client = client.resolve_to_addrs(&host, &Outgoing::default().resolve("url", &host, port).await?);
+                let ca =
+                    Certificate::from_pem_bundle(ca.as_deref().unwrap_or_default()).map_err(|_| Error::invalid("ca", "is not in PEM"))?;
+                let client = if url.starts_with("https:") { client.tls_certs_merge(ca) } else { client.tls_certs_only([]) };
+                (client, url.trim_end_matches('/').into())
+            }
             At::Enclosed(Enclosed { address, ca, identity, .. }) => {
                 let (ca, identity) = (Certificate::from_pem(ca.as_bytes()), Identity::from_pem(identity.as_bytes()));
                 let client = client.tls_certs_only([ca.map_err(Error::internal)?]).identity(identity.map_err(Error::internal)?);
@@ -68,32 +85,31 @@ impl Api {
             }
         };
         let client = client.connect_timeout(self.silence).build().map_err(Error::internal)?;
-        let request = client.request(method, format!("{server}{path}")).header(AUTHORIZATION, &self.authorization);
-        let request = if let Some(body) = body { request.json(body) } else { request };
+        let request = client.request(method, format!("{server}{path}"));
+        let request = if self.authorization.is_empty() { request } else { request.header(AUTHORIZATION, &self.authorization) };
+        let request = match body {
+            Some(Value::String(text)) => request.body(text.clone()),
+            Some(body) => request.json(body),
+            None => request,
+        };
         request.send().await.map_err(|e| self.broken(&e))
     }
 
     /// Whatever its status is.
     pub async fn answer(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Answer> {
-        let At::Enclosed(Enclosed { pid, .. }) = self.at else { return self.answer_here(method, path, body).await };
-        let (api, path, body, (tell, told)) = (self.clone(), path.to_string(), body.cloned(), tokio::sync::oneshot::channel());
-        // A thread of its own, as it cannot come back.
-        std::thread::spawn(move || {
-            if let Ok(network) = std::fs::File::open(format!("/proc/{pid}/ns/net")) {
-                // Who may not enter a network could not have made one.
-                let _ = move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network));
-            }
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::from);
-            let _ = tell.send(runtime.and_then(|runtime| runtime.block_on(api.answer_here(method, &path, body.as_ref()))));
-        });
-        told.await.map_err(Error::internal)?
+        let (At::Enclosed(Enclosed { pid, .. }) | At::Within(_, pid)) = self.at else { return self.answer_here(method, path, body).await };
+        let (api, path, body) = (self.clone(), path.to_string(), body.cloned());
+        in_network_of(pid, move || {
+            tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(api.answer_here(method, &path, body.as_ref()))
+        })
+        .await
     }
 
     async fn answer_here(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Answer> {
         let response = self.send(method, path, body).await?;
         let status = response.status();
         let bytes = response.bytes().await.map_err(|e| self.broken(&e))?;
-        Ok(Answer { status, body: serde_json::from_slice(&bytes).unwrap_or_default() })
+        Ok(Answer { status, body: serde_json::from_slice(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).trim().into()) })
     }
 
     /// The body of a success.
@@ -113,6 +129,9 @@ impl Api {
     pub fn broken(&self, e: &reqwest::Error) -> Error {
         match () {
             () if e.is_timeout() => Error::unavailable(SILENT, format!("{} did not answer within {:?}", self.name, self.silence)),
+            () if format!("{e:?}").contains("InvalidCertificate") => {
+                Error::failed("certificate_refused", format!("the certificate of {} is not trusted, or is for another name", self.name))
+            }
             () if e.is_connect() => Error::unavailable(NO_SERVER, format!("{} does not accept connections", self.name)),
             () => Error::unavailable(NO_SERVER, format!("{} closed the connection before it had answered", self.name)),
         }
@@ -125,10 +144,16 @@ impl Answer {
     }
 
     pub fn reason(&self) -> String {
-        let places = ["/reason", "/message", "/error", "/error/root_cause/0/reason", "/error/reason"];
-        let said = places.iter().find_map(|place| self.body.pointer(place)?.as_str());
+        // The status says more than a page of HTML.
+        let is_words = |said: &&str| !said.is_empty() && !said.starts_with('<');
+        let places = ["/reason", "/message", "/error", "/error/root_cause/0/reason", "/error/reason", "/exception", ""];
+        let said = places.iter().find_map(|place| self.body.pointer(place)?.as_str().filter(is_words));
         said.map_or_else(|| format!("HTTP status {}", self.status), |said| said.chars().take(400).collect())
     }
+}
+
+pub(crate) fn basic(user: &str, password: &str) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
 }
 
 /// The elements of an array; none of anything else.

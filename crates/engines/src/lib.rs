@@ -4,6 +4,7 @@
 
 mod at_start;
 mod common;
+mod enclosed;
 mod etcd;
 mod http;
 mod migrating;
@@ -13,6 +14,7 @@ mod postgres;
 mod rabbitmq;
 mod redis_family;
 mod signed;
+mod staged;
 mod summed;
 mod tables;
 
@@ -21,10 +23,16 @@ use std::sync::Arc;
 
 /// Every engine, in the order people see them.
 pub fn all() -> Vec<Arc<dyn Engine>> {
-    let redis_family = [redis_family::RedisFamily::REDIS, redis_family::RedisFamily::VALKEY];
-    let mysql_family: [Arc<dyn Engine>; 2] = [Arc::new(mysql_family::MariaDb), Arc::new(mysql_family::mysql::MySql)];
-    let voting: [Arc<dyn Engine>; 3] = [Arc::new(opensearch::OpenSearch), Arc::new(rabbitmq::RabbitMq), Arc::new(etcd::Etcd)];
-    postgres::all().chain(mysql_family).chain(redis_family.map(|engine| Arc::new(engine) as _)).chain(voting).collect()
+    let others: Vec<Arc<dyn Engine>> = vec![
+        Arc::new(mysql_family::MariaDb),
+        Arc::new(mysql_family::mysql::MySql),
+        Arc::new(redis_family::RedisFamily::REDIS),
+        Arc::new(redis_family::RedisFamily::VALKEY),
+        Arc::new(opensearch::OpenSearch),
+        Arc::new(rabbitmq::RabbitMq),
+        Arc::new(etcd::Etcd),
+    ];
+    postgres::all().chain(others).collect()
 }
 
 /// The engine of that name.
@@ -39,7 +47,12 @@ mod tests {
         for info in super::all().iter().map(|engine| engine.info()) {
             let (purpose, command) = (info.purpose, info.install_command);
             assert!(purpose.ends_with('.') && (20..=100).contains(&purpose.len()), "{}: {purpose}", info.name);
-            assert_eq!(command.is_empty(), info.install_hint.contains("no package has it"), "{}", info.name);
+            assert_eq!(
+                command.is_empty(),
+                ["no package has it", "nothing to install"].iter().any(|why| info.install_hint.contains(why)),
+                "{}",
+                info.name
+            );
             assert!(!command.contains('\n'), "{}: {command}", info.name);
         }
     }

@@ -28,8 +28,10 @@ pub(crate) enum Item {
     Bytes(Vec<u8>),
 }
 
-/// Everything below `root`, by its path there.
+/// Everything below `root`, by its path there. Only the parents of `root` may be links.
 pub(crate) fn below(root: &Path) -> Result<BTreeMap<PathBuf, Item>> {
+    let root =
+        root.parent().zip(root.file_name()).map_or(Ok(root.into()), |(parent, name)| parent.canonicalize().map(|at| at.join(name)))?;
     let (mut found, mut open) = (BTreeMap::new(), vec![PathBuf::new()]);
     while let Some(dir) = open.pop() {
         for entry in std::fs::read_dir(root.join(&dir))? {
@@ -72,7 +74,7 @@ impl Summed {
         sums.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone(), None);
         let open: Opener = Box::new(move || {
             let inner: Box<dyn Read + Send> = match item {
-                Item::File { path, .. } => Box::new(no_link(&path)?),
+                Item::File { path, .. } => Box::new(no_links(&path)?),
                 Item::Bytes(bytes) => Box::new(Cursor::new(bytes)),
                 Item::Dir => Box::new(io::empty()),
             };
@@ -105,6 +107,16 @@ fn size(item: &Item) -> u64 {
 fn no_link(path: &Path) -> io::Result<File> {
     use rustix::fs::{Mode, OFlags};
     Ok(rustix::fs::open(path, OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?.into())
+}
+
+/// Whoever writes the files could put a link in place of a directory, to files that only the agent may read.
+fn no_links(path: &Path) -> io::Result<File> {
+    use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
+    match openat2(CWD, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_SYMLINKS) {
+        // Before Linux 5.6, and in some containers.
+        Err(rustix::io::Errno::NOSYS | rustix::io::Errno::PERM) => no_link(path),
+        opened => Ok(opened?.into()),
+    }
 }
 
 impl Source for Summed {

@@ -41,11 +41,11 @@ pub(crate) struct Cluster {
     policy: watch::Sender<Arc<Policy>>,
     /// Policies that were replaced and may still be held.
     leaving: Mutex<Vec<CancellationToken>>,
-    endpoints: tokio::sync::Mutex<[Option<Endpoint>; 4]>,
-    problems: Mutex<[Option<String>; 4]>,
+    endpoints: tokio::sync::Mutex<[Option<Endpoint>; Side::COUNT]>,
+    problems: Mutex<[Option<String>; Side::COUNT]>,
     permits: Arc<Semaphore>,
-    turns: [AtomicUsize; 4],
-    open: [Gauge; 4],
+    turns: [AtomicUsize; Side::COUNT],
+    open: [Gauge; Side::COUNT],
     pub(crate) waiting: Gauge,
     refused: AtomicU64,
     /// Open sessions by where their clients are.
@@ -110,8 +110,11 @@ impl Cluster {
             generation: policy.route.generation,
             held: policy.route.read_write.target.is_held(),
             listens: policy.route.listens(),
-            read_write_sessions: self.open[Side::ReadWrite as usize].value() + self.open[Side::Pooled as usize].value(),
-            read_only_sessions: self.open[Side::ReadOnly as usize].value(),
+            read_write_sessions: Side::all()
+                .filter(|side| !matches!(side, Side::ReadOnly | Side::FromPooler))
+                .map(|side| self.open[side.slot()].value())
+                .sum(),
+            read_only_sessions: self.open[Side::ReadOnly.slot()].value(),
             waiting: self.waiting.value(),
             refused: self.refused.load(Relaxed),
             problem: (!problems.is_empty()).then(|| problems.join("; ")),
@@ -131,7 +134,7 @@ impl Cluster {
     pub(crate) async fn close(&self) {
         let mut route = self.route();
         route.read_write.target = Target::Closed;
-        route.read_only = None;
+        (route.read_only, route.nodes) = (None, vec![]);
         self.publish(route, None);
         for endpoint in self.endpoints.lock().await.iter_mut().filter_map(Option::take) {
             endpoint.close().await;
@@ -164,7 +167,7 @@ impl Cluster {
     }
 
     pub(crate) async fn until_paused(&self, pause: &Pause, limit: Duration) {
-        let open = || self.open[Side::ReadWrite as usize].value() + self.open[Side::FromPooler as usize].value();
+        let open = || self.open[Side::ReadWrite.slot()].value() + self.open[Side::FromPooler.slot()].value();
         pause::until(limit, || open() <= pause.bound.value()).await;
     }
 
@@ -204,25 +207,23 @@ impl Cluster {
     /// closed first, so that two endpoints can swap addresses.
     async fn listen(self: &Arc<Self>) {
         let route = self.route();
-        let (pooled, back) = route.pooled.map(|pooled| (pooled.listen, pooled.back)).unzip();
-        let (read_write, read_only) = (Some(route.read_write.listen), route.read_only.map(|side| side.listen));
-        let wanted = [(Side::ReadWrite, read_write), (Side::ReadOnly, read_only), (Side::Pooled, pooled), (Side::FromPooler, back)];
+        let wanted: Vec<_> = Side::all().map(|side| (side, side.listen(&route).cloned())).collect();
         let mut endpoints = self.endpoints.lock().await;
         for (side, listen) in &wanted {
-            if let Some(moved) = endpoints[*side as usize].take_if(|open| Some(&open.listen) != listen.as_ref()) {
+            if let Some(moved) = endpoints[side.slot()].take_if(|open| Some(&open.listen) != listen.as_ref()) {
                 moved.close().await;
                 self.set_problem(*side, None);
             }
         }
         for (side, listen) in wanted {
-            if let (None, Some(listen)) = (&endpoints[side as usize], listen) {
-                endpoints[side as usize] = Some(Endpoint::open(self, side, listen).await);
+            if let (None, Some(listen)) = (&endpoints[side.slot()], listen) {
+                endpoints[side.slot()] = Some(Endpoint::open(self, side, listen).await);
             }
         }
     }
 
     pub(crate) fn set_problem(&self, side: Side, problem: Option<String>) {
-        locked(&self.problems)[side as usize] = problem;
+        locked(&self.problems)[side.slot()] = problem;
     }
 
     /// Judges one connection and starts its session, or refuses it.
@@ -279,7 +280,7 @@ impl Cluster {
     }
 
     pub(crate) fn opened(&self, side: Side) -> Counted {
-        self.open[side as usize].enter()
+        self.open[side.slot()].enter()
     }
 
     /// The place in the list of targets at which the next connection starts.
@@ -287,7 +288,7 @@ impl Cluster {
         if side == Side::ReadWrite && self.policy.borrow().route.in_order {
             return 0;
         }
-        self.turns[side as usize].fetch_add(1, Relaxed)
+        self.turns[side.slot()].fetch_add(1, Relaxed)
     }
 }
 

@@ -26,9 +26,40 @@ pub(crate) enum Side {
     Pooled,
     /// The pooler's own connections to the primary. Its clients have passed the allow-list.
     FromPooler,
+    /// By its place in the route's nodes.
+    Node(usize),
 }
 
+const MOST_NODES: usize = 16;
+
 impl Side {
+    pub(crate) const COUNT: usize = 4 + MOST_NODES;
+
+    pub(crate) fn all() -> impl Iterator<Item = Side> {
+        [Side::ReadWrite, Side::ReadOnly, Side::Pooled, Side::FromPooler].into_iter().chain((0..MOST_NODES).map(Side::Node))
+    }
+
+    /// Its place in [`Side::all`].
+    pub(crate) fn slot(self) -> usize {
+        match self {
+            Side::ReadWrite => 0,
+            Side::ReadOnly => 1,
+            Side::Pooled => 2,
+            Side::FromPooler => 3,
+            Side::Node(at) => 4 + at,
+        }
+    }
+
+    pub(crate) fn listen(self, route: &ClusterRoute) -> Option<&SocketAddress> {
+        match self {
+            Side::ReadWrite => Some(&route.read_write.listen),
+            Side::ReadOnly => route.read_only.as_ref().map(|side| &side.listen),
+            Side::Pooled => route.pooled.as_ref().map(|pooled| &pooled.listen),
+            Side::FromPooler => route.pooled.as_ref().map(|pooled| &pooled.back),
+            Side::Node(at) => route.nodes.get(at).map(|node| &node.listen),
+        }
+    }
+
     pub(crate) fn leads_to_primary(self) -> bool {
         matches!(self, Side::ReadWrite | Side::FromPooler)
     }
@@ -58,6 +89,7 @@ impl Policy {
             Side::ReadWrite | Side::FromPooler => &self.route.read_write.target,
             Side::Pooled => &self.to_pooler,
             Side::ReadOnly => self.route.read_only.as_ref().map_or(&Target::Closed, |r| &r.target),
+            Side::Node(at) => self.route.nodes.get(at).map_or(&Target::Closed, |r| &r.target),
         }
     }
     /// Whether a connection may come in, or go on waiting.
@@ -91,6 +123,10 @@ pub(crate) fn validate(route: &ClusterRoute) -> Result<()> {
         return Err(Error::invalid("hold_ms", format!("a connection can be held for at most {MAX_HOLD_MS} ms")));
     }
     validate_side("read_write", &route.read_write)?;
+    if route.nodes.len() > MOST_NODES {
+        return Err(Error::invalid("nodes", format!("at most {MOST_NODES} nodes can have an endpoint of their own")));
+    }
+    route.nodes.iter().try_for_each(|node| validate_side("nodes", node))?;
     if route.pooled.as_ref().is_some_and(|pooled| !pooled.back.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())) {
         return Err(Error::invalid("pooled.back", "the port for the pooler has no allow-list, so it must be on loopback"));
     }
@@ -138,6 +174,7 @@ mod tests {
             told_to_all: None,
             protocol: None,
             pooled: None,
+            nodes: vec![],
             refusal: vec![],
         }
     }

@@ -67,10 +67,11 @@ fn words(o: &Operation) -> String {
     if o.sentence.is_empty() { step_line(o).unwrap_or_default() } else { o.sentence.clone() }
 }
 
-/// "3/9 start the engine".
+/// "3/9 start the engine". Steps that were not needed from the beginning are not counted, as in a plan.
 fn step_line(o: &Operation) -> Option<String> {
     let name = o.step.as_deref()?;
-    let at = o.steps.iter().position(|s| s.name == name)?;
+    let steps: Vec<_> = o.steps.iter().filter(|s| s.status != "skipped" || s.finished_at.is_some()).collect();
+    let at = steps.iter().position(|s| s.name == name)?;
     let undoing = if o.status == mainstay_api_types::OperationStatus::Unwinding { " (undoing)" } else { "" };
-    Some(format!("{}/{} {}{undoing}", at + 1, o.steps.len(), o.steps[at].title))
+    Some(format!("{}/{} {}{undoing}", at + 1, steps.len(), steps[at].title))
 }

@@ -93,6 +93,23 @@ impl Check {
     }
 }
 
+/// One step of a restore that a person does.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct RestoreStep {
+    /// What to do.
+    pub title: String,
+    /// Where to do it, and how to check that it worked.
+    pub text: String,
+    /// Shell commands to run, in order. Empty if the step depends on how the cluster is installed.
+    pub commands: Vec<String>,
+}
+
+impl RestoreStep {
+    pub fn new(title: &str, text: impl Into<String>, commands: impl IntoIterator<Item = String>) -> RestoreStep {
+        RestoreStep { title: title.into(), text: text.into(), commands: commands.into_iter().collect() }
+    }
+}
+
 /// Result of the last health check of a backup storage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct LastCheck {

@@ -113,7 +113,7 @@ impl Cluster {
 
     /// Whether anybody who reaches the machine can try to log in.
     pub fn is_open_to_all(&self) -> bool {
-        self.allow_list.is_empty() && !self.read_write.is_local()
+        self.allow_list.is_empty() && !self.read_write.is_local() && !self.setup.attached
     }
 
     pub fn role_of(&self, node: &NodeId) -> NodeRole {
@@ -164,6 +164,12 @@ pub struct Setup {
     /// Set for a copy of another cluster, such as one for tests.
     #[serde(default)]
     pub copy: Option<CopyOf>,
+    /// It runs without Mainstay, at `read_write`, and is only backed up.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub attached: bool,
+    /// By the name of the node, where clients connect to every node themselves.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub node_endpoints: BTreeMap<String, SocketAddress>,
 }
 
 /// What a cluster gets its data from, and how.

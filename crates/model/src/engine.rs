@@ -30,6 +30,9 @@ pub struct EngineEntry {
     /// What the engine is for, in one sentence.
     #[serde(default)]
     pub purpose: String,
+    /// What was and was not tested with an experimental engine. `null` if the engine is tested with its real server.
+    #[serde(default)]
+    pub experimental: Option<String>,
     /// Versions installed on this host, newest first.
     pub versions: Vec<String>,
     /// Whether at least one version is installed.
@@ -48,7 +51,8 @@ pub struct EngineEntry {
     #[serde(default)]
     pub backup_note: Option<String>,
     /// Features that the engine supports. Possible values: `failover`, `synchronous`, `sessions`, `pooling`, `backups`, `stopped_backups`
-    /// (a stopped cluster can be backed up), `accounts`, `point_in_time`, `terminal`, `extract`, `locale`, `scripts` and `migration`.
+    /// (a stopped cluster can be backed up), `accounts`, `point_in_time`, `terminal`, `extract`, `locale`, `scripts`, `migration` and `attached` (its clusters run without
+    /// Mainstay, which only backs them up).
     pub capabilities: Vec<String>,
     /// Default TCP port of the engine.
     pub default_port: u16,
@@ -57,6 +61,16 @@ pub struct EngineEntry {
     /// How to set other parameters, such as parameters of a single database. `null` if there is no other way.
     #[serde(default)]
     pub other_parameters: Option<String>,
+}
+
+impl EngineEntry {
+    pub fn is_attached(&self) -> bool {
+        self.capabilities.iter().any(|capability| capability == "attached")
+    }
+
+    pub fn experimental_note(&self) -> Option<String> {
+        self.experimental.as_ref().map(|tested| format!("{} is experimental. {tested}", self.title))
+    }
 }
 
 /// An engine parameter that can be set.
@@ -185,11 +199,25 @@ pub enum ParameterKind {
     },
     /// `on` or `off`.
     Boolean,
+    /// A host name, URL or directory, without quotes, `\\`, `$` or control characters. Empty means that it is not set.
+    Text {
+        /// What the text must be. Without it, any text is allowed.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        form: Option<TextForm>,
+    },
     /// One value from a fixed list.
     OneOf {
         /// Allowed values.
         values: Vec<String>,
     },
+}
+
+/// `host`: a host name or an address, without a port. `url`: a URL that begins with `http://` or `https://`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum TextForm {
+    Host,
+    Url,
 }
 
 /// Unit for a value that is given without a unit: `us` (microseconds), `ms` (milliseconds), `s` (seconds), `min` (minutes) or `kB`

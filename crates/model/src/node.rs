@@ -104,6 +104,9 @@ pub struct Observed {
     /// Why it answers but refuses writes, and what to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
+    /// What is wrong although the node runs, and what the steps after a start may mend. The cluster is degraded meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trouble: Option<String>,
     /// Settings that take effect at its next start.
     #[serde(default)]
     pub waiting: Vec<WaitingSetting>,
@@ -133,6 +136,7 @@ impl Observed {
             missing: false,
             detail: Some(why.into()),
             blocked: None,
+            trouble: None,
             waiting: vec![],
             refused: None,
             crashes: None,

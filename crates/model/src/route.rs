@@ -16,6 +16,9 @@ pub struct ClusterRoute {
     pub read_only: Option<Route>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pooled: Option<PooledRoute>,
+    /// One for each node, where clients connect to every node themselves.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<Route>,
     /// New connections to `read_write` go to the first of its targets that takes them, not to each in turn.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_order: bool,
@@ -136,7 +139,13 @@ pub struct RouteStatus {
 impl ClusterRoute {
     pub fn listens(&self) -> Vec<SocketAddress> {
         let pooled = self.pooled.iter().flat_map(|pooled| [&pooled.listen, &pooled.back]);
-        std::iter::once(&self.read_write).chain(&self.read_only).map(|route| &route.listen).chain(pooled).cloned().collect()
+        std::iter::once(&self.read_write)
+            .chain(&self.read_only)
+            .chain(&self.nodes)
+            .map(|route| &route.listen)
+            .chain(pooled)
+            .cloned()
+            .collect()
     }
 }
 

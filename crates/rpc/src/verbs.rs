@@ -19,7 +19,7 @@ use mainstay_drivers::{
 use mainstay_model::{
     BackupId, ClusterId, ClusterName, Error, HostId, NodeId, Secret, Time,
     assertion::Assertion,
-    backup::{Check, Facts, UnloggedTable},
+    backup::{Check, Facts, RestoreStep, UnloggedTable},
     contents::{BackupContents, ExportFormat},
     engine::{Extension, RecommendedSetting},
     fleet::{Standby, TunnelProblems, Tunnels},
@@ -275,6 +275,10 @@ verbs! {
     DownloadSnapshot { engine: String, repository: RepositoryRef, snapshot: String } -> Done;
     /// What a person types to restore without Mainstay.
     ManualCommands { engine: String, version: String, repository: RepositoryRef, snapshot: String } -> Vec<String>;
+    /// An error unless the cluster, which runs without Mainstay, could be backed up.
+    ExamineAttached { plan: NodePlan } -> Done;
+    /// What a person does to restore such a cluster.
+    RestoreSteps { facts: Facts } -> Vec<RestoreStep>;
 
     // ---- the log ----
     /// The log of the running primary is taken over as it is written, for this line; another line begins

@@ -122,6 +122,9 @@ impl Runtime for ProcessRuntime {
     }
 
     async fn remove(&self, id: &InstanceId) -> Result<()> {
+        if self.core.known(&id.companion()).await.is_ok() {
+            self.core.remove(&id.companion()).await?;
+        }
         self.core.remove(id).await.map(|()| cgroup::remove(id))
     }
 
@@ -173,9 +176,10 @@ impl Runtime for ProcessRuntime {
     }
 
     async fn usage(&self, id: &InstanceId) -> Result<Usage> {
-        let record = self.core.known(id).await?.record();
-        let running = record.filter(|r| matches!(r.phase, Phase::Running | Phase::Stopping)).ok_or_else(|| not_running(id))?;
-        blocking(move || Ok(usage::of(&running.family()))).await
+        let (own, companion) = (self.core.known(id).await?.record(), self.core.known(&id.companion()).await.ok().and_then(|c| c.record()));
+        let [own, companion] = [own, companion].map(|r| r.filter(|r| matches!(r.phase, Phase::Running | Phase::Stopping)));
+        let families: Vec<_> = [own.ok_or_else(|| not_running(id))?].iter().chain(&companion).map(|r| r.family()).collect();
+        blocking(move || Ok(usage::of(&families))).await
     }
 
     async fn host(&self, data_dir: &Path) -> Result<HostFacts> {

@@ -49,6 +49,7 @@ promises!(
     output_has_limits,
     files_are_whole_and_have_their_mode,
     usage_and_host_are_plausible,
+    a_companion_counts_and_stops_with_its_instance,
 );
 
 mod promise {
@@ -369,6 +370,15 @@ mod promise {
         assert!(runtime.put_files(None, vec![missing]).await.expect_err("no directory").message.contains("nowhere"));
         let climbing = FileSpec { path: place.path().join("x/../f"), content: vec![], mode: 0o600 };
         runtime.put_files(None, vec![climbing]).await.expect_err("..");
+    }
+
+    pub async fn a_companion_counts_and_stops_with_its_instance(place: &Place, driver: Open) {
+        let (runtime, spec) = (open(place, driver), place.spec("/usr/bin/sleep", &["1000"]));
+        runtime.ensure(&id("a"), &spec).await.expect("start");
+        runtime.ensure(&id("a").companion(), &spec).await.expect("start");
+        assert!(runtime.usage(&id("a")).await.expect("usage").open_files >= Some(6), "three of each");
+        runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
+        assert_eq!(runtime.inspect(&id("a").companion()).await.expect("look").state, InstanceState::Stopped);
     }
 
     pub async fn usage_and_host_are_plausible(place: &Place, driver: Open) {

@@ -8,6 +8,7 @@
 //! ways engines hand over: one pauses writes ([`Style::Pausing`]), one stops ([`Style::Halting`]).
 
 mod accounts;
+pub mod attached;
 mod capture;
 mod console;
 mod database;
@@ -36,6 +37,7 @@ use database::{append_to_log, log_length, position_of, write_db, write_log};
 pub(crate) use database::{read_db, read_log};
 use mainstay_drivers::{
     Result,
+    attached::Attached,
     console::Console,
     engine::{
         AccountKeeper, AssertionQueries, Backups, Chunking, Configured, Consistency, Engine, Exposure, Extensions, Failover, Incremental,
@@ -317,7 +319,7 @@ impl Engine for FakeEngine {
     }
 
     fn parameters(&self, _: &str) -> Vec<Parameter> {
-        shelves::parameters()
+        if self.is_attached() { attached::parameters() } else { shelves::parameters() }
     }
 
     fn service(&self, node: &Node) -> Service {
@@ -434,7 +436,7 @@ impl Engine for FakeEngine {
         Some(self)
     }
     fn accounts(&self) -> Option<&dyn AccountKeeper> {
-        Some(self)
+        (!self.is_attached()).then_some(self as &dyn AccountKeeper)
     }
     fn incremental(&self) -> Option<&dyn Incremental> {
         Some(self)
@@ -465,6 +467,9 @@ impl Engine for FakeEngine {
     }
     fn migration(&self) -> Option<&dyn mainstay_drivers::migration::Migration> {
         Some(self)
+    }
+    fn attached(&self) -> Option<&dyn Attached> {
+        self.is_attached().then_some(self as &dyn Attached)
     }
     fn multi_primary(&self) -> Option<&dyn MultiPrimary> {
         (self.style == Style::Pausing).then_some(self as &dyn MultiPrimary)

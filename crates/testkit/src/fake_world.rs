@@ -135,6 +135,7 @@ impl FakeWorld {
             server_defaults: true,
             locale: None,
             peers: None,
+            endpoint: None,
         }
     }
 

@@ -2,7 +2,10 @@
 //! `storage.publish`): before its effect, and after it. A test sets a fault at a point, and the
 //! next visitor meets it.
 
-use crate::lock;
+use crate::{
+    fake_engine::{attached::ATTACHED, voters::VOTES},
+    lock,
+};
 use mainstay_model::{Error, Result};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -83,8 +86,8 @@ impl Faults {
         let mut state = lock(&self.0);
         let visits = std::mem::take(&mut state.visits);
         let held = std::mem::take(&mut state.held);
-        // It is what the engine is like, and no fault.
-        let switches = state.switches.take(crate::fake_engine::voters::VOTES).into_iter().collect();
+        // They say what the engine is like, and are no faults.
+        let switches = [VOTES, ATTACHED].into_iter().filter_map(|switch| state.switches.take(switch)).collect();
         *state = State { visits, held, switches, ..State::default() };
     }
 

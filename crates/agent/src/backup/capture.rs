@@ -131,7 +131,7 @@ impl Agent {
 
     async fn source(&self, verb: &Capture, known: Option<Arc<Known>>, act: &Act) -> Result<Box<dyn Source>> {
         let node = self.node(&verb.plan).await?;
-        if !self.runs(&verb.plan.id).await? {
+        if !self.is_attached(&verb.plan) && !self.runs(&verb.plan.id).await? {
             let record = self.registry.get(&verb.plan.id)?;
             let is_at_rest = record.initialised && record.wanted == Wanted::Stopped && verb.barrier.is_none();
             if let Some(stopped) = self.backups(&verb.plan.engine)?.while_stopped().filter(|_| is_at_rest) {

@@ -19,7 +19,7 @@ pub(crate) fn needed(expected: Option<u64>, data: u64, keeps_files: bool) -> u64
 pub(crate) fn full(storage: &str, free: u64, needed: u64) -> Error {
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
     let sentence = format!(
-        "storage {storage} has {} MiB free, but about {} MiB are needed; nothing was written. Delete backups there, enlarge it, or \
+        "storage {storage} has {} MiB free, but at least {} MiB are needed; nothing was written. Delete backups there, enlarge it, or \
          choose another storage",
         free >> 20,
         mib(needed)
@@ -51,6 +51,6 @@ mod tests {
     fn it_says_which_storage_what_it_has_and_what_to_do() {
         let e = full("cloud", 10 << 20, (70 << 20) + 1);
         assert!(!e.is_transient() && e.kind == Kind::NoSpace);
-        assert!(e.message.starts_with("storage cloud has 10 MiB free, but about 71 MiB are needed"), "{}", e.message);
+        assert!(e.message.starts_with("storage cloud has 10 MiB free, but at least 71 MiB are needed"), "{}", e.message);
     }
 }

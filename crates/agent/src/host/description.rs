@@ -98,6 +98,7 @@ impl Agent {
             ("locale", engine.sorts_by_locale()),
             ("scripts", engine.scripts().is_some()),
             ("migration", engine.migration().is_some()),
+            ("attached", engine.attached().is_some()),
         ];
         EngineEntry {
             other_parameters: engine.other_parameters().map(Into::into),
@@ -105,6 +106,7 @@ impl Agent {
             title: info.title.into(),
             category: info.category,
             purpose: info.purpose.into(),
+            experimental: engine.experimental().map(Into::into),
             available: !installed.is_empty(),
             install_hint: info.install_hint.into(),
             install_command: info.install_command.into(),
@@ -183,6 +185,10 @@ fn facts(engine: &dyn Engine) -> EngineFacts {
         consistent: engine.consistency().is_some(),
         votes: engine.multi_primary().is_some_and(|members| members.begins_alone().is_none()),
         questions: engine.assertion_queries().map(|q| q.form().to_string()),
+        clients: engine.clients(),
+        pinned: engine.is_pinned(),
+        reads_backups_of: engine.reads_backups_of().iter().map(|name| name.to_string()).collect(),
+        keeps: engine.attached().and_then(|attached| attached.keeps()),
     }
 }
 

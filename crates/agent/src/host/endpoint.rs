@@ -65,7 +65,12 @@ impl Agent {
         let refusal = engine.map(|engine| engine.refusal(NOT_ALLOWED)).unwrap_or_default();
         let protocol = engine.and_then(|engine| engine.sessions()).map(|_| verb.engine.clone());
         let unpooled = verb.route.pooled.is_none().then(|| verb.route.cluster.clone());
+        let first_node = verb.route.nodes.first().map(|node| node.listen.clone());
         let status = self.lead_by(ClusterRoute { told_to_all, refusal, protocol, ..verb.route }).await?;
+        if first_node.is_some_and(|listen| !status.listens.contains(&listen)) {
+            let sentence = "the gateway is of an older version and has no endpoints for single nodes; end it: it starts again by itself";
+            return Err(mainstay_model::Error::conflict("old_gateway", sentence));
+        }
         if let Some(cluster) = unpooled {
             self.remove_pooler(&cluster).await?;
         }

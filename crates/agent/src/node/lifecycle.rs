@@ -129,12 +129,12 @@ impl Agent {
     }
 
     /// Starts the node only if it was running before, by the agent's own record. An operation that needs the node
-    /// stopped has recorded that.
+    /// stopped has recorded that. For one that runs with trouble, the steps after a start are repeated.
     pub(crate) async fn resume_node(&self, verb: ResumeNode, act: &Act) -> Result<Done> {
         let _held = self.locks.hold(verb.node.as_str(), &act.progress).await?;
         let Some(record) = self.registry.find(&verb.node)? else { return Ok(Done {}) };
         let wanted = record.wanted == Wanted::Running && record.initialised && !record.fenced && self.leads.may_run(&verb.node);
-        if wanted && !self.runs(&verb.node).await? {
+        if wanted && (!self.runs(&verb.node).await? || self.probe_one(&record.plan).await.trouble.is_some()) {
             let node = self.complete(&record.plan).await?;
             self.run(&node, act, is_ready).await?;
         }
@@ -203,6 +203,9 @@ impl Agent {
         if let Some(record) = self.registry.find(&id)? {
             self.end_keeper_of(&id, &record.plan.cluster).await?;
             self.remove_dump_with(&record).await?;
+            if self.is_attached(&record.plan) {
+                self.leave_attached(&record.plan).await;
+            }
         }
         self.parts.runtime.stop(&registry::served(&id), StopMode::Graceful).await?;
         self.parts.runtime.remove(&registry::served(&id)).await?;
@@ -365,8 +368,12 @@ impl Agent {
             return Err(Error::unavailable("no_lease", sentence));
         }
         self.registry.change(&node.plan.id, |r| r.wanted = Wanted::Running).await?;
+        if self.is_attached(&node.plan) {
+            engine.started(node).await?;
+            return Ok(self.look(engine.as_ref(), node).await);
+        }
         let service = self.come_up(engine.as_ref(), node, act, start).await?;
-        engine.started(node).await?;
+        going_on(&act.progress, &format!("waiting until {} is ready", node.plan.name), engine.started(node)).await?;
         let awaited = Awaited::served(node, &service, &act.progress);
         let seen = self.wait_until(&awaited, good).await?;
         self.registry.change(&node.plan.id, |r| r.role = seen.role).await?;

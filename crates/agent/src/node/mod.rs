@@ -1,5 +1,6 @@
 //! Nodes: create, start, stop, probe and promote them.
 
+mod attached;
 pub mod consoles;
 pub mod extensions;
 pub mod heartbeat;

@@ -45,6 +45,9 @@ impl Agent {
             );
             return Ok(Observed { missing: true, ..Observed::unknown(now, sentence) });
         };
+        if self.is_attached(plan) {
+            return Ok(self.look(self.engine(&plan.engine)?.as_ref(), &self.node(plan).await?).await);
+        }
         let no_process = |state, detail| Observed { state, ..Observed::unknown(now, detail) };
         let instance = self.parts.runtime.inspect(&served(&plan.id)).await?;
         let seen = match instance.state {

@@ -161,6 +161,7 @@ impl Agent {
         let (address, started) = (SocketAddr::new(plan.address, plan.port), self.parts.runtime.inspect(&awaited.instance).await?.pid);
         match self.parts.endpoint.stranger_at(address, started).await? {
             None => Ok(()),
+            Some((pid, _)) if self.parts.runtime.inspect(&awaited.instance.companion()).await?.pid == Some(pid) => Ok(()),
             Some((pid, name)) => {
                 let name = clean(&name);
                 let sentence = format!("{} cannot use its address {address}: process {pid} ({name}) has it; stop that process", plan.name);

@@ -58,7 +58,7 @@ impl Agent {
     pub(crate) async fn promote(&self, verb: Promote, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
-        self.failover(&node)?.promote(&node, &verb.replicas).await?;
+        going_on(&act.progress, "promoting the node", self.failover(&node)?.promote(&node, &verb.replicas)).await?;
         self.registry.change(&verb.plan.id, |r| r.role = Some(NodeRole::Primary)).await?;
         Ok(Done {})
     }

@@ -106,7 +106,9 @@ impl Agent {
         let beside = self.beside(verb, label, act).await?;
         let storage = self.opened(&verb.repository).await?;
         let (_, facts) = storage.facts(&verb.snapshot).await?;
-        refuse_other_engine(&verb.plan, &facts)?;
+        if !self.engine(&verb.plan.engine)?.reads_backups_of().contains(&facts.engine.as_str()) {
+            refuse_other_engine(&verb.plan, &facts)?;
+        }
         let log_bytes = verb.replay.as_ref().map_or(0, |r| r.bytes);
         let bytes = self.refuse_without_space(storage.as_ref(), &verb.snapshot, log_bytes).await?;
         self.fetch(&beside, storage.as_ref(), bytes).await?;

@@ -80,6 +80,7 @@ async fn routes_are_passed_on() {
         told_to_all: None,
         protocol: None,
         pooled: None,
+        nodes: vec![],
         refusal: vec![],
     };
     assert_eq!(host.does(SetRoute { route: route.clone(), engine: String::new() }).await.unwrap().generation, 3);

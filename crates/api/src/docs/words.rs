@@ -42,6 +42,7 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
                 "point_in_time",
                 "terminal",
                 "extract",
+                "attached",
                 "locale",
                 "migration",
                 "scripts",

@@ -200,6 +200,7 @@ async fn delete(
     let backup = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
+        backups::unread(&s.app, &backup).await?;
         let would = Would::of::<backup::DeleteBackup>(format!("backup {} of {} is deleted", backup.id, backup.cluster_name));
         let last = backups::is_last_good(&s.app, &backup).await?.then(|| backups::last_good_warning(&backup));
         let part = retention::whole_of(&s.app, &backup)

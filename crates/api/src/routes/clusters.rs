@@ -38,7 +38,10 @@ use mainstay_control::{
         },
         impact, nodes, settings, staging,
     },
-    state::clusters::{alive, running, unprotected},
+    state::{
+        clusters::{alive, managed, running, unprotected},
+        engines,
+    },
 };
 use mainstay_model::{AllowEntry, Error, Kind, Result, cluster::Cluster, text::count};
 
@@ -145,7 +148,8 @@ async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Que
     let (cluster, operation) = create::create(&s.app, &c.actor, &c.project, new).await?;
     c.on("cluster", cluster.id.as_str(), cluster.name.as_str());
     let answer = accepted(&s, &operation, Some(("cluster", cluster.id.as_str()))).await?;
-    Ok(warned(answer, settings::assumed_units(&s.app, &cluster.engine, &typed).await.unwrap_or_default()))
+    let experimental = engines::get(&s.app, &cluster.engine).await.ok().and_then(|entry| entry.experimental_note());
+    Ok(warned(answer, settings::assumed_units(&s.app, &cluster.engine, &typed).await.unwrap_or_default().into_iter().chain(experimental)))
 }
 
 async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
@@ -215,7 +219,7 @@ async fn delete(
 }
 
 async fn final_backup_lacks(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> mainstay_model::Result<Vec<String>> {
-    let note = mainstay_control::state::engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| !b.skip_final_backup);
+    let note = engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| !b.skip_final_backup);
     Ok(Vec::from_iter(note.map(|note| format!("the final backup is made of the running cluster. {note}"))))
 }
 
@@ -226,7 +230,16 @@ async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> 
     let mut idle = vec![];
     idle.extend(b.skip_final_backup.then_some("final_backup"));
     idle.extend((!b.delete_backups).then_some("remove_backups"));
-    let would = Would::of::<cluster::DeleteCluster>(format!("cluster {} and all its nodes are deleted", cluster.name)).without(&idle);
+    let what = if cluster.setup.attached { "is no longer backed up; it keeps running" } else { "and all its nodes are deleted" };
+    let would = Would::of::<cluster::DeleteCluster>(format!("cluster {} {what}", cluster.name)).without(&idle);
+    if cluster.setup.attached {
+        return would
+            .number("backups_left", Some(left))
+            .number("backups_removed", Some(removed))
+            .locking(cluster.id.as_str())
+            .planned(s)
+            .await;
+    }
     would
         .warning(final_backup_lacks(s, cluster, b).await?)
         .also(what_is_made(b))
@@ -265,7 +278,7 @@ fn backups(n: u64, one: &str, many: &str) -> String {
 }
 
 async fn stop(on: OnCluster) -> Answer {
-    let check = async |cluster: &Cluster| alive(cluster).and_then(|()| unprotected(cluster, "stopped"));
+    let check = async |cluster: &Cluster| alive(cluster).and(managed(cluster)).and_then(|()| unprotected(cluster, "stopped"));
     on.run::<stop::StopCluster, _, _>("all nodes stop and client connections are closed", check, async |cluster| {
         clusters::stop(&on.shared.app, &on.caller.actor, cluster).await
     })
@@ -274,7 +287,7 @@ async fn stop(on: OnCluster) -> Answer {
 
 async fn start(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::start(&on.shared.app, &on.caller.actor, cluster).await;
-    on.run::<start::StartCluster, _, _>("all nodes start", async |cluster| alive(cluster), act).await
+    on.run::<start::StartCluster, _, _>("all nodes start", async |cluster| alive(cluster).and(managed(cluster)), act).await
 }
 
 async fn restart(on: OnCluster) -> Answer {

@@ -3,6 +3,7 @@
 pub mod alerts;
 pub mod answers;
 pub mod assertions;
+pub mod attached;
 pub mod audit;
 pub mod audit_export;
 pub mod backups;
@@ -58,6 +59,7 @@ pub fn all() -> Vec<Noun> {
         engines::routes(),
         plans::routes(),
         clusters::routes(),
+        attached::routes(),
         settings::routes(),
         extensions::routes(),
         upgrades::routes(),

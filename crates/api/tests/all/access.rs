@@ -21,7 +21,7 @@ fn concrete(endpoint: &Endpoint) -> String {
 /// A body that reads, for routes that refuse an empty one before they look further.
 pub fn body(endpoint: &Endpoint) -> serde_json::Value {
     match endpoint.id {
-        "createCluster" => json!({ "name": "x", "engine": "nothing" }),
+        "createCluster" | "attachCluster" => json!({ "name": "x", "engine": "nothing" }),
         "planRestore" | "runRestore" => json!({ "backup": "nobody", "new": "abc" }),
         "addRecoveryKey" => json!({ "name": "laptop" }),
         "lookForBackups" => json!({ "storage": "nobody", "key": "x" }),
@@ -96,7 +96,7 @@ fn the_table_says_what_was_agreed() {
             Need::Role(Role::Viewer),
             "listClusters showCluster showActivity listBackups showBackup listSchedules showSchedule previewSchedule planRestore listOperations watchOperation \
              followChanges listPlans listStorages listNotifiers showNotifier listAlerts showAlert showThresholds listDisks listDrills listAssertions \
-             listHosts showHost showCoordination listGroups showGroup listGroupBackups showGroupBackup listGroupSchedules previewGroupSchedule",
+             showRestoreSteps listHosts showHost showCoordination listGroups showGroup listGroupBackups showGroupBackup listGroupSchedules previewGroupSchedule",
         ),
         (
             Need::Role(Role::Operator),
@@ -114,7 +114,7 @@ fn the_table_says_what_was_agreed() {
             Need::Role(Role::Owner),
             "deleteCluster undeleteCluster exportRecoveryKey exportRecoveryKit addRecoveryKey rotateRecoveryKey removeRecoveryKey inviteMember listInvitations withdrawInvitation setMemberRole removeMember lookForBackups recoverCluster checkMigration startMigration cutOverMigration uploadDump addStorage removeStorage addNotifier setNotifier removeNotifier listTokens createToken revokeToken",
         ),
-        (Need::Administrator, "createHostToken changeHost drainHost removeHost rebuildCoordination"),
+        (Need::Administrator, "createHostToken changeHost drainHost removeHost rebuildCoordination attachCluster"),
         (Need::Known, "showMe patchMe changePassword listSessions endSession endOtherSessions signOut listProjects showCaCertificate"),
         (Need::Open, "signIn lookAtLink acceptLink"),
         (Need::Administrator, "listUsers showUser patchUser deleteUser createPasswordLink createFirstLink createProject addMember"),

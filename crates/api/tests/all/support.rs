@@ -33,6 +33,7 @@ struct Yes;
 fn description() -> Description {
     let entry = EngineEntry {
         other_parameters: None,
+        experimental: None,
         name: "ledger".into(),
         title: "Ledger".into(),
         category: EngineCategory::Databases,
@@ -56,6 +57,10 @@ fn description() -> Description {
         consistent: true,
         votes: false,
         questions: Some("a word".into()),
+        clients: Default::default(),
+        pinned: false,
+        reads_backups_of: vec![],
+        keeps: None,
     };
     Description {
         version: "0".into(),

@@ -47,9 +47,9 @@ impl Operation for AddNode {
         Step::effect("find_ports", "Find free ports", Undo::Nothing("only looks")),
         Step::db("record_addresses", "Record the addresses", Undo::Nothing("removed when the operation ends")),
         Step::effect("prepare_node", "Create the node's directory", Undo::With),
-        Step::effect("seed", "Copy the data from the primary and wait until the node has caught up", Undo::With),
+        Step::effect("seed", "Copy the data and wait until the node has caught up", Undo::With),
         Step::db("ready", "Mark the node as running", Undo::With),
-        Step::effect("open_endpoint", "Send read-only traffic to the node", Undo::With),
+        Step::effect("open_endpoint", "Send clients to the node", Undo::With),
     ];
 
     async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -136,6 +136,10 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
 }
 
 async fn prepare(cx: &Cx<App>, s: &State) -> Result<()> {
+    // Clients hear of the node as soon as it joins.
+    if placing::node_endpoints(cx, &s.cluster).await? {
+        routes::lead_by_role(cx, &s.cluster).await?;
+    }
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
     tunnels::connect(&cx.world, &s.cluster).await?;

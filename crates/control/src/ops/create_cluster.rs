@@ -108,6 +108,7 @@ pub(crate) async fn record(tx: &mut Tx, s: &State) -> Result<()> {
 }
 
 pub(crate) async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+    placing::node_endpoints(cx, cluster).await?;
     tunnels::connect(&cx.world, cluster).await?;
     for plan in Topology::load(&cx.world, cluster).await?.plans()? {
         act(cx, PrepareNode { plan }).await?;

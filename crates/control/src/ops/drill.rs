@@ -198,6 +198,7 @@ pub(crate) fn temporary_node(topology: &Topology, node: &NodeId, version: &str, 
         server_defaults: cluster.setup.server_defaults,
         locale: cluster.setup.locale.clone(),
         peers: None,
+        endpoint: None,
     }
 }
 

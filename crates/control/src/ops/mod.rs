@@ -3,6 +3,7 @@
 //! [`registry`] lists all of them. The fault tests run every operation in it.
 
 pub mod add_node;
+pub mod attach;
 pub mod back_up;
 pub mod back_up_group;
 pub mod child_backup;
@@ -59,6 +60,7 @@ use mainstay_operations::Registry;
 pub fn registry() -> Registry<App> {
     Registry::default()
         .with(add_node::AddNode)
+        .with(attach::AttachCluster)
         .with(back_up::BackUp)
         .with(back_up_group::BackUpGroup)
         .with(configure::Configure)

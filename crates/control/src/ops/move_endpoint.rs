@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    ops::placing::Placing,
+    ops::placing::{self, Placing},
     state::{routes, topology::Topology},
 };
 use async_trait::async_trait;
@@ -11,6 +11,7 @@ use mainstay_model::{ClusterId, Error, Result, cluster::SocketAddress};
 use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
@@ -18,6 +19,8 @@ pub struct State {
     pub placing: Placing,
     /// The previous addresses.
     pub before: Option<(SocketAddress, Option<SocketAddress>)>,
+    #[serde(default)]
+    pub nodes_before: BTreeMap<String, SocketAddress>,
 }
 
 pub struct MoveEndpoint;
@@ -43,7 +46,10 @@ impl Operation for MoveEndpoint {
     async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             "find_ports" => s.placing.find_ports(cx).await,
-            "apply" => routes::lead_as_wanted(cx, &Topology::load(&cx.world, &s.cluster).await?).await,
+            "apply" => {
+                placing::node_endpoints(cx, &s.cluster).await?;
+                routes::lead_as_wanted(cx, &Topology::load(&cx.world, &s.cluster).await?).await
+            }
             _ => Err(unknown_step(Self::KIND, step)),
         }
     }
@@ -56,6 +62,7 @@ impl Operation for MoveEndpoint {
                 s.placing.take(cx, tx, &s.cluster, cluster.read_write.port, endpoints).await
             }
             "record" => {
+                s.nodes_before = cluster.setup.node_endpoints.clone();
                 let new = s.placing.read_write.clone().ok_or_else(|| Error::internal("no address was assigned"))?;
                 let (read_write, read_only) = (&mut cluster.read_write, &mut cluster.read_only);
                 s.before = Some((std::mem::replace(read_write, new), std::mem::replace(read_only, s.placing.read_only.clone())));
@@ -70,6 +77,7 @@ impl Operation for MoveEndpoint {
         match (step, s.before.clone()) {
             ("apply", Some((read_write, read_only))) => {
                 (topology.cluster.read_write, topology.cluster.read_only) = (read_write, read_only);
+                topology.cluster.setup.node_endpoints = s.nodes_before.clone();
                 routes::lead_as_wanted(cx, &topology).await
             }
             _ => Err(unknown_step(Self::KIND, step)),
@@ -81,6 +89,7 @@ impl Operation for MoveEndpoint {
         match (step, s.before.clone()) {
             ("record", Some((read_write, read_only))) => {
                 (cluster.read_write, cluster.read_only) = (read_write, read_only);
+                cluster.setup.node_endpoints = s.nodes_before.clone();
                 store::clusters::update(tx, &cluster).await
             }
             _ => Err(unknown_step(Self::KIND, step)),

@@ -1,7 +1,12 @@
 //! Assigns addresses to new nodes and endpoints: numbers from the store, free ports from the agent. They are recorded
 //! before anything listens.
 
-use crate::{App, app::act_on, state::routes};
+use crate::{
+    App,
+    app::act_on,
+    state::{engines, routes, topology::Topology},
+};
+use mainstay_drivers::engine::Clients;
 use mainstay_model::{
     ClusterId, Error, NodeId, Result,
     cluster::{Cluster, SocketAddress},
@@ -19,6 +24,8 @@ const IN_A_BLOCK: i64 = 254;
 /// Where the search for the pooled port begins, and for the two ports behind it.
 const POOLED_PORT: u16 = 6432;
 const POOLER_PORTS: u16 = 16432;
+/// The same for the endpoints of single nodes.
+const NODE_PORTS: u16 = 19101;
 
 /// Addresses that are being assigned. Part of an operation's state.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -40,7 +47,9 @@ impl Placing {
             let n = number(tx, node.as_str()).await?;
             *address = Some(SocketAddress { host: in_block(description.block, n)?, port });
         }
-        for which in endpoints {
+        let engine = store::clusters::get(tx, cluster).await?.engine;
+        let by_role = description.facts.get(&engine).is_none_or(|facts| facts.clients == Clients::ByRole);
+        for which in endpoints.iter().filter(|which| by_role || **which == "rw") {
             let n = number(tx, &endpoint_owner(cluster, which)).await?;
             let host = match cx.world.options.endpoint_address {
                 Some(a) => a.to_string(),
@@ -122,6 +131,31 @@ pub async fn pooled_route(cx: &Cx<App>, cluster: &Cluster) -> Result<PooledRoute
     }
     let [listen, pooler, back] = all;
     Ok(PooledRoute { listen, pooler, back })
+}
+
+/// Where clients connect to every node: gives each one a port at the address of the cluster's endpoint, unless it has one there.
+/// Returns whether any is new.
+pub async fn node_endpoints(cx: &Cx<App>, cluster: &ClusterId) -> Result<bool> {
+    let Topology { cluster, nodes, .. } = Topology::load(&cx.world, cluster).await?;
+    if engines::clients(&cx.world, &cluster.engine).await? != Clients::EveryNode {
+        return Ok(false);
+    }
+    let (mut claims, mut all) = (cx.world.claims.lock().await, cluster.setup.node_endpoints.clone());
+    all.retain(|name, at| at.host == cluster.read_write.host && nodes.iter().any(|node| node.name == *name));
+    for node in &nodes {
+        if !all.contains_key(&node.name) {
+            let taken: Vec<_> = claims.keys().chain(all.values()).chain([&cluster.read_write]).cloned().collect();
+            let mut address = SocketAddress { host: cluster.read_write.host.clone(), port: NODE_PORTS };
+            find_port(cx, &mut address, None, None, &taken).await?;
+            claims.insert(address.clone(), cluster.id.clone());
+            all.insert(node.name.clone(), address);
+        }
+    }
+    let mut tx = cx.world.store.begin_write().await?;
+    let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
+    let is_changed = std::mem::replace(&mut row.setup.node_endpoints, all) != row.setup.node_endpoints;
+    store::clusters::update(&mut tx, &row).await?;
+    store::commit(tx).await.map(|()| is_changed)
 }
 
 async fn find_port(

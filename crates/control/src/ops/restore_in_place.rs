@@ -177,7 +177,11 @@ impl Operation for RestoreInPlace {
     }
 
     fn needs(&self, step: &str, s: &State) -> bool {
-        step != "safety_backup" || !s.refresh
+        match step {
+            "safety_backup" => !s.refresh,
+            GATHER | MEET => s.group.is_some(),
+            _ => true,
+        }
     }
 
     /// During an undo the previous data may be in another directory, and only this operation knows which.

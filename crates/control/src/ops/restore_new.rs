@@ -104,6 +104,10 @@ impl Operation for RestoreNew {
         }
     }
 
+    fn needs(&self, step: &str, s: &State) -> bool {
+        step != MEET || s.group.is_some()
+    }
+
     fn output(&self, s: &State) -> serde_json::Value {
         serde_json::json!({ "restore": s.restore, "cluster": s.create.cluster, "emptied": s.emptied })
     }

@@ -46,7 +46,7 @@ impl Operation for ResyncNode {
         Step::effect("drain", "Stop sending clients to the node", Undo::With),
         Step::effect("stop", "Stop the node", Undo::With),
         Step::effect("put_aside", "Move its old data aside", Undo::With),
-        Step::effect("seed", "Copy the data from the primary and wait until the node has caught up", Undo::With),
+        Step::effect("seed", "Copy the data and wait until the node has caught up", Undo::With),
         Step::db("let_back", "Remove the fence, if the node was fenced", Undo::With),
         Step::effect("wait_running", "Wait until all nodes are running", Undo::Nothing("only waits")),
         Step::effect("open_endpoint", "Send clients to the node again", Undo::Nothing("the drain's undo does it")),

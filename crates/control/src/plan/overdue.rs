@@ -293,7 +293,8 @@ fn drill_failed(c: &Cluster, found: &BackupSummary) -> Option<String> {
 }
 
 fn drill_overdue(c: &Cluster, found: &BackupSummary, now: Time) -> Option<String> {
-    let good = found.last_good?;
+    // Mainstay cannot start the backup of an attached cluster.
+    let good = found.last_good.filter(|_| !c.setup.attached)?;
     let limit = now.plus_days(-DRILL_DAYS);
     match found.last_passed_drill {
         Some(at) if at < limit => {

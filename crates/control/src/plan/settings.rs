@@ -1,12 +1,13 @@
 //! Checks settings that a user sets: their names and their ranges.
 
+use mainstay_drivers::outgoing::host_and_port;
 use mainstay_model::{
     Error, Result,
     amount::{duration, plain_duration, plain_size, size, switch, write_duration, write_size},
-    engine::{EngineEntry, Parameter, ParameterKind},
+    engine::{EngineEntry, Parameter, ParameterKind, TextForm},
     error::{nearest, shown},
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 /// The settings as they are stored, or the first error. Settings with the value `null` were removed before.
 pub fn read(engine: &EngineEntry, settings: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>> {
@@ -61,10 +62,22 @@ fn fitting(kind: &ParameterKind, value: &str) -> Option<String> {
         ParameterKind::Size { min, max } => size(value).filter(|v| (*min..=*max).contains(v)).and_then(|_| plain_size(value)),
         ParameterKind::Duration { min, max } => duration(value).filter(|v| (*min..=*max).contains(v)).and_then(|_| plain_duration(value)),
         ParameterKind::Boolean => switch(value).map(|on| if on { "on" } else { "off" }.into()),
+        // It gets into configuration files, and into commands that people run.
+        ParameterKind::Text { form } => {
+            let is_safe = value.chars().count() <= 500 && !value.contains(|c: char| c.is_control() || "'\"`\\$".contains(c));
+            (is_safe && form.is_none_or(|form| value.is_empty() || has_form(form, value))).then(|| value.into())
+        }
         ParameterKind::OneOf { values } => {
             let same = |v: &&String| v.eq_ignore_ascii_case(value);
             values.iter().find(|v| *v == value).or_else(|| values.iter().find(same)).cloned()
         }
+    }
+}
+
+fn has_form(form: TextForm, value: &str) -> bool {
+    match form {
+        TextForm::Host => value.parse::<IpAddr>().is_ok() || value.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)),
+        TextForm::Url => host_and_port("url", value).is_ok(),
     }
 }
 
@@ -82,6 +95,9 @@ fn range(kind: &ParameterKind) -> String {
             format!("a duration such as 500ms or 30s, from {} to {}", write_duration(*min), write_duration(*max))
         }
         ParameterKind::Boolean => "on or off".into(),
+        ParameterKind::Text { form: Some(TextForm::Host) } => "a host name or an address, without a port".into(),
+        ParameterKind::Text { form: Some(TextForm::Url) } => "a URL that begins with http:// or https://".into(),
+        ParameterKind::Text { form: None } => "at most 500 characters, without quotes, `, \\, $ and control characters".into(),
         ParameterKind::OneOf { values } => format!("one of {}", values.join(", ")),
     }
 }
@@ -113,6 +129,7 @@ mod tests {
 
     fn engine() -> EngineEntry {
         EngineEntry {
+            experimental: None,
             name: "memo".into(),
             title: "Memo".into(),
             category: EngineCategory::Databases,
@@ -129,6 +146,15 @@ mod tests {
             parameters: parameters(),
             other_parameters: Some("ask the database".into()),
         }
+    }
+
+    #[test]
+    fn a_text_has_its_form_or_is_empty() {
+        let fits = |form, value| fitting(&ParameterKind::Text { form: Some(form) }, value).is_some();
+        assert!(["", "kafka.example.com", "10.0.0.1", "::1"].iter().all(|host| fits(TextForm::Host, host)));
+        assert!(!["kafka:9092", "http://kafka", "a b"].iter().any(|host| fits(TextForm::Host, host)));
+        assert!(["", "https://login.example.com", "http://login:8080/auth"].iter().all(|url| fits(TextForm::Url, url)));
+        assert!(!["login.example.com", "https://", "https://a/$b"].iter().any(|url| fits(TextForm::Url, url)));
     }
 
     #[test]

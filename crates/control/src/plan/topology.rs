@@ -67,6 +67,7 @@ impl Topology {
             server_defaults: self.cluster.setup.server_defaults,
             locale: self.cluster.setup.locale.clone(),
             peers: if self.cluster.is_multi_primary() { Some(self.peers_of(node)?) } else { None },
+            endpoint: self.cluster.setup.node_endpoints.get(&node.name).cloned(),
         })
     }
 

@@ -12,14 +12,14 @@ use crate::{
 };
 use mainstay_model::{
     BackupId, Error, NodeId, OperationId, OptionalExtension, ProjectId, Result, StorageId, Time,
-    backup::{Backup, BackupKind, BackupStatus, Copy},
+    backup::{Backup, BackupKind, BackupStatus, Copy, RestoreStep},
     cluster::Cluster,
     schedule::Schedule,
 };
 use mainstay_operations::{Lock, Tx};
 use mainstay_rpc::{
     Chunks,
-    verbs::{DownloadSnapshot, ManualCommands},
+    verbs::{DownloadSnapshot, ManualCommands, RestoreSteps},
 };
 use mainstay_store::{self as store, Page, Paging, backups::BackupFilter};
 
@@ -36,7 +36,7 @@ pub async fn create(app: &App, by: &Actor, cluster: &Cluster, new: NewBackup) ->
 /// An error unless the cluster can be backed up as it is now.
 pub async fn may_create(app: &App, cluster: &Cluster) -> Result<()> {
     let reads_stopped = engines::get(app, &cluster.engine).await?.capabilities.iter().any(|c| c == "stopped_backups");
-    if reads_stopped { clusters::alive(cluster) } else { clusters::running(cluster) }
+    if reads_stopped || cluster.setup.attached { clusters::alive(cluster) } else { clusters::running(cluster) }
 }
 
 /// Starts a scheduled backup, in the transaction that marks the run as used.
@@ -121,6 +121,7 @@ pub async fn drill(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId
 
 /// The same with WAL replayed to a point in time.
 pub(crate) async fn drill_to(app: &App, by: &Actor, backup: &Backup, until: Option<Time>) -> Result<OperationId> {
+    engines::refuse_attached(app, backup).await?;
     // A backup that failed its restore test may be tested again: the cause may have been an assertion.
     let condemned = backup.drill.as_ref().is_some_and(|d| !d.ok) && backup.status == BackupStatus::Failed;
     if !backup.is_restorable() && !condemned {
@@ -130,6 +131,11 @@ pub(crate) async fn drill_to(app: &App, by: &Actor, backup: &Backup, until: Opti
     let subject = submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
     let submit = submit::submission::<drill::Drill>(&state, Some(subject), Lock::Exclusive, &by.name)?;
     super::submit::on_backup(app, submit).await
+}
+
+/// An error while a restore reads the backup.
+pub async fn unread(app: &App, backup: &Backup) -> Result<()> {
+    backups::unread(&mut *app.store.read().await?, &backup.id).await
 }
 
 pub async fn delete(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId> {
@@ -143,6 +149,7 @@ pub async fn delete(app: &App, by: &Actor, backup: &Backup) -> Result<OperationI
     if backup.status == BackupStatus::Running {
         return Err(Error::conflict("backup_running", format!("backup {} is still running; cancel its operation instead", backup.id)));
     }
+    unread(app, backup).await?;
     let state = backup::State { backup: backup.id.clone(), status_before: backup.status, deleting_before: None, stays: Default::default() };
     let subject = submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
     let submit = submit::submission::<backup::DeleteBackup>(&state, Some(subject), Lock::Exclusive, &by.name)?;
@@ -186,6 +193,18 @@ pub async fn commands(app: &App, backup: &Backup) -> Result<Vec<ByHand>> {
         all.push(ByHand { storage: copy.storage_name.clone(), commands });
     }
     if all.is_empty() { Err(backups::not_restorable(backup)) } else { Ok(all) }
+}
+
+/// How a person restores the backup of an attached cluster.
+pub async fn restore_steps(app: &App, backup: &Backup) -> Result<Vec<RestoreStep>> {
+    let facts = backup.facts.clone().filter(|_| backup.is_restorable()).ok_or_else(|| backups::not_restorable(backup))?;
+    let id = &backup.id;
+    let commands = [
+        format!("mainstay backup download {id} --file {id}.tar.zst"),
+        format!("DIR=$PWD/{id}; mkdir -m 700 \"$DIR\" && tar -xf {id}.tar.zst -C \"$DIR\""),
+    ];
+    let unpack = RestoreStep::new("Download and unpack the backup", "Later commands use $DIR, so run them in the same shell.", commands);
+    Ok([unpack].into_iter().chain(app.agent.look(&RestoreSteps { facts }).await?).collect())
 }
 
 async fn commands_for(app: &App, backup: &Backup, copy: &Copy) -> Result<Vec<String>> {

@@ -1,5 +1,6 @@
 //! Clusters: validation in front of the verbs, and how a cluster looks now.
 
+pub mod attach;
 pub mod create;
 pub mod deletion;
 pub mod endpoint;
@@ -186,7 +187,8 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     let rows: Vec<_> = nodes.iter().map(|n| (n.node.name.clone(), n.role, n.status, n.status_reason.clone())).collect();
     let full_disk = app.disks.trouble_of(nodes.iter().map(|n| &n.node.id));
     let blocked = nodes.iter().find_map(|n| Some(format!("{} refuses writes: {}", n.node.name, n.observed.blocked.as_ref()?)));
-    let (status, status_reason) = status::with_disk(status::cluster_status(&cluster, &rows), full_disk.or(blocked));
+    let trouble = nodes.iter().find_map(|n| n.observed.trouble.clone());
+    let (status, status_reason) = status::with_disk(status::cluster_status(&cluster, &rows), full_disk.or(blocked).or(trouble));
     let url_scheme = shared.url_schemes.get(&cluster.engine).cloned().unwrap_or_default();
     let log = pitr::view(app, &cluster).await?;
     let moment = log.window().map(|w| w.to);

@@ -72,9 +72,17 @@ pub async fn add(app: &App, by: &Actor, cluster: &Cluster) -> Result<(NodeId, Op
     add_on(app, by, cluster, None).await
 }
 
+async fn several_nodes(app: &App, cluster: &Cluster) -> Result<()> {
+    match app.description().await?.engines.iter().find(|entry| entry.name == cluster.engine && entry.modes.len() == 1) {
+        Some(entry) => Err(Error::conflict("single_only", format!("a cluster of {} has only one node in Mainstay", entry.title))),
+        None => Ok(()),
+    }
+}
+
 /// Where a new node would be.
 pub async fn plan_add(app: &App, cluster: &Cluster, host: Option<&str>) -> Result<Placement> {
     state::clusters::running(cluster)?;
+    several_nodes(app, cluster).await?;
     let mut placed = placement::choose(app, cluster, 1, &Vec::from_iter(host.map(String::from)), None).await?;
     if cluster.is_multi_primary() || engines::votes(app, &cluster.engine).await? {
         placed.warnings.extend(crate::plan::members::too_few(Topology::load(app, &cluster.id).await?.nodes.len() as u32 + 1));
@@ -106,7 +114,8 @@ pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, host: Option<&str>
 pub async fn plan_move(app: &App, topology: &Topology, nodes: &[String], to: Option<&str>) -> Result<Placement> {
     let cluster = &topology.cluster;
     state::clusters::running(cluster)?;
-    if cluster.is_multi_primary() || engines::votes(app, &cluster.engine).await? {
+    several_nodes(app, cluster).await?;
+    if engines::stays_together(app, cluster).await? {
         let why = format!("the nodes of {} must be on one host; restore a backup to a new cluster instead", cluster.name);
         return Err(Error::conflict("multi_primary", why));
     }

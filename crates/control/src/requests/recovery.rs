@@ -90,8 +90,7 @@ pub async fn recover(app: &App, by: &Actor, project: &ProjectId, request: Reques
     if let Ok(there) = store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await {
         return repeated(app, &there, repository).await;
     }
-    let major = backup.facts.engine_version.split('.').next().unwrap_or_default();
-    let (entry, version) = engines::choose(app, &backup.facts.engine, Some(major), Mode::Single).await?;
+    let (entry, version) = engines::choose_for_data(app, &backup.facts.engine, &backup.facts.engine_version, Mode::Single).await?;
     let storage = storage(app, project, request.from, repository.edition).await?;
     let project = projects::resolve(app, project.as_str()).await?;
     let deployment = clusters::Deployment {

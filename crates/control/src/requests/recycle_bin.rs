@@ -48,9 +48,9 @@ pub async fn source(app: &App, cluster: &Cluster) -> Result<Backup> {
     };
     let last = all.iter().find(counts);
     let found = last.or_else(|| all.iter().find(|b| b.is_good())).or_else(|| all.iter().find(|b| b.is_restorable()));
-    found
-        .cloned()
-        .ok_or_else(|| Error::conflict("nothing_to_bring_back", format!("cluster {} has no backup left to restore it from", cluster.name)))
+    let none = || Error::conflict("nothing_to_bring_back", format!("cluster {} has no backup left to restore it from", cluster.name));
+    let found = found.ok_or_else(none)?;
+    crate::state::engines::refuse_attached(app, found).await.map(|()| found.clone())
 }
 
 /// Whether the cluster gets its previous address again. Otherwise clients need a new connection URL.
@@ -79,13 +79,13 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
     let name = name(app, deleted, wanted).await?;
     let backup = source(app, deleted).await?;
     let copy = backup.copies.iter().find(|c| c.is_good()).ok_or_else(|| backups::not_restorable(&backup))?;
-    let major = deleted.version.split('.').next().unwrap_or_default();
-    let (entry, version) = engines::choose(app, &deleted.engine, Some(major), deleted.mode).await?;
+    let (entry, version) = engines::choose_for_data(app, &deleted.engine, &deleted.version, deleted.mode).await?;
     let count = deleted.bin.as_ref().map_or(1, |b| b.nodes.max(1));
     let mut cluster = Cluster { name, version, wanted: Wanted::Running, deleted_at: None, bin: None, ..deleted.clone() };
     (cluster.phase, cluster.phase_reason) = (Some(ClusterStatus::Restoring), Some("being restored from the recycle bin".into()));
     cluster.read_write.port = entry.default_port;
     (cluster.read_only, cluster.setup.pooling) = (None, None);
+    cluster.setup.node_endpoints.clear();
     // Its backups are of data that was changed already.
     cluster.setup.copy = None;
     (cluster.setup.previous_version, cluster.setup.planned_upgrade) = (None, None);

@@ -152,8 +152,7 @@ fn prepare_into(app: &App, by: &Actor, planned: Planned, target: Cluster, group:
 
 async fn prepare_new(app: &App, by: &Actor, project: &ProjectId, planned: Planned, group: Option<&str>) -> Result<Prepared> {
     let project = projects::resolve(app, project.as_str()).await?;
-    let major = planned.backup.engine_version.split('.').next().unwrap_or_default().to_string();
-    let (entry, version) = engines::choose(app, &planned.backup.engine, Some(&major), Mode::Single).await?;
+    let (entry, version) = engines::choose_for_data(app, &planned.backup.engine, &planned.backup.engine_version, Mode::Single).await?;
     let deployment = state::clusters::Deployment {
         name: ClusterName::parse(&planned.plan.target)?,
         engine: entry.name,
@@ -215,14 +214,14 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
         return Err(gone("it created a new cluster; delete that cluster instead"));
     }
     let aside = restore.previous_label.clone().zip(restore.previous_node.clone());
+    let backup = restore.safety_backup.as_ref().map_or(String::new(), |b| format!("; backup {b} was made before the restore"));
     let Some((aside, node)) = aside.filter(|_| matches!(restore.status, RestoreStatus::Completed | RestoreStatus::Undone)) else {
-        let backup = restore.safety_backup.as_ref().map_or(String::new(), |b| format!("; backup {b} was made before the restore"));
         return Err(gone(&format!("the replaced data is no longer kept{backup}")));
     };
     let cluster = store::clusters::get(&mut *app.store.read().await?, &restore.target).await?;
     state::clusters::running(&cluster)?;
     if cluster.setup.previous_version.as_ref().is_some_and(|old| old.since > restore.started_at) {
-        return Err(gone("the cluster changed to another version since, which cannot read that data"));
+        return Err(gone(&format!("the cluster was upgraded since, or an upgrade was undone{backup}")));
     }
     if cluster.primary.as_ref() != Some(&node) && !cluster.is_multi_primary() {
         return Err(Error::conflict("primary_changed", "another node was promoted after the restore; promote the restored node first"));
@@ -231,7 +230,6 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     if state::members::vote(app, &cluster).await? {
         let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
         if nodes.len() != voters.len() + 1 || !nodes.iter().all(|n| n.id == node || voters.contains(&n.id)) {
-            let backup = restore.safety_backup.as_ref().map_or(String::new(), |b| format!("; backup {b} was made before the restore"));
             return Err(gone(&format!("nodes were added or removed since, and the previous data needs the previous nodes{backup}")));
         }
     }

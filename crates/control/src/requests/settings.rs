@@ -148,8 +148,10 @@ async fn start_is_stuck(app: &App, cluster: &Cluster) -> Result<bool> {
 /// Warnings about the settings, each with what to do.
 pub fn notes(cluster: &Cluster, waiting: &[WaitingSetting]) -> Vec<String> {
     let restart = format!("mainstay cluster restart {}", cluster.name);
-    let wait =
-        |w: &WaitingSetting| format!("{}={} needs a restart to take effect; until then {} is used: {restart}", w.name, w.value, w.in_force);
+    let wait = |w: &WaitingSetting| {
+        let meanwhile = if w.in_force.is_empty() { "it is not set".into() } else { format!("{} is used", w.in_force) };
+        format!("{}={} needs a restart to take effect; until then {meanwhile}: {restart}", w.name, w.value)
+    };
     let refused = cluster.setup.refused.as_ref().map(|refused| state::settings::refusal(cluster, refused));
     refused.into_iter().chain(waiting.iter().map(wait)).collect()
 }

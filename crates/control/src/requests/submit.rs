@@ -2,7 +2,7 @@
 
 use crate::{
     Actor, App,
-    ops::{back_up::BackUp, submit, verify::Verify},
+    ops::{back_up::BackUp, delete::cluster::DeleteCluster, submit, verify::Verify},
     state::{clusters, members},
 };
 use mainstay_model::{Error, NodeId, OperationId, Result, cluster::Cluster};
@@ -71,6 +71,9 @@ async fn write<O: Operation>(
     lock: Lock,
     to: Option<&NodeId>,
 ) -> Result<OperationId> {
+    if O::KIND != DeleteCluster::KIND {
+        clusters::managed(cluster)?;
+    }
     let submit = submit::submission::<O>(state, Some(submit::subject(cluster)), lock, &by.name)?;
     let mut tx = app.store.begin_write().await?;
     let operation = app.runner.submit_in(&mut tx, submit).await?;

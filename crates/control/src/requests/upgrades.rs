@@ -6,6 +6,7 @@ use crate::{
     requests::submit::{submit, submit_to, submit_with},
     state::{clusters::running, engines, topology::Topology},
 };
+use mainstay_drivers::upgrade::order;
 use mainstay_model::{
     Error, NodeId, OperationId, Result,
     backup::Backup,
@@ -39,14 +40,23 @@ pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result
     let node = topology.primary()?.id.clone();
     let found = app.agent.look(&PlanUpgrade { plan: topology.plan_of(&node)?, version: version.map(Into::into) }).await?;
     if found.version == cluster.version {
-        let sentence = format!("cluster {} already has version {}; `mainstay engine list` shows others", cluster.name, found.version);
-        return Err(Error::conflict("same_version", sentence));
+        return Err(same_version(cluster, &engines::get(app, &cluster.engine).await?.versions));
     }
     let how = match found.restart_only {
         true => How::Restart,
         false => How::Copy { node, backup: Box::new(newest_backup(app, cluster).await?) },
     };
     Ok(Planned { to: Release { version: found.version, settings: found.settings }, warnings: found.warnings, how })
+}
+
+fn same_version(cluster: &Cluster, installed: &[String]) -> Error {
+    let (name, has) = (&cluster.name, &cluster.version);
+    let newer: Vec<_> = installed.iter().filter(|version| order(version, has).is_gt()).map(|version| format!("`--to {version}`")).collect();
+    let sentence = match newer.is_empty() {
+        true => format!("cluster {name} already has version {has}, and no newer one is installed"),
+        false => format!("cluster {name} has version {has}; to upgrade, choose a newer one: {}", newer.join(" or ")),
+    };
+    Error::conflict("same_version", sentence)
 }
 
 async fn newest_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
@@ -127,8 +137,9 @@ pub async fn undoable(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
 /// Clients would wait in vain for a version that was removed from the host.
 async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
     let entry = engines::get(app, engine).await?;
-    let major = |version: &str| version.split('.').next().map(String::from);
-    if entry.versions.iter().any(|installed| major(installed) == major(version)) {
+    let is_pinned = engines::facts(app, engine).await?.is_some_and(|facts| facts.pinned);
+    let serves = |installed: &String| installed == version || !is_pinned && installed.split('.').next() == version.split('.').next();
+    if entry.versions.iter().any(serves) {
         return Ok(());
     }
     let sentence = format!("{} {version} is no longer installed on this host; {}", entry.title, entry.install_hint);

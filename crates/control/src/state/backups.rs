@@ -10,13 +10,38 @@ use mainstay_model::{
     BackupId, ClusterId, Error, OptionalExtension, Result, StorageId, Time,
     backup::{Backup, BackupKind, BackupStatus, Copy, Proof},
     cluster::Cluster,
-    restore::Restore,
+    restore::{Restore, RestoreStatus},
 };
 use mainstay_operations::Tx;
-use mainstay_store as store;
+use mainstay_store::{self as store, Paging, restores::RestoreFilter};
 
 /// Default retention of manual backups in days.
 pub const DEFAULT_RETENTION_DAYS: i64 = 7;
+
+/// An error while a restore reads this backup.
+pub(crate) async fn unread(tx: &mut Tx, backup: &BackupId) -> Result<()> {
+    running_restores(tx).await?.iter().find(|restore| restore.backup == *backup).map_or(Ok(()), |restore| Err(being_read(restore)))
+}
+
+/// An error while a restore to another cluster reads a backup of this one.
+pub(crate) async fn all_unread(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
+    for restore in running_restores(tx).await?.iter().filter(|restore| restore.target != *cluster) {
+        if store::backups::get(tx, &restore.backup).await.optional()?.is_some_and(|backup| backup.cluster == *cluster) {
+            return Err(being_read(restore));
+        }
+    }
+    Ok(())
+}
+
+async fn running_restores(tx: &mut Tx) -> Result<Vec<Restore>> {
+    let running = RestoreFilter { status: Some(RestoreStatus::Running), ..RestoreFilter::default() };
+    Ok(store::restores::list(tx, &running, &Paging::new(Some(500), None)?).await?.items)
+}
+
+fn being_read(Restore { backup, target_name, .. }: &Restore) -> Error {
+    let sentence = format!("backup {backup} is being restored to {target_name}; wait for that restore, or cancel its operation");
+    Error::conflict("backup_in_use", sentence)
+}
 
 pub(crate) fn copy(row: &store::storages::StorageRow) -> Copy {
     Copy {

@@ -123,8 +123,22 @@ pub fn alive(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// An error if the cluster runs without Mainstay.
+pub fn managed(cluster: &Cluster) -> Result<()> {
+    if cluster.setup.attached {
+        let why = format!(
+            "cluster {} is attached: Mainstay only backs it up. To change its addresses or login, run `mainstay cluster attach` again",
+            cluster.name
+        );
+        return Err(Error::conflict("attached", why));
+    }
+    Ok(())
+}
+
+/// An error unless Mainstay runs the cluster.
 pub fn running(cluster: &Cluster) -> Result<()> {
     alive(cluster)?;
+    managed(cluster)?;
     if cluster.wanted == Wanted::Stopped {
         return Err(Error::conflict("cluster_stopped", format!("cluster {} is stopped; start it first", cluster.name)));
     }

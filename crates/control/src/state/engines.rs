@@ -1,7 +1,15 @@
 //! The engines of this machine and the versions a cluster can have.
 
 use crate::App;
-use mainstay_model::{Error, Result, cluster::Mode, engine::EngineEntry, error::shown};
+use mainstay_drivers::engine::Clients;
+use mainstay_model::{
+    Error, Result,
+    backup::Backup,
+    cluster::{Cluster, Mode},
+    engine::EngineEntry,
+    error::shown,
+};
+use mainstay_rpc::verbs::EngineFacts;
 
 pub async fn list(app: &App) -> Result<Vec<EngineEntry>> {
     app.forget_description();
@@ -41,9 +49,46 @@ pub async fn choose(app: &App, name: &str, version: Option<&str>, mode: Mode) ->
     Ok((entry, chosen))
 }
 
+/// The same for a new cluster that gets data of the version `made_by`.
+pub async fn choose_for_data(app: &App, name: &str, made_by: &str, mode: Mode) -> Result<(EngineEntry, String)> {
+    if let Some(EngineEntry { title, .. }) = get(app, name).await.ok().filter(EngineEntry::is_attached) {
+        let why = format!("Mainstay does not run {title}; get the backup with restic or Borg, and follow restore-steps.txt in it");
+        return Err(Error::conflict("attached", why));
+    }
+    let is_pinned = facts(app, name).await?.is_some_and(|facts| facts.pinned);
+    choose(app, name, if is_pinned { Some(made_by) } else { made_by.split('.').next() }, mode).await
+}
+
 /// Whether no node of such a cluster serves before a majority runs. These engines have no replicas.
 pub async fn votes(app: &App, engine: &str) -> Result<bool> {
     Ok(app.description().await?.facts.get(engine).is_some_and(|facts| facts.votes))
+}
+
+pub async fn facts(app: &App, engine: &str) -> Result<Option<EngineFacts>> {
+    Ok(app.description().await?.facts.remove(engine))
+}
+
+pub async fn clients(app: &App, engine: &str) -> Result<Clients> {
+    Ok(facts(app, engine).await?.map(|facts| facts.clients).unwrap_or_default())
+}
+
+/// Whether all nodes of the cluster have to be on one host.
+pub async fn stays_together(app: &App, cluster: &Cluster) -> Result<bool> {
+    Ok(cluster.is_multi_primary() || votes(app, &cluster.engine).await? || clients(app, &cluster.engine).await? != Clients::ByRole)
+}
+
+/// An error for the backup of an attached cluster, which Mainstay cannot start.
+pub async fn refuse_attached(app: &App, backup: &Backup) -> Result<()> {
+    match app.description().await?.engines.iter().find(|entry| entry.name == backup.engine && entry.is_attached()) {
+        None => Ok(()),
+        Some(EngineEntry { title, .. }) => Err(Error::conflict(
+            "attached",
+            format!(
+                "Mainstay does not run {title}, so it cannot restore or test this backup itself; run `mainstay restore steps {}`",
+                backup.id
+            ),
+        )),
+    }
 }
 
 /// What backups of this engine lack, if anything.

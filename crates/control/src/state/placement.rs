@@ -28,7 +28,7 @@ pub(crate) async fn choose(app: &App, cluster: &Cluster, count: usize, named: &[
     }
     let stays = |n: &&Node| n.cluster == cluster.id && leaving.is_none_or(|leaving| leaving.id != n.id);
     let beside: Vec<Option<HostId>> = nodes.iter().filter(stays).map(|n| n.host.clone()).collect();
-    let together = cluster.is_multi_primary() || super::engines::votes(app, &cluster.engine).await?;
+    let together = super::engines::stays_together(app, cluster).await?;
     placement::place(&rooms, &Wish { count, beside: &beside, named, together })
 }
 

@@ -52,7 +52,16 @@ pub fn route(topology: &Topology, lead: &Lead, generation: i64, hold_ms: u64) ->
         Lead::PrimaryOnly => (Target::To(primary.clone()), Target::HoldAndCut),
         Lead::Closed => (Target::Closed, Target::Closed),
     };
+    let own = |node: &Node| {
+        let target = match lead {
+            Lead::HoldAndCut => Target::HoldAndCut,
+            Lead::Closed => Target::Closed,
+            _ => Target::To(vec![node.address.clone()]),
+        };
+        Some(Route { listen: cluster.setup.node_endpoints.get(&node.name)?.clone(), target })
+    };
     ClusterRoute {
+        nodes: topology.nodes.iter().filter_map(own).collect(),
         cluster: cluster.id.clone(),
         generation,
         allow_list: cluster.allow_list.clone(),
@@ -83,13 +92,19 @@ pub fn address_on(address: &SocketAddress, host: &Host) -> SocketAddress {
 }
 
 pub(crate) fn on_host(mut route: ClusterRoute, host: &Host) -> ClusterRoute {
-    std::iter::once(&mut route.read_write).chain(&mut route.read_only).for_each(|route| route.listen = address_on(&route.listen, host));
+    std::iter::once(&mut route.read_write)
+        .chain(&mut route.read_only)
+        .chain(&mut route.nodes)
+        .for_each(|route| route.listen = address_on(&route.listen, host));
     route.pooled.iter_mut().for_each(|pooled| pooled.listen = address_on(&pooled.listen, host));
     route
 }
 
 /// On all hosts. Whatever keeps clients from a node that serves takes the decision about roles from the agents first.
 pub(crate) async fn lead(cx: &Cx<App>, topology: &Topology, lead: &Lead) -> Result<()> {
+    if topology.cluster.setup.attached {
+        return Ok(());
+    }
     if !matches!(lead, Lead::Roles { without } if !without.iter().any(|node| topology.node(node).is_ok_and(serves))) {
         leaders::pause(&cx.world, topology, false).await?;
     }

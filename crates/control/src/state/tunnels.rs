@@ -39,7 +39,9 @@ pub(crate) async fn update_if_changed(app: &App) -> Result<()> {
 /// Sends each host its table unless it has confirmed it. A host that does not answer gets it when it is back.
 pub(crate) async fn update(app: &App) -> Result<Vec<Trouble>> {
     let mut confirmed = app.agent.tunnels.lock().await;
-    let (all, nodes) = (hosts::all(app).await?, store::nodes::all(&mut *app.store.read().await?).await?);
+    let (all, mut nodes) = (hosts::all(app).await?, store::nodes::all(&mut *app.store.read().await?).await?);
+    // The node of an attached cluster listens nowhere.
+    nodes.retain(|node| node.address.port != 0);
     confirmed.retain(|host, _| !app.agent.is_silent(host.as_ref()));
     let mut telling = vec![];
     for host in all.iter().filter(|host| !app.agent.is_silent(host.key().as_ref())) {

@@ -137,7 +137,7 @@ async fn in_turn(app: &App) -> Result<Vec<Cluster>> {
     let last: HashMap<ClusterId, Time> = store::drills::last_tries(&mut conn).await?.into_iter().collect();
     let mut clusters = store::clusters::all_alive(&mut conn).await?;
     let doubtful: HashSet<ClusterId> = store::backups::with_doubtful(&mut conn).await?.into_iter().collect();
-    clusters.retain(runs);
+    clusters.retain(|cluster| runs(cluster) && !cluster.setup.attached);
     clusters.sort_by_key(|c| (!doubtful.contains(&c.id), last.get(&c.id).copied().unwrap_or(Time(0))));
     Ok(clusters)
 }

@@ -15,7 +15,7 @@ use crate::{
 use mainstay_model::{
     Error, Kind, Result,
     cluster::{Cluster, Wanted},
-    node::{EngineState, Node},
+    node::{EngineState, Node, Observed},
     route::RouteStatus,
 };
 use mainstay_operations::Status;
@@ -108,11 +108,12 @@ async fn wanted(app: &App) -> Result<Vec<Arc<Topology>>> {
 /// Whether [`keep`] would find nothing to do, by the latest probes.
 fn is_well(app: &App, topology: &Topology, route: Option<&RouteStatus>) -> bool {
     let is_served = !topology.cluster.is_multi_primary() || topology.nodes.iter().any(|n| members::serves(app, n));
-    is_served && route.is_some_and(|route| !route.held) && all_run(app, topology)
+    is_served && (topology.cluster.setup.attached || route.is_some_and(|route| !route.held)) && all_run(app, topology)
 }
 
 fn all_run(app: &App, topology: &Topology) -> bool {
-    topology.nodes.iter().all(|n| n.is_fenced() || matches!(app.observed(&n.id).state, EngineState::Ready | EngineState::Starting))
+    let runs = |seen: Observed| seen.trouble.is_none() && matches!(seen.state, EngineState::Ready | EngineState::Starting);
+    topology.nodes.iter().all(|n| n.is_fenced() || runs(app.observed(&n.id)))
 }
 
 /// Returns whether the cluster runs as it should.
@@ -124,6 +125,9 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteStatus>) -> Resu
         }
         if !members::vote(app, cluster).await? {
             members::refuse_silent(app, &topology)?;
+        } else if is_worked_on(app, cluster).await? {
+            // It may be starting one node, which waits for a majority.
+            futures::future::join_all(down(app, &topology).await?.iter().map(|n| resume(app, n))).await;
         }
         // Which node has the newest data and starts first is for an operation to find out.
         return start(app, cluster).await.map(|()| false);
@@ -138,7 +142,7 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteStatus>) -> Resu
     // Where the agents decide the roles, they start the primary and open the endpoint.
     let primary_is_ready = cluster.primary.as_ref().is_some_and(|primary| app.observed(primary).state == EngineState::Ready);
     let is_led = app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused) && route.is_some_and(|r| r.held || !primary_is_ready);
-    if cluster.phase.is_none() && !is_lost && !is_led {
+    if cluster.phase.is_none() && !is_lost && !is_led && !cluster.setup.attached {
         // A node that was left stopped needs an operation. One that keeps crashing is started again later; an operation
         // could not do more.
         let left = !ended.is_empty() && down(app, &topology).await?.iter().any(|n| app.observed(&n.id).state == EngineState::Stopped);
@@ -158,15 +162,20 @@ async fn is_served(app: &App, topology: &Topology) -> Result<bool> {
     Ok(any())
 }
 
-/// Nodes without a process.
+/// Nodes without a process, and those with trouble that a start may mend.
 async fn down(app: &App, topology: &Topology) -> Result<Vec<Node>> {
     let state = |n: &Node| app.observed(&n.id).state;
     if all_run(app, topology) {
         return Ok(vec![]);
     }
     probe::look(app, topology).await?;
-    let gone = |n: &&Node| !n.is_fenced() && matches!(state(n), EngineState::Stopped | EngineState::Crashed);
+    let has_trouble = |n: &Node| app.observed(&n.id).trouble.is_some();
+    let gone = |n: &&Node| !n.is_fenced() && (has_trouble(n) || matches!(state(n), EngineState::Stopped | EngineState::Crashed));
     Ok(topology.nodes.iter().filter(gone).cloned().collect())
+}
+
+async fn is_worked_on(app: &App, cluster: &Cluster) -> Result<bool> {
+    Ok(app.runner.holder(cluster.id.as_str()).await?.is_some_and(|h| h.status != Status::Stuck))
 }
 
 async fn resume(app: &App, node: &Node) -> Result<()> {
@@ -176,7 +185,7 @@ async fn resume(app: &App, node: &Node) -> Result<()> {
 /// Whether the endpoint is closed or paused, and no operation will open it.
 async fn leads_nowhere(app: &App, cluster: &Cluster, route: Option<&RouteStatus>) -> Result<bool> {
     let Some(route) = route else { return Ok(true) };
-    if !route.held || app.runner.holder(cluster.id.as_str()).await?.is_some_and(|h| h.status != Status::Stuck) {
+    if !route.held || is_worked_on(app, cluster).await? {
         return Ok(false);
     }
     // The endpoint may have been opened just before the operation ended.

@@ -58,7 +58,7 @@ pub async fn all(app: &App) -> Result<()> {
     note_hosts(app, &all, &told);
     lock(&app.leaders.settled).clusters.retain(|id, _| census.get(id).is_some());
     let mut open = vec![];
-    for topology in census.all() {
+    for topology in census.all().filter(|topology| !topology.cluster.setup.attached) {
         let (id, route) = (&topology.cluster.id, routes.get(topology.cluster.id.as_str()));
         let key = app.leaders.key(id).map(|value| Key { position: None, ..value.key });
         let standing = Standing { topology: topology.clone(), key, route: route.map(|route| (route.generation, route.held)) };

@@ -5,13 +5,14 @@ use async_trait::async_trait;
 use mainstay_control::{
     App,
     ops::{
+        attach::AttachCluster,
         create_cluster::CreateCluster,
         delete::cluster::DeleteCluster,
         start_stop::{restart::RestartCluster, start::StartCluster, stop::StopCluster},
     },
     requests::{
         backups,
-        clusters::{self, Deletion, create},
+        clusters::{self, Deletion, attach, create},
     },
     state::new_backup::NewBackup,
 };
@@ -19,8 +20,32 @@ use mainstay_model::{AllowEntry, OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
 use mainstay_testkit::{
     World,
+    fake_engine::attached::ATTACHED,
     world::{Desk, cluster, project, somebody, wish},
 };
+
+pub struct Attach;
+
+#[async_trait]
+impl Story for Attach {
+    fn kind(&self) -> &'static str {
+        AttachCluster::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        world.outside.faults.switch(ATTACHED, true);
+        desk.deploy("other", "ledger", 0).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let wish = attach::Attachment { name: "shop".into(), engine: "memo".into(), ..Default::default() };
+        Ok(attach::attach(app, &somebody(), &project(app).await?, wish).await?.1)
+    }
+    async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
+        if cluster(app, "shop").await.is_ok_and(|shop| shop.setup.attached) != succeeded {
+            return wrong("its row is there if and only if it succeeded");
+        }
+        Ok(())
+    }
+}
 
 #[derive(Clone)]
 pub struct Create(pub Shop);

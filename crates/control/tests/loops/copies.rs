@@ -220,7 +220,7 @@ async fn a_storage_without_room_is_not_written_to_and_without_any_the_engine_is_
     let backup = into_both(&s.desk, &cluster).await.unwrap();
     let said = backup.copies.iter().find(|c| c.storage_name == "second").unwrap().error.clone().unwrap();
     assert_eq!((backup.status, s.world.rows_in(&backup)), (BackupStatus::Partial, vec!["a".to_string()]));
-    assert!(said.starts_with("storage second has 1 MiB free, but about ") && said.contains("Delete backups there"), "{said}");
+    assert!(said.starts_with("storage second has 1 MiB free, but at least ") && said.contains("Delete backups there"), "{said}");
 
     faults.switch("storage.full.local", true);
     let captures = faults.visits("engine.capture");

@@ -63,6 +63,7 @@ const THREE: Shop = Shop { engine: "memo", replicas: 2 };
 loops! {
     cluster_restart_pair: clusters::Restart(LEDGERS);
     cluster_restart_single: clusters::Restart(MEMO);
+    cluster_attach: clusters::Attach;
     cluster_create_pair: clusters::Create(LEDGERS);
     cluster_create_single: clusters::Create(MEMO);
     cluster_delete_and_backups: clusters::Delete(LEDGER, Is::Running, Backups::GivenUp);

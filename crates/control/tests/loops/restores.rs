@@ -10,7 +10,7 @@ use mainstay_control::{
     App,
     ops::{recover_cluster::RecoverCluster, restore_in_place::RestoreInPlace, restore_new::RestoreNew, undo_restore::UndoRestore},
     requests::{
-        clusters, projects, recovery,
+        backups, clusters, projects, recovery, recycle_bin,
         restores::{self, RestoreRequest},
     },
     state::storages,
@@ -238,4 +238,30 @@ impl Story for Recover {
         let (restore, _) = recovery::recover(app, &somebody(), &project(app).await?.id, request_recovery(app).await?).await?;
         if restore.target == copy.cluster.id { Ok(()) } else { wrong(format!("a second one was made: {restore:?}")) }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_not_deleted_while_it_is_restored() {
+    let world = World::new().await.unwrap();
+    world.clients.stay_away(true);
+    let desk = world.desk().await.unwrap();
+    let (shop, backup) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
+    let (app, by, other) = (&desk.app, somebody(), desk.deploy("other", "memo", 0).await.unwrap());
+    // In the safety backup, nothing has opened the backup yet.
+    world.outside.faults.hold("engine.capture");
+    let restore = request(app, into("other")).await.unwrap();
+    world.outside.faults.reached("engine.capture").await;
+    assert_eq!(backups::delete(app, &by, &backup).await.unwrap_err().code, "backup_in_use");
+    let how =
+        |delete_backups| clusters::Deletion { skip_final_backup: true, delete_backups, keep_backups: false, confirm: Some("shop".into()) };
+    assert_eq!(clusters::delete(app, &by, &shop, how(true)).await.unwrap_err().code, "backup_in_use");
+    desk.done(&clusters::delete(app, &by, &shop, how(false)).await.unwrap()).await.unwrap();
+    let deleted = mainstay_store::clusters::get(&mut app.store.read().await.unwrap(), &shop.id).await.unwrap();
+    let purge = recycle_bin::purge(app, &by, &deleted, Some("shop")).await.unwrap();
+    assert!(desk.done(&purge).await.unwrap_err().message.contains("is being restored to other"));
+    world.outside.faults.release("engine.capture");
+    desk.done(&restore).await.unwrap();
+    assert_eq!(world.rows(other.primary.as_ref().unwrap()), ["a"]);
+    desk.done(&backups::delete(app, &by, &backup).await.unwrap()).await.unwrap();
+    desk.close().await;
 }

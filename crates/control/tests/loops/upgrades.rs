@@ -36,6 +36,16 @@ async fn aside(world: &World, app: &App) -> Result<Vec<String>> {
     Ok(old.map(|old| world.rows_aside(&old.node, &old.label)).unwrap_or_default())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgrade_to_the_same_version_names_a_newer_one() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    desk.deploy("shop", "memo", 0).await.unwrap();
+    let refusal = upgrade(&desk.app, Some(OLD)).await.unwrap_err();
+    assert!(refusal.code == "same_version" && refusal.message.contains(&format!("`--to {NEW}`")), "{refusal}");
+    desk.close().await;
+}
+
 #[derive(Clone)]
 pub struct Upgrade(pub Shop);
 

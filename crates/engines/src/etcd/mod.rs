@@ -18,9 +18,8 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, AssertionQueries, Backups, Chunking, Configured, Engine, Info, Installed, Node, Service, Upstream},
+    engine::{AccountKeeper, AssertionQueries, Backups, Chunking, Configured, Engine, Info, Installed, Node, Service},
     multi_primary::MultiPrimary,
-    progress::Progress,
     runtime::{Exec, Runtime},
     upgrade::same_series,
 };
@@ -31,6 +30,7 @@ use mainstay_model::{
     node::Observed,
     route::ClientTls,
 };
+pub(crate) use restore::is_whole_snapshot;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -105,14 +105,6 @@ impl Engine for Etcd {
 
     async fn bootstrap(&self, node: &Node) -> Result<()> {
         members::bootstrap(node).await
-    }
-
-    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
-        MultiPrimary::join(self, node, upstream, progress).await
-    }
-
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
-        MultiPrimary::leave(self, node, leaving).await
     }
 
     async fn probe(&self, node: &Node, now: Time) -> Observed {

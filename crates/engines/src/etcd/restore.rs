@@ -44,7 +44,7 @@ impl Backups for Etcd {
     async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
         let file = node.paths.data.join(SNAPSHOT);
-        if !tokio::task::spawn_blocking(move || is_whole(&file)).await.map_err(Error::internal)?? {
+        if !tokio::task::spawn_blocking(move || is_whole_snapshot(&file)).await.map_err(Error::internal)?? {
             return Ok(vec![Check::new("snapshot_file", false, format!("{SNAPSHOT} is missing or differs from its checksum"))]);
         }
         unpack(node, facts).await?;
@@ -94,7 +94,7 @@ impl Backups for Etcd {
     }
 }
 
-fn is_whole(path: &Path) -> std::io::Result<bool> {
+pub(crate) fn is_whole_snapshot(path: &Path) -> std::io::Result<bool> {
     let size = std::fs::metadata(path).map_or(0, |metadata| metadata.len());
     let Some(at) = size.checked_sub(SUM_BYTES as u64) else { return Ok(false) };
     let mut sum = [0; SUM_BYTES];

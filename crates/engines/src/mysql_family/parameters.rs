@@ -163,7 +163,7 @@ fn as_server_reads(kind: &ParameterKind, value: &str) -> Option<String> {
         ParameterKind::Boolean => switch(value).map(|on| if on { "ON" } else { "OFF" }.into()),
         ParameterKind::OneOf { values } => values.iter().any(|v| v == value).then(|| value.into()),
         ParameterKind::Decimal { .. } => value.trim().parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| format!("{n:.6}")),
-        ParameterKind::Duration { .. } => None,
+        ParameterKind::Duration { .. } | ParameterKind::Text { .. } => None,
     }
 }
 

@@ -8,8 +8,9 @@ use super::{
     shards::{Shards, values},
 };
 use crate::{
-    common::{remove_dir, watch},
+    common::remove_dir,
     http::{Api, each, text},
+    staged::{STILL, while_it_grows},
     summed::{self, Item, Summed},
 };
 use mainstay_drivers::{Result, engine::Node, progress::Progress, storage::Source};
@@ -29,7 +30,6 @@ pub(super) const SNAPSHOT: &str = "backup";
 pub(super) const DOCUMENTS: &str = "documents.";
 /// For requests that take as long as there is data. They are given up when nothing moves.
 pub(super) const LONG: Duration = Duration::from_secs(7 * 86_400);
-pub(super) const STILL: Duration = Duration::from_secs(600);
 /// Of the name of a repository. 16 hexadecimal digits follow.
 const PREFIX: &str = "mainstay-";
 /// Indices of plugins, which have accounts and jobs. The customer's user cannot use them.
@@ -200,30 +200,6 @@ async fn snapshot(api: &Api, repository: &Repository, progress: &Progress) -> Re
         return Err(Error::failed("snapshot_failed", format!("the snapshot of {} is {}: {}", api.name, text(&made["state"]), text(&why))));
     }
     Ok(made)
-}
-
-/// Gives up if it is cancelled, or nothing is written below `dir` for a long time.
-pub(super) async fn while_it_grows<T>(work: impl Future<Output = Result<T>>, dir: &Path, progress: &Progress) -> Result<T> {
-    let written = Progress::default();
-    let stands_still = async {
-        let (mut last, mut moved) = (0, tokio::time::Instant::now());
-        while moved.elapsed() < STILL && !progress.is_cancelled() {
-            tokio::time::sleep(Duration::from_millis(250)).await;
-            if std::mem::replace(&mut last, written.look().done) != last {
-                moved = tokio::time::Instant::now();
-                progress.say(&format!("the server has written {} MiB", last >> 20));
-            }
-        }
-    };
-    tokio::select! {
-        done = work => return done,
-        () = watch(dir, &written) => {}
-        () = stands_still => {}
-    }
-    Err(match progress.is_cancelled() {
-        true => Error::conflict("cancelled", "the snapshot was cancelled"),
-        false => Error::timed_out(format!("the server has written nothing for {} s; its log may say why", STILL.as_secs())),
-    })
 }
 
 #[cfg(test)]

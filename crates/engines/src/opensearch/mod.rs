@@ -19,11 +19,8 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{
-        AccountKeeper, AssertionQueries, Backups, Chunking, Configured, Engine, Info, Installed, Need, Node, Service, Share, Upstream,
-    },
+    engine::{AccountKeeper, AssertionQueries, Backups, Chunking, Configured, Engine, Info, Installed, Need, Node, Service, Share},
     multi_primary::MultiPrimary,
-    progress::Progress,
     runtime::Runtime,
     upgrade::same_series,
 };
@@ -112,14 +109,6 @@ impl Engine for OpenSearch {
     /// The server makes its files itself.
     async fn bootstrap(&self, node: &Node) -> Result<()> {
         if Standing::read(node).await.is_ok() { Ok(()) } else { Standing::Begins.write(node).await }
-    }
-
-    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
-        MultiPrimary::join(self, node, upstream, progress).await
-    }
-
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
-        MultiPrimary::leave(self, node, leaving).await
     }
 
     async fn probe(&self, node: &Node, now: Time) -> Observed {

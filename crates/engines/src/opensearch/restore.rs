@@ -4,7 +4,7 @@ use super::{
     OpenSearch,
     api::{admin, get},
     assertion_queries::in_path,
-    capture::{DOCUMENTS, LONG, SNAPSHOT, STILL, capture, count, refresh, while_it_grows},
+    capture::{DOCUMENTS, LONG, SNAPSHOT, capture, count, refresh},
     config::SNAPSHOT_DIR,
     members::Standing,
     shards::named,
@@ -12,6 +12,7 @@ use super::{
 use crate::{
     common::{give_to, not_newer, remove_dir},
     http::{each, text},
+    staged::{STILL, while_it_grows},
     summed::{self, SUMS},
 };
 use async_trait::async_trait;

@@ -19,7 +19,7 @@ use tokio_postgres::{Client, Config, NoTls, error::SqlState};
 
 /// A connected client. Dropping it says good-bye, and the server lets go of everything the session holds: a
 /// running base backup, temporary slots. One that is still busy is cut off.
-pub(super) struct Session {
+pub(crate) struct Session {
     client: Client,
     pump: Option<JoinHandle<()>>,
 }
@@ -124,8 +124,8 @@ pub(super) async fn as_user(node: &Node, within: Duration) -> Result<Session> {
     log_in_as_user(node, &limits).await
 }
 
-/// The same on an isolated node, able to change what it owns. Statements from which policies would hide rows fail.
-pub(super) async fn as_owner(node: &Node) -> Result<Session> {
+/// The same, able to change what it owns. Statements from which policies would hide rows fail.
+pub(crate) async fn as_owner(node: &Node) -> Result<Session> {
     log_in_as_user(node, "-c statement_timeout=0 -c client_min_messages=warning -c row_security=off").await
 }
 
@@ -219,7 +219,7 @@ fn reading(whom: &str, e: &tokio_postgres::Error) -> Error {
 }
 
 /// A statement that failed. The server's words carry no values of ours.
-pub(super) fn sql(doing: &str) -> impl Fn(tokio_postgres::Error) -> Error {
+pub(crate) fn sql(doing: &str) -> impl Fn(tokio_postgres::Error) -> Error {
     move |e| match e.as_db_error() {
         Some(_) => Error::failed("engine_refused", format!("{doing}: {}", words(&e))),
         None => Error::unavailable("engine_lost", format!("{doing}: lost the connection to PostgreSQL: {}", words(&e))),

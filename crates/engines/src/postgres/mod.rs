@@ -46,6 +46,7 @@ mod upgrade;
 mod wal_archive;
 
 use async_trait::async_trait;
+pub(crate) use connect::{as_owner, sql};
 use edition::Edition;
 use mainstay_drivers::{
     Result,
@@ -105,6 +106,10 @@ impl Engine for Postgres {
             Some(edition) => edition.info(plain),
             None => plain,
         }
+    }
+
+    fn experimental(&self) -> Option<&'static str> {
+        self.0.and_then(|edition| edition.experimental)
     }
 
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {

@@ -103,6 +103,7 @@ fn with_unit(kind: &ParameterKind, value: &str) -> Option<String> {
         ParameterKind::Decimal { .. } => value.parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| n.to_string()),
         ParameterKind::Boolean => switch(value).map(|on| if on { "on" } else { "off" }.into()),
         ParameterKind::OneOf { values } => values.iter().any(|v| v == value).then(|| value.into()),
+        ParameterKind::Text { .. } => None,
     }
 }
 

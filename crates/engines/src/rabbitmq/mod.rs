@@ -21,11 +21,8 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{
-        AccountKeeper, AssertionQueries, Backups, Chunking, Configured, Engine, Info, Installed, Node, Service, Share, Target, Upstream,
-    },
+    engine::{AccountKeeper, AssertionQueries, Backups, Chunking, Configured, Engine, Info, Installed, Node, Service, Share, Target},
     multi_primary::MultiPrimary,
-    progress::Progress,
     runtime::Runtime,
     upgrade::same_series,
 };
@@ -108,14 +105,6 @@ impl Engine for RabbitMq {
     /// The server makes its files itself.
     async fn bootstrap(&self, node: &Node) -> Result<()> {
         if Member::read(node).await.is_ok() { Ok(()) } else { Member::default().write(node).await }
-    }
-
-    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
-        MultiPrimary::join(self, node, upstream, progress).await
-    }
-
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
-        MultiPrimary::leave(self, node, leaving).await
     }
 
     async fn probe(&self, node: &Node, now: Time) -> Observed {

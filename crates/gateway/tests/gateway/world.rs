@@ -115,6 +115,7 @@ pub fn route(listen: SocketAddress, target: Target) -> ClusterRoute {
         told_to_all: None,
         protocol: None,
         pooled: None,
+        nodes: vec![],
         refusal: vec![],
     }
 }

@@ -17,6 +17,7 @@ pub struct Cluster {
 #[derive(Debug, Subcommand)]
 pub enum Verb {
     Create(Create),
+    Attach(super::attach::Attach),
     /// List clusters, or deleted clusters
     #[command(after_help = "Examples:\n  mainstay cluster list\n  mainstay cluster list --deleted --output json")]
     List {
@@ -259,6 +260,15 @@ pub struct Create {
     /// IP addresses and networks that may connect [default: all]
     #[arg(long, value_name = "CIDR,...")]
     pub allow: Vec<String>,
+    #[command(flatten)]
+    pub schedule: FirstSchedule,
+    /// Enable point-in-time recovery; WAL is archived to the same storages as the backups
+    #[arg(long)]
+    pub pitr: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct FirstSchedule {
     /// Times of the daily backup, such as 01:30 or 1,13 [default: 03:00]
     #[arg(long, value_name = "TIMES", value_parser = schedule::times)]
     pub backup_times: Option<BTreeSet<TimeOfDay>>,
@@ -268,13 +278,10 @@ pub struct Create {
     /// Backup storage to write to; may be repeated [default: local]
     #[arg(long = "backup-storage", value_name = "STORAGE", value_parser = names)]
     pub backup_storages: Vec<List>,
-    /// Enable point-in-time recovery; WAL is archived to the same storages as the backups
-    #[arg(long)]
-    pub pitr: bool,
 }
 
 fn engine_help() -> String {
-    let names: Vec<&str> = mainstay_engines::all().iter().map(|e| e.info().name).collect();
+    let names: Vec<&str> = mainstay_engines::all().iter().filter(|e| e.attached().is_none()).map(|e| e.info().name).collect();
     format!("Database engine: {}; `mainstay engine list` shows which are installed", names.join(", "))
 }
 

@@ -2,6 +2,7 @@
 //! where it is used, by the server, so that scripts and people get the same answer.
 
 pub mod assertions;
+pub mod attach;
 pub mod backup;
 pub mod cluster;
 pub mod copy;

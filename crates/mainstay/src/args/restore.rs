@@ -48,6 +48,14 @@ Examples:
   mainstay restore extract bk_… --database shop --as shop_before --to shop
   mainstay restore extract bk_… --keys 'session:*' --to cache")]
     Extract(Extract),
+    /// Lead through the restore of an attached cluster, step by step
+    #[command(
+        after_help = "Mainstay does not run attached clusters, so you do the steps. In a pipe, all are printed at once.\n\nExample:\n  mainstay restore steps bk_…"
+    )]
+    Steps {
+        /// ID of the backup
+        backup: String,
+    },
     /// List the restores of the project or of one cluster
     #[command(after_help = "Examples:\n  mainstay restore list\n  mainstay restore list shop")]
     List {

@@ -2,7 +2,7 @@
 
 use super::{access, assertions, bin, connect, coordination, extensions, log, node, settings, staging, upgrade};
 use crate::{
-    args::cluster::{Create, Delete, Switch, Switched, Verb},
+    args::cluster::{Create, Delete, FirstSchedule, Switch, Switched, Verb},
     exit::{Exit, Outcome},
     input,
     output::{Row, Show, card, cell, in_local_time, local, note, or_dash, seconds, word, yes_no},
@@ -12,13 +12,13 @@ use mainstay_api_types::{
     AllowListEntry, Cluster, ClusterEvents, CreateCluster, DeleteCluster, Operation, PatchCluster, Resync, SetPointInTime, SetSchedule,
 };
 use mainstay_client::segment;
-use mainstay_model::{cluster::Mode, schedule::TimeOfDay};
+use mainstay_model::cluster::Mode;
 use serde::Serialize;
-use std::collections::BTreeSet;
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Create(a) => create(s, a).await,
+        Verb::Attach(a) => super::attached::attach(s, a).await,
         Verb::List { deleted } => list(s, deleted).await,
         Verb::Show { named, explain_failover: false } => show(s, &named.name).await,
         Verb::Show { named, explain_failover: true } => coordination::explain(s, &get(s, &named.name).await?),
@@ -127,7 +127,7 @@ async fn create(s: &Session, a: Create) -> Outcome {
         locale: a.locale,
         settings: a.settings.into_iter().collect(),
         allow_list: input::list(&a.allow).into_iter().map(|cidr| AllowListEntry { cidr, note: String::new() }).collect(),
-        schedule: first_schedule(a.backup_times, a.backup_time_zone, a.backup_storages.concat()),
+        schedule: first_schedule(a.schedule),
         point_in_time: a.pitr.then(|| SetPointInTime { on: true, ..SetPointInTime::default() }),
     };
     let Some(o) = s.perform(Ask::post("/clusters", &body)).await? else { return Ok(Exit::Done) };
@@ -138,7 +138,8 @@ async fn create(s: &Session, a: Create) -> Outcome {
 }
 
 /// `None` where nothing was said of it: a server that does not know the field yet takes the request.
-fn first_schedule(times: Option<BTreeSet<TimeOfDay>>, time_zone: Option<String>, storages: Vec<String>) -> Option<SetSchedule> {
+pub(super) fn first_schedule(a: FirstSchedule) -> Option<SetSchedule> {
+    let (times, time_zone, storages) = (a.backup_times, a.backup_time_zone, a.backup_storages.concat());
     let storages = (!storages.is_empty()).then_some(storages);
     let times = times.map(|times| times.into_iter().collect());
     let is_said = times.is_some() || time_zone.is_some() || storages.is_some();
@@ -261,6 +262,12 @@ impl Show for Cluster {
             ("recovery", self.recoverability.sentence.clone()),
             ("copies", self.recoverability.three_two_one.clone()),
         ];
+        if self.attached {
+            fields.retain(|(name, _)| !["mode", "read-write", "read-only", "allowed addresses", "automatic failover"].contains(name));
+            fields.push(("attached at", format!("{}:{}", self.endpoints.read_write.host, self.endpoints.read_write.port)));
+        }
+        let nodes: Vec<_> = self.endpoints.nodes.iter().map(|e| format!("{}:{}", e.host, e.port)).collect();
+        fields.extend((!nodes.is_empty()).then(|| ("endpoints of the nodes", nodes.join(", "))));
         fields
             .extend(self.host_failover.iter().map(|f| ("host failure", format!("{} (replication: {})", f.sentence, word(&f.replication)))));
         fields.extend(self.pooling.iter().map(|p| {

@@ -3,7 +3,7 @@
 use crate::{
     args::nouns::EngineVerb,
     exit::{Exit, Outcome},
-    output::{Row, Show, card, grid, yes_no},
+    output::{Format, Row, Show, card, grid, note, yes_no},
     session::Session,
 };
 use mainstay_api_types::Engine;
@@ -15,13 +15,21 @@ use mainstay_model::{
 
 pub async fn run(s: &Session, verb: EngineVerb) -> Outcome {
     match verb {
-        EngineVerb::List => s.show(&s.list::<Engine>("/engines", &[]).await?)?,
+        EngineVerb::List => {
+            let all = s.list::<Engine>("/engines", &[]).await?;
+            s.show(&all)?;
+            let notes = all.iter().filter_map(Engine::experimental_note).filter(|_| s.format() != Format::Json);
+            notes.for_each(note);
+        }
         EngineVerb::Show { engine } => s.show(&s.get::<Engine>(format!("/engines/{}", segment(&engine))).await?)?,
     }
     Ok(Exit::Done)
 }
 
 fn modes(e: &Engine) -> String {
+    if e.is_attached() {
+        return "attached (backups only)".into();
+    }
     e.modes.iter().map(|m| m.as_str()).collect::<Vec<_>>().join(", ")
 }
 
@@ -30,7 +38,8 @@ impl Row for Engine {
     const HEADER: &'static [&'static str] = &["name", "title", "available", "versions", "modes"];
     fn cells(&self) -> Vec<String> {
         let versions = if self.available { self.versions.join(", ") } else { self.install_hint.clone() };
-        vec![self.name.clone(), self.title.clone(), yes_no(self.available), versions, modes(self)]
+        let title = format!("{}{}", self.title, if self.experimental.is_some() { " (experimental)" } else { "" });
+        vec![self.name.clone(), title, yes_no(self.available), versions, modes(self)]
     }
 }
 
@@ -51,7 +60,8 @@ impl Show for Engine {
         let notes: String = self.multi_primary_notes.iter().map(|note| format!("\n  {note}")).collect();
         let notes = if notes.is_empty() { notes } else { format!("\n\nmode multi-primary:{notes}") };
         let backups = self.backup_note.as_ref().map(|note| format!("\n\nbackups:\n  {note}")).unwrap_or_default();
-        format!("{head}{backups}{notes}\n\n{}", parameters(&self.parameters, |_| None))
+        let tested = self.experimental.as_ref().map(|tested| format!("\n\nexperimental:\n  {tested}")).unwrap_or_default();
+        format!("{head}{tested}{backups}{notes}\n\n{}", parameters(&self.parameters, |_| None))
     }
 }
 
@@ -71,6 +81,7 @@ fn range(kind: &ParameterKind) -> String {
         ParameterKind::Decimal { min, max } => format!("{min} to {max}"),
         ParameterKind::Size { min, max } => format!("{} to {}", write_size(*min), write_size(*max)),
         ParameterKind::Duration { min, max } => format!("{} to {}", write_duration(*min), write_duration(*max)),
+        ParameterKind::Text { .. } => "text".into(),
         ParameterKind::Boolean => "on, off".into(),
         ParameterKind::OneOf { values } => values.join(", "),
     }

@@ -3,6 +3,7 @@
 mod access;
 mod alert;
 mod assertions;
+mod attached;
 mod audit;
 mod backup;
 mod bin;

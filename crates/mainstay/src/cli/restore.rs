@@ -16,6 +16,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Plan(a) => s.show(&plan(s, &request(a)?).await?)?,
         Verb::Run(a) => restore(s, request(a)?).await?,
         Verb::Extract(a) => extract::run(s, a).await?,
+        Verb::Steps { backup } => super::attached::steps(s, &backup).await?,
         Verb::List { of } => {
             let cluster = of.name();
             let query: Vec<(&str, &str)> = cluster.iter().map(|c| ("cluster", c.as_str())).collect();

@@ -139,6 +139,17 @@ pub struct EngineFacts {
     /// What a user's question about the data is, for people; nothing where none can be asked.
     #[serde(default)]
     pub questions: Option<String>,
+    #[serde(default)]
+    pub clients: mainstay_drivers::engine::Clients,
+    /// Whether a backup is restored only with the very version that made it.
+    #[serde(default)]
+    pub pinned: bool,
+    /// Other engines whose backups it restores too.
+    #[serde(default)]
+    pub reads_backups_of: Vec<String>,
+    /// Of an attached engine: how many completed and how many failed backups a new cluster keeps.
+    #[serde(default)]
+    pub keeps: Option<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

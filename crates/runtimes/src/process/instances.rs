@@ -62,6 +62,11 @@ impl Core {
         let core = self.clone();
         to_the_end(async move {
             let _turn = turn;
+            // In the instance's turn, or a start that comes meanwhile would be told that it runs.
+            if let Ok(companion) = core.known(&slot.id.companion()).await {
+                let _turn = companion.turn().await;
+                core.end(&companion, mode).await?;
+            }
             core.load(&slot).await?;
             core.end(&slot, mode).await
         })

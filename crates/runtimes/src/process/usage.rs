@@ -15,8 +15,8 @@ use procfs::{
     process::{Io, Stat, StatM},
 };
 
-pub(crate) fn of(family: &Family) -> Usage {
-    let members = family.near();
+pub(crate) fn of(families: &[Family]) -> Usage {
+    let members: Vec<_> = families.iter().flat_map(Family::near).collect();
     let memory: Vec<StatM> = members.iter().filter_map(|p| StatM::from_file(format!("/proc/{}/statm", p.pid)).ok()).collect();
     let private: u64 = memory.iter().map(|m| m.resident.saturating_sub(m.shared)).sum();
     let io: Vec<_> = members.iter().map(disk).collect();

@@ -69,6 +69,11 @@ impl Scrutiny<'_> {
         for node in &nodes {
             self.must(node.phase.is_none() || node.is_fenced(), || format!("{} is left {:?}", node.name, node.phase));
         }
+        if cluster.setup.attached {
+            let is_idle = nodes.len() == 1 && route.is_none() && !self.runs(&nodes[0].id);
+            self.must(is_idle, || format!("{} is attached and has a process or an endpoint", cluster.name));
+            return Ok(());
+        }
         let opened = self.world.store();
         let accounts = store::accounts::get(&mut *opened.read().await?, opened.sealer(), &cluster.id).await?;
         let topology = Topology { cluster: cluster.clone(), nodes, accounts };
@@ -192,6 +197,10 @@ impl Scrutiny<'_> {
         let mut wanted = nodes.clone();
         // One in the recycle bin comes back at the address that it had.
         for cluster in self.rows.clusters.iter().filter(|c| c.wanted != Wanted::Deleted || c.bin.is_some()) {
+            if cluster.setup.attached {
+                wanted.retain(|node| cluster.primary.as_ref().is_none_or(|own| own.as_str() != node));
+                continue;
+            }
             wanted.insert(format!("{}/rw", cluster.id));
             wanted.extend(cluster.read_only.as_ref().map(|_| format!("{}/ro", cluster.id)));
         }

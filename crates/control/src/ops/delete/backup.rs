@@ -55,6 +55,7 @@ impl Operation for DeleteBackup {
     async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             "mark" => {
+                backups::unread(tx, &s.backup).await?;
                 let before = store::backups::get(tx, &s.backup).await?;
                 (s.status_before, s.deleting_before) = (before.status, before.deleting);
                 set_status(tx, s, BackupStatus::Deleting, None).await

@@ -12,6 +12,7 @@ use crate::{
         placing, serving,
     },
     state::{
+        backups,
         routes::{self, Lead},
         topology::Topology,
         undeletable::{self, Refusals},
@@ -82,6 +83,9 @@ impl Operation for DeleteCluster {
     async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             "mark" => {
+                if !s.keep_backups {
+                    backups::all_unread(tx, &s.cluster).await?;
+                }
                 s.nodes = store::nodes::of_cluster(tx, &s.cluster).await?.into_iter().map(|n| n.id).collect();
                 s.wanted_before = Some(serving::set_wanted(tx, &s.cluster, Wanted::Deleted).await?);
                 serving::set_phase(tx, &s.cluster, Some((ClusterStatus::Deleting, "being deleted"))).await

@@ -8,7 +8,7 @@ use crate::{
         placing,
     },
     state::{
-        repositories,
+        backups, repositories,
         undeletable::{self, Refusals},
     },
 };
@@ -91,6 +91,7 @@ async fn take(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     if cluster.deleted_at.is_none() || s.due_only && !cluster.bin.as_ref().is_some_and(over) {
         return Err(not_in_bin(&cluster));
     }
+    backups::all_unread(tx, &s.cluster).await?;
     s.bin = cluster.bin.take();
     store::clusters::update(tx, &cluster).await
 }

@@ -53,7 +53,12 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
         Some(Mode::MultiPrimary) => 2,
     };
     let replicas = new.replicas.unwrap_or(usual);
-    let modes = engines::get(app, &new.engine).await.map(|entry| entry.modes).unwrap_or_default();
+    let known = engines::get(app, &new.engine).await.ok();
+    if let Some(entry) = known.as_ref().filter(|entry| entry.is_attached()) {
+        let why = format!("Mainstay does not run {}; to back up a cluster that runs already, use `mainstay cluster attach`", entry.title);
+        return Err(Error::invalid("engine", why));
+    }
+    let modes = known.map(|entry| entry.modes).unwrap_or_default();
     let several = if modes == [Mode::Single, Mode::MultiPrimary] { Mode::MultiPrimary } else { Mode::PrimaryReplica };
     let mode = new.mode.unwrap_or(if replicas > 0 { several } else { Mode::Single });
     if replicas > MAX_REPLICAS {
@@ -76,6 +81,7 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
         return Err(Error::conflict("name_taken", format!("project {} already has a cluster named {name}", project.name)));
     }
     let plan = plans::choose(app, new.plan.as_deref()).await?;
+    let experimental = entry.experimental_note();
     let mut deployment = Deployment { name, engine: entry.name, version, mode, replicas, port: entry.default_port, plan, warnings: vec![] };
     let Placement { mut warnings, .. } = hosts(app, project, &deployment, new).await?;
     if app.agent.is_alone() {
@@ -87,7 +93,7 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
         warnings.extend(members::too_few(replicas + 1));
         warnings.extend(entry.multi_primary_notes.clone());
     }
-    warnings.extend(entry.backup_note);
+    warnings.extend(entry.backup_note.into_iter().chain(experimental));
     deployment.warnings = warnings;
     Ok(deployment)
 }

@@ -4,7 +4,10 @@ use crate::{
     Actor, App, app,
     ops::delete::{cluster, final_backup},
     requests::submit::submit,
-    state::clusters::{alive, unprotected},
+    state::{
+        backups,
+        clusters::{alive, unprotected},
+    },
 };
 use mainstay_model::{
     Error, OperationId, Result,
@@ -51,6 +54,9 @@ pub async fn delete(app: &App, by: &Actor, cluster: &Cluster, how: Deletion) -> 
     app::confirmed(how.confirm.as_deref(), cluster.name.as_str())?;
     if how.delete_backups && how.keep_backups {
         return Err(Error::invalid("delete_backups", "choose to either delete or keep the backups, not both"));
+    }
+    if how.delete_backups {
+        backups::all_unread(&mut *app.store.read().await?, &cluster.id).await?;
     }
     let state = cluster::State {
         cluster: cluster.id.clone(),

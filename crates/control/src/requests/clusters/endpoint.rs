@@ -1,25 +1,41 @@
 //! Where a cluster's endpoint is, and where it would be if the cluster were new.
 
-use crate::{Actor, App, ops::move_endpoint, requests::submit::submit, state::clusters::alive};
-use mainstay_model::{Error, OperationId, Result, cluster::Cluster};
+use crate::{
+    Actor, App,
+    ops::move_endpoint,
+    requests::submit::submit,
+    state::clusters::{alive, managed},
+};
+use mainstay_model::{
+    Error, OperationId, Result,
+    cluster::{Cluster, Wanted},
+};
 use mainstay_store as store;
 use std::net::IpAddr;
 
 /// Whether the endpoint is where a new cluster's would be.
 pub fn is_in_place(app: &App, cluster: &Cluster) -> bool {
+    if cluster.setup.attached {
+        return true;
+    }
     let Ok(host) = cluster.read_write.host.parse::<IpAddr>() else { return false };
     app.options.endpoint_address.map_or_else(|| host.is_loopback(), |wanted| wanted == host)
 }
 
 pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     may_move_endpoint(app, cluster)?;
-    let state = move_endpoint::State { cluster: cluster.id.clone(), placing: Default::default(), before: None };
+    let state =
+        move_endpoint::State { cluster: cluster.id.clone(), placing: Default::default(), before: None, nodes_before: Default::default() };
     submit::<move_endpoint::MoveEndpoint>(app, by, cluster, &state).await
 }
 
 pub fn may_move_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
-    alive(cluster)?;
+    alive(cluster).and_then(|()| managed(cluster))?;
     match is_in_place(app, cluster) {
+        false if !cluster.setup.node_endpoints.is_empty() && cluster.wanted == Wanted::Running => Err(Error::conflict(
+            "cluster_runs",
+            format!("the nodes of {0} learn their addresses when they start; first run `mainstay cluster stop {0}`", cluster.name),
+        )),
         false if cluster.setup.pooling.is_some() => Err(Error::conflict(
             "pooling_is_on",
             format!("the pooled port of {0} cannot move; first run `mainstay cluster pooling {0} off`", cluster.name),

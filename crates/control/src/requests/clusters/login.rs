@@ -24,6 +24,7 @@ pub struct Login {
 
 /// User, password, endpoint. The look is the caller's to audit.
 pub async fn credentials(app: &App, cluster: &Cluster) -> Result<Login> {
+    crate::state::clusters::managed(cluster)?;
     let accounts = store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &cluster.id).await?;
     let facts = app.description().await?.facts;
     let facts = facts.get(&cluster.engine);

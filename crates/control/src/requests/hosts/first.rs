@@ -56,9 +56,13 @@ pub async fn become_first(shared: &Store, id: &HostId, (name, public_key): (&str
 
 /// A cluster's row names its endpoints as they are on the first host.
 async fn move_endpoints(tx: &mut Tx, first: &Host) -> Result<()> {
-    for mut cluster in store::clusters::all_alive(tx).await? {
+    for mut cluster in store::clusters::all_alive(tx).await?.into_iter().filter(|cluster| !cluster.setup.attached) {
         let pooled = cluster.setup.pooling.iter_mut().map(|pooling| &mut pooling.route.listen);
-        for address in std::iter::once(&mut cluster.read_write).chain(&mut cluster.read_only).chain(pooled) {
+        for address in std::iter::once(&mut cluster.read_write)
+            .chain(&mut cluster.read_only)
+            .chain(pooled)
+            .chain(cluster.setup.node_endpoints.values_mut())
+        {
             *address = crate::state::routes::address_on(address, first);
         }
         store::clusters::update(tx, &cluster).await?;

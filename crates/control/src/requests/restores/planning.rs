@@ -115,7 +115,18 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     let backup = &source.backup;
     let target = requests::clusters::resolve(app, project, to).await?;
     state::clusters::alive(&target)?;
-    check_engine(backup, &target.engine, &target.version)?;
+    state::clusters::managed(&target)?;
+    match engines::facts(app, &target.engine).await? {
+        Some(facts) if facts.reads_backups_of.contains(&backup.engine) => {}
+        Some(facts) if facts.pinned && backup.engine == target.engine && backup.engine_version != target.version => {
+            let (made, has) = (&backup.engine_version, &target.version);
+            let can_undo = target.setup.previous_version.as_ref().is_some_and(|previous| previous.release.version == *made);
+            let or = if can_undo { ", or run `cluster upgrade --undo` first" } else { "" };
+            let why = format!("the backup needs exactly version {made}, but {} has {has}; restore it to a new cluster{or}", target.name);
+            return Err(Error::invalid("to", why).with_code("wrong_version"));
+        }
+        _ => check_engine(backup, &target.engine, &target.version)?,
+    }
     let topology = Topology::load(app, &target.id).await?;
     let action = if target.id == backup.cluster { Action::InPlace } else { Action::OtherCluster };
     let mut plan = base(&source, &copy, target.name.as_str(), action, restore_in_place::RestoreInPlace::STEPS);
@@ -151,8 +162,7 @@ async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, ne
     if store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await.is_ok() {
         return Err(Error::conflict("name_taken", format!("a cluster {name} already exists; restore into it with --to")).with_field("new"));
     }
-    let major = source.backup.engine_version.split('.').next().unwrap_or_default();
-    let (_, version) = engines::choose(app, &source.backup.engine, Some(major), Mode::Single).await?;
+    let (_, version) = engines::choose_for_data(app, &source.backup.engine, &source.backup.engine_version, Mode::Single).await?;
     check_engine(&source.backup, &source.backup.engine, &version)?;
     let mut plan = base(&source, &copy, name.as_str(), Action::NewCluster, restore_new::RestoreNew::STEPS);
     plan.warnings.extend(source.emptied());

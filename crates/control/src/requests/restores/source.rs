@@ -64,6 +64,9 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
     if let Some(backup) = named.as_ref().filter(|b| !b.is_restorable()) {
         return Err(state::backups::not_restorable(backup));
     }
+    if let Some(backup) = &named {
+        state::engines::refuse_attached(app, backup).await?;
+    }
     let Some(until) = &request.until else {
         let backup =
             named.ok_or_else(|| Error::invalid("backup", "choose a backup, or a point in time (until) of a cluster (from_cluster)"))?;

@@ -1,0 +1,33 @@
+//! Clusters that run without Mainstay. Their one node has no process.
+
+use crate::agent::{Act, Agent};
+use mainstay_drivers::{attached::Attached, engine::NodePlan};
+use mainstay_model::{Error, Result, backup::RestoreStep};
+use mainstay_rpc::verbs::{Done, ExamineAttached, RestoreSteps};
+
+impl Agent {
+    pub(crate) fn is_attached(&self, plan: &NodePlan) -> bool {
+        self.attached(&plan.engine).is_ok()
+    }
+
+    fn attached(&self, engine: &str) -> Result<&dyn Attached> {
+        let engine = self.engine(engine)?;
+        let sentence = || format!("Mainstay restores {} itself; use `mainstay restore run`", engine.info().title);
+        engine.attached().ok_or_else(|| Error::conflict("not_attached", sentence()))
+    }
+
+    pub(crate) async fn examine_attached(&self, verb: ExamineAttached, _: &Act) -> Result<Done> {
+        self.attached(&verb.plan.engine)?.examine(&self.node(&verb.plan).await?).await.map(|()| Done {})
+    }
+
+    pub(crate) async fn restore_steps(&self, verb: RestoreSteps, _: &Act) -> Result<Vec<RestoreStep>> {
+        Ok(self.attached(&verb.facts.engine)?.restore_steps(&verb.facts))
+    }
+
+    /// Before its notes are deleted. A cluster that is gone for good can be removed too.
+    pub(crate) async fn leave_attached(&self, plan: &NodePlan) {
+        if let Err(e) = async { self.engine(&plan.engine)?.started(&self.node(plan).await?).await }.await {
+            tracing::warn!("{} is removed, although an interrupted backup of it could not be ended: {e}", plan.cluster_name);
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Attaching a cluster that runs without Mainstay, so that it is backed up. Attaching it again changes its settings or its login.
+
+use crate::{
+    Actor, App,
+    ops::{attach, submit},
+    plan,
+    requests::schedules,
+    state::{
+        clusters::{self, Deployment},
+        engines,
+        topology::Topology,
+    },
+};
+use mainstay_drivers::{
+    attached::URL,
+    outgoing::{Outgoing, host_and_port},
+};
+use mainstay_model::{
+    ClusterName, Error, OperationId, OptionalExtension, Result, Secret,
+    cluster::{Mode, SocketAddress},
+    credentials::Credentials,
+    engine::EngineEntry,
+    project::Project,
+    retention::{BackupPolicy, Retention},
+};
+use mainstay_operations::Lock;
+use mainstay_rpc::verbs::ExamineAttached;
+use mainstay_store as store;
+use std::collections::BTreeMap;
+
+/// What `cluster attach` was given.
+#[derive(Debug, Clone, Default)]
+pub struct Attachment {
+    pub name: String,
+    pub engine: String,
+    /// Those of a cluster that is attached already stay, unless they are named. An empty value removes one.
+    pub settings: BTreeMap<String, String>,
+    pub login: Option<(String, Secret)>,
+    /// Of a new cluster.
+    pub schedule: schedules::SetSchedule,
+}
+
+/// The rows as they would be, after the cluster has answered; and whether they are new.
+pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<(Topology, bool)> {
+    let name = ClusterName::parse(&wish.name)?;
+    let (entry, version) = engines::choose(app, &wish.engine, None, Mode::Single).await?;
+    if !entry.is_attached() {
+        return Err(Error::invalid("engine", format!("Mainstay runs {} itself; use `mainstay cluster create`", entry.title)));
+    }
+    let found = store::clusters::by_name(&mut *app.store.read().await?, &project.id, name.as_str()).await.optional()?;
+    let mut topology = match &found {
+        None => new_rows(app, project, name, &entry, version).await?,
+        Some(cluster) if cluster.engine == entry.name => clusters::alive(cluster).and(Topology::load(app, &cluster.id).await)?,
+        Some(_) => return Err(Error::conflict("name_taken", format!("project {} already has a cluster named {name}", project.name))),
+    };
+    let cluster = &mut topology.cluster;
+    cluster.settings.extend(plan::settings::read(&entry, &wish.settings)?);
+    cluster.settings.retain(|_, value| !value.is_empty());
+    cluster.read_write = judge_addresses(app, &entry, &cluster.settings).await?;
+    if let Some((user, password)) = wish.login.clone() {
+        topology.accounts.user = Credentials { user, password, database: None };
+    }
+    app.agent.look(&ExamineAttached { plan: topology.primary_plan()? }).await?;
+    Ok((topology, found.is_none()))
+}
+
+async fn new_rows(app: &App, project: &Project, name: ClusterName, entry: &EngineEntry, version: String) -> Result<Topology> {
+    let deployment =
+        Deployment { name, engine: entry.name.clone(), version, mode: Mode::Single, replicas: 0, port: 0, plan: None, warnings: vec![] };
+    let mut cluster = clusters::cluster_row(app, project, &deployment);
+    (cluster.setup.attached, cluster.auto_failover) = (true, false);
+    let mut nodes = clusters::node_rows(app, &mut cluster, 1, &[]).await?;
+    // Its directories are those of the first host, and it listens nowhere.
+    nodes.iter_mut().for_each(|node| (node.host, node.address.host) = (None, "0.0.0.0".into()));
+    let mut accounts = clusters::new_accounts(app, &cluster).await?;
+    accounts.user = Credentials { user: String::new(), password: Secret::new(""), database: None };
+    Ok(Topology { cluster, nodes, accounts })
+}
+
+/// Users decide where this connects to. Returns the main address.
+async fn judge_addresses(app: &App, entry: &EngineEntry, settings: &BTreeMap<String, String>) -> Result<SocketAddress> {
+    let mut main = None;
+    for parameter in entry.parameters.iter().filter(|parameter| parameter.name.ends_with(URL)) {
+        let (field, url) = (format!("settings.{}", parameter.name), settings.get(&parameter.name).unwrap_or(&parameter.default));
+        if !url.is_empty() {
+            let (host, port) = host_and_port(&field, url)?;
+            Outgoing::new(app.options.own_addresses.clone()).resolve(&field, &host, port).await?;
+            main = main.or((parameter.name == URL).then_some(SocketAddress { host, port }));
+        }
+    }
+    main.ok_or_else(|| Error::invalid("settings.url", format!("is missing; `mainstay engine show {}` lists the settings", entry.name)))
+}
+
+pub async fn attach(app: &App, by: &Actor, project: &Project, wish: Attachment) -> Result<(Topology, OperationId)> {
+    let (topology, is_new) = examine(app, project, &wish).await?;
+    let (Topology { cluster, nodes, accounts }, mut schedule) = (&topology, wish.schedule);
+    let keeps = engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.keeps);
+    let state = attach::State { cluster: cluster.id.clone(), node: topology.primary()?.id.clone(), is_new };
+    let submit = submit::submission::<attach::AttachCluster>(&state, Some(submit::subject(cluster)), Lock::Exclusive, &by.name)?;
+    let mut tx = app.store.begin_write().await?;
+    if is_new {
+        clusters::insert_rows(app, &mut tx, cluster, nodes, accounts).await?;
+        if keeps.is_some() {
+            schedule.retention.get_or_insert(Retention { keep_last: keeps, ..Retention::default() });
+            let policy = BackupPolicy { manual_keep_last: keeps, manual_limit: true, ..BackupPolicy::default() };
+            store::retention::put_policy(&mut tx, &cluster.id, &policy).await?;
+        }
+        schedules::insert_first(app, &mut tx, cluster, schedule).await?;
+    } else {
+        clusters::unchanged(&mut tx, cluster).await?;
+        let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
+        (row.settings, row.read_write) = (cluster.settings.clone(), cluster.read_write.clone());
+        store::clusters::update(&mut tx, &row).await?;
+        store::accounts::put(&mut tx, app.store.sealer(), &cluster.id, accounts).await?;
+    }
+    let operation = app.runner.submit_in(&mut tx, submit).await?;
+    store::commit(tx).await?;
+    app.runner.wake();
+    Ok((topology, operation))
+}

@@ -1,0 +1,38 @@
+//! With the switch [`ATTACHED`], `memo` is an engine whose clusters run without Mainstay.
+
+use super::{FakeEngine, Style};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    attached::{Attached, URL},
+    engine::Node,
+};
+use mainstay_model::{
+    backup::{Facts, RestoreStep},
+    engine::{Parameter, ParameterKind},
+};
+
+pub const ATTACHED: &str = "engine.attached";
+
+impl FakeEngine {
+    pub(super) fn is_attached(&self) -> bool {
+        self.style == Style::Pausing && self.faults.is_on(ATTACHED)
+    }
+}
+
+/// Nothing connects to it.
+pub(super) fn parameters() -> Vec<Parameter> {
+    let (kind, default) = (ParameterKind::Text { form: None }, "http://127.0.0.1:7001".into());
+    vec![Parameter { name: URL.into(), kind, default, needs_restart: false, description: String::new() }]
+}
+
+#[async_trait]
+impl Attached for FakeEngine {
+    async fn examine(&self, _: &Node) -> Result<()> {
+        Ok(())
+    }
+
+    fn restore_steps(&self, _: &Facts) -> Vec<RestoreStep> {
+        vec![]
+    }
+}
