@@ -3,6 +3,7 @@
 //! or folder here and one line there.
 
 mod at_start;
+mod attached;
 mod common;
 mod enclosed;
 mod etcd;
@@ -13,6 +14,7 @@ mod opensearch;
 mod postgres;
 mod rabbitmq;
 mod redis_family;
+mod rke2;
 mod signed;
 mod staged;
 mod summed;
@@ -31,6 +33,7 @@ pub fn all() -> Vec<Arc<dyn Engine>> {
         Arc::new(opensearch::OpenSearch),
         Arc::new(rabbitmq::RabbitMq),
         Arc::new(etcd::Etcd),
+        Arc::new(attached::OnlyBackedUp(rke2::Rke2)),
     ];
     postgres::all().chain(others).collect()
 }

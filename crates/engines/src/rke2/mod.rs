@@ -1,0 +1,213 @@
+//! An rke2 server on this host. A backup is a snapshot of its etcd, made by rke2 itself, together with the server token: the
+//! cluster's certificates and keys are in the snapshot, encrypted with that token.
+
+use crate::{
+    attached::{Captured, Elsewhere, USUAL, check_files, quoted, setting, text_parameter},
+    common::{arg, last_words, programs, tool},
+    etcd::is_whole_snapshot,
+    http::{Api, At},
+    staged::{Staged, facts_now},
+    summed::{Item, below},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    attached::{Attached, URL},
+    engine::{Chunking, Info, Installed, Node},
+    progress::Progress,
+    runtime::{ExecOutput, Runtime},
+};
+use mainstay_model::{
+    Error,
+    backup::{Facts, RestoreStep},
+    engine::Parameter,
+};
+use reqwest::Method;
+use sha2::{Digest, Sha256};
+use std::{
+    io::Read,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+const NAME: &str = "rke2";
+const DATA_DIR: &str = "data_dir";
+const SNAPSHOT: &str = "snapshot.db";
+const TOKEN: &str = "token";
+
+pub(crate) struct Rke2;
+
+#[async_trait]
+impl Elsewhere for Rke2 {
+    const INFO: Info = Info {
+        name: NAME,
+        title: "rke2",
+        purpose: "Backups of a Kubernetes cluster whose rke2 server runs on this host.",
+        default_port: 9345,
+        install_hint: "no package has it: install Mainstay on a server of the rke2 cluster, which has the program rke2 in /usr/local/bin",
+        chunking: Chunking::Fixed(256 * 1024),
+        url_scheme: "https",
+        ..USUAL
+    };
+    const TESTED: &'static str = "Real rke2 was never run. Backups and the steps of a restore were tested with a real etcd behind a stub \
+        of rke2's commands, on one server.";
+    const NOTE: &'static str = "A backup has all Kubernetes objects and the server token, but no data of persistent volumes.";
+
+    /// Its own version is in each backup: rke2 is upgraded without Mainstay.
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+        let found = programs(runtime, extra, (NAME, &["--version"]), |said| version_in(said).map(|_| "1.x".into())).await;
+        found.into_iter().map(|installed| Installed { user: None, ..installed }).collect()
+    }
+
+    fn parameters(&self) -> Vec<Parameter> {
+        vec![
+            text_parameter(DATA_DIR, "/var/lib/rancher/rke2", "Data directory of the rke2 server."),
+            text_parameter(URL, "https://127.0.0.1:9345", "Address of the rke2 server on this host."),
+        ]
+    }
+
+    async fn trouble(&self, node: &Node) -> Result<Option<String>> {
+        let (url, ca) = (setting(&self.parameters(), node, URL), self.server_file(node, "tls/server-ca.crt")?);
+        let api = Api::new(&format!("rke2 at {url}"), At::Remote(url, Some(ca)), String::new()).within(Duration::from_millis(2500));
+        api.ask("asking for its status", Method::GET, "/ping", None).await.map(|_| None)
+    }
+
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Captured> {
+        progress.say("waiting for rke2 to save a snapshot");
+        let (staged, mut facts, token) = (Staged::new(node).await?, facts_now(node), self.server_file(node, TOKEN)?);
+        let said = self.run(node, &["--version".into()]).await?;
+        facts.engine_version = version_in(&String::from_utf8_lossy(&said.stdout)).unwrap_or(facts.engine_version);
+        facts.names.insert(DATA_DIR.into(), setting(&self.parameters(), node, DATA_DIR));
+        let snapshot = self.save(node, &staged.0).await?;
+        let key = bootstrap_key(&String::from_utf8_lossy(&token));
+        tokio::task::spawn_blocking(move || fits(&snapshot, &key)).await.map_err(Error::internal)??;
+        let mut items = below(&staged.0)?;
+        items.insert(TOKEN.into(), Item::Bytes(token));
+        let finish = Box::new(move || {
+            let _until_read = &staged;
+            Ok(())
+        });
+        Ok(Captured { items, facts, finish })
+    }
+}
+
+impl Rke2 {
+    fn server_file(&self, node: &Node, name: &str) -> Result<Vec<u8>> {
+        let path = Path::new(&setting(&self.parameters(), node, DATA_DIR)).join("server").join(name);
+        let hint = "Mainstay must run as root on a server of the cluster, not on an agent";
+        std::fs::read(&path)
+            .map_err(|e| Error::invalid("settings.data_dir", format!("{} cannot be read: {e}", path.display())).with_hint(hint))
+    }
+
+    async fn run(&self, node: &Node, args: &[String]) -> Result<ExecOutput> {
+        let out = node.runtime.exec(tool(node.installed.bin_dir.join(NAME), args, None)).await?;
+        if out.status == 0 { Ok(out) } else { Err(Error::failed("tool_failed", format!("rke2 {} failed: {}", args[0], last_words(&out)))) }
+    }
+
+    /// Returns the file. rke2 lists every snapshot in Kubernetes until it is told to delete it.
+    async fn save(&self, node: &Node, to: &Path) -> Result<PathBuf> {
+        let (dir, snapshot) = (to.join("saved"), to.join(SNAPSHOT));
+        let data_dir = format!("--data-dir={}", setting(&self.parameters(), node, DATA_DIR));
+        let command = |verb: &str, more: &[&str]| {
+            let fixed =
+                ["etcd-snapshot", verb, &data_dir, &format!("--etcd-snapshot-dir={}", arg(&dir)), "--etcd-s3=false"].map(String::from);
+            fixed.into_iter().chain(more.iter().map(|word| word.to_string())).collect::<Vec<_>>()
+        };
+        node.runtime.put_dir(None, &dir, 0o700).await?;
+        self.run(node, &command("save", &["--name=mainstay", "--etcd-snapshot-compress=false"])).await?;
+        let saved = below(&dir)?.into_keys().filter_map(|name| name.to_str().map(String::from)).find(|name| name.starts_with("mainstay"));
+        let saved =
+            saved.ok_or_else(|| Error::failed("snapshot_failed", "rke2 reported a snapshot, but wrote none to the directory given"))?;
+        tokio::fs::hard_link(dir.join(&saved), &snapshot).await?;
+        if let Err(e) = self.run(node, &command("delete", &[&saved])).await {
+            tracing::warn!("rke2 still lists the snapshot {saved}, whose file is gone: {e}");
+        }
+        for made in [dir, to.join(".metadata")] {
+            crate::common::remove_dir(&made).await?;
+        }
+        Ok(snapshot)
+    }
+}
+
+#[async_trait]
+impl Attached for Rke2 {
+    async fn examine(&self, node: &Node) -> Result<()> {
+        self.server_file(node, TOKEN)?;
+        if !Path::new(&setting(&self.parameters(), node, DATA_DIR)).join("server/db/etcd").is_dir() {
+            return Err(Error::invalid("settings.data_dir", "this server has no etcd of its own; attach the cluster on one that has"));
+        }
+        self.trouble(node).await.map(drop)
+    }
+
+    fn restore_steps(&self, facts: &Facts) -> Vec<RestoreStep> {
+        let data = quoted(facts.names.get(DATA_DIR).map_or("", String::as_str));
+        let (version, start) = (&facts.engine_version, "systemctl start rke2-server".to_string());
+        let reset = format!(
+            "rke2 server --data-dir={data} --cluster-reset --cluster-reset-restore-path=\"$DIR/{SNAPSHOT}\" --token-file=\"$DIR/{TOKEN}\" \
+             --etcd-s3=false"
+        );
+        vec![
+            check_files(),
+            RestoreStep::new(
+                "Stop rke2 on all servers",
+                format!(
+                    "They need rke2 {version} or a later minor version. All changes to Kubernetes objects since the backup will be lost."
+                ),
+                ["systemctl stop rke2-server".into()],
+            ),
+            RestoreStep::new(
+                "Restore the snapshot on one server",
+                "If its config.yaml has `server:`, remove that line; if it has `token:`, that must be the backup's. Wait for the message \
+                 \"cluster membership has been reset\".",
+                [reset],
+            ),
+            RestoreStep::new("Start that server", "It is now the only member of etcd.", [start.clone()]),
+            RestoreStep::new(
+                "Join the other servers again, one at a time",
+                "Skip this step if there is one server. Their config.yaml must name the first server and the backup's token.",
+                [format!("mv {data}/server/db {data}/server/db.before-restore-\"$(date +%s)\""), start],
+            ),
+            RestoreStep::new(
+                "Check the cluster",
+                "Delete nodes that no longer exist with `kubectl delete node`. Data of persistent volumes is not in this backup.",
+                ["kubectl get --raw /readyz".into(), "kubectl get nodes".into()],
+            ),
+        ]
+    }
+}
+
+/// `rke2 version v1.31.1+rke2r1 (909d…)`
+fn version_in(said: &str) -> Option<String> {
+    Some(said.strip_prefix("rke2 version v")?.split_whitespace().next()?.into())
+}
+
+/// Where rke2 keeps its certificates in etcd. A token is a password, or `K10<hash of the CA>::server:<password>`.
+fn bootstrap_key(token: &str) -> String {
+    let login = token.trim().strip_prefix("K10").and_then(|rest| rest.split_once("::")?.1.split_once(':'));
+    format!("/bootstrap/{}", &hex::encode(Sha256::digest(login.map_or(token.trim(), |(_, password)| password)))[..12])
+}
+
+/// An error unless the snapshot is whole and has the key of the token.
+fn fits(snapshot: &Path, key: &str) -> Result<()> {
+    if !is_whole_snapshot(snapshot)? {
+        return Err(Error::integrity("the snapshot that rke2 wrote differs from its checksum"));
+    }
+    let (mut file, mut window) = (std::fs::File::open(snapshot)?, vec![]);
+    while (&mut file).take(1 << 20).read_to_end(&mut window)? > 0 {
+        if window.windows(key.len()).any(|bytes| bytes == key.as_bytes()) {
+            return Ok(());
+        }
+        window.drain(..window.len().saturating_sub(key.len()));
+    }
+    Err(Error::failed("wrong_token", "the server token does not open the snapshot; after a rotation of the token, restart rke2-server"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_the_password_of_a_token_counts() {
+        for token in ["secret", "secret\n", "K10abc::server:secret\n"] {
+            assert_eq!(super::bootstrap_key(token), "/bootstrap/2bb80d537b1d");
+        }
+    }
+}
