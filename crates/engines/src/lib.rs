@@ -8,6 +8,7 @@ mod common;
 mod enclosed;
 mod etcd;
 mod http;
+mod keycloak;
 mod migrating;
 mod mysql_family;
 mod opensearch;
@@ -32,6 +33,7 @@ pub fn all() -> Vec<Arc<dyn Engine>> {
         Arc::new(redis_family::RedisFamily::VALKEY),
         Arc::new(opensearch::OpenSearch),
         Arc::new(rabbitmq::RabbitMq),
+        Arc::new(keycloak::Keycloak),
         Arc::new(etcd::Etcd),
         Arc::new(attached::OnlyBackedUp(rke2::Rke2)),
     ];

@@ -1,0 +1,90 @@
+//! The cluster's user is `admin` of the master realm. Its password is set in the database, so that Mainstay needs no account in
+//! Keycloak and gets into restored data too. A mark says which password was set last: one that the owner sets in Keycloak stays
+//! until the cluster gets a new one.
+
+use super::{
+    Keycloak,
+    database::{self, POSTGRES, database},
+    server,
+};
+use crate::{
+    common::derived,
+    postgres::{as_owner, sql},
+};
+use async_trait::async_trait;
+use aws_lc_rs::pbkdf2;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use mainstay_drivers::{
+    Result,
+    engine::{AccountKeeper, Node},
+};
+use mainstay_model::{ClusterName, Secret, credentials::Credentials};
+use serde_json::json;
+use std::num::NonZeroU32;
+
+pub(super) const USER: &str = "admin";
+const DOING: &str = "setting the password of Keycloak's administrator";
+/// Keycloak's own number for this algorithm. It hashes the password in its usual way at the first login.
+const ROUNDS: NonZeroU32 = NonZeroU32::new(210_000).unwrap();
+
+#[derive(PartialEq)]
+pub(super) enum Password {
+    /// The server has never run.
+    NoSchema,
+    Other,
+    Set,
+}
+
+fn mark(node: &Node) -> String {
+    hex::encode(derived(node, &format!("password {}", node.plan.accounts.user.password.reveal())))
+}
+
+pub(super) async fn password(node: &Node) -> Result<Password> {
+    const MARK: &str = "SELECT obj_description(oid, 'pg_class') FROM pg_class WHERE oid = to_regclass('public.credential')";
+    let found = as_owner(&database(node)).await?.query_opt(MARK, &[]).await.map_err(sql(DOING))?;
+    Ok(match found.map(|row| row.get::<_, Option<String>>(0)) {
+        None | Some(None) => Password::NoSchema,
+        Some(Some(set)) if set == mark(node) => Password::Set,
+        Some(Some(_)) => Password::Other,
+    })
+}
+
+/// A server that has looked the user up before would go on with what it remembers.
+pub(super) async fn set_password(node: &Node) -> Result<()> {
+    let (salt, mut hash) = (rand::random::<[u8; 16]>(), [0; 64]);
+    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA512, ROUNDS, &salt, node.plan.accounts.user.password.reveal().as_bytes(), &mut hash);
+    let secret = json!({ "value": STANDARD.encode(hash), "salt": STANDARD.encode(salt), "additionalParameters": {} });
+    let how = json!({ "hashIterations": ROUNDS, "algorithm": "pbkdf2-sha512", "additionalParameters": {} });
+    let (master, now, mark) = ("(SELECT id FROM realm WHERE name = 'master')", jiff::Timestamp::now().as_millisecond(), mark(node));
+    let user = format!("(SELECT id FROM user_entity WHERE realm_id = {master} AND username = '{USER}')");
+    // One request is one transaction.
+    let statements = format!(
+        "INSERT INTO user_entity (id, email_constraint, realm_id, username, created_timestamp)
+           VALUES (gen_random_uuid(), gen_random_uuid(), {master}, '{USER}', {now}) ON CONFLICT DO NOTHING;
+         UPDATE user_entity SET enabled = true WHERE id = {user};
+         INSERT INTO user_role_mapping (role_id, user_id)
+           SELECT id, {user} FROM keycloak_role WHERE realm_id = {master} AND name = 'admin' AND NOT client_role ON CONFLICT DO NOTHING;
+         DELETE FROM user_attribute WHERE user_id = {user} AND name = 'is_temporary_admin';
+         DELETE FROM credential WHERE user_id = {user} AND type = 'password';
+         INSERT INTO credential (id, type, user_id, created_date, secret_data, credential_data, priority)
+           VALUES (gen_random_uuid(), 'password', {user}, {now}, '{secret}', '{how}', 10);
+         COMMENT ON TABLE credential IS '{mark}'"
+    );
+    as_owner(&database(node)).await?.batch_execute(&statements).await.map_err(sql(DOING))
+}
+
+#[async_trait]
+impl AccountKeeper for Keycloak {
+    fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
+        Credentials { user: USER.into(), password, database: None }
+    }
+
+    async fn ensure(&self, node: &Node) -> Result<()> {
+        POSTGRES.ensure(&database(node)).await?;
+        if database::is_primary(node) { server::serve(node).await } else { Ok(()) }
+    }
+
+    async fn refuse_clients(&self, node: &Node) -> Result<()> {
+        server::stop(node).await
+    }
+}

@@ -1,0 +1,79 @@
+//! A node as PostgreSQL's driver sees it, and what is that driver's business alone.
+
+use super::Keycloak;
+use crate::{
+    common::{copy_data, derived, version_key},
+    postgres::Postgres,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{AssertionQueries, Installed, Node, Upstream},
+    progress::Progress,
+    upgrade::Upgrades,
+};
+use mainstay_model::{Secret, backup::Check, credentials::Credentials};
+use std::time::Duration;
+
+pub(super) const POSTGRES: Postgres = Postgres::PLAIN;
+/// At each node's own address.
+pub(super) const PORT: u16 = 25432;
+/// Of the database and of its owner.
+pub(super) const OWNER: &str = "keycloak";
+/// In [`Installed::env`].
+pub(super) const HOME: &str = "KEYCLOAK_HOME";
+const POSTGRES_VERSION: &str = "POSTGRES_VERSION";
+const BETWEEN: &str = ".pg";
+const SCHEMA: &str = "Keycloak upgrades its schema when its server starts; a rehearsal neither tries that nor counts the time it takes";
+
+pub(super) fn pair(version: &str, home: &str, postgres: &Installed) -> Installed {
+    let mut both = Installed { version: format!("{version}{BETWEEN}{}", version_key(&postgres.version)[0]), ..postgres.clone() };
+    both.env.extend([(HOME.into(), home.into()), (POSTGRES_VERSION.into(), postgres.version.clone())]);
+    both
+}
+
+pub(super) fn database(node: &Node) -> Node {
+    let (mut inner, version) = (node.clone(), node.installed.env.get(POSTGRES_VERSION).cloned().unwrap_or_default());
+    let plan = &mut inner.plan;
+    (plan.engine, plan.port, plan.settings, plan.version) = ("postgres".into(), PORT, Default::default(), version.clone());
+    let password = Secret::new(hex::encode(derived(node, "database")));
+    plan.accounts.user = Credentials { user: OWNER.into(), password, database: Some(OWNER.into()) };
+    inner.installed.version = version;
+    inner
+}
+
+pub(super) fn upstream_database(upstream: &Upstream) -> Upstream {
+    Upstream { port: PORT, ..upstream.clone() }
+}
+
+pub(super) fn is_primary(node: &Node) -> bool {
+    !node.paths.data.join("standby.signal").exists()
+}
+
+#[async_trait]
+impl AssertionQueries for Keycloak {
+    fn form(&self) -> &'static str {
+        "one SELECT in Keycloak's database, such as SELECT count(*) FROM user_entity"
+    }
+
+    async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
+        POSTGRES.ask(&database(node), question, within).await
+    }
+}
+
+#[async_trait]
+impl Upgrades for Keycloak {
+    async fn obstacles(&self, node: &Node, to: &Node) -> Result<Vec<String>> {
+        let [(_, has), (server, wanted)] = [node, to].map(|node| node.installed.version.split_once(BETWEEN).unwrap_or_default());
+        let database = (has != wanted).then(|| format!("its PostgreSQL stays at version {has}; choose the version {server}{BETWEEN}{has}"));
+        Ok(database.into_iter().chain([SCHEMA.into()]).collect())
+    }
+
+    async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()> {
+        copy_data(old, &new.paths.data, progress).await
+    }
+
+    async fn finish(&self, _node: &Node, _progress: &Progress) -> Result<Vec<Check>> {
+        Ok(vec![Check::absent("schema", SCHEMA)])
+    }
+}

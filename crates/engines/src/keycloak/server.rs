@@ -1,0 +1,168 @@
+//! Keycloak's own process beside the primary, and its parameters. There is one server, so its caches need no others.
+
+use super::{
+    admin::{self, Password},
+    database::{HOME, OWNER, PORT, database},
+};
+use crate::{
+    at_start::{self, parameter},
+    common::{arg, derived, private_file, served_instance},
+    http::{Api, At},
+};
+use mainstay_drivers::{
+    Result,
+    engine::{Engine, Node, Service},
+    runtime::{InstanceId, InstanceSpec, InstanceState, Signal, StopMode},
+};
+use mainstay_model::{
+    Error,
+    engine::{Parameter, ParameterKind, TextForm},
+};
+use reqwest::Method;
+use std::{net::SocketAddr, time::Duration};
+use tokio::time::{Instant, sleep};
+
+pub(super) const JAVA: &str = "/usr/bin/java";
+pub(super) const HEAP: &str = "heap_size";
+const HOSTNAME: &str = "hostname";
+
+pub(super) fn parameters() -> Vec<Parameter> {
+    use ParameterKind::{Integer, OneOf, Size, Text};
+    let headers = OneOf { values: ["none", "forwarded", "xforwarded"].map(String::from).into() };
+    vec![
+        parameter("db-pool-max-size", Integer { min: 5, max: 80, unit: None }, "50", "Most connections to the database."),
+        parameter(HEAP, Size { min: 256 << 20, max: 31 << 30 }, "1GB", "Most memory of the Java heap."),
+        parameter(
+            HOSTNAME,
+            Text { form: Some(TextForm::Url) },
+            "",
+            "URL at which users reach Keycloak, such as https://login.example.com. Set it for production.",
+        ),
+        parameter("proxy-headers", headers, "none", "Headers in which a reverse proxy in front of the endpoint names the client."),
+    ]
+}
+
+fn instance(node: &Node) -> InstanceId {
+    served_instance(node).companion()
+}
+
+pub(super) async fn runs(node: &Node) -> Result<bool> {
+    Ok(node.runtime.inspect(&instance(node)).await?.state == InstanceState::Running)
+}
+
+pub(super) async fn stop(node: &Node) -> Result<()> {
+    node.runtime.stop(&instance(node), StopMode::Graceful).await
+}
+
+/// `None` while the server answers. It says 503 until its schema is ready.
+pub(super) async fn trouble(node: &Node) -> Option<String> {
+    let api = Api::new(&node.plan.name, At::Tcp((node.plan.address, node.plan.port).into()), String::new());
+    match api.within(Duration::from_millis(2500)).answer(Method::GET, "/realms/master", None).await {
+        Ok(answer) if !answer.status.is_server_error() => None,
+        _ => Some(format!("Keycloak's server at {} does not answer; if it is not starting, check `node logs`", node.plan.name)),
+    }
+}
+
+/// Returns when the server answers and knows the cluster's password.
+pub(super) async fn serve(node: &Node) -> Result<()> {
+    let password = admin::password(node).await?;
+    if password == Password::Other {
+        stop(node).await?;
+        admin::set_password(node).await?;
+    }
+    let (service, user) = (service(node), node.installed.user.as_deref());
+    if !runs(node).await? {
+        node.runtime.put_dir(user, &node.paths.run.join("tmp"), 0o700).await?;
+        node.runtime.put_files(user, service.files).await?;
+        node.runtime.ensure(&instance(node), &service.spec).await?;
+    }
+    until_it_answers(node, service.ready_within).await?;
+    if password == Password::NoSchema { admin::set_password(node).await } else { Ok(()) }
+}
+
+/// A new schema takes as long as its database is large, so only a time without any work counts.
+async fn until_it_answers(node: &Node, still: Duration) -> Result<()> {
+    let (id, name) = (instance(node), &node.plan.name);
+    let (crashes, mut last, mut moved) = (node.runtime.inspect(&id).await?.crashes, 0, Instant::now());
+    for look in 1u64.. {
+        if trouble(node).await.is_none() {
+            break;
+        }
+        let now = node.runtime.inspect(&id).await?;
+        let has_ended = now.state != InstanceState::Running || now.crashes > crashes;
+        if has_ended || moved.elapsed() > still {
+            let how = if has_ended { "ended while it started" } else { "hangs at its start" };
+            let log = node.runtime.logs(&id, 5).await.unwrap_or_default().join(" | ");
+            return Err(Error::failed("start_failed", format!("Keycloak's server at {name} {how}; the end of the node's log: {log}")));
+        }
+        if look % 40 == 0 {
+            let seconds = node.runtime.usage(&served_instance(node)).await.unwrap_or_default().cpu_seconds;
+            // A server that only waits uses some too.
+            let work = seconds as u64 / 30;
+            moved = if std::mem::replace(&mut last, work) == work { moved } else { Instant::now() };
+        }
+        sleep(Duration::from_millis(250)).await;
+    }
+    Ok(())
+}
+
+fn service(node: &Node) -> Service {
+    let (plan, all, postgres) = (&node.plan, parameters(), database(node));
+    let mut settings = vec![
+        ("db-url", format!("jdbc:postgresql://{}/{OWNER}", SocketAddr::new(plan.address, PORT))),
+        ("db-username", OWNER.into()),
+        ("db-password", postgres.plan.accounts.user.password.reveal().into()),
+        // Without an administrator, the first visitor could make one. This password is replaced before the endpoint opens.
+        ("bootstrap-admin-username", admin::USER.into()),
+        ("bootstrap-admin-password", hex::encode(derived(node, "first start"))),
+        ("http-enabled", "true".into()),
+        ("http-host", plan.address.to_string()),
+        ("http-port", plan.port.to_string()),
+        ("http-management-host", plan.address.to_string()),
+        ("http-management-port", "29000".into()),
+        ("hostname-strict", "false".into()),
+        ("cache", "local".into()),
+    ];
+    let wanted = at_start::wanted(&all, node).map(|(parameter, value)| (&*parameter.name, at_start::plain(parameter, value)));
+    let (heap, others): (Vec<_>, Vec<_>) =
+        wanted.filter(|(_, value)| !["", "none"].contains(&&**value)).partition(|(name, _)| *name == HEAP);
+    settings.extend(others);
+    let file = private_file(
+        node.paths.run.join("keycloak.conf"),
+        settings.iter().map(|(name, value)| format!("{name}={value}\n")).collect::<String>(),
+    );
+    let spec = InstanceSpec {
+        program: JAVA.into(),
+        args: heap.iter().map(|(_, bytes)| format!("-Xmx{bytes}")).chain(arguments(node, &arg(&file.path))).collect(),
+        env: Default::default(),
+        working_dir: node.paths.run.clone(),
+        user: node.installed.user.clone(),
+        // One log for the node.
+        log_file: super::POSTGRES.service(&postgres).spec.log_file,
+        stop_signal: Signal::Term,
+        grace: Duration::from_secs(30),
+        restarts: 2,
+        offline: false,
+        background: false,
+    };
+    Service { files: vec![file, at_start::file(&all, node)], spec, ready_within: Duration::from_secs(600) }
+}
+
+/// As `kc.sh` has them. The installation is only read, and no transaction spans two databases.
+fn arguments(node: &Node, settings: &str) -> Vec<String> {
+    const FIXED: &str = "-XX:+UseG1GC -XX:+ExitOnOutOfMemoryError -XX:-UsePerfData -XX:MetaspaceSize=96M -XX:MaxMetaspaceSize=256m \
+        -Dfile.encoding=UTF-8 -Duser.language=en -Duser.country=US -Djava.security.egd=file:/dev/urandom -Dpicocli.disable.closures=true \
+        --add-opens=java.base/java.util=ALL-UNNAMED --add-opens=java.base/java.util.concurrent=ALL-UNNAMED \
+        --add-opens=java.base/java.security=ALL-UNNAMED --add-opens=java.base/java.lang=ALL-UNNAMED --enable-native-access=ALL-UNNAMED \
+        -Djava.util.logging.manager=org.jboss.logmanager.LogManager -Dquarkus.transaction-manager.enable-recovery=false \
+        -Djava.util.concurrent.ForkJoinPool.common.threadFactory=io.quarkus.bootstrap.forkjoin.QuarkusForkJoinWorkerThreadFactory";
+    let (home, tmp) = (node.installed.env.get(HOME).cloned().unwrap_or_default(), arg(&node.paths.run.join("tmp")));
+    let mut args: Vec<String> = FIXED.split_whitespace().map(String::from).collect();
+    args.extend(
+        ["java.io.tmpdir", "kc.io.tmpdir", "quarkus.transaction-manager.object-store.directory"].map(|name| format!("-D{name}={tmp}")),
+    );
+    args.extend([format!("-Dkc.home.dir={home}"), format!("-Djboss.server.config.dir={home}/conf")]);
+    args.extend(["-cp".into(), format!("{home}/lib/quarkus-run.jar"), "io.quarkus.bootstrap.runner.QuarkusEntryPoint".into()]);
+    args.extend([format!("--config-file={settings}"), "start".into(), "--optimized".into()]);
+    args
+}
