@@ -4,6 +4,7 @@
 
 mod at_start;
 mod attached;
+mod clickhouse;
 mod common;
 mod enclosed;
 mod etcd;
@@ -31,6 +32,7 @@ pub fn all() -> Vec<Arc<dyn Engine>> {
         Arc::new(mysql_family::mysql::MySql),
         Arc::new(redis_family::RedisFamily::REDIS),
         Arc::new(redis_family::RedisFamily::VALKEY),
+        Arc::new(clickhouse::ClickHouse),
         Arc::new(opensearch::OpenSearch),
         Arc::new(rabbitmq::RabbitMq),
         Arc::new(keycloak::Keycloak),

@@ -1,0 +1,160 @@
+//! `BACKUP` into a directory beside the data, and `RESTORE` from there into an empty server. Each table is consistent by itself.
+
+use super::{
+    ClickHouse,
+    api::{quoted, rows, rows_within},
+};
+use crate::{
+    common::{arg, give_to, not_newer, remove_dir},
+    staged::{STILL, Staged, facts_now, while_it_grows},
+    summed::{self, SUMS},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Backups, Engine, Node},
+    progress::Progress,
+    storage::Source,
+};
+use mainstay_model::{
+    Error,
+    backup::{Check, Facts},
+    error::shown,
+    text::count,
+};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+const DIR: &str = "backup";
+const ROWS: &str = "rows.";
+
+/// The tables of customers, without those that views have made for themselves.
+const TABLES: &str = "SELECT t.database, t.name, t.engine = 'MergeTree' AND position(t.engine_full, 'TTL') = 0, p.rows, p.parts, \
+    t.engine LIKE '%MergeTree' FROM system.tables AS t LEFT JOIN (SELECT database, table, sum(rows) AS rows, sum(cityHash64(name)) AS \
+    parts FROM system.parts WHERE active GROUP BY database, table) AS p ON p.database = t.database AND p.table = t.name \
+    WHERE lower(t.database) NOT IN ('system', 'information_schema') AND NOT t.is_temporary AND NOT startsWith(t.name, '.')";
+
+#[derive(PartialEq)]
+struct Table {
+    /// `None` where merges or time change the number.
+    rows: Option<u64>,
+    /// Changes with every write.
+    parts: String,
+    has_checksums: bool,
+}
+
+/// By their quoted names.
+async fn tables(node: &Node) -> Result<BTreeMap<String, Table>> {
+    let table = |row: Vec<String>| {
+        let [database, name, is_steady, rows, parts, has_checksums] = <[String; 6]>::try_from(row).ok()?;
+        let table = Table { rows: rows.parse().ok().filter(|_| is_steady == "1"), parts, has_checksums: has_checksums == "1" };
+        Some((format!("{}.{}", quoted('`', &database), quoted('`', &name)), table))
+    };
+    let all: Option<_> = rows(node, "counting rows", TABLES).await?.into_iter().map(table).collect();
+    all.ok_or_else(|| Error::failed("engine_refused", format!("{} did not list its tables as expected", node.plan.name)))
+}
+
+/// Runs a `BACKUP` or a `RESTORE` in the server's background, as long as something is written below `writes`.
+async fn run(node: &Node, statement: &str, settings: &str, writes: &Path, progress: &Progress) -> Result<()> {
+    const DOING: &str = "copying its data";
+    let id = hex::encode(rand::random::<[u8; 8]>());
+    rows(node, DOING, &format!("{statement} SETTINGS id = '{id}'{settings} ASYNC")).await?;
+    let until_ended = async {
+        loop {
+            let found = rows(node, DOING, &format!("SELECT status, error FROM system.backups WHERE id = '{id}'")).await?.concat();
+            match found.first().map(String::as_str) {
+                Some("BACKUP_CREATED" | "RESTORED") => return Ok(()),
+                Some("CREATING_BACKUP" | "RESTORING") => tokio::time::sleep(Duration::from_millis(100)).await,
+                Some(_) => return Err(Error::failed("engine_refused", found.join(": ").chars().take(600).collect::<String>())),
+                None => return Err(Error::unavailable("engine_restarted", format!("{} was restarted while {DOING}", node.plan.name))),
+            }
+        }
+    };
+    while_it_grows(until_ended, writes, progress).await
+}
+
+#[async_trait]
+impl Backups for ClickHouse {
+    fn note(&self) -> Option<&'static str> {
+        Some("Tables of the MergeTree and Log families are backed up with their rows. Others, such as Join and Memory, come back empty.")
+    }
+
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+        let (staged, mut facts, before) = (Staged::new(node).await?, facts_now(node), tables(node).await?);
+        let to = quoted('\'', &arg(&staged.0.join(DIR)));
+        run(
+            node,
+            &format!("BACKUP ALL EXCEPT DATABASES system, information_schema, INFORMATION_SCHEMA TO File({to})"),
+            "",
+            &staged.0,
+            progress,
+        )
+        .await?;
+        for (name, table) in tables(node).await?.into_iter().filter(|(name, _)| before.contains_key(name)) {
+            facts.exact.extend(table.rows.filter(|_| before[&name] == table).map(|rows| (format!("{ROWS}{name}"), rows)));
+            facts.estimates.insert(format!("{ROWS}{name}"), table.rows.unwrap_or(0));
+        }
+        staged.source(facts)
+    }
+
+    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        not_newer(node, facts)?;
+        let checked = summed::verify(&node.paths.data).await?;
+        self.bootstrap(node).await?;
+        give_to(node.installed.user.as_deref(), &node.paths.data).await.map(|()| vec![checked])
+    }
+
+    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        let (data, progress) = (&node.paths.data, Progress::default());
+        let restore = format!("RESTORE ALL FROM File({})", quoted('\'', &arg(&data.join(DIR))));
+        run(node, &restore, ", allow_different_database_def = 1", data, &progress).await?;
+        let now = tables(node).await?;
+        let differs = |key: &&String| {
+            let found = key.strip_prefix(ROWS).and_then(|name| now.get(name));
+            found.is_none_or(|table| facts.exact.get(*key).is_some_and(|had| table.rows != Some(*had)))
+        };
+        Ok(vec![match facts.estimates.keys().find(differs) {
+            Some(key) => Check::new("row_counts", false, format!("{} is missing or has another number of rows", shown(&key[ROWS.len()..]))),
+            None => {
+                Check::new("row_counts", true, format!("{} restored; rows compared in {}", count(now.len(), "table"), facts.exact.len()))
+            }
+        }])
+    }
+
+    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+        let mut all = tables(node).await?;
+        all.retain(|_, table| table.has_checksums);
+        for name in all.keys() {
+            let check = format!("CHECK TABLE {name} SETTINGS check_query_single_value_result = 1");
+            if rows_within(node, "checking a table", &check, 24 * STILL).await?.concat() != ["1"] {
+                return Ok(vec![Check::new("check_table", false, format!("CHECK TABLE found damage in {}", shown(name)))]);
+            }
+        }
+        Ok(vec![Check::new("check_table", true, format!("CHECK TABLE read {}", count(all.len(), "table")))])
+    }
+
+    fn is_alarm(&self, line: &str) -> bool {
+        ["CHECKSUM_DOESNT_MATCH", "CORRUPTED_DATA", "Detaching broken part"].iter().any(|words| line.contains(words))
+    }
+
+    async fn settle(&self, node: &Node) -> Result<()> {
+        remove_dir(&node.paths.data.join(DIR)).await
+    }
+
+    fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
+        Some(captured.into())
+    }
+
+    fn manual_steps(&self, version: &str) -> Vec<String> {
+        vec![
+            "# DIR is the folder to which the backup was restored".into(),
+            format!("env -C DIR sha256sum --check --quiet {SUMS}"),
+            "chown -R clickhouse: DIR".into(),
+            format!("# Start an empty ClickHouse {version} or later with <backups><allowed_path>DIR</allowed_path></backups>."),
+            format!("clickhouse-client --query \"RESTORE ALL FROM File('DIR/{DIR}')\""),
+        ]
+    }
+}

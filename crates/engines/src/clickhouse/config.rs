@@ -1,0 +1,101 @@
+//! The process of a node, its parameters and its accounts.
+
+use crate::{
+    at_start::{self, parameter},
+    common::{arg, private_file},
+    enclosed,
+};
+use mainstay_drivers::{
+    engine::{Exposure, Node, Service},
+    runtime::{InstanceSpec, Signal},
+};
+use mainstay_model::{
+    Secret,
+    engine::{Parameter, ParameterKind},
+};
+use sha2::{Digest, Sha256};
+use std::{path::PathBuf, time::Duration};
+
+pub(super) const ADMIN: &str = "mainstay";
+pub(super) const USER: &str = "app";
+/// Nothing that reads files or other servers, and no functions, which a backup would lack.
+const GRANT: &str = "GRANT SHOW, SELECT, INSERT, ALTER, CREATE DATABASE, CREATE TABLE, CREATE VIEW, CREATE DICTIONARY, CREATE TEMPORARY \
+    TABLE, DROP, TRUNCATE, OPTIMIZE, dictGet ON *.*";
+const FSYNC: &str = "fsync_after_insert";
+
+pub(super) fn parameters() -> Vec<Parameter> {
+    use ParameterKind::{Boolean, Integer, Size};
+    vec![
+        parameter(FSYNC, Boolean, "on", "Acknowledge an insert only when it is on disk. Without this, a power cut can lose it."),
+        parameter("max_concurrent_queries", Integer { min: 10, max: 10_000, unit: None }, "1000", "Most queries at the same time."),
+        parameter(
+            "max_server_memory_usage",
+            Size { min: 0, max: 1 << 46 },
+            "0",
+            "Memory limit of the server. 0 means 90 % of the machine.",
+        ),
+    ]
+}
+
+/// In the data directory, so that a server that has lost its data does not start.
+pub(super) fn users_path(node: &Node) -> PathBuf {
+    node.paths.data.join("users.xml")
+}
+
+pub(super) fn port(node: &Node) -> u16 {
+    if node.exposure == Exposure::Served { node.plan.port } else { 28123 }
+}
+
+fn tag(name: &str, inside: impl std::fmt::Display) -> String {
+    format!("<{name}>{inside}</{name}>\n")
+}
+
+fn path(path: &std::path::Path) -> String {
+    arg(path).replace('&', "&amp;").replace('<', "&lt;")
+}
+
+pub(super) fn users(node: &Node, with_clients: bool) -> String {
+    let user = |name, password: &Secret, more: String| {
+        let login = tag("password_sha256_hex", hex::encode(Sha256::digest(password.reveal())));
+        tag(name, login + &tag("networks", tag("ip", "::/0")) + &tag("profile", "default") + &tag("quota", "default") + &more)
+    };
+    let (admin, accounts) = (user(ADMIN, &node.plan.accounts.admin, String::new()), &node.plan.accounts);
+    let client = if with_clients { user(USER, &accounts.user.password, tag("grants", tag("query", GRANT))) } else { String::new() };
+    tag("clickhouse", tag("profiles", tag("default", "")) + &tag("quotas", tag("default", "")) + &tag("users", admin + &client))
+}
+
+pub(super) fn service(node: &Node) -> Service {
+    let (all, data) = (parameters(), path(&node.paths.data));
+    let mut settings = vec![
+        tag("logger", tag("level", "warning") + &tag("console", 1)),
+        tag("listen_host", enclosed::address(node)),
+        tag("http_port", port(node)),
+        tag("path", format!("{data}/server/")),
+        tag("tmp_path", format!("{data}/server/tmp/")),
+        tag("user_files_path", format!("{data}/server/user_files/")),
+        tag("user_directories", tag("users_xml", tag("path", path(&users_path(node))))),
+        tag("backups", tag("allowed_path", format!("{}/", path(&node.paths.root)))),
+        tag("send_crash_reports", tag("enabled", false)),
+    ];
+    settings.extend(at_start::wanted(&all, node).map(|(parameter, value)| match &*parameter.name {
+        FSYNC => tag("merge_tree", [FSYNC, "fsync_part_directory"].map(|name| tag(name, u8::from(value == "on"))).concat()),
+        name => tag(name, at_start::plain(parameter, value)),
+    }));
+    let main = private_file(node.paths.run.join("server.xml"), tag("clickhouse", settings.concat()));
+    let spec = InstanceSpec {
+        program: node.installed.bin_dir.join(super::NAME),
+        args: vec!["server".into(), format!("--config-file={}", arg(&main.path))],
+        // The watchdog would be a second process that restarts the first.
+        env: [("CLICKHOUSE_WATCHDOG_ENABLE".to_string(), "0".to_string())].into(),
+        working_dir: node.paths.run.clone(),
+        user: node.installed.user.clone(),
+        log_file: node.paths.log.join("clickhouse.log"),
+        stop_signal: Signal::Term,
+        grace: Duration::from_secs(60),
+        restarts: 5,
+        offline: node.exposure == Exposure::Isolated,
+        background: false,
+    };
+    let files = vec![main, private_file(users_path(node), users(node, true)), at_start::file(&all, node)];
+    Service { files, spec, ready_within: Duration::from_secs(120) }
+}
