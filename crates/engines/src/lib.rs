@@ -32,6 +32,8 @@ pub fn all() -> Vec<Arc<dyn Engine>> {
         Arc::new(mysql_family::mysql::MySql),
         Arc::new(redis_family::RedisFamily::REDIS),
         Arc::new(redis_family::RedisFamily::VALKEY),
+        Arc::new(redis_family::RedisFamily::KEYDB),
+        Arc::new(redis_family::dragonfly::Dragonfly),
         Arc::new(clickhouse::ClickHouse),
         Arc::new(opensearch::OpenSearch),
         Arc::new(rabbitmq::RabbitMq),

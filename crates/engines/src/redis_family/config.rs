@@ -6,6 +6,7 @@ use super::{
     Flavour,
     accounts::{REPLICATION, access_list},
     connect::{Session, admin},
+    keydb,
     parameters::{self, Wanted},
     role,
 };
@@ -68,7 +69,8 @@ pub(super) fn service(flavour: &Flavour, node: &Node) -> Service {
             log_file: node.paths.log.join(if served { format!("{}.log", flavour.name) } else { "isolated.log".into() }),
             stop_signal: Signal::Term,
             grace: Duration::from_secs(60),
-            restarts: if served { 5 } else { 0 },
+            // One of several primaries would come back with its old data.
+            restarts: if served && node.plan.peers.is_none() { 5 } else { 0 },
             offline: !served,
             background: false,
         },
@@ -77,7 +79,7 @@ pub(super) fn service(flavour: &Flavour, node: &Node) -> Service {
 }
 
 pub(super) fn files(node: &Node) -> Vec<FileSpec> {
-    vec![private(main_file(node), configuration(node)), private(access_file(node), access_list(&node.plan.accounts))]
+    vec![private(main_file(node), configuration(node)), private(access_file(node), access_list(node))]
 }
 
 /// Messages are read by people and code alike: English and UTC whatever the host speaks.
@@ -94,11 +96,14 @@ fn configuration(node: &Node) -> String {
         Exposure::Served => lines.extend(served_lines(node)),
         Exposure::Isolated => lines.extend(isolated_lines()),
     }
+    if keydb::is(node) {
+        keydb::adapt(node, &mut lines);
+    }
     let head = "# Written by Mainstay before every start. Change settings with Mainstay, not here.\n";
     lines.iter().fold(head.to_string(), |all, (name, value)| format!("{all}{name} {value}\n"))
 }
 
-type Line = (&'static str, String);
+pub(super) type Line = (&'static str, String);
 
 fn common_lines(node: &Node) -> Vec<Line> {
     vec![
@@ -186,20 +191,20 @@ pub(super) async fn configure(flavour: &Flavour, node: &Node) -> Result<Configur
     let written = tokio::fs::read_to_string(main_file(node)).await.unwrap_or_default();
     let was_chosen = |name: &str| written.lines().any(|line| line.split(' ').next() == Some(name));
     let mut session = admin(node).await?;
-    let before = ask_for(&mut session, &wanted).await?;
+    let before = ask_for(&mut session, node, &wanted).await?;
     let differs = |w: &&Wanted| (w.is_chosen || was_chosen(w.name)) && before.get(w.name).is_some_and(|v| *v != w.value);
     let changes: Vec<_> = wanted.iter().filter(|w| !w.needs_restart).filter(differs).collect();
-    if !changes.is_empty() {
-        // All in one command, which takes every value or none.
+    // All in one command, which takes every value or none. KeyDB takes one at a time.
+    for together in changes.chunks(if keydb::is(node) { 1 } else { wanted.len() }) {
         let mut change = cmd("CONFIG");
         change.arg("SET");
-        changes.iter().for_each(|w| {
+        together.iter().for_each(|w| {
             change.arg(w.name).arg(&w.value);
         });
         session.ask::<()>("changing its settings", &change).await?;
     }
     node.runtime.put_files(node.installed.user.as_deref(), files(node)).await?;
-    let after = ask_for(&mut session, &wanted).await?;
+    let after = ask_for(&mut session, node, &wanted).await?;
     let waits = wanted.iter().any(|w| w.needs_restart && w.waiting(&after).is_some());
     Ok(match (waits, before == after) {
         (true, _) => Configured::RestartNeeded,
@@ -209,8 +214,13 @@ pub(super) async fn configure(flavour: &Flavour, node: &Node) -> Result<Configur
 }
 
 /// What the server has of them, as it says it.
-async fn ask_for(session: &mut Session, wanted: &[Wanted]) -> Result<BTreeMap<String, String>> {
-    session.ask("reading its settings", &question(wanted)).await
+async fn ask_for(session: &mut Session, node: &Node, wanted: &[Wanted]) -> Result<BTreeMap<String, String>> {
+    let mut all = BTreeMap::new();
+    // KeyDB takes one name at a time.
+    for together in wanted.chunks(if keydb::is(node) { 1 } else { wanted.len() }) {
+        all.extend(session.ask::<BTreeMap<String, String>>("reading its settings", &question(together)).await?);
+    }
+    Ok(all)
 }
 
 pub(super) fn question(wanted: &[Wanted]) -> redis::Cmd {
@@ -221,7 +231,7 @@ pub(super) fn question(wanted: &[Wanted]) -> redis::Cmd {
 
 pub(super) async fn settings(flavour: &Flavour, node: &Node) -> Result<BTreeMap<String, String>> {
     let all = parameters::wanted(flavour.frees_lazily(&node.installed.version), &BTreeMap::new())?;
-    let now = ask_for(&mut admin(node).await?, &all).await?;
+    let now = ask_for(&mut admin(node).await?, node, &all).await?;
     Ok(all.iter().filter_map(|w| Some((w.name.to_string(), w.in_words(now.get(w.name)?)))).collect())
 }
 

@@ -1,5 +1,6 @@
 //! Sessions of Mainstay's own: always as the administrator, always on the node's private socket,
-//! so that no password of ours crosses a network and an isolated instance is reached the same way.
+//! so that no password of ours crosses a network and an isolated instance is reached the same way. Only several primaries,
+//! which are on one host, call each other.
 
 use super::{
     config::{ADMIN, socket},
@@ -68,6 +69,15 @@ pub(super) async fn admin(node: &Node) -> Result<Session> {
 pub(super) async fn admin_within(node: &Node, answer: Duration) -> Result<Session> {
     let link = link(node, CONNECT, answer).await.map_err(|e| reading(&node.plan.name, "logging in", &e))?;
     Ok(Session { link, whom: node.plan.name.clone() })
+}
+
+/// The administrator of another node of the cluster, at its address.
+pub(super) async fn admin_at(node: &Node, other: &mainstay_drivers::engine::Upstream) -> Result<Session> {
+    let stream = tokio::net::TcpStream::connect((other.address, other.port)).await;
+    let stream = stream.map_err(|_| Error::unavailable(crate::http::NO_SERVER, format!("{} does not accept connections", other.name)))?;
+    let login = RedisConnectionInfo::default().set_username(ADMIN).set_password(node.plan.accounts.admin.reveal()).set_skip_set_lib_name();
+    let config = AsyncConnectionConfig::new().set_connection_timeout(Some(ANSWER)).set_response_timeout(Some(ANSWER));
+    Session::over(&other.name, stream, &login, config).await
 }
 
 /// The administrator of a node that may rightly be stopped: `None` where there is no process.

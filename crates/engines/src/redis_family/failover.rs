@@ -7,7 +7,7 @@
 
 use super::{
     RedisFamily,
-    accounts::REPLICATION,
+    accounts::log_in_upstream,
     connect::{admin, admin_if_running},
     role::{self, Role},
 };
@@ -105,10 +105,9 @@ impl Failover for RedisFamily {
     async fn follow(&self, node: &Node, upstream: &Upstream) -> Result<()> {
         role::write(node, Role::ReplicaOf(upstream)).await?;
         let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
-        let password = node.plan.accounts.replication.reveal();
-        let mut login = cmd("CONFIG");
-        login.arg("SET").arg("masteruser").arg(REPLICATION).arg("masterauth").arg(password);
-        session.ask::<()>("reading its login", &login).await?;
+        let mut login = pipe();
+        log_in_upstream(&mut login, node);
+        session.ask_all::<()>("reading its login", &login).await?;
         let mut follow = cmd("REPLICAOF");
         follow.arg(upstream.address.to_string()).arg(upstream.port);
         session.ask::<()>("following its primary", &follow).await?;

@@ -33,7 +33,7 @@ impl Info {
 
     pub fn role(&self) -> Option<NodeRole> {
         match self.text("role")? {
-            "master" => Some(NodeRole::Primary),
+            "master" | "active-replica" => Some(NodeRole::Primary),
             "slave" => Some(NodeRole::Replica),
             _ => None,
         }
@@ -71,7 +71,7 @@ impl Info {
     pub fn replicas(&self) -> Vec<String> {
         let online = |(key, value): (&String, &String)| {
             key.strip_prefix("slave")?.parse::<u32>().ok()?;
-            let is_online = field(value, "state")? == "online";
+            let is_online = ["online", "stable_sync"].contains(&field(value, "state")?);
             is_online.then(|| Some(format!("{}:{}", field(value, "ip")?, field(value, "port")?))).flatten()
         };
         let mut all: Vec<_> = self.0.iter().filter_map(online).collect();

@@ -1,5 +1,5 @@
-//! Redis and Valkey: one engine under two names. They differ in what their programs and their
-//! package's user are called; replication, persistence and commands are the same.
+//! Redis, Valkey and KeyDB: one engine under three names. They differ in what their programs and their
+//! package's user are called, and KeyDB in what [`keydb`] says; replication, persistence and commands are the same.
 //!
 //! Three ideas carry this folder. **The role lies beside the append-only log**, as a file that the
 //! configuration includes: a server whose log was lost has lost its role too and refuses to start,
@@ -15,10 +15,12 @@ mod config;
 mod connect;
 mod console;
 mod discover;
+pub(crate) mod dragonfly;
 mod extract;
 mod failover;
 mod hold;
 mod info;
+mod keydb;
 mod migration;
 mod parameters;
 mod patient;
@@ -69,7 +71,7 @@ pub(crate) struct Flavour {
     version_field: &'static str,
     /// OS users to run as, the first that exists.
     users: &'static [&'static str],
-    /// The first version with a log in several files and with snapshots for replicas that want nothing else.
+    /// The first version with snapshots for replicas that want nothing else, and except in KeyDB with a log in several files.
     oldest: [u32; 2],
 }
 
@@ -111,6 +113,11 @@ pub(crate) struct RedisFamily {
 impl RedisFamily {
     pub(crate) const REDIS: RedisFamily = RedisFamily { flavour: &REDIS };
     pub(crate) const VALKEY: RedisFamily = RedisFamily { flavour: &VALKEY };
+    pub(crate) const KEYDB: RedisFamily = RedisFamily { flavour: &keydb::FLAVOUR };
+
+    fn is_keydb(&self) -> bool {
+        self.flavour.name == keydb::FLAVOUR.name
+    }
 }
 
 #[async_trait]
@@ -122,7 +129,7 @@ impl Engine for RedisFamily {
             category: EngineCategory::Caches,
             purpose: self.flavour.purpose,
             default_port: 6379,
-            modes: &[Mode::Single, Mode::PrimaryReplica],
+            modes: if self.is_keydb() { &Mode::ALL } else { &[Mode::Single, Mode::PrimaryReplica] },
             install_hint: self.flavour.install_hint,
             install_command: self.flavour.install_command,
             // A snapshot is written in the order of a hash table: little of it stays where it was,
@@ -132,6 +139,14 @@ impl Engine for RedisFamily {
             tls_url: "rediss://{}",
             download_extension: "rdb",
         }
+    }
+
+    fn experimental(&self) -> Option<&'static str> {
+        self.is_keydb().then_some(keydb::TESTED)
+    }
+
+    fn reads_backups_of(&self) -> &'static [&'static str] {
+        if self.flavour.name == VALKEY.name { &[keydb::NAME] } else { &[] }
     }
 
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
@@ -144,7 +159,8 @@ impl Engine for RedisFamily {
     }
 
     fn parameters(&self, version: &str) -> Vec<Parameter> {
-        parameters::all(self.flavour.frees_lazily(version))
+        let all = parameters::all(self.flavour.frees_lazily(version)).into_iter();
+        all.filter(|parameter| !self.is_keydb() || keydb::knows(&parameter.name)).collect()
     }
 
     fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
@@ -163,6 +179,14 @@ impl Engine for RedisFamily {
         sizing::recommended(share)
     }
 
+    async fn startable(&self, node: &Node) -> Result<Node> {
+        keydb::drop_half_copy(node).await.map(|()| node.clone())
+    }
+
+    async fn started(&self, node: &Node) -> Result<()> {
+        keydb::save_first_snapshot(node).await
+    }
+
     fn service(&self, node: &Node) -> Service {
         config::service(self.flavour, node)
     }
@@ -173,11 +197,6 @@ impl Engine for RedisFamily {
 
     async fn join(&self, node: &Node, upstream: &Upstream, _progress: &Progress) -> Result<()> {
         replicate::join(node, upstream).await
-    }
-
-    /// A replica that is gone leaves nothing behind: the primary forgets it with its connection.
-    async fn leave(&self, _node: &Node, _leaving: &Upstream) -> Result<()> {
-        Ok(())
     }
 
     async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
@@ -193,7 +212,7 @@ impl Engine for RedisFamily {
     }
 
     fn sessions(&self) -> Option<&dyn mainstay_drivers::sessions::Sessions> {
-        Some(self)
+        (!self.is_keydb()).then_some(self)
     }
     fn failover(&self) -> Option<&dyn Failover> {
         Some(self)
@@ -214,9 +233,12 @@ impl Engine for RedisFamily {
         Some(self)
     }
     fn migration(&self) -> Option<&dyn Migration> {
-        Some(self)
+        (!self.is_keydb()).then_some(self)
     }
     fn extract(&self) -> Option<&dyn Extract> {
-        Some(self)
+        (!self.is_keydb()).then_some(self)
+    }
+    fn multi_primary(&self) -> Option<&dyn mainstay_drivers::multi_primary::MultiPrimary> {
+        self.is_keydb().then_some(self)
     }
 }

@@ -227,7 +227,7 @@ fn as_server_reads(kind: &ParameterKind, value: &str) -> Option<String> {
         ParameterKind::OneOf { values } => {
             values.iter().any(|v| v == value).then(|| if value == "none" { String::new() } else { value.into() })
         }
-        ParameterKind::Duration { .. } | ParameterKind::Decimal { .. } => None,
+        ParameterKind::Duration { .. } | ParameterKind::Decimal { .. } | ParameterKind::Text { .. } => None,
     }
 }
 

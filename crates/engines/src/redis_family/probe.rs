@@ -8,7 +8,7 @@ use super::{
     config::question,
     connect::{FULL, try_admin},
     info::Info,
-    parameters, role,
+    keydb, parameters, role,
 };
 use crate::common::served_instance;
 use mainstay_drivers::{
@@ -46,7 +46,8 @@ async fn look(node: &Node, now: Time) -> Observed {
         Ok(text) => {
             let info = Info::parse(&text);
             let unfinished = role::writes_first_log(node, &info);
-            Observed { waiting: waiting(node, &mut link).await, ..observe(&info, unfinished, now) }
+            let seen = Observed { waiting: waiting(node, &mut link).await, ..observe(&info, unfinished, now) };
+            if node.plan.peers.is_some() && node.exposure == Exposure::Served { keydb::observe(seen, &mut link).await } else { seen }
         }
         Err(e) => Observed::unknown(now, format!("the server accepted the login, but did not answer a command: {e}")),
     }

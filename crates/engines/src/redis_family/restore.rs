@@ -11,6 +11,7 @@ use super::{
     config::{DUMP, environment, isolated_files, text},
     connect::{Session, admin},
     info::Info,
+    keydb,
     replicate::make_directories,
     role::{self, LOG_DIR, Role},
     walk::read_all,
@@ -66,7 +67,8 @@ impl Backups for RedisFamily {
             let sentence = format!("{} is still loading the backup; check it when it is ready", node.plan.name);
             return Err(Error::unavailable("engine_starting", sentence));
         }
-        Ok(vec![loaded(&info, facts), counted(&info, facts), write_log(&mut session, node).await?])
+        let loaded = (!self.is_keydb()).then(|| loaded(&info, facts));
+        Ok(loaded.into_iter().chain([counted(&info, facts), write_log(&mut session, node).await?]).collect())
     }
 
     async fn prove(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
@@ -87,6 +89,10 @@ impl Backups for RedisFamily {
         }
         for file in isolated_files(node) {
             remove_file(&file).await?;
+        }
+        if node.plan.peers.is_some() {
+            // Several primaries start from the snapshot.
+            remove_file(&node.paths.data.join(keydb::LOG)).await?;
         }
         role::write(node, Role::Primary).await
     }
@@ -170,7 +176,7 @@ fn is_total(facts: &Facts) -> bool {
 
 /// Database by database: as many keys as in the source, less at most those that were to expire.
 /// Keys that expire go on doing so in the checked instance, so fewer is no fault up to there.
-fn counted(info: &Info, facts: &Facts) -> Check {
+pub(super) fn counted(info: &Info, facts: &Facts) -> Check {
     let now = info.keyspace();
     let mut wrong = vec![];
     for (name, source) in &facts.exact {
@@ -225,7 +231,7 @@ async fn write_log(session: &mut Session, node: &Node) -> Result<Check> {
 
 /// The list of the log's parts is written when all of them are.
 fn has_log(data: &Path) -> bool {
-    data.join(LOG_DIR).join("appendonly.aof.manifest").is_file()
+    data.join(LOG_DIR).join("appendonly.aof.manifest").is_file() || std::fs::metadata(data.join(keydb::LOG)).is_ok_and(|log| log.len() > 0)
 }
 
 async fn remove_log(data: &Path) -> Result<()> {

@@ -37,6 +37,10 @@ pub(super) fn file(data: &Path) -> PathBuf {
 /// is in memory only: were it a primary by then, a restart would bring it up empty. The part that
 /// grows meanwhile has a name of its own, which the usual rewriting of a log never uses.
 pub(super) fn writes_first_log(node: &Node, info: &Info) -> bool {
+    if super::keydb::is(node) {
+        let is_empty = std::fs::metadata(node.paths.data.join(super::keydb::LOG)).is_ok_and(|log| log.len() == 0);
+        return is_empty && (info.is("aof_rewrite_scheduled", "1") || info.is("aof_rewrite_in_progress", "1"));
+    }
     let part = node.paths.data.join(LOG_DIR).join("temp-appendonly.aof.incr");
     info.is("aof_rewrite_scheduled", "1") || (info.is("aof_rewrite_in_progress", "1") && part.exists())
 }

@@ -1,0 +1,132 @@
+//! The process of a node, its parameters and its files.
+
+use crate::{
+    at_start::{self, parameter},
+    common::{arg, derived, private_file},
+    redis_family::{
+        accounts::{ADMIN, REPLICATION, USER, hashed},
+        config::socket,
+    },
+};
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node, Service, Upstream},
+    runtime::{FileSpec, InstanceSpec, Signal},
+};
+use mainstay_model::engine::{Parameter, ParameterKind};
+use std::{path::PathBuf, time::Duration};
+
+/// What the files of a node's own snapshot begin with.
+pub(super) const SNAPSHOT: &str = "dump";
+/// The same in a backup.
+pub(super) const BACKUP: &str = "backup";
+/// In the data directory: flags that share the data's fate. Without the file the server does not start.
+pub(super) const ROLE: &str = "role.flags";
+/// In the data directory of a primary that has no snapshot yet.
+pub(super) const NEW: &str = "new";
+/// `REPLTAKEOVER` does not count as administration.
+pub(super) const USER_COMMANDS: &str = "+@ALL -@ADMIN -REPLTAKEOVER +ROLE +LASTSAVE +SLOWLOG";
+const MINUTES: &str = "snapshot_minutes";
+const THREADS: &str = "--proactor_threads=";
+
+pub(super) fn parameters() -> Vec<Parameter> {
+    use ParameterKind::{Boolean, Integer, Size};
+    vec![
+        parameter("cache_mode", Boolean, "off", "Delete rarely used keys near the memory limit, instead of refusing writes."),
+        parameter("maxclients", Integer { min: 100, max: 100_000, unit: None }, "64000", "Most client connections."),
+        parameter(
+            "maxmemory",
+            Size { min: 0, max: 1 << 46 },
+            "0",
+            "Memory limit, at least 256MB for each processor. 0 lets the server choose.",
+        ),
+        parameter(
+            MINUTES,
+            Integer { min: 1, max: 30, unit: None },
+            "1",
+            "Minutes between snapshots. A crash loses the writes since the last one.",
+        ),
+    ]
+}
+
+pub(super) fn summary(node: &Node, name: &str) -> PathBuf {
+    node.paths.data.join(format!("{name}-summary.dfs"))
+}
+
+pub(super) async fn begin_empty(node: &Node) -> Result<()> {
+    node.runtime.put_dir(node.installed.user.as_deref(), &node.paths.data, 0o700).await?;
+    node.runtime.put_files(node.installed.user.as_deref(), vec![private_file(node.paths.data.join(NEW), "")]).await?;
+    write_role(node, None).await
+}
+
+/// The number of threads never changes: each writes a file, and with fewer of them a file of an older snapshot would be loaded too.
+pub(super) async fn write_role(node: &Node, upstream: Option<&Upstream>) -> Result<()> {
+    let (path, user) = (node.paths.data.join(ROLE), node.installed.user.as_deref());
+    let before = std::fs::read_to_string(&path).unwrap_or_default();
+    let threads = before.lines().find_map(|line| line.strip_prefix(THREADS)?.parse().ok());
+    let threads = threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
+    let follows = upstream.map(|upstream| format!("--replicaof={}:{}\n", upstream.address, upstream.port)).unwrap_or_default();
+    node.runtime.put_dir(user, &node.paths.data, 0o700).await?;
+    node.runtime.put_files(user, vec![private_file(path, format!("{THREADS}{threads}\n{follows}"))]).await
+}
+
+pub(super) fn access_file(node: &Node) -> FileSpec {
+    let accounts = &node.plan.accounts;
+    let users = [
+        (USER, &accounts.user.password, format!("~* &* {USER_COMMANDS}")),
+        (ADMIN, &accounts.admin, "~* &* +@ALL".into()),
+        (REPLICATION, &accounts.replication, "+DFLY +PING +REPLCONF".into()),
+    ];
+    private_file(
+        node.paths.run.join("users.acl"),
+        users.map(|(name, password, rights)| format!("USER {name} ON {} {rights}\n", hashed(password))).concat(),
+    )
+}
+
+pub(super) fn service(node: &Node) -> Service {
+    let (plan, all, access, served) = (&node.plan, parameters(), access_file(node), node.exposure == Exposure::Served);
+    let mut flags = vec![
+        ("dir", arg(&node.paths.data)),
+        ("dbfilename", if served { SNAPSHOT } else { BACKUP }.into()),
+        ("unixsocket", arg(&socket(node))),
+        ("unixsocketperm", "700".into()),
+        ("bind", plan.address.to_string()),
+        ("port", if served { plan.port } else { 0 }.to_string()),
+        ("aclfile", arg(&access.path)),
+        // A server that cannot read its accounts would else let everybody in.
+        ("requirepass", hex::encode(derived(node, "nobody"))),
+        ("masteruser", REPLICATION.into()),
+        ("masterauth", plan.accounts.replication.reveal().into()),
+        ("break_replication_on_master_restart", "true".into()),
+        ("primary_port_http_enabled", "false".into()),
+        ("version_check", "false".into()),
+        ("logtostderr", "true".into()),
+    ];
+    // An isolated instance must not evict what was restored.
+    for (parameter, value) in at_start::wanted(&all, node).filter(|_| served) {
+        flags.push(match (&*parameter.name, &parameter.kind) {
+            (MINUTES, _) => ("snapshot_cron", format!("*/{value} * * * *")),
+            (name, ParameterKind::Boolean) => (name, (value == "on").to_string()),
+            (name, _) => (name, at_start::plain(parameter, value)),
+        });
+    }
+    let main = private_file(
+        node.paths.run.join("server.flags"),
+        flags.iter().map(|(name, value)| format!("--{name}={value}\n")).collect::<String>(),
+    );
+    let spec = InstanceSpec {
+        program: node.installed.bin_dir.join(super::NAME),
+        args: vec![format!("--flagfile={},{}", arg(&main.path), arg(&node.paths.data.join(ROLE)))],
+        env: node.installed.env.clone(),
+        working_dir: node.paths.run.clone(),
+        user: node.installed.user.clone(),
+        log_file: node.paths.log.join("dragonfly.log"),
+        stop_signal: Signal::Term,
+        grace: Duration::from_secs(60),
+        // A primary ends by itself when a replica takes over, and must not come back as one.
+        restarts: 0,
+        offline: !served,
+        background: false,
+    };
+    Service { files: vec![main, access, at_start::file(&all, node)], spec, ready_within: Duration::from_secs(30) }
+}

@@ -1,0 +1,219 @@
+//! Dragonfly speaks the protocol of Redis, and has its own ways to store and to replicate.
+//!
+//! It has no append-only file: a node that starts again has its last snapshot. So a replica stops following a primary that has
+//! restarted, rather than give up newer data.
+
+mod backups;
+mod config;
+mod failover;
+
+use super::{
+    accounts::USER,
+    connect::{Session, admin, admin_within},
+    info::Info as ServerInfo,
+};
+use crate::{
+    at_start,
+    common::{data_lost, programs, remove_file, version_key, without_server},
+    staged::STILL,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{AccountKeeper, Backups, Chunking, Configured, Engine, Failover, Info, Installed, Node, Service, Upstream},
+    progress::Progress,
+    runtime::Runtime,
+};
+use mainstay_model::{
+    ClusterName, Error, Secret, Time,
+    cluster::Mode,
+    credentials::Credentials,
+    engine::{EngineCategory, Parameter},
+    node::{EngineState, NodeRole, Observed},
+};
+use redis::cmd;
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+
+const NAME: &str = "dragonfly";
+
+pub(crate) struct Dragonfly;
+
+#[async_trait]
+impl Engine for Dragonfly {
+    fn info(&self) -> Info {
+        Info {
+            name: NAME,
+            title: "Dragonfly",
+            category: EngineCategory::Caches,
+            purpose: "Data in memory for clients of Redis, served by all processors of a machine.",
+            default_port: 6379,
+            modes: &[Mode::Single, Mode::PrimaryReplica],
+            install_hint: "install the package dragonfly, 1.30 or later, from dragonflydb.io",
+            install_command: "sudo apt install dragonfly",
+            chunking: Chunking::Fixed(1024 * 1024),
+            url_scheme: "redis",
+            tls_url: "rediss://{}",
+            download_extension: "tar.zst",
+        }
+    }
+
+    fn experimental(&self) -> Option<&'static str> {
+        Some(
+            "Its real server was never run. Backups, restores and promotions were tested against a stub of its commands, written after \
+             its documentation and source.",
+        )
+    }
+
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+        programs(runtime, extra, (NAME, &["--version"]), version_in).await
+    }
+
+    fn parameters(&self, _version: &str) -> Vec<Parameter> {
+        config::parameters()
+    }
+
+    fn refusal(&self, why: &str) -> Vec<u8> {
+        format!("-ERR {why}\r\n").into()
+    }
+
+    /// Without a snapshot the server would start empty, and say nothing.
+    async fn startable(&self, node: &Node) -> Result<Node> {
+        let (data, summary) = (&node.paths.data, config::summary(node, config::SNAPSHOT));
+        let role = std::fs::read_to_string(data.join(config::ROLE)).map_err(|_| data_lost(node, &data.join(config::ROLE)))?;
+        match role.contains("--replicaof") || data.join(config::NEW).exists() || summary.is_file() {
+            true => Ok(node.clone()),
+            false => Err(data_lost(node, &summary)),
+        }
+    }
+
+    fn service(&self, node: &Node) -> Service {
+        config::service(node)
+    }
+
+    async fn bootstrap(&self, node: &Node) -> Result<()> {
+        if node.paths.data.join(config::ROLE).is_file() { Ok(()) } else { config::begin_empty(node).await }
+    }
+
+    async fn join(&self, node: &Node, upstream: &Upstream, _progress: &Progress) -> Result<()> {
+        config::write_role(node, Some(upstream)).await
+    }
+
+    async fn probe(&self, node: &Node, now: Time) -> Observed {
+        match tokio::time::timeout(Duration::from_millis(2500), look(node, now)).await {
+            Ok(Ok(seen)) => seen,
+            Ok(Err(e)) if e.code == "engine_unreachable" => without_server(node, now).await,
+            Ok(Err(e)) => Observed::unknown(now, e.message),
+            Err(_) => Observed::unknown(now, "the server does not answer"),
+        }
+    }
+
+    async fn configure(&self, node: &Node) -> Result<Configured> {
+        at_start::configure(&config::parameters(), node).await
+    }
+
+    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        at_start::in_force(node).await
+    }
+
+    async fn started(&self, node: &Node) -> Result<()> {
+        if node.paths.data.join(config::NEW).exists() {
+            save(node, config::SNAPSHOT).await?;
+        }
+        remove_file(&node.paths.data.join(config::NEW)).await
+    }
+
+    fn failover(&self) -> Option<&dyn Failover> {
+        Some(self)
+    }
+    fn backups(&self) -> Option<&dyn Backups> {
+        Some(self)
+    }
+    fn accounts(&self) -> Option<&dyn AccountKeeper> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl AccountKeeper for Dragonfly {
+    fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
+        Credentials { user: USER.into(), password, database: None }
+    }
+
+    /// The file comes first: a restart in between must not bring an old password back. `ACL LOAD` would end all sessions.
+    async fn ensure(&self, node: &Node) -> Result<()> {
+        node.runtime.put_files(node.installed.user.as_deref(), vec![config::access_file(node)]).await?;
+        let password = format!(">{}", node.plan.accounts.user.password.reveal());
+        set_user(node, ["ON", "resetpass", &password].into_iter().chain(config::USER_COMMANDS.split(' ')).collect()).await
+    }
+
+    /// Open sessions lose their rights too.
+    async fn refuse_clients(&self, node: &Node) -> Result<()> {
+        set_user(node, vec!["OFF", "-@ALL"]).await
+    }
+}
+
+async fn set_user(node: &Node, rules: Vec<&str>) -> Result<()> {
+    admin(node).await?.ask("setting up its accounts", cmd("ACL").arg("SETUSER").arg(USER).arg(rules)).await
+}
+
+/// `dragonfly v1.34.1-ab12`, with colours where it has them.
+fn version_in(said: &str) -> Option<String> {
+    let digits = said.split('v').map(|rest| rest.chars().take_while(|c| c.is_ascii_digit() || *c == '.').collect::<String>());
+    digits.into_iter().find(|version| version.contains('.')).filter(|version| version_key(version) >= vec![1, 30])
+}
+
+/// With the section on snapshots, which is hidden otherwise.
+async fn info(session: &mut Session) -> Result<ServerInfo> {
+    Ok(ServerInfo::parse(&session.ask::<String>("reading its state", cmd("INFO").arg("ALL")).await?))
+}
+
+/// Returns when the files `<name>-*.dfs` are complete. The server writes one snapshot at a time.
+async fn save(node: &Node, name: &str) -> Result<()> {
+    let (mut session, begun) = (admin_within(node, 24 * STILL).await?, tokio::time::Instant::now());
+    loop {
+        match session.ask::<()>("writing a snapshot", cmd("SAVE").arg("DF").arg(name)).await {
+            Err(e) if e.message.contains("SAVING") && begun.elapsed() < STILL => tokio::time::sleep(Duration::from_millis(200)).await,
+            Ok(()) if !config::summary(node, name).is_file() => {
+                return Err(Error::failed("snapshot_failed", format!("{} reported a snapshot, but wrote none", node.plan.name)));
+            }
+            done => return done,
+        }
+    }
+}
+
+async fn look(node: &Node, now: Time) -> Result<Observed> {
+    let mut session = admin(node).await?;
+    let info = info(&mut session).await?;
+    let unknown = Observed { role: info.role(), ..Observed::unknown(now, "") };
+    if !info.is("loading", "0") {
+        return Ok(Observed { state: EngineState::Starting, detail: Some("loading data into memory".into()), ..unknown });
+    }
+    let position = failover::position(&mut session, &info).await?;
+    let link_up = (info.role() == Some(NodeRole::Replica)).then(|| info.is("master_link_status", "up"));
+    let failed = || "its last snapshot failed, so a restart would lose data; check the disk".to_string();
+    let (state, detail) = match link_up {
+        Some(_) if position.is_none() => (EngineState::Starting, Some("receiving all data from the primary")),
+        Some(false) => (EngineState::Ready, Some("disconnected; if the primary has restarted, this node may have newer data than it")),
+        _ => (EngineState::Ready, None),
+    };
+    Ok(Observed {
+        state,
+        position,
+        link_up,
+        detail: detail.map(Into::into),
+        trouble: info.is("rdb_last_bgsave_status", "err").then(|| format!("{}: {}", node.plan.name, failed())),
+        connections: info.number::<u64>("connected_clients").map(|n| n.saturating_sub(1)),
+        replicas: info.replicas(),
+        waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
+        ..unknown
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_version_is_found_between_colours() {
+        let said = ["dragonfly \x1b[0;32mv1.34.1-ab12\x1b[m\nbuild time: 1", "dragonfly v1.29.0-ab", "dragonfly dev"];
+        assert_eq!(said.map(super::version_in), [Some("1.34.1".into()), None, None]);
+    }
+}
