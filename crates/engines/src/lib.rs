@@ -4,6 +4,7 @@
 
 mod at_start;
 mod attached;
+mod camunda;
 mod clickhouse;
 mod common;
 mod enclosed;
@@ -40,6 +41,7 @@ pub fn all() -> Vec<Arc<dyn Engine>> {
         Arc::new(keycloak::Keycloak),
         Arc::new(etcd::Etcd),
         Arc::new(attached::OnlyBackedUp(rke2::Rke2)),
+        Arc::new(attached::OnlyBackedUp(camunda::Camunda)),
     ];
     postgres::all().chain(others).collect()
 }

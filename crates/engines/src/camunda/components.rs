@@ -1,0 +1,177 @@
+//! The parts of a cluster, and how each starts, reports and deletes its part of a backup. One number names all parts.
+
+use super::{RECORDS, REPOSITORY, SEARCH_CA, SEARCH_URL, setting};
+use crate::http::{Api, At, basic, each, text};
+use mainstay_drivers::{Result, attached::URL, engine::Node};
+use mainstay_model::{Error, error::shown};
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// Up to 8.7, and in Optimize.
+const BACKUPS: &str = "/actuator/backups";
+
+pub(super) struct Component {
+    pub title: &'static str,
+    pub api: Api,
+    path: &'static str,
+}
+
+pub(super) struct Components {
+    pub zeebe: Component,
+    /// They write snapshots of their own indices.
+    pub applications: Vec<Component>,
+    pub search: Search,
+}
+
+pub(super) struct Search {
+    api: Api,
+    repository: String,
+    records: String,
+    is_opensearch: bool,
+}
+
+pub(super) fn api(node: &Node, title: &str, url: &str) -> Api {
+    let url = setting(node, url);
+    Api::new(&format!("{title} at {url}"), At::Remote(url, None), String::new())
+}
+
+impl Components {
+    /// An error if a component is not set up for backups, or has data that no backup would have.
+    pub async fn find(node: &Node) -> Result<Components> {
+        let (gateway, search) = (api(node, "Zeebe", URL), Search::find(node).await?);
+        let is_unified = gateway.answer(Method::GET, "/actuator/backupRuntime", None).await?.status != 404;
+        let zeebe = Component { title: "Zeebe", api: gateway.clone(), path: if is_unified { "/actuator/backupRuntime" } else { BACKUPS } };
+        let mut applications = Vec::from_iter(is_unified.then_some(Component {
+            title: "Operate and Tasklist",
+            api: gateway,
+            path: "/actuator/backupHistory",
+        }));
+        let indices = search.indices().await?;
+        for (title, url) in [("Operate", "operate_url"), ("Tasklist", "tasklist_url"), ("Optimize", "optimize_url")] {
+            let prefix = format!("{}-", title.to_lowercase());
+            match (is_unified && title != "Optimize", setting(node, url).is_empty()) {
+                (true, _) => {}
+                (false, false) => applications.push(Component { title, api: api(node, title, url), path: BACKUPS }),
+                (false, true) if indices.iter().any(|index| index.starts_with(&prefix)) => {
+                    let why = format!("is missing, but the search server has indices of {title}, which the backup would lack");
+                    return Err(Error::invalid(&format!("settings.{url}"), why));
+                }
+                (false, true) => {}
+            }
+        }
+        let found = Components { zeebe, applications, search };
+        found.highest_id().await.map(|_| found)
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Component> {
+        self.applications.iter().chain([&self.zeebe])
+    }
+
+    pub async fn highest_id(&self) -> Result<u64> {
+        let mut highest = 0;
+        for component in self.all() {
+            let listed = component.api.ask("listing its backups", Method::GET, component.path, None).await?;
+            highest = each(&listed).filter_map(|backup| backup["backupId"].as_u64()).fold(highest, u64::max);
+        }
+        Ok(highest)
+    }
+
+    /// Absent is done.
+    pub async fn delete(&self, id: u64) -> Result<()> {
+        let own = self.all().map(|component| (&component.api, format!("{}/{id}", component.path)));
+        for (api, path) in own.chain([(&self.search.api, self.search.records_path(id))]).collect::<Vec<_>>() {
+            let answer = api.within(crate::staged::STILL).answer(Method::DELETE, &path, None).await?;
+            if !answer.status.is_success() && answer.status != 404 {
+                return Err(api.refused("deleting an earlier backup", &answer));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Component {
+    pub async fn start(&self, id: u64) -> Result<()> {
+        self.api.ask("starting its backup", Method::POST, self.path, Some(&json!({ "backupId": id }))).await.map(drop)
+    }
+
+    /// Its report, once it is complete.
+    pub async fn completed(&self, id: u64, may_be_unknown: bool) -> Result<Option<Value>> {
+        let answer = self.api.answer(Method::GET, &format!("{}/{id}", self.path), None).await?;
+        match text(&answer.body["state"]) {
+            "COMPLETED" | "COMPLETE" => Ok(Some(answer.body)),
+            "IN_PROGRESS" => Ok(None),
+            // Until every partition has heard of it, or between two snapshots.
+            "INCOMPLETE" | "DOES_NOT_EXIST" if may_be_unknown => Ok(None),
+            _ if answer.status == 404 && may_be_unknown || answer.status.is_server_error() => Ok(None),
+            "" => Err(self.api.refused("asking for its backup", &answer)),
+            state => {
+                let why = Some(text(&answer.body["failureReason"])).filter(|why| !why.is_empty()).unwrap_or("its log may say why");
+                Err(Error::failed(
+                    "component_failed",
+                    format!("the backup of {} is {}: {}", self.title, shown(state), why.chars().take(300).collect::<String>()),
+                ))
+            }
+        }
+    }
+}
+
+impl Search {
+    async fn find(node: &Node) -> Result<Search> {
+        let (url, repository, login) = (setting(node, SEARCH_URL), setting(node, REPOSITORY), &node.plan.accounts.user);
+        if !repository.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) || repository.starts_with(['_', '.']) {
+            return Err(Error::invalid("settings.repository", "must be one name of letters, digits, -, _ and ."));
+        }
+        let unread = |e| Error::invalid("settings.search_ca_file", format!("cannot be read: {e}"));
+        let ca = Some(setting(node, SEARCH_CA)).filter(|file| !file.is_empty()).map(std::fs::read).transpose().map_err(unread)?;
+        let authorization = if login.user.is_empty() { String::new() } else { basic(&login.user, login.password.reveal()) };
+        let api = Api::new(&format!("the search server at {url}"), At::Remote(url, ca), authorization);
+        let about = api.answer(Method::GET, "/", None).await?;
+        if about.refuses_login() {
+            return Err(Error::invalid("user", format!("{} refuses the login; give it with --username and --password-file", api.name)));
+        }
+        api.ask("looking for the snapshot repository", Method::GET, &format!("/_snapshot/{repository}"), None).await?;
+        Ok(Search {
+            api,
+            repository,
+            records: setting(node, RECORDS),
+            is_opensearch: about.body["version"]["distribution"] == "opensearch",
+        })
+    }
+
+    async fn indices(&self) -> Result<Vec<String>> {
+        let all = self.api.ask("listing its indices", Method::GET, "/_cat/indices?format=json&h=index", None).await?;
+        Ok(each(&all).map(|index| text(&index["index"]).to_string()).collect())
+    }
+
+    pub fn records_name(id: u64) -> String {
+        format!("camunda_zeebe_records_backup_{id}")
+    }
+
+    fn records_path(&self, id: u64) -> String {
+        format!("/_snapshot/{}/{}", self.repository, Search::records_name(id))
+    }
+
+    pub async fn start(&self, id: u64) -> Result<()> {
+        let mut request = json!({ "indices": self.records, "include_global_state": false });
+        if !self.is_opensearch {
+            request["feature_states"] = json!(["none"]);
+        }
+        self.api.ask("starting the snapshot of the exported records", Method::PUT, &self.records_path(id), Some(&request)).await.map(drop)
+    }
+
+    /// What it says of a snapshot, once that has all of its shards.
+    pub async fn completed(&self, name: &str) -> Result<Option<Value>> {
+        let path = format!("/_snapshot/{}/{name}", self.repository);
+        let snapshot =
+            self.api.within(Duration::from_secs(120)).ask("asking for a snapshot", Method::GET, &path, None).await?["snapshots"][0].take();
+        match text(&snapshot["state"]) {
+            "IN_PROGRESS" => Ok(None),
+            "SUCCESS" if snapshot["shards"]["failed"] == 0 => Ok(Some(snapshot)),
+            state => Err(Error::failed(
+                "component_failed",
+                format!("the snapshot {name} is {}; the search server's log may say why", shown(state)),
+            )),
+        }
+    }
+}

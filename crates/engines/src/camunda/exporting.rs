@@ -1,0 +1,68 @@
+//! The pause of exporting, which must end whatever becomes of Mainstay: until then, the brokers delete none of their log.
+//!
+//! A file says that exporting may be paused. It is on disk before the pause, and is deleted after Camunda has confirmed its end.
+//! Whoever backs up holds a lock, which the kernel takes from a process that dies. The file without the lock is a probe's trouble.
+
+use super::components::api;
+use crate::common::{private_file, remove_file};
+use mainstay_drivers::{Result, attached::URL, engine::Node};
+use mainstay_model::Error;
+use reqwest::Method;
+use std::{
+    fs::{File, TryLockError},
+    path::PathBuf,
+};
+
+fn marker(node: &Node) -> PathBuf {
+    node.paths.data.join("exporting-paused")
+}
+
+pub(super) fn is_left_paused(node: &Node) -> Result<bool> {
+    Ok(marker(node).exists() && Turn::take(node)?.is_some())
+}
+
+/// The right to pause and to resume.
+pub(super) struct Turn {
+    _locked: File,
+}
+
+impl Turn {
+    /// `None` while another one has it.
+    pub fn take(node: &Node) -> Result<Option<Turn>> {
+        let file = File::open(&node.paths.data)?;
+        match file.try_lock() {
+            Ok(()) => Ok(Some(Turn { _locked: file })),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(TryLockError::Error(e)) => Err(e.into()),
+        }
+    }
+
+    /// Records go on being exported; only their position is not confirmed.
+    pub async fn pause(&self, node: &Node) -> Result<()> {
+        node.runtime.put_files(node.installed.user.as_deref(), vec![private_file(marker(node), "")]).await?;
+        tell(node, "pausing exporting", "pause?soft=true").await
+    }
+
+    /// A pause that is not Mainstay's stays.
+    pub async fn resume(&self, node: &Node) -> Result<()> {
+        if marker(node).exists() {
+            tell(node, "resuming exporting", "resume").await?;
+        }
+        remove_file(&marker(node)).await
+    }
+}
+
+/// The HTTP status is 200 also for a failure; the body has the real one.
+async fn tell(node: &Node, doing: &str, verb: &str) -> Result<()> {
+    let zeebe = api(node, "Zeebe", URL);
+    let answer = zeebe.answer(Method::POST, &format!("/actuator/exporting/{verb}"), None).await?;
+    match answer.status.as_u16() {
+        204 => Ok(()),
+        200 if answer.body["status"] == 204 => Ok(()),
+        200 => {
+            let why: String = answer.body["body"]["message"].as_str().unwrap_or("its log may say why").chars().take(300).collect();
+            Err(Error::failed("engine_refused", format!("{} refused while Mainstay was {doing}: {why}", zeebe.name)))
+        }
+        _ => Err(zeebe.refused(doing, &answer)),
+    }
+}
