@@ -10,6 +10,7 @@ mod common;
 mod enclosed;
 mod etcd;
 mod http;
+mod kafka;
 mod keycloak;
 mod migrating;
 mod mysql_family;
@@ -38,6 +39,7 @@ pub fn all() -> Vec<Arc<dyn Engine>> {
         Arc::new(clickhouse::ClickHouse),
         Arc::new(opensearch::OpenSearch),
         Arc::new(rabbitmq::RabbitMq),
+        Arc::new(kafka::Kafka),
         Arc::new(keycloak::Keycloak),
         Arc::new(etcd::Etcd),
         Arc::new(attached::OnlyBackedUp(rke2::Rke2)),

@@ -1,0 +1,138 @@
+//! Record batches, changed so that another cluster can have them as its segments. The messages in them are not touched.
+//!
+//! - The leader's epoch becomes 0, as that of a new partition.
+//! - Producers get ids that no cluster hands out. Else a new producer with the id of an old one would have its first messages
+//!   dropped as duplicates.
+//! - Transactions that are open at the end are aborted. Nobody else would end them, and consumers would wait for ever.
+
+use std::collections::BTreeMap;
+
+/// Where the fields of a batch begin.
+const LENGTH: usize = 8;
+const LEADER_EPOCH: usize = 12;
+const MAGIC: usize = 16;
+const CRC: usize = 17;
+const ATTRIBUTES: usize = 21;
+const LAST_DELTA: usize = 23;
+const MAX_TIME: usize = 35;
+const PRODUCER: usize = 43;
+const PRODUCER_EPOCH: usize = 51;
+const COUNT: usize = 57;
+const HEADER: usize = 61;
+
+const TRANSACTIONAL: u8 = 0x10;
+const CONTROL: u8 = 0x20;
+const FAR: i64 = 1 << 40;
+
+fn field<const N: usize>(batch: &[u8], at: usize) -> [u8; N] {
+    std::array::from_fn(|i| batch[at + i])
+}
+
+fn seal(batch: &mut [u8]) {
+    let sum = crc32c::crc32c(&batch[ATTRIBUTES..]);
+    batch[CRC..ATTRIBUTES].copy_from_slice(&sum.to_be_bytes());
+}
+
+/// The size of the batch that begins with these bytes; `None` if they are too few to say.
+pub(super) fn size(bytes: &[u8]) -> Option<usize> {
+    (bytes.len() >= LEADER_EPOCH).then(|| LEADER_EPOCH + u32::from_be_bytes(field(bytes, LENGTH)) as usize)
+}
+
+/// The offsets of one whole batch, or why it is none.
+pub(super) fn offsets(batch: &[u8]) -> Result<std::ops::Range<i64>, &'static str> {
+    if batch.len() < HEADER || batch[MAGIC] != 2 {
+        return Err("is not a batch of format 2");
+    }
+    if crc32c::crc32c(&batch[ATTRIBUTES..]).to_be_bytes() != field(batch, CRC) {
+        return Err("differs from its checksum");
+    }
+    let (first, delta) = (i64::from_be_bytes(field(batch, 0)), i32::from_be_bytes(field(batch, LAST_DELTA)));
+    first.checked_add(i64::from(delta) + 1).filter(|end| *end > first).map(|end| first..end).ok_or("has impossible offsets")
+}
+
+/// For the batches of one partition, in order.
+#[derive(Default)]
+pub(super) struct Adapter {
+    /// By producer: its epoch, and the time of its last batch.
+    open: BTreeMap<i64, ([u8; 2], [u8; 8])>,
+}
+
+impl Adapter {
+    /// `batch` has passed [`offsets`].
+    pub fn adapt(&mut self, batch: &mut [u8]) {
+        batch[LEADER_EPOCH..MAGIC].fill(0);
+        let (producer, flags) = (i64::from_be_bytes(field(batch, PRODUCER)), batch[ATTRIBUTES + 1]);
+        if producer < 0 {
+            return;
+        }
+        let producer = producer.saturating_add(FAR);
+        batch[PRODUCER..PRODUCER_EPOCH].copy_from_slice(&producer.to_be_bytes());
+        seal(batch);
+        // Compaction leaves empty batches, which begin and end nothing that has messages.
+        if flags & CONTROL != 0 && field(batch, COUNT) != [0; 4] {
+            self.open.remove(&producer);
+        } else if flags & TRANSACTIONAL != 0 && flags & CONTROL == 0 {
+            self.open.insert(producer, (field(batch, PRODUCER_EPOCH), field(batch, MAX_TIME)));
+        }
+    }
+
+    /// The batch at `offset` that aborts one of the transactions that are still open.
+    pub fn abort_one(&mut self, offset: i64) -> Option<Vec<u8>> {
+        // Its length, attributes, time and offset; a key of version 0 that says "abort"; a value of version 0 and epoch 0; no headers.
+        const RECORD: [u8; 17] = [32, 0, 0, 0, 8, 0, 0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 0];
+        let (producer, (epoch, time)) = self.open.pop_first()?;
+        let length = (HEADER + RECORD.len() - LEADER_EPOCH) as u32;
+        let head =
+            [&offset.to_be_bytes()[..], &length.to_be_bytes(), &[0; 4], &[2], &[0; 4], &[0, TRANSACTIONAL | CONTROL], &[0; 4]].concat();
+        let mut batch =
+            [&head[..], &time, &time, &producer.to_be_bytes(), &epoch, &(-1i32).to_be_bytes(), &1u32.to_be_bytes(), &RECORD].concat();
+        seal(&mut batch);
+        Some(batch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+    fn batch(offset: i64, producer: i64, flags: u8) -> Vec<u8> {
+        let mut made = Adapter { open: [(producer, ([0, 3], [0; 8]))].into() }.abort_one(offset).unwrap();
+        (made[ATTRIBUTES + 1], made[MAGIC - 1]) = (flags, 9);
+        seal(&mut made);
+        made
+    }
+
+    #[test]
+    fn only_open_transactions_are_aborted() {
+        let mut adapter = Adapter::default();
+        let all = [(1, TRANSACTIONAL), (2, TRANSACTIONAL), (3, 0), (-1, 0), (1, TRANSACTIONAL | CONTROL)];
+        for (offset, (producer, flags)) in (0..).zip(all) {
+            let mut one = batch(offset, producer, flags);
+            adapter.adapt(&mut one);
+            assert_eq!((offsets(&one), size(&one), field(&one, LEADER_EPOCH)), (Ok(offset..offset + 1), Some(one.len()), [0; 4]));
+            assert_eq!(i64::from_be_bytes(field(&one, PRODUCER)), if producer < 0 { -1 } else { producer + FAR });
+        }
+        let abort = adapter.abort_one(5).unwrap();
+        assert_eq!(
+            (offsets(&abort), i64::from_be_bytes(field(&abort, PRODUCER)), field(&abort, PRODUCER_EPOCH)),
+            (Ok(5..6), 2 + FAR, [0, 3])
+        );
+        assert_eq!(adapter.abort_one(6), None);
+    }
+
+    #[test]
+    fn damaged_batches_are_refused_without_a_panic() {
+        let mut random = StdRng::seed_from_u64(14);
+        for _ in 0..20_000 {
+            let mut one = batch(i64::from(random.random::<u32>()), random.random(), random.random());
+            let at = random.random_range(0..one.len());
+            one[at] ^= random.random_range(1..=255);
+            one.truncate(random.random_range(at + 1..=one.len() + 200));
+            assert!(at < MAGIC || offsets(&one).is_err(), "byte {at}");
+            if offsets(&one).is_ok() {
+                Adapter::default().adapt(&mut one);
+            }
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! A backup: the segments of every partition up to where it ended when the backup began, then a list of topics and groups.
+//!
+//! The groups' offsets are read first, so after a restore a consumer may get a message again, and skips none.
+
+use super::{
+    cluster::{Cluster, Partition},
+    reading::Reading,
+    wire::{Link, fine, patiently, text},
+};
+use crate::staged::facts_now;
+use kafka_protocol::messages::{
+    DescribeConfigsRequest, ListGroupsRequest, OffsetFetchRequest, describe_configs_request::DescribeConfigsResource,
+};
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    progress::Progress,
+    storage::{Entry, EntryKind, Keep, Opener, Source},
+};
+use mainstay_model::{Error, backup::Facts};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io::{self, Cursor, Read},
+    ops::Range,
+    path::PathBuf,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+use tokio::runtime::Handle;
+
+pub(super) const PARTITIONS: &str = "partitions";
+pub(super) const MANIFEST: &str = "topics.json";
+pub(super) const RETENTION: &str = "retention.ms";
+/// Kafka counts the bytes and the offsets of a segment in 31 bits.
+const SEGMENT: u64 = 1 << 30;
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    pub topics: BTreeMap<String, Topic>,
+    /// By their names.
+    pub partitions: BTreeMap<String, Log>,
+    pub groups: BTreeMap<String, Vec<Committed>>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Topic {
+    pub partitions: i32,
+    /// Those that were set for it.
+    pub settings: BTreeMap<String, String>,
+    /// In force, wherever it was set. `None` where messages are not deleted by their age.
+    pub retention_ms: Option<i64>,
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(super) struct Log {
+    pub offsets: Range<i64>,
+    /// Their sizes by their names.
+    pub segments: BTreeMap<String, u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Committed {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: i64,
+    pub metadata: Option<String>,
+}
+
+pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+    let mut facts = facts_now(node);
+    let (cluster, mut manifest) = patiently(|| survey(node)).await?;
+    manifest
+        .groups
+        .values_mut()
+        .for_each(|all| all.retain(|one| manifest.partitions.contains_key(&format!("{}-{}", one.topic, one.partition))));
+    (facts.history, facts.estimates) = (cluster.id.clone(), [("topics".to_string(), manifest.topics.len() as u64)].into());
+    let (node, progress, left) = (node.clone(), progress.clone(), cluster.of_customers().cloned().collect());
+    Ok(Box::new(Segments { handle: Handle::current(), node, progress, facts, manifest, left, reading: None, stage: Stage::New }))
+}
+
+async fn survey(node: &Node) -> Result<(Cluster, Manifest)> {
+    let (cluster, mut manifest) = (Cluster::read(node).await?, Manifest::default());
+    // Also Kafka's own, which have the groups.
+    cluster.partitions.iter().try_for_each(|partition| cluster.leader_of(partition).map(drop))?;
+    for broker in cluster.brokers.values() {
+        manifest.groups.extend(groups(&mut Link::to(node, *broker).await?).await?);
+    }
+    let spans = cluster.spans(node, cluster.of_customers().collect()).await?;
+    manifest.partitions = spans.into_iter().map(|(name, offsets)| (name, Log { offsets, ..Log::default() })).collect();
+    for partition in cluster.of_customers() {
+        manifest.topics.entry(partition.topic.clone()).or_default().partitions += 1;
+    }
+    let mut link = Link::own(node).await?;
+    for (name, topic) in &mut manifest.topics {
+        describe(&mut link, name, topic).await?;
+    }
+    Ok((cluster, manifest))
+}
+
+async fn describe(link: &mut Link, name: &str, topic: &mut Topic) -> Result<()> {
+    const TOPIC: i8 = 2;
+    const SET_FOR_TOPIC: i8 = 1;
+    let asked = DescribeConfigsResource::default().with_resource_type(TOPIC).with_resource_name(text(name)).with_configuration_keys(None);
+    for found in link.ask(&DescribeConfigsRequest::default().with_resources(vec![asked])).await?.results {
+        fine("reading the settings of a topic", found.error_code)?;
+        let value =
+            |name: &str| found.configs.iter().find(|one| one.name.as_str() == name).and_then(|one| one.value.as_deref()).unwrap_or("");
+        topic.retention_ms = value(RETENTION).parse().ok().filter(|ms| *ms >= 0 && value("cleanup.policy").contains("delete"));
+        // Those of a throttle name the brokers of this cluster.
+        let own = found.configs.iter().filter(|one| one.config_source == SET_FOR_TOPIC && !one.name.ends_with(".throttled.replicas"));
+        topic.settings = own.filter_map(|one| Some((one.name.to_string(), one.value.as_ref()?.to_string()))).collect();
+    }
+    Ok(())
+}
+
+/// Those that this broker coordinates.
+pub(super) async fn groups(link: &mut Link) -> Result<BTreeMap<String, Vec<Committed>>> {
+    const DOING: &str = "reading the offsets of consumer groups";
+    let (listed, mut all) = (link.ask(&ListGroupsRequest::default()).await?, BTreeMap::<_, Vec<_>>::new());
+    fine(DOING, listed.error_code)?;
+    for group in listed.groups.into_iter().filter(|group| group.protocol_type.as_str() != "share") {
+        let found = link.ask(&OffsetFetchRequest::default().with_group_id(group.group_id.clone()).with_topics(None)).await?;
+        fine(DOING, found.error_code)?;
+        for (topic, one) in found.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic.name.to_string(), one))) {
+            fine(DOING, one.error_code)?;
+            let (partition, offset, metadata) = (one.partition_index, one.committed_offset, one.metadata.as_deref().map(String::from));
+            all.entry(group.group_id.to_string()).or_default().push(Committed { topic, partition, offset, metadata });
+        }
+    }
+    Ok(all)
+}
+
+type Shared = Arc<Mutex<Reading>>;
+
+fn locked(reading: &Shared) -> std::sync::MutexGuard<'_, Reading> {
+    reading.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+struct Segment {
+    reading: Shared,
+    name: String,
+    base: i64,
+    batch: Cursor<Vec<u8>>,
+}
+
+impl Read for Segment {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.batch.position() == self.batch.get_ref().len() as u64 {
+            let mut reading = locked(&self.reading);
+            let size = reading.log.segments[&self.name];
+            let fits = |offsets: &Range<i64>| size == 0 || size < SEGMENT && ((offsets.end - self.base) as u64) < SEGMENT;
+            if reading.peek().map_err(io::Error::other)?.as_ref().is_some_and(fits)
+                && let Some((offsets, batch)) = reading.ready.pop_front()
+            {
+                reading.log.segments.insert(self.name.clone(), size + batch.len() as u64);
+                (reading.written, self.batch) = (Some(offsets.end), Cursor::new(batch));
+            }
+        }
+        self.batch.read(buffer)
+    }
+}
+
+#[derive(PartialEq)]
+enum Stage {
+    New,
+    Partitions,
+    Listed,
+}
+
+struct Segments {
+    handle: Handle,
+    node: Node,
+    progress: Progress,
+    facts: Facts,
+    manifest: Manifest,
+    left: VecDeque<Partition>,
+    reading: Option<Shared>,
+    stage: Stage,
+}
+
+fn file(size: Option<u64>, open: Opener) -> EntryKind {
+    EntryKind::File { size, may_vanish: false, open, keep: Keep::Nothing }
+}
+
+impl Segments {
+    /// Where a segment begins is known when the one before it was read. An empty last one says where the partition ends.
+    fn next_segment(&mut self, shared: Shared) -> Result<Option<(PathBuf, EntryKind)>> {
+        while Arc::strong_count(&shared) > 1 {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        let mut reading = locked(&shared);
+        let (next, partition) = (reading.peek()?, reading.partition.name());
+        if next.is_none() && reading.written == Some(reading.log.offsets.end) {
+            self.manifest.partitions.insert(partition, reading.log.clone());
+            return Ok(None);
+        }
+        let (mut base, start) = (next.as_ref().map_or(reading.log.offsets.end, |offsets| offsets.start), reading.log.offsets.start);
+        // Compaction may have taken the first messages. Their offsets stay in range: a consumer that is out of range skips to the end.
+        if reading.written.is_none() && next.is_some() && (0..1 << 30).contains(&(base - start)) {
+            base = start;
+        }
+        let name = format!("{base:020}.log");
+        if reading.log.segments.insert(name.clone(), 0).is_some() {
+            return Err(Error::failed("not_read", format!("a segment of {partition} was not read")));
+        }
+        if reading.written.is_none() {
+            reading.log.offsets.start = reading.log.offsets.start.max(base);
+        }
+        reading.written = next.map_or(Some(base), |_| reading.written);
+        let (path, segment) =
+            ([PARTITIONS, &partition, &name].iter().collect(), Segment { reading: shared.clone(), name, base, batch: Cursor::default() });
+        self.reading = Some(shared.clone());
+        Ok(Some((path, file(None, Box::new(|| Ok(Box::new(segment)))))))
+    }
+
+    fn entry(&mut self) -> Result<Option<(PathBuf, EntryKind)>> {
+        if self.stage == Stage::New {
+            self.stage = Stage::Partitions;
+            return Ok(Some((PARTITIONS.into(), EntryKind::Dir)));
+        }
+        if let Some(segment) = self.reading.take().map(|reading| self.next_segment(reading)).transpose()?.flatten() {
+            return Ok(Some(segment));
+        }
+        if let Some(partition) = self.left.pop_front() {
+            let (name, (handle, node, progress)) = (partition.name(), (self.handle.clone(), self.node.clone(), self.progress.clone()));
+            let log = self.manifest.partitions.get(&name).cloned().ok_or_else(|| Error::internal("a partition has no offsets"))?;
+            self.reading = Some(Arc::new(Mutex::new(Reading::new(handle, node, progress, partition, log))));
+            return Ok(Some(([PARTITIONS, &name].iter().collect(), EntryKind::Dir)));
+        }
+        if std::mem::replace(&mut self.stage, Stage::Listed) == Stage::Listed {
+            return Ok(None);
+        }
+        let list = serde_json::to_vec_pretty(&self.manifest).map_err(Error::internal)?;
+        Ok(Some((MANIFEST.into(), file(Some(list.len() as u64), Box::new(|| Ok(Box::new(Cursor::new(list))))))))
+    }
+}
+
+impl Source for Segments {
+    fn next(&mut self) -> Option<Result<Entry>> {
+        let entry = |(path, kind)| {
+            let mode = if matches!(kind, EntryKind::Dir) { 0o700 } else { 0o600 };
+            Entry { path, mode, mtime: jiff::Timestamp::now().into(), kind }
+        };
+        self.entry().map(|next| next.map(entry)).transpose()
+    }
+
+    fn finish(&mut self) -> Result<Facts> {
+        let unread = || Error::failed("not_read", format!("the partitions of {} were not read completely", self.node.plan.cluster_name));
+        (self.stage == Stage::Listed).then(|| self.facts.clone()).ok_or_else(unread)
+    }
+
+    fn expected_bytes(&self) -> Option<u64> {
+        None
+    }
+}

@@ -1,0 +1,116 @@
+//! What a broker knows of its cluster: brokers, partitions, offsets, and the controllers that vote.
+
+use super::wire::{Link, fine, text};
+use kafka_protocol::messages::{
+    BrokerId, DescribeQuorumRequest, ListOffsetsRequest, MetadataRequest, TopicName, describe_quorum_request as quorum,
+    describe_quorum_response::PartitionData as Quorum,
+    fetch_request::FetchTopic,
+    list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
+};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_model::Error;
+use std::{collections::BTreeMap, net::IpAddr, ops::Range};
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Partition {
+    pub topic: String,
+    pub index: i32,
+    /// Its topic by id, which a later topic of the same name does not have.
+    pub to_fetch: FetchTopic,
+    pub is_internal: bool,
+    /// Negative without one.
+    pub leader: i32,
+    pub replicas: Vec<i32>,
+    pub in_sync: Vec<i32>,
+}
+
+impl Partition {
+    /// As Kafka names its directory.
+    pub fn name(&self) -> String {
+        format!("{}-{}", self.topic, self.index)
+    }
+}
+
+pub(super) struct Cluster {
+    pub id: String,
+    /// Those that run.
+    pub brokers: BTreeMap<i32, IpAddr>,
+    pub partitions: Vec<Partition>,
+}
+
+impl Cluster {
+    pub async fn read(node: &Node) -> Result<Cluster> {
+        Cluster::over(&mut Link::own(node).await?).await
+    }
+
+    pub async fn over(link: &mut Link) -> Result<Cluster> {
+        let all = link.ask(&MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false)).await?;
+        let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect();
+        let mut partitions = vec![];
+        for topic in &all.topics {
+            fine("listing the topics", topic.error_code)?;
+            partitions.extend(topic.partitions.iter().map(|partition| Partition {
+                topic: topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default(),
+                index: partition.partition_index,
+                to_fetch: FetchTopic::default().with_topic_id(topic.topic_id),
+                is_internal: topic.is_internal,
+                leader: partition.leader_id.0,
+                replicas: ids(&partition.replica_nodes),
+                in_sync: ids(&partition.isr_nodes),
+            }));
+        }
+        partitions.sort_by_key(Partition::name);
+        let brokers = all.brokers.iter().filter_map(|broker| Some((broker.node_id.0, broker.host.parse().ok()?))).collect();
+        Ok(Cluster { id: all.cluster_id.map(|id| id.to_string()).unwrap_or_default(), brokers, partitions })
+    }
+
+    pub fn of_customers(&self) -> impl Iterator<Item = &Partition> {
+        self.partitions.iter().filter(|partition| !partition.is_internal)
+    }
+
+    pub fn leader_of(&self, partition: &Partition) -> Result<IpAddr> {
+        let missing =
+            || Error::unavailable("no_leader", format!("the partition {} has no leader; start the nodes that have it", partition.name()));
+        self.brokers.get(&partition.leader).copied().ok_or_else(missing)
+    }
+
+    /// The offsets that consumers can read, by the name of the partition.
+    pub async fn spans(&self, node: &Node, partitions: Vec<&Partition>) -> Result<BTreeMap<String, Range<i64>>> {
+        const FIRST: i64 = -2;
+        const NEXT: i64 = -1;
+        let (mut by_leader, mut spans) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Range<i64>>::new());
+        for partition in partitions {
+            by_leader.entry(self.leader_of(partition)?).or_default().push(partition);
+        }
+        // All ends as close together as can be.
+        for which in [FIRST, NEXT] {
+            for (leader, led) in &by_leader {
+                let one = |partition: &&Partition| {
+                    let asked = ListOffsetsPartition::default().with_partition_index(partition.index).with_timestamp(which);
+                    ListOffsetsTopic::default().with_name(TopicName(text(&partition.topic))).with_partitions(vec![asked])
+                };
+                let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(led.iter().map(one).collect());
+                for topic in Link::to(node, *leader).await?.ask(&request).await?.topics {
+                    for found in topic.partitions {
+                        fine("reading offsets", found.error_code)?;
+                        let span = spans.entry(format!("{}-{}", *topic.name, found.partition_index)).or_insert(found.offset..found.offset);
+                        span.end = found.offset;
+                    }
+                }
+            }
+        }
+        Ok(spans)
+    }
+}
+
+/// The broker asks the leading controller, so there is no answer without a majority.
+pub(super) async fn quorum(link: &mut Link) -> Result<Quorum> {
+    const DOING: &str = "asking who votes";
+    let topic =
+        quorum::TopicData::default().with_topic_name(TopicName(text("__cluster_metadata"))).with_partitions(vec![Default::default()]);
+    let answer = link.ask(&DescribeQuorumRequest::default().with_topics(vec![topic])).await?;
+    fine(DOING, answer.error_code)?;
+    let found =
+        answer.topics.into_iter().flat_map(|topic| topic.partitions).next().ok_or_else(|| Error::internal("no quorum was described"))?;
+    fine(DOING, found.error_code).map(|()| found)
+}

@@ -1,0 +1,325 @@
+//! How nodes join and leave, and how a node stands. Kafka copies no partition by itself, so Mainstay sees to it that each has three
+//! copies, or one on every node.
+
+use super::{
+    Kafka,
+    cluster::{Cluster, Partition, quorum},
+    config::{self, CONTROLLER_PORT, COPIES, FACTOR, broker_id},
+    elect,
+    wire::{Link, TIMEOUT_MS, fine, patiently, text},
+};
+use crate::{
+    at_start,
+    common::{served_instance, without_server},
+    http::NO_SERVER,
+    staged::while_it_grows,
+};
+use async_trait::async_trait;
+use kafka_protocol::messages::{
+    AddRaftVoterRequest, AlterPartitionReassignmentsRequest, BrokerId, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest, TopicName,
+    UnregisterBrokerRequest,
+    add_raft_voter_request::Listener,
+    alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
+    incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
+};
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node, Upstream},
+    multi_primary::{BeginsAlone, Membership, MultiPrimary, StopFor},
+    progress::Progress,
+    runtime::StopMode,
+};
+use mainstay_model::{
+    Error, Time,
+    engine::WaitingSetting,
+    node::{EngineState, NodeRole, Observed},
+    text::count,
+};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::{Instant, sleep, timeout_at};
+
+const NO_MAJORITY: &str = "it is starting, or not connected to a majority of the nodes";
+
+fn has_peers(node: &Node) -> bool {
+    node.exposure == Exposure::Served && node.plan.peers.as_ref().is_some_and(|peers| !peers.is_empty())
+}
+
+/// The brokers that run and vote. One that is leaving has lost its vote.
+async fn members(link: &mut Link, cluster: &Cluster) -> Result<Vec<i32>> {
+    Ok(quorum(link).await?.current_voters.iter().map(|voter| voter.replica_id.0).filter(|id| cluster.brokers.contains_key(id)).collect())
+}
+
+pub(super) async fn probe(node: &Node, now: Time) -> Observed {
+    let deadline = Instant::now() + Duration::from_millis(2400);
+    let alone = Observed { state: EngineState::Starting, link_up: Some(false), ..Observed::unknown(now, NO_MAJORITY) };
+    let read = async {
+        let mut link = Link::own(node).await?;
+        Ok::<_, Error>((Cluster::over(&mut link).await?, link))
+    };
+    let (cluster, mut link) = match timeout_at(deadline, read).await {
+        Ok(Ok(found)) => found,
+        Ok(Err(e)) if e.code == NO_SERVER => {
+            let seen = without_server(node, now).await;
+            return if seen.state == EngineState::Starting && has_peers(node) { alone } else { seen };
+        }
+        Ok(Err(e)) => return Observed::unknown(now, e.message),
+        Err(_) => return Observed::unknown(now, "the server does not answer"),
+    };
+    let members = match has_peers(node) {
+        true => timeout_at(deadline, members(&mut link, &cluster)).await.ok().and_then(Result::ok).unwrap_or_default(),
+        false => cluster.brokers.keys().copied().collect(),
+    };
+    if members.contains(&broker_id(&node.plan.name)) { serving(node, now, &cluster, &members).await } else { alone }
+}
+
+async fn serving(node: &Node, now: Time, cluster: &Cluster, members: &[i32]) -> Observed {
+    let (short, unled) =
+        (more_copies(&cluster.partitions, members, None).len(), cluster.partitions.iter().filter(|p| p.leader < 0).count());
+    let way_out = "start the nodes that do not run, or resync one that has lost its data";
+    let unled = (unled > 0).then(|| format!("there is no leader for {}; {way_out}", count(unled, "partition")));
+    let mut waiting = at_start::waiting(&config::parameters(), node).await.unwrap_or_default();
+    let started_with = std::fs::read_to_string(config::settings_file(node)).unwrap_or_default();
+    let (value, in_force) =
+        (config::factor(node).to_string(), started_with.lines().find_map(|line| line.strip_prefix(FACTOR)?.strip_prefix('=')));
+    let in_force = in_force.filter(|in_force| *in_force != value).map(String::from);
+    waiting.extend(in_force.map(|in_force| WaitingSetting { name: FACTOR.into(), value, in_force, primary_first: false }));
+    Observed {
+        state: EngineState::Ready,
+        role: Some(NodeRole::Primary),
+        detail: None,
+        blocked: unled.clone(),
+        trouble: (short > 0).then(|| format!("too few nodes have {}; Mainstay is adding copies", count(short, "partition"))).or(unled),
+        waiting,
+        ..Observed::unknown(now, "")
+    }
+}
+
+/// New lists of replicas for the partitions that lack a copy or have one on `leaving`. New copies go to the members with the fewest.
+/// The first of a list is the one that Kafka makes the leader within minutes, so these are spread too.
+fn more_copies<'a>(partitions: &'a [Partition], members: &[i32], leaving: Option<i32>) -> Vec<(&'a Partition, Vec<i32>)> {
+    let has = |member: &i32| partitions.iter().filter(|partition| partition.replicas.contains(member)).count();
+    let (mut load, mut changes): (BTreeMap<i32, usize>, _) = (members.iter().map(|member| (*member, has(member))).collect(), vec![]);
+    let mut firsts = BTreeMap::<i32, usize>::new();
+    partitions.iter().filter_map(|partition| partition.replicas.first()).for_each(|first| *firsts.entry(*first).or_default() += 1);
+    for partition in partitions {
+        let mut replicas: Vec<i32> = partition.replicas.iter().copied().filter(|replica| Some(*replica) != leaving).collect();
+        while replicas.len() < COPIES {
+            let Some((member, has)) = load.iter_mut().filter(|(member, _)| !replicas.contains(member)).min_by_key(|(_, has)| **has) else {
+                break;
+            };
+            *has += 1;
+            replicas.push(*member);
+        }
+        if replicas != partition.replicas {
+            partition.replicas.iter().take(1).for_each(|first| *firsts.entry(*first).or_default() -= 1);
+            replicas.sort_by_key(|replica| (!members.contains(replica), firsts.get(replica).copied().unwrap_or(0)));
+            replicas.iter().take(1).for_each(|first| *firsts.entry(*first).or_default() += 1);
+            changes.push((partition, replicas));
+        }
+    }
+    changes
+}
+
+pub(super) async fn reassign(link: &mut Link, changes: &[(&Partition, Vec<i32>)]) -> Result<()> {
+    const DOING: &str = "copying partitions to other nodes";
+    for (partition, replicas) in changes {
+        let to = ReassignablePartition::default()
+            .with_partition_index(partition.index)
+            .with_replicas(Some(replicas.iter().copied().map(BrokerId).collect()));
+        let topic = ReassignableTopic::default().with_name(TopicName(text(&partition.topic))).with_partitions(vec![to]);
+        let done = link.ask(&AlterPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(vec![topic])).await?;
+        fine(DOING, done.error_code)?;
+        done.responses.iter().flat_map(|topic| &topic.partitions).try_for_each(|one| fine(DOING, one.error_code))?;
+    }
+    Ok(())
+}
+
+/// How many copies must have a message before it is acknowledged.
+async fn require_copies(node: &Node, copies: usize) -> Result<()> {
+    const BROKERS: i8 = 4;
+    let setting = AlterableConfig::default().with_name(text("min.insync.replicas")).with_value(Some(text(&copies.to_string())));
+    let request = IncrementalAlterConfigsRequest::default()
+        .with_resources(vec![AlterConfigsResource::default().with_resource_type(BROKERS).with_configs(vec![setting])]);
+    patiently(|| async {
+        Link::own(node).await?.ask(&request).await?.responses.iter().try_for_each(|one| fine("changing a setting", one.error_code))
+    })
+    .await
+}
+
+/// Until no partition is as `waits` says, as long as the nodes, which share a host, write anything.
+async fn until_none(node: &Node, waits: impl Fn(&Partition) -> bool + Sync) -> Result<()> {
+    let none = async {
+        while patiently(|| Cluster::read(node)).await?.partitions.iter().any(&waits) {
+            sleep(Duration::from_millis(250)).await;
+        }
+        Ok(())
+    };
+    let all_nodes = node.paths.root.parent().unwrap_or(&node.paths.root);
+    while_it_grows(none, all_nodes, &Progress::default()).await.map_err(|e| e.context("waiting for copies of partitions"))
+}
+
+/// Gives every partition a leader and its copies, and returns when this node has all of its own.
+pub(super) async fn spread(node: &Node) -> Result<()> {
+    if !has_peers(node) {
+        return Ok(());
+    }
+    let own = broker_id(&node.plan.name);
+    // The other partitions are served without it, and the probe goes on reporting these.
+    if let Err(e) = async { elect::leaders(node, &mut Link::own(node).await?, None).await }.await {
+        tracing::warn!("{} could not check that every partition has a leader: {e}", node.plan.name);
+    }
+    let (members, grown) = patiently(|| async {
+        let mut link = Link::own(node).await?;
+        let cluster = Cluster::over(&mut link).await?;
+        let members = members(&mut link, &cluster).await?;
+        let changes = more_copies(&cluster.partitions, &members, None);
+        reassign(&mut link, &changes).await?;
+        Ok((members.len(), changes.iter().map(|(partition, replicas)| (partition.name(), replicas.len())).collect::<BTreeMap<_, _>>()))
+    })
+    .await?;
+    let is_behind = |p: &Partition| p.replicas.contains(&own) && !p.in_sync.contains(&own);
+    until_none(node, |p| p.leader >= 0 && (is_behind(p) || grown.get(&p.name()).is_some_and(|copies| p.replicas.len() < *copies))).await?;
+    if members >= COPIES { require_copies(node, 2).await } else { Ok(()) }
+}
+
+/// Before it stops, a broker asks the controllers to take over its partitions, and waits five minutes for them. The last nodes of a
+/// cluster have nobody to ask.
+pub(super) async fn stop_without_majority(node: &Node) -> Result<()> {
+    let (peers, mut running) = (node.plan.peers.as_deref().unwrap_or_default(), 1);
+    for peer in peers {
+        running += usize::from(tokio::net::TcpStream::connect((peer.address, CONTROLLER_PORT)).await.is_ok());
+    }
+    if running * 2 > peers.len() + 1 { Ok(()) } else { node.runtime.stop(&served_instance(node), StopMode::Kill).await }
+}
+
+async fn take_vote(link: &mut Link, id: i32) -> Result<()> {
+    let (cluster, quorum) = (Cluster::over(link).await?, quorum(link).await?);
+    let Some(voter) = quorum.current_voters.iter().find(|voter| voter.replica_id.0 == id) else { return Ok(()) };
+    let request = RemoveRaftVoterRequest::default().with_cluster_id(Some(text(&cluster.id))).with_voter_id(id);
+    fine("taking the vote from a node", link.ask(&request.with_voter_directory_id(voter.replica_directory_id)).await?.error_code)
+}
+
+async fn give_vote(node: &Node) -> Result<()> {
+    let (mut link, own) = (Link::own(node).await?, broker_id(&node.plan.name));
+    let (cluster, quorum) = (Cluster::over(&mut link).await?, quorum(&mut link).await?);
+    // After a resync, the node of before is listed for some minutes too.
+    let newest =
+        quorum.observers.iter().filter(|observer| observer.replica_id.0 == own).max_by_key(|observer| observer.last_fetch_timestamp);
+    let Some(observer) = newest.filter(|_| quorum.current_voters.iter().all(|voter| voter.replica_id.0 != own)) else { return Ok(()) };
+    let listener =
+        Listener::default().with_name(text("CONTROLLER")).with_host(text(&node.plan.address.to_string())).with_port(CONTROLLER_PORT);
+    let request = AddRaftVoterRequest::default().with_cluster_id(Some(text(&cluster.id))).with_timeout_ms(TIMEOUT_MS).with_voter_id(own);
+    let request = request.with_voter_directory_id(observer.replica_directory_id).with_listeners(vec![listener]);
+    fine("giving a node its vote", link.ask(&request).await?.error_code)
+}
+
+#[async_trait]
+impl MultiPrimary for Kafka {
+    fn notes(&self) -> &'static [&'static str] {
+        &[
+            "Every node leads some partitions. Mainstay gives each partition three copies, also if its topic was created with fewer.",
+            "With three nodes or more, a message sent with acks=all is acknowledged when at least two nodes have it.",
+            "Without a majority, no node is reported as running. Three nodes survive the crash of one.",
+        ]
+    }
+
+    fn begins_alone(&self) -> Option<&dyn BeginsAlone> {
+        None
+    }
+
+    async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
+        progress.say("adding the node to the cluster");
+        let own = broker_id(&node.plan.name);
+        let cluster = patiently(|| async {
+            let mut link = Link::to(node, member.address).await?;
+            elect::leaders(node, &mut link, Some(own)).await?;
+            let cluster = Cluster::over(&mut link).await?;
+            // Kafka could make the empty node its leader, and the others would then delete their copies.
+            let is_open = |p: &&Partition| p.replicas.contains(&own) && p.replicas.len() > 1 && (p.leader < 0 || p.leader == own);
+            let Some(open) = cluster.partitions.iter().find(is_open) else { return Ok(cluster) };
+            let sentence = format!(
+                "{} cannot join without data while the partition {} has no other leader; start the other nodes, or restore a backup",
+                node.plan.name,
+                open.name()
+            );
+            Err(Error::unavailable("no_leader", sentence))
+        })
+        .await?;
+        patiently(|| async { take_vote(&mut Link::to(node, member.address).await?, own).await }).await?;
+        config::format(node, Some(&cluster.id)).await
+    }
+
+    async fn admit(&self, node: &Node) -> Result<()> {
+        let given = tokio::time::timeout(Duration::from_secs(10), give_vote(node)).await.unwrap_or(Ok(()));
+        given.or_else(|e| if e.is_transient() { Ok(()) } else { Err(e) })
+    }
+
+    async fn may_stop(&self, node: &Node, purpose: StopFor) -> Result<()> {
+        let (own, name) = (broker_id(&node.plan.name), &node.plan.name);
+        if purpose == StopFor::Removal || node.plan.peers.as_ref().is_none_or(|peers| peers.len() < 2) {
+            return Ok(());
+        }
+        spread(node).await?;
+        let is_needed = |p: &Partition| p.in_sync.contains(&own) && p.in_sync.len() < COPIES.min(p.replicas.len());
+        let waited = tokio::time::timeout(Duration::from_secs(90), until_none(node, is_needed)).await;
+        let sentence =
+            format!("{name} is not stopped, because other nodes lack messages that it has; start them, or wait until they have caught up");
+        waited.unwrap_or_else(|_| Err(Error::conflict("only_copy", sentence)))
+    }
+
+    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+        let id = broker_id(&leaving.name);
+        let runs = patiently(|| async {
+            let mut link = Link::own(node).await?;
+            take_vote(&mut link, id).await?;
+            let (cluster, voters) = (Cluster::over(&mut link).await?, quorum(&mut link).await?.current_voters);
+            if voters.len() < COPIES {
+                require_copies(node, 1).await?;
+            }
+            let mut staying = members(&mut link, &cluster).await?;
+            staying.retain(|member| *member != id);
+            reassign(&mut link, &more_copies(&cluster.partitions, &staying, Some(id))).await?;
+            Ok(tokio::net::TcpStream::connect((leaving.address, CONTROLLER_PORT)).await.is_ok())
+        })
+        .await?;
+        until_none(node, |partition| partition.leader >= 0 && partition.replicas.contains(&id)).await?;
+        // One that still runs would wait in vain for its stop to be confirmed. This is called again afterwards.
+        if !runs {
+            const NOT_REGISTERED: i16 = 102;
+            let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
+            let forget = || async {
+                let code = Link::own(node).await?.ask(&request).await?.error_code;
+                if code == NOT_REGISTERED { Ok(()) } else { fine("forgetting a node", code) }
+            };
+            patiently(forget).await?;
+        }
+        Ok(())
+    }
+
+    /// The probe has asked for the majority already.
+    async fn membership(&self, node: &Node) -> Result<Membership> {
+        let brokers = Cluster::read(node).await?.brokers;
+        let others = node.plan.peers.iter().flatten().filter(|peer| brokers.contains_key(&broker_id(&peer.name)));
+        Ok(Membership { serves: true, others: others.map(|peer| peer.name.clone()).collect(), position: None, detail: None })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_partition_gets_its_copies_and_every_node_its_share_of_leaders() {
+        let plan = |replicas: &[&[i32]], members: &[i32], leaving| {
+            let all: Vec<_> = replicas.iter().map(|replicas| Partition { replicas: replicas.to_vec(), ..Partition::default() }).collect();
+            more_copies(&all, members, leaving).into_iter().map(|(_, replicas)| replicas).collect::<Vec<_>>()
+        };
+        assert!(plan(&[&[1]], &[1], None).is_empty());
+        assert!(plan(&[&[1, 2, 3]], &[1, 2, 4], None).is_empty(), "a node that is down keeps its copies");
+        assert_eq!(plan(&[&[2]], &[1, 2], None), [[2, 1]]);
+        assert_eq!(plan(&[&[1], &[1]], &[1, 2, 3, 4, 5], None), [[2, 3, 1], [1, 4, 5]]);
+        assert_eq!(plan(&[&[1, 2, 3], &[2, 3, 4]], &[2, 3, 4], Some(1)), [[3, 4, 2]]);
+        assert_eq!(plan(&[&[1], &[1], &[1]], &[1, 2, 3], None), [[2, 3, 1], [3, 1, 2], [1, 2, 3]]);
+        assert_eq!(plan(&[&[1]], &[2], Some(1)), [[2]]);
+    }
+}

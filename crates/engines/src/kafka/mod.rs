@@ -1,0 +1,171 @@
+//! Apache Kafka. Every node is a broker and a controller; the controllers vote. Clients connect to every broker, each through an
+//! endpoint of its own.
+//!
+//! **A backup is read as a consumer reads**, from the leaders, so it has all partitions however many nodes there are. Record batches
+//! are the same on the wire and on disk: a restore creates the topics and puts the batches in as their segments, with their offsets.
+
+mod accounts;
+mod batches;
+mod capture;
+mod cluster;
+mod config;
+mod elect;
+mod members;
+mod reading;
+mod restore;
+mod wire;
+
+use crate::{
+    at_start,
+    common::{arg, data_lost, jar_version, newest_first, os_user, roots, verb_and_name, version_key},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{
+        AccountKeeper, AssertionQueries, Backups, Chunking, Clients, Configured, Engine, Info, Installed, NOT_THERE, Need, Node, Resource,
+        Service, Target,
+    },
+    multi_primary::MultiPrimary,
+    runtime::Runtime,
+    upgrade::same_series,
+};
+use mainstay_model::{
+    Error, Time,
+    amount::size,
+    backup::Facts,
+    cluster::Mode,
+    engine::{EngineCategory, Parameter},
+    error::shown,
+    node::Observed,
+};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+
+const NAME: &str = "kafka";
+
+pub(crate) struct Kafka;
+
+#[async_trait]
+impl Engine for Kafka {
+    fn info(&self) -> Info {
+        Info {
+            name: NAME,
+            title: "Kafka",
+            category: EngineCategory::Messaging,
+            purpose: "A durable log of events that many consumers read at their own pace.",
+            default_port: 9092,
+            modes: &[Mode::Single, Mode::MultiPrimary],
+            install_hint: "no package has it: install Java 17 or later, and unpack Kafka 4.1 or later from kafka.apache.org to /opt/kafka",
+            install_command: "",
+            // Old messages go at the beginning of a partition.
+            chunking: Chunking::ContentDefined,
+            url_scheme: "kafka",
+            tls_url: "kafka+ssl://{}",
+            download_extension: "tar.zst",
+        }
+    }
+
+    async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+        let homes = roots(extra).flat_map(|root| std::fs::read_dir(root.join("opt")).into_iter().flatten().flatten());
+        let installed = |home: PathBuf| {
+            let version = jar_version(&home.join("libs"), "kafka-server-").filter(|version| version_key(version) >= vec![4, 1])?;
+            let (bin_dir, user) = (Some(PathBuf::from("/usr/bin")).filter(|dir| dir.join("java").is_file())?, os_user(NAME));
+            Some(Installed { version, bin_dir, user: user.or_else(|| os_user("nobody")), env: [(config::HOME.into(), arg(&home))].into() })
+        };
+        newest_first(
+            homes.filter(|home| home.file_name().to_string_lossy().starts_with(NAME)).filter_map(|home| installed(home.path())).collect(),
+        )
+    }
+
+    fn serves_data_of(&self, from: &str, to: &str) -> bool {
+        same_series(from, to, 1)
+    }
+
+    fn clients(&self) -> Clients {
+        Clients::EveryNode
+    }
+
+    fn parameters(&self, _version: &str) -> Vec<Parameter> {
+        config::parameters()
+    }
+
+    fn other_parameters(&self) -> Option<&'static str> {
+        Some("`mainstay engine show kafka` lists those that can; Kafka's own clients change those of one topic")
+    }
+
+    fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
+        let heap = settings.get(config::HEAP).and_then(|heap| size(heap));
+        Vec::from_iter(heap.map(|bytes| Need { bytes, of: Resource::Memory, settings: vec![config::HEAP] }))
+    }
+
+    fn suits(&self, facts: &Facts, _target: &Target<'_>) -> Result<Vec<String>> {
+        Ok(restore::warnings(facts))
+    }
+
+    async fn startable(&self, node: &Node) -> Result<Node> {
+        let identity = config::logs(node).join(config::IDENTITY);
+        if identity.is_file() { Ok(node.clone()) } else { Err(data_lost(node, &identity)) }
+    }
+
+    fn service(&self, node: &Node) -> Service {
+        config::service(node)
+    }
+
+    async fn bootstrap(&self, node: &Node) -> Result<()> {
+        if config::logs(node).is_dir() { Ok(()) } else { config::format(node, None).await }
+    }
+
+    async fn probe(&self, node: &Node, now: Time) -> Observed {
+        members::probe(node, now).await
+    }
+
+    async fn configure(&self, node: &Node) -> Result<Configured> {
+        at_start::configure(&config::parameters(), node).await
+    }
+
+    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        at_start::in_force(node).await
+    }
+
+    async fn started(&self, node: &Node) -> Result<()> {
+        accounts::let_clients_in(node).await?;
+        members::spread(node).await
+    }
+
+    async fn stopping(&self, node: &Node) -> Result<()> {
+        members::stop_without_majority(node).await
+    }
+
+    fn backups(&self) -> Option<&dyn Backups> {
+        Some(self)
+    }
+    fn accounts(&self) -> Option<&dyn AccountKeeper> {
+        Some(self)
+    }
+    fn assertion_queries(&self) -> Option<&dyn AssertionQueries> {
+        Some(self)
+    }
+    fn multi_primary(&self) -> Option<&dyn MultiPrimary> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl AssertionQueries for Kafka {
+    fn form(&self) -> &'static str {
+        "topics, or offsets TOPIC (how many offsets its partitions span; without transactions and compaction, its messages)"
+    }
+
+    async fn ask(&self, node: &Node, question: &str, _within: Duration) -> Result<String> {
+        let ((verb, topic), cluster) = (verb_and_name(question), cluster::Cluster::read(node).await?);
+        match &*verb {
+            "topics" if topic.is_empty() => Ok(cluster.of_customers().filter(|partition| partition.index == 0).count().to_string()),
+            "offsets" if !topic.is_empty() => {
+                let spans = cluster.spans(node, cluster.of_customers().filter(|partition| partition.topic == topic).collect()).await?;
+                let missing = || Error::failed(NOT_THERE, format!("there is no topic {}", shown(topic)));
+                Ok(spans.values().map(|span| span.end - span.start).reduce(|a, b| a + b).ok_or_else(missing)?.to_string())
+            }
+            _ => Err(Error::invalid("query", format!("must be {}", self.form()))),
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! From a backup to a cluster of one node, which others join. An empty server creates the topics and stops; the segments take the
+//! place of its empty ones; at the next start it builds their indices.
+
+use super::{
+    Kafka, batches,
+    capture::{self, Log, MANIFEST, Manifest, PARTITIONS, RETENTION, Topic},
+    cluster::Cluster,
+    config,
+    reading::Reading,
+    wire::{Link, TIMEOUT_MS, fine, patiently, text},
+};
+use crate::common::{give_to, not_newer, private_file, remove_dir, remove_file};
+use async_trait::async_trait;
+use kafka_protocol::messages::{
+    CreateTopicsRequest, FindCoordinatorRequest, GroupId, OffsetCommitRequest, TopicName,
+    create_topics_request::{CreatableTopic, CreatableTopicConfig},
+    offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+};
+use mainstay_drivers::{
+    Result,
+    engine::{AccountKeeper, Backups, Node},
+    progress::Progress,
+    runtime::{InstanceId, InstanceState, StopMode},
+    storage::Source,
+};
+use mainstay_model::{
+    Error,
+    backup::{Check, Facts},
+    error::shown,
+    text::count,
+};
+use std::{
+    io::{BufReader, Read},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tokio::runtime::Handle;
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// Rounded up to whole hours, as milliseconds.
+fn age(facts: &Facts) -> i64 {
+    facts.as_of.map_or(0, |at| (jiff::Timestamp::now().as_millisecond() - at.micros() / 1000).max(0)) / HOUR_MS * HOUR_MS + HOUR_MS
+}
+
+pub(super) fn warnings(facts: &Facts) -> Vec<String> {
+    let hours = count(age(facts) / HOUR_MS, "hour");
+    let longer = format!(
+        "{RETENTION} of each topic is raised by {hours}, for the age of the backup, or Kafka would delete its oldest messages at once"
+    );
+    vec!["restart all producers and consumers afterwards: the restored cluster has a new id".into(), longer]
+}
+
+fn manifest(node: &Node) -> Result<Manifest> {
+    let bytes =
+        std::fs::read(node.paths.data.join(MANIFEST)).map_err(|_| Error::integrity(format!("{MANIFEST} is missing in the backup")))?;
+    let manifest: Manifest =
+        serde_json::from_slice(&bytes).map_err(|_| Error::integrity(format!("{MANIFEST} of the backup is not readable")))?;
+    let is_name = |name: &String| name.contains(|c| c != '.') && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    match manifest.partitions.iter().all(|(name, log)| is_name(name) && log.segments.keys().all(is_name)) {
+        true => Ok(manifest),
+        false => Err(Error::integrity(format!("{MANIFEST} of the backup has a name that Kafka does not allow"))),
+    }
+}
+
+/// Why the file is not `size` bytes of intact batches.
+fn damage(path: &Path, size: u64) -> std::io::Result<Option<&'static str>> {
+    if std::fs::symlink_metadata(path).ok().filter(|file| file.is_file()).map(|file| file.len()) != Some(size) {
+        return Ok(Some("is missing or has another size"));
+    }
+    let (mut file, mut batch) = (BufReader::with_capacity(1 << 20, std::fs::File::open(path)?), vec![]);
+    while (&mut file).take(12).read_to_end(&mut batch)? > 0 {
+        (&mut file).take(batches::size(&batch).map_or(0, |size| size - batch.len()) as u64).read_to_end(&mut batch)?;
+        if batches::offsets(&batch).is_err() {
+            return Ok(Some("has a batch that differs from its checksum"));
+        }
+        batch.clear();
+    }
+    Ok(None)
+}
+
+fn verify(node: &Node) -> Result<Check> {
+    let all = manifest(node)?.partitions;
+    for (partition, log) in &all {
+        for (segment, size) in &log.segments {
+            if let Some(why) = damage(&node.paths.data.join(PARTITIONS).join(partition).join(segment), *size)? {
+                return Ok(Check::new("checksums", false, format!("{partition}/{segment} {why}")));
+            }
+        }
+    }
+    Ok(Check::new("checksums", true, format!("every batch of {} matches its checksum", count(all.len(), "partition"))))
+}
+
+fn creatable(name: &str, topic: &Topic, age: i64) -> CreatableTopic {
+    let mut settings = topic.settings.clone();
+    settings.extend(topic.retention_ms.map(|ms| (RETENTION.into(), ms.saturating_add(age).to_string())));
+    let settings = settings.iter().map(|(name, value)| CreatableTopicConfig::default().with_name(text(name)).with_value(Some(text(value))));
+    let named = CreatableTopic::default().with_name(TopicName(text(name))).with_configs(settings.collect());
+    named.with_num_partitions(topic.partitions).with_replication_factor(1)
+}
+
+async fn create_topics(node: &Node, instance: &InstanceId, manifest: &Manifest, age: i64) -> Result<()> {
+    let mut service = config::service(node);
+    service.spec.restarts = 0;
+    node.runtime.put_files(node.installed.user.as_deref(), service.files).await?;
+    node.runtime.ensure(instance, &service.spec).await?;
+    let begun = tokio::time::Instant::now();
+    while !Cluster::read(node).await.is_ok_and(|cluster| !cluster.brokers.is_empty()) {
+        if node.runtime.inspect(instance).await?.state != InstanceState::Running || begun.elapsed() > service.ready_within {
+            let log = node.runtime.logs(instance, 5).await.unwrap_or_default().join(" | ");
+            return Err(Error::failed("start_failed", format!("Kafka did not start to create the topics: {log}")));
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    let mut link = Link::own(node).await?;
+    for (name, topic) in &manifest.topics {
+        let done =
+            link.ask(&CreateTopicsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(vec![creatable(name, topic, age)])).await?;
+        done.topics.iter().try_for_each(|one| fine(&format!("creating the topic {}", shown(name)), one.error_code))?;
+    }
+    // Until the broker has made the directory of every partition.
+    offsets_differ(node, manifest).await?;
+    node.runtime.stop(instance, StopMode::Graceful).await
+}
+
+/// The first partition that has other offsets than in the backup.
+async fn offsets_differ(node: &Node, manifest: &Manifest) -> Result<Option<String>> {
+    let spans = patiently(|| async {
+        let cluster = Cluster::read(node).await?;
+        let spans = cluster.spans(node, cluster.of_customers().collect()).await?;
+        let early = || Error::unavailable("engine_busy", "Kafka does not list all partitions of the backup");
+        (spans.len() >= manifest.partitions.len()).then_some(spans).ok_or_else(early)
+    });
+    let spans = spans.await?;
+    let differs = manifest.partitions.iter().find(|(name, log)| spans.get(*name) != Some(&log.offsets));
+    Ok(differs
+        .map(|(name, log)| format!("{name} has the offsets {:?}, but had {:?}", spans.get(name).cloned().unwrap_or_default(), log.offsets)))
+}
+
+async fn put_segments(node: &Node, manifest: &Manifest) -> Result<()> {
+    let (logs, mut starts) = (config::logs(node), format!("0\n{}\n", manifest.partitions.len()));
+    for (name, log) in &manifest.partitions {
+        // What is left says which topic it belongs to.
+        for file in std::fs::read_dir(logs.join(name))?.flatten().filter(|file| file.file_name() != "partition.metadata") {
+            remove_file(&file.path()).await?;
+        }
+        for segment in log.segments.keys() {
+            tokio::fs::rename(node.paths.data.join(PARTITIONS).join(name).join(segment), logs.join(name).join(segment)).await?;
+        }
+        // A batch may begin before the first message that was not deleted.
+        starts += &format!(
+            "{} {}\n",
+            name.rsplit_once('-').map(|(topic, index)| format!("{topic} {index}")).unwrap_or_default(),
+            log.offsets.start
+        );
+    }
+    node.runtime.put_files(node.installed.user.as_deref(), vec![private_file(logs.join("log-start-offset-checkpoint"), starts)]).await?;
+    remove_dir(&node.paths.data.join(PARTITIONS)).await
+}
+
+async fn commit_groups(node: &Node, manifest: &Manifest) -> Result<()> {
+    const DOING: &str = "restoring the offsets of a consumer group";
+    for (group, offsets) in &manifest.groups {
+        let one = |one: &capture::Committed| {
+            let start = manifest.partitions.get(&format!("{}-{}", one.topic, one.partition)).map_or(one.offset, |log| log.offsets.start);
+            let at =
+                OffsetCommitRequestPartition::default().with_partition_index(one.partition).with_committed_offset(one.offset.max(start));
+            let at = at.with_committed_metadata(one.metadata.as_deref().map(text));
+            OffsetCommitRequestTopic::default().with_name(TopicName(text(&one.topic))).with_partitions(vec![at])
+        };
+        let request = OffsetCommitRequest::default().with_group_id(GroupId(text(group))).with_topics(offsets.iter().map(one).collect());
+        patiently(|| async {
+            let mut link = Link::own(node).await?;
+            // This creates the topic of the offsets.
+            fine(DOING, link.ask(&FindCoordinatorRequest::default().with_key(text(group))).await?.error_code)?;
+            link.ask(&request).await?.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|one| fine(DOING, one.error_code))
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+#[async_trait]
+impl Backups for Kafka {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+        capture::capture(node, progress).await
+    }
+
+    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        not_newer(node, facts)?;
+        let own = node.clone();
+        let checked = tokio::task::spawn_blocking(move || verify(&own)).await.map_err(Error::internal)??;
+        if checked.ok {
+            give_to(node.installed.user.as_deref(), &node.paths.data).await?;
+            config::format(node, None).await?;
+            let (instance, manifest) = (InstanceId(format!("{}.first-start", node.plan.id)), manifest(node)?);
+            node.runtime.remove(&instance).await?;
+            let created = create_topics(node, &instance, &manifest, age(facts)).await;
+            node.runtime.stop(&instance, StopMode::Kill).await?;
+            node.runtime.remove(&instance).await?;
+            created?;
+            put_segments(node, &manifest).await?;
+        }
+        Ok(vec![checked])
+    }
+
+    async fn check(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+        let manifest = manifest(node)?;
+        self.ensure(node).await?;
+        let differs = offsets_differ(node, &manifest).await?;
+        commit_groups(node, &manifest).await?;
+        let (partitions, groups) = (count(manifest.partitions.len(), "partition"), count(manifest.groups.len(), "consumer group"));
+        Ok(vec![Check::new(
+            "offsets",
+            differs.is_none(),
+            differs.unwrap_or(format!("{partitions} with the offsets of the source; {groups}")),
+        )])
+    }
+
+    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+        let cluster = Cluster::read(node).await?;
+        let (mut spans, mut batches) = (cluster.spans(node, cluster.of_customers().collect()).await?, 0);
+        for partition in cluster.of_customers() {
+            let log = Log { offsets: spans.remove(&partition.name()).unwrap_or_default(), ..Log::default() };
+            let reading = Reading::new(Handle::current(), node.clone(), Progress::default(), partition.clone(), log);
+            batches += tokio::task::spawn_blocking(move || reading.count()).await.map_err(Error::internal)??;
+        }
+        let partitions = count(cluster.of_customers().count(), "partition");
+        Ok(vec![Check::new("read_all", true, format!("{partitions} read to the end as a consumer reads; batches: {batches}"))])
+    }
+
+    fn is_alarm(&self, line: &str) -> bool {
+        ["CorruptRecordException", "Found invalid messages", "Corruption found"].iter().any(|words| line.contains(words))
+    }
+
+    async fn settle(&self, node: &Node) -> Result<()> {
+        remove_file(&node.paths.data.join(MANIFEST)).await
+    }
+
+    fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
+        Some(captured.into())
+    }
+
+    fn manual_steps(&self, version: &str) -> Vec<String> {
+        vec![
+            format!("# Kafka {version} or later, one new broker; DIR is the folder to which the backup was restored"),
+            format!("# Create each topic of DIR/{MANIFEST} with its partitions and settings, and with {RETENTION}=-1. Stop the broker."),
+            format!(
+                "# In each of its directories TOPIC-N, delete all files except partition.metadata, and copy DIR/{PARTITIONS}/TOPIC-N/* there."
+            ),
+            format!("# Start the broker. Set the offsets of the groups in {MANIFEST} with kafka-consumer-groups.sh --reset-offsets."),
+        ]
+    }
+}

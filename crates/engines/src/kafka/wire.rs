@@ -1,0 +1,144 @@
+//! A connection to one broker, as Mainstay.
+
+use super::config::{ADMIN, INTERNAL_PORT, password};
+use crate::{
+    enclosed,
+    http::{NO_SERVER, SILENT},
+};
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::{
+    ResponseError,
+    messages::*,
+    protocol::{Decodable, Encodable, HeaderVersion, StrBytes},
+};
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node},
+};
+use mainstay_model::Error;
+use std::{net::IpAddr, time::Duration};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::{Instant, sleep, timeout},
+};
+
+/// For one answer, and for a cluster that is busy with an election.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// What a request tells the broker, so that it answers before we give up.
+pub(super) const TIMEOUT_MS: i32 = 30_000;
+const LARGEST: u32 = 1 << 30;
+
+pub(super) trait Request: Encodable + HeaderVersion + Sync {
+    type Answer: Decodable + HeaderVersion;
+    const KEY: ApiKey;
+    const VERSION: i16;
+}
+
+macro_rules! requests {
+    ($($key:ident $version:literal: $request:ident -> $answer:ident,)*) => {$(
+        impl Request for $request {
+            type Answer = $answer;
+            const KEY: ApiKey = ApiKey::$key;
+            const VERSION: i16 = $version;
+        }
+    )*};
+}
+
+requests! {
+    AddRaftVoter 0: AddRaftVoterRequest -> AddRaftVoterResponse,
+    AlterPartitionReassignments 0: AlterPartitionReassignmentsRequest -> AlterPartitionReassignmentsResponse,
+    AlterUserScramCredentials 0: AlterUserScramCredentialsRequest -> AlterUserScramCredentialsResponse,
+    CreateAcls 3: CreateAclsRequest -> CreateAclsResponse,
+    CreateTopics 7: CreateTopicsRequest -> CreateTopicsResponse,
+    DeleteAcls 3: DeleteAclsRequest -> DeleteAclsResponse,
+    DescribeAcls 3: DescribeAclsRequest -> DescribeAclsResponse,
+    DescribeConfigs 4: DescribeConfigsRequest -> DescribeConfigsResponse,
+    DescribeQuorum 2: DescribeQuorumRequest -> DescribeQuorumResponse,
+    ElectLeaders 2: ElectLeadersRequest -> ElectLeadersResponse,
+    Fetch 13: FetchRequest -> FetchResponse,
+    FindCoordinator 3: FindCoordinatorRequest -> FindCoordinatorResponse,
+    IncrementalAlterConfigs 1: IncrementalAlterConfigsRequest -> IncrementalAlterConfigsResponse,
+    ListGroups 4: ListGroupsRequest -> ListGroupsResponse,
+    ListOffsets 7: ListOffsetsRequest -> ListOffsetsResponse,
+    Metadata 12: MetadataRequest -> MetadataResponse,
+    OffsetCommit 8: OffsetCommitRequest -> OffsetCommitResponse,
+    OffsetFetch 7: OffsetFetchRequest -> OffsetFetchResponse,
+    RemoveRaftVoter 0: RemoveRaftVoterRequest -> RemoveRaftVoterResponse,
+    SaslAuthenticate 2: SaslAuthenticateRequest -> SaslAuthenticateResponse,
+    SaslHandshake 1: SaslHandshakeRequest -> SaslHandshakeResponse,
+    UnregisterBroker 0: UnregisterBrokerRequest -> UnregisterBrokerResponse,
+}
+
+pub(super) struct Link {
+    stream: TcpStream,
+    name: String,
+}
+
+impl Link {
+    pub async fn own(node: &Node) -> Result<Link> {
+        Link::to(node, enclosed::address(node)).await
+    }
+
+    pub async fn to(node: &Node, address: IpAddr) -> Result<Link> {
+        let name = node.plan.peers.iter().flatten().find(|peer| peer.address == address).map_or(&node.plan.name, |peer| &peer.name).clone();
+        let stream = match node.exposure {
+            Exposure::Served => TcpStream::connect((address, INTERNAL_PORT)).await,
+            Exposure::Isolated => {
+                let connect = move || Ok(std::net::TcpStream::connect((address, INTERNAL_PORT)));
+                let stream = enclosed::in_network_of(enclosed::process(node).await?, connect).await?;
+                stream.and_then(|stream| stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)))
+            }
+        };
+        let stream = stream.map_err(|_| Error::unavailable(NO_SERVER, format!("{name} does not accept connections")))?;
+        let mut link = Link { stream, name };
+        fine("logging in", link.ask(&SaslHandshakeRequest::default().with_mechanism(text("PLAIN"))).await?.error_code)?;
+        let login = SaslAuthenticateRequest::default().with_auth_bytes(format!("\0{ADMIN}\0{}", password(node)).into());
+        fine("logging in", link.ask(&login).await?.error_code).map(|()| link)
+    }
+
+    pub async fn ask<R: Request>(&mut self, request: &R) -> Result<R::Answer> {
+        let header = RequestHeader::default().with_request_api_key(R::KEY as i16).with_request_api_version(R::VERSION);
+        let mut message = BytesMut::zeroed(4);
+        header.with_client_id(Some(text(ADMIN))).encode(&mut message, R::header_version(R::VERSION)).map_err(Error::internal)?;
+        request.encode(&mut message, R::VERSION).map_err(Error::internal)?;
+        let length = (message.len() as u32 - 4).to_be_bytes();
+        message[..4].copy_from_slice(&length);
+        let mut answer = match timeout(PATIENCE, self.exchange(&message)).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(_)) => return Err(Error::unavailable(NO_SERVER, format!("{} closed the connection before it had answered", self.name))),
+            Err(_) => return Err(Error::unavailable(SILENT, format!("{} did not answer within {PATIENCE:?}", self.name))),
+        };
+        let read = ResponseHeader::decode(&mut answer, R::Answer::header_version(R::VERSION))
+            .and_then(|_| R::Answer::decode(&mut answer, R::VERSION));
+        read.map_err(|e| Error::failed("engine_refused", format!("the answer of {} is not readable: {e}", self.name)))
+    }
+
+    async fn exchange(&mut self, message: &[u8]) -> std::io::Result<Bytes> {
+        self.stream.write_all(message).await?;
+        let mut answer = vec![0; self.stream.read_u32().await?.min(LARGEST) as usize];
+        self.stream.read_exact(&mut answer).await.map(|_| answer.into())
+    }
+}
+
+pub(super) fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.into())
+}
+
+/// An error of a code that Kafka's clients would try again is one that passes.
+pub(super) fn fine(doing: &str, code: i16) -> Result<()> {
+    let Some(error) = ResponseError::try_from_code(code) else { return Ok(()) };
+    let sentence = format!("Kafka refused while Mainstay was {doing}: {error}");
+    Err(if error.is_retriable() { Error::unavailable("engine_busy", sentence) } else { Error::failed("engine_refused", sentence) })
+}
+
+/// Tries again for a while, as long as the error is one that passes.
+pub(super) async fn patiently<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
+    let begun = Instant::now();
+    loop {
+        match attempt().await {
+            Err(e) if e.is_transient() && begun.elapsed() < PATIENCE => sleep(Duration::from_millis(200)).await,
+            done => return done,
+        }
+    }
+}

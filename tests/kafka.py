@@ -1,0 +1,140 @@
+#!/usr/bin/env python3
+"""A Kafka client for tests, with librdkafka. The first line of input is the URL. Each further one is a command, and gets one line: `ok`
+with its result, or `error` with the reason.
+
+    declare TOPIC [PARTITIONS [NAME=VALUE...]]    publish TOPIC BODY...    fill MEGABYTES    read TOPIC    delete TOPIC
+    transaction commit|abort|open TOPIC BODY      offsets TOPIC    commit GROUP TOPIC OFFSET    committed GROUP TOPIC
+    setting TOPIC NAME                            tune NAME=VALUE (of the brokers)
+"""
+
+import os
+import sys
+import time
+from pathlib import Path
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / ".deps/kafka/opt/kafka/client"))
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition  # noqa: E402
+from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic  # noqa: E402
+
+WAIT = 20
+
+
+def only(futures: dict[Any, Any], seconds: int) -> Any:
+    return next(iter(futures.values())).result(seconds)
+
+
+class Client:
+    def __init__(self, url: str) -> None:
+        at = urlsplit(url)
+        self.settings: dict[str, object] = {
+            "bootstrap.servers": f"{at.hostname}:{at.port}",
+            "security.protocol": "SASL_SSL" if at.scheme.endswith("ssl") else "SASL_PLAINTEXT",
+            "sasl.mechanism": "SCRAM-SHA-512",
+            "sasl.username": at.username,
+            "sasl.password": unquote(at.password or ""),
+            **({"ssl.ca.location": os.environ["CLIENT_CA"]} if at.scheme.endswith("ssl") else {}),
+        }
+        self.admin = AdminClient(self.settings)
+        self.producer = Producer({**self.settings, "enable.idempotence": True, "compression.type": "zstd", "message.timeout.ms": WAIT * 1000})
+        # A user without rights logs in too.
+        self.broker = str(min(self.admin.list_topics(timeout=8).brokers))
+        only(self.admin.describe_configs([ConfigResource("broker", self.broker)]), 8)
+
+    def consumer(self, group: str) -> Consumer:
+        return Consumer({**self.settings, "group.id": group, "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 20})
+
+    def declare(self, topic: str, partitions: str = "3", *settings: str) -> None:
+        try:
+            config = dict(one.split("=", 1) for one in settings)
+            self.admin.create_topics([NewTopic(topic, int(partitions), -1, config=config)], operation_timeout=WAIT)[topic].result(WAIT)
+        except KafkaException as e:
+            if e.args[0].code() != KafkaError.TOPIC_ALREADY_EXISTS:
+                raise
+
+    def publish(self, topic: str, *bodies: str | bytes) -> None:
+        results: list[KafkaError | None] = []
+        for body in bodies:
+            self.producer.produce(topic, body, key=body[:20], on_delivery=lambda error, _: results.append(error))
+        self.producer.flush(WAIT + 5)
+        if results != [None] * len(bodies):
+            raise KafkaException(str(results))
+
+    def fill(self, megabytes: str) -> None:
+        self.declare("filler")
+        self.publish("filler", *(os.urandom(1 << 18) for _ in range(4 * int(megabytes))))
+
+    def transaction(self, end: str, topic: str, body: str) -> None:
+        producer = Producer({**self.settings, "transactional.id": body, "transaction.timeout.ms": 600_000})
+        producer.init_transactions(WAIT)
+        producer.begin_transaction()
+        producer.produce(topic, body)
+        producer.flush(WAIT)
+        if end != "open":
+            getattr(producer, f"{end}_transaction")(WAIT)
+
+    def read(self, topic: str) -> list[str]:
+        return [body for _, body in self.messages(topic)]
+
+    def offsets(self, topic: str) -> list[str]:
+        return [f"{offset}:{body}" for offset, body in self.messages(topic)]
+
+    def messages(self, topic: str) -> list[tuple[int, str]]:
+        left = set(self.admin.list_topics(timeout=WAIT).topics[topic].partitions)
+        consumer, found = self.consumer("reader"), []
+        consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in left])
+        while left:
+            message = consumer.poll(WAIT)
+            if message is None or message.error() and message.error().code() != KafkaError._PARTITION_EOF:
+                raise KafkaException(message and message.error())
+            if message.error():
+                left.discard(message.partition())
+            else:
+                found.append((message.offset(), message.value().decode()))
+        consumer.close()
+        return found
+
+    def delete(self, topic: str) -> None:
+        self.admin.delete_topics([topic], operation_timeout=WAIT)[topic].result(WAIT)
+
+    def commit(self, group: str, topic: str, offset: str) -> None:
+        self.committed(group, topic)
+        self.consumer(group).commit(offsets=[TopicPartition(topic, 0, int(offset))], asynchronous=False)
+
+    def committed(self, group: str, topic: str, tries: int = 50) -> list[str]:
+        try:
+            return [str(self.consumer(group).committed([TopicPartition(topic, 0)], WAIT)[0].offset)]
+        except KafkaException as e:
+            if e.args[0].code() != KafkaError.NOT_COORDINATOR or not tries:
+                raise
+            time.sleep(0.2)
+            return self.committed(group, topic, tries - 1)
+
+    def setting(self, topic: str, name: str) -> list[str]:
+        return [only(self.admin.describe_configs([ConfigResource("topic", topic)]), WAIT)[name].value]
+
+    def tune(self, setting: str) -> None:
+        only(self.admin.alter_configs([ConfigResource("broker", self.broker, dict([setting.split("=", 1)]))]), WAIT)
+
+
+def main() -> None:
+    client = None
+    for line in sys.stdin:
+        try:
+            if client is None:
+                client, found = Client(line.strip()), None
+            else:
+                verb, *words = line.split()
+                found = getattr(client, verb)(*words)
+            print("ok", *(found or []), flush=True)
+        except Exception as e:  # noqa: BLE001
+            print("error", repr(e), flush=True)
+            if client is None:
+                break
+    # Producers would wait for their brokers.
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    main()
