@@ -1,10 +1,13 @@
-import type { Page } from 'playwright-core';
+import { loadavg } from 'node:os';
+import type { Page, Request } from 'playwright-core';
 import { afterAll, afterEach, expect } from 'vitest';
 
 /** What browsers complained of since somebody looked, with where. */
 const heard: string[] = [];
 /** What the server said when it refused: a browser tells the status alone. */
 const refusals: Promise<string>[] = [];
+/** What has no answer yet, and since when. */
+const unanswered = new Map<Request, number>();
 const expected = new WeakMap<Page, RegExp[]>();
 
 /** A page was left, or a test ended, before it was answered: nobody waits for that. */
@@ -27,6 +30,9 @@ export function listen(page: Page) {
   page.on('response', (r) => {
     if (r.status() >= 400) refusals.push(r.text().then((said) => `${r.url()}: ${said}`).catch(() => r.url()));
   });
+  page.on('request', (r) => unanswered.set(r, Date.now()));
+  page.on('requestfinished', (r) => unanswered.delete(r));
+  page.on('requestfailed', (r) => unanswered.delete(r));
   page.on('requestfailed', (r) => hear(`request: ${r.method()} ${r.url()} ${r.failure()?.errorText}`));
 }
 
@@ -36,5 +42,12 @@ export async function nothingHeard() {
   expect(all, `the browser complains: ${[...all, ...(all.length ? said : [])].join('; ')}`).toEqual([]);
 }
 
+// A timeout alone does not say whether the server, the browser or the machine was slow.
+afterEach(({ task }) => {
+  const open = [...unanswered].map(([r, since]) => `${new URL(r.url()).pathname} ${Math.round((Date.now() - since) / 1000)} s`);
+  const [first] = task.result?.errors ?? [];
+  if (first) first.message = `[load ${loadavg()[0]?.toFixed(0)}; unanswered: ${open.slice(-6).join(', ')}] ${first.message}`;
+  unanswered.clear();
+});
 afterEach(nothingHeard);
 afterAll(nothingHeard);

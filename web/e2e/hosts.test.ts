@@ -82,7 +82,7 @@ it('shows hosts, adds one, drains one and removes one that is gone', async () =>
   expect(await card('c').count()).toBe(0);
   expect(sent).toEqual([{ region: 'eu-west' }, { gone: true, confirm: 'c' }]);
   await world.close(page);
-}, 30_000);
+});
 
 it('shows failover between hosts and changes the replication mode', async () => {
   const page = await world.newPage();
@@ -124,4 +124,4 @@ it('shows failover between hosts and changes the replication mode', async () => 
   await page.getByRole('button', { name: 'Change mode' }).click();
   await expect.poll(() => failover.replication).toBe('strict');
   await world.close(page);
-}, 30_000);
+});

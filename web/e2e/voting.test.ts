@@ -8,14 +8,24 @@ import { Mouse } from './pages/mouse';
 import { ownWorld, SHOTS } from './world';
 
 const inProject = (path: string) => join(import.meta.dirname, '../..', path);
-const unpacked = ['rabbitmq', 'etcd', ...(process.env.MAINSTAY_SOAK ? ['opensearch'] : [])].map((name) => inProject(`.deps/${name}`)).filter((dir) => existsSync(dir));
+const SOAK = Boolean(process.env.MAINSTAY_SOAK);
+// Their starts take minutes together.
+const HEAVY = ['rabbitmq', 'opensearch', 'kafka', 'keycloak'];
+const unpacked = ['etcd', ...(SOAK ? HEAVY : [])].map((name) => inProject(`.deps/${name}`)).filter((dir) => existsSync(dir));
 process.env.MAINSTAY_ENGINE_DIRS = unpacked.map((dir) => realpathSync(dir)).join(':');
 const world = ownWorld();
 
 const amqp = (c: Credentials, ...commands: string[]) => execFileSync(inProject('tests/amqp.py'), { input: [c.url, ...commands].join('\n'), encoding: 'utf8', timeout: 60_000 });
+const kafka = (c: Credentials, ...commands: string[]) => execFileSync(inProject('tests/kafka.py'), { input: [c.url, ...commands].join('\n'), encoding: 'utf8', timeout: 120_000 });
 const etcdctl = (c: Credentials, ...args: string[]) =>
   execFileSync(inProject('.deps/etcd/usr/bin/etcdctl'), [`--endpoints=${c.host}:${c.port}`, '--command-timeout=30s', ...args], { env: { ETCDCTL_USER: `${c.user}:${c.password}` }, encoding: 'utf8' });
 const curl = (c: Credentials, method: string, path: string, body = '') => execFileSync('curl', ['-s', '--noproxy', '*', '-X', method, c.url + path, '--json', body], { encoding: 'utf8', timeout: 60_000 });
+
+function realms(c: Credentials, method: string, path: string, body = '') {
+  const ask = (to: string, ...args: string[]) => execFileSync('curl', ['-s', '--noproxy', '*', `http://${c.host}:${c.port}/${to}`, ...args], { encoding: 'utf8', timeout: 60_000 });
+  const login = ask('realms/master/protocol/openid-connect/token', '-d', `grant_type=password&client_id=admin-cli&username=${c.user}&password=${c.password}`);
+  return ask(`admin/realms${path}`, '-X', method, '--oauth2-bearer', (JSON.parse(login) as { access_token: string }).access_token, '--json', body);
+}
 
 const engines = [
   {
@@ -39,10 +49,45 @@ const engines = [
     remove: (c: Credentials) => curl(c, 'DELETE', '/notes'),
     read: (c: Credentials) => curl(c, 'GET', '/notes/_doc/1'),
   },
-  // Its starts take minutes together.
-].filter(({ title }) => title !== 'OpenSearch' || process.env.MAINSTAY_SOAK);
+  {
+    title: 'Kafka',
+    name: 'events',
+    write: (c: Credentials) => kafka(c, 'declare orders', 'publish orders kept'),
+    remove: (c: Credentials) => kafka(c, 'delete orders'),
+    read: (c: Credentials) => kafka(c, 'read orders'),
+  },
+  {
+    title: 'Keycloak',
+    name: 'login',
+    write: (c: Credentials) => realms(c, 'POST', '', '{"realm":"shop","displayName":"kept"}'),
+    remove: (c: Credentials) => realms(c, 'DELETE', '/shop'),
+    read: (c: Credentials) => realms(c, 'GET', '/shop'),
+  },
+];
+const tried = engines.filter(({ title }) => SOAK || !HEAVY.includes(title.toLowerCase()));
 
-it.skipIf(unpacked.length < engines.length).each(engines)('creates, backs up and restores $title', async ({ title, name, write, remove, read }) => {
+/** Clients leave the first node: by a promotion where there is a primary, otherwise by a drain. */
+async function leaveFirstNode(mouse: Mouse, clusters: Clusters, name: string, hasPrimary: boolean) {
+  await mouse.tab('Nodes');
+  for (const added of hasPrimary ? [2] : [2, 3]) {
+    await mouse.press('Add node');
+    await new Asking(mouse.page, `Add a node to ${name}`).confirm('Add node');
+    await clusters.row(`${name}-${added}`).waitFor({ timeout: 60_000 });
+    await clusters.idle();
+  }
+  const [verb, node] = hasPrimary ? ['Promote', `${name}-2`] : ['Restart', `${name}-1`];
+  await mouse.menu(`More actions for ${node}`, `${verb}…`);
+  const ask = new Asking(mouse.page, `${verb} ${node}`);
+  await ask.dialog.getByText('Steps (').waitFor();
+  if (hasPrimary) await ask.type(node);
+  await ask.confirm(`${verb} ${node}`);
+  await clusters.idle();
+  await clusters.status('Running').waitFor({ timeout: 60_000 });
+}
+
+it.skip.each(engines.filter((engine) => !tried.includes(engine)))('$title takes minutes; make soak runs it', () => undefined);
+
+it.skipIf(unpacked.length < tried.length).each(tried)('creates, backs up and restores $title', async ({ title, name, write, remove, read }) => {
   const page = await world.newPage();
   const [mouse, clusters] = [new Mouse(page), new Clusters(page)];
   const login = (cluster: string) => JSON.parse(world.cli('cluster', 'credentials', cluster, '--output', 'json')) as Credentials;
@@ -99,5 +144,13 @@ it.skipIf(unpacked.length < engines.length).each(engines)('creates, backs up and
   await clusters.open(`${name}-restored`);
   await clusters.status('Running').waitFor({ timeout: 180_000 });
   expect(read(login(`${name}-restored`))).toContain('kept');
+
+  if (SOAK || title === 'etcd') {
+    world.cli('cluster', 'stop', name, '--yes');
+    await leaveFirstNode(mouse, clusters, `${name}-restored`, title === 'Keycloak');
+    await shot('nodes');
+    expect(read(login(`${name}-restored`))).toContain('kept');
+    world.cli('cluster', 'stop', `${name}-restored`, '--yes');
+  }
   await world.close(page);
-}, 600_000);
+}, 900_000);

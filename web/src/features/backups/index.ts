@@ -2,3 +2,4 @@ export { allBackupsQuery, backupQuery, backupsOfQuery } from './queries';
 export { asOf, backupKind, isGoing, nameOf, restorable, sound } from './model';
 export { backupsSearch, type BackupsSearch } from './search';
 export { BrowseBackup } from './ui/BrowseBackup';
+export { RestoreSteps, StepsDialog } from './ui/StepsDialog';

@@ -64,6 +64,14 @@ export const commandsQuery = (project: string, id: string) =>
     retry: false,
   });
 
+/** How a person restores the backup of an attached cluster. */
+export const stepsQuery = (project: string, id: string) =>
+  queryOptions({
+    queryKey: keys.part(project, NOUN, id, 'steps'),
+    queryFn: () => ask(api.GET('/api/v1/backups/{id}/steps', { params: { path: { id }, query: { project } } })),
+    retry: false,
+  });
+
 export type BackupVerb = 'verify' | 'drill' | 'delete' | 'copy';
 
 interface Act {

@@ -33,6 +33,11 @@ export function found(engines: readonly EngineEntry[], { q = '', category }: Pic
   return engines.filter(fits).toSorted((a, b) => Number(b.available) - Number(a.available));
 }
 
+/** Its clusters run without Mainstay, which only backs them up. */
+export const isAttached = (engine: EngineEntry | undefined): boolean => engine?.capabilities.some((c: string) => c === 'attached') ?? false;
+
+export const canAddNodes = (engine: EngineEntry): boolean => engine.modes.some((m) => m !== 'single');
+
 const MODES: Record<string, string> = { single: 'single node', 'primary-replica': 'with replicas' };
 
 /** "Single node, with replicas". */

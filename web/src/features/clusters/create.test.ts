@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { EngineEntry, Host, SizePlan } from '~/api/schema';
-import { bodyOf, chosen, dailyText, keptOf, modeNotes, nameFault, nodesOf, nodesText, planOf, planText, priceText, scheduleOf, togetherText } from './create';
+import { attachmentOf, bodyOf, chosen, dailyText, keptOf, modeNotes, nameFault, nodesOf, nodesText, planOf, planText, priceText, scheduleOf, togetherText } from './create';
 
 const engine = (name: string, available = true): EngineEntry =>
   ({ name, available, versions: available ? ['17', '15'] : [], modes: ['single', 'primary-replica'], capabilities: name === 'postgres' ? ['point_in_time'] : [] }) as unknown as EngineEntry;
@@ -82,4 +82,16 @@ it('asks for a plan only where it is there and has room', () => {
   };
   expect(['small', 'large', 'gone', 'this-machine', undefined].map((name) => asked(name, plans))).toEqual(['small', undefined, undefined, undefined, undefined]);
   expect(asked('small'), 'before the plans are loaded').toBe('small');
+});
+
+it('offers no more nodes where there is one mode', () => {
+  const alone = { ...engine('clickhouse'), modes: ['single'] } as EngineEntry;
+  expect(chosen({ mode: 'primary-replica', replicas: 2 }, [alone])).toMatchObject({ mode: 'single', replicas: 0 });
+  expect(modeNotes(alone, 'single')).toEqual([]);
+});
+
+it('chooses an attached engine only when asked, and sends only what was filled in', () => {
+  const engines = [{ ...engine('camunda'), capabilities: ['attached'] } as unknown as EngineEntry, engine('postgres')];
+  expect([{}, { engine: 'camunda' }].map((search) => chosen(search, engines)?.engine.name)).toEqual(['postgres', 'camunda']);
+  expect(attachmentOf('camunda', 'flows', { url: ' http://zeebe:9600 ', search_ca: ' ' }, '', '')).toStrictEqual({ name: 'flows', engine: 'camunda', settings: { url: 'http://zeebe:9600' } });
 });

@@ -1,7 +1,8 @@
-import type { CreateCluster, EngineEntry, Host, Mode, SetSchedule, SizePlan } from '~/api/schema';
+import type { AttachCluster, CreateCluster, EngineEntry, Host, Mode, SetSchedule, SizePlan } from '~/api/schema';
 import { count, engineBytes } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import type { CreateSearch } from '~/search';
+import { canAddNodes, isAttached } from './catalogue';
 
 /** Why the name cannot be, or nothing. */
 export function nameFault(name: string, taken: readonly string[], project: string): string | undefined {
@@ -22,7 +23,7 @@ export interface Choice {
 
 /** What the address says, with what there is for the rest. */
 export function chosen(search: CreateSearch, engines: readonly EngineEntry[], plans?: readonly SizePlan[], hosts: readonly Host[] = []): Choice | undefined {
-  const engine = engines.find((e) => e.name === search.engine && e.available) ?? engines.find((e) => e.available);
+  const engine = engines.find((e) => e.name === search.engine && e.available) ?? engines.find((e) => e.available && !isAttached(e));
   if (!engine) return undefined;
   const version = engine.versions.find((v) => v === search.version) ?? engine.versions[0] ?? '';
   const usual = engine.modes.find((m) => m === 'primary-replica') ?? engine.modes[0] ?? 'single';
@@ -54,6 +55,15 @@ export const bodyOf = (choice: Choice, name: string, failover: boolean, kept: Ke
   ...planOf(choice, failover),
   schedule: scheduleOf(kept),
   ...(kept.pitr ? { point_in_time: { on: true, storages: [...kept.storages] } } : {}),
+});
+
+/** Empty fields are left out: the server would read an empty setting as one to remove. */
+export const attachmentOf = (engine: string, name: string, settings: Readonly<Record<string, string>>, user: string, password: string): AttachCluster => ({
+  name,
+  engine,
+  settings: Object.fromEntries(Object.entries(settings).flatMap(([key, value]) => (value.trim() ? [[key, value.trim()]] : []))),
+  ...(user ? { user } : {}),
+  ...(password ? { password } : {}),
 });
 
 /** How a new cluster is backed up: when each day, by the reader's clock, and where; and whether any second can be restored. */
@@ -88,7 +98,7 @@ export function nodesText({ mode, replicas }: Choice): string {
 /** What to know before a mode is chosen, one sentence each. */
 export function modeNotes(engine: EngineEntry, mode: Mode): readonly string[] {
   if (mode === 'multi-primary') return engine.multi_primary_notes ?? [];
-  return mode === 'single' ? [`You can add ${engine.modes.includes('primary-replica') ? 'replicas' : 'nodes'} later without downtime.`] : [];
+  return mode === 'single' && canAddNodes(engine) ? [`You can add ${engine.modes.includes('primary-replica') ? 'replicas' : 'nodes'} later without downtime.`] : [];
 }
 
 export const nodesOf = ({ mode, replicas }: Choice): number => (mode === 'single' ? 1 : 1 + replicas);

@@ -16,6 +16,7 @@ export {
   verbPlanQuery,
   type Planned,
 } from './queries';
+export { isAttached } from './catalogue';
 export { engineTitle, modeTitle, needsAttention, recoverabilityOf, toneOf } from './model';
 export { isLocal } from './reach';
 export { DialogContext, useDialog, type Dialog } from './ui/dialogContext';

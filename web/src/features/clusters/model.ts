@@ -19,9 +19,10 @@ const engines: Record<string, string> = {
   clickhouse: 'ClickHouse',
   opensearch: 'OpenSearch',
   rabbitmq: 'RabbitMQ',
+  kafka: 'Kafka',
   etcd: 'etcd',
   keycloak: 'Keycloak',
-  rke2: 'RKE2',
+  rke2: 'rke2',
   camunda: 'Camunda',
 };
 
@@ -47,7 +48,7 @@ export function heardAt(c: Cluster): number | undefined {
 }
 
 export function recoverabilityOf(c: Cluster, now: number, clock: Clock = {}): Said {
-  const context = { alerts: c.alerts ?? [], heardAt: heardAt(c), unreachable: c.status === 'unreachable' };
+  const context = { alerts: c.alerts ?? [], heardAt: heardAt(c), unreachable: c.status === 'unreachable', attached: c.attached };
   return recoverability(c.recoverability, now, context, clock);
 }
 

@@ -2,7 +2,7 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, ask, askTagged, askWarned } from '~/api/client';
 import { connection } from '~/api/connection';
 import { keys } from '~/api/keys';
-import type { Backup, Cluster, CreateBackup, CreateCluster, DeleteCluster, Operation, PatchCluster, Plan, Schedule, UpgradeCluster } from '~/api/schema';
+import type { AttachCluster, Backup, Cluster, CreateBackup, CreateCluster, DeleteCluster, Operation, PatchCluster, Plan, Schedule, UpgradeCluster } from '~/api/schema';
 import { began } from '~/features/operations';
 
 const NOUN = 'clusters';
@@ -54,6 +54,20 @@ export function useCreateCluster(project: string) {
   return useMutation({
     mutationFn: ({ key, body }: { key: string; body: CreateCluster }) =>
       ask(api.POST('/api/v1/clusters', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
+    onSuccess: (operation) => {
+      began(client, project, operation as Operation);
+      return client.invalidateQueries({ queryKey: keys.lists(project, NOUN) });
+    },
+  });
+}
+
+export function useAttachCluster(project: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: ({ key, body }: { key: string; body: AttachCluster }) =>
+      ask(api.POST('/api/v1/attachments', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
+    // The body may hold a password.
+    gcTime: 0,
     onSuccess: (operation) => {
       began(client, project, operation as Operation);
       return client.invalidateQueries({ queryKey: keys.lists(project, NOUN) });

@@ -19,3 +19,10 @@ it('shows dots until somebody looks', () => {
   expect(guessed('postgres', 'orders-db', 'h', 1)).toMatchObject({ user: 'orders_db', password: HIDDEN, database: 'orders_db' });
   expect(guessed('redis', 'orders-db', 'h', 1).user).toBe('default');
 });
+
+it('connects to ClickHouse, Kafka and Keycloak', () => {
+  expect(['clickhouse', 'kafka', 'keycloak', 'dragonfly'].map((engine) => guessed(engine, 'shop', 'h', 1).user)).toEqual(['app', 'app', 'admin', 'default']);
+  expect(of('clickhouse', 'shell', { user: 'app', port: 8123 })).toBe("curl 'http://app:a%2Fb%40c@127.64.0.4:8123/' --data-binary 'SELECT 1'");
+  expect(of('kafka', 'java', { user: 'app' })).toContain('ScramLoginModule required username="app" password="a/b@c";');
+  expect(of('keycloak', 'discovery', { port: 8080 })).toBe('http://127.64.0.4:8080/realms/master/.well-known/openid-configuration');
+});

@@ -1,7 +1,7 @@
 import type { Credentials } from '~/api/schema';
 
 /** How clients connect, in words they can paste. */
-export type Kind = 'url' | 'shell' | 'python' | 'node' | 'go' | 'java' | 'env';
+export type Kind = 'url' | 'shell' | 'python' | 'node' | 'go' | 'java' | 'env' | 'discovery';
 
 export interface Snippet {
   kind: Kind;
@@ -92,6 +92,40 @@ function opensearch({ user, password, host, port }: Login): Snippet[] {
   ];
 }
 
+/** Its HTTP interface. */
+function clickhouse({ user, password, host, port }: Login): Snippet[] {
+  const url = `http://${enc(user)}:${enc(password)}@${bracketed(host)}:${port}`;
+  return [
+    { kind: 'url', label: 'URL', text: url },
+    { kind: 'shell', label: 'curl', text: `curl '${url}/' --data-binary 'SELECT 1'` },
+    { kind: 'python', label: 'Python', text: `import clickhouse_connect\n\nclient = clickhouse_connect.get_client(host="${bracketed(host)}", port=${port}, username="${user}", password="${password}")` },
+    { kind: 'env', label: '.env', text: `CLICKHOUSE_URL=${url}` },
+  ];
+}
+
+function kafka({ user, password, host, port }: Login): Snippet[] {
+  const address = `${bracketed(host)}:${port}`;
+  const tls = '# With TLS, the protocol is SASL_SSL.';
+  const sasl = Object.entries({ 'security.protocol': 'SASL_PLAINTEXT', 'sasl.mechanism': 'SCRAM-SHA-512' });
+  const all = [...sasl, ['sasl.username', user], ['sasl.password', password]];
+  const jaas = `sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="${user}" password="${password}";`;
+  return [
+    { kind: 'url', label: 'Address', text: address },
+    { kind: 'java', label: 'client.properties', text: [tls, `bootstrap.servers=${address}`, ...sasl.map(([k, v]) => `${k}=${v}`), jaas].join('\n') },
+    { kind: 'shell', label: 'kcat', text: `# Needs librdkafka 2.6.1 or later.\nkcat -L -b '${address}' ${all.map(([k, v]) => `-X '${k}=${v}'`).join(' ')}` },
+    { kind: 'python', label: 'Python', text: `from confluent_kafka import Producer\n\n${tls}\nproducer = Producer({\n    "bootstrap.servers": "${address}",\n${all.map(([k, v]) => `    "${k}": "${v}",\n`).join('')}})` },
+  ];
+}
+
+function keycloak({ user, password, host, port }: Login): Snippet[] {
+  const url = `http://${bracketed(host)}:${port}`;
+  return [
+    { kind: 'url', label: 'Admin console', text: `${url}/admin/` },
+    { kind: 'discovery', label: 'OpenID discovery', text: `${url}/realms/master/.well-known/openid-configuration` },
+    { kind: 'env', label: '.env', text: `KEYCLOAK_URL=${url}\nKEYCLOAK_USER=${user}\nKEYCLOAK_PASSWORD=${password}` },
+  ];
+}
+
 const bracketed = (host: string) => (host.includes(':') ? `[${host}]` : host);
 
 export function snippets(engine: string, login: Login): Snippet[] {
@@ -101,12 +135,15 @@ export function snippets(engine: string, login: Login): Snippet[] {
   if (engine === 'rabbitmq') return amqp(login);
   if (engine === 'opensearch') return opensearch(login);
   if (engine === 'etcd') return etcd(login);
+  if (engine === 'clickhouse') return clickhouse(login);
+  if (engine === 'kafka') return kafka(login);
+  if (engine === 'keycloak') return keycloak(login);
   return [{ kind: 'url', label: 'Address', text: `${bracketed(login.host)}:${login.port}` }];
 }
 
 /** The user and database before anybody looked: the role of PostgreSQL is named after the cluster, others are the same everywhere. */
 export function guessed(engine: string, cluster: string, host: string, port: number): Login {
-  const same = ['redis', 'valkey', 'keydb', 'dragonfly'].includes(engine) ? 'default' : ['mysql', 'mariadb', 'etcd', 'opensearch'].includes(engine) ? 'app' : engine === 'rabbitmq' ? 'admin' : undefined;
+  const same = ['redis', 'valkey', 'keydb', 'dragonfly'].includes(engine) ? 'default' : ['mysql', 'mariadb', 'etcd', 'opensearch', 'clickhouse', 'kafka'].includes(engine) ? 'app' : ['rabbitmq', 'keycloak'].includes(engine) ? 'admin' : undefined;
   const user = same ?? cluster.replaceAll('-', '_');
   return { user, password: HIDDEN, host, port, database: user };
 }

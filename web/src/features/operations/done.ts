@@ -4,6 +4,7 @@ import { kindTitle } from '~/shared/lib/kinds';
 /** What was done to a cluster, once it is. */
 const done: Record<string, (cluster: string) => string> = {
   add_node: (c) => `Added a node to ${c}`,
+  attach_cluster: (c) => `Attached ${c}`,
   back_up: (c) => `Backed up ${c}`,
   configure: (c) => `Applied the settings of ${c}`,
   copy_backup: (c) => `Copied a backup of ${c}`,

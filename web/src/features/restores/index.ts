@@ -3,3 +3,4 @@ export { RestoreResult } from './ui/RestoreResult';
 export { newestGood } from './model';
 export { momentsQuery } from './queries';
 export { windowOf, inWords } from './moment';
+export { AttachedRestore } from './ui/AttachedRestore';

@@ -6,6 +6,8 @@ const parameter = (kind: Parameter['kind'], name = 'p', value = '100'): Paramete
 const number = parameter({ type: 'integer', min: 10, max: 10_000 });
 const after = parameter({ type: 'integer', min: -1, max: 60_000, unit: 'ms' });
 const size = parameter({ type: 'size', min: 65_536, max: 68_719_476_736 });
+const text = parameter({ type: 'text' });
+const NO_TEXT = 'Must have at most 500 characters, without quotes, backticks, \\, $ or control characters.';
 
 it('names the range', () => {
   expect(rangeOf(number)).toBe('10 – 10000');
@@ -23,6 +25,10 @@ it.each([
   [after, '-1', undefined],
   [after, '-2', 'Must be between -1 and 60000 ms.'],
   [parameter({ type: 'one_of', values: ['on', 'local'] }), 'off', 'Must be one of on, local.'],
+  [text, 'https://login.example.com/a b', undefined],
+  [text, '', undefined],
+  [text, 'a'.repeat(500), undefined],
+  ...['a'.repeat(501), "a'", 'a"', 'a`', 'a\\', '$a', 'a\n'].map((value): [Parameter, string, string] => [text, value, NO_TEXT]),
 ])('holds %o to its kind', (p, value, said) => expect(fault(p, value)).toBe(said));
 
 it('tells a change from what is the same, and what goes back', () => {

@@ -22,6 +22,9 @@ export function rangeOf({ kind }: Parameter): string {
       return kind.values.join(', ');
     case 'boolean':
       return 'on or off';
+    case 'text':
+      if (kind.form) return kind.form === 'host' ? 'a host name or an address, without a port' : 'a URL that begins with http:// or https://';
+      return 'at most 500 characters, without quotes, backticks, \\, $ or control characters';
   }
 }
 
@@ -29,6 +32,7 @@ export function rangeOf({ kind }: Parameter): string {
 export function fault(parameter: Parameter, value: string): string | undefined {
   const { kind } = parameter;
   if (kind.type === 'one_of') return kind.values.includes(value) ? undefined : `Must be one of ${kind.values.join(', ')}.`;
+  if (kind.type === 'text' && !kind.form) return /^[^'"`\\$\p{Cc}]{0,500}$/u.test(value) ? undefined : `Must have ${rangeOf(parameter)}.`;
   if (kind.type !== 'integer' && kind.type !== 'decimal') return undefined;
   // With a unit: as sizes and durations are.
   if (kind.type === 'integer' && kind.unit && /^\d.*[a-z]$/i.test(value.trim())) return undefined;

@@ -1,6 +1,7 @@
 /** What operations are called. The server's own sentence counts where it has one. */
 const kinds: Record<string, string> = {
   add_node: 'Add node',
+  attach_cluster: 'Attach cluster',
   back_up: 'Back up',
   back_up_group: 'Back up group',
   configure: 'Apply settings',

@@ -19,6 +19,8 @@ export interface Context {
   /** No news from the cluster: since when. */
   heardAt?: number;
   unreachable?: boolean;
+  /** Mainstay does not run the cluster, so it cannot test a restore. */
+  attached?: boolean;
 }
 
 export type Way = 'back_up' | 'drill' | 'look' | 'check_storage';
@@ -46,6 +48,7 @@ export function recoverability(facts: Facts, now: number, context: Context = {},
   const copies = facts.copies === 1 && facts.copies_verified === 1 ? 'Backup verified' : `${facts.copies_verified} of ${facts.copies} ${facts.copies === 1 ? 'copy' : 'copies'} verified`;
   const start = `You can restore to ${point}. ${copies}`;
   if (facts.copies_verified < facts.copies) return { tone: 'warn', text: `${start}.`, way: 'look' };
+  if (context.attached) return { tone: 'idle', text: `${start}. Restore tests are not available for attached clusters.` };
   const tested = parse(facts.last_drill_at);
   if (alert('drill_failed')) return { tone: 'warn', text: `${start}; the last restore test failed.`, way: 'look' };
   if (tested === undefined || facts.last_drill_seconds == null) return { tone: 'warn', text: `${start}; restore not tested yet.`, way: 'drill' };

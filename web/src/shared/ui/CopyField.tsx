@@ -40,11 +40,13 @@ interface Props {
   /** A command: the `$` in front is not copied. */
   command?: boolean;
   multiline?: boolean;
+  /** Long lines of a `multiline` value break instead of scrolling. */
+  wraps?: boolean;
   children?: ReactNode;
 }
 
 /** One line in mono, chosen whole on focus, with its button. */
-export function CopyField({ value, what, shown, command, multiline, children }: Props) {
+export function CopyField({ value, what, shown, command, multiline, wraps, children }: Props) {
   return (
     <div className={classes.field} data-multiline={multiline || undefined}>
       {command ? (
@@ -53,7 +55,7 @@ export function CopyField({ value, what, shown, command, multiline, children }: 
         </span>
       ) : null}
       {multiline ? (
-        <pre className={classes.block} tabIndex={0} aria-label={what}>
+        <pre className={classes.block} data-wraps={wraps || undefined} tabIndex={0} aria-label={what}>
           {shown ?? value}
         </pre>
       ) : (

@@ -9,9 +9,12 @@ import classes from './OperationBar.module.css';
 
 export const active = (o: Operation) => ['queued', 'running', 'unwinding', 'stuck'].includes(o.status);
 
+/** Without those that were not needed from the beginning. A step that a user skipped has an end time. */
+export const neededSteps = (o: Operation) => o.steps.filter((s) => s.status !== 'skipped' || s.finished_at);
+
 /** Step 3 of 7, by the steps that are over. */
 export function progress(o: Operation): string {
-  const total = o.steps.length;
+  const total = neededSteps(o).length;
   if (total === 0 || !active(o)) return '';
   const over = o.steps.filter((s) => s.finished_at).length;
   return `step ${Math.min(over + 1, total)} of ${total}`;

@@ -12,7 +12,7 @@ export function Waiting({ children }: { children?: ReactNode }) {
       clearTimeout(slow);
     };
   }, []);
-  if (phase === 'quick') return null;
+  if (phase === 'quick') return <div aria-busy="true" hidden />;
   return (
     <div aria-busy="true">
       {children ?? <RowsSkeleton />}

@@ -17,9 +17,10 @@ import { Waiting } from '~/shared/ui/Skeletons';
 import { copiesGoing, placesOf, whatIsLeft } from '../model';
 import { backupPlanQuery, downloadAddress, useBackupAct, type BackupVerb } from '../queries';
 import { BrowseBackup } from './BrowseBackup';
+import { RestoreSteps, StepsDialog } from './StepsDialog';
 
 export interface BackupAsk {
-  verb: BackupVerb | 'download' | 'browse';
+  verb: BackupVerb | 'download' | 'browse' | 'steps';
   backup: Backup;
 }
 
@@ -31,6 +32,13 @@ interface Props {
 }
 
 export function BackupDialog({ asked, ...rest }: Props) {
+  if (asked.verb === 'steps') {
+    return (
+      <StepsDialog cluster={asked.backup.cluster} onClose={rest.onClose}>
+        <RestoreSteps project={rest.project} backup={asked.backup} onDone={rest.onClose} />
+      </StepsDialog>
+    );
+  }
   if (asked.verb === 'browse') return <BrowseBackup project={rest.project} backup={{ cluster: asked.backup.cluster, engine: asked.backup.engine, when: { backup: asked.backup.id } }} onClose={rest.onClose} />;
   return asked.verb === 'download' ? <DownloadDialog {...rest} backup={asked.backup} /> : <VerbDialog {...rest} backup={asked.backup} verb={asked.verb} />;
 }
@@ -92,6 +100,12 @@ const downloads = new Map([
   ['etcd', 'one .db file, which etcdutl restores'],
   ['opensearch', 'one .tar.zst file with a snapshot repository'],
   ['rabbitmq', 'one .tar.zst file with the definitions, or with the data directory'],
+  ['dragonfly', 'one .tar.zst file with the snapshot files'],
+  ['clickhouse', 'one .tar.zst file with a BACKUP directory'],
+  ['kafka', 'one .tar.zst file with the segments and topics.json'],
+  ['keycloak', 'one .tar.zst file of its PostgreSQL data directory'],
+  ['rke2', 'one .tar.zst file with the etcd snapshot and the server token'],
+  ['camunda', 'one .tar.zst file with Zeebe’s backup and the snapshots'],
 ]);
 
 /** What leaves here is readable by whoever has it; said before, and in the audit log after. */

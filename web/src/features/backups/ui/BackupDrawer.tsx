@@ -20,6 +20,7 @@ import { backupQuery } from '../queries';
 import { Kept } from './backupColumns';
 import type { BackupAsk } from './BackupDialog';
 import { ByHand } from './ByHand';
+import { useIsAttached } from './useIsAttached';
 import classes from './Backups.module.css';
 
 interface Props {
@@ -41,6 +42,7 @@ export function BackupDrawer({ id, onClose, ...rest }: Props) {
 
 function Inside({ project, id, onRestore, onAct }: Omit<Props, 'onClose' | 'id'> & { id: string }) {
   const query = useQuery(backupQuery(project, id));
+  const attached = useIsAttached(project);
   return (
     <Loaded query={query} things="this backup">
       {(b) => (
@@ -62,23 +64,27 @@ function Inside({ project, id, onRestore, onAct }: Omit<Props, 'onClose' | 'id'>
           ) : null}
           <About backup={b} />
           <Group gap="sm">
-            <ActButton needs="operator" blocked={unusable(b)} onClick={() => onRestore(b)}>
+            <ActButton needs="operator" blocked={unusable(b)} onClick={() => (attached(b) ? onAct({ verb: 'steps', backup: b }) : onRestore(b))}>
               Restore…
             </ActButton>
-            <ActButton needs="operator" variant="default" blocked={unusable(b)} onClick={() => onAct({ verb: 'drill', backup: b })}>
-              Test restore
-            </ActButton>
+            {attached(b) ? null : (
+              <ActButton needs="operator" variant="default" blocked={unusable(b)} onClick={() => onAct({ verb: 'drill', backup: b })}>
+                Test restore
+              </ActButton>
+            )}
             <ActButton needs="operator" variant="default" blocked={unusable(b)} onClick={() => onAct({ verb: 'verify', backup: b })}>
               Verify again
             </ActButton>
-            <RoleGate needs="admin">
-              <ActButton needs="admin" variant="default" blocked={unusable(b)} onClick={() => onAct({ verb: 'browse', backup: b })}>
-                Browse this backup
-              </ActButton>
-            </RoleGate>
+            {attached(b) ? null : (
+              <RoleGate needs="admin">
+                <ActButton needs="admin" variant="default" blocked={unusable(b)} onClick={() => onAct({ verb: 'browse', backup: b })}>
+                  Browse this backup
+                </ActButton>
+              </RoleGate>
+            )}
           </Group>
           <CopiesPart backup={b} onAct={onAct} />
-          <ChecksPart backup={b} />
+          <ChecksPart backup={b} attached={attached(b)} />
           <ByHand project={project} backup={b} />
           <CopyField value={b.id} what="the backup ID" />
         </Stack>
@@ -182,7 +188,7 @@ function CheckRow({ check }: { check: Check }) {
   );
 }
 
-function ChecksPart({ backup: b }: { backup: Backup }) {
+function ChecksPart({ backup: b, attached }: { backup: Backup; attached: boolean }) {
   return (
     <section aria-label="Checks">
       <h3 className={classes.head}>Checks</h3>
@@ -198,7 +204,7 @@ function ChecksPart({ backup: b }: { backup: Backup }) {
                 Restore {b.drill.ok ? `tested in ${duration(b.drill.seconds)}` : `test failed after ${duration(b.drill.seconds)}`}, <Time at={b.drill.at} />
               </Sentence>
             ) : (
-              <Sentence tone="idle">No test restore yet.</Sentence>
+              <Sentence tone="idle">{attached ? 'Restore tests are not available for attached clusters.' : 'No test restore yet.'}</Sentence>
             )}
           </div>
         </li>

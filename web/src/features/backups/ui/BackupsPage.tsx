@@ -53,7 +53,7 @@ export function BackupsPage() {
       {deleted ? null : (
         <Card withBorder padding="sm" radius="md" className={classes.care}>
           <Schedules project={project} cluster={name} opened={search.schedule} onOpen={(schedule) => change({ schedule }, false)} />
-          <PointInTimeLine project={project} cluster={cluster} />
+          {cluster.attached ? null : <PointInTimeLine project={project} cluster={cluster} />}
         </Card>
       )}
       <section aria-label={`Backups of ${cluster.name}`}>

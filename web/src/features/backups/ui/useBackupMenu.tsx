@@ -7,6 +7,7 @@ import { useOffline } from '~/shared/ui/RoleGate';
 import { copiesGoing, isGoing, unusable } from '../model';
 import { useMark } from '../queries';
 import { BackupDialog, type BackupAsk } from './BackupDialog';
+import { useIsAttached } from './useIsAttached';
 
 interface Of {
   project: string;
@@ -20,6 +21,7 @@ export function useBackupMenu({ project, all, show, restore }: Of): { menu: (b: 
   const [asked, setAsked] = useState<BackupAsk>();
   const [operator, admin] = [useMay('operator'), useMay('admin')];
   const offline = useOffline();
+  const attached = useIsAttached(project);
   const mark = useMark(project);
   const marked = (b: Backup, how: 'pin' | 'unpin' | 'undelete') =>
     mark.mutate(
@@ -30,11 +32,11 @@ export function useBackupMenu({ project, all, show, restore }: Of): { menu: (b: 
     const blocked = unusable(b);
     const items: (MenuItem | false)[] = [
       { label: 'Open', onClick: () => show(b) },
-      operator && { label: 'Restore…', blocked, onClick: () => restore(b) },
-      operator && { label: 'Test restore', blocked, divided: true, onClick: () => setAsked({ verb: 'drill', backup: b }) },
+      operator && { label: 'Restore…', blocked, onClick: () => (attached(b) ? setAsked({ verb: 'steps', backup: b }) : restore(b)) },
+      operator && !attached(b) && { label: 'Test restore', blocked, divided: true, onClick: () => setAsked({ verb: 'drill', backup: b }) },
       operator && { label: 'Verify again', blocked, onClick: () => setAsked({ verb: 'verify', backup: b }) },
       operator && { label: 'Copy to storage…', blocked, onClick: () => setAsked({ verb: 'copy', backup: b }) },
-      admin && { label: 'Browse…', blocked, onClick: () => setAsked({ verb: 'browse', backup: b }) },
+      admin && !attached(b) && { label: 'Browse…', blocked, onClick: () => setAsked({ verb: 'browse', backup: b }) },
       admin && { label: 'Download…', blocked, onClick: () => setAsked({ verb: 'download', backup: b }) },
       operator && { label: b.pinned ? 'Unpin' : 'Pin', divided: true, blocked: offline ?? (isGoing(b) ? 'The backup is being deleted.' : undefined), onClick: () => marked(b, b.pinned ? 'unpin' : 'pin') },
       operator && isGoing(b) && { label: 'Keep backup', blocked: offline, onClick: () => marked(b, 'undelete') },

@@ -10,6 +10,7 @@ import { useTitle } from '~/shared/lib/title';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { ActError } from '~/shared/ui/ErrorCard';
+import { LinkButton } from '~/shared/ui/LinkButton';
 import { Loaded } from '~/shared/ui/Loaded';
 import { PageHead } from '~/shared/ui/PageHead';
 import { ActButton } from '~/shared/ui/RoleGate';
@@ -36,9 +37,15 @@ export function BinPage() {
   const waiting = (going?.items ?? []).filter((b) => b.deleting_until);
   const acts = (c: Cluster) => (
     <Group gap="sm" wrap="nowrap" justify="flex-end">
-      <ActButton needs="owner" variant="default" size="compact-sm" onClick={() => setAsked({ what: 'back', cluster: c })} aria-label={`Restore cluster…, ${c.name}`}>
-        Restore cluster…
-      </ActButton>
+      {c.attached ? (
+        <LinkButton size="compact-sm" to={`/p/${project}/clusters/${c.id}/backups`}>
+          View backups
+        </LinkButton>
+      ) : (
+        <ActButton needs="owner" variant="default" size="compact-sm" onClick={() => setAsked({ what: 'back', cluster: c })} aria-label={`Restore cluster…, ${c.name}`}>
+          Restore cluster…
+        </ActButton>
+      )}
       <ActButton needs="owner" variant="subtle" color="danger" size="compact-sm" onClick={() => setAsked({ what: 'purge', cluster: c })} aria-label={`Delete permanently…, ${c.name}`}>
         Delete permanently…
       </ActButton>

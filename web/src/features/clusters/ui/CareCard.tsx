@@ -11,10 +11,12 @@ export function CareCard({ cluster: c }: { project: string; cluster: Cluster }) 
   return (
     <Section title="Danger zone" order={6}>
       <Group gap="sm">
-        <ActButton needs="admin" variant="default" blocked={c.nodes.length < 2 && 'Requires a primary and at least one other node.'} onClick={() => open({ what: 'resync' })}>
-          Resync…
-        </ActButton>
-        {c.status === 'stopped' ? (
+        {c.attached ? null : (
+          <ActButton needs="admin" variant="default" blocked={c.nodes.length < 2 && 'Requires a primary and at least one other node.'} onClick={() => open({ what: 'resync' })}>
+            Resync…
+          </ActButton>
+        )}
+        {c.attached ? null : c.status === 'stopped' ? (
           <ActButton needs="admin" variant="default" onClick={() => open({ what: 'start' })}>
             Start
           </ActButton>

@@ -6,7 +6,7 @@ import { Item } from '~/shared/ui/DataTable';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { protection } from '../model';
 import type { Dialog } from './dialogContext';
-import { useEngine } from './useEngine';
+import { useCanAddNodes, useEngine } from './useEngine';
 
 const icon = { size: 16, stroke: 1.75, 'aria-hidden': true };
 
@@ -16,20 +16,23 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
   const capabilities = useEngine(project, c)?.capabilities;
   const migrates = capabilities?.includes('migration');
   const readsStopped = c.status === 'stopped' && capabilities?.includes('stopped_backups');
+  const canAdd = useCanAddNodes(project, c);
   const serving = c.status === 'running' || c.status === 'degraded';
   return (
     <>
-      {c.status === 'stopped' ? (
+      {c.status === 'stopped' && !c.attached ? (
         <ActButton needs="admin" onClick={() => open({ what: 'start' })}>
           Start
         </ActButton>
       ) : null}
-      <ActButton needs="operator" blocked={!serving && !readsStopped && `${c.name} is not running.`} onClick={() => open({ what: 'backup' })}>
+      <ActButton needs="operator" blocked={!serving && !readsStopped && !c.attached && `${c.name} is not running.`} onClick={() => open({ what: 'backup' })}>
         Back up now
       </ActButton>
-      <ActButton needs="admin" variant="default" blocked={!serving && `${c.name} is not running.`} onClick={() => open({ what: 'add' })}>
-        Add node
-      </ActButton>
+      {canAdd ? (
+        <ActButton needs="admin" variant="default" blocked={!serving && `${c.name} is not running.`} onClick={() => open({ what: 'add' })}>
+          Add node
+        </ActButton>
+      ) : null}
       {admin ? (
         <Menu>
           <Menu.Target>
@@ -38,33 +41,37 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
             </ActionIcon>
           </Menu.Target>
           <Menu.Dropdown>
-            <Item item={{ label: 'Restart…', icon: <IconReload {...icon} />, onClick: () => open({ what: 'restart' }) }} />
-            <Item item={{ label: 'Upgrade…', icon: <IconArrowUp {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'upgrade' }) }} />
-            {c.previous_version ? <Item item={{ label: 'Undo upgrade…', icon: <IconArrowBackUp {...icon} />, onClick: () => open({ what: 'undo-upgrade' }) }} /> : null}
-            {owner && migrates ? (
-              <Item
-                item={{
-                  label: 'Migrate a database…',
-                  icon: <IconDatabaseImport {...icon} />,
-                  // While one is under way, the dialog shows it.
-                  blocked: serving || c.status === 'updating' ? undefined : `${c.name} is not running.`,
-                  onClick: () => open({ what: 'migrate' }),
-                }}
-              />
-            ) : null}
-            <Item item={{ label: 'Rotate credentials…', icon: <IconKey {...icon} />, onClick: () => open({ what: 'rotate' }) }} />
-            <Item
-              item={{
-                label: 'Resync…',
-                icon: <IconRefresh {...icon} />,
-                blocked: c.nodes.length < 2 ? 'Requires a primary and at least one other node.' : undefined,
-                onClick: () => open({ what: 'resync' }),
-              }}
-            />
-            {c.status === 'stopped' ? (
-              <Item item={{ label: 'Start', icon: <IconPlayerPlay {...icon} />, divided: true, onClick: () => open({ what: 'start' }) }} />
-            ) : (
-              <Item item={{ label: 'Stop…', icon: <IconPlayerStop {...icon} />, divided: true, blocked: protection(c), onClick: () => open({ what: 'stop' }) }} />
+            {c.attached ? null : (
+              <>
+                <Item item={{ label: 'Restart…', icon: <IconReload {...icon} />, onClick: () => open({ what: 'restart' }) }} />
+                <Item item={{ label: 'Upgrade…', icon: <IconArrowUp {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'upgrade' }) }} />
+                {c.previous_version ? <Item item={{ label: 'Undo upgrade…', icon: <IconArrowBackUp {...icon} />, onClick: () => open({ what: 'undo-upgrade' }) }} /> : null}
+                {owner && migrates ? (
+                  <Item
+                    item={{
+                      label: 'Migrate a database…',
+                      icon: <IconDatabaseImport {...icon} />,
+                      // While one is under way, the dialog shows it.
+                      blocked: serving || c.status === 'updating' ? undefined : `${c.name} is not running.`,
+                      onClick: () => open({ what: 'migrate' }),
+                    }}
+                  />
+                ) : null}
+                <Item item={{ label: 'Rotate credentials…', icon: <IconKey {...icon} />, onClick: () => open({ what: 'rotate' }) }} />
+                <Item
+                  item={{
+                    label: 'Resync…',
+                    icon: <IconRefresh {...icon} />,
+                    blocked: c.nodes.length < 2 ? 'Requires a primary and at least one other node.' : undefined,
+                    onClick: () => open({ what: 'resync' }),
+                  }}
+                />
+                {c.status === 'stopped' ? (
+                  <Item item={{ label: 'Start', icon: <IconPlayerPlay {...icon} />, divided: true, onClick: () => open({ what: 'start' }) }} />
+                ) : (
+                  <Item item={{ label: 'Stop…', icon: <IconPlayerStop {...icon} />, divided: true, blocked: protection(c), onClick: () => open({ what: 'stop' }) }} />
+                )}
+              </>
             )}
             <Item item={{ label: 'Delete cluster…', icon: <IconTrash {...icon} />, danger: true, blocked: protection(c), onClick: () => open({ what: 'delete' }) }} />
           </Menu.Dropdown>

@@ -1,7 +1,7 @@
 import { Stack } from '@mantine/core';
 import { IconLock } from '@tabler/icons-react';
 import { useQuery, useQueryClient } from '@tanstack/react-query';
-import { Outlet, useNavigate, useParams, useSearch } from '@tanstack/react-router';
+import { Outlet, useChildMatches, useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import { lazy, Suspense, useCallback, useEffect, useState } from 'react';
 import { isProblem } from '~/api/problem';
 import type { Cluster, Operation } from '~/api/schema';
@@ -28,9 +28,11 @@ import { ClusterActions } from './ClusterActions';
 import { ClusterTabs, useTabs } from './ClusterTabs';
 import { DialogContext, type Dialog } from './dialogContext';
 import { ClusterDialogs } from './dialogs';
+import { useCanAddNodes } from './useEngine';
 import classes from './ClusterPage.module.css';
 
 const RestoreDialog = lazy(async () => ({ default: (await import('~/features/restores')).RestoreDialog }));
+const AttachedRestore = lazy(async () => ({ default: (await import('~/features/restores')).AttachedRestore }));
 const RestoreResult = lazy(async () => ({ default: (await import('~/features/restores')).RestoreResult }));
 
 /** What stands around every tab of a cluster: its name, its state, what is being done to it. */
@@ -59,12 +61,21 @@ export function ClusterPage() {
       <Stack gap="md" maw={1440}>
         <Head project={project} cluster={cluster} open={open} />
         <ClusterTabs project={project} cluster={cluster} />
-        <Outlet />
+        {cluster.attached ? <AttachedOutlet project={project} cluster={cluster} /> : <Outlet />}
       </Stack>
       {dialog ? <ClusterDialogs project={project} cluster={cluster} dialog={dialog} onClose={close} /> : null}
       <Restoring project={project} cluster={cluster} />
     </DialogContext>
   );
+}
+
+/** A link may lead to a tab that an attached cluster lacks, and whose requests would be refused. */
+function AttachedOutlet({ project, cluster: c }: { project: string; cluster: Cluster }) {
+  const tabs = useTabs(project, c);
+  const tabOf = (path: string) => /^\/p\/[^/]+\/clusters\/[^/]+\/([^/]+)/.exec(path)?.[1];
+  const asked = tabOf(useChildMatches({ select: (matches) => matches[0]?.pathname ?? '' }));
+  if (tabs.some((tab) => tabOf(tab.to) === asked)) return <Outlet />;
+  return <EmptyState action={<LinkButton to={`/p/${project}/clusters/${c.status === 'deleted' ? c.id : c.name}/backups`}>View backups</LinkButton>}>This page is not available for attached clusters. Mainstay only backs up {c.name}.</EmptyState>;
 }
 
 /** One dialog at a time. That for a restore is in the address, so that it can be sent to somebody. */
@@ -87,9 +98,14 @@ function Restoring({ project, cluster }: { project: string; cluster: Cluster }) 
   const navigate = useNavigate();
   if (!restore) return null;
   const change = (asked: RestoreSearch) => void navigate({ to: '.', search: (before: object) => clean({ ...before, ...asked }), replace: true } as never);
+  const close = () => change({ restore: undefined, at: undefined, to: undefined });
   return (
     <Suspense>
-      <RestoreDialog project={project} cluster={cluster} asked={{ restore, at, to }} onChange={change} onClose={() => change({ restore: undefined, at: undefined, to: undefined })} />
+      {cluster.attached ? (
+        <AttachedRestore project={project} cluster={cluster} backup={restore} onClose={close} />
+      ) : (
+        <RestoreDialog project={project} cluster={cluster} asked={{ restore, at, to }} onChange={change} onClose={close} />
+      )}
     </Suspense>
   );
 }
@@ -145,7 +161,7 @@ function Head({ project, cluster: c, open }: { project: string; cluster: Cluster
             {c.protected ? <IconLock size={16} stroke={1.75} role="img" aria-label="Protected" /> : null}
             <StatusBadge noun="cluster" status={c.status} observedAt={heard ? new Date(heard).toISOString() : undefined} />
             <span className={classes.engine}>
-              {engineTitle(c.engine, c.version)} · {modeTitle(c.mode)}
+              {engineTitle(c.engine, c.version)} · {c.attached ? 'attached' : modeTitle(c.mode)}
               {c.plan ? ` · plan ${c.plan}` : ''}
             </span>
           </>
@@ -201,6 +217,13 @@ function Deleted({ project, cluster: c }: { project: string; cluster: Cluster })
   const [asked, setAsked] = useState(false);
   const { data: backups } = useQuery(clusterBackupsQuery(project, c.id));
   const none = c.recoverability.to ? undefined : `No good backup of ${c.name} is left.`;
+  if (c.attached) {
+    return (
+      <Sentence tone="idle" banner>
+        {c.name} was deleted from Mainstay at <Time at={c.deleted_at} /> and is no longer backed up. To restore a backup, choose “Restore…” in the backup’s menu.
+      </Sentence>
+    );
+  }
   return (
     <>
       <Sentence
@@ -231,25 +254,27 @@ function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => voi
   const [operator, admin] = [useMay('operator'), useMay('admin')];
   const go = (to: string) => void navigate({ to });
   const live = c.status !== 'deleted';
+  const manages = admin && !c.attached;
+  const canAdd = useCanAddNodes(project, c);
   const restore = () => open({ what: 'restore', backup: 'newest' });
   useKeys({
     ...Object.fromEntries(tabs.map((tab, n) => [String(n + 1), () => go(tab.to)])),
     ...(operator && live ? { b: () => open({ what: 'backup' }), r: restore } : {}),
   });
-  const command = (id: string, label: string, dialog: Dialog, may = admin): Command | false => may && live && { id, label, run: () => open(dialog) };
+  const command = (id: string, label: string, dialog: Dialog, may = manages): Command | false => may && live && { id, label, run: () => open(dialog) };
   const offered = [
     command('backup', `Back up ${c.name} now…`, { what: 'backup' }, operator),
     operator && live && { id: 'restore', label: `Restore ${c.name}…`, run: restore },
     admin && live && { id: 'schedule', label: `Add a backup schedule to ${c.name}…`, run: () => void navigate({ to: '/p/$project/clusters/$cluster/backups', params: { project, cluster: c.name }, search: { schedule: '+' } }) },
-    { id: 'address', label: `Copy the read-write address of ${c.name}`, run: () => void navigator.clipboard.writeText(`${c.endpoints.read_write.host}:${c.endpoints.read_write.port}`).catch(() => undefined) },
-    command('add', `Add node to ${c.name}…`, { what: 'add' }),
+    { id: 'address', label: `Copy the ${c.attached ? '' : 'read-write '}address of ${c.name}`, run: () => void navigator.clipboard.writeText(`${c.endpoints.read_write.host}:${c.endpoints.read_write.port}`).catch(() => undefined) },
+    canAdd && command('add', `Add node to ${c.name}…`, { what: 'add' }),
     ...c.nodes.filter((n) => n.role !== 'primary').map((n) => command(`promote-${n.id}`, `Promote ${n.name}…`, { what: 'promote', node: n.name })),
     ...c.nodes.map((n) => command(`reboot-${n.id}`, `Restart ${n.name}…`, { what: 'reboot', node: n.name }, operator)),
     c.nodes.length > 1 && command('resync', `Resync ${c.name}…`, { what: 'resync' }),
     command('rotate', `Rotate credentials of ${c.name}…`, { what: 'rotate' }),
     c.status === 'stopped' ? command('start', `Start ${c.name}`, { what: 'start' }) : command('stop', `Stop ${c.name}…`, { what: 'stop' }),
     command('restart', `Restart ${c.name}…`, { what: 'restart' }),
-    command('delete', `Delete ${c.name}…`, { what: 'delete' }),
+    command('delete', `Delete ${c.name}…`, { what: 'delete' }, admin),
     ...tabs.map((tab): Command => ({ id: `tab-${tab.label}`, label: `${c.name}: ${tab.label}`, run: () => go(tab.to) })),
   ];
   useCommands(offered.filter((o) => o !== false));

@@ -13,6 +13,9 @@ export interface Tab {
 /** What a deleted cluster still has. */
 const LEFT = ['Overview', 'Backups', 'Restores', 'Audit'];
 
+/** What an attached cluster has. */
+const ATTACHED = ['Overview', 'Backups', 'Audit'];
+
 /** The tabs there are; one whose API is missing is not drawn. */
 export function useTabs(project: string, c: Cluster): Tab[] {
   const base = `/p/${encodeURIComponent(project)}/clusters/${encodeURIComponent(c.status === 'deleted' ? c.id : c.name)}`;
@@ -28,6 +31,7 @@ export function useTabs(project: string, c: Cluster): Tab[] {
     { label: 'Audit', to: `${base}/audit` },
   ];
   const hasTerminal = useEngine(project, c)?.capabilities.includes('terminal') ?? true;
+  if (c.attached) return all.filter((tab) => ATTACHED.includes(tab.label));
   return all.filter((tab) => (c.status === 'deleted' ? LEFT.includes(tab.label) : hasTerminal || tab.label !== 'Terminal'));
 }
 

@@ -45,7 +45,7 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
   const [kind, setKind] = useState<Kind>('url');
   const [login, setLogin] = useState<Credentials>();
   const open = useDialog();
-  const { read_write: rw, read_only: ro } = c.endpoints;
+  const { read_write: rw, read_only: ro, nodes = [] } = c.endpoints;
   const all = snippets(c.engine, login ?? guessed(c.engine, c.name, rw.host, rw.port));
   const snippet = all.find((s) => s.kind === kind) ?? all[0];
   const load = useCallback(async () => {
@@ -69,6 +69,17 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
             <div className={classes.endpoint}>
               <span>Read only</span>
               <CopyField value={`${ro.host}:${ro.port}`} what="the read-only address" />
+            </div>
+          ) : null}
+          {nodes.length > 0 ? (
+            <div className={classes.endpoint}>
+              <span>Endpoints of the nodes</span>
+              <div>
+                <CopyField value={nodes.map((n) => `${n.host}:${n.port}`).join('\n')} what="the endpoints of the nodes" multiline={nodes.length > 1} />
+                <Text size="xs" c="dimmed">
+                  Clients must also be able to reach these endpoints.
+                </Text>
+              </div>
             </div>
           ) : null}
         </div>

@@ -6,8 +6,10 @@ import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { PageHead } from '~/shared/ui/PageHead';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { clean, type CreateSearch } from '~/search';
+import { isAttached } from '../catalogue';
 import { chosen, keptOf } from '../create';
 import { catalogueQuery, plansQuery } from '../queries';
+import { AttachDialog } from './AttachDialog';
 import { CreateName } from './CreateName';
 import { CreatePlace } from './CreatePlace';
 import { CreateService } from './CreateService';
@@ -28,7 +30,9 @@ export function CreateWizard() {
   const hosts = useHosts(project);
   const choice = chosen(search, engines, plans, hosts);
   const change = (part: CreateSearch, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
-  const step = search.step ?? 1;
+  // An attached engine has a dialog in place of the later steps.
+  const attached = isAttached(choice?.engine);
+  const step = attached ? 1 : (search.step ?? 1);
   return (
     <div style={{ maxWidth: 1080 }}>
       <PageHead title="Create cluster" />
@@ -39,12 +43,20 @@ export function CreateWizard() {
       ) : choice ? (
         <div className={classes.columns}>
           <div>
-            <Steps step={step} go={(to) => change({ step: to === 1 ? undefined : to }, false)} />
+            <Steps step={step} last={attached ? 1 : 3} go={(to) => change({ step: to === 1 ? undefined : to }, false)} />
             {step === 1 ? <CreateService engines={engines} plans={plans ?? []} search={search} choice={choice} change={change} /> : null}
             {step === 2 ? <CreatePlace project={project} hosts={hosts} choice={choice} change={change} /> : null}
             {step === 3 ? <CreateName project={project} choice={choice} search={search} change={change} /> : null}
           </div>
-          <CreateSummary project={project} choice={choice} kept={keptOf(search, choice)} name={search.name} />
+          {attached ? (
+            <section className={classes.summary} aria-label="Summary">
+              <strong>{choice.engine.title}</strong>
+              <span>Attach a cluster that already runs. Mainstay only backs it up.</span>
+            </section>
+          ) : (
+            <CreateSummary project={project} choice={choice} kept={keptOf(search, choice)} name={search.name} />
+          )}
+          {attached && (search.step ?? 1) > 1 ? <AttachDialog project={project} engine={choice.engine} onClose={() => change({ step: undefined })} /> : null}
         </div>
       ) : (
         <CreateService engines={engines} plans={[]} search={search} choice={undefined} change={change} />
@@ -53,11 +65,11 @@ export function CreateWizard() {
   );
 }
 
-function Steps({ step, go }: { step: Step; go: (step: Step) => void }) {
+function Steps({ step, last, go }: { step: Step; last: Step; go: (step: Step) => void }) {
   const names = ['Service', 'Location and plan', 'Name and options'] as const;
   return (
     <ol className={classes.steps}>
-      {names.map((name, n) => (
+      {names.slice(0, last).map((name, n) => (
         <li key={name}>
           <button type="button" className={classes.step} aria-current={step === n + 1 ? 'step' : undefined} onClick={() => go((n + 1) as Step)}>
             <span className={classes.number}>{n + 1}</span>

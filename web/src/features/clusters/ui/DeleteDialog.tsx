@@ -44,6 +44,7 @@ export function DeleteDialog({ project, cluster, onClose }: { project: string; c
         <Sentence tone="warn">{guarded}</Sentence>
       ) : (
         <>
+          {cluster.attached ? <p style={{ margin: 0 }}>Mainstay only stops backing up {cluster.name}. The cluster keeps running and keeps its data.</p> : null}
           {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} /> : <ActError error={error} />}
           <Lost project={project} cluster={cluster} skipFinal={skipFinal} deleteBackups={deleteBackups} />
           {skipFinal || data?.plan.summary.some((line) => line.includes('nothing is deleted')) ? null : <p style={{ margin: 0 }}>If the final backup fails, nothing is deleted.</p>}
@@ -62,6 +63,13 @@ function Lost({ project, cluster, skipFinal, deleteBackups }: { project: string;
   const storages = new Set(kept.flatMap((b) => b.copies.filter((c) => c.status !== 'expired').map((c) => c.storage))).size;
   const those = `${backups?.next ? 'more than ' : ''}${count(kept.length, 'backup')} on ${count(storages, 'storage')}`;
   const newest = cluster.recoverability.to;
+  if (skipFinal && cluster.attached) {
+    return deleteBackups && kept.length > 0 ? (
+      <Sentence tone="bad" banner>
+        This cannot be undone. No backup of {cluster.name} remains: {those} {kept.length === 1 ? 'is' : 'are'} deleted.
+      </Sentence>
+    ) : null;
+  }
   if (skipFinal && (deleteBackups || !newest)) {
     return (
       <Sentence tone="bad" banner>

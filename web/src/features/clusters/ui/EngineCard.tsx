@@ -1,8 +1,10 @@
 import { Group, Radio, Select } from '@mantine/core';
+import { IconFlask } from '@tabler/icons-react';
 import type { EngineEntry, SizePlan } from '~/api/schema';
 import { asSentence } from '~/shared/lib/localTimes';
 import { CopyField } from '~/shared/ui/CopyField';
-import { modesText } from '../catalogue';
+import { Badge } from '~/shared/ui/StatusBadge';
+import { isAttached, modesText } from '../catalogue';
 import { planText, type Choice } from '../create';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
@@ -13,6 +15,10 @@ interface Props {
   choice: Choice | undefined;
   change: Part['change'];
 }
+
+const EXPERIMENTAL = <Badge look={{ word: 'Experimental', tone: 'warn', icon: IconFlask }} />;
+
+const runsAs = (e: EngineEntry) => (isAttached(e) ? 'Runs without Mainstay, which only backs it up' : modesText(e.modes));
 
 /** A service that can be chosen. */
 export function EngineCard({ engine: e, plans, choice, change }: Props) {
@@ -29,7 +35,9 @@ export function EngineCard({ engine: e, plans, choice, change }: Props) {
       <p id={purpose} className={classes.dim}>
         {e.purpose}
       </p>
-      {e.versions.length > 1 ? (
+      {e.experimental ? <div>{EXPERIMENTAL}</div> : null}
+      {e.experimental && on ? <p className={classes.dim}>{e.experimental}</p> : null}
+      {isAttached(e) ? null : e.versions.length > 1 ? (
         <Select
           aria-label={`Version of ${e.title}`}
           size="xs"
@@ -41,8 +49,8 @@ export function EngineCard({ engine: e, plans, choice, change }: Props) {
       ) : (
         <span className={classes.dim}>Version {e.versions[0]}</span>
       )}
-      <span className={classes.dim}>{modesText(e.modes)}</span>
-      <Sizes of={e.title} plans={plans.filter((p) => !p.unavailable)} />
+      <span className={classes.dim}>{runsAs(e)}</span>
+      {isAttached(e) ? null : <Sizes of={e.title} plans={plans.filter((p) => !p.unavailable)} />}
     </div>
   );
 }
@@ -71,7 +79,8 @@ export function AbsentCard({ engine: e }: { engine: EngineEntry }) {
     <div className={classes.service} data-absent>
       <span className={classes.title}>{e.title}</span>
       <p className={classes.dim}>{e.purpose}</p>
-      <span className={classes.dim}>{modesText(e.modes)}</span>
+      {e.experimental ? <div>{EXPERIMENTAL}</div> : null}
+      <span className={classes.dim}>{runsAs(e)}</span>
       <span className={classes.dim}>Not installed on this machine. It appears here once installed:</span>
       {e.install_command ? <CopyField command value={e.install_command} what={`command that installs ${e.title}`} /> : null}
       {e.install_hint ? (

@@ -10,6 +10,7 @@ import { ConnectCard } from './ConnectCard';
 import { NodesCard } from './NodesCard';
 import { ProtectionCard } from './ProtectionCard';
 import { RecoverabilityCard } from './RecoverabilityCard';
+import { Section } from './Section';
 import classes from './Overview.module.css';
 
 /** Is it well, and can I get it back? */
@@ -19,6 +20,7 @@ export function Overview() {
   useTitle(cluster?.name ?? name, 'Overview');
   const admin = useMay('admin');
   if (!cluster) return null;
+  const { host, port } = cluster.endpoints.read_write;
   const common = { project, cluster };
   if (cluster.status === 'deleted') {
     return (
@@ -31,13 +33,21 @@ export function Overview() {
     <div className={classes.grid}>
       <div className={classes.column}>
         <RecoverabilityCard {...common} />
-        <NodesCard {...common} />
-        {cluster.status === 'deleting' ? null : <UsageCard project={project} cluster={name} running={cluster.status === 'running'} />}
+        {cluster.attached ? null : <NodesCard {...common} />}
+        {cluster.attached || cluster.status === 'deleting' ? null : <UsageCard project={project} cluster={name} running={cluster.status === 'running'} />}
         {admin ? <CareCard {...common} /> : null}
       </div>
       <div className={classes.column}>
-        <ConnectCard {...common} />
-        <ProtectionCard {...common} />
+        {cluster.attached ? (
+          <Section title="Attached cluster" order={2}>
+            Attached at {host.includes(':') ? `[${host}]` : host}:{port}. The cluster runs without Mainstay, which only backs it up.
+          </Section>
+        ) : (
+          <>
+            <ConnectCard {...common} />
+            <ProtectionCard {...common} />
+          </>
+        )}
         {cluster.status === 'deleting' ? null : <ActivityCard project={project} cluster={name} order={5} />}
       </div>
     </div>

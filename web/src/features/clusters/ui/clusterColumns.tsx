@@ -9,7 +9,7 @@ import { parse } from '~/shared/lib/time';
 import type { Column } from '~/shared/ui/DataTable';
 import { Duration } from '~/shared/ui/Duration';
 import { StatusBadge, StatusIcon } from '~/shared/ui/StatusBadge';
-import { Time } from '~/shared/ui/Time';
+import { Time, Unknown } from '~/shared/ui/Time';
 import { engineTitle, heardAt, nodesSentence, recoverabilityOf, toneOf } from '../model';
 import classes from './ClusterList.module.css';
 
@@ -38,13 +38,16 @@ export function clusterColumns(link: (c: Cluster) => ReactNode): Column<Cluster>
       id: 'nodes',
       head: 'Nodes',
       sort: (c) => c.nodes.length,
-      cell: (c) => (
-        <span className={classes.nodes} role="img" aria-label={nodesSentence(c)}>
-          {c.nodes.map((n) => (
-            <StatusIcon key={n.id} noun="node" status={n.status} name={`${n.name}: ${n.status}`} />
-          ))}
-        </span>
-      ),
+      cell: (c) =>
+        c.attached ? (
+          'attached'
+        ) : (
+          <span className={classes.nodes} role="img" aria-label={nodesSentence(c)}>
+            {c.nodes.map((n) => (
+              <StatusIcon key={n.id} noun="node" status={n.status} name={`${n.name}: ${n.status}`} />
+            ))}
+          </span>
+        ),
     },
     { id: 'recoverable', head: 'Recoverable to', sort: (c) => parse(c.recoverability.to), cell: (c) => <RecoverableTo cluster={c} copies /> },
     { id: 'drill', head: 'Last restore test', sort: (c) => parse(c.recoverability.last_drill_at), cell: (c) => <LastDrill cluster={c} /> },
@@ -95,7 +98,8 @@ function Mark({ tone, text }: { tone: string; text: string }) {
   return <StatusIcon noun="cluster" status={tone} name={text} />;
 }
 
-function LastDrill({ cluster: { recoverability: r } }: { cluster: Cluster }) {
+function LastDrill({ cluster: { attached, recoverability: r } }: { cluster: Cluster }) {
+  if (attached) return <Unknown why="Restore tests are not available for attached clusters" />;
   if (!r.last_drill_at) return <span>never</span>;
   return (
     <span style={{ whiteSpace: 'nowrap' }}>

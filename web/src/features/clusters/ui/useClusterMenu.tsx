@@ -53,12 +53,13 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
       operator && {
         label: 'Back up now',
         icon: <IconDatabaseExport {...icon} />,
-        blocked: offline ?? (running ? undefined : `${c.name} is not running.`),
+        blocked: offline ?? (running || c.attached ? undefined : `${c.name} is not running.`),
         onClick: () => (hasNote(c) ? setOpen({ what: 'backup', cluster: c }) : void backUp(c)),
       },
-      { label: 'Copy read-write URL', icon: <IconCopy {...icon} />, onClick: () => void copy(c.endpoints.read_write.url) },
-      admin && c.status === 'stopped' && { label: 'Start', icon: <IconPlayerPlay {...icon} />, divided: true, onClick: () => setOpen({ what: 'start', cluster: c }) },
+      !c.attached && { label: 'Copy read-write URL', icon: <IconCopy {...icon} />, onClick: () => void copy(c.endpoints.read_write.url) },
+      admin && !c.attached && c.status === 'stopped' && { label: 'Start', icon: <IconPlayerPlay {...icon} />, divided: true, onClick: () => setOpen({ what: 'start', cluster: c }) },
       admin &&
+        !c.attached &&
         c.status !== 'stopped' && { label: 'Stop…', icon: <IconPlayerStop {...icon} />, divided: true, blocked: protection(c), onClick: () => setOpen({ what: 'stop', cluster: c }) },
       admin && { label: 'Delete…', icon: <IconTrash {...icon} />, danger: true, blocked: protection(c), onClick: () => setOpen({ what: 'delete', cluster: c }) },
     ];

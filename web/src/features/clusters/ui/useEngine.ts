@@ -1,6 +1,12 @@
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, EngineEntry } from '~/api/schema';
+import { canAddNodes } from '../catalogue';
 import { enginesQuery } from '../queries';
 
 /** The catalogue's entry for a cluster, once that has loaded. */
 export const useEngine = (project: string, c: Pick<Cluster, 'engine'>): EngineEntry | undefined => useQuery(enginesQuery(project)).data?.items.find((e) => e.name === c.engine);
+
+export function useCanAddNodes(project: string, c: Cluster): boolean {
+  const engine = useEngine(project, c);
+  return !c.attached && (engine === undefined || canAddNodes(engine));
+}

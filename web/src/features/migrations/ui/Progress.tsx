@@ -21,7 +21,7 @@ export function Progress({ project, cluster, id, onClose }: { project: string; c
         const { notes, allow, paused } = resultOf(operation);
         return (
           <Stack gap="md">
-            <OperationSteps project={project} operation={{ ...operation, steps: operation.steps.filter((step) => step.status !== 'skipped') }} />
+            <OperationSteps project={project} operation={operation} />
             {awaitsCutover(operation) ? (
               <Sentence
                 tone={cutoverFailed(operation) ? 'warn' : 'good'}

@@ -37,7 +37,7 @@ function says(verb: NodeVerb, cluster: Cluster, keeps: boolean, node?: Node): st
   const primary = cluster.nodes.find((n) => n.role === 'primary');
   switch (verb) {
     case 'add':
-      return `The new replica gets a copy of the data of ${cluster.name}. It receives clients after it has caught up. There is no downtime.`;
+      return `The new replica gets a copy of the data of ${cluster.name}. ${cluster.engine === 'keycloak' ? 'It receives clients only if it becomes the primary.' : 'It receives clients after it has caught up.'} There is no downtime.`;
     case 'move':
       return `A new node with a new name gets a copy of the data on another host. After it has caught up, ${node?.name} is removed from host ${node?.host}.`;
     case 'promote':

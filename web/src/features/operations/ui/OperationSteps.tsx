@@ -1,7 +1,7 @@
 import { Group, Stack, Text } from '@mantine/core';
 import type { Operation } from '~/api/schema';
 import { actorName } from '~/shared/lib/actor';
-import { active, progress } from '~/shared/ui/OperationBar';
+import { active, neededSteps, progress } from '~/shared/ui/OperationBar';
 import { RoleGate } from '~/shared/ui/RoleGate';
 import { Elapsed } from '~/shared/ui/Duration';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
@@ -26,7 +26,7 @@ export function OperationSteps({ project, operation: o }: { project: string; ope
           {o.error.message}
         </Sentence>
       ) : null}
-      <StepList steps={o.steps} />
+      <StepList steps={neededSteps(o)} />
       <RoleGate needs="operator">
         <Choices project={project} operation={o} />
       </RoleGate>

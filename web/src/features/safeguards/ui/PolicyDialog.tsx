@@ -15,6 +15,7 @@ import { policyPlanQuery, useSetPolicy } from '../queries';
 interface Props {
   project: string;
   cluster: string;
+  attached?: boolean;
   policy: BackupPolicy;
   tag?: string;
   onStale: () => void;
@@ -22,7 +23,7 @@ interface Props {
 }
 
 /** What a change would delete is listed before it is saved; where it deletes, the name is typed. */
-export function PolicyDialog({ project, cluster, policy, tag, onStale, onClose }: Props) {
+export function PolicyDialog({ project, cluster, attached, policy, tag, onStale, onClose }: Props) {
   const [draft, setDraft] = useState<PolicyDraft>(() => policyDraft(policy));
   const set = useSetPolicy(project, cluster);
   const change = (part: Partial<PolicyDraft>) => setDraft((before) => ({ ...before, ...part }));
@@ -48,12 +49,14 @@ export function PolicyDialog({ project, cluster, policy, tag, onStale, onClose }
       onConfirm={() => set.mutate({ body: goes ? { ...body, confirm: cluster } : body, tag }, { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() })}
     >
       <Stack gap="md">
-        <Radio.Group label="Take backups from" value={draft.from} onChange={(from) => change({ from: from as PolicyDraft['from'] })}>
-          <Stack gap="xs" mt={4}>
-            <Radio value="replica" label="A replica" description="Used if a replica is in sync. This has the least effect on writes." />
-            <Radio value="primary" label="The primary" description="Always used before a restore, a promotion or a deletion." />
-          </Stack>
-        </Radio.Group>
+        {attached ? null : (
+          <Radio.Group label="Take backups from" value={draft.from} onChange={(from) => change({ from: from as PolicyDraft['from'] })}>
+            <Stack gap="xs" mt={4}>
+              <Radio value="replica" label="A replica" description="Used if a replica is in sync. This has the least effect on writes." />
+              <Radio value="primary" label="The primary" description="Always used before a restore, a promotion or a deletion." />
+            </Stack>
+          </Radio.Group>
+        )}
         <NumberInput label="Good backups to always keep" min={1} max={1000} allowDecimal={false} value={draft.minKeep} onChange={(minKeep) => change({ minKeep })} error={wrong.minKeep} maw={260} />
         <NumberInput
           label="Manual backups to keep"

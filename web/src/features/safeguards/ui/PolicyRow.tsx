@@ -20,8 +20,8 @@ export function PolicyRow({ project, cluster }: { project: string; cluster: Clus
   ) : null;
   return (
     <Row label="Rules" action={action}>
-      {p ? policyText(p) : query.error ? <Sentence tone="bad">{query.error.message}</Sentence> : null}
-      {open && p ? <PolicyDialog project={project} cluster={cluster.name} policy={p} tag={p.tag} onStale={() => void query.refetch()} onClose={() => setOpen(false)} /> : null}
+      {p ? policyText(p, cluster.attached) : query.error ? <Sentence tone="bad">{query.error.message}</Sentence> : null}
+      {open && p ? <PolicyDialog project={project} cluster={cluster.name} attached={cluster.attached} policy={p} tag={p.tag} onStale={() => void query.refetch()} onClose={() => setOpen(false)} /> : null}
     </Row>
   );
 }

@@ -11,7 +11,7 @@ export function SafeguardsCard({ project, cluster }: { project: string; cluster:
       <h2 className={classes.title}>Backup settings</h2>
       <ul className={classes.list}>
         <PolicyRow project={project} cluster={cluster} />
-        <AssertionsRow project={project} cluster={cluster} />
+        {cluster.attached ? null : <AssertionsRow project={project} cluster={cluster} />}
       </ul>
     </Card>
   );

@@ -35,8 +35,8 @@ export function ParameterRow({ parameter: p, set, draft, readOnly, change }: Pro
           <TextInput {...common} value={value} onChange={(e) => change(e.currentTarget.value)} onBlur={() => setChecked(true)} spellCheck={false} autoComplete="off" />
         )}
         <span className={classes.dim}>
-          {changed ? `was ${now}; ` : ''}
-          {choices ? `default ${p.default}` : `${rangeOf(p)}; default ${p.default}`}
+          {changed ? `was ${now || 'not set'}; ` : ''}
+          {choices ? `default ${p.default}` : `${rangeOf(p)}; ${p.default ? `default ${p.default}` : 'not set by default'}`}
         </span>
       </div>
       <span className={classes.dim}>{p.needs_restart ? 'Requires restart' : 'Applies immediately'}</span>

@@ -1,0 +1,73 @@
+import { useState } from 'react';
+import { TextInput } from '@mantine/core';
+import { useQuery } from '@tanstack/react-query';
+import { useNavigate } from '@tanstack/react-router';
+import { newKey } from '~/api/client';
+import { isProblem } from '~/api/problem';
+import type { EngineEntry } from '~/api/schema';
+import { useStanding } from '~/shared/lib/role';
+import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { Sentence } from '~/shared/ui/Sentence';
+import { attachmentOf, nameFault } from '../create';
+import { clustersQuery, useAttachCluster } from '../queries';
+
+const plain = { autoComplete: 'off', autoCapitalize: 'off', spellCheck: false };
+
+/** Where a cluster is that runs without Mainstay. The server checks the connection before it saves anything. */
+export function AttachDialog({ project, engine, onClose }: { project: string; engine: EngineEntry; onClose: () => void }) {
+  const [name, setName] = useState('');
+  const [settings, setSettings] = useState<Record<string, string>>({});
+  const [user, setUser] = useState('');
+  const [password, setPassword] = useState('');
+  const [checked, setChecked] = useState(false);
+  const [key] = useState(newKey);
+  const act = useAttachCluster(project);
+  const navigate = useNavigate();
+  const { administrator } = useStanding();
+  const same = useQuery(clustersQuery(project)).data?.items.find((c) => c.name === name);
+  const again = same?.engine === engine.name;
+  const fault = nameFault(name, same && !again ? [name] : [], project);
+  const parameters = engine.parameters ?? [];
+  const hasLogin = engine.name === 'camunda';
+  const fields = ['name', ...parameters.map((p) => `settings.${p.name}`), ...(hasLogin ? ['user', 'password'] : [])];
+  const refused = (field: string) => (isProblem(act.error) && act.error.field === field ? act.error.detail : undefined);
+  const blocked = administrator ? undefined : 'Requires an administrator of the installation.';
+  const confirm = () => {
+    setChecked(true);
+    if (fault) return document.getElementById('attach-name')?.focus();
+    return act.mutate(
+      { key, body: attachmentOf(engine.name, name, settings, user, password) },
+      {
+        onSuccess: () => void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: name } }),
+        // The form may be longer than the screen.
+        onError: (e) => isProblem(e) && document.getElementById(`attach-${e.field}`)?.focus(),
+      },
+    );
+  };
+  return (
+    <ConfirmDialog opened onClose={onClose} title={`Attach ${engine.title}`} action="Attach cluster" busy={act.isPending} error={fields.some(refused) ? undefined : act.error} blocked={blocked} onConfirm={confirm}>
+      {blocked ? <Sentence tone="warn">{blocked}</Sentence> : <p style={{ margin: 0 }}>Mainstay only backs up this cluster. The connection is tested before saving.</p>}
+      <TextInput {...plain} id="attach-name" label="Name" description="The name cannot be changed later." value={name} onChange={(e) => setName(e.currentTarget.value)} error={(checked && fault) || refused('name')} data-autofocus />
+      {again && !act.isPending && !act.isSuccess ? <Sentence tone="warn">{name} is already attached. The fields that you fill in replace its current settings.</Sentence> : null}
+      {parameters.map((p) => (
+        <TextInput
+          {...plain}
+          key={p.name}
+          id={`attach-settings.${p.name}`}
+          label={p.name}
+          description={p.description}
+          placeholder={p.default}
+          value={settings[p.name] ?? ''}
+          onChange={(e) => setSettings({ ...settings, [p.name]: e.currentTarget.value })}
+          error={refused(`settings.${p.name}`)}
+        />
+      ))}
+      {hasLogin ? (
+        <>
+          <TextInput {...plain} id="attach-user" label="User name" description="Optional. For the search server." value={user} onChange={(e) => setUser(e.currentTarget.value)} error={refused('user')} />
+          <TextInput id="attach-password" type="password" autoComplete="new-password" label="Password" description="Stored encrypted." value={password} onChange={(e) => setPassword(e.currentTarget.value)} error={refused('password')} />
+        </>
+      ) : null}
+    </ConfirmDialog>
+  );
+}

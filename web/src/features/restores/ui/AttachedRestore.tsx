@@ -1,0 +1,36 @@
+import { useState } from 'react';
+import { useInfiniteQuery } from '@tanstack/react-query';
+import type { Backup, Cluster } from '~/api/schema';
+import { backupsOfQuery, restorable, RestoreSteps, StepsDialog } from '~/features/backups';
+import { EmptyState } from '~/shared/ui/EmptyState';
+import { Loaded } from '~/shared/ui/Loaded';
+import { newestGood } from '../model';
+
+interface Props {
+  project: string;
+  cluster: Cluster;
+  /** An ID, or `newest`. */
+  backup: string;
+  onClose: () => void;
+}
+
+/** In place of the restore dialog, for a cluster that Mainstay does not run. */
+export function AttachedRestore(props: Props) {
+  const { project, cluster: c, onClose } = props;
+  const query = useInfiniteQuery(backupsOfQuery(project, c.status === 'deleted' ? c.id : c.name));
+  return (
+    <StepsDialog cluster={c.name} onClose={onClose}>
+      <Loaded query={query} things="the backups">
+        {(data) => <Inside {...props} backups={data.pages.flatMap((p) => p.items)} />}
+      </Loaded>
+    </StepsDialog>
+  );
+}
+
+function Inside({ project, cluster, backup, backups, onClose }: Props & { backups: readonly Backup[] }) {
+  const found = backup === 'newest' ? newestGood(backups) : backups.find((b) => b.id === backup && restorable(b));
+  // A backup that completes meanwhile must not change the commands of a restore that has begun.
+  const [chosen, setChosen] = useState(found);
+  if (!chosen && found) setChosen(found);
+  return chosen ? <RestoreSteps project={project} backup={chosen} onDone={onClose} /> : <EmptyState>Nothing to restore: no complete backup of {cluster.name} was found.</EmptyState>;
+}
