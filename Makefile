@@ -36,7 +36,10 @@ soak:
 	MAINSTAY_SOAK=1 scripts/test.sh --test takeovers:: 'mainstay e2e'
 	MAINSTAY_SOAK=1 scripts/test.sh --test failures:: 'mainstay e2e'
 	MAINSTAY_SOAK=1 scripts/test.sh --test wrong_setups:: 'mainstay e2e'
+	MAINSTAY_SOAK=1 scripts/test.sh --test from_nothing::so_does 'mainstay e2e'
+	MAINSTAY_SOAK=1 scripts/test.sh --test snapshots:: 'mainstay e2e'
 	MAINSTAY_SOAK=1 scripts/test.sh --test voting:: 'mainstay e2e'
+	MAINSTAY_SOAK=1 scripts/test.sh --test keycloak:: 'mainstay e2e'
 	MAINSTAY_SOAK=1 scripts/test.sh 'web e2e'
 	MAINSTAY_SOAK=1 scripts/test.sh --test many:: 'mainstay e2e'
 	$(CARGO) run --release --locked -p mainstay-api --example many_clusters

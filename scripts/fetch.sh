@@ -19,6 +19,9 @@ fetch() {
   rabbitmq) debian trixie 'rabbitmq-server libsctp1' usr/lib/{erlang,rabbitmq}
     sed -i "s#ROOTDIR=/usr/lib/erlang#ROOTDIR=$dir/usr/lib/erlang#" "$dir"/usr/lib/erlang/{bin,erts-*/bin}/{erl,start} ;;
   opensearch) opensearch 2.19.1 ;;
+  kafka) kafka 4.4.0 ;;
+  keycloak) keycloak 26.7.3 ;;
+  clickhouse) chdb 26.11.1 ;;
   moto) python moto-requirements.txt ;;
   *) say "unknown program" >&2; exit 2 ;;
   esac
@@ -28,22 +31,72 @@ say() { printf 'fetch %s: %s\n' "$name" "$*"; }
 
 # conda-forge's build lacks the security plugin, which the official packages have. It runs on the machine's Java.
 opensearch() {
-  local home=$dir/usr/share/opensearch
-  [[ ! -e $home ]] || { say "$dir has it already"; return; }
-  command -v micromamba >/dev/null && command -v mvn >/dev/null || { say "it needs micromamba and mvn" >&2; exit 1; }
-  work=$dir/.work
-  # Tests take the directory to mean that the server is there.
-  trap 'rm -rf "$work"; [[ -e $dir/usr ]] || rm -rf "$dir"' EXIT
-  rm -rf "$work"
+  begin usr/share/opensearch micromamba mvn
   micromamba create -q -y --no-deps --always-copy -p "$work" -c conda-forge "opensearch=$1" >/dev/null
-  mvn -q -B org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy "-DoutputDirectory=$work" \
-    "-Dartifact=org.opensearch.plugin:opensearch-security:$1.0:zip"
+  maven copy "-DoutputDirectory=$work" "-Dartifact=org.opensearch.plugin:opensearch-security:$1.0:zip"
   python3 -m zipfile -e "$work"/opensearch-security-*.zip "$work/libexec/opensearch/plugins/opensearch-security"
-  chmod -R a+rX "$work"
+  finish "$work/libexec/opensearch"
+}
+
+# The jars of its release, which has scripts besides.
+kafka() {
+  begin opt/kafka mvn java python3
+  local jar jars=''
+  for jar in org.apache.kafka:{kafka_2.13,kafka-tools}:"$1" org.apache.logging.log4j:log4j-slf4j-impl:2.25.5; do
+    IFS=: read -r group name_of version <<<"$jar"
+    jars+="<dependency><groupId>$group</groupId><artifactId>$name_of</artifactId><version>$version</version></dependency>"
+  done
+  mkdir -p "$work"
+  echo "<project><modelVersion>4.0.0</modelVersion><groupId>a</groupId><artifactId>a</artifactId><version>1</version>" \
+    "<dependencies>$jars</dependencies></project>" >"$work/pom.xml"
+  maven copy-dependencies -f "$work/pom.xml" "-DoutputDirectory=$work/kafka/libs"
+  # For tests. Debian's librdkafka is too old to log in with SCRAM.
+  library confluent-kafka==2.12.2 "$work/kafka/client"
+  finish "$work/kafka"
+}
+
+keycloak() {
+  begin "opt/keycloak-$1" mvn java
+  maven copy "-DoutputDirectory=$work" "-Dartifact=org.keycloak:keycloak-quarkus-dist:$1:tar.gz"
+  tar -xzf "$work"/*.tar.gz -C "$work"
+  JAVA_OPTS_APPEND=-XX:TieredStopAtLevel=1 "$work/keycloak-$1/bin/kc.sh" build --db=postgres >/dev/null
+  finish "$work/keycloak-$1"
+}
+
+# No package has the server. This is its engine as a library, behind a stub of its program.
+chdb() {
+  [[ ! -e $dir/usr/lib/chdb ]] || install -Dm755 "$here/../tests/stubs/clickhouse" "$dir/usr/bin/clickhouse"
+  begin usr/lib/chdb python3
+  library "chdb-core==$1" "$work/chdb"
+  finish "$work/chdb"
+  install -Dm755 "$here/../tests/stubs/clickhouse" "$dir/usr/bin/clickhouse"
+}
+
+# Ends the script if DIR has the path $1 already, or one of the other programs is missing.
+begin() {
+  home=$dir/$1 work=$dir/.work
+  shift
+  [[ ! -e $home ]] || { say "$dir has it already"; exit; }
+  for program; do command -v "$program" >/dev/null || { say "it needs $*" >&2; exit 1; }; done
+  # Tests take the directory to mean that the server is there.
+  trap 'rm -rf "$work"; [[ -e $dir/usr || -e $dir/opt ]] || rm -rf "$dir"' EXIT
+  rm -rf "$work"
+}
+
+library() {
+  python3 -m venv "$work/pip"
+  "$work/pip/bin/pip" install -q --disable-pip-version-check --no-deps --target "$2" "$1"
+}
+
+finish() {
+  chmod -R a+rX "$1"
   mkdir -p "${home%/*}"
-  mv "$work/libexec/opensearch" "$home"
+  mv "$1" "$home"
   say "done: $dir"
 }
+
+# One at a time: they share Maven's own directory.
+maven() { flock "${dir%/*}" mvn -q -B "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:$1" "${@:2}"; }
 
 # Packages may be of a newer release than this machine. Their programs get all libraries that they need, libc
 # included, in DIR/library, and are made to look there by themselves: a library path in the environment would
@@ -134,7 +187,7 @@ python() {
 here=$(cd "$(dirname "$0")" && pwd)
 name=${1:?NAME is missing} dir=$(realpath -m "${2:?DIR is missing}")
 # What is there is replaced, so it has to be a program that was fetched before.
-if find "$dir" -mindepth 1 -maxdepth 1 2>/dev/null | grep -qvE '/(usr|library|\.apt|\.work|bin|include|lib|lib64|share|pyvenv\.cfg|requirements\.txt)$'; then
+if find "$dir" -mindepth 1 -maxdepth 1 2>/dev/null | grep -qvE '/(usr|opt|library|\.apt|\.work|bin|include|lib|lib64|share|pyvenv\.cfg|requirements\.txt)$'; then
   say "$dir has other files" >&2
   exit 1
 fi

@@ -28,6 +28,9 @@ STILL_SECONDS = 12 * 60
 LOGS = ROOT / "target" / "tests"
 # The long ones first, so that none is left for the end. The rest follows in any order.
 LONGEST = ["mainstay e2e", "mainstay-engines conformance", "web e2e", "mainstay-control loops", "mainstay-storages all"]
+# One after another, and then the rest. The kernel shares processors among sessions, and each engine is one: beside dozens
+# of them a page takes a minute to load, and a storage is given up that has seconds to answer.
+ROUNDS = [{"web e2e"}, {"mainstay e2e", "mainstay-engines conformance", "mainstay-control loops"}]
 # More tests at once than there are cores, where they wait for other processes nearly all the time.
 THREADS = {"mainstay e2e": 3, "mainstay-storages all": 4}
 
@@ -204,9 +207,10 @@ def main() -> int:
         suites, alone = ([s for s in some if any(word in s.name for word in args.words)] for some in (suites, alone))
     done: list[Suite] = []
     worked, had = processor_seconds()
-    for suite in side_by_side(suites, args.lanes):
-        done.append(suite)
-        show(suite)
+    for names in [*ROUNDS, {s.name for s in suites}.difference(*ROUNDS)]:
+        for suite in side_by_side([s for s in suites if s.name in names], args.lanes):
+            done.append(suite)
+            show(suite)
     for suite in alone:
         done.append(run(suite))
         show(suite)

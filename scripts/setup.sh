@@ -5,8 +5,8 @@
 #   scripts/setup.sh demo    and the engines: PostgreSQL, and Valkey or else Redis
 #   scripts/setup.sh test    and what the tests compare with: restic, borg, PgBouncer, an SSH server that is not
 #                            started, an AMQP client, Chromium, file systems that share blocks; and, unpacked in the
-#                            user's cache directory, further engines and an S3 server (OpenSearch only where
-#                            micromamba, Maven and Java are installed)
+#                            user's cache directory, further engines and an S3 server (OpenSearch, Kafka and Keycloak only
+#                            where Maven and Java are installed, OpenSearch also needs micromamba)
 #   scripts/setup.sh soak    the same, and nftables and libfaketime
 #   scripts/setup.sh bench   as for test, and what the benchmarks compare with: pgBackRest, zstd, Patroni
 #
@@ -63,6 +63,7 @@ if [ "$level" = test ]; then
   command -v zstd >/dev/null || want zstd
   command -v curl >/dev/null || want curl
   want python3-pika
+  command -v openssl >/dev/null || want openssl
 fi
 
 install_packages() {
@@ -113,7 +114,7 @@ if [ "$level" = test ]; then
   [ -d .deps ] && [ ! -L .deps ] || ln -sfn "$cache" .deps
   deps=$(realpath .deps)
   # Side by side: a fresh machine waits for it. Tests look for engines below .deps by themselves.
-  for name in valkey postgresql17 mariadb mysql moto etcd rabbitmq opensearch; do
+  for name in valkey postgresql17 mariadb mysql moto etcd rabbitmq opensearch kafka keycloak clickhouse; do
     scripts/fetch.sh "$name" "$deps/$name" || say "$name cannot be fetched: its tests are counted as skipped" &
   done
   wait

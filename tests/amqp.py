@@ -51,7 +51,7 @@ def perform(channel: BlockingChannel, verb: str, words: list[str]) -> list[str]:
 def main() -> None:
     parameters = pika.URLParameters(input())
     parameters.blocked_connection_timeout = 5
-    if authority := os.environ.get("AMQP_CA"):
+    if authority := os.environ.get("CLIENT_CA"):
         parameters.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile=authority), parameters.host)
     with pika.BlockingConnection(parameters) as connection:
         print("ok", flush=True)

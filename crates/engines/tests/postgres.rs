@@ -70,6 +70,7 @@ impl Bed {
             server_defaults: true,
             locale: None,
             peers: None,
+            endpoint: None,
             accounts: Accounts {
                 user: keeper.credentials_for(&name, Secret::new(USER_PASSWORD)),
                 admin: Secret::new("admin-secret"),

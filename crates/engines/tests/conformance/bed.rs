@@ -153,6 +153,7 @@ impl Bed {
             server_defaults: true,
             locale: None,
             peers: None,
+            endpoint: None,
             accounts: Accounts {
                 user: self.keeper().credentials_for(&name, Secret::new(format!("{USER_PASSWORD}{cluster}"))),
                 admin: Secret::new("admin-secret"),

@@ -31,7 +31,7 @@ async fn a_person_with_restic_alone_gets_the_data_back() {
         return skipped("restic is not installed; apt install restic");
     }
     with_voting(Range::All, async |bed| {
-        if bed.backups().note().is_some() || bed.engine.info().name == "opensearch" {
+        if bed.backups().note().is_some() || ["opensearch", "kafka", "clickhouse"].contains(&bed.engine.info().name) {
             return skipped(&format!("the steps by hand of {}: they need its package's own service", bed.engine.info().title));
         }
         let node = bed.primary("by-hand").await;

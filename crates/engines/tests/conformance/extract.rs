@@ -303,7 +303,7 @@ async fn connected_once_others_are_done(bed: &Bed, node: &Node, snapshot: &str) 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_come_back_by_a_pattern() {
     on_newest(async |bed| {
-        if bed.engine.info().url_scheme != "redis" {
+        if bed.engine.info().url_scheme != "redis" || bed.engine.extract().is_none() {
             return;
         }
         let node = bed.primary("cache").await;

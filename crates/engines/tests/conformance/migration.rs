@@ -31,7 +31,7 @@ struct Move<'a> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_moves_with_every_acknowledged_write() {
     on_newest(async |bed| {
-        let Some(moving) = &bed.probe.moving else { return };
+        let (Some(moving), Some(migration)) = (&bed.probe.moving, bed.engine.migration()) else { return };
         let (old, new) = (bed.primary("old").await, bed.primary("new").await);
         let source = Source {
             host: old.plan.address.to_string(),
@@ -44,7 +44,7 @@ async fn a_database_moves_with_every_acknowledged_write() {
             ca: None,
             max_retained: None,
         };
-        let story = Move { bed, moving, migration: bed.engine.migration().unwrap(), old, new, source };
+        let story = Move { bed, moving, migration, old, new, source };
         story.is_checked().await;
         story.is_followed().await;
         story.is_copied_once().await;

@@ -67,9 +67,10 @@ impl<'a> Peers<'a> {
         let begun = Instant::now();
         loop {
             let standing = self.engine.membership(node).await;
-            if standing.as_ref().is_ok_and(|m| m.serves) {
+            if standing.as_ref().is_ok_and(|m| m.serves) && is_ready(&self.bed.look(node).await) {
                 return;
             }
+            self.engine.admit(node).await.unwrap();
             if begun.elapsed() > PATIENCE {
                 let log = self.bed.runtime.logs(&served(node), 40).await.unwrap_or_default().join("\n");
                 panic!("{} does not serve: {standing:?}\n{log}", node.plan.name);

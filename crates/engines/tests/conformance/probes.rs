@@ -108,8 +108,10 @@ pub struct Ordinary {
     pub known_to_admin: &'static [&'static str],
 }
 
-const ALL: [Probe; 7] = [
+const ALL: [Probe; 9] = [
     crate::voting_probes::OPENSEARCH,
+    crate::voting_probes::KAFKA,
+    crate::voting_probes::CLICKHOUSE,
     crate::voting_probes::ETCD,
     crate::voting_probes::RABBITMQ,
     crate::mysql::MARIADB,
@@ -300,6 +302,8 @@ impl Probe {
                 "postgresql" => sql(at).await,
                 "mysql" | "mariadb" => crate::mysql::session(at).await,
                 "amqp" => crate::voting_probes::amqp(at).await,
+                "kafka" => crate::voting_probes::kafka(at).await,
+                "clickhouse" => crate::voting_probes::clickhouse(at).await,
                 "opensearch" => crate::voting_probes::opensearch(at).await,
                 "etcd" => crate::voting_probes::etcd(at).await,
                 _ => keys(redis::ConnectionAddr::Tcp(at.address.to_string(), at.port), &at.user, &at.password).await,
@@ -333,6 +337,7 @@ pub fn same(parameter: &Parameter, wanted: &str, found: &str) -> bool {
         ParameterKind::Decimal { .. } => wanted.parse::<f64>().ok() == found.parse().ok(),
         // Some servers name how it is on.
         ParameterKind::Boolean => is_off(wanted) == is_off(found),
+        ParameterKind::Text { .. } => wanted == found,
         // Flags come back in the server's own order.
         ParameterKind::OneOf { .. } => {
             let plain = |text: &str| sorted(if text == "none" { "" } else { text });

@@ -1,7 +1,7 @@
 //! Which engines and versions a case runs with.
 
 use crate::bed::{Bed, end_what_killed_runs_left, skipped, templates};
-use mainstay_drivers::engine::{Engine, Installed};
+use mainstay_drivers::engine::{Clients, Engine, Installed};
 use mainstay_runtimes::{Options, ProcessRuntime};
 use std::{
     collections::BTreeSet,
@@ -25,7 +25,7 @@ pub async fn on_newest(case: impl AsyncFn(&Bed)) {
     run(Range::Newest, case).await;
 }
 
-/// For engines without replicas, whose nodes vote.
+/// For engines without replicas.
 pub async fn on_voting(case: impl AsyncFn(&Bed)) {
     run_on(true, Range::All, &case).await;
 }
@@ -72,8 +72,13 @@ async fn run_on(voting: bool, range: Range, case: &impl AsyncFn(&Bed)) -> bool {
 
 /// Names the one engine to try.
 const ONLY: &str = "MAINSTAY_ENGINE";
-/// Servers whose every start takes half a minute of a processor. `make test` tries them with the whole product, once.
-const HEAVY: [&str; 1] = ["opensearch"];
+/// Servers whose every start takes long. `make test` tries them with the whole product, once.
+const HEAVY: [&str; 3] = ["opensearch", "kafka", "clickhouse"];
+
+/// Attached engines have no server here, and Keycloak's nodes are PostgreSQL's. Tests of the whole product try them.
+fn has_own_nodes(engine: &Arc<dyn Engine>) -> bool {
+    engine.attached().is_none() && engine.clients() != Clients::PrimaryOnly
+}
 
 fn is_left_to_soak(engine: &str) -> bool {
     HEAVY.contains(&engine) && !mainstay_testkit::soaks()
@@ -88,7 +93,7 @@ async fn installed() -> &'static Engines {
         let scratch = tempfile::tempdir().unwrap();
         let runtime = ProcessRuntime::new(scratch.path().join("runtime"), Options::default()).unwrap();
         let (mut all, only) = (vec![], std::env::var(ONLY).ok());
-        for engine in mainstay_engines::all() {
+        for engine in mainstay_engines::all().into_iter().filter(has_own_nodes) {
             if only.as_deref().map_or(!is_left_to_soak(engine.info().name), |only| only == engine.info().name) {
                 let versions = engine.discover(runtime.as_ref(), &extra_dirs()).await;
                 all.push((engine, versions));

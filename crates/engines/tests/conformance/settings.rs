@@ -6,7 +6,7 @@ use crate::{
     probes::{number, same},
 };
 use mainstay_drivers::engine::{Configured, Node};
-use mainstay_model::engine::{Parameter, ParameterKind};
+use mainstay_model::engine::{Parameter, ParameterKind, TextForm};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_parameter_is_what_it_says() {
@@ -118,6 +118,8 @@ fn other(parameter: &Parameter) -> String {
         }
         ParameterKind::Boolean => if ["on", "yes"].contains(&parameter.default.as_str()) { "off" } else { "on" }.into(),
         ParameterKind::OneOf { values } => values.iter().rev().find(|v| **v != parameter.default).unwrap().clone(),
+        ParameterKind::Text { form: Some(TextForm::Url) } => "http://localhost".into(),
+        ParameterKind::Text { .. } => "localhost".into(),
     }
 }
 
@@ -129,5 +131,6 @@ fn bounds(kind: &ParameterKind) -> Vec<String> {
         ParameterKind::Duration { min, max } => vec![format!("{min}ms"), max.to_string()],
         ParameterKind::Boolean => vec!["on".into(), "off".into()],
         ParameterKind::OneOf { values } => values.clone(),
+        ParameterKind::Text { .. } => vec![],
     }
 }

@@ -67,8 +67,21 @@ async fn a_node_says_what_it_is_and_never_starts_empty() {
     .await;
 }
 
-/// For each engine: other values of all its parameters, with which it soon refuses writes.
-const SMALL: [(&str, &[(&str, &str)]); 3] = [
+/// For each engine: other values of all its parameters, with which it soon refuses writes if it has a limit.
+const SMALL: [(&str, &[(&str, &str)]); 5] = [
+    ("clickhouse", &[("fsync_after_insert", "off"), ("max_concurrent_queries", "20"), ("max_server_memory_usage", "2GB")]),
+    (
+        "kafka",
+        &[
+            ("advertised.host", ""),
+            ("auto.create.topics.enable", "off"),
+            ("heap_size", "300MB"),
+            ("log.flush.interval.messages", "1000"),
+            ("log.retention.ms", "1h"),
+            ("message.max.bytes", "2MB"),
+            ("num.partitions", "2"),
+        ],
+    ),
     (
         "opensearch",
         &[
@@ -104,11 +117,15 @@ async fn settings_and_passwords_change_and_a_full_node_says_so() {
         let small = SMALL.iter().find(|(name, _)| *name == node.plan.engine).expect("a row in SMALL").1;
         node.plan.settings = small.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
         assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::RestartNeeded);
-        assert_eq!(bed.look(&node).await.waiting.len(), bed.engine.parameters(&bed.installed.version).len());
+        assert_eq!(bed.look(&node).await.waiting.len(), small.iter().filter(|(_, value)| !value.is_empty()).count());
+        assert_eq!(small.len(), bed.engine.parameters(&bed.installed.version).len());
         bed.restart(&node).await;
         assert_eq!(bed.engine.settings(&node).await.unwrap(), node.plan.settings);
         assert!(bed.probe.login(&node, &old).await.is_err(), "the old password is back");
 
+        if !small.iter().any(|(name, _)| name.starts_with("disk_free_limit") || name.starts_with("quota")) {
+            return bed.client(&node).await.set_up().await.unwrap();
+        }
         eventually("it is full", async || bed.client(&node).await.fill(1).await.is_err() && bed.look(&node).await.blocked.is_some()).await;
         // Old revisions fill etcd, and go at a restart.
         node.plan.settings.retain(|name, _| !name.starts_with("disk_free_limit"));

@@ -1,4 +1,4 @@
-//! How engines whose nodes vote are spoken to.
+//! How engines without replicas are spoken to.
 
 use crate::probes::{Ordinary, Probe, Session, Target, Told, megabyte};
 use async_trait::async_trait;
@@ -75,22 +75,49 @@ pub const OPENSEARCH: Probe = Probe {
     ..RABBITMQ
 };
 
-/// `tests/amqp.py`.
-struct Amqp(Child, BufReader<ChildStdout>);
+pub const KAFKA: Probe = Probe {
+    scheme: "kafka",
+    allowed: &["declare theirs 2 cleanup.policy=compact", "transaction commit numbers 1", "commit group theirs 0", "delete theirs"],
+    forbidden: &["tune log.cleaner.threads=2", "delete __consumer_offsets"],
+    questions: &[("topics", "1"), ("OFFSETS \"numbers\"", "3")],
+    no_questions: &["offsets absent", "offsets", "delete numbers"],
+    ..RABBITMQ
+};
+
+/// The stub that tests have checks no rights.
+pub const CLICKHOUSE: Probe = Probe {
+    scheme: "clickhouse",
+    allowed: &["CREATE DATABASE theirs", "DROP DATABASE theirs"],
+    forbidden: &[],
+    questions: &[("SELECT count(), max(n) FROM numbers;", "3\t3"), ("SELECT NULL -- nothing", "")],
+    no_questions: &["SELECT 1 FROM absent", "DROP TABLE numbers", ""],
+    ..RABBITMQ
+};
+
+/// `tests/amqp.py` or `tests/kafka.py`, which have the same commands.
+struct Script(Child, BufReader<ChildStdout>);
+
+pub async fn amqp(at: &Target) -> Told<Box<dyn Session>> {
+    script("amqp", at).await
+}
+
+pub async fn kafka(at: &Target) -> Told<Box<dyn Session>> {
+    script("kafka", at).await
+}
 
 #[allow(clippy::disallowed_methods, reason = "the client of a customer")]
-pub async fn amqp(at: &Target) -> Told<Box<dyn Session>> {
+async fn script(scheme: &str, at: &Target) -> Told<Box<dyn Session>> {
     // A client that is started again and again would take the processors from a server that is starting.
     tokio::net::TcpStream::connect((at.address, at.port)).await.map_err(|e| e.to_string())?;
-    let mut client = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/amqp.py"));
+    let mut client = Command::new(format!("{}/../../tests/{scheme}.py", env!("CARGO_MANIFEST_DIR")));
     let mut child = client.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     let out = BufReader::new(child.stdout.take().unwrap());
-    let (mut session, password) = (Amqp(child, out), at.password.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>());
-    session.ask(&format!("amqp://{}:{password}@{}:{}", at.user, at.address, at.port)).await?;
+    let (mut session, password) = (Script(child, out), at.password.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>());
+    session.ask(&format!("{scheme}://{}:{password}@{}:{}", at.user, at.address, at.port)).await?;
     Ok(Box::new(session))
 }
 
-impl Amqp {
+impl Script {
     async fn ask(&mut self, command: &str) -> Told<String> {
         let mut line = String::new();
         self.0.stdin.as_mut().unwrap().write_all(format!("{command}\n").as_bytes()).await.map_err(|e| e.to_string())?;
@@ -100,7 +127,7 @@ impl Amqp {
 }
 
 #[async_trait]
-impl Session for Amqp {
+impl Session for Script {
     async fn set_up(&mut self) -> Told<()> {
         self.run("declare numbers").await
     }
@@ -218,5 +245,44 @@ impl Session for Documents {
     }
     async fn run(&mut self, statement: &str) -> Told<()> {
         self.call(statement).await.map(drop)
+    }
+}
+
+struct Columns(reqwest::RequestBuilder);
+
+pub async fn clickhouse(at: &Target) -> Told<Box<dyn Session>> {
+    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER).build().unwrap();
+    let columns = Columns(client.post(format!("http://{}:{}", at.address, at.port)).basic_auth(&at.user, Some(&at.password)));
+    columns.ask("SELECT 1").await?;
+    Ok(Box::new(columns))
+}
+
+impl Columns {
+    async fn ask(&self, sql: &str) -> Told<String> {
+        let answer = self.0.try_clone().unwrap().body(sql.to_string()).send().await.map_err(|e| e.to_string())?;
+        let (is_fine, text) = (answer.status().is_success(), answer.text().await.map_err(|e| e.to_string())?);
+        if is_fine { Ok(text) } else { Err(text) }
+    }
+}
+
+#[async_trait]
+impl Session for Columns {
+    async fn set_up(&mut self) -> Told<()> {
+        self.run("CREATE TABLE IF NOT EXISTS numbers (n UInt64) ENGINE MergeTree ORDER BY n").await
+    }
+    async fn write(&mut self, n: u64) -> Told<()> {
+        self.run(&format!("INSERT INTO numbers VALUES ({n})")).await
+    }
+    async fn fill(&mut self, megabytes: usize) -> Told<()> {
+        self.run(&format!(
+            "CREATE OR REPLACE TABLE filler ENGINE MergeTree ORDER BY () AS SELECT randomString(1048576) FROM numbers({megabytes})"
+        ))
+        .await
+    }
+    async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
+        Ok(self.ask("SELECT n FROM numbers").await?.lines().map(|n| n.parse().unwrap()).collect())
+    }
+    async fn run(&mut self, statement: &str) -> Told<()> {
+        self.ask(statement).await.map(drop)
     }
 }

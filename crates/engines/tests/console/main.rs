@@ -83,6 +83,7 @@ impl Bed {
             server_defaults: true,
             locale: None,
             peers: None,
+            endpoint: None,
             accounts: Accounts {
                 user: self.engine.accounts().unwrap().credentials_for(&name, Secret::new("pä'ss:w\\ord")),
                 admin: Secret::new("admin-secret"),

@@ -203,13 +203,23 @@ fn all_in_place(day: &Day, kv: &str, (moment, rows): (&str, &str)) {
 }
 
 #[test]
-fn each_far_storage_alone_brings_everything_back() {
+fn a_bucket_or_sftp_alone_brings_everything_back() {
+    each_far_storage_alone_brings_everything_back(false);
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn so_does_borg() {
+    each_far_storage_alone_brings_everything_back(true);
+}
+
+fn each_far_storage_alone_brings_everything_back(with_borg: bool) {
     let m = Mainstay::start();
     let (bucket, host) = (Bucket::start(&m.dir), SshHost::start());
     let far = [
         bucket.as_ref().map(|b| Far { name: "bucket", flags: b.flags() }),
         host.as_ref().map(|h| Far { name: "attic", flags: h.sftp_flags() }),
-        host.as_ref().map(|h| Far { name: "vault", flags: h.borg_flags() }),
+        host.as_ref().filter(|_| with_borg).map(|h| Far { name: "vault", flags: h.borg_flags() }),
     ];
     let far: Vec<Far> = far.into_iter().flatten().collect();
     if far.is_empty() {

@@ -36,6 +36,7 @@ fn of_the_mysql_family(engine: &str) {
 }
 
 #[test]
+#[ignore = "it takes minutes; make soak runs it"]
 fn mariadb_too() {
     of_the_mysql_family("mariadb");
 }

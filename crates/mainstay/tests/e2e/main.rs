@@ -5,17 +5,21 @@
 #![allow(clippy::disallowed_methods, reason = "tests play the part of a person at a terminal")]
 
 mod access;
+mod attached;
 mod checked;
+mod clients;
 mod copies;
 mod damage;
 mod deletes;
 mod drills;
+mod experimental;
 mod fails_over;
 mod failures;
 mod fleet;
 mod from_nothing;
 mod groups;
 mod hosts;
+mod keycloak;
 mod kill;
 mod kills;
 mod kills_on_hosts;

@@ -43,9 +43,14 @@ fn on(kind: &str) {
     m.psql("shop", "insert into t select g, repeat(md5(g::text), 16) from generate_series(1, 160000) g");
 
     under_load(&m);
-    with_another_storage(&m);
-    as_every_backup(&m);
     redis_family(&m);
+    // The rest is the same code on every file system.
+    if kind == "btrfs" || mainstay_testkit::soaks() {
+        with_another_storage(&m);
+        as_every_backup(&m);
+    } else {
+        mainstay_testkit::skipped(&format!("{kind}: copies, restore tests and downloads of snapshots; make soak runs them"));
+    }
 }
 
 /// What was acknowledged before is in it, whatever is written meanwhile.

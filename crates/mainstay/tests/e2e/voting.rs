@@ -1,160 +1,10 @@
-//! The whole job for engines whose nodes vote, with their own clients: `etcdctl`, RabbitMQ's library for Python, and `curl`.
+//! The whole job for engines whose nodes vote.
 
-use crate::support::{Credentials, Load, Mainstay, said, until_within};
-use rustix::process::{Pid, Signal, kill_process};
-use std::{
-    collections::BTreeSet,
-    io::Write,
-    path::{Path, PathBuf},
-    process::{Command, Stdio},
+use crate::{
+    clients::{Client, Kind, amqp, change, curl, etcdctl, id_of, kafka, kill, restore, runs, until, with},
+    support::{Load, Mainstay, until_within},
 };
-
-/// Three servers may start at once.
-fn until(what: &str, holds: impl FnMut() -> bool) {
-    until_within(180, what, holds);
-}
-
-fn project() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
-
-/// `None` where it is not installed.
-fn with(engine: &str) -> Option<Mainstay> {
-    let Ok(dir) = project().join(".deps").join(engine).canonicalize() else {
-        mainstay_testkit::skipped(&format!("{engine} is not unpacked; run scripts/setup.sh test"));
-        return None;
-    };
-    Some(Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]))
-}
-
-/// The result of the last command, if all succeeded.
-fn amqp(url: &str, ca: Option<&Path>, commands: &[&str]) -> Option<String> {
-    let mut client = Command::new(project().join("tests/amqp.py"));
-    client.envs(ca.map(|ca| ("AMQP_CA", ca))).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut client = client.spawn().unwrap();
-    writeln!(client.stdin.take().unwrap(), "{url}\n{}", commands.join("\n")).unwrap();
-    let out = said(client.wait_with_output().unwrap()).out;
-    let results: Vec<_> = out.lines().map_while(|line| line.strip_prefix("ok")).collect();
-    results.get(commands.len()).map(|last| last.trim().to_string())
-}
-
-fn etcdctl(login: &Credentials, scheme: &str, args: &[&str]) -> Option<String> {
-    let mut client = Command::new(project().join(".deps/etcd/usr/bin/etcdctl"));
-    client.env("ETCDCTL_USER", format!("{}:{}", login.user, login.password));
-    client.arg(format!("--endpoints={scheme}://{}:{}", login.host, login.port)).args(["--dial-timeout=10s", "--command-timeout=10s"]);
-    let said = said(client.args(args).stdin(Stdio::null()).output().unwrap());
-    (said.code == 0).then_some(said.out)
-}
-
-/// `more` are further arguments.
-fn curl(url: &str, method: &str, path: &str, more: &[&str]) -> Option<serde_json::Value> {
-    let mut client = Command::new("curl");
-    client.args(["--silent", "--fail", "--noproxy", "*", "--max-time", "20", "-X", method, &format!("{url}{path}")]).args(more);
-    serde_json::from_str(&said(client.stdin(Stdio::null()).output().unwrap()).out).ok()
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Kind {
-    Keys,
-    Broker,
-    Search,
-}
-
-#[derive(Clone)]
-struct Client {
-    kind: Kind,
-    login: Credentials,
-}
-
-impl Client {
-    fn of(m: &Mainstay, cluster: &str) -> Client {
-        let kind = match m.cli(&["cluster", "show", cluster])["engine"].as_str() {
-            Some("rabbitmq") => Kind::Broker,
-            Some("opensearch") => Kind::Search,
-            _ => Kind::Keys,
-        };
-        Client { kind, login: m.credentials(cluster) }
-    }
-
-    fn http(&self, method: &str, path: &str, body: &str) -> Option<serde_json::Value> {
-        let Credentials { user, password, host, port, .. } = &self.login;
-        curl(&format!("http://{user}:{password}@{host}:{port}"), method, path, &["--json", body])
-    }
-
-    fn amqp(&self, commands: &[&str]) -> Option<String> {
-        let Credentials { user, password, host, port, .. } = &self.login;
-        amqp(&format!("amqp://{user}:{password}@{host}:{port}"), None, commands)
-    }
-
-    fn write(&self, n: u64) -> bool {
-        match self.kind {
-            Kind::Search => self.http("PUT", &format!("/numbers/_doc/{n}?refresh=true"), "{}").is_some(),
-            Kind::Broker => self.amqp(&["declare numbers", &format!("publish numbers {n}")]).is_some(),
-            Kind::Keys => etcdctl(&self.login, "http", &["put", &format!("n/{n}"), &n.to_string()]).is_some(),
-        }
-    }
-
-    /// `None` without an answer, or without the queue.
-    fn numbers(&self) -> Option<BTreeSet<u64>> {
-        let found = match self.kind {
-            Kind::Search => self.http("GET", "/numbers/_search?size=10000&allow_partial_search_results=false", "").and_then(|found| {
-                Some(found["hits"]["hits"].as_array()?.iter().filter_map(|hit| hit["_id"].as_str()).collect::<Vec<_>>().join(" "))
-            }),
-            Kind::Broker => self.amqp(&["read numbers"]),
-            Kind::Keys => etcdctl(&self.login, "http", &["get", "n/", "--prefix", "--print-value-only"]),
-        };
-        Some(found?.split_whitespace().map(|n| n.parse().unwrap()).collect())
-    }
-
-    fn delete_all(&self) {
-        assert!(match self.kind {
-            Kind::Search => self.http("DELETE", "/numbers", "").is_some(),
-            Kind::Broker => self.amqp(&["delete numbers"]).is_some(),
-            Kind::Keys => etcdctl(&self.login, "http", &["del", "", "--from-key"]).is_some(),
-        });
-    }
-
-    #[track_caller]
-    fn has(&self, written: &BTreeSet<u64>) {
-        let mut found = None;
-        until("it answers", || {
-            found = self.numbers();
-            found.is_some()
-        });
-        assert_eq!(written.difference(&found.unwrap()).collect::<Vec<_>>(), Vec::<&u64>::new(), "acknowledged and lost");
-    }
-}
-
-/// After an election, Mainstay may be sending clients to another node by an operation of its own.
-fn change(m: &Mainstay, args: &[&str]) {
-    until("no other operation is in the way", || {
-        let said = m.say(args);
-        assert!(said.code == 0 || said.err.contains("is locked by"), "{args:?}: {} {}", said.out, said.err);
-        said.code == 0
-    });
-}
-
-fn runs(m: &Mainstay, cluster: &str, nodes: usize) {
-    until("all nodes run", || {
-        let shown = m.cli(&["cluster", "show", cluster]);
-        let all = shown["nodes"].as_array().unwrap();
-        shown["status"] == "running" && all.len() == nodes && all.iter().all(|node| node["status"] == "running")
-    });
-}
-
-fn id_of(m: &Mainstay, cluster: &str, node: &str) -> String {
-    m.nodes(cluster).iter().find(|found| found["name"] == node).unwrap()["id"].as_str().unwrap().into()
-}
-
-/// The server has its node's directory in its arguments, or works in it.
-fn kill(m: &Mainstay, node: &str) {
-    let is_it = |(pid, line): &(i32, String)| {
-        line.contains(node) || std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.to_string_lossy().contains(node))
-    };
-    let all: Vec<_> = m.processes().into_iter().filter(is_it).collect();
-    assert!(!all.is_empty(), "{node} does not run");
-    all.iter().for_each(|(pid, _)| _ = kill_process(Pid::from_raw(*pid).unwrap(), Signal::KILL));
-}
+use std::collections::BTreeSet;
 
 /// Nothing that was acknowledged is lost by a drain, a crash, a power cut, a lost disk, or by leaving one node of three.
 fn three_nodes_keep_their_writes(engine: &str) {
@@ -218,17 +68,37 @@ fn three_nodes_of_opensearch_keep_their_writes() {
 }
 
 #[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn three_nodes_of_kafka_keep_their_writes() {
+    three_nodes_keep_their_writes("kafka");
+}
+
+#[test]
 fn three_nodes_of_etcd_keep_their_writes() {
     three_nodes_keep_their_writes("etcd");
 }
 
+/// The operation goes on with the start of one node, which alone has no majority.
 #[test]
-fn three_nodes_of_rabbitmq_keep_their_writes() {
-    three_nodes_keep_their_writes("rabbitmq");
+fn a_power_cut_in_the_middle_of_a_restart_leaves_no_voter_waiting() {
+    let Some(mut m) = with("etcd") else { return };
+    m.cli(&["cluster", "create", "shop", "--engine", "etcd", "--replicas", "2"]);
+    assert!(Client::of(&m, "shop").write(1));
+    let second = id_of(&m, "shop", "shop-2");
+    let process = |m: &Mainstay| m.processes().into_iter().find(|(_, line)| line.contains(&second)).map(|(pid, _)| pid);
+    let before = process(&m);
+    m.cli(&["node", "restart", "shop", "shop-2", "--yes", "--no-wait"]);
+    until("it has stopped", || process(&m) != before);
+    m.cut_power();
+    m.up();
+    until_within(60, "it serves", || Client::of(&m, "shop").numbers() == Some([1].into()));
+    runs(&m, "shop", 3);
 }
 
-fn restore(m: &Mainstay, backup: &serde_json::Value, how: &str, cluster: &str) {
-    change(m, &["restore", "run", backup["id"].as_str().unwrap(), how, cluster, "--yes"]);
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn three_nodes_of_rabbitmq_keep_their_writes() {
+    three_nodes_keep_their_writes("rabbitmq");
 }
 
 /// The backup of `shop` has 1 and 2. It comes back in a new cluster, which grows, and there in place, and that is undone.
@@ -294,6 +164,61 @@ fn opensearch_comes_back_with_what_people_keep_beside_documents() {
     assert!(["/_data_stream/logs", "/_ingest/pipeline/tidy"].iter().all(|path| copy.http("GET", path, "").is_some()));
     assert_eq!(copy.http("GET", "/logs/_count", "").unwrap()["count"], 1);
     assert_eq!(copy.http("GET", "/_cat/indices/sizes?format=json", "").unwrap()[0]["status"], "close");
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn kafka_comes_back_to_one_node_and_to_three() {
+    let Some(m) = with("kafka") else { return };
+    m.cli(&["cluster", "create", "shop", "--engine", "kafka"]);
+    assert!(Client::of(&m, "shop").write(1) && Client::of(&m, "shop").write(2));
+    m.cli(&["cluster", "assertions", "shop", "--add", "all", "--query", "offsets numbers", "--expect", "equals 2"]);
+    comes_back(&m, &m.cli(&["backup", "create", "shop"]));
+}
+
+/// A consumer whose offset is out of range would skip to the end.
+#[test]
+#[ignore = "it waits for Kafka to compact; make soak runs it"]
+fn kafka_comes_back_with_the_offsets_that_compaction_took() {
+    let Some(m) = with("kafka") else { return };
+    m.cli(&["cluster", "create", "shop", "--engine", "kafka"]);
+    let (shop, topic) = (Client::of(&m, "shop"), "declare users 1 cleanup.policy=compact segment.ms=1000 min.cleanable.dirty.ratio=0.01");
+    assert!(shop.kafka(&[topic, "publish users a", "publish users a", "commit lagging users 0"]).is_some());
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    assert!(shop.kafka(&["publish users z"]).is_some());
+    until_within(120, "it is compacted", || shop.kafka(&["offsets users"]).as_deref() == Some("1:a 2:z"));
+    restore(&m, &m.cli(&["backup", "create", "shop"]), "--to", "shop");
+    assert_eq!(shop.kafka(&["offsets users"]).as_deref(), Some("1:a 2:z"));
+    assert_eq!(shop.kafka(&["committed lagging users"]).as_deref(), Some("0"));
+}
+
+#[test]
+fn kafka_comes_back_with_its_offsets_groups_and_transactions() {
+    let Some(m) = with("kafka") else { return };
+    m.cli(&["cluster", "create", "shop", "--engine", "kafka"]);
+    let (shop, ca) = (Client::of(&m, "shop"), m.data().join("tls/ca.pem"));
+    let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
+    let filled = [
+        "declare orders 1 retention.ms=-1",
+        "declare empty 3 retention.ms=60000",
+        "publish orders größe",
+        "transaction commit orders paid",
+        "transaction abort orders refused",
+        "transaction open orders undecided",
+        "publish orders last",
+        "commit billing orders 2",
+        "fill 20",
+    ];
+    assert!(kafka(&tls, Some(&ca), &filled).is_some());
+    let backup = m.cli(&["backup", "create", "shop"]);
+    assert!(shop.kafka(&["delete orders", "delete empty"]).is_some());
+    restore(&m, &backup, "--to", "shop");
+    // The first producer of the restored cluster has the id of the first one before. Offset 7 aborts what was open.
+    assert_eq!(shop.kafka(&["publish orders new", "offsets orders"]).as_deref(), Some("0:größe 1:paid 6:last 8:new"));
+    let kept = [("setting orders retention.ms", "-1"), ("setting empty retention.ms", "3660000")];
+    for (question, answer) in [("committed billing orders", "2"), ("read empty", "")].into_iter().chain(kept) {
+        assert_eq!(shop.kafka(&[question]).as_deref(), Some(answer), "{question}");
+    }
 }
 
 #[test]

@@ -1,0 +1,130 @@
+//! Keycloak with its PostgreSQL, through its own admin API.
+
+use crate::{
+    clients::{change, curl, id_of, kill, restore, runs, until, with},
+    support::{Credentials, Mainstay},
+};
+use serde_json::Value;
+use std::process::Command;
+
+struct Admin {
+    url: String,
+    login: Credentials,
+}
+
+impl Admin {
+    fn of(m: &Mainstay, cluster: &str) -> Admin {
+        let login = m.credentials(cluster);
+        Admin { url: format!("http://{}:{}", login.host, login.port), login }
+    }
+
+    fn token(&self, realm: &str, user: &str, password: &str) -> Option<String> {
+        let form = format!("grant_type=password&client_id=admin-cli&username={user}&password={password}");
+        Some(
+            curl(&self.url, "POST", &format!("/realms/{realm}/protocol/openid-connect/token"), &["-d", &form])?["access_token"]
+                .as_str()?
+                .into(),
+        )
+    }
+
+    fn bearer(&self) -> String {
+        format!(
+            "Authorization: Bearer {}",
+            self.token("master", &self.login.user, &self.login.password).expect("the administrator logs in")
+        )
+    }
+
+    fn change(&self, method: &str, path: &str, body: &str) {
+        let mut client = Command::new("curl");
+        client.args(["-sS", "--fail", "--noproxy", "*", "-X", method, "-H", &self.bearer(), "--json", body]);
+        assert!(client.arg(format!("{}/admin/realms{path}", self.url)).status().unwrap().success(), "{method} {path}");
+    }
+
+    /// With the user `ann`.
+    fn add_realm(&self, realm: &str) {
+        let ann = r#"{"username":"ann","enabled":true,"email":"a@example.com","firstName":"Ä","lastName":"N","credentials":[{"type":"password","value":"hers"}]}"#;
+        self.change("POST", "", &format!(r#"{{"realm":"{realm}","enabled":true,"users":[{ann}]}}"#));
+    }
+
+    fn lets_ann_in(&self, realm: &str) -> bool {
+        self.token(realm, "ann", "hers").is_some()
+    }
+
+    fn keys(&self, realm: &str) -> Value {
+        curl(&self.url, "GET", &format!("/realms/{realm}"), &[]).unwrap()["public_key"].take()
+    }
+}
+
+fn servers(m: &Mainstay) -> Vec<i32> {
+    m.processes().into_iter().filter(|(_, line)| line.contains("QuarkusEntryPoint")).map(|(pid, _)| pid).collect()
+}
+
+#[test]
+fn a_deleted_realm_comes_back_with_its_users_and_keys() {
+    let Some(m) = with("keycloak") else { return };
+    m.cli(&["cluster", "create", "login", "--engine", "keycloak"]);
+    let admin = Admin::of(&m, "login");
+    admin.add_realm("shop");
+    let (keys, backup) = (admin.keys("shop"), m.cli(&["backup", "create", "login"]));
+    admin.change("DELETE", "/shop", "");
+    assert!(!admin.lets_ann_in("shop"));
+    restore(&m, &backup, "--to", "login");
+    assert!(admin.lets_ann_in("shop") && admin.keys("shop") == keys);
+    change(&m, &["cluster", "delete", "login", "--yes"]);
+    assert_eq!(m.remnants(), Vec::<String>::new());
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn the_server_follows_the_primary_and_the_password() {
+    let Some(mut m) = with("keycloak") else { return };
+    m.cli(&[
+        "cluster",
+        "create",
+        "login",
+        "--engine",
+        "keycloak",
+        "--replicas",
+        "1",
+        "--pitr",
+        "--set",
+        "hostname=https://login.example.com",
+    ]);
+    let admin = Admin::of(&m, "login");
+    let issuer = curl(&admin.url, "GET", "/realms/master/.well-known/openid-configuration", &[]).unwrap()["issuer"].take();
+    assert_eq!(issuer, "https://login.example.com/realms/master");
+    admin.add_realm("shop");
+    change(&m, &["node", "promote", "login", "login-2", "--yes"]);
+    assert!(admin.lets_ann_in("shop") && servers(&m).len() == 1);
+
+    m.cli(&["cluster", "assertions", "login", "--add", "ann", "--query", "SELECT count(*) FROM user_entity", "--expect", "equals 2"]);
+    let backup = m.cli(&["backup", "create", "login"]);
+    assert_eq!(m.cli(&["backup", "test", backup["id"].as_str().unwrap()])["drill"]["ok"], true);
+    admin.add_realm("later");
+    let moment = jiff::Timestamp::now();
+    admin.change("DELETE", "/shop", "");
+    let restored =
+        || m.say(&["restore", "run", "--until", &moment.to_string(), "--from-cluster", "login", "--new", "copy", "--yes"]).code == 0;
+    until("the archive has that moment", restored);
+    let copy = Admin::of(&m, "copy");
+    assert!(copy.lets_ann_in("shop") && copy.lets_ann_in("later") && copy.token("master", "admin", &admin.login.password).is_none());
+    copy.bearer();
+    change(&m, &["cluster", "delete", "copy", "--skip-final-backup", "--yes"]);
+
+    change(&m, &["cluster", "rotate", "login"]);
+    assert!(admin.token("master", "admin", &admin.login.password).is_none());
+    Admin::of(&m, "login").bearer();
+
+    // The primary loses its disk, and the replica takes over by itself.
+    let primary = id_of(&m, "login", "login-2");
+    std::fs::remove_file(m.data().join("nodes").join(&primary).join("data/PG_VERSION")).unwrap();
+    kill(&m, &primary);
+    until("users log in", || admin.lets_ann_in("later"));
+    until("the node is rebuilt", || m.say(&["cluster", "resync", "login", "--yes"]).code == 0);
+    runs(&m, "login", 2);
+    assert_eq!(servers(&m).len(), 1);
+
+    m.cut_power();
+    m.up();
+    until("users log in after a power cut", || admin.lets_ann_in("later"));
+}
