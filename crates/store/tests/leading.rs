@@ -34,7 +34,8 @@ async fn one_leads_and_only_its_writes_succeed() {
     assert_eq!(inspect(&url).await, Ok(Found::InUse));
     store.lead_in(1);
     for micros in 0..200 {
-        let mut begun = store.begin_write();
+        // Fused, because on a busy machine the first poll may already finish it.
+        let mut begun = store.begin_write().fuse();
         let _ = (&mut begun).now_or_never();
         std::thread::sleep(Duration::from_micros(micros * 5));
         let _ = begun.now_or_never();
