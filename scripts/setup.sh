@@ -5,9 +5,9 @@
 #   scripts/setup.sh demo    and the engines: PostgreSQL, and Valkey or else Redis
 #   scripts/setup.sh test    and what the tests compare with: restic, borg, PgBouncer, an SSH server that is not
 #                            started, an AMQP client, Chromium, file systems that share blocks; and, unpacked in the
-#                            user's cache directory, further engines and an S3 server (OpenSearch, Kafka and Keycloak only
+#                            user's cache directory, further engines and an S3 server (OpenSearch and Kafka only
 #                            where Maven and Java are installed, OpenSearch also needs micromamba)
-#   scripts/setup.sh soak    the same, and nftables and libfaketime
+#   scripts/setup.sh soak    the same, and Keycloak, nftables and libfaketime
 #   scripts/setup.sh bench   as for test, and what the benchmarks compare with: pgBackRest, zstd, Patroni
 #
 # The packages' own services are kept from starting; package sources are not changed.
@@ -24,6 +24,7 @@ command -v apt-get >/dev/null || { say "this machine has no apt-get: install a C
 command -v node >/dev/null && command -v npm >/dev/null || { say "node and npm are missing: the dashboard is built with them; install Node 20.19 or later, then run this again"; exit 1; }
 
 packages=()
+unpacked=(valkey postgresql17 mariadb mysql moto etcd rabbitmq opensearch kafka clickhouse)
 want() { for p in "$@"; do installed "$p" || packages+=("$p"); done; }
 candidate() { apt-cache policy "$1" 2>/dev/null | grep -q 'Candidate: [0-9]'; }
 
@@ -38,6 +39,7 @@ fi
 if [ "$level" = soak ]; then
   [ -x /usr/sbin/nft ] || want nftables
   want libfaketime
+  unpacked+=(keycloak)
   level=test
 fi
 if [ "$level" = bench ]; then
@@ -114,7 +116,7 @@ if [ "$level" = test ]; then
   [ -d .deps ] && [ ! -L .deps ] || ln -sfn "$cache" .deps
   deps=$(realpath .deps)
   # Side by side: a fresh machine waits for it. Tests look for engines below .deps by themselves.
-  for name in valkey postgresql17 mariadb mysql moto etcd rabbitmq opensearch kafka keycloak clickhouse; do
+  for name in "${unpacked[@]}"; do
     scripts/fetch.sh "$name" "$deps/$name" || say "$name cannot be fetched: its tests are counted as skipped" &
   done
   wait

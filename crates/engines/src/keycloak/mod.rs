@@ -60,9 +60,10 @@ impl Engine for Keycloak {
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
         let homes = roots(extra).flat_map(|root| std::fs::read_dir(root.join("opt")).into_iter().flatten().flatten());
         let homes = homes.filter(|home| home.file_name().to_string_lossy().starts_with(NAME)).map(|home| home.path());
+        let homes = homes.filter(|home| server::java(home).is_file());
         let with_version = |home: PathBuf| Some((jar_version(&home.join("lib/lib/main"), "org.keycloak.keycloak-server-spi-")?, home));
         let servers: Vec<_> = homes.filter_map(with_version).filter(|(version, _)| version_key(version) >= vec![26]).collect();
-        if servers.is_empty() || !std::path::Path::new(server::JAVA).is_file() {
+        if servers.is_empty() {
             return vec![];
         }
         let databases = POSTGRES.discover(runtime, extra).await;

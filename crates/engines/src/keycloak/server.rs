@@ -19,10 +19,14 @@ use mainstay_model::{
     engine::{Parameter, ParameterKind, TextForm},
 };
 use reqwest::Method;
-use std::{net::SocketAddr, time::Duration};
+use std::{
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 use tokio::time::{Instant, sleep};
 
-pub(super) const JAVA: &str = "/usr/bin/java";
+const JAVA: &str = "usr/bin/java";
 pub(super) const HEAP: &str = "heap_size";
 const HOSTNAME: &str = "hostname";
 
@@ -40,6 +44,16 @@ pub(super) fn parameters() -> Vec<Parameter> {
         ),
         parameter("proxy-headers", headers, "none", "Headers in which a reverse proxy in front of the endpoint names the client."),
     ]
+}
+
+fn home(node: &Node) -> String {
+    node.installed.env.get(HOME).cloned().unwrap_or_default()
+}
+
+/// That of the engine directory whose `opt` has this server, or else the machine's.
+pub(super) fn java(home: &Path) -> PathBuf {
+    let own = home.ancestors().nth(2).map(|root| root.join(JAVA));
+    own.filter(|java| java.is_file()).unwrap_or_else(|| Path::new("/").join(JAVA))
 }
 
 fn instance(node: &Node) -> InstanceId {
@@ -132,7 +146,7 @@ fn service(node: &Node) -> Service {
         settings.iter().map(|(name, value)| format!("{name}={value}\n")).collect::<String>(),
     );
     let spec = InstanceSpec {
-        program: JAVA.into(),
+        program: java(Path::new(&home(node))),
         args: heap.iter().map(|(_, bytes)| format!("-Xmx{bytes}")).chain(arguments(node, &arg(&file.path))).collect(),
         env: Default::default(),
         working_dir: node.paths.run.clone(),
@@ -156,7 +170,7 @@ fn arguments(node: &Node, settings: &str) -> Vec<String> {
         --add-opens=java.base/java.security=ALL-UNNAMED --add-opens=java.base/java.lang=ALL-UNNAMED --enable-native-access=ALL-UNNAMED \
         -Djava.util.logging.manager=org.jboss.logmanager.LogManager -Dquarkus.transaction-manager.enable-recovery=false \
         -Djava.util.concurrent.ForkJoinPool.common.threadFactory=io.quarkus.bootstrap.forkjoin.QuarkusForkJoinWorkerThreadFactory";
-    let (home, tmp) = (node.installed.env.get(HOME).cloned().unwrap_or_default(), arg(&node.paths.run.join("tmp")));
+    let (home, tmp) = (home(node), arg(&node.paths.run.join("tmp")));
     let mut args: Vec<String> = FIXED.split_whitespace().map(String::from).collect();
     args.extend(
         ["java.io.tmpdir", "kc.io.tmpdir", "quarkus.transaction-manager.object-store.directory"].map(|name| format!("-D{name}={tmp}")),

@@ -22,7 +22,7 @@ pub fn project() -> PathBuf {
 /// `None` where it is not installed.
 pub fn with(engine: &str) -> Option<Mainstay> {
     let Ok(dir) = project().join(".deps").join(engine).canonicalize() else {
-        mainstay_testkit::skipped(&format!("{engine} is not unpacked; scripts/setup.sh test fetches it, if a package has it"));
+        mainstay_testkit::skipped(&format!("{engine} is not unpacked; scripts/setup.sh soak fetches it, if a package has it"));
         return None;
     };
     Some(Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]))

@@ -1,7 +1,7 @@
-//! Keycloak with its PostgreSQL, through its own admin API.
+//! Keycloak with its PostgreSQL, through its own admin API. `make soak` runs the real server, and `make test` a stub of it.
 
 use crate::{
-    clients::{change, curl, id_of, kill, restore, runs, until, with},
+    clients::{change, curl, id_of, kill, restore, runs, stubbed, until, with},
     support::{Credentials, Mainstay},
 };
 use serde_json::Value;
@@ -59,17 +59,47 @@ fn servers(m: &Mainstay) -> Vec<i32> {
     m.processes().into_iter().filter(|(_, line)| line.contains("QuarkusEntryPoint")).map(|(pid, _)| pid).collect()
 }
 
+/// An engine directory with the stub as the versions 26.0.1 and 26.0.2.
+fn stub() -> tempfile::TempDir {
+    let dir = stubbed("keycloak", &[("java", "keycloak".into())]);
+    for version in ["26.0.1", "26.0.2"] {
+        let jars = dir.path().join(format!("opt/keycloak-{version}/lib/lib/main"));
+        std::fs::create_dir_all(&jars).unwrap();
+        std::fs::write(jars.join(format!("org.keycloak.keycloak-server-spi-{version}.jar")), "").unwrap();
+    }
+    dir
+}
+
 #[test]
-fn a_deleted_realm_comes_back_with_its_users_and_keys() {
+fn a_stub_is_upgraded_and_its_old_data_keeps_the_old_version() {
+    let stub = stub();
+    let m = Mainstay::start_with(&["--engine-dir", stub.path().to_str().unwrap()]);
+    let is_at = |cluster, version| m.cli(&["cluster", "show", cluster])["version"].as_str().unwrap().starts_with(version);
+    m.cli(&["cluster", "create", "login", "--engine", "keycloak", "--version", "26.0.1"]);
+    let admin = Admin::of(&m, "login");
+    let backup = restores_a_deleted_realm(&m, &admin);
+    change(&m, &["cluster", "upgrade", "login", "--to", "26.0.2", "--yes"]);
+    assert!(admin.lets_ann_in("shop") && is_at("login", "26.0.2"));
+    let refused = m.say(&["restore", "plan", backup["id"].as_str().unwrap(), "--to", "login"]);
+    assert!(refused.code != 0 && refused.err.contains("26.0.1"), "{}", refused.err);
+    restore(&m, &backup, "--new", "copy");
+    assert!(Admin::of(&m, "copy").lets_ann_in("shop") && is_at("copy", "26.0.1"));
+    change(&m, &["cluster", "upgrade", "login", "--undo", "--yes"]);
+    assert!(admin.lets_ann_in("shop") && is_at("login", "26.0.1"));
+}
+
+#[test]
+fn a_stub_follows_the_primary_and_the_password() {
+    let stub = stub();
+    follows_the_primary_and_the_password(Mainstay::start_with(&["--engine-dir", stub.path().to_str().unwrap()]));
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn the_server_has_a_deleted_realm_back_with_its_users_and_keys() {
     let Some(m) = with("keycloak") else { return };
     m.cli(&["cluster", "create", "login", "--engine", "keycloak"]);
-    let admin = Admin::of(&m, "login");
-    admin.add_realm("shop");
-    let (keys, backup) = (admin.keys("shop"), m.cli(&["backup", "create", "login"]));
-    admin.change("DELETE", "/shop", "");
-    assert!(!admin.lets_ann_in("shop"));
-    restore(&m, &backup, "--to", "login");
-    assert!(admin.lets_ann_in("shop") && admin.keys("shop") == keys);
+    restores_a_deleted_realm(&m, &Admin::of(&m, "login"));
     change(&m, &["cluster", "delete", "login", "--yes"]);
     assert_eq!(m.remnants(), Vec::<String>::new());
 }
@@ -77,7 +107,22 @@ fn a_deleted_realm_comes_back_with_its_users_and_keys() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn the_server_follows_the_primary_and_the_password() {
-    let Some(mut m) = with("keycloak") else { return };
+    let Some(m) = with("keycloak") else { return };
+    follows_the_primary_and_the_password(m);
+}
+
+/// Returns the backup.
+fn restores_a_deleted_realm(m: &Mainstay, admin: &Admin) -> Value {
+    admin.add_realm("shop");
+    let (keys, backup) = (admin.keys("shop"), m.cli(&["backup", "create", "login"]));
+    admin.change("DELETE", "/shop", "");
+    assert!(!admin.lets_ann_in("shop"));
+    restore(m, &backup, "--to", "login");
+    assert!(admin.lets_ann_in("shop") && admin.keys("shop") == keys);
+    backup
+}
+
+fn follows_the_primary_and_the_password(mut m: Mainstay) {
     m.cli(&[
         "cluster",
         "create",
