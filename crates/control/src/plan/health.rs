@@ -113,6 +113,21 @@ pub fn writes_blocked(cluster: &Cluster, why: Option<&String>, (open, pending, n
     Some(Condition::of_cluster(cluster, kind, why.or(told.map(|a| &a.condition.sentence))?.clone()))
 }
 
+/// The same alert for an engine that runs and refuses writes, as etcd does at its quota.
+pub fn writes_refused(health: &ClusterHealth, (open, pending, now): (&[Alert], &mut Pending, Time)) -> Option<Condition> {
+    let (cluster, kind) = (&health.cluster, AlertKind::WritesBlocked);
+    let answers = |n: &&NodeHealth| n.seen.state == EngineState::Ready && now.seconds_since(n.seen.at) <= status::STALE_SECONDS;
+    let mut known = health.nodes.iter().filter(answers).peekable();
+    let is_known = known.peek().is_some();
+    let why =
+        known.find_map(|n| Some(format!("node {} of cluster {} refuses writes: {}", n.node.name, cluster.name, n.seen.blocked.as_ref()?)));
+    let bad = if cluster.wanted == Wanted::Running { is_known.then_some(why.is_some()) } else { Some(false) };
+    let told = open.iter().find(|a| a.condition.is(kind, cluster.id.as_str()));
+    let delays = Delays { raise: if health.is_worked_on { WORKED_ON_SECONDS } else { DOWN_SECONDS }, pause: 10.0, clear: 10.0 };
+    pending.lasts((kind, cluster.id.as_str()), bad, delays, told.map(|a| a.raised_at), now)?;
+    told.map(|a| a.condition.clone()).or_else(|| Some(Condition::of_cluster(cluster, kind, why?)))
+}
+
 /// Whether the node is down (`None` if unknown), for how many seconds that is normal, and the reason.
 fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>, f64, String) {
     let cluster = &health.cluster;
@@ -126,21 +141,23 @@ fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>
     }
     let (status, why) = status::node_status(&node.node, node.role, cluster.wanted, &node.seen, now);
     let delay = match status {
-        NodeStatus::Running | NodeStatus::Lagging => return (Some(false), 0.0, String::new()),
+        NodeStatus::Running | NodeStatus::Lagging if node.seen.trouble.is_none() => return (Some(false), 0.0, String::new()),
         _ if health.is_worked_on => WORKED_ON_SECONDS,
-        NodeStatus::Unknown | NodeStatus::Seeding => STARTING_SECONDS,
+        NodeStatus::Unknown | NodeStatus::Seeding | NodeStatus::Running => STARTING_SECONDS,
         _ => DOWN_SECONDS,
     };
-    (Some(true), delay, why.unwrap_or_else(|| "it does not answer".into()))
+    (Some(true), delay, why.or(node.seen.trouble.clone()).unwrap_or_else(|| "it does not answer".into()))
 }
 
 fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, since: Time) -> Condition {
     let (cluster, name) = (&health.cluster.name, &node.node.name);
     let mut replicas = health.nodes.iter().filter(|n| n.role == NodeRole::Replica && !n.node.is_fenced());
     let logs = format!("; for details, run `mainstay node logs {cluster} {name}`");
+    let restart = format!("To restart it, run `mainstay node restart {cluster} {name}`");
     let start = match node.seen.state {
         // A process exists, and `node start` would only wait for it.
-        EngineState::Unknown | EngineState::Starting => format!("To restart it, run `mainstay node restart {cluster} {name}`"),
+        EngineState::Unknown | EngineState::Starting => restart,
+        _ if node.seen.trouble.is_some() => restart,
         _ => format!("To start it, run `mainstay cluster start {cluster}`"),
     };
     let (what, way_out) = match (node.role, replicas.next()) {
@@ -154,7 +171,11 @@ fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, since: Time) -> Co
         (NodeRole::Primary, None) => ("the only node", format!("{logs}. {start}")),
         (NodeRole::Replica, _) => ("a replica", format!("{logs}. To rebuild it, run `mainstay cluster resync {cluster}`")),
     };
-    let sentence = format!("node {name}, {what} of cluster {cluster}, has been down since {since}: {why}{way_out}");
+    let sentence = if health.cluster.setup.attached {
+        format!("the attached cluster {cluster} has been unhealthy since {since}: {why}. Check it on the machines where it runs")
+    } else {
+        format!("node {name}, {what} of cluster {cluster}, has been down since {since}: {why}{way_out}")
+    };
     Condition {
         object_kind: "node".into(),
         object: node.node.id.to_string(),
@@ -235,7 +256,10 @@ pub(super) mod tests {
         let health =
             |wanted: &str, phase, node, is_worked_on| ClusterHealth { cluster: cluster(wanted, phase), nodes: vec![node], is_worked_on };
         let fenced = node(NodeRole::Replica, Some(NodeStatus::Fenced), Stopped);
+        let mut half = primary(Ready);
+        half.seen.trouble = Some("its second process does not answer".into());
         for (what, health, after) in [
+            ("without its companion", health("running", None, half, false), Some(120)),
             ("crashed", health("running", None, primary(Crashed), false), Some(30)),
             ("stopped", health("running", None, primary(Stopped), false), Some(30)),
             ("starting", health("running", None, primary(Starting), false), Some(120)),
@@ -248,6 +272,27 @@ pub(super) mod tests {
             ("being seeded", health("running", None, node(NodeRole::Replica, Some(NodeStatus::Seeding), Stopped), false), None),
         ] {
             assert_eq!(raised(health).map(|(seconds, _)| seconds), after, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_refuses_writes_raises_an_alert() {
+        for (wanted, blocked, is_probed, after) in [
+            ("running", Some("it is full"), true, Some(30)),
+            ("running", Some("it is full"), false, None),
+            ("running", None, true, None),
+            ("stopped", Some("it is full"), true, None),
+        ] {
+            let nodes = vec![node(NodeRole::Primary, None, EngineState::Ready)];
+            let (mut health, mut pending) =
+                (ClusterHealth { cluster: cluster(wanted, None), nodes, is_worked_on: false }, Pending::default());
+            health.nodes[0].seen.blocked = blocked.map(Into::into);
+            let raised = (0..600).step_by(5).find_map(|seconds| {
+                health.nodes[0].seen.at = at(if is_probed { seconds } else { 0 });
+                Some((seconds, writes_refused(&health, (&[], &mut pending, at(seconds)))?.sentence))
+            });
+            let sentence = "node shop-primary of cluster shop refuses writes: it is full";
+            assert_eq!(raised, after.map(|seconds| (seconds, sentence.into())), "{wanted} {blocked:?} {is_probed}");
         }
     }
 
@@ -278,6 +323,9 @@ pub(super) mod tests {
         let replica = node(NodeRole::Replica, None, EngineState::Ready);
         assert!(said(health(NodeRole::Primary, vec![replica])).contains("`mainstay node promote shop shop-replica`"));
         assert!(said(health(NodeRole::Replica, vec![])).contains("`mainstay cluster resync shop`"));
+        let mut attached = health(NodeRole::Primary, vec![]);
+        attached.cluster.setup.attached = true;
+        assert!(said(attached).ends_with("exit code 1. Check it on the machines where it runs"));
     }
 
     fn operation(parent: Option<&View>) -> View {

@@ -57,10 +57,13 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
     let machine = app.description().await?.host_name;
     let held: Vec<_> = clusters.iter().map(|c| (c, thresholds.holding(&c.cluster.project, Some(&c.cluster.id)))).collect();
     let etcd = if app.agent.is_alone() { None } else { Some(coordination::show(app).await?) };
-    let (mut blocked, stored) = (vec![], leaders::stored(app).await?);
+    let (mut blocked, mut without_lease, stored) = (vec![], vec![], leaders::stored(app).await?);
     for health in clusters {
         let outlook = leaders::outlook(app, &stored, &health.cluster, health.nodes.iter().map(|n| &n.node).collect()).await?;
-        blocked.extend(outlook.map(|outlook| (&health.cluster, outlook.is_blocked.then_some(outlook.sentence))));
+        match outlook {
+            Some(outlook) => blocked.push((&health.cluster, outlook.is_blocked.then_some(outlook.sentence))),
+            None => without_lease.push(health),
+        }
     }
     let now = app.now();
     let mut pending = app.pending();
@@ -72,6 +75,7 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
         }
         all.extend(health::writes_blocked(cluster, why.as_ref(), (open, &mut pending, now)));
     }
+    all.extend(without_lease.iter().filter_map(|health| health::writes_refused(health, (open, &mut pending, now))));
     all.extend(usage::machine(&held, &machine, app.machine.now(now), open, &mut pending, now));
     all.extend(usage::lagging(&held, open, &mut pending, now));
     for known in app.agent.others() {
@@ -96,7 +100,7 @@ async fn clusters(app: &App) -> Result<Vec<health::ClusterHealth>> {
 async fn cluster_health(app: &App, cluster: Cluster, nodes: Vec<Node>) -> Result<health::ClusterHealth> {
     let health = |node: Node| health::NodeHealth { role: cluster.role_of(&node.id), seen: app.observed(&node.id), node };
     let nodes: Vec<_> = nodes.into_iter().map(health).collect();
-    let all_serve = nodes.iter().all(|n| n.seen.state == EngineState::Ready);
+    let all_serve = nodes.iter().all(|n| n.seen.state == EngineState::Ready && n.seen.trouble.is_none() && n.seen.blocked.is_none());
     let is_worked_on = !all_serve && app.runner.holder(cluster.id.as_str()).await?.is_some_and(|h| stops_nodes(&h));
     Ok(health::ClusterHealth { nodes, is_worked_on, cluster })
 }
