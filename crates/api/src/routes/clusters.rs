@@ -208,13 +208,13 @@ async fn delete(
     }
     let cluster = on_cluster::find(&s, &c, &id).await?;
     still(&headers, &[&on_cluster::tag(&cluster)])?;
+    let dto::DeleteCluster { skip_final_backup, delete_backups, keep_backups, .. } = b;
+    let how = Deletion { skip_final_backup, delete_backups, keep_backups, confirm: b.confirm.clone() };
     if q.is_true("dry_run") {
-        clusters::may_delete(&s.app, &cluster, b.skip_final_backup).await?;
+        clusters::may_delete(&s.app, &cluster, &how).await?;
         return would_delete(&s, &cluster, &b).await;
     }
     let lacks = final_backup_lacks(&s, &cluster, &b).await?;
-    let dto::DeleteCluster { skip_final_backup, delete_backups, keep_backups, confirm, .. } = b;
-    let how = Deletion { skip_final_backup, delete_backups, keep_backups, confirm };
     Ok(super::answers::warned(accepted(&s, &clusters::delete(&s.app, &c.actor, &cluster, how).await?, None).await?, lacks))
 }
 

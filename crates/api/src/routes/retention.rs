@@ -182,6 +182,7 @@ pub(crate) async fn purge(s: &Shared, c: &Caller, id: &str, q: &Query, headers: 
     let cluster = deleted(s, c, id).await?;
     still(headers, &[&tag(&cluster)])?;
     if q.is_true("dry_run") {
+        recycle_bin::may_purge(&s.app, &cluster).await?;
         let would = Would::of::<PurgeCluster>(format!("cluster {} and all its backups are deleted permanently", cluster.name));
         return would.locking(cluster.id.as_str()).planned(s).await;
     }

@@ -140,3 +140,8 @@ pub async fn purge(app: &App, by: &Actor, deleted: &Cluster, confirm: Option<&st
     let state = purge::State { cluster: deleted.id.clone(), due_only: false, bin: None, stays: Default::default() };
     requests::submit::submit::<purge::PurgeCluster>(app, by, deleted, &state).await
 }
+
+/// An error while a restore reads one of its backups.
+pub async fn may_purge(app: &App, deleted: &Cluster) -> Result<()> {
+    backups::all_unread(&mut *app.store.read().await?, &deleted.id).await
+}

@@ -16,6 +16,7 @@ use crate::{
 };
 use mainstay_model::{
     BackupId, ClusterName, Error, Kind, OperationId, ProjectId, RestoreId, Result,
+    backup::BackupStatus,
     cluster::{Cluster, CopyOf, Mode, Setup},
     credentials::Accounts,
     node::Node,
@@ -65,12 +66,16 @@ impl Prepared {
 
     /// Writes to the caller's transaction. The caller wakes the runner after the commit.
     pub async fn write(self, app: &App, tx: &mut Tx) -> Result<OperationId> {
+        // Its deletion may have begun since the plan was made.
+        let backup = store::backups::get(tx, &self.row.backup).await?;
+        if backup.status == BackupStatus::Deleting {
+            return Err(state::backups::not_restorable(&backup));
+        }
         match &self.target {
             Target::Existing(cluster) => state::clusters::unchanged(tx, cluster).await?,
             Target::New { cluster, nodes, accounts } => {
                 state::clusters::insert_rows(app, tx, cluster, nodes, accounts).await?;
-                let source = store::backups::get(tx, &self.row.backup).await?.cluster;
-                schedules::insert_copies(app, tx, &source, cluster).await?;
+                schedules::insert_copies(app, tx, &backup.cluster, cluster).await?;
             }
         }
         store::restores::insert(tx, &self.row).await?;

@@ -257,6 +257,7 @@ async fn a_backup_is_not_deleted_while_it_is_restored() {
     assert_eq!(clusters::delete(app, &by, &shop, how(true)).await.unwrap_err().code, "backup_in_use");
     desk.done(&clusters::delete(app, &by, &shop, how(false)).await.unwrap()).await.unwrap();
     let deleted = mainstay_store::clusters::get(&mut app.store.read().await.unwrap(), &shop.id).await.unwrap();
+    assert_eq!(recycle_bin::may_purge(app, &deleted).await.unwrap_err().code, "backup_in_use");
     let purge = recycle_bin::purge(app, &by, &deleted, Some("shop")).await.unwrap();
     assert!(desk.done(&purge).await.unwrap_err().message.contains("is being restored to other"));
     world.outside.faults.release("engine.capture");

@@ -27,11 +27,17 @@ pub struct Deletion {
     pub confirm: Option<String>,
 }
 
-/// An error if the cluster cannot be deleted now, or not with a final backup.
-pub async fn may_delete(app: &App, cluster: &Cluster, skip_final_backup: bool) -> Result<()> {
+/// An error if the cluster cannot be deleted now, or not in this way.
+pub async fn may_delete(app: &App, cluster: &Cluster, how: &Deletion) -> Result<()> {
     alive(cluster)?;
     unprotected(cluster, "deleted")?;
-    if skip_final_backup {
+    if how.delete_backups && how.keep_backups {
+        return Err(Error::invalid("delete_backups", "choose to either delete or keep the backups, not both"));
+    }
+    if how.delete_backups {
+        backups::all_unread(&mut *app.store.read().await?, &cluster.id).await?;
+    }
+    if how.skip_final_backup {
         return Ok(());
     }
     if cluster.wanted == Wanted::Stopped {
@@ -50,14 +56,8 @@ pub async fn may_delete(app: &App, cluster: &Cluster, skip_final_backup: bool) -
 }
 
 pub async fn delete(app: &App, by: &Actor, cluster: &Cluster, how: Deletion) -> Result<OperationId> {
-    may_delete(app, cluster, how.skip_final_backup).await?;
+    may_delete(app, cluster, &how).await?;
     app::confirmed(how.confirm.as_deref(), cluster.name.as_str())?;
-    if how.delete_backups && how.keep_backups {
-        return Err(Error::invalid("delete_backups", "choose to either delete or keep the backups, not both"));
-    }
-    if how.delete_backups {
-        backups::all_unread(&mut *app.store.read().await?, &cluster.id).await?;
-    }
     let state = cluster::State {
         cluster: cluster.id.clone(),
         final_backup: !how.skip_final_backup,
