@@ -50,7 +50,8 @@ class Suite:
 def compiled() -> list[Suite]:
     """The test programs, made by the linting compiler: a warning fails them."""
     command = ["cargo", "test", "--locked", "--workspace", "--lib", "--bins", "--tests", "--examples", "--no-run"]
-    env = {**os.environ, "RUSTC_WORKSPACE_WRAPPER": str(ROOT / "scripts" / "lint.sh")}
+    # The compiler is faster with huge pages.
+    env = {"MALLOC_CONF": "thp:always,metadata_thp:always", **os.environ, "RUSTC_WORKSPACE_WRAPPER": str(ROOT / "scripts" / "lint.sh")}
     build = subprocess.run([*command, "--message-format=json-render-diagnostics"], cwd=ROOT, env=env, check=False, stdout=subprocess.PIPE, text=True)
     if build.returncode:
         sys.exit(build.returncode)
@@ -144,10 +145,10 @@ def quick_place() -> str | None:
     return place if is_roomy and not found.f_flag & os.ST_NOEXEC else None
 
 
-def processor_seconds() -> tuple[float, float]:
-    """Seconds that all processors together worked, and had, since the machine started."""
+def processor_seconds() -> tuple[float, float, float]:
+    """Seconds that all processors together worked, lost to other virtual machines, and had, since the machine started."""
     times = [int(t) / os.sysconf("SC_CLK_TCK") for t in Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:9]]
-    return sum(times) - times[3] - times[4], sum(times)
+    return sum(times) - times[3] - times[4] - times[7], times[7], sum(times)
 
 
 def show(suite: Suite) -> None:
@@ -206,7 +207,7 @@ def main() -> int:
     if args.words:
         suites, alone = ([s for s in some if any(word in s.name for word in args.words)] for some in (suites, alone))
     done: list[Suite] = []
-    worked, had = processor_seconds()
+    before = processor_seconds()
     for names in [*ROUNDS, {s.name for s in suites}.difference(*ROUNDS)]:
         for suite in side_by_side([s for s in suites if s.name in names], args.lanes):
             done.append(suite)
@@ -219,8 +220,9 @@ def main() -> int:
     parts += sorted(((s.name, s.seconds) for s in done), key=lambda part: -part[1])
     for name, seconds in parts:
         print(f"{seconds:7.0f} s  {name}")
-    worked, had = (now - then for now, then in zip(processor_seconds(), (worked, had), strict=True))
-    print(f"{time.monotonic() - begun:7.0f} s  in all; the processors were busy for {worked / had:.0%} of the tests' time; the slowest tests:")
+    worked, stolen, had = (now - then for now, then in zip(processor_seconds(), before, strict=True))
+    shares = f"the processors were busy for {worked / had:.0%} of the tests' time, and stolen for {stolen / had:.0%}"
+    print(f"{time.monotonic() - begun:7.0f} s  in all; {shares}; the slowest tests:")
     took = sorted(((float(s), name) for name, s in re.findall(r"^test (\S+) .*<([\d.]+)s>", text, re.MULTILINE)), reverse=True)
     for seconds, name in took[:20]:
         print(f"{seconds:7.0f} s  {name}")

@@ -53,6 +53,12 @@ pub fn soaks() -> bool {
     std::env::var_os("MAINSTAY_SOAK").is_some()
 }
 
+/// The pause after the `n`th write of a load. Except in `make soak` it grows, because a backup gives way to the writers: at full speed
+/// they would take most of the processors for as long as it waits.
+pub fn pause_after_write(n: u64) -> std::time::Duration {
+    std::time::Duration::from_millis(if soaks() { 1 } else { (n / 150).clamp(1, 10) })
+}
+
 /// Now, by the machine's clock.
 pub fn now() -> mainstay_model::Time {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();

@@ -302,7 +302,7 @@ impl Bed {
                 let log = self.runtime.logs(instance, 15).await.unwrap_or_default().join("\n");
                 return Err(format!("{} does not get there: {state:?}, {seen:?}\n{log}", node.plan.name));
             }
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            pause(begun).await;
         }
     }
 
@@ -402,8 +402,13 @@ pub async fn eventually(what: &str, mut is: impl AsyncFnMut() -> bool) {
     let begun = Instant::now();
     while !is().await {
         assert!(begun.elapsed() < PATIENCE, "never came true: {what}");
-        tokio::time::sleep(Duration::from_millis(15)).await;
+        pause(begun).await;
     }
+}
+
+/// Most questions are a login, so a long wait asks less often.
+async fn pause(begun: Instant) {
+    tokio::time::sleep((begun.elapsed() / 8).clamp(Duration::from_millis(10), Duration::from_millis(250))).await;
 }
 
 /// A verb that must fail, and say why in a sentence.

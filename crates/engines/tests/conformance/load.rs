@@ -90,7 +90,7 @@ impl Shared {
                 return;
             }
             self.acknowledged.lock().unwrap().insert(n);
-            tokio::time::sleep(Duration::from_millis(1)).await;
+            tokio::time::sleep(mainstay_testkit::pause_after_write(n)).await;
         }
     }
 }

@@ -74,9 +74,10 @@ fn everything_works_away_from_the_first_host() {
 
     let file = m.dir.join("recovery.key");
     m.cli(&["project", "recovery-key", "default", "--file", file.to_str().unwrap()]);
-    let key = mainstay_model::secret::recovery_key(&std::fs::read_to_string(file).unwrap()).unwrap().reveal().as_bytes().to_vec();
-    let own = [b, c].into_iter().flat_map(|host| files(&host.data.join("agent"))).filter_map(|file| std::fs::read(file).ok());
-    assert!(!own.into_iter().any(|content| content.windows(key.len()).any(|part| part == key)), "a host has the recovery key");
+    let key = mainstay_model::secret::recovery_key(&std::fs::read_to_string(&file).unwrap()).unwrap();
+    let mut grep = std::process::Command::new("grep");
+    grep.args(["-rlF", "-e", key.reveal()]).arg(&file).args([b, c].map(|host| host.data.join("agent")));
+    assert_eq!(String::from_utf8_lossy(&grep.output().unwrap().stdout).trim(), file.to_str().unwrap(), "a host has the recovery key");
     for cluster in ["shop", "cache"] {
         m.say(&["group", "delete", "store", "--yes"]);
         m.cli(&["cluster", "delete", cluster, "--yes", "--skip-final-backup"]);

@@ -347,10 +347,10 @@ impl Load {
                 }
                 if write(n) {
                     acked.push(n);
-                    // Else it would take a processor for as long as a backup waits for one.
-                    std::thread::sleep(Duration::from_millis(1));
+                    std::thread::sleep(mainstay_testkit::pause_after_write(acked.len() as u64));
                 } else {
-                    std::thread::sleep(Duration::from_millis(5));
+                    // Most writers start a client for each attempt.
+                    std::thread::sleep(Duration::from_millis(40));
                 }
             }
             acked

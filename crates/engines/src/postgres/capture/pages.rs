@@ -76,7 +76,11 @@ impl Judged {
 /// As much as there is, so that only a page at the file's end can be a part of one.
 fn read_whole(file: &File, room: &mut Vec<u8>, at: u64) -> io::Result<()> {
     let left = file.metadata()?.len().saturating_sub(at);
-    room.resize(usize::try_from(left).unwrap_or(ROOM).min(ROOM), 0);
+    let wanted = usize::try_from(left).unwrap_or(ROOM).min(ROOM);
+    if room.len() != wanted {
+        // Without optimisation, `resize` takes longer than the read.
+        *room = vec![0; wanted];
+    }
     let mut filled = 0;
     while filled < room.len() {
         match file.read_at(&mut room[filled..], at + filled as u64) {
