@@ -93,6 +93,7 @@ impl Move<'_> {
         load.more(50).await;
         live.follow(new, source, NAME, None, &Progress::default()).await.unwrap();
         self.run(false, self.moving.meanwhile).await;
+        self.is_killed_in_a_change_of_a_definition().await;
         // As if Mainstay were killed at different moments.
         for milliseconds in [1, 40, 100, 200] {
             load.more(20).await;
@@ -113,6 +114,24 @@ impl Move<'_> {
         self.bed.client(new).await.write(u32::MAX.into()).await.unwrap();
         assert!(refused(self.migration.compare(new, source, &mark, true).await, "one more").message.contains("not complete"));
         assert!(self.obstacles(source).await.is_some_and(|why| why.contains("new cluster")));
+    }
+
+    /// The change waits for a reader until its client is gone, and then takes effect without a note of it.
+    async fn is_killed_in_a_change_of_a_definition(&self) {
+        let Some(read) = self.moving.reads_altered else { return };
+        let mut reader = self.bed.client(&self.new).await;
+        reader.run("BEGIN").await.unwrap();
+        reader.run(read).await.unwrap();
+        let is_behind_the_change = async || {
+            let mut other = self.bed.client(&self.new).await;
+            tokio::time::timeout(Duration::from_millis(300), other.run(read)).await.is_err()
+        };
+        tokio::select! {
+            lag = self.migration.live().unwrap().lag(&self.new, &self.source, NAME) => panic!("the change did not wait: {lag:?}"),
+            () = eventually("the change waits", is_behind_the_change) => {}
+        }
+        reader.run("COMMIT").await.unwrap();
+        reader.run(read).await.unwrap();
     }
 
     async fn is_copied_once(&self) {

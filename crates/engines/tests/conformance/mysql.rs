@@ -139,10 +139,12 @@ const MOVING: Moving = Moving {
         "UPDATE exact SET n = 2",
         "INSERT INTO `o``dd name` (n) VALUES (4)",
         "DELETE FROM keyless WHERE t = 'twin' LIMIT 1",
+        "CREATE INDEX by_n ON exact (n)",
         "ALTER TABLE keyless ADD more int",
         "UPDATE keyless SET more = 1",
         "INSERT INTO other.theirs VALUES (1)",
     ],
+    reads_altered: Some("SELECT * FROM keyless"),
     unfollowed: Some("TRUNCATE app.a_child"),
     found: &[
         ("SELECT n FROM exact", "2"),

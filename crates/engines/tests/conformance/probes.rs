@@ -85,6 +85,8 @@ pub struct Moving {
     /// What is made before, and again while the source is followed.
     pub before: &'static [&'static str],
     pub meanwhile: &'static [&'static str],
+    /// Reads a table whose definition is changed meanwhile.
+    pub reads_altered: Option<&'static str>,
     /// What the administrator runs at the source, and a migration must not overlook if it cannot follow it.
     pub unfollowed: Option<&'static str>,
     /// Questions about that, and the answers in the cluster.
@@ -268,6 +270,7 @@ const ALL: [Probe; 9] = [
                 "SET far x",
             ],
             meanwhile: &["HSET h f 2", "DEL gone", "XREADGROUP GROUP g c STREAMS s >", "SELECT 5", "SET new x"],
+            reads_altered: None,
             unfollowed: None,
             found: &[("HGET h f", "2"), ("EXISTS gone", "0"), ("EXISTS lasts", "1"), ("XPENDING s g", "1\n1-1\n1-1\nc\n1")],
             dump: Dump::File("SAVE", "dump.rdb"),

@@ -3,9 +3,12 @@
 //! The server's own replication would bring the source's transaction ids into the cluster's history, and run the source's
 //! statements with all rights. Here they become transactions of the cluster, by an account that can change only the one database.
 //! Each of them also notes where it ended in the source's log, so that none is applied twice or left out after a crash.
+//! A change of a definition commits by itself, without such a note. For those, the cluster's own log tells what was applied.
 
 use super::{
-    allow_large_statements, copy, login,
+    allow_large_statements, copy,
+    listing::{Event, each_event},
+    login,
     pipe::{self, Filter, LONGEST, find},
     unfollowed,
 };
@@ -36,8 +39,12 @@ const ROUND_BYTES: u64 = 64 << 20;
 /// Where the first event of a log is.
 const START: u64 = 4;
 const DOING: &str = "following the source";
+/// The row with the place that was reached in the source's log.
+const REACHED: u8 = 1;
+/// The row with the place in the cluster's own log after which definitions may have been changed.
+const BEFORE_DEFINITIONS: u8 = 2;
 
-/// A place in the source's binary log.
+/// A place in a binary log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Place {
     file: String,
@@ -56,7 +63,11 @@ impl Place {
     }
 
     fn noted(&self) -> String {
-        format!("REPLACE INTO {NAME}.place VALUES (1, '{}', {})", self.file, self.at)
+        self.noted_in(REACHED)
+    }
+
+    fn noted_in(&self, row: u8) -> String {
+        format!("REPLACE INTO {NAME}.place VALUES ({row}, '{}', {})", self.file, self.at)
     }
 }
 
@@ -140,19 +151,59 @@ impl<'a> Follower<'a> {
         Ok(Follower { node, source, from: login::session(node, source).await?, to: alone(node).await? })
     }
 
+    async fn note(&mut self, row: u8) -> Result<Option<Place>> {
+        let rows = self.to.rows(DOING, &format!("SELECT file, at FROM {NAME}.place WHERE id = {row}")).await?;
+        Ok(rows.first().and_then(|row| Place::read(row)))
+    }
+
     /// The parts of the source's logs that the cluster lacks: where each begins and ends.
     async fn missing(&mut self) -> Result<Vec<(Place, u64)>> {
-        let places = |rows: Vec<Vec<Option<String>>>| rows.iter().filter_map(|row| Place::read(row)).collect::<Vec<_>>();
-        let reached = places(self.to.rows(DOING, &format!("SELECT file, at FROM {NAME}.place")).await?).pop();
-        let end = end_of_log(&mut self.from).await?;
-        let logs = places(self.from.rows(DOING, "SHOW BINARY LOGS").await?);
+        let reached = self.note(REACHED).await?;
         let gone = || Error::failed("source_log_gone", "the source has deleted binary logs that the cluster still needs");
-        let parts = reached.zip(end).and_then(|(reached, end)| between(&logs, &reached, &end));
+        let parts = parts_after(&mut self.from, reached).await?;
         parts.ok_or_else(|| gone().with_hint("let it keep them for longer, and start the migration again"))
+    }
+
+    /// Notes the changes of definitions that were applied just before a crash. They are the last events of the cluster's own log,
+    /// after the rows of the last note.
+    async fn note_definitions(&mut self) -> Result<()> {
+        let Some(before) = self.note(BEFORE_DEFINITIONS).await? else { return Ok(()) };
+        let (database, mut unnoted) = (&self.source.database, 0);
+        for (begin, end) in parts_after(&mut self.to, Some(before)).await?.unwrap_or_default() {
+            let count = |event: Event| {
+                unnoted = if event.kind == "Table_map" { 0 } else { unnoted + usize::from(changes_definition(&event, database)) };
+                Ok(())
+            };
+            each_event(&mut self.to, &begin.file, begin.at..end, count).await?;
+        }
+        if unnoted > 0 {
+            let mut changes = vec![];
+            for (begin, end) in self.missing().await? {
+                if changes.len() < unnoted {
+                    changes.extend(self.definitions(&begin, end).await?);
+                }
+            }
+            if let Some(last) = changes.get(unnoted - 1) {
+                self.to.run(DOING, &last.noted()).await?;
+            }
+        }
+        self.to.run(DOING, &format!("DELETE FROM {NAME}.place WHERE id = {BEFORE_DEFINITIONS}")).await
+    }
+
+    /// Where changes of definitions end in this part of the source's log. An error if one of them cannot be followed.
+    async fn definitions(&mut self, begin: &Place, end: u64) -> Result<Vec<Place>> {
+        let (database, mut ends) = (&self.source.database, vec![]);
+        let collect = |event: Event| {
+            ends.extend(changes_definition(&event, database).then(|| Place { at: event.end, ..begin.clone() }));
+            unfollowed::refuse(&event, database)
+        };
+        each_event(&mut self.from, &begin.file, begin.at..end, collect).await?;
+        Ok(ends)
     }
 
     /// What the source has now, or whole logs of about so many bytes.
     async fn apply(&mut self, mut bytes: u64) -> Result<()> {
+        self.note_definitions().await?;
         let parts = self.missing().await?;
         if parts.is_empty() {
             return Ok(());
@@ -163,7 +214,11 @@ impl<'a> Follower<'a> {
             false => ("mariadb-binlog", &["--skip-gtid-strict-mode", "--skip-annotate-row-events"][..]),
         };
         for (begin, end) in parts {
-            unfollowed::refuse(&mut self.from, &self.source.database, &begin.file, begin.at..end).await?;
+            if !self.definitions(&begin, end).await?.is_empty()
+                && let Some(own) = end_of_log(&mut self.to).await?
+            {
+                self.to.run(DOING, &own.noted_in(BEFORE_DEFINITIONS)).await?;
+            }
             let mut args = vec![from.argument(), "--read-from-remote-server".into(), format!("--database={}", self.source.database)];
             args.extend(own.iter().map(ToString::to_string));
             args.extend([format!("--start-position={}", begin.at), begin.file.clone()]);
@@ -203,6 +258,19 @@ impl<'a> Follower<'a> {
         allow_large_statements(&mut self.to).await?;
         LoginFile::of(self.node, NAME, &password, None).await
     }
+}
+
+/// Whether it is a statement that is passed on as it is, and not as rows.
+fn changes_definition(event: &Event, database: &str) -> bool {
+    let statement = || event.text.strip_prefix(&format!("use {}; ", ident(database)));
+    event.kind.starts_with("Query") && statement().is_some_and(|statement| !is_of_the_server(&statement.to_uppercase()))
+}
+
+/// The parts of a server's logs from `place` to their end. `None` if it no longer has all of them.
+async fn parts_after(server: &mut Session, place: Option<Place>) -> Result<Option<Vec<(Place, u64)>>> {
+    let end = end_of_log(server).await?;
+    let logs: Vec<_> = server.rows(DOING, "SHOW BINARY LOGS").await?.iter().filter_map(|row| Place::read(row)).collect();
+    Ok(place.zip(end).and_then(|(place, end)| between(&logs, &place, &end)))
 }
 
 /// `logs` have their sizes as places. `None` if one that is needed is not among them.

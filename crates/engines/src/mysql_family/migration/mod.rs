@@ -5,6 +5,7 @@
 mod check;
 mod copy;
 mod dump;
+mod listing;
 mod live;
 mod login;
 mod pipe;

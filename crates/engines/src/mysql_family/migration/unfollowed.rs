@@ -1,45 +1,22 @@
 //! The tool that reads a binary log passes on a statement only if its session had selected the database. Any other that names
 //! one of its tables, such as `TRUNCATE shop.orders`, would be missed, so it ends the migration.
 
-use super::live::is_of_the_server;
-use crate::{
-    migrating::said,
-    mysql_family::connect::{Session, ident, literal},
-};
+use super::{listing::Event, live::is_of_the_server};
+use crate::{migrating::said, mysql_family::connect::ident};
 use mainstay_drivers::Result;
 use mainstay_model::Error;
-use std::ops::Range;
 
-const EVENTS_AT_ONCE: u32 = 10_000;
 /// First words of statements that change tables. Changes of rows are in the log as rows.
 const CHANGING: [&str; 5] = ["ALTER", "CREATE", "DROP", "RENAME", "TRUNCATE"];
 
-/// An error if this part of a log has such a statement.
-pub(super) async fn refuse(from: &mut Session, database: &str, file: &str, mut part: Range<u64>) -> Result<()> {
-    while !part.is_empty() {
-        let listing = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT {EVENTS_AT_ONCE}", literal(file), part.start);
-        let begun = part.start;
-        for event in from.rows("reading its binary log", &listing).await? {
-            let [_, _, Some(kind), _, Some(end), Some(text)] = event.as_slice() else { continue };
-            part.start = end.parse().unwrap_or(0).max(part.start);
-            if kind.starts_with("Query") && is_missed(text, database) {
-                let sentence = format!(
-                    "the source ran a statement that cannot be followed, as its session had not selected the database: {}",
-                    said(text)
-                );
-                return Err(
-                    Error::failed("statement_missed", sentence).with_hint("start again, and change no definitions until the cutover")
-                );
-            }
-        }
-        if part.start == begun {
-            return Err(Error::unavailable(
-                "source_unreadable",
-                format!("the binary log {file} of the source ends before position {}", part.end),
-            ));
-        }
+/// An error if this is such a statement.
+pub(super) fn refuse(event: &Event, database: &str) -> Result<()> {
+    if !event.kind.starts_with("Query") || !is_missed(event.text, database) {
+        return Ok(());
     }
-    Ok(())
+    let sentence =
+        format!("the source ran a statement that cannot be followed, as its session had not selected the database: {}", said(event.text));
+    Err(Error::failed("statement_missed", sentence).with_hint("start again, and change no definitions until the cutover"))
 }
 
 /// `text` is the statement, after `use NAME; ` if its session had selected a database.

@@ -1,0 +1,37 @@
+//! The events of a binary log, as its server lists them.
+
+use crate::mysql_family::connect::{Session, literal};
+use mainstay_drivers::Result;
+use mainstay_model::Error;
+use std::ops::Range;
+
+const EVENTS_AT_ONCE: u32 = 10_000;
+
+pub(super) struct Event<'a> {
+    pub kind: &'a str,
+    pub end: u64,
+    /// Of a statement: its text, after `use NAME; ` if its session had selected a database.
+    pub text: &'a str,
+}
+
+/// Visits the events of this part of a log in order, and perhaps some that follow it.
+pub(super) async fn each_event(
+    server: &mut Session,
+    file: &str,
+    mut part: Range<u64>,
+    mut visit: impl FnMut(Event) -> Result<()>,
+) -> Result<()> {
+    while !part.is_empty() {
+        let listing = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT {EVENTS_AT_ONCE}", literal(file), part.start);
+        let begun = part.start;
+        for event in server.rows("reading its binary log", &listing).await? {
+            let [_, _, Some(kind), _, Some(end), Some(text)] = event.as_slice() else { continue };
+            part.start = end.parse().unwrap_or(0).max(part.start);
+            visit(Event { kind, end: part.start, text })?;
+        }
+        if part.start == begun {
+            return Err(Error::unavailable("source_unreadable", format!("the binary log {file} ends before position {}", part.end)));
+        }
+    }
+    Ok(())
+}
