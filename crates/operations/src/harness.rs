@@ -27,8 +27,8 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// One way of submitting one operation.
-#[async_trait]
+/// One way of submitting one operation. Its futures need not be `Send`: proving that would be most of the compile of the tests.
+#[async_trait(?Send)]
 pub trait Scenario: Send + Sync {
     type World: Send + Sync + 'static;
 
@@ -40,7 +40,7 @@ pub trait Scenario: Send + Sync {
 }
 
 /// One world, with its journal. It outlives the runners that are started and die in it.
-#[async_trait]
+#[async_trait(?Send)]
 pub trait Stage<W>: Send + Sync {
     /// What a started process builds: a new runner over the same journal and the same world
     /// outside. It is not started yet; `options` are taken as they are.

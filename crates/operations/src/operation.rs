@@ -56,7 +56,8 @@ impl Step {
 ///
 /// The methods are called with the step's own `name`; a name that is not in `STEPS` cannot come in,
 /// and a `match` ends with [`unknown_step`].
-#[async_trait]
+///
+/// Without `async_trait`, for whose every method the compiler proves again that all it calls is `Send`.
 pub trait Operation: Send + Sync + 'static {
     type World: Send + Sync + 'static;
     /// What was asked for and what the steps found out: the only thing carried between steps.
@@ -71,29 +72,35 @@ pub trait Operation: Send + Sync + 'static {
     /// What it locks when a person asks for it.
     const LOCK: Lock = Lock::Exclusive;
 
-    async fn effect(&self, step: &str, cx: &Cx<Self::World>, state: &mut Self::State) -> Result<()>;
+    fn effect(&self, step: &str, cx: &Cx<Self::World>, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send;
 
-    async fn db(&self, step: &str, cx: &Cx<Self::World>, tx: &mut Tx, state: &mut Self::State) -> Result<()> {
+    fn db(&self, step: &str, cx: &Cx<Self::World>, tx: &mut Tx, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send {
         let _ = (cx, tx, state);
-        Err(unknown_step(Self::KIND, step))
+        std::future::ready(Err(unknown_step(Self::KIND, step)))
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<Self::World>, state: &mut Self::State) -> Result<()> {
+    fn undo(&self, step: &str, cx: &Cx<Self::World>, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send {
         let _ = (cx, state);
-        Err(unknown_step(Self::KIND, step))
+        std::future::ready(Err(unknown_step(Self::KIND, step)))
     }
 
-    async fn undo_db(&self, step: &str, cx: &Cx<Self::World>, tx: &mut Tx, state: &mut Self::State) -> Result<()> {
+    fn undo_db(&self, step: &str, cx: &Cx<Self::World>, tx: &mut Tx, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send {
         let _ = (cx, tx, state);
-        Err(unknown_step(Self::KIND, step))
+        std::future::ready(Err(unknown_step(Self::KIND, step)))
     }
 
     /// Runs in the transaction that ends the operation, whatever the end: `succeeded`, `failed`
     /// (after everything was undone), `cancelled`, `stuck` or `abandoned`. The place for "the
     /// backup's row says failed and why".
-    async fn finished(&self, end: End<'_>, cx: &Cx<Self::World>, tx: &mut Tx, state: &mut Self::State) -> Result<()> {
+    fn finished(
+        &self,
+        end: End<'_>,
+        cx: &Cx<Self::World>,
+        tx: &mut Tx,
+        state: &mut Self::State,
+    ) -> impl Future<Output = Result<()>> + Send {
         let _ = (end, cx, tx, state);
-        Ok(())
+        std::future::ready(Ok(()))
     }
 
     /// Whether there is anything to do in this step for what was asked. One that is not needed is never shown as

@@ -9,7 +9,6 @@ use crate::{
     },
     state::{engines, hosts, probe, routes, topology::Topology, tunnels},
 };
-use async_trait::async_trait;
 use mainstay_model::{
     ClusterId, HostId, NodeId, Result,
     cluster::{Mode, SocketAddress},
@@ -36,7 +35,6 @@ pub struct State {
 
 pub struct AddNode;
 
-#[async_trait]
 impl Operation for AddNode {
     type World = App;
     type State = State;

@@ -6,7 +6,6 @@ use crate::{
     ops::create_cluster,
     state::{probe, topology::Topology},
 };
-use async_trait::async_trait;
 use mainstay_model::{ClusterId, NodeId, Result};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{BootstrapNode, RemoveNode};
@@ -27,7 +26,6 @@ impl State {
 
 pub struct AttachCluster;
 
-#[async_trait]
 impl Operation for AttachCluster {
     type World = App;
     type State = State;

@@ -13,7 +13,6 @@ use crate::{
     plan::{base, candidate, damage, preflight, suspicious},
     state::{backups, probe, repositories, schedules, topology::Topology, unlogged, write_queue},
 };
-use async_trait::async_trait;
 use mainstay_drivers::{
     engine::NodePlan,
     storage::{Depth, Stored},
@@ -83,7 +82,6 @@ impl State {
 
 pub struct BackUp;
 
-#[async_trait]
 impl Operation for BackUp {
     type World = App;
     type State = State;

@@ -12,7 +12,6 @@ use crate::{
         schedules,
     },
 };
-use async_trait::async_trait;
 use futures::future::{select_all, try_join_all};
 use mainstay_model::{
     Error, GroupBackupId, Result, StorageId,
@@ -69,7 +68,6 @@ const ROUNDS: u32 = 3;
 /// Errors of a member that only failed because the others did not arrive.
 const MISSED: [&str; 3] = ["group_incomplete", "group_broken", "hold_lost"];
 
-#[async_trait]
 impl Operation for BackUpGroup {
     type World = App;
     type State = State;

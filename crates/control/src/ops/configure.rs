@@ -5,7 +5,6 @@ use crate::{
     app::act,
     state::{alerts, settings, topology::Topology},
 };
-use async_trait::async_trait;
 use mainstay_drivers::engine::Configured;
 use mainstay_model::{
     ClusterId, Result,
@@ -57,7 +56,6 @@ impl State {
 
 pub struct Configure;
 
-#[async_trait]
 impl Operation for Configure {
     type World = App;
     type State = State;

@@ -13,7 +13,6 @@ use crate::{
     },
     state::{backups, copies, repositories, write_queue},
 };
-use async_trait::async_trait;
 use mainstay_drivers::storage::{RepositoryRef, Stored};
 use mainstay_model::{
     BackupId, Error, Kind, Result, StorageId,
@@ -38,7 +37,6 @@ pub struct State {
 
 pub struct CopyBackup;
 
-#[async_trait]
 impl Operation for CopyBackup {
     type World = App;
     type State = State;

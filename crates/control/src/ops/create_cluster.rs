@@ -13,7 +13,6 @@ use crate::{
     },
     state::{hosts, probe, routes, topology::Topology, tunnels},
 };
-use async_trait::async_trait;
 use mainstay_model::{ClusterId, NodeId, Result};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{BootstrapNode, PrepareNode, RemoveNode};
@@ -30,7 +29,6 @@ pub struct State {
 
 pub struct CreateCluster;
 
-#[async_trait]
 impl Operation for CreateCluster {
     type World = App;
     type State = State;

@@ -11,7 +11,6 @@ use crate::{
     plan::{base, drill},
     state::{backups, restore_tests, topology::Topology, wal_archive},
 };
-use async_trait::async_trait;
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     BackupId, Error, Kind, NodeId, OptionalExtension, Result, StorageId, Time, assertion,
@@ -41,7 +40,6 @@ pub struct State {
 
 pub struct Drill;
 
-#[async_trait]
 impl Operation for Drill {
     type World = App;
     type State = State;

@@ -7,7 +7,6 @@ use crate::{
     ops::{drill::temporary_node, submit::label},
     state::{backups, topology::Topology, wal_archive},
 };
-use async_trait::async_trait;
 use mainstay_drivers::{
     engine::NodePlan,
     extract::{Copied, Part, Placing},
@@ -39,7 +38,6 @@ pub struct State {
 
 pub struct Extract;
 
-#[async_trait]
 impl Operation for Extract {
     type World = App;
     type State = State;

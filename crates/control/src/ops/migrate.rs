@@ -14,7 +14,6 @@ use crate::{
         topology::Topology,
     },
 };
-use async_trait::async_trait;
 use mainstay_drivers::{engine::NodePlan, migration::Source};
 use mainstay_model::{ClusterId, Error, Kind, OperationId, Result, Secret, Time, cluster::ClusterStatus, migration::cutover_failed};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
@@ -87,7 +86,6 @@ pub struct Migrate;
 
 const FORWARD: Undo = Undo::Nothing("past the point of no return; clients may have written to the cluster");
 
-#[async_trait]
 impl Operation for Migrate {
     type World = App;
     type State = State;

@@ -6,7 +6,6 @@ use crate::{
     ops::placing::{self, Placing},
     state::{routes, topology::Topology},
 };
-use async_trait::async_trait;
 use mainstay_model::{ClusterId, Error, Result, cluster::SocketAddress};
 use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_store as store;
@@ -25,7 +24,6 @@ pub struct State {
 
 pub struct MoveEndpoint;
 
-#[async_trait]
 impl Operation for MoveEndpoint {
     type World = App;
     type State = State;

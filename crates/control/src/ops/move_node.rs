@@ -10,7 +10,6 @@ use crate::{
     },
     state::topology::Topology,
 };
-use async_trait::async_trait;
 use mainstay_drivers::engine::Upstream;
 use mainstay_model::{ClusterId, HostId, NodeId, Result, cluster::Mode};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
@@ -46,7 +45,6 @@ pub struct MoveNode;
 
 const FORWARD: Undo = Undo::Nothing("past the point of no return");
 
-#[async_trait]
 impl Operation for MoveNode {
     type World = App;
     type State = State;

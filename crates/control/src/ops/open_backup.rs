@@ -7,7 +7,6 @@ use crate::{
     ops::{drill::temporary_node, submit::label},
     state::{backups, topology::Topology, wal_archive},
 };
-use async_trait::async_trait;
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{BackupId, ClusterId, Error, NodeId, OperationId, Result, StorageId, Time};
 use mainstay_operations::{Cx, Lock, Operation, Step, Undo, unknown_step};
@@ -33,7 +32,6 @@ pub struct State {
 
 pub struct OpenBackup;
 
-#[async_trait]
 impl Operation for OpenBackup {
     type World = App;
     type State = State;

@@ -20,7 +20,6 @@ use crate::{
         unlogged,
     },
 };
-use async_trait::async_trait;
 use mainstay_model::{
     BackupId, ClusterId, Error, HostId, NodeId, Result, Time,
     node::{EngineState, Node, Position},
@@ -72,7 +71,6 @@ pub struct Promote;
 
 const FORWARD: Undo = Undo::Nothing("past the point of no return; promote the old primary to go back");
 
-#[async_trait]
 impl Operation for Promote {
     type World = App;
     type State = State;

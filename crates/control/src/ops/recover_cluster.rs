@@ -15,7 +15,6 @@ use crate::{
     plan::suspicious,
     state::{backups, recovery_keys, repositories, storages, wal_archive},
 };
-use async_trait::async_trait;
 use mainstay_drivers::{
     engine::Chunking,
     storage::{FoundBackup, FoundRepository, RepositoryKeys, RepositoryRef},
@@ -64,7 +63,6 @@ const ALL: [Step; FIRST.len() + THEN.len()] = {
     all
 };
 
-#[async_trait]
 impl Operation for RecoverCluster {
     type World = App;
     type State = State;

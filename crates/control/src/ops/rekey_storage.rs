@@ -8,7 +8,6 @@ use crate::{
     app::act,
     state::storages::{self, EDITION, SECRET},
 };
-use async_trait::async_trait;
 use mainstay_model::{Error, Name, Result, StorageId, backup::Check, schedule::Owner};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::CheckStorage;
@@ -27,7 +26,6 @@ pub struct State {
 
 pub struct RekeyStorage;
 
-#[async_trait]
 impl Operation for RekeyStorage {
     type World = App;
     type State = State;

@@ -6,7 +6,6 @@ use crate::{
     ops::{members, placing, serving},
     state::{routes, topology::Topology},
 };
-use async_trait::async_trait;
 use mainstay_drivers::{engine::Upstream, multi_primary::StopFor};
 use mainstay_model::{
     ClusterId, NodeId, Result,
@@ -29,7 +28,6 @@ pub struct State {
 
 pub struct RemoveNode;
 
-#[async_trait]
 impl Operation for RemoveNode {
     type World = App;
     type State = State;

@@ -8,7 +8,6 @@ use crate::{
     App,
     ops::together::{self, GATHER, MEET},
 };
-use async_trait::async_trait;
 use futures::future::try_join_all;
 use mainstay_model::{Error, GroupBackupId, OperationId, RestoreId, Result};
 use mainstay_operations::{Cx, End, Operation, Status, Step, Tx, Undo, unknown_step};
@@ -34,7 +33,6 @@ pub struct RestoreGroup;
 
 const DECIDED: Undo = Undo::Nothing("members turn back with the step before");
 
-#[async_trait]
 impl Operation for RestoreGroup {
     type World = App;
     type State = State;

@@ -21,7 +21,6 @@ use crate::{
         wal_archive,
     },
 };
-use async_trait::async_trait;
 use mainstay_model::{
     BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time,
     backup::{BackupKind, ReadFrom},
@@ -71,7 +70,6 @@ pub struct RestoreInPlace;
 
 const FORWARD: Undo = Undo::Nothing("past the point of no return; `restore undo` brings the old data back");
 
-#[async_trait]
 impl Operation for RestoreInPlace {
     type World = App;
     type State = State;

@@ -13,7 +13,6 @@ use crate::{
     plan::damage,
     state::{backups, routes, topology::Topology, wal_archive},
 };
-use async_trait::async_trait;
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time, backup::Backup, restore::RestoreStatus};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
@@ -46,7 +45,6 @@ pub struct RestoreNew;
 
 const GOES: Undo = Undo::Nothing("removed with the node");
 
-#[async_trait]
 impl Operation for RestoreNew {
     type World = App;
     type State = State;

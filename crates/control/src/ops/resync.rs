@@ -4,7 +4,6 @@ use crate::{
     App,
     ops::{resync_node, submit::child},
 };
-use async_trait::async_trait;
 use mainstay_model::{ClusterId, NodeId, Result};
 use mainstay_operations::{Cx, Operation, Step, Undo, unknown_step};
 use serde::{Deserialize, Serialize};
@@ -17,7 +16,6 @@ pub struct State {
 
 pub struct Resync;
 
-#[async_trait]
 impl Operation for Resync {
     type World = App;
     type State = State;

@@ -11,7 +11,6 @@ use crate::{
         topology::Topology,
     },
 };
-use async_trait::async_trait;
 use mainstay_drivers::multi_primary::StopFor;
 use mainstay_model::{
     ClusterId, NodeId, Result,
@@ -36,7 +35,6 @@ pub struct State {
 
 pub struct ResyncNode;
 
-#[async_trait]
 impl Operation for ResyncNode {
     type World = App;
     type State = State;

@@ -5,7 +5,6 @@ use crate::{
     app::{self, act},
     state::topology::Topology,
 };
-use async_trait::async_trait;
 use mainstay_model::{ClusterId, Error, Result, Secret, credentials::Accounts};
 use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::EnsureAccounts;
@@ -22,7 +21,6 @@ pub struct Rotate;
 
 const BEFORE: &str = "user_password_before";
 
-#[async_trait]
 impl Operation for Rotate {
     type World = App;
     type State = State;

@@ -4,7 +4,6 @@ use crate::{
     App,
     state::{routes, topology},
 };
-use async_trait::async_trait;
 use mainstay_model::{AllowEntry, ClusterId, Result};
 use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_store as store;
@@ -19,7 +18,6 @@ pub struct State {
 
 pub struct SetAllowList;
 
-#[async_trait]
 impl Operation for SetAllowList {
     type World = App;
     type State = State;

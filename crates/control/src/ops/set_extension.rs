@@ -2,7 +2,6 @@
 //! a restart.
 
 use crate::{App, app::act, ops::configure, state::topology::Topology};
-use async_trait::async_trait;
 use mainstay_model::{ClusterId, Error, Result, engine::PRELOAD};
 use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{ListExtensions, SetExtension as Set};
@@ -25,7 +24,6 @@ pub struct State {
 
 pub struct SetExtension;
 
-#[async_trait]
 impl Operation for SetExtension {
     type World = App;
     type State = State;

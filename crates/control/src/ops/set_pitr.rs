@@ -6,7 +6,6 @@ use crate::{
     ops::child_backup,
     state::{archive_wal, backups, topology::Topology, wal_archive},
 };
-use async_trait::async_trait;
 use mainstay_model::{
     BackupId, ClusterId, Result,
     backup::{BackupKind, ReadFrom},
@@ -29,7 +28,6 @@ pub struct State {
 
 pub struct SetLog;
 
-#[async_trait]
 impl Operation for SetLog {
     type World = App;
     type State = State;

@@ -5,7 +5,6 @@ use crate::{
     ops::placing,
     state::{pooling, routes, topology::Topology},
 };
-use async_trait::async_trait;
 use mainstay_model::{
     ClusterId, Result,
     pooling::{PoolMode, Pooling},
@@ -25,7 +24,6 @@ pub struct State {
 
 pub struct SetPooling;
 
-#[async_trait]
 impl Operation for SetPooling {
     type World = App;
     type State = State;

@@ -8,7 +8,6 @@ use crate::{
     app::act,
     state::{recovery_keys, repositories, self_backup},
 };
-use async_trait::async_trait;
 use mainstay_drivers::storage::{RepositoryKeys, RepositoryRef};
 use mainstay_model::{Error, Kind, ProjectId, Result, backup::Backup};
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
@@ -27,7 +26,6 @@ pub struct State {
 
 pub struct SetRecoveryKeys;
 
-#[async_trait]
 impl Operation for SetRecoveryKeys {
     type World = App;
     type State = State;

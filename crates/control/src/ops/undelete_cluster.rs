@@ -10,7 +10,6 @@ use crate::{
     ops::{create_cluster, placing, restore_new},
     state::routes,
 };
-use async_trait::async_trait;
 use mainstay_model::{ClusterId, NodeId, Result, Time, cluster::Cluster};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::RemoveNode;
@@ -28,7 +27,6 @@ pub struct UndeleteCluster;
 
 const GOES: Undo = Undo::Nothing("removed with the node");
 
-#[async_trait]
 impl Operation for UndeleteCluster {
     type World = App;
     type State = State;

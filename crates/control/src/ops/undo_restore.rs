@@ -11,7 +11,6 @@ use crate::{
         wal_archive,
     },
 };
-use async_trait::async_trait;
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, restore::RestoreStatus};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
@@ -41,7 +40,6 @@ pub struct UndoRestore;
 
 const FORWARD: Undo = Undo::Nothing("past the point of no return");
 
-#[async_trait]
 impl Operation for UndoRestore {
     type World = App;
     type State = State;

@@ -9,7 +9,6 @@ use crate::{
     ops::{back_up, siblings},
     state::{backups, repositories},
 };
-use async_trait::async_trait;
 use mainstay_model::{
     BackupId, Error, Kind, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Check, Copy, Proof},
@@ -51,7 +50,6 @@ const TRIES: u32 = 3;
 
 pub struct Verify;
 
-#[async_trait]
 impl Operation for Verify {
     type World = App;
     type State = State;

@@ -136,6 +136,7 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
 
 /// Deletes the cluster permanently, with its backups.
 pub async fn purge(app: &App, by: &Actor, deleted: &Cluster, confirm: Option<&str>) -> Result<OperationId> {
+    may_purge(app, deleted).await?;
     app::confirmed(confirm, deleted.name.as_str())?;
     let state = purge::State { cluster: deleted.id.clone(), due_only: false, bin: None, stays: Default::default() };
     requests::submit::submit::<purge::PurgeCluster>(app, by, deleted, &state).await

@@ -28,7 +28,7 @@ use mainstay_testkit::{
 #[derive(Clone)]
 pub struct BackUp(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for BackUp {
     fn kind(&self) -> &'static str {
         back_up::BackUp::KIND
@@ -64,7 +64,7 @@ pub async fn oldest(app: &App) -> Result<Backup> {
 #[derive(Clone)]
 pub struct Verify(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Verify {
     fn kind(&self) -> &'static str {
         verify::Verify::KIND
@@ -85,7 +85,7 @@ impl Story for Verify {
 #[derive(Clone)]
 pub struct Drill(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Drill {
     fn kind(&self) -> &'static str {
         drill::Drill::KIND
@@ -107,7 +107,7 @@ impl Story for Drill {
 #[derive(Clone)]
 pub struct Delete(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Delete {
     fn kind(&self) -> &'static str {
         DeleteBackup::KIND
@@ -133,7 +133,7 @@ impl Story for Delete {
 #[derive(Clone)]
 pub struct Expire(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Expire {
     fn kind(&self) -> &'static str {
         ExpireBackups::KIND

@@ -31,7 +31,7 @@ async fn thrown_away(app: &App) -> Result<Cluster> {
 #[derive(Clone)]
 pub struct Undelete(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Undelete {
     fn kind(&self) -> &'static str {
         UndeleteCluster::KIND
@@ -64,7 +64,7 @@ impl Story for Undelete {
 #[derive(Clone)]
 pub struct Purge(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Purge {
     fn kind(&self) -> &'static str {
         PurgeCluster::KIND

@@ -26,7 +26,7 @@ use mainstay_testkit::{
 
 pub struct Attach;
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Attach {
     fn kind(&self) -> &'static str {
         AttachCluster::KIND
@@ -50,7 +50,7 @@ impl Story for Attach {
 #[derive(Clone)]
 pub struct Create(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Create {
     fn kind(&self) -> &'static str {
         CreateCluster::KIND
@@ -87,7 +87,7 @@ async fn prepare(shop: Shop, is: Is, world: &World, desk: &Desk) -> Result<()> {
 #[derive(Clone)]
 pub struct Stop(pub Shop, pub Is);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Stop {
     fn kind(&self) -> &'static str {
         StopCluster::KIND
@@ -103,7 +103,7 @@ impl Story for Stop {
 #[derive(Clone)]
 pub struct Start(pub Shop, pub Is);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Start {
     fn kind(&self) -> &'static str {
         StartCluster::KIND
@@ -119,7 +119,7 @@ impl Story for Start {
 #[derive(Clone)]
 pub struct Restart(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Restart {
     fn kind(&self) -> &'static str {
         RestartCluster::KIND
@@ -148,7 +148,7 @@ pub enum Backups {
 #[derive(Clone)]
 pub struct Delete(pub Shop, pub Is, pub Backups);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Delete {
     fn kind(&self) -> &'static str {
         DeleteCluster::KIND

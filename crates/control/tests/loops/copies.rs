@@ -62,7 +62,7 @@ async fn newest(app: &App) -> Result<Backup> {
 #[derive(Clone)]
 pub struct Copy(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Copy {
     fn kind(&self) -> &'static str {
         CopyBackup::KIND

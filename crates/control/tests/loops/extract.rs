@@ -32,7 +32,7 @@ fn request(backup: &str, name: &str) -> ExtractRequest {
 #[derive(Clone)]
 pub struct Extract(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Extract {
     fn kind(&self) -> &'static str {
         extract::Extract::KIND
@@ -57,7 +57,7 @@ impl Story for Extract {
 #[derive(Clone)]
 pub struct Open(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Open {
     fn kind(&self) -> &'static str {
         open_backup::OpenBackup::KIND

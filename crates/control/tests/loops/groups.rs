@@ -44,7 +44,7 @@ async fn newest(app: &App) -> Result<group_backups::GroupBackupView> {
 #[derive(Clone)]
 pub struct BackUp;
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for BackUp {
     fn kind(&self) -> &'static str {
         BackUpGroup::KIND
@@ -77,7 +77,7 @@ impl Story for BackUp {
 #[derive(Clone)]
 pub struct Restore;
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Restore {
     fn kind(&self) -> &'static str {
         RestoreGroup::KIND

@@ -41,7 +41,7 @@ async fn is_kept(world: &World, app: &App) -> Result<bool> {
 #[derive(Clone)]
 pub struct On(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for On {
     fn kind(&self) -> &'static str {
         SetLog::KIND
@@ -69,7 +69,7 @@ impl Story for On {
 #[derive(Clone)]
 pub struct Off(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Off {
     fn kind(&self) -> &'static str {
         SetLog::KIND
@@ -123,7 +123,7 @@ async fn stored(app: &Arc<App>) -> Result<()> {
     Err(Error::timed_out("the log is not stored"))
 }
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Moment {
     fn kind(&self) -> &'static str {
         if self.1 { RestoreInPlace::KIND } else { RestoreNew::KIND }

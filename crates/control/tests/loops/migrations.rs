@@ -45,7 +45,7 @@ fn request(source: &Path, method: MigrationMethod) -> MigrationRequest {
     MigrationRequest { cluster: "shop".into(), source: Some(source), trusts_source: false, method: Some(method), cuts_over: true }
 }
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Migration {
     fn kind(&self) -> &'static str {
         Migrate::KIND

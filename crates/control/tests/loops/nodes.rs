@@ -25,7 +25,7 @@ use mainstay_testkit::{
 #[derive(Clone)]
 pub struct Add(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Add {
     fn kind(&self) -> &'static str {
         AddNode::KIND
@@ -41,7 +41,7 @@ impl Story for Add {
 #[derive(Clone)]
 pub struct Remove(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Remove {
     fn kind(&self) -> &'static str {
         RemoveNode::KIND
@@ -57,7 +57,7 @@ impl Story for Remove {
 #[derive(Clone)]
 pub struct Restart(pub Shop, pub &'static str);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Restart {
     fn kind(&self) -> &'static str {
         RestartNode::KIND
@@ -73,7 +73,7 @@ impl Story for Restart {
 #[derive(Clone)]
 pub struct Promote(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Promote {
     fn kind(&self) -> &'static str {
         promote::Promote::KIND
@@ -102,7 +102,7 @@ impl Story for Promote {
 #[derive(Clone)]
 pub struct Move(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Move {
     fn kind(&self) -> &'static str {
         move_node::MoveNode::KIND
@@ -131,7 +131,7 @@ impl Story for Move {
 #[derive(Clone)]
 pub struct Force(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Force {
     fn kind(&self) -> &'static str {
         forced::ForcePromote::KIND
@@ -165,7 +165,7 @@ impl Story for Force {
 #[derive(Clone)]
 pub struct Resync(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Resync {
     fn kind(&self) -> &'static str {
         resync::Resync::KIND
@@ -181,7 +181,7 @@ impl Story for Resync {
 #[derive(Clone)]
 pub struct ResyncNode(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for ResyncNode {
     fn kind(&self) -> &'static str {
         resync_node::ResyncNode::KIND

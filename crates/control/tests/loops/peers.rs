@@ -27,7 +27,7 @@ use std::sync::{Arc, atomic::Ordering};
 #[derive(Clone)]
 pub struct Equals<S>(S, bool);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl<S: Story> Story for Equals<S> {
     fn kind(&self) -> &'static str {
         self.0.kind()

@@ -31,7 +31,7 @@ async fn named(app: &App, name: &str) -> Result<StorageRow> {
 #[derive(Clone)]
 pub struct Rekey(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Rekey {
     fn kind(&self) -> &'static str {
         RekeyStorage::KIND

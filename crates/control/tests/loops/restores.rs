@@ -52,7 +52,7 @@ pub struct InPlace(pub Shop, pub &'static str);
 #[derive(Clone)]
 pub struct InPlaceStopped(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for InPlaceStopped {
     fn kind(&self) -> &'static str {
         RestoreInPlace::KIND
@@ -88,7 +88,7 @@ impl Story for InPlaceStopped {
     }
 }
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for InPlace {
     fn kind(&self) -> &'static str {
         RestoreInPlace::KIND
@@ -141,7 +141,7 @@ async fn safety(world: &World, primary: &NodeId) -> Result<()> {
 #[derive(Clone)]
 pub struct New(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for New {
     fn kind(&self) -> &'static str {
         RestoreNew::KIND
@@ -166,7 +166,7 @@ impl Story for New {
 #[derive(Clone)]
 pub struct Undo(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Undo {
     fn kind(&self) -> &'static str {
         UndoRestore::KIND
@@ -209,7 +209,7 @@ async fn request_recovery(app: &App) -> Result<recovery::Request> {
     Ok(recovery::Request { from, key, cluster: "shop".into(), backup: None, name: Some("copy".into()) })
 }
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Recover {
     fn kind(&self) -> &'static str {
         RecoverCluster::KIND
@@ -257,9 +257,7 @@ async fn a_backup_is_not_deleted_while_it_is_restored() {
     assert_eq!(clusters::delete(app, &by, &shop, how(true)).await.unwrap_err().code, "backup_in_use");
     desk.done(&clusters::delete(app, &by, &shop, how(false)).await.unwrap()).await.unwrap();
     let deleted = mainstay_store::clusters::get(&mut app.store.read().await.unwrap(), &shop.id).await.unwrap();
-    assert_eq!(recycle_bin::may_purge(app, &deleted).await.unwrap_err().code, "backup_in_use");
-    let purge = recycle_bin::purge(app, &by, &deleted, Some("shop")).await.unwrap();
-    assert!(desk.done(&purge).await.unwrap_err().message.contains("is being restored to other"));
+    assert!(recycle_bin::purge(app, &by, &deleted, Some("shop")).await.unwrap_err().message.contains("is being restored to other"));
     world.outside.faults.release("engine.capture");
     desk.done(&restore).await.unwrap();
     assert_eq!(world.rows(other.primary.as_ref().unwrap()), ["a"]);

@@ -25,7 +25,7 @@ use std::{
     time::Instant,
 };
 
-#[async_trait]
+#[async_trait(?Send)]
 pub trait Story: Send + Sync + 'static {
     fn kind(&self) -> &'static str;
 
@@ -101,7 +101,7 @@ struct Set {
     operation: Mutex<Option<OperationId>>,
 }
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Scenario for Scene {
     type World = App;
 
@@ -154,7 +154,7 @@ impl Set {
     }
 }
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Stage<App> for Set {
     /// Every second time the agent is a new one too.
     async fn boot(&self, options: RunnerOptions) -> Result<Booted<App>> {

@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex};
 #[derive(Clone)]
 pub struct Configure(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Configure {
     fn kind(&self) -> &'static str {
         configure::Configure::KIND
@@ -60,7 +60,7 @@ fn entry(cidr: &str) -> AllowEntry {
     AllowEntry::parse(cidr, "", 0).unwrap()
 }
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for SetAllowList {
     fn kind(&self) -> &'static str {
         set_allow_list::SetAllowList::KIND
@@ -85,7 +85,7 @@ pub struct MoveEndpoint(pub Shop);
 
 const ELSEWHERE: &str = "192.0.2.9";
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for MoveEndpoint {
     fn kind(&self) -> &'static str {
         move_endpoint::MoveEndpoint::KIND
@@ -113,7 +113,7 @@ impl Story for MoveEndpoint {
 #[derive(Clone)]
 pub struct PoolingOff(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for PoolingOff {
     fn kind(&self) -> &'static str {
         mainstay_control::ops::set_pooling::SetPooling::KIND
@@ -144,7 +144,7 @@ impl Story for PoolingOff {
 #[derive(Clone)]
 pub struct Rotate(pub Shop, pub Arc<Mutex<String>>);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Rotate {
     fn kind(&self) -> &'static str {
         rotate::Rotate::KIND
@@ -186,7 +186,7 @@ async fn opens(app: &App, key: &Secret) -> Result<bool> {
     }
 }
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Keys {
     fn kind(&self) -> &'static str {
         SetRecoveryKeys::KIND

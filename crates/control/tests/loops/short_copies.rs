@@ -60,7 +60,7 @@ fn here(b: &Backup) -> &mainstay_model::backup::Copy {
 #[derive(Clone)]
 pub struct Expire(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Expire {
     fn kind(&self) -> &'static str {
         ExpireBackups::KIND

@@ -24,7 +24,7 @@ pub struct Extend(pub Shop, pub bool);
 
 const EXTENSION: &str = "statistics";
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Extend {
     fn kind(&self) -> &'static str {
         SetExtension::KIND

@@ -49,7 +49,7 @@ async fn an_upgrade_to_the_same_version_names_a_newer_one() {
 #[derive(Clone)]
 pub struct Upgrade(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Upgrade {
     fn kind(&self) -> &'static str {
         UpgradeCluster::KIND
@@ -76,7 +76,7 @@ impl Story for Upgrade {
 #[derive(Clone)]
 pub struct Undo(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Undo {
     fn kind(&self) -> &'static str {
         UndoUpgrade::KIND
@@ -106,7 +106,7 @@ impl Story for Undo {
 #[derive(Clone)]
 pub struct Rehearse(pub Shop);
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Rehearse {
     fn kind(&self) -> &'static str {
         RehearseUpgrade::KIND
@@ -130,7 +130,7 @@ pub struct Update(pub Shop);
 
 const GONE: &str = "3.1.2";
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Story for Update {
     fn kind(&self) -> &'static str {
         UpdateCluster::KIND

@@ -25,7 +25,7 @@ struct Set {
     world: Arc<World>,
 }
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Scenario for Toy {
     type World = World;
     fn kind(&self) -> &'static str {
@@ -39,7 +39,7 @@ impl Scenario for Toy {
     }
 }
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Stage<World> for Set {
     async fn boot(&self, options: RunnerOptions) -> Result<Booted<World>> {
         let bench = Bench::idle(&self.store, self.world.clone(), options).await;

@@ -1,6 +1,5 @@
 //! Toy operations over a toy world, which can be told what goes wrong.
 
-use async_trait::async_trait;
 use mainstay_model::{Error, Result};
 use mainstay_operations::{Cx, End, Operation, Registry, Step, Tx, Undo, unknown_step};
 use serde::{Deserialize, Serialize};
@@ -109,7 +108,6 @@ pub struct Build<const RETURN: bool, const FAULT: u8>;
 const KINDS: [[&str; 4]; 2] =
     [["build", "build_forgetful", "build_counting", "build_fragile"], ["draft", "draft_forgetful", "draft_counting", "draft_fragile"]];
 
-#[async_trait]
 impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
     type World = World;
     type State = State;
@@ -211,7 +209,6 @@ fn busy(e: sqlx::Error) -> Error {
 /// Its `db` step writes what only the commit refuses.
 pub struct Late;
 
-#[async_trait]
 impl Operation for Late {
     type World = World;
     type State = State;
@@ -231,7 +228,6 @@ impl Operation for Late {
 /// Runs two children at the same time, then a step of its own.
 pub struct Family;
 
-#[async_trait]
 impl Operation for Family {
     type World = World;
     type State = State;
@@ -263,7 +259,6 @@ impl Operation for Family {
 /// Takes down what a family's children built.
 pub struct Raze;
 
-#[async_trait]
 impl Operation for Raze {
     type World = World;
     type State = State;

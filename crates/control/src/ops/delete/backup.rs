@@ -8,7 +8,6 @@ use crate::{
         undeletable::{self, Refusals},
     },
 };
-use async_trait::async_trait;
 use mainstay_model::{
     BackupId, Result,
     backup::{BackupStatus, Deleting},
@@ -33,7 +32,6 @@ pub struct DeleteBackup;
 
 const FORWARD: Undo = Undo::Nothing("past the point of no return");
 
-#[async_trait]
 impl Operation for DeleteBackup {
     type World = App;
     type State = State;

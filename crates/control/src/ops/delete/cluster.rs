@@ -19,7 +19,6 @@ use crate::{
         wal_archive,
     },
 };
-use async_trait::async_trait;
 use mainstay_model::{
     ClusterId, NodeId, Result,
     cluster::{Bin, ClusterStatus, Wanted},
@@ -52,7 +51,6 @@ pub struct DeleteCluster;
 
 const FORWARD: Undo = Undo::Nothing("past the point of no return; the backups that are kept hold the data");
 
-#[async_trait]
 impl Operation for DeleteCluster {
     type World = App;
     type State = State;

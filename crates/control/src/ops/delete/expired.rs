@@ -11,7 +11,6 @@ use crate::{
         undeletable::{self, Refusals},
     },
 };
-use async_trait::async_trait;
 use mainstay_drivers::storage::SNAPSHOT;
 use mainstay_model::{
     BackupId, ClusterId, OptionalExtension, Result, StorageId, Time,
@@ -48,7 +47,6 @@ pub struct ExpireBackups;
 
 const FORWARD: Undo = Undo::Nothing("past the point of no return");
 
-#[async_trait]
 impl Operation for ExpireBackups {
     type World = App;
     type State = State;

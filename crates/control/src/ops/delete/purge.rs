@@ -12,7 +12,6 @@ use crate::{
         undeletable::{self, Refusals},
     },
 };
-use async_trait::async_trait;
 use mainstay_model::{
     ClusterId, Error, Result,
     cluster::{Bin, Cluster},
@@ -38,7 +37,6 @@ pub struct PurgeCluster;
 
 const FORWARD: Undo = Undo::Nothing("past the point of no return");
 
-#[async_trait]
 impl Operation for PurgeCluster {
     type World = App;
     type State = State;

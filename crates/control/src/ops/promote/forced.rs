@@ -22,7 +22,6 @@ use crate::{
         unlogged,
     },
 };
-use async_trait::async_trait;
 use mainstay_model::{
     BackupId, ClusterId, Error, NodeId, Result, Time,
     audit::AuditEntry,
@@ -81,7 +80,6 @@ pub struct ForcePromote;
 
 const FORWARD: Undo = Undo::Nothing("past the point of no return; the old primary is let back by a resync");
 
-#[async_trait]
 impl Operation for ForcePromote {
     type World = App;
     type State = State;

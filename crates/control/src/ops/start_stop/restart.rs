@@ -9,7 +9,6 @@ use crate::{
     ops::{promote, start_stop::restart_node, submit::child},
     state::{probe, topology::Topology, unlogged},
 };
-use async_trait::async_trait;
 use mainstay_model::{ClusterId, NodeId, Result};
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::WaitFor;
@@ -32,7 +31,6 @@ pub struct RestartCluster;
 
 const DONE: Undo = Undo::Nothing("what was restarted runs");
 
-#[async_trait]
 impl Operation for RestartCluster {
     type World = App;
     type State = State;

@@ -6,7 +6,6 @@ use crate::{
     ops::{members, serving},
     state::{probe, routes, settings, topology::Topology},
 };
-use async_trait::async_trait;
 use mainstay_drivers::multi_primary::StopFor;
 use mainstay_model::{ClusterId, Error, NodeId, Result};
 use mainstay_operations::{Cx, Operation, Step, Undo, unknown_step};
@@ -21,7 +20,6 @@ pub struct State {
 
 pub struct RestartNode;
 
-#[async_trait]
 impl Operation for RestartNode {
     type World = App;
     type State = State;

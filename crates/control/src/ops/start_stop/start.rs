@@ -14,7 +14,6 @@ use crate::{
         topology::Topology,
     },
 };
-use async_trait::async_trait;
 use mainstay_model::{Result, cluster::Wanted};
 use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::StartNode;
@@ -23,7 +22,6 @@ pub struct StartCluster;
 
 const FORWARD: Undo = Undo::Nothing("past the point of no return; the primary serves");
 
-#[async_trait]
 impl Operation for StartCluster {
     type World = App;
     type State = State;

@@ -10,14 +10,12 @@ use crate::{
         topology::Topology,
     },
 };
-use async_trait::async_trait;
 use mainstay_model::{Result, cluster::Wanted};
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::StopNode;
 
 pub struct StopCluster;
 
-#[async_trait]
 impl Operation for StopCluster {
     type World = App;
     type State = State;

@@ -18,7 +18,6 @@ use crate::{
         topology::Topology,
     },
 };
-use async_trait::async_trait;
 use mainstay_model::{
     BackupId, ClusterId, Error, NodeId, OptionalExtension, Result, Time,
     cluster::{ClusterStatus, Release},
@@ -48,7 +47,6 @@ pub struct UpgradeCluster;
 
 const FORWARD: Undo = Undo::Nothing("past the point of no return; `cluster upgrade --undo` brings the old version back");
 
-#[async_trait]
 impl Operation for UpgradeCluster {
     type World = App;
     type State = State;

@@ -5,7 +5,6 @@ use crate::{
     App,
     ops::{start_stop::restart, submit::child},
 };
-use async_trait::async_trait;
 use mainstay_model::{ClusterId, Error, Result, cluster::Release};
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_store as store;
@@ -20,7 +19,6 @@ pub struct State {
 
 pub struct UpdateCluster;
 
-#[async_trait]
 impl Operation for UpdateCluster {
     type World = App;
     type State = State;

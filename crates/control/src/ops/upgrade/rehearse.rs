@@ -8,7 +8,6 @@ use crate::{
     ops::drill::{first_failure, temporary_node},
     state::{backups, topology::Topology},
 };
-use async_trait::async_trait;
 use mainstay_model::{
     BackupId, ClusterId, Error, NodeId, OptionalExtension, Result,
     backup::Check,
@@ -49,7 +48,6 @@ impl State {
 
 pub struct RehearseUpgrade;
 
-#[async_trait]
 impl Operation for RehearseUpgrade {
     type World = App;
     type State = State;

@@ -11,7 +11,6 @@ use crate::{
         topology::Topology,
     },
 };
-use async_trait::async_trait;
 use mainstay_model::{
     BackupId, ClusterId, Result, Time,
     cluster::{ClusterStatus, PreviousVersion, Release},
@@ -37,7 +36,6 @@ pub struct UndoUpgrade;
 
 const FORWARD: Undo = Undo::Nothing("past the point of no return");
 
-#[async_trait]
 impl Operation for UndoUpgrade {
     type World = App;
     type State = State;
