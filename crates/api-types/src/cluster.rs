@@ -365,6 +365,9 @@ pub struct Credentials {
     /// Connection URL that names all `addresses`, for clients that try one after the other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub all_hosts_url: Option<String>,
+    /// What clients of this engine need besides the URL. Absent if the URL is enough.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 /// Which replicas to rebuild from the primary.

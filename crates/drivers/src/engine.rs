@@ -226,6 +226,11 @@ pub trait Engine: Send + Sync {
         None
     }
 
+    /// What clients need besides the URL.
+    fn login_note(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Versions on this machine, newest first. Looks at well-known places and at the folders in
     /// `extra` (unpacked packages). An empty list is not an error.
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed>;

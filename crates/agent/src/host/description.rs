@@ -181,6 +181,7 @@ fn facts(engine: &dyn Engine) -> EngineFacts {
         chunking: info.chunking,
         url_scheme: info.url_scheme.into(),
         tls_url: info.tls_url.into(),
+        login_note: engine.login_note().map(Into::into),
         download_extension: info.download_extension.into(),
         consistent: engine.consistency().is_some(),
         votes: engine.multi_primary().is_some_and(|members| members.begins_alone().is_none()),

@@ -327,7 +327,7 @@ async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
 
 async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
-    let clusters::Login { user, endpoint, url, tls_url, everywhere } = clusters::credentials(&s.app, &cluster).await?;
+    let clusters::Login { user, endpoint, url, tls_url, everywhere, note } = clusters::credentials(&s.app, &cluster).await?;
     let (addresses, all_hosts_url) = everywhere.unzip();
     let shown = dto::Credentials {
         addresses: addresses.iter().flatten().map(ToString::to_string).collect(),
@@ -339,6 +339,7 @@ async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, P
         port: endpoint.port,
         url,
         tls_url,
+        note,
     };
     Ok(Json(shown).into_response())
 }

@@ -53,6 +53,7 @@ fn description() -> Description {
         chunking: Chunking::ContentDefined,
         url_scheme: "ledger".into(),
         tls_url: "ledgers://{}".into(),
+        login_note: None,
         download_extension: "tar.zst".into(),
         consistent: true,
         votes: false,

@@ -64,6 +64,10 @@ impl Engine for Etcd {
         }
     }
 
+    fn login_note(&self) -> Option<&'static str> {
+        Some("etcdctl ignores the user in a URL: use --endpoints=http://HOST:PORT --user=USER:PASSWORD")
+    }
+
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
         let mut found = vec![];
         for root in std::iter::once(Path::new("/")).chain(extra.iter().map(PathBuf::as_path)) {

@@ -65,6 +65,10 @@ impl Engine for Kafka {
         }
     }
 
+    fn login_note(&self) -> Option<&'static str> {
+        Some("clients use security.protocol=SASL_PLAINTEXT (with TLS: SASL_SSL) and sasl.mechanism=SCRAM-SHA-512")
+    }
+
     async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
         let homes = roots(extra).flat_map(|root| std::fs::read_dir(root.join("opt")).into_iter().flatten().flatten());
         let installed = |home: PathBuf| {

@@ -116,6 +116,7 @@ impl Show for Credentials {
                 .into_iter()
                 .chain(tls_url)
                 .chain(self.all_hosts_url.iter().map(|url| ("url with all hosts", url.clone())))
+                .chain(self.note.iter().map(|note| ("note", note.clone())))
                 .collect::<Vec<_>>(),
         )
     }

@@ -130,6 +130,8 @@ pub struct EngineFacts {
     /// As the engine has it; empty where an older agent does not say.
     #[serde(default)]
     pub tls_url: String,
+    #[serde(default)]
+    pub login_note: Option<String>,
     pub download_extension: String,
     /// Whether its point can be decided together with others'.
     pub consistent: bool,

@@ -20,6 +20,7 @@ pub struct Login {
     pub everywhere: Option<(Vec<SocketAddress>, String)>,
     /// The URL with TLS; `None` where the endpoint does not offer it.
     pub tls_url: Option<String>,
+    pub note: Option<String>,
 }
 
 /// User, password, endpoint. The look is the caller's to audit.
@@ -41,6 +42,7 @@ pub async fn credentials(app: &App, cluster: &Cluster) -> Result<Login> {
         everywhere: (all.len() > 1).then(|| (all, format!("{scheme}://{}:{}@{named}{path}", c.user, c.password.reveal()))),
         url: format!("{scheme}://{rest}"),
         tls_url: with_tls.filter(|_| offers_tls).map(|form| form.replacen("{}", &rest, 1)),
+        note: facts.and_then(|f| f.login_note.clone()),
         endpoint: cluster.read_write.clone(),
         user: accounts.user,
     })
