@@ -91,7 +91,12 @@ impl Status {
         self.alarms.iter().any(|alarm| alarm.contains(name))
     }
 
-    fn blocked(&self, node: &Node) -> Option<String> {
+    /// Under a quota that was lowered, only the next write raises the alarm.
+    fn is_full(&self, quota: Option<u64>) -> bool {
+        self.has_alarm("NOSPACE") || quota.is_some_and(|quota| self.bytes >= quota)
+    }
+
+    fn blocked(&self, node: &Node, quota: Option<u64>) -> Option<String> {
         let cluster = &node.plan.cluster_name;
         let full = || {
             format!(
@@ -100,8 +105,12 @@ impl Status {
             )
         };
         let corrupt = || "etcd reports that its nodes have different data; restore a backup".to_string();
-        self.has_alarm("CORRUPT").then(corrupt).or_else(|| self.has_alarm("NOSPACE").then(full))
+        self.has_alarm("CORRUPT").then(corrupt).or_else(|| self.is_full(quota).then(full))
     }
+}
+
+async fn quota(node: &Node) -> Option<u64> {
+    size(at_start::in_force(node).await.ok()?.get(config::QUOTA)?)
 }
 
 pub(super) async fn probe(node: &Node, now: Time) -> Observed {
@@ -111,7 +120,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
             state: EngineState::Ready,
             role: Some(NodeRole::Primary),
             detail: None,
-            blocked: status.blocked(node),
+            blocked: status.blocked(node, quota(node).await),
             position: Some(status.position),
             waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
             ..Observed::unknown(now, "")
@@ -133,10 +142,8 @@ async fn lacks_leader(node: &Node) -> bool {
 /// A full database stays closed for writes until its alarm is cleared. If it is still too large, the next write closes it again.
 pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
     let api = root(node).within(Duration::from_secs(600));
-    let status = status(&api).await?;
-    if status.has_alarm("NOSPACE") {
-        let all = config::parameters();
-        let quota = at_start::wanted(&all, node).find(|(parameter, _)| parameter.name == config::QUOTA).and_then(|(_, value)| size(value));
+    let (status, quota) = (status(&api).await?, quota(node).await);
+    if status.is_full(quota) {
         // Unless the quota was raised. Only `root` may compact, and deleted keys take room until then.
         if quota.is_some_and(|quota| status.bytes > quota / 10 * 8) {
             let compaction = json!({ "revision": status.position.bytes, "physical": true });
@@ -146,8 +153,21 @@ pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
             }
         }
         call(&api, "defragmenting its database", "maintenance/defragment", json!({})).await?;
-        let disarm = json!({ "action": "DEACTIVATE", "memberID": status.member, "alarm": "NOSPACE" });
-        call(&api, "allowing writes again", "maintenance/alarm", disarm).await?;
+        disarm(&api, &status.member).await?;
+    }
+    Ok(())
+}
+
+/// Clears the alarm of this member, and of those that are gone: a snapshot has the alarms of the cluster that it was taken from.
+async fn disarm(api: &Api, own: &str) -> Result<()> {
+    const DOING: &str = "allowing writes again";
+    let members = call(api, DOING, "cluster/member/list", json!({})).await?;
+    let alarms = call(api, DOING, "maintenance/alarm", json!({ "action": "GET", "alarm": "NOSPACE" })).await?;
+    let raised: Vec<_> = each(&alarms["alarms"]).map(|alarm| text(&alarm["memberID"])).collect();
+    for id in raised {
+        if id == own || each(&members["members"]).all(|member| member["ID"] != id) {
+            call(api, DOING, "maintenance/alarm", json!({ "action": "DEACTIVATE", "memberID": id, "alarm": "NOSPACE" })).await?;
+        }
     }
     Ok(())
 }
