@@ -85,6 +85,7 @@ impl Failure {
                 o.step.as_deref().unwrap_or("?"),
                 id = o.id
             ),
+            _ if o.kind == "drill" && exit != Exit::Integrity => format!("{cluster}the backup was not checked: {why} (operation {})", o.id),
             _ => format!("{cluster}{what} failed: {why} (operation {})", o.id),
         };
         Failure { exit, message }

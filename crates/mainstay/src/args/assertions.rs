@@ -8,7 +8,8 @@ use clap::{ArgGroup, Args};
     group = ArgGroup::new("change"),
     after_help = "\
 An assertion is a query and its expected result. The query is one SQL query or, for Redis and Valkey, one
-read-only command. The expected result is \"equals TEXT\", \"at least NUMBER\", \"at most NUMBER\",
+read-only command; for other engines, listing the assertions shows what is allowed.
+The expected result is \"equals TEXT\", \"at least NUMBER\", \"at most NUMBER\",
 \"matches REGULAR EXPRESSION\" or \"not empty\".
 
 Every restore test of the cluster runs all assertions on the restored data, as the cluster's user. If an

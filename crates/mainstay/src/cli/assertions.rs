@@ -20,17 +20,31 @@ pub async fn run(s: &Session, a: Wanted) -> Outcome {
         s.show(&s.get::<Assertions>(&at).await?)?;
         return Ok(Exit::Done);
     }
-    let assertions = changed(s.get::<Assertions>(&at).await?.assertions, &a, named)?;
+    let assertions = changed(s.get::<Assertions>(&at).await?.assertions, &a, named.clone())?;
     let ask = Ask::put(&at, &SetAssertions { assertions });
     if s.is_dry_run() {
         s.show(&s.send::<Plan>(&ask, true).await?)?;
         return Ok(Exit::Done);
     }
     s.show(&s.send::<Assertions>(&ask, false).await?)?;
-    if a.remove.is_none() {
-        note(format!("to run the assertions on the live data: mainstay cluster assertions {} --try", a.name));
+    if let Some(saved) = named {
+        note(on_live_data(s, &at, &a.name, saved).await);
     }
     Ok(Exit::Done)
+}
+
+/// A mistake in an assertion would otherwise show only when it fails the restore test of a good backup.
+async fn on_live_data(s: &Session, at: &str, cluster: &str, saved: Assertion) -> String {
+    let ask = Ask::post(format!("{at}/try"), &TryAssertions { assertions: Some(vec![saved]) });
+    let Ok(tried) = s.send::<TriedAssertions>(&ask, false).await else {
+        return format!("saved, but not tried on the live data; to do that: mainstay cluster assertions {cluster} --try");
+    };
+    match tried.checks.iter().find(|check| !check.ok) {
+        None => "saved; it passes on the live data".into(),
+        Some(check) => {
+            format!("warning: saved, but it does not pass on the live data: {}; to correct it, use --set or --remove", check.detail)
+        }
+    }
 }
 
 /// The one that `--add` or `--set` names.

@@ -29,7 +29,8 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
     assert_eq!((tried.code, tried.json()["checks"][0]["ok"].as_bool()), (1, Some(false)), "{}", tried.out);
     assert_eq!(m.cli(&["cluster", "assertions", "pg-one"])["assertions"], serde_json::json!([]), "a try keeps nothing");
     assert_eq!(say(add("--add", &["--dry-run"])).code, 0);
-    assert_eq!(say(add("--add", &[])).code, 0);
+    let saved = say(add("--add", &[]));
+    assert!(saved.code == 0 && saved.err.contains("does not pass on the live data"), "{}", saved.err);
     assert_eq!(say(add("--add", &[])).code, 4, "there is one of that name");
     let bad = m.say(&["cluster", "assertions", "pg-one", "--add", "bad", "--query", "select 1", "--expect", "roughly 3"]);
     assert!(bad.code == 2 && bad.err.contains("expect"), "{} {}", bad.code, bad.err);

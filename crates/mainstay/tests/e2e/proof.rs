@@ -177,7 +177,7 @@ fn a_restore_test_passes_whatever_settings_the_owner_keeps() {
     // What cannot be evaluated changes nothing about the backup, and is told.
     m.cli(&["cluster", "assertions", "books", "--set", "rows", "--query", "select no_such_function()", "--expect", "not empty"]);
     let open: Said = m.say(&["backup", "drill", &backup]);
-    assert!(open.code == 1 && open.err.contains("no damage was found"), "{} {}", open.code, open.err);
+    assert!(open.code == 1 && open.err.contains("was not checked: no damage was found"), "{} {}", open.code, open.err);
     let shown = m.cli(&["backup", "show", &backup]);
     assert_eq!((&shown["status"], &shown["proof"]), (&"completed".into(), &"drilled".into()), "{shown}");
     let history = m.cli(&["backup", "drills", "books"]);
