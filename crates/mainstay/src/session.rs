@@ -112,7 +112,7 @@ impl Session {
                 kind: "immediate".into(),
                 summary: vec![format!("would {would}")],
                 steps: vec![],
-                warnings: vec![],
+                warnings: vec!["the server has not checked this request, and may refuse it".into()],
                 numbers: Default::default(),
             };
             self.show(&plan)?;

@@ -79,7 +79,10 @@ async fn run(node: &Node, statement: &str, settings: &str, writes: &Path, progre
 #[async_trait]
 impl Backups for ClickHouse {
     fn note(&self) -> Option<&'static str> {
-        Some("Tables of the MergeTree and Log families are backed up with their rows. Others, such as Join and Memory, come back empty.")
+        Some(
+            "Tables of the MergeTree and Log families are backed up with their rows. Others, such as Join and Memory, come back empty. \
+             Detached partitions and tables are left out.",
+        )
     }
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {

@@ -108,7 +108,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
     }
     let alarm = |alarm: &Value| match text(&alarm["resource"]) {
         "memory" => "it uses more memory than vm_memory_high_watermark.absolute; consume messages, or raise that setting".to_string(),
-        _ => "less disk space is free than disk_free_limit.absolute; free some, or consume messages".into(),
+        _ => "less disk space is free than disk_free_limit.absolute; free some, consume messages, or lower that setting".into(),
     };
     let blocked = each(&answer.body["alarms"]).next().map(alarm);
     match answer.status {

@@ -132,6 +132,8 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     let mut plan = base(&source, &copy, target.name.as_str(), action, restore_in_place::RestoreInPlace::STEPS);
     plan.loses.push(format!("all changes to {} since {} are lost", target.name, plan.recovery_point));
     plan.loses.extend(source.emptied());
+    let contents = backup.facts.as_ref().and_then(|facts| facts.contents.as_ref());
+    plan.loses.extend(contents.map(|contents| format!("only what the backup has remains: {contents}")));
     if action == Action::OtherCluster {
         plan.loses.push(format!("all data of {} is replaced by the data of {}", target.name, backup.cluster_name));
     }
