@@ -71,11 +71,12 @@ fn a_key_value_store_that_does_not_start_again_is_replaced() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "kv-one", "--engine", m.kv(), "--replicas", "1"]);
     let load = redis_load(m.credentials("kv-one"));
-    until("the replica has what was written", || m.redis("kv-one", &["dbsize"]) != "0" && m.nodes("kv-one")[1]["lag_bytes"].is_u64());
+    load.more(50);
+    until("the replica is in step", || m.nodes("kv-one")[1]["lag_bytes"].is_u64());
     let data = lose(&m, "kv-one", |name| name.ends_with(".rdb") || name.ends_with(".aof"));
     let client = m.credentials("kv-one");
     until_within(15, "clients write again", || client.redis(&["set", "after", "1"]).out.trim() == "OK");
-    let acked = load.end();
-    assert!(acked.len() > 50, "the load did nothing: {}", acked.len());
+    load.more(10);
+    load.end();
     took_over(&m, "kv-one", &data);
 }

@@ -1,7 +1,6 @@
 //! Adding, removing, resyncing and rebooting nodes, and giving a primary up. Planned promotions are in `soak`.
 
 use crate::support::{Mainstay, sql_load};
-use std::time::Duration;
 
 /// Every acknowledged write is there afterwards.
 pub fn none_lost(acked: &[u64], present: &std::collections::HashSet<u64>) {
@@ -158,15 +157,14 @@ fn a_postgres_that_hangs_is_given_up_only_when_that_is_said() {
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres", "--replicas", "1"]);
     m.psql("pg-one", "create table w(n bigint primary key)");
     let load = sql_load(m.credentials("pg-one"));
-    std::thread::sleep(Duration::from_millis(800));
+    load.more(50);
     let old = family(&m, &m.nodes("pg-one")[0]);
     signal(&old, rustix::process::Signal::STOP);
     given_up(&m, "pg-one", "pg-one-2");
     // Woken up, nothing of it is there to answer anybody.
     signal(&old, rustix::process::Signal::CONT);
-    std::thread::sleep(Duration::from_millis(500));
+    load.more(50);
     let (acked, present) = (load.end(), sql_present(&m));
-    assert!(acked.len() > 50, "the load did nothing: {}", acked.len());
     // What was acknowledged by the new primary is there; what is lost is the old one's tail.
     let lost: Vec<u64> = acked.iter().copied().filter(|n| !present.contains(n)).collect();
     let kept_before = acked.iter().filter(|n| present.contains(n) && lost.first().is_some_and(|first| *n > first)).count();

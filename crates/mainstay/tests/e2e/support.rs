@@ -8,7 +8,7 @@ use std::{
     process::{Child, Command, Output, Stdio},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -332,13 +332,14 @@ impl Drop for Session {
 /// was not acknowledged may or may not be there: it is not counted.
 pub struct Load {
     stop: Arc<AtomicBool>,
+    count: Arc<AtomicUsize>,
     thread: std::thread::JoinHandle<Vec<u64>>,
 }
 
 impl Load {
     pub fn start(mut write: impl FnMut(u64) -> bool + Send + 'static) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let flag = stop.clone();
+        let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let (flag, counter) = (stop.clone(), count.clone());
         let thread = std::thread::spawn(move || {
             let mut acked = Vec::new();
             for n in 0.. {
@@ -347,6 +348,7 @@ impl Load {
                 }
                 if write(n) {
                     acked.push(n);
+                    counter.store(acked.len(), Ordering::Relaxed);
                     std::thread::sleep(mainstay_testkit::pause_after_write(acked.len() as u64));
                 } else {
                     // Most writers start a client for each attempt.
@@ -355,7 +357,12 @@ impl Load {
             }
             acked
         });
-        Load { stop, thread }
+        Load { stop, count, thread }
+    }
+    /// Waits until so many further writes are acknowledged.
+    pub fn more(&self, writes: usize) {
+        let wanted = self.count.load(Ordering::Relaxed) + writes;
+        until_within(180, "writes are acknowledged", || self.count.load(Ordering::Relaxed) >= wanted);
     }
     pub fn end(self) -> Vec<u64> {
         self.stop.store(true, Ordering::Relaxed);

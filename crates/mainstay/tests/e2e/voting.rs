@@ -21,12 +21,13 @@ fn three_nodes_keep_their_writes(engine: &str) {
         let client = client.clone();
         move |n| (client.write(n), std::thread::sleep(std::time::Duration::from_millis(400))).0
     });
+    load.more(2);
     change(&m, &["node", "restart", "shop", "shop-1", "--yes"]);
+    load.more(2);
     kill(&m, &id_of(&m, "shop", "shop-2"));
-    until("the others serve", || client.write(1_000_000));
+    load.more(2);
     runs(&m, "shop", 3);
-    let mut written: BTreeSet<u64> = load.end().into_iter().chain([1_000_000]).collect();
-    assert!(written.len() > 3, "{written:?}");
+    let mut written: BTreeSet<u64> = load.end().into_iter().collect();
 
     let first = id_of(&m, "shop", "shop-1");
     m.cut_power();
@@ -76,6 +77,26 @@ fn three_nodes_of_kafka_keep_their_writes() {
 #[test]
 fn three_nodes_of_etcd_keep_their_writes() {
     three_nodes_keep_their_writes("etcd");
+}
+
+#[test]
+fn an_etcd_above_its_quota_has_an_alert_until_that_is_raised() {
+    let Some(m) = with("etcd") else { return };
+    m.cli(&["cluster", "create", "shop", "--engine", "etcd"]);
+    let (shop, value) = (Client::of(&m, "shop"), "x".repeat(120_000));
+    (0..20).for_each(|n| assert!(etcdctl(&shop.login, "http", &["put", &format!("large/{n}"), &value]).is_some()));
+    let set_quota = |quota: &str, is_full: bool| {
+        change(&m, &["cluster", "settings", "shop", "--set", &format!("quota-backend-bytes={quota}"), "--yes"]);
+        change(&m, &["cluster", "restart", "shop", "--yes"]);
+        assert_eq!(m.cli(&["cluster", "show", "shop"])["status"], if is_full { "degraded" } else { "running" });
+        assert_eq!(shop.write(1), !is_full);
+        until("the alert follows", || m.cli(&["alert", "list"]).to_string().contains("writes_blocked") == is_full);
+    };
+    set_quota("2MB", true);
+    let while_full = m.cli(&["backup", "create", "shop"]);
+    set_quota("64MB", false);
+    restore(&m, &while_full, "--new", "copy");
+    assert!(Client::of(&m, "copy").write(1), "the alarm came back with the data");
 }
 
 /// The operation goes on with the start of one node, which alone has no majority.
@@ -198,6 +219,7 @@ fn kafka_comes_back_with_its_offsets_groups_and_transactions() {
     m.cli(&["cluster", "create", "shop", "--engine", "kafka"]);
     let (shop, ca) = (Client::of(&m, "shop"), m.data().join("tls/ca.pem"));
     let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
+    assert!(m.cli(&["cluster", "credentials", "shop"])["note"].as_str().unwrap().contains("SCRAM-SHA-512"));
     let filled = [
         "declare orders 1 retention.ms=-1",
         "declare empty 3 retention.ms=60000",

@@ -9,7 +9,7 @@ async fn each_object_and_part_carries_a_checksum() {
                         requests with Object Lock parameters</Message></Error>";
     let server = S3Server::start().await;
     server.script(|s| if s.method == "PUT" && !s.summed { Fault::Answer(400, NONE) } else { Fault::None });
-    let storages = OpenStorages::new().with_patience(Duration::from_secs(5)).with_parts(5 << 20);
+    let storages = OpenStorages::new().with_parts(5 << 20);
     assert_eq!(failed(&storages.check(&server.spec("backups")).await.unwrap()), Vec::<&str>::new());
     let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
     storage.put(&label(), list([file("a", noise(1, 12 << 20))]), &quiet()).await.unwrap();
