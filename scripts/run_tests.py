@@ -32,7 +32,7 @@ LONGEST = ["mainstay e2e", "mainstay-engines conformance", "web e2e", "mainstay-
 # of them a page takes a minute to load, and a storage is given up that has seconds to answer.
 ROUNDS = [{"web e2e"}, {"mainstay e2e", "mainstay-engines conformance", "mainstay-control loops"}]
 # More tests at once than there are cores, where they wait for other processes nearly all the time.
-THREADS = {"mainstay e2e": 3, "mainstay-storages all": 4}
+THREADS = {"mainstay e2e": 3, "mainstay-control loops": 3, "mainstay-storages all": 4}
 
 
 @dataclass

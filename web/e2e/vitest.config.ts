@@ -4,8 +4,8 @@ import { defineConfig } from 'vitest/config';
 const workers = Number(process.env.E2E_WORKERS) || cpus().length;
 const common = { environment: 'node', testTimeout: 240_000, hookTimeout: 240_000 } as const;
 
-/** What only looks at pages, and needs the processors for that. */
-const pages = ['cluster-pages.test.ts', 'project-pages.test.ts', 'looks.test.ts', 'foreign.test.ts', 'storages.test.ts', 'hosts.test.ts', 'setup.test.ts'];
+/** What looks at pages, and needs the processors for that. The first one mostly waits for a retry. */
+const pages = ['create.test.ts', 'cluster-pages.test.ts', 'project-pages.test.ts', 'looks.test.ts', 'foreign.test.ts', 'storages.test.ts', 'hosts.test.ts', 'setup.test.ts'];
 
 /**
  * The real binary, real engines and Debian's Chromium. Files run side by side, in three groups one after another. First those that
@@ -20,7 +20,7 @@ export default defineConfig({
     reporters: ['verbose'],
     projects: [
       { test: { ...common, name: 'engines', include: ['*.test.ts'], exclude: [...pages, 'scale.test.ts'], maxWorkers: workers * 2, sequence: { groupOrder: 0 } } },
-      { test: { ...common, name: 'pages', include: pages, maxWorkers: workers, sequence: { groupOrder: 1 } } },
+      { test: { ...common, name: 'pages', include: pages, maxWorkers: workers * 2, sequence: { groupOrder: 1 } } },
       { test: { ...common, name: 'scale', include: ['scale.test.ts'], maxWorkers: 1, sequence: { groupOrder: 2 } } },
     ],
   },
