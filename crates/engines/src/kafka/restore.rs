@@ -248,7 +248,10 @@ impl Backups for Kafka {
             format!(
                 "# In each of its directories TOPIC-N, delete all files except partition.metadata, and copy DIR/{PARTITIONS}/TOPIC-N/* there."
             ),
-            format!("# Start the broker. Set the offsets of the groups in {MANIFEST} with kafka-consumer-groups.sh --reset-offsets."),
+            "# Give the copies to the broker's user (chown), and start it. It reports missing index files, and rebuilds them.".into(),
+            format!("# Deleted messages may be back: run kafka-delete-records.sh up to each partition's offsets.start in {MANIFEST}."),
+            format!("# Set the offsets of the groups in {MANIFEST} with kafka-consumer-groups.sh --reset-offsets."),
+            format!("# Last, set each topic's {RETENTION} to its retention_ms in {MANIFEST}. Kafka then deletes older messages."),
         ]
     }
 }

@@ -106,7 +106,9 @@ impl Backups for OpenSearch {
             "chown -R opensearch: DIR".into(),
             format!("# Start OpenSearch {version} or later with 'path.repo: DIR/{SNAPSHOT_DIR}'. Add your login to these commands:"),
             format!("curl -X PUT http://localhost:9200{REPOSITORY} --json '{repository}'"),
-            "# For templates and pipelines, add \"include_global_state\":true; the security plugin wants an admin certificate then.".into(),
+            "# For templates, pipelines and scripts, add \"include_global_state\":true; the security plugin wants an admin certificate then."
+                .into(),
+            "# Indices that were closed come back open.".into(),
             format!(
                 "curl -X POST http://localhost:9200{REPOSITORY}/{SNAPSHOT}/_restore?wait_for_completion=true --json '{{\"indices\":\"*\"}}'"
             ),
