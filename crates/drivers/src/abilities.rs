@@ -8,7 +8,7 @@ use crate::{
     storage::{Known, Source},
 };
 use async_trait::async_trait;
-use mainstay_model::engine::Extension;
+use mainstay_model::{backup::Facts, engine::Extension};
 use std::{sync::Arc, time::Duration};
 
 /// What can be added to an engine, in the cluster's own database of a running primary.
@@ -34,6 +34,11 @@ pub trait AssertionQueries: Send + Sync {
     /// about is not in the data is an error of the code [`NOT_THERE`], that the data is damaged one of the kind
     /// `Integrity`. Every other error says nothing about the data.
     async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String>;
+
+    /// Whether a backup with these facts is meant to have what the question is about.
+    fn applies_to(&self, _question: &str, _backup: &Facts) -> bool {
+        true
+    }
 }
 
 /// What a question is about is not there: no such table, say, or a value of another kind.

@@ -45,6 +45,8 @@ impl Assertion {
 
 /// What names of checks that are assertions begin with.
 pub const CHECK: &str = "assertion:";
+/// The check that names the assertions about data that a kind of backup does not have.
+pub const SKIPPED: &str = "skipped_assertions";
 
 /// What the answer has to be. An answer is text: its rows one a line, the columns of a row apart by a tab.
 #[derive(Debug, Clone, PartialEq)]

@@ -13,7 +13,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{
     Error, Kind, Result,
-    assertion::Assertion,
+    assertion::{self, Assertion},
     backup::{Check, Facts},
     text::count,
 };
@@ -49,7 +49,15 @@ impl Agent {
         progress.say("checking the restored data with the tools of the database");
         let mut proof = vec![self.apart(instance).await?];
         proof.extend(self.backups(&node.plan.engine)?.prove(node, facts).await?);
-        proof.extend(self.assertions(node, &drill.assertions, progress).await?);
+        let engine = self.engine(&node.plan.engine)?;
+        let applies = |assertion: &Assertion| engine.assertion_queries().is_none_or(|asks| asks.applies_to(&assertion.query, facts));
+        let (asked, skipped): (Vec<_>, Vec<_>) = drill.assertions.iter().cloned().partition(applies);
+        proof.extend(self.assertions(node, &asked, progress).await?);
+        if !skipped.is_empty() {
+            let names = skipped.iter().map(|assertion| assertion.name.to_string()).collect::<Vec<_>>().join(", ");
+            let contents = facts.contents.as_deref().unwrap_or("only a part of the data");
+            proof.push(Check::absent(assertion::SKIPPED, format!("{names}: not run, because the backup has {contents}")));
+        }
         Ok(proof)
     }
 

@@ -172,7 +172,8 @@ pub(crate) fn first_failure(checks: &[Check]) -> Result<()> {
     match checks.iter().find(|c| c.name.starts_with(assertion::CHECK) && !c.ok) {
         None => Ok(()),
         Some(open) => {
-            Err(Error::failed("not_checked", format!("no damage was found, but the check {} could not run: {}", open.name, open.detail)))
+            let why = open.detail.trim_start_matches("not checked: ");
+            Err(Error::failed("not_checked", format!("no damage was found, but the check {} could not run: {why}", open.name)))
         }
     }
 }
@@ -211,7 +212,8 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
 
 /// Results of assertions that were removed since the last test are dropped.
 fn put_checks(backup: &mut Backup, s: &State) {
-    backup.checks.retain(|c| !c.name.starts_with(assertion::CHECK) && !s.checks.iter().any(|n| n.name == c.name));
+    let is_of_assertions = |c: &Check| c.name.starts_with(assertion::CHECK) || c.name == assertion::SKIPPED;
+    backup.checks.retain(|c| !is_of_assertions(c) && !s.checks.iter().any(|n| n.name == c.name));
     backup.checks.extend(s.checks.iter().cloned());
 }
 

@@ -49,7 +49,16 @@ pub(super) async fn put(api: &Api, doing: &str, path: &str, body: Value) -> Resu
 
 /// Of all virtual hosts.
 pub(super) async fn queues(api: &Api) -> Result<Vec<Value>> {
-    Ok(each(&get(api, "listing queues", "queues?disable_stats=true&enable_queue_totals=true").await?).cloned().collect())
+    let mut all: Vec<_> = each(&get(api, "listing queues", "queues?disable_stats=true&enable_queue_totals=true").await?).cloned().collect();
+    // That list has no lengths of streams. The one that has them takes longer.
+    if all.iter().any(|queue| queue["type"] == "stream") {
+        let lengths = get(api, "listing streams", "queues?columns=vhost,name,messages").await?;
+        for stream in all.iter_mut().filter(|queue| queue["type"] == "stream") {
+            let same = each(&lengths).find(|other| other["vhost"] == stream["vhost"] && other["name"] == stream["name"]);
+            stream["messages"] = same.map_or(Value::Null, |same| same["messages"].clone());
+        }
+    }
+    Ok(all)
 }
 
 /// How and where each queue is now. The other list has their lengths, from statistics that can be minutes old after a leader changed.

@@ -3,13 +3,14 @@
 use super::{
     RabbitMq,
     api::{api, queues},
+    backups::has_messages,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{AssertionQueries, NOT_THERE, Node},
 };
-use mainstay_model::{Error, error::shown};
+use mainstay_model::{Error, backup::Facts, error::shown};
 use std::time::Duration;
 
 #[async_trait]
@@ -34,5 +35,9 @@ impl AssertionQueries for RabbitMq {
             }
             _ => Err(Error::invalid("query", format!("must be {}", self.form()))),
         }
+    }
+
+    fn applies_to(&self, question: &str, backup: &Facts) -> bool {
+        has_messages(backup) || crate::common::verb_and_name(question).0 != "messages"
     }
 }

@@ -41,6 +41,8 @@ const DEFINITIONS: &str = "definitions, no messages";
 const ALL: &str = "definitions and messages";
 /// How long no further queue may come up.
 const STILL: Duration = Duration::from_secs(120);
+/// How long no further queue may report its length.
+const SILENT: Duration = Duration::from_secs(20);
 
 pub(super) fn has_messages(facts: &Facts) -> bool {
     facts.contents.as_deref() == Some(ALL)
@@ -159,14 +161,16 @@ impl Backups for RabbitMq {
         vec![
             "# DIR is the folder to which the backup was restored".into(),
             format!("env -C DIR sha256sum --check --quiet {SUMS}"),
+            "chown -R rabbitmq: DIR".into(),
+            "# The users of the backup, such as admin, come back with the passwords that they had.".into(),
             format!("# If DIR has {}, import it into a running RabbitMQ {version} or later:", definitions::FILE),
             format!("rabbitmqctl import_definitions DIR/{}", definitions::FILE),
             format!("# Otherwise add '127.0.0.1 {}' to /etc/hosts, and start RabbitMQ {version} on the files:", member::FIRST_HOST),
-            "chown -R rabbitmq: DIR".into(),
             format!(
                 "env RABBITMQ_NODENAME={FIRST} RABBITMQ_USE_LONGNAME=true RABBITMQ_MNESIA_DIR=DIR/{NODE_DIR} \
                  RABBITMQ_FEATURE_FLAGS_FILE=DIR/feature_flags rabbitmq-server"
             ),
+            format!("# The tools then need the node's name: rabbitmqctl --longnames --node {FIRST} list_queues"),
         ]
     }
 }
@@ -181,7 +185,7 @@ async fn queues_run(node: &Node, facts: &Facts) -> Result<Check> {
             return Ok(Check::new("queues", false, format!("the queue {} crashed when it read its files", named([*crashed]))));
         }
         if down.is_empty() {
-            let messages = if has_messages(facts) { format!(", with {}", count(messages(node).await?, "message")) } else { String::new() };
+            let messages = if has_messages(facts) { format!(", with {}", messages(node).await?) } else { String::new() };
             return Ok(Check::new("queues", true, format!("{} running{messages}", count(all.len(), "queue"))));
         }
         if down.len() < fewest {
@@ -193,8 +197,21 @@ async fn queues_run(node: &Node, facts: &Facts) -> Result<Check> {
     }
 }
 
-/// Queues report their length twice a second here.
-async fn messages(node: &Node) -> Result<u64> {
-    sleep(Duration::from_millis(1500)).await;
-    Ok(queues(&api(node)).await?.iter().filter_map(|queue| queue["messages"].as_u64()).sum())
+/// How many there are, for people. Queues report their length twice a second here.
+async fn messages(node: &Node) -> Result<String> {
+    let (mut fewest, mut since) = (usize::MAX, Instant::now());
+    loop {
+        sleep(Duration::from_millis(1500)).await;
+        let all = queues(&api(node)).await?;
+        let sum = count(all.iter().filter_map(|queue| queue["messages"].as_u64()).sum::<u64>(), "message");
+        let silent: Vec<_> = all.iter().filter(|queue| !queue["messages"].is_u64()).collect();
+        if silent.is_empty() {
+            return Ok(sum);
+        }
+        if silent.len() < fewest {
+            (fewest, since) = (silent.len(), Instant::now());
+        } else if since.elapsed() > SILENT {
+            return Ok(format!("{sum}, not counting {}, which reported no length", named(silent)));
+        }
+    }
 }

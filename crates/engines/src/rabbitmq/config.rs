@@ -134,7 +134,9 @@ fn files(node: &Node, first: IpAddr) -> Vec<FileSpec> {
         Exposure::Served => "[{rabbit, [{stream_tick_interval, 1000}]}].\n".into(),
         Exposure::Isolated => {
             let listener = format!("[{{ip, {{local, {:?}}}}}, {{port, 0}}]", arg(&management_socket(node)));
-            format!("[{{rabbit, [{{quorum_tick_interval, 500}}]}}, {{rabbitmq_management, [{{tcp_config, {listener}}}]}}].\n")
+            // Queues and streams report their lengths at each tick.
+            let ticks = "[{quorum_tick_interval, 500}, {stream_tick_interval, 500}]";
+            format!("[{{rabbit, {ticks}}}, {{rabbitmq_management, [{{tcp_config, {listener}}}]}}].\n")
         }
     };
     let all = [

@@ -40,7 +40,7 @@ pub struct Assertions {
     /// Remove this assertion
     #[arg(long, value_name = "NAME", group = "change")]
     pub remove: Option<String>,
-    /// Query of the assertion: SQL, or a read-only command for Redis and Valkey
+    /// Query of the assertion, such as SQL or a read-only command; see below
     #[arg(long, value_name = "Q")]
     pub query: Option<String>,
     /// Expected result of the query, such as "at least 1000" or "not empty"

@@ -249,12 +249,15 @@ fn rabbitmq_comes_back_with_and_without_its_messages() {
     m.cli(&["cluster", "create", "shop", "--engine", "rabbitmq"]);
     let (client, ca) = (Client::of(&m, "shop"), m.data().join("tls/ca.pem"));
     let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
-    assert!(client.write(1) && amqp(&tls, Some(&ca), &["publish numbers 2", "declare events stream"]).is_some());
+    assert!(client.write(1) && amqp(&tls, Some(&ca), &["publish numbers 2", "declare events stream", "publish events a b c"]).is_some());
     let online = m.say(&["backup", "create", "shop"]);
     assert!(online.err.contains("but no messages") && online.json()["contents"] == "definitions, no messages", "{}", online.err);
     assert!(m.cli(&["cluster", "show", "shop"])["recoverability"]["sentence"].as_str().unwrap().contains("(definitions, no messages)"));
     change(&m, &["cluster", "stop", "shop", "--yes"]);
     m.cli(&["cluster", "assertions", "shop", "--add", "kept", "--query", "messages numbers", "--expect", "equals 2"]);
+    m.cli(&["cluster", "assertions", "shop", "--add", "streamed", "--query", "messages events", "--expect", "equals 3"]);
+    let tested = m.cli(&["backup", "test", online.json()["id"].as_str().unwrap()]);
+    assert!(tested["checks"].to_string().contains("kept, streamed: not run, because the backup has definitions, no messages"), "{tested}");
     let whole = m.cli(&["backup", "create", "shop"]);
     assert_eq!((&whole["contents"], &whole["proof"]), (&"definitions and messages".into(), &"verified".into()));
 
