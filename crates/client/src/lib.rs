@@ -165,13 +165,25 @@ impl Client {
     }
 
     async fn call<B: Serialize + Sync, T: DeserializeOwned>(&self, method: Method, path: &str, body: Option<&B>, with: &With) -> Result<T> {
+        let changes = method != Method::GET && !with.query.iter().any(|(name, _)| name == "dry_run");
+        let failed = |e: reqwest::Error| if changes && !e.is_connect() { self.outcome_unknown(e) } else { unreachable(e) };
         let mut request = self.request(method, path, with);
         if let Some(body) = body {
             request = request.json(body);
         }
-        let response = problem::check(request.send().await.map_err(unreachable)?).await?;
+        let response = problem::check(request.send().await.map_err(failed)?).await?;
         self.note_warnings(&response);
-        read(response).await
+        parse(&response.bytes().await.map_err(failed)?)
+    }
+
+    /// The server stores a change before it answers, so a missing answer does not mean that nothing happened.
+    fn outcome_unknown(&self, e: reqwest::Error) -> Error {
+        let why = format!(
+            "no answer from {} after the request was sent, so the request may have been carried out; \
+             before you repeat it, check `mainstay operation list` and `mainstay audit list`",
+            self.server
+        );
+        Error::unavailable("server_unreachable", why).with_inside(e.without_url())
     }
 
     fn request(&self, method: Method, path: &str, with: &With) -> RequestBuilder {
@@ -193,9 +205,8 @@ impl Client {
 }
 
 /// An answer without a body reads as `null`.
-async fn read<T: DeserializeOwned>(response: Response) -> Result<T> {
-    let bytes = response.bytes().await.map_err(unreachable)?;
-    let text: &[u8] = if bytes.is_empty() { b"null" } else { &bytes };
+fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    let text: &[u8] = if bytes.is_empty() { b"null" } else { bytes };
     serde_json::from_slice(text).map_err(|e| Error::internal(format!("cannot read the answer of the server: {e}")))
 }
 

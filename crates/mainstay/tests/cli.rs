@@ -311,6 +311,26 @@ fn an_unreachable_server_is_7_for_every_verb() {
     }
 }
 
+#[test]
+fn a_change_that_was_sent_and_not_answered_may_have_been_made() {
+    // Receives the request and closes the connection.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let closing = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || listener.incoming().flatten().for_each(|mut stream| drop(stream.read(&mut [0; 4096]))));
+    let table = [
+        (&closing, "project create abc", true),
+        (&closing, "cluster start abc", true),
+        (&closing, "cluster start abc --dry-run", false),
+        (&closing, "cluster list", false),
+        (&nobody(), "project create abc", false),
+    ];
+    for (server, line, unknown) in table {
+        let s = run(&[&words(line)[..], &["--server", server, "--token", "t"]].concat());
+        assert!(s.code == 7 && s.err.contains(&format!("no answer from {server}")), "{line}: {} {}", s.code, s.err);
+        assert_eq!(s.err.contains("may have been carried out"), unknown, "{line}: {}", s.err);
+    }
+}
+
 /// A server that gives every request one answer.
 fn answering(status: u16, code: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -528,19 +548,17 @@ fn a_waiting_verb_outlives_its_server() {
     let mut up = Up::start();
     let engine = mainstay_engines::all()[0].info().name;
     // A deployment may be done before the server falls: then another one is tried.
-    for name in ["one", "two", "three", "four", "five", "six"] {
+    for name in ["one", "two", "three"] {
         let mut c = command(up._home.path());
         c.args(["cluster", "create", name, "--replicas", "2", "--output", "json", "--engine", engine, "--data-dir"]).arg(&up.data);
-        let waiting = c.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        while !up.ask(&["operation", "list", "--output", "json"]).out.contains(name) {
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let mut waiting = c.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        // The server lists an operation before it has answered the request. A step is printed only after the answer.
+        let mut lines = BufReader::new(waiting.stderr.take().unwrap()).lines().map(Result::unwrap);
+        let is_step = |line: &String| line.starts_with(|c: char| c.is_ascii_digit());
+        let _ = lines.by_ref().find(is_step);
         up.fall_and_rise(Duration::from_millis(1500));
-        let s = said(&waiting.wait_with_output().unwrap());
-        // It may fall before it has answered what it was asked.
-        if s.code == 7 && s.err.contains("no answer") {
-            continue;
-        }
+        let err = lines.collect::<Vec<_>>().join("\n");
+        let s = Said { err, ..said(&waiting.wait_with_output().unwrap()) };
         let cluster: serde_json::Value = serde_json::from_str(&s.out).unwrap_or_else(|e| panic!("{e}: {} {}", s.code, s.err));
         assert!(s.code == 0 && cluster["status"] == "running", "{} {cluster}", s.code);
         if s.err.contains("connection to the server was lost") {
