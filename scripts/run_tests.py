@@ -33,6 +33,9 @@ LONGEST = ["mainstay e2e", "mainstay-engines conformance", "web e2e", "mainstay-
 ROUNDS = [{"web e2e"}, {"mainstay e2e", "mainstay-engines conformance", "mainstay-control loops"}]
 # More tests at once than there are cores, where they wait for other processes nearly all the time.
 THREADS = {"mainstay e2e": 3, "mainstay-control loops": 3, "mainstay-storages all": 4}
+# These suites use the real clock, and leave schedules for these hours: a backup that starts by itself would change what they count.
+REAL_CLOCK = {"web e2e", "mainstay e2e"}
+SCHEDULED_HOURS = {2, 3, 5, 12, 21}
 
 
 @dataclass
@@ -91,11 +94,17 @@ def released(untried: list[str]) -> list[Suite]:
     return [*suites, Suite("released data", [str(here / "check.py")], ROOT, binary, is_one_check=True)]
 
 
+def zone_without_scheduled_backups(utc_hour: int) -> str:
+    """A time zone in which the next full hour is none of SCHEDULED_HOURS. Dubai is four hours ahead of UTC all year."""
+    return "Asia/Dubai" if (utc_hour + 1) % 24 in SCHEDULED_HOURS else "UTC"
+
+
 def run(suite: Suite) -> Suite:
     begun = time.monotonic()
+    zone = {"TZ": zone_without_scheduled_backups(time.gmtime().tm_hour)} if suite.name in REAL_CLOCK else {}
     child = subprocess.Popen(
         # Backups run at the lowest priority. Beside tests at any higher one they would wait for minutes.
-        ["nice", "-n", "19", *suite.command], cwd=suite.cwd, env={**os.environ, **suite.env}, text=True, errors="replace",
+        ["nice", "-n", "19", *suite.command], cwd=suite.cwd, env={**zone, **os.environ, **suite.env}, text=True, errors="replace",
         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True,
     )  # fmt: skip
     heard = [time.monotonic()]
