@@ -159,14 +159,18 @@ impl Certificates {
             return;
         }
         let authority = Authority::read(&options.dir, (options.clock)()).map(Arc::new);
-        let authority = authority.inspect_err(|e| tracing::error!("no new certificates for clients: {e}")).ok();
+        // A host that joined has a certificate of its own, and no CA.
+        let needs_ca = notes.given.is_none() || ca.exists() || before.authority.is_some();
+        if needs_ca && let Err(e) = &authority {
+            tracing::error!("no new certificates for clients: {e}");
+        }
         let given = notes.given.as_ref().and_then(|(cert, key)| {
             let given = Given::read(cert, key);
             given.inspect_err(|e| tracing::error!("clients are not shown the certificate of --tls-cert: {e}")).ok()
         });
         let next = Material {
             files,
-            authority: authority.or_else(|| before.authority.clone()),
+            authority: authority.ok().or_else(|| before.authority.clone()),
             given: given.or_else(|| before.given.clone().filter(|_| notes.given.is_some())),
             notes: Arc::new(notes),
         };
