@@ -53,6 +53,9 @@ pub struct InstanceSpec {
     /// Last in line for the processor, and the first to go when memory runs out: nobody waits for it.
     #[serde(default)]
     pub background: bool,
+    /// Files that start with the server's pid, and keep it from starting while that pid exists. Stale ones are removed first.
+    #[serde(default)]
+    pub lock_files: Vec<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

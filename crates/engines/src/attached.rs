@@ -130,6 +130,7 @@ impl<E: Elsewhere> Engine for OnlyBackedUp<E> {
             restarts: 0,
             offline: true,
             background: false,
+            lock_files: vec![],
         };
         Service { files: vec![], spec, ready_within: Duration::ZERO }
     }

@@ -14,6 +14,7 @@ mod files;
 mod held;
 mod host;
 mod instances;
+mod lock_files;
 mod logs;
 mod mark;
 pub mod orphans;

@@ -7,7 +7,13 @@ use common::{Place, children, exec, id, lives, session, soon};
 use mainstay_drivers::runtime::*;
 use mainstay_runtimes::{Options, ProcessRuntime};
 use serde_json::json;
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{
+    os::unix::{fs::MetadataExt, process::CommandExt},
+    path::Path,
+    process::{Command, Stdio},
+    sync::Arc,
+    time::Duration,
+};
 
 const POSTGRES: &str = "/usr/lib/postgresql/15/bin";
 
@@ -112,6 +118,56 @@ async fn postgresql_is_held_with_all_its_backends() {
     let backends = children(pid);
     runtime.stop(&id("pg"), StopMode::Kill).await.expect("kill");
     assert!(!lives(pid) && backends.iter().all(|b| !lives(*b)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[allow(clippy::disallowed_methods, reason = "processes that no runtime has started")]
+async fn postgresql_starts_over_stale_lock_files_but_never_twice() {
+    if !have(&format!("{POSTGRES}/postgres"), "postgres") {
+        return;
+    }
+    let mut place = Place::new();
+    let runtime = open(&place);
+    let mut spec = postgres(&*runtime, &place).await;
+    spec.lock_files = vec![spec.working_dir.join("data/postmaster.pid"), spec.working_dir.join(".s.PGSQL.5432.lock")];
+    spec.restarts = 0;
+    let owner = std::fs::metadata(&spec.working_dir).expect("its directory");
+    let by_hand = |program: &Path, args: &[String]| {
+        let mut command = Command::new(program);
+        command.args(args).current_dir("/").uid(owner.uid()).gid(owner.gid()).stderr(Stdio::null()).spawn().expect("start")
+    };
+
+    // A server that was started by hand keeps its lock.
+    let mut first = by_hand(&spec.program, &spec.args);
+    let pid = first.id().cast_signed();
+    place.mind(pid);
+    ready(&*runtime, &place).await;
+    let second = runtime.ensure(&id("pg"), &spec).await.expect("start").pid;
+    soon("the refusal", || std::fs::read_to_string(&spec.log_file).ok().filter(|l| l.contains("already exists"))).await;
+    soon("its end", || (!second.is_some_and(lives)).then_some(())).await;
+    let locks: Vec<String> = spec.lock_files.iter().map(|file| std::fs::read_to_string(file).expect("a lock")).collect();
+    assert!(lives(pid) && locks.iter().all(|lock| lock.starts_with(&format!("{pid}\n"))), "{locks:?}");
+
+    // It is killed, and its parent does not reap it.
+    let backends = children(pid);
+    first.kill().expect("kill");
+    soon("its end", || (!lives(pid) && !backends.iter().any(|b| lives(*b))).then_some(())).await;
+    runtime.ensure(&id("pg"), &spec).await.expect("start");
+    ready(&*runtime, &place).await;
+    first.wait().expect("reap");
+
+    // After a power cut, another process of the same user has the pid.
+    runtime.stop(&id("pg"), StopMode::Kill).await.expect("kill");
+    let mut other = by_hand(Path::new("/bin/sleep"), &["600".into()]);
+    place.mind(other.id().cast_signed());
+    for (file, lock) in spec.lock_files.iter().zip(&locks) {
+        std::fs::write(file, lock.replacen(&pid.to_string(), &other.id().to_string(), 1)).expect("a lock");
+    }
+    runtime.ensure(&id("pg"), &spec).await.expect("start");
+    ready(&*runtime, &place).await;
+    assert!(other.try_wait().expect("its state").is_none(), "the other process is left alone");
+    runtime.stop(&id("pg"), StopMode::Graceful).await.expect("stop");
+    other.kill().and_then(|()| other.wait()).expect("its end");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -344,6 +344,7 @@ impl Engine for FakeEngine {
             restarts: 3,
             offline: node.exposure == Exposure::Isolated,
             background: false,
+            lock_files: vec![],
         };
         Service { files: vec![settings_file(node)], spec, ready_within: Duration::from_secs(5) }
     }

@@ -123,6 +123,7 @@ pub async fn ensure_gateway(runtime: &dyn Runtime, exe: PathBuf, data_dir: &Path
         restarts: u32::MAX,
         offline: false,
         background: false,
+        lock_files: vec![],
     };
     runtime.ensure(&id, &spec).await.map(drop)
 }

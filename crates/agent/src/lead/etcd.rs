@@ -73,6 +73,7 @@ impl Agent {
             restarts: 0,
             offline: false,
             background: false,
+            lock_files: vec![],
         })
     }
 }

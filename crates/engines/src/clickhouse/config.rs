@@ -95,6 +95,7 @@ pub(super) fn service(node: &Node) -> Service {
         restarts: 5,
         offline: node.exposure == Exposure::Isolated,
         background: false,
+        lock_files: vec![],
     };
     let files = vec![main, private_file(users_path(node), users(node, true)), at_start::file(&all, node)];
     Service { files, spec, ready_within: Duration::from_secs(120) }

@@ -96,6 +96,7 @@ pub(super) fn service(node: &Node, state: &str) -> Service {
         restarts: 5,
         offline: node.exposure == Exposure::Isolated,
         background: false,
+        lock_files: vec![],
     };
     Service { files, spec, ready_within: Duration::from_secs(60) }
 }

@@ -205,6 +205,7 @@ pub(super) fn service(node: &Node) -> Service {
         restarts: 5,
         offline: is_isolated,
         background: false,
+        lock_files: vec![],
     };
     Service {
         files: vec![settings(node, &logs(node)), logging(node), at_start::file(&parameters(), node)],

@@ -158,6 +158,7 @@ fn service(node: &Node) -> Service {
         restarts: 2,
         offline: false,
         background: false,
+        lock_files: vec![],
     };
     Service { files: vec![file, at_start::file(&all, node)], spec, ready_within: Duration::from_secs(600) }
 }

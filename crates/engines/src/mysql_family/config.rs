@@ -69,6 +69,7 @@ pub(super) fn service(node: &Node) -> Service {
             restarts: if served && node.plan.peers.is_none() { 5 } else { 0 },
             offline: !served,
             background: false,
+            lock_files: vec![],
         },
         ready_within: Duration::from_secs(30),
     }

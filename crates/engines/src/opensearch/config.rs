@@ -167,6 +167,7 @@ pub(super) fn service(node: &Node) -> Service {
         restarts: 5,
         offline: node.exposure == Exposure::Isolated,
         background: false,
+        lock_files: vec![],
     };
     let files = files.map(|(name, text)| private_file(dir.join(name), text)).chain(security).chain([at_start::file(&all, node)]).collect();
     Service { files, spec, ready_within: Duration::from_secs(180) }

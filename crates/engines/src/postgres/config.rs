@@ -6,6 +6,7 @@
 //! `postgresql.auto.conf`, which the server reads last, beside `standby.signal`.
 
 use super::{
+    connect::socket,
     edition,
     extensions::preloaded,
     parameters,
@@ -100,6 +101,7 @@ pub(super) fn service(node: &Node) -> Service {
             restarts: if served { 5 } else { 0 },
             offline: !served,
             background: false,
+            lock_files: vec![node.paths.data.join("postmaster.pid"), socket(node).with_added_extension("lock")],
         },
         ready_within: Duration::from_secs(15),
     }

@@ -99,10 +99,13 @@ pub(super) async fn admin_in(node: &Node, database: &Name) -> Result<Option<Sess
     Ok(Some(session))
 }
 
+pub(super) fn socket(node: &Node) -> std::path::PathBuf {
+    node.paths.sockets.join(format!(".s.PGSQL.{}", port(node)))
+}
+
 async fn open_named(node: &Node, database: &Name) -> std::result::Result<Session, tokio_postgres::Error> {
     let config = admin_config(node, &database.stand_in());
-    let socket = node.paths.sockets.join(format!(".s.PGSQL.{}", port(node)));
-    match tokio::net::UnixStream::connect(socket).await {
+    match tokio::net::UnixStream::connect(socket(node)).await {
         Ok(stream) => {
             let (client, connection) = config.connect_raw(Naming::new(stream, database.clone()), NoTls).await?;
             Ok(Session::new(client, connection))

@@ -71,6 +71,7 @@ impl Pooler for Postgres {
             restarts: u32::MAX,
             offline: false,
             background: false,
+            lock_files: vec![],
         }
     }
 }

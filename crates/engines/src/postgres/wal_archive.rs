@@ -173,6 +173,7 @@ fn keeper(node: &Node, spool: &Path) -> InstanceSpec {
         grace: Duration::from_secs(5),
         restarts: 5,
         background: false,
+        lock_files: vec![],
         offline: false,
     }
 }

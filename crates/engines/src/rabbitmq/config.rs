@@ -124,6 +124,7 @@ pub(super) fn service(node: &Node) -> Service {
         restarts: 5,
         offline: node.exposure == Exposure::Isolated,
         background: false,
+        lock_files: vec![],
     };
     Service { files: files(node, first.unwrap_or(node.plan.address)), spec, ready_within: Duration::from_secs(120) }
 }

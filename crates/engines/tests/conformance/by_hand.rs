@@ -150,6 +150,7 @@ impl Person<'_> {
             restarts: 0,
             offline: false,
             background: false,
+            lock_files: vec![],
         };
         self.bed.runtime.ensure(&self.instance, &spec).await.unwrap();
         let address: IpAddr = Ipv4Addr::LOCALHOST.into();

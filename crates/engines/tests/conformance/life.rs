@@ -55,6 +55,9 @@ async fn data_and_roles_outlive_stops_and_crashes() {
         tokio::time::sleep(DURABLE_AFTER).await;
         for node in [&primary, &replica] {
             bed.runtime.stop(&served(node), StopMode::Kill).await.unwrap();
+            for file in bed.engine.service(node).spec.lock_files {
+                assert!(file.is_file(), "a killed server leaves no lock file {}", file.display());
+            }
         }
         bed.launch(&replica, &served(&replica), None).await;
         bed.run(&primary, is_primary).await;

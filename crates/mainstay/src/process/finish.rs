@@ -157,6 +157,7 @@ async fn start(data_dir: &Path, runtime: &mut Option<Arc<dyn Runtime>>) -> Resul
         restarts: 0,
         offline: false,
         background: false,
+        lock_files: vec![],
     };
     if runtime.inspect(&id).await?.state != InstanceState::Running {
         runtime.ensure(&id, &spec).await?;

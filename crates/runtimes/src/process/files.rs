@@ -72,6 +72,12 @@ pub(crate) fn remove(path: &Path) -> Result<()> {
     }
 }
 
+/// Whether both paths lead to the same file or directory.
+pub(crate) fn is_same(a: &Path, b: &Path) -> bool {
+    let inode = |path: &Path| rfs::stat(path).ok().map(|stat| (stat.st_dev, stat.st_ino));
+    inode(a).is_some_and(|a| inode(b) == Some(a))
+}
+
 /// An ordinary file by one name only, as whatever `flags` say, or `None` if there is none.
 pub(crate) fn open_plain(dir: &OwnedFd, name: &OsStr, flags: OFlags) -> io::Result<Option<File>> {
     // Without NONBLOCK a planted FIFO would hold us for ever; an ordinary file does not care.

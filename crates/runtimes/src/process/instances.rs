@@ -9,6 +9,7 @@ use super::{
     doing::{blocking, to_the_end},
     files,
     held::Held,
+    lock_files,
     owner::{self, Owner},
     procs,
     record::{self, Main, Phase, Record, Records},
@@ -330,6 +331,7 @@ fn spawn_main(record: &Record) -> Result<Main> {
     let spec = &record.spec;
     let owner = owner::resolve(spec.user.as_deref())?;
     let log = files::append(&spec.log_file, owner.as_ref())?;
+    lock_files::remove_stale(spec)?;
     let mark = record.mark();
     let child = spawn::spawn(Launch {
         program: &spec.program,

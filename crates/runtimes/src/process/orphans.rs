@@ -6,6 +6,7 @@
 
 use super::{
     family::Family,
+    files::is_same,
     held::Held,
     mark::Mark,
     procs,
@@ -15,7 +16,7 @@ use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::Result;
 use procfs::process::Stat;
 use rustix::process::Signal;
-use std::{fs, os::unix::fs::MetadataExt, path::Path, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 /// How long a process may take to end by itself. It has no files to save anything to.
 const GRACE: Duration = Duration::from_secs(3);
@@ -72,11 +73,6 @@ fn lost_directory(pid: i32, data_dir: &Path) -> bool {
         && !is_same(&path, Path::new(&cwd))
 }
 
-fn is_same(a: &Path, b: &Path) -> bool {
-    let inode = |path: &Path| fs::metadata(path).ok().map(|m| (m.dev(), m.ino()));
-    inode(a).is_some_and(|a| inode(b) == Some(a))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,6 +93,7 @@ mod tests {
             restarts: 0,
             offline: false,
             background: false,
+            lock_files: vec![],
         }
     }
 

@@ -50,6 +50,7 @@ impl Place {
             restarts: 0,
             offline: false,
             background: false,
+            lock_files: vec![],
         }
     }
     /// What the record of an instance says now.

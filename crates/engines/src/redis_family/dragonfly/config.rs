@@ -127,6 +127,7 @@ pub(super) fn service(node: &Node) -> Service {
         restarts: 0,
         offline: !served,
         background: false,
+        lock_files: vec![],
     };
     Service { files: vec![main, access, at_start::file(&all, node)], spec, ready_within: Duration::from_secs(30) }
 }
