@@ -63,10 +63,8 @@ pub struct Options {
     pub reread_interval_days: i64,
     /// How long after a failed copy the first retry starts.
     pub copy_again_seconds: i64,
-    /// How often the nodes are checked.
-    pub health_seconds: u64,
-    /// How often WAL is archived.
-    pub log_seconds: u64,
+    /// The lease of primaries if it is not the default. Only the first start of etcd reads it.
+    pub lease_ms: Option<u64>,
     /// How much WAL may wait on its host while the storage does not respond. Beyond it, the oldest is deleted.
     pub log_spool_bytes: u64,
     /// Where endpoints listen instead of the loopback block, for clients on other machines.
@@ -112,8 +110,7 @@ impl Default for Options {
             drill_quiet_seconds: 3600,
             reread_interval_days: 7,
             copy_again_seconds: 600,
-            health_seconds: 5,
-            log_seconds: 10,
+            lease_ms: None,
             log_spool_bytes: 4 << 30,
             endpoint_address: None,
             own_addresses: vec![],

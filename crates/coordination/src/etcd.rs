@@ -14,8 +14,8 @@ use std::{
 use tonic::{client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
 use tonic_prost::ProstCodec;
 
-/// After this the next call goes to another member.
-const ATTEMPT: Duration = Duration::from_millis(700);
+/// The timeout of a call with the default lease. It grows with the lease.
+const TIMEOUT_MS: u64 = 700;
 const SET_BACK: &str = "it has older data than it had";
 
 pub struct Etcd {
@@ -26,11 +26,14 @@ pub struct Etcd {
     turn: AtomicUsize,
     /// The highest revision that it has had.
     highest: AtomicI64,
+    /// After this the next call goes to another member.
+    timeout: Duration,
 }
 
 impl Etcd {
-    pub fn new(members: Vec<Channel>, life: i64) -> Etcd {
-        Etcd { members, folder: format!("/mainstay/{life}/primary"), turn: AtomicUsize::new(0), highest: AtomicI64::new(0) }
+    pub fn new(members: Vec<Channel>, life: i64, lease_ms: u64) -> Etcd {
+        let timeout = Duration::from_millis(TIMEOUT_MS * lease_ms / mainstay_model::leader::DEFAULT_LEASE_MS);
+        Etcd { members, folder: format!("/mainstay/{life}/primary"), turn: AtomicUsize::new(0), highest: AtomicI64::new(0), timeout }
     }
 
     /// The keys that were written after this revision, and the revision now. An etcd that is behind it was set back to a copy,
@@ -98,7 +101,7 @@ impl Etcd {
                 .map(tonic::Response::into_inner)
                 .map_err(|status| silent(std::error::Error::source(&status).map_or(status.message().into(), innermost)))
         };
-        tokio::time::timeout(ATTEMPT, answer).await.unwrap_or_else(|_| Err(silent("no answer in time")))
+        tokio::time::timeout(self.timeout, answer).await.unwrap_or_else(|_| Err(silent("no answer in time")))
     }
 }
 

@@ -29,9 +29,15 @@ pub struct Timing {
     pub restart: u64,
 }
 
+impl Timing {
+    pub fn with_lease(lease: u64) -> Timing {
+        Timing { lease, stale: lease * 17 / 15, renew: 1000, failsafe: 1500, restart: 5000 }
+    }
+}
+
 impl Default for Timing {
     fn default() -> Self {
-        Timing { lease: 4500, stale: 5100, renew: 1000, failsafe: 1500, restart: 5000 }
+        Timing::with_lease(mainstay_model::leader::DEFAULT_LEASE_MS)
     }
 }
 

@@ -1,14 +1,30 @@
 //! Work that comes after all others: nobody should feel that a backup runs.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 /// The lowest there is. Linux derives the priority of reads and writes from it: the lowest of those that are
 /// served at all, so that a busy disk makes a backup slow and never stops it.
 pub const LAST: i32 = 19;
+
+static LOW_PRIORITY: AtomicBool = AtomicBool::new(true);
+
+/// Backups and restore tests that this process starts from now on run at the priority of all other work.
+pub fn use_normal_priority() {
+    LOW_PRIORITY.store(false, Ordering::Relaxed);
+}
+
+pub fn has_low_priority() -> bool {
+    LOW_PRIORITY.load(Ordering::Relaxed)
+}
 
 /// The calling thread, and every thread and process it starts from now on, comes last in line for the
 /// processor and the disk, and leaves one processor to the others where there are several. There is no way
 /// back without privileges: it is for threads that do nothing else. Where the system refuses, work goes on
 /// as it is.
 pub fn come_last() {
+    if !has_low_priority() {
+        return;
+    }
     let _ = rustix::process::setpriority_process(None, LAST);
     if let Ok(mut allowed) = rustix::thread::sched_getaffinity(None)
         && allowed.count() > 1

@@ -68,6 +68,7 @@ async fn run(args: Args) -> Outcome {
         Command::Up(a) => {
             alone(&common, "up")?;
             process::log_to_stderr(&a.log)?;
+            a.testing.set_backup_priority();
             role::run(configured(a, common.data_dir)?).await?;
         }
         Command::Down(a) => {
@@ -105,11 +106,14 @@ async fn agent(verb: AgentVerb, data_dir: Option<PathBuf>) -> Result<(), Error> 
         }
         AgentVerb::Run(a) => {
             process::log_to_stderr(&a.log)?;
+            a.testing.set_backup_priority();
             let data_dir = chosen(a.data_dir);
             member::require_joined(&data_dir)?;
             role::run(up::Config {
                 engine_user: a.engine_user,
                 is_of_agent: true,
+                lease_ms: a.testing.lease_ms,
+                tasks: a.testing.task_overrides(),
                 ..up::Config::local(data_dir, named_dirs(&a.engine_dirs))
             })
             .await
@@ -144,6 +148,8 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Con
         tls: a.tls_cert.zip(a.tls_key),
         copy_again_after: a.copy_again_after,
         storage_roots: named_dirs(&a.storage_roots),
+        lease_ms: a.testing.lease_ms,
+        tasks: a.testing.task_overrides(),
     })
 }
 

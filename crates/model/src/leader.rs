@@ -150,9 +150,20 @@ pub struct Coordination {
     /// The address of the first host, which changes when a standby takes over.
     #[serde(default)]
     pub first: Option<IpAddr>,
+    /// Replaces [`DEFAULT_LEASE_MS`]. It is chosen with the first life and never changes: a host that went by a shorter lease than the
+    /// primary's would take over too early.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease_ms: Option<u64>,
 }
 
+/// How long clients reach a primary after its last confirmed renewal.
+pub const DEFAULT_LEASE_MS: u64 = 4500;
+
 impl Coordination {
+    pub fn lease_ms(&self) -> u64 {
+        self.lease_ms.unwrap_or(DEFAULT_LEASE_MS)
+    }
+
     /// The IDs of their hosts, or their addresses.
     pub fn members(&self) -> Vec<String> {
         self.etcd.iter().map(ToString::to_string).chain(self.external.iter().cloned()).collect()

@@ -5,7 +5,7 @@ use crate::{
     backup::pipe::lock,
     lead::state::{Setup, Shared},
 };
-use mainstay_coordination::{Etcd, Kept, Lead, Timing, Work};
+use mainstay_coordination::{Etcd, Kept, Lead, Work};
 use mainstay_gateway::boot_time;
 use mainstay_model::{
     ClusterId, Error, HostId, NodeId, Result,
@@ -34,8 +34,11 @@ impl Agent {
             return Err(Error::conflict("stale_generation", sentence));
         }
         setup.coordination.life = setup.coordination.life.max(before.coordination.life);
+        setup.coordination.lease_ms = setup.coordination.lease_ms.or(before.coordination.lease_ms);
         if setup != before {
             if setup.coordination.life > before.coordination.life {
+                // Every state machine of the new life has its lease, also one that is created before the setup is saved.
+                lock(&self.leads.setup).coordination.lease_ms = setup.coordination.lease_ms;
                 self.end_etcd().await?;
                 self.begin_life(&verb.primaries).await?;
             }
@@ -56,8 +59,7 @@ impl Agent {
             if let Some(shared) = self.leads.shared(&local.cluster).filter(|_| before.led.is_some() && !primaries.contains(&local.id)) {
                 self.work(&local.id, &Work::Fence, &shared.members).await?;
             }
-            *lock(&local.lead) =
-                Lead::new(local.id.clone(), Kept { waits: before.waits, ..Kept::default() }, Timing::default(), boot_time());
+            *lock(&local.lead) = Lead::new(local.id.clone(), Kept { waits: before.waits, ..Kept::default() }, self.timing(), boot_time());
             self.apply(&local).await?;
         }
         let _changing = self.leads.changing.lock().await;

@@ -41,7 +41,7 @@ impl Agent {
         let external = login.iter().flat_map(|login| coordination.external.iter().map(|to| dial_foreign(login, to)));
         let members: Vec<_> =
             coordination.etcd.iter().filter_map(|host| to(host, ETCD_PORT)).chain(external).map(mainstay_rpc::channel).collect();
-        *lock(&self.leads.etcd) = (!members.is_empty()).then(|| Arc::new(Etcd::new(members, coordination.life)));
+        *lock(&self.leads.etcd) = (!members.is_empty()).then(|| Arc::new(Etcd::new(members, coordination.life, coordination.lease_ms())));
     }
 
     async fn read_keys(&self) {
@@ -93,9 +93,13 @@ impl Agent {
         }
     }
 
+    pub(crate) fn timing(&self) -> Timing {
+        Timing::with_lease(lock(&self.leads.setup).coordination.lease_ms())
+    }
+
     fn new_local(&self, cluster: &ClusterId, node: &NodeId) -> Result<Arc<Local>> {
         let kept = self.leads.kept(node)?;
-        let lead = Lead::new(node.clone(), kept.clone(), Timing::default(), boot_time()).into();
+        let lead = Lead::new(node.clone(), kept.clone(), self.timing(), boot_time()).into();
         let (wake, sealing) = Default::default();
         let local = Arc::new(Local { id: node.clone(), cluster: cluster.clone(), lead, applied: (kept, None).into(), wake, sealing });
         lock(&self.leads.locals).insert(node.clone(), local.clone());

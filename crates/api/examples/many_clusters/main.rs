@@ -208,7 +208,7 @@ async fn run(clusters: usize, host_count: usize, seconds: u64) -> Result<bool> {
     until("the agents answer", &|| (0..host_count).all(|n| dir.join(format!("h{n}")).exists())).await;
     hosts::open(&app, Arc::new(Sockets(dir.into())), None).await?;
     let runner = app.runner.start(stop.clone()).await;
-    tasks::start(&app, &stop)?;
+    tasks::start(&app, tasks::Overrides::default(), &stop)?;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);
     tokio::spawn(mainstay_api::serve(listener, app.clone(), mainstay_api::Options::default(), stop.clone()));

@@ -27,8 +27,6 @@ const STATE: &str = "coordination";
 const VERSION: &str = "coordination/version";
 /// A former primary is left alone for so long, in case its host fails again.
 const SETTLE_SECONDS: i64 = 15;
-/// Longer than a lease that was granted just before.
-const LEASE_ENDS: Duration = Duration::from_secs(6);
 
 fn parsed(text: Option<String>) -> Result<Stored> {
     text.map_or(Ok(Stored::default()), |text| serde_json::from_str(&text).map_err(Error::internal))
@@ -118,7 +116,9 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
     let verb = PauseLead { cluster: id.clone(), node: topology.primary()?.id.clone(), is_lost: false };
     let (value, wait) = match app.agent.look(&verb).await {
         Err(e) if may_be_lost && e.code == "agent_unreachable" => {
-            (app.agent.on(None).look(&PauseLead { is_lost: true, ..verb }).await?, LEASE_ENDS)
+            // Longer than a lease that was granted just before.
+            let lease_ends = Duration::from_millis(stored.coordination.lease_ms() * 4 / 3);
+            (app.agent.on(None).look(&PauseLead { is_lost: true, ..verb }).await?, lease_ends)
         }
         answer => (answer?, Duration::ZERO),
     };

@@ -90,7 +90,9 @@ async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Re
     let external = external(app);
     let etcd = if external.is_empty() { etcd_members(able, &before.coordination.etcd) } else { vec![] };
     let hosts = all.iter().filter(|host| etcd.contains(&host.id)).filter_map(|host| Some((host.id.clone(), host.address?))).collect();
-    let coordination = Coordination { life: app.now().micros().max(before.coordination.life + 1), etcd, external, hosts, first: None };
+    let lease_ms = if before.coordination.life == 0 { app.options.lease_ms } else { before.coordination.lease_ms };
+    let coordination =
+        Coordination { life: app.now().micros().max(before.coordination.life + 1), etcd, external, hosts, first: None, lease_ms };
     let mut tx = app.store.begin_write().await?;
     let primaries = store::clusters::all_alive(&mut tx).await?.into_iter().filter_map(|cluster| cluster.primary).chain(unknown).collect();
     let begin =

@@ -32,60 +32,104 @@ pub mod undeletable;
 pub mod upgrade;
 
 use crate::{App, plan::metrics, requests::people};
-use std::{sync::Arc, time::Duration};
+use mainstay_model::{Error, Result};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use tokio_util::sync::CancellationToken;
+
+/// What tests change about the tasks, by the names in `spawn_all`.
+#[derive(Debug, Clone, Default)]
+pub struct Overrides {
+    pub disabled: BTreeSet<String>,
+    pub periods: BTreeMap<String, Duration>,
+}
 
 /// Starts all tasks. They end with `shutdown`. They have threads of their own: going through thousands of clusters takes long
 /// enough to delay requests, and the leases of this host's nodes.
-pub fn start(app: &Arc<App>, shutdown: &CancellationToken) -> std::io::Result<()> {
+pub fn start(app: &Arc<App>, overrides: Overrides, shutdown: &CancellationToken) -> Result<()> {
     let threads = tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name("tasks").enable_all().build()?;
     // They last as long as the process, as others go on using the connections that were opened there.
     let _entered = Box::leak(Box::new(threads)).enter();
-    spawn_all(app, shutdown);
+    let mut tasks = Tasks { app, shutdown, overrides };
+    spawn_all(&mut tasks);
+    if let Some(name) = tasks.overrides.disabled.first() {
+        return Err(Error::invalid("disable_task", format!("there is no background task {name:?}")));
+    }
+    if let Some(name) = tasks.overrides.periods.keys().next() {
+        return Err(Error::invalid("task_period", format!("there is no periodic task {name:?}")));
+    }
     Ok(())
 }
 
-fn spawn_all(app: &Arc<App>, shutdown: &CancellationToken) {
-    tokio::spawn(keep_running::run(app.clone(), shutdown.clone()));
-    tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { fail_over::all(&app).await }));
-    tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { hosts::all(&app).await }));
-    tokio::spawn(every(Duration::from_secs(1), shutdown.clone(), app.clone(), |app| async move { failover(&app).await }));
-    tokio::spawn(every(Duration::from_secs(2), shutdown.clone(), app.clone(), |app| async move { bring_back::all(&app).await }));
-    tokio::spawn(every(Duration::from_secs(3), shutdown.clone(), app.clone(), |app| async move { pooling::all(&app).await }));
-    tokio::spawn(every(Duration::from_secs(10), shutdown.clone(), app.clone(), |app| async move { limits::all(&app).await }));
-    tokio::spawn(expire::run(app.clone(), shutdown.clone()));
-    tokio::spawn(deliver::run(app.clone(), shutdown.clone()));
-    tokio::spawn(self_backup::run(app.clone(), shutdown.clone()));
-    tokio::spawn(every(Duration::from_secs(3600), shutdown.clone(), app.clone(), |app| async move { recovery_keys::all(&app).await }));
-    tokio::spawn(schedule::run(app.clone(), shutdown.clone()));
-    tokio::spawn(every(Duration::from_secs(3), shutdown.clone(), app.clone(), |app| async move { observe::all(&app).await }));
-    tokio::spawn(every(Duration::from_secs(3), shutdown.clone(), app.clone(), |app| async move { settings::all(&app).await }));
-    tokio::spawn(every(Duration::from_secs(60), shutdown.clone(), app.clone(), |app| async move { upgrade::all(&app).await }));
-    tokio::spawn(every(Duration::from_secs(60), shutdown.clone(), app.clone(), |app| async move { refresh::all(&app).await }));
-    let often = Duration::from_secs(metrics::STEP_SECONDS.unsigned_abs());
-    tokio::spawn(every(often, shutdown.clone(), app.clone(), |app| async move { measure::all(&app).await }));
-    let often = Duration::from_secs(app.options.log_seconds.max(1));
-    tokio::spawn(every(often, shutdown.clone(), app.clone(), |app| async move { archive_wal::all(&app).await }));
-    tokio::spawn(every(Duration::from_secs(600), shutdown.clone(), app.clone(), |app| async move { archive_wal::expire(&app).await }));
-    tokio::spawn(every(Duration::from_secs(600), shutdown.clone(), app.clone(), |app| async move { tidy::all(&app).await }));
-    tokio::spawn(every(Duration::from_secs(600), shutdown.clone(), app.clone(), |app| async move { tidy::upgrades(&app).await }));
-    tokio::spawn(every(Duration::from_secs(3600), shutdown.clone(), app.clone(), |app| async move { undeletable::all(&app).await }));
-    tokio::spawn(every(Duration::from_secs(3600), shutdown.clone(), app.clone(), |app| async move { scrub::all(&app).await }));
-    tokio::spawn(drill::run(app.clone(), shutdown.clone()));
-    tokio::spawn(every(Duration::from_secs(600), shutdown.clone(), app.clone(), |app| async move { check_storages::all(&app).await }));
-    tokio::spawn(every(retry_copies::period(app), shutdown.clone(), app.clone(), |app| async move { retry_copies::all(&app).await }));
-    let often = Duration::from_secs(app.options.health_seconds.max(1));
-    tokio::spawn(every(often, shutdown.clone(), app.clone(), |app| async move { health::all(&app).await }));
-    tokio::spawn(overdue::run(app.clone(), shutdown.clone()));
-    tokio::spawn(every(Duration::from_secs(15), shutdown.clone(), app.clone(), |app| async move { lock::newest(&app).await }));
-    tokio::spawn(every(Duration::from_secs(600), shutdown.clone(), app.clone(), |app| async move { lock::all(&app).await }));
-    tokio::spawn(every(Duration::from_secs(3600), shutdown.clone(), app.clone(), |app| async move { deliver::forget(&app).await }));
-    let people = |app: Arc<App>| async move { people::forget(&app).await };
-    tokio::spawn(every(Duration::from_secs(3600), shutdown.clone(), app.clone(), people));
+fn spawn_all(tasks: &mut Tasks<'_>) {
+    let (app, shutdown) = (tasks.app, tasks.shutdown);
+    tasks.spawn("keep_running", keep_running::run(app.clone(), shutdown.clone()));
+    tasks.spawn("expire", expire::run(app.clone(), shutdown.clone()));
+    tasks.spawn("deliver", deliver::run(app.clone(), shutdown.clone()));
+    tokio::spawn(self_backup::run(app.clone(), tasks.is_enabled("self_backup"), shutdown.clone()));
+    tasks.spawn("schedule", schedule::run(app.clone(), shutdown.clone()));
+    tasks.spawn("drill", drill::run(app.clone(), shutdown.clone()));
+    tasks.spawn("overdue", overdue::run(app.clone(), shutdown.clone()));
+    tasks.every("fail_over", Duration::from_secs(1), |app| async move { fail_over::all(&app).await });
+    tasks.every("hosts", Duration::from_secs(1), |app| async move { hosts::all(&app).await });
+    tasks.every("leaders", Duration::from_secs(1), |app| async move { failover(&app).await });
+    tasks.every("bring_back", Duration::from_secs(2), |app| async move { bring_back::all(&app).await });
+    tasks.every("pooling", Duration::from_secs(3), |app| async move { pooling::all(&app).await });
+    tasks.every("observe", Duration::from_secs(3), |app| async move { observe::all(&app).await });
+    tasks.every("settings", Duration::from_secs(3), |app| async move { settings::all(&app).await });
+    tasks.every("health", Duration::from_secs(5), |app| async move { health::all(&app).await });
+    tasks.every("limits", Duration::from_secs(10), |app| async move { limits::all(&app).await });
+    tasks.every("archive_wal", Duration::from_secs(10), |app| async move { archive_wal::all(&app).await });
+    tasks.every("lock_newest", Duration::from_secs(15), |app| async move { lock::newest(&app).await });
+    tasks.every("upgrade", Duration::from_secs(60), |app| async move { upgrade::all(&app).await });
+    tasks.every("refresh", Duration::from_secs(60), |app| async move { refresh::all(&app).await });
+    tasks.every("expire_wal", Duration::from_secs(600), |app| async move { archive_wal::expire(&app).await });
+    tasks.every("tidy", Duration::from_secs(600), |app| async move { tidy::all(&app).await });
+    tasks.every("tidy_upgrades", Duration::from_secs(600), |app| async move { tidy::upgrades(&app).await });
+    tasks.every("check_storages", Duration::from_secs(600), |app| async move { check_storages::all(&app).await });
+    tasks.every("lock", Duration::from_secs(600), |app| async move { lock::all(&app).await });
+    tasks.every("recovery_keys", Duration::from_secs(3600), |app| async move { recovery_keys::all(&app).await });
+    tasks.every("undeletable", Duration::from_secs(3600), |app| async move { undeletable::all(&app).await });
+    tasks.every("scrub", Duration::from_secs(3600), |app| async move { scrub::all(&app).await });
+    tasks.every("forget_deliveries", Duration::from_secs(3600), |app| async move { deliver::forget(&app).await });
+    tasks.every("forget_people", Duration::from_secs(3600), |app| async move { people::forget(&app).await });
+    tasks.every("measure", Duration::from_secs(metrics::STEP_SECONDS.unsigned_abs()), |app| async move { measure::all(&app).await });
+    tasks.every("retry_copies", retry_copies::period(app), |app| async move { retry_copies::all(&app).await });
+}
+
+struct Tasks<'a> {
+    app: &'a Arc<App>,
+    shutdown: &'a CancellationToken,
+    /// The overrides that no task has taken yet.
+    overrides: Overrides,
+}
+
+impl Tasks<'_> {
+    fn is_enabled(&mut self, name: &str) -> bool {
+        let is_disabled = self.overrides.disabled.remove(name);
+        if is_disabled {
+            tracing::warn!("the background task {name} is disabled");
+        }
+        !is_disabled
+    }
+
+    fn spawn(&mut self, name: &str, task: impl Future<Output = ()> + Send + 'static) {
+        if self.is_enabled(name) {
+            tokio::spawn(task);
+        }
+    }
+
+    fn every<R: Future<Output = Result<()>> + Send + 'static>(&mut self, name: &str, period: Duration, activate: fn(Arc<App>) -> R) {
+        let period = self.overrides.periods.remove(name).unwrap_or(period);
+        self.spawn(name, every(period, self.shutdown.clone(), self.app.clone(), activate));
+    }
 }
 
 /// One after the other, so that nothing that was read in one life of etcd is taken for the next.
-async fn failover(app: &App) -> mainstay_model::Result<()> {
+async fn failover(app: &App) -> Result<()> {
     let etcd = etcd::all(app).await;
     leaders::all(app).await.and(etcd)
 }
@@ -94,7 +138,7 @@ async fn failover(app: &App) -> mainstay_model::Result<()> {
 async fn every<F, R>(period: Duration, shutdown: CancellationToken, app: Arc<App>, activate: F)
 where
     F: Fn(Arc<App>) -> R,
-    R: Future<Output = mainstay_model::Result<()>>,
+    R: Future<Output = Result<()>>,
 {
     let mut tick = tokio::time::interval(period);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -63,15 +63,15 @@ struct Seen {
     since: Time,
 }
 
-/// Runs until `shutdown`.
-pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
+/// Runs until `shutdown`. Without `is_automatic` it makes only the copies that are asked for.
+pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken) {
     let Some(dir) = app.options.control_plane_copies.clone() else { return };
     let mut seen: Option<Seen> = None;
     loop {
         let asked = tokio::select! {
             () = shutdown.cancelled() => return,
             () = app.control_plane_changed.notified() => true,
-            () = tokio::time::sleep(LOOK) => false,
+            () = tokio::time::sleep(LOOK), if is_automatic => false,
         };
         if let Err(e) = check(&app, &dir, &mut seen, asked).await {
             tracing::warn!(inside = e.inside, "the backup of Mainstay's own database failed, retrying: {e}");

@@ -142,6 +142,8 @@ pub struct Run {
     /// Log filter, such as debug
     #[arg(long, value_name = "FILTER", default_value = "info")]
     pub log: String,
+    #[command(flatten)]
+    pub testing: super::testing::TestFlags,
 }
 
 #[derive(Debug, Args)]

@@ -19,6 +19,7 @@ pub mod process;
 pub mod recover;
 pub mod restore;
 pub mod schedule;
+pub mod testing;
 pub mod upgrade;
 
 use crate::output::Format;

@@ -90,6 +90,8 @@ pub struct Up {
     /// Log filter, such as debug or info,mainstay_control=debug
     #[arg(long, value_name = "FILTER", default_value = "info")]
     pub log: String,
+    #[command(flatten)]
+    pub testing: super::testing::TestFlags,
 }
 
 /// Bytes. A number alone is MiB.

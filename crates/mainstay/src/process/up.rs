@@ -50,6 +50,8 @@ pub struct Config {
     pub copy_again_after: u32,
     /// Below these a project's owner may add storages.
     pub storage_roots: Vec<PathBuf>,
+    pub lease_ms: Option<u64>,
+    pub tasks: tasks::Overrides,
 }
 
 impl Config {
@@ -70,6 +72,8 @@ impl Config {
             tls: None,
             copy_again_after: 600,
             storage_roots: vec![],
+            lease_ms: None,
+            tasks: tasks::Overrides::default(),
         }
     }
 }
@@ -145,7 +149,7 @@ async fn serve_as(
     network::open(&app, agent.agent.clone(), &data_dir, &shutdown).await?;
     let runner = app.runner.start(shutdown.clone()).await;
     let fatal = stop_without_data(&app, lock.lost(&data_dir), &shutdown);
-    tasks::start(&app, &shutdown)?;
+    tasks::start(&app, config.tasks.clone(), &shutdown)?;
     write_token(&app, &data_dir).await?;
     let address = listener.local_addr()?;
     let url = url_here(address, tls.is_some());
@@ -362,6 +366,7 @@ pub(super) async fn open_app(
         control_plane_copies: Some(data_dir.join(mainstay_agent::COPIES)),
         copy_again_seconds: config.copy_again_after.into(),
         storage_roots: config.storage_roots.clone(),
+        lease_ms: config.lease_ms,
         external_etcd: config.etcd.clone(),
         for_standbys: seat.map(|seat| seat.own.shared.clone()),
         ..Options::default()

@@ -53,6 +53,9 @@ pub(crate) fn is_offline(pid: i32) -> bool {
 /// nothing to other sessions where the kernel groups by session, so the session is told as well. That
 /// something of it is not allowed here costs speed elsewhere, and is no reason not to run.
 pub(crate) fn put_behind(pid: i32) {
+    if !mainstay_drivers::background::has_low_priority() {
+        return;
+    }
     if let Some(pid) = rustix::process::Pid::from_raw(pid) {
         let _ = rustix::process::setpriority_process(Some(pid), LAST);
     }

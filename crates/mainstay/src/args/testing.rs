@@ -1,0 +1,45 @@
+//! Hidden flags with which tests take timing and background work out of their results. CONTRIBUTING.md describes them.
+
+use clap::{Args, ValueEnum};
+use mainstay_control::tasks;
+use mainstay_model::leader::DEFAULT_LEASE_MS;
+use std::time::Duration;
+
+#[derive(Debug, Args)]
+pub struct TestFlags {
+    /// Lease of primaries on all hosts; read when etcd starts for the first time
+    #[arg(long, hide = true, value_parser = clap::value_parser!(u64).range(DEFAULT_LEASE_MS..=60_000))]
+    pub lease_ms: Option<u64>,
+    /// Background tasks that do not run, such as schedule,scrub
+    #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
+    disable_task: Vec<String>,
+    /// Period of a background task, such as archive_wal=3s; may be repeated
+    #[arg(long, hide = true, value_name = "NAME=TIME", value_parser = task_period)]
+    task_period: Vec<(String, Duration)>,
+    /// Processor and disk priority of backups and restore tests on this host
+    #[arg(long, hide = true, value_enum, default_value_t = Priority::Low)]
+    backup_priority: Priority,
+}
+
+impl TestFlags {
+    pub fn set_backup_priority(&self) {
+        if self.backup_priority == Priority::Normal {
+            mainstay_drivers::background::use_normal_priority();
+        }
+    }
+
+    pub fn task_overrides(self) -> tasks::Overrides {
+        tasks::Overrides { disabled: self.disable_task.into_iter().collect(), periods: self.task_period.into_iter().collect() }
+    }
+}
+
+fn task_period(text: &str) -> Result<(String, Duration), String> {
+    let parsed = text.split_once('=').and_then(|(name, time)| Some((name.to_string(), super::duration(time).ok()?)));
+    parsed.filter(|(_, period)| !period.is_zero()).ok_or_else(|| "expected a task and a duration, such as archive_wal=3s".into())
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, ValueEnum)]
+enum Priority {
+    Low,
+    Normal,
+}
