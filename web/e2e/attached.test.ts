@@ -1,12 +1,12 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { copyFileSync, existsSync, mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync } from 'node:fs';
+import { copyFileSync, mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, it, onTestFinished } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
 import { Mouse } from './pages/mouse';
-import { ownWorld, SHOTS } from './world';
+import { isMissing, ownWorld, SHOTS } from './world';
 
 const inProject = (path: string) => join(import.meta.dirname, '../..', path);
 const [etcd, stub] = [inProject('.deps/etcd/usr/bin'), mkdtempSync(join(tmpdir(), 'rke2-'))];
@@ -17,7 +17,7 @@ process.env.MAINSTAY_ENGINE_DIRS = stub;
 const world = ownWorld();
 afterAll(() => rmSync(stub, { recursive: true, force: true }));
 
-it.skipIf(!existsSync(etcd))('attaches rke2, backs it up and leads through its restore', async () => {
+it.skipIf(isMissing(etcd))('attaches rke2, backs it up and leads through its restore', async () => {
   for (const name of ['etcd', 'etcdctl', 'etcdutl']) symlinkSync(realpathSync(join(etcd, name)), join(bin, name));
   const address = `127.251.${Math.floor(process.pid / 250) % 250}.${(process.pid % 250) + 1}:9345`;
   const server = spawn(join(bin, 'rke2'), ['server', `--data-dir=${data}`, `--address=${address}`], { detached: true, stdio: ['ignore', 'pipe', 'ignore'] });

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import type { Page } from 'playwright-core';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
-import { expectComplaints, ownWorld, SHOTS, until } from './world';
+import { expectComplaints, ownWorld, SHOTS, saw, until } from './world';
 
 const world = ownWorld();
 
@@ -36,7 +36,7 @@ describe('the backups of a cluster', () => {
     await ask.dialog.getByRole('textbox', { name: 'Name' }).fill('noon');
     await ask.dialog.getByRole('group', { name: 'Days' }).getByRole('button', { name: 'Sun' }).click();
     await ask.dialog.getByRole('group', { name: 'Hours' }).getByRole('button', { name: '12:00' }).click();
-    await until(async () => (await ask.dialog.getByRole('region', { name: 'Preview' }).getByRole('listitem').count()) === 5, 20_000);
+    await until(async () => saw(await ask.dialog.getByRole('region', { name: 'Preview' }).getByRole('listitem').count()) === 5);
     await page.screenshot({ path: join(SHOTS, 'schedule.png') });
     await ask.confirm('Save schedule');
     const row = page.getByRole('listitem').filter({ hasText: 'noon' });
@@ -91,7 +91,7 @@ describe('the backups of a cluster', () => {
     const bar = page.getByRole('region', { name: 'Operation: Restore in place, ledger' });
     await bar.waitFor();
     expect(await page.getByRole('region', { name: /^Operation: Back up/ }).count()).toBe(0);
-    await until(async () => counted() === '500', 120_000);
+    await until(async () => saw(counted()) === '500');
     await bar.getByText(/^Restored ledger to \d\d:\d\d:\d\d/).waitFor({ timeout: 120_000 });
     await bar.getByRole('button', { name: 'Undo restore…' }).waitFor();
     await clusters.idle();
@@ -101,7 +101,7 @@ describe('the backups of a cluster', () => {
     const ask = new Asking(page, 'Undo the restore of ledger');
     await ask.type('ledger');
     await ask.confirm('Undo restore');
-    await until(async () => counted() === '700', 120_000);
+    await until(async () => saw(counted()) === '700');
     await page.getByRole('status', { name: 'Undone' }).waitFor({ timeout: 60_000 });
     await clusters.idle();
     // What is done to its parts is done to the cluster.
@@ -120,7 +120,7 @@ describe('the backups of a cluster', () => {
     await dialog.getByRole('textbox', { name: 'Name of the new cluster' }).press('Tab');
     await dialog.getByRole('button', { name: 'Restore to a new cluster' }).press('Enter');
     await dialog.waitFor({ state: 'detached' });
-    await until(async () => running('ledger-again'), 120_000);
+    await until(async () => running('ledger-again'));
   });
 
   it('goes to another storage, which then cannot be removed', async () => {
@@ -144,7 +144,7 @@ describe('the backups of a cluster', () => {
     const copy = new Asking(page, /^Copy the backup/);
     await copy.dialog.getByRole('combobox', { name: 'Storage' }).click();
     await page.getByRole('option', { name: 'shelf' }).click();
-    await until(async () => copy.button('Copy').isEnabled(), 20_000);
+    await until(async () => copy.button('Copy').isEnabled());
     await copy.confirm('Copy');
     await newest().getByRole('img', { name: 'shelf: completed' }).waitFor({ timeout: 60_000 });
     await page.goto('/p/default/storages');

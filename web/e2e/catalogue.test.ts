@@ -1,8 +1,8 @@
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { sharedWorld, SHOTS, until } from './world';
+import { seededWorld, SHOTS, saw, until } from './world';
 
-const world = sharedWorld();
+const world = seededWorld();
 
 it('shows how to install what is missing, finds a service by keyboard, and keeps the plan', async () => {
   const page = await world.newPage();
@@ -21,7 +21,7 @@ it('shows how to install what is missing, finds a service by keyboard, and keeps
   expect(await service('MariaDB').count()).toBe(0);
   await page.getByRole('button', { name: 'Copy command that installs MariaDB' }).click();
   const copied = () => page.evaluate(() => navigator.clipboard.readText());
-  await until(async () => (await copied()) === 'sudo apt install mariadb-server mariadb-backup', 5000);
+  await until(async () => saw(await copied()) === 'sudo apt install mariadb-server mariadb-backup');
   await page.screenshot({ path: join(SHOTS, 'catalogue.png') });
 
   await page.keyboard.press('f');
@@ -29,7 +29,7 @@ it('shows how to install what is missing, finds a service by keyboard, and keeps
   await service('PostgreSQL').waitFor({ state: 'detached' });
   await page.getByText('PostgreSQL is selected.').waitFor();
   await page.keyboard.press('Enter');
-  await until(() => service('Valkey').isChecked(), 5000);
+  await until(() => service('Valkey').isChecked());
   await page.getByRole('group', { name: 'Category' }).getByRole('button', { name: 'Databases' }).click();
   await page.getByText('No services match these filters.').waitFor();
   await page.getByRole('button', { name: 'Clear filters' }).click();

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
 import type { BrowserContext, Page } from 'playwright-core';
-import { expectComplaints, sharedWorld } from './world';
+import { expectComplaints, seededWorld } from './world';
 
-const world = sharedWorld();
+const world = seededWorld();
 
 /** What people and programs may have put where the page shows it. */
 const PAYLOADS = [

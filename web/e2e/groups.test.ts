@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import type { Page } from 'playwright-core';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { Asking } from './pages/clusters';
-import { ownWorld, SHOTS, until } from './world';
+import { ownWorld, SHOTS, saw, until } from './world';
 
 const world = ownWorld();
 
@@ -47,7 +47,7 @@ describe('a group', () => {
     const ask = new Asking(page, 'Add a schedule to shop');
     await ask.dialog.getByRole('textbox', { name: 'Name' }).fill('nightly');
     await ask.dialog.getByRole('group', { name: 'Hours' }).getByRole('button', { name: hour }).click();
-    await until(async () => (await ask.dialog.getByRole('region', { name: 'Preview' }).getByRole('listitem').count()) === 5, 20_000);
+    await until(async () => saw(await ask.dialog.getByRole('region', { name: 'Preview' }).getByRole('listitem').count()) === 5);
     await ask.confirm('Save schedule');
     const row = card().getByRole('listitem').filter({ hasText: 'nightly' });
     await row.getByText(`every day at 03:00, ${hour}`).waitFor();

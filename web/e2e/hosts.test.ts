@@ -2,9 +2,9 @@ import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import type { Cluster, Host, HostFailover } from '../src/api/schema';
 import { Asking } from './pages/clusters';
-import { expectComplaints, sharedWorld, SHOTS } from './world';
+import { expectComplaints, seededWorld, SHOTS } from './world';
 
-const world = sharedWorld();
+const world = seededWorld();
 
 it('shows hosts, adds one, drains one and removes one that is gone', async () => {
   const page = await world.newPage();

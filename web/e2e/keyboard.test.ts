@@ -1,6 +1,6 @@
 import { beforeAll, expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
-import { ownWorld, PERSON, until } from './world';
+import { ownWorld, PERSON, saw, until } from './world';
 
 const world = ownWorld();
 
@@ -18,7 +18,7 @@ it('is used without a mouse: from the skip link to a restarted node', async () =
   expect(await focused()).toBe('Skip to content');
   await press('Enter');
   await press('j');
-  await until(async () => (await focused()).includes('kept'), 5000);
+  await until(async () => saw(await focused()).includes('kept'));
   await press('.');
   await page.getByRole('menuitem', { name: 'Open' }).waitFor();
   await press('Escape');
@@ -39,10 +39,10 @@ it('is used without a mouse: from the skip link to a restarted node', async () =
   await press('Enter');
   const ask = new Asking(page, 'Restart kept-2');
   await ask.dialog.waitFor();
-  await until(async () => (await focused()) === 'Cancel', 5000);
-  await until(async () => ask.button('Restart kept-2').isEnabled(), 20_000);
+  await until(async () => saw(await focused()) === 'Cancel');
+  await until(async () => ask.button('Restart kept-2').isEnabled());
   await press('Tab');
-  await until(async () => (await focused()) === 'Restart kept-2', 5000);
+  await until(async () => saw(await focused()) === 'Restart kept-2');
   await press('Enter');
   await ask.dialog.waitFor({ state: 'detached' });
   await page.getByRole('region', { name: /^Operation: Restart node/ }).waitFor();
@@ -79,7 +79,7 @@ it('is signed in to, backed up and restored without a mouse', async () => {
   await press('b');
   const backUp = new Asking(page, 'Back up kept');
   await backUp.dialog.waitFor();
-  await until(async () => (await named()) === 'Back up now', 5000);
+  await until(async () => saw(await named()) === 'Back up now');
   await press('Enter');
   await backUp.dialog.waitFor({ state: 'detached' });
   await new Clusters(page).idle();

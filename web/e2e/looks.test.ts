@@ -1,9 +1,9 @@
 import type { Page } from 'playwright-core';
 import { expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
-import { quiet, sharedWorld } from './world';
+import { quiet, seededWorld } from './world';
 
-const world = sharedWorld();
+const world = seededWorld();
 
 /** The words of an element and of all in it, as a reader has them. */
 const words = async (page: Page, region: string) => (await page.getByRole('region', { name: region, exact: true }).innerText()).replaceAll(/\s+/g, ' ');

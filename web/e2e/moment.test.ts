@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { Page } from 'playwright-core';
 import { beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
-import { ownWorld, SHOTS, until } from './world';
+import { ownWorld, SHOTS, saw, until } from './world';
 
 const world = ownWorld();
 
@@ -55,7 +55,7 @@ describe('any moment', () => {
     const at = Date.now();
     await new Promise((resolve) => setTimeout(resolve, 2100));
     psql('insert into entries select generate_series(101, 200)');
-    await until(async () => Date.parse(kept().to ?? '') > at, 120_000, 1000);
+    await until(async () => Date.parse(kept().to ?? '') > at);
     await clusters.open('moments', 'backups?restore=newest');
     const dialog = page.getByRole('dialog', { name: 'Restore moments' });
     await dialog.getByRole('radio', { name: 'Point in time', exact: true }).press('Space');
@@ -63,12 +63,12 @@ describe('any moment', () => {
     const now = async () => Number(await slider.getAttribute('aria-valuenow'));
     const end = await now();
     await slider.press('Home');
-    await until(async () => (await now()) < end, 5000);
+    await until(async () => saw(await now()) < end);
     expect(await now()).toBe(Number(await slider.getAttribute('aria-valuemin')));
     // The line grows while WAL is archived: its end may have moved on since the key was pressed.
     const most = Number(await slider.getAttribute('aria-valuemax'));
     await slider.press('End');
-    await until(async () => (await now()) >= most, 5000);
+    await until(async () => saw(await now()) >= most);
     const field = dialog.getByLabel(/^Date and time/);
     await field.fill('2001-01-01T00:00:00');
     await dialog.getByText(/^Point-in-time recovery starts at/).waitFor();
@@ -83,7 +83,7 @@ describe('any moment', () => {
     await dialog.getByText(/moments-restored gets the data as it was at/).waitFor();
     await dialog.getByRole('button', { name: 'Restore to a new cluster' }).press('Enter');
     await dialog.waitFor({ state: 'detached' });
-    await until(async () => count('moments-restored') === '100', 180_000, 1000);
+    await until(async () => saw(count('moments-restored')) === '100');
     expect(psql('select count(*) from entries')).toBe('200');
   });
 
@@ -93,7 +93,7 @@ describe('any moment', () => {
     const at = Date.now();
     await new Promise((resolve) => setTimeout(resolve, 1100));
     psql('drop table lost cascade; insert into entries values (0)');
-    await until(async () => Date.parse(kept().to ?? '') > at, 120_000, 1000);
+    await until(async () => Date.parse(kept().to ?? '') > at);
     await clusters.open('moments', `backups?restore=newest&at=${seconds(at)}`);
     await page.getByRole('radio', { name: 'Single tables or keys' }).check();
     await page.screenshot({ path: join(SHOTS, 'moment-tables.png') });
@@ -101,7 +101,7 @@ describe('any moment', () => {
     await page.getByRole('button', { name: 'Open backup' }).click();
     await page.getByRole('button', { name: 'Copy public.lost to a cluster' }).click({ timeout: 120_000 });
     await new Asking(page, 'Copy public.lost to a cluster').confirm('Copy');
-    await until(async () => psql("select to_regclass('lost') is not null") === 't', 120_000, 500);
+    await until(async () => saw(psql("select to_regclass('lost') is not null")) === 't');
     expect(psql('select count(*), (select count(*) from entries where id = 0) from lost')).toBe('50|1');
     await page.getByText(/Left out: view public\.seen/).waitFor({ timeout: 60_000 });
     await page.screenshot({ path: join(SHOTS, 'moment-tables-done.png') });

@@ -1,7 +1,7 @@
 import { beforeAll, expect, it } from 'vitest';
 import type { Page } from 'playwright-core';
 import { Asking, Clusters } from './pages/clusters';
-import { expectComplaints, ownWorld, PERSON, until } from './world';
+import { expectComplaints, ownWorld, PERSON, saw, until } from './world';
 
 const world = ownWorld();
 
@@ -141,7 +141,7 @@ it('shows in a second browser what the first one did', async () => {
     await one.getByRole('switch', { name: 'Termination protection' }).press('Space');
     await one.getByText(text).waitFor();
     const acted = Date.now();
-    await until(async () => (await two.evaluate(() => (window as unknown as { seen?: number }).seen)) !== undefined, 10_000, 50);
+    await until(async () => saw(await two.evaluate(() => (window as unknown as { seen?: number }).seen)) !== undefined);
     seen[n] = ((await two.evaluate(() => (window as unknown as { seen?: number }).seen)) ?? 0) - acted;
   }
   // For people to read: a machine that tests is shared.

@@ -31,9 +31,9 @@ it('turns pooling on, and the pooled port follows a forced promotion', async () 
   const pooled = (statement: string) => execFileSync('psql', [url.href, '-qAtXc', statement], { encoding: 'utf8', timeout: 60_000 }).trim();
   expect(pooled('create table before(); show cluster_name')).toBe('shop-1');
 
-  await until(async () => shown<Cluster>('show').nodes[1]?.lag_bytes === 0, 60_000, 1000);
+  await until(async () => shown<Cluster>('show').nodes[1]?.lag_bytes === 0);
   world.server.destroy(nodes[0]?.id ?? '');
-  await until(async () => world.cli('alert', 'list', 'shop', '--output', 'json').includes('--allow-data-loss'), 120_000, 1000);
+  await until(async () => world.cli('alert', 'list', 'shop', '--output', 'json').includes('--allow-data-loss'));
   await clusters.open('shop', 'nodes');
   await page.getByRole('button', { name: 'More actions for shop-2' }).click();
   await page.getByRole('menuitem', { name: /Promote…/ }).click();

@@ -1,11 +1,9 @@
 import type { CDPSession, Page } from 'playwright-core';
 import { expect, it } from 'vitest';
-import { expectComplaints, sharedWorld, until } from './world';
+import { expectComplaints, expectFast, seededWorld, saw, until } from './world';
 
-const world = sharedWorld();
+const world = seededWorld();
 
-// Times and sizes are printed for people to read: a machine that tests is shared. What is asserted is many times what a
-// quiet one takes, as other suites run beside this one.
 // Of a long list what is near is drawn, however long it is.
 const DRAWN = 160;
 const MOST_MS = { there: 20_000, sorted: 5000, event: 2500 };
@@ -95,14 +93,14 @@ it('draws 500 clusters, and moves little to do so', async () => {
   // By key from row to row, over what was not drawn before; then to the end at once.
   await page.locator('tr[data-row]').first().focus();
   for (let n = 0; n < 90; n += 1) await page.keyboard.press('j');
-  await until(async () => (await page.evaluate(() => document.activeElement?.getAttribute('aria-rowindex'))) === '92', 10_000);
+  await until(async () => saw(await page.evaluate(() => document.activeElement?.getAttribute('aria-rowindex'))) === '92');
   await page.mouse.move(700, 500);
   await page.mouse.wheel(0, 1_000_000);
   await page.getByRole('row', { name: /cluster-499/ }).waitFor();
   expect(await rowsOf(page, 'Clusters').count()).toBeLessThan(DRAWN);
   expect(script).toBeLessThan(400_000);
-  expect(first).toBeLessThan(MOST_MS.there);
-  expect(took).toBeLessThan(MOST_MS.sorted);
+  expectFast(first, MOST_MS.there);
+  expectFast(took, MOST_MS.sorted);
   await world.close(page);
 });
 
@@ -150,9 +148,9 @@ it('goes through 10,000 backups of 500 clusters', async () => {
   expect(near.rows).toContain(shown);
   expect(near.rows.filter((row) => row !== shown && row.startsWith('bk_'))).toEqual([]);
   expect(far.rows.filter((row) => row.startsWith('bk_'))).toEqual([]);
-  expect(first).toBeLessThan(MOST_MS.there);
-  expect(took).toBeLessThan(MOST_MS.sorted);
-  expect(Math.max(near.busy, far.busy)).toBeLessThan(MOST_MS.event);
+  expectFast(first, MOST_MS.there);
+  expectFast(took, MOST_MS.sorted);
+  expectFast(Math.max(near.busy, far.busy), MOST_MS.event);
   await world.close(page);
 }, 480_000);
 
@@ -235,6 +233,6 @@ it('holds no more after an hour of live updates than before', async () => {
   expect(after.heap - before.heap).toBeLessThan(12_000_000);
   expect(after.nodes - before.nodes).toBeLessThan(3000);
   expect(after.listeners - before.listeners).toBeLessThan(1500);
-  await until(async () => (await page.getByRole('region', { name: 'Recovery', exact: true }).count()) === 1, 5000);
+  await until(async () => saw(await page.getByRole('region', { name: 'Recovery', exact: true }).count()) === 1);
   await world.close(page);
 });

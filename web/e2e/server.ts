@@ -1,10 +1,13 @@
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process';
 import { chmodSync, existsSync, mkdtempSync, readdirSync, readFileSync, renameSync, rmSync } from 'node:fs';
-import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { saw, until } from './wait';
 
 const BINARY = process.env.MAINSTAY_BIN ?? join(import.meta.dirname, '../../target/debug/mainstay');
+/** No backup starts by the clock. Except in `make soak`, nothing else starts that a test did not ask for, and no backup starves. */
+const FLAGS = process.env.MAINSTAY_SOAK ? ['--disable-task=schedule'] : ['--disable-task=schedule,self_backup,scrub,refresh', '--task-period=archive_wal=3s', '--backup-priority=normal'];
+const RUNNING = /Mainstay is running at (\S+) /;
 
 export const PERSON = { name: 'Ada', email: 'ada@example.org', password: 'correct horse battery' };
 
@@ -14,7 +17,7 @@ export interface Session {
   origins: never[];
 }
 
-/** Where a server is, and what opens it: this much is handed from one process to another. */
+/** Where a server is, and what opens it. */
 export interface Address {
   base: string;
   token: string;
@@ -38,13 +41,13 @@ export class Server implements Address {
 
   async start() {
     if (!existsSync(BINARY)) throw new Error(`${BINARY} is not there: cargo build -p mainstay`);
-    await this.up(await freePort());
+    await this.up(0);
     this.token = readFileSync(join(this.dir, 'admin.token'), 'utf8').trim();
   }
 
   /** Starts it, for the first time or again; what it prints holds its address and the first link. */
   async up(port = this.port) {
-    const server = spawn(BINARY, ['up', '--data-dir', this.dir, '--listen', `127.0.0.1:${port}`], { stdio: ['ignore', 'pipe', 'pipe'] });
+    const server = spawn(BINARY, ['up', '--data-dir', this.dir, '--listen', `127.0.0.1:${port}`, ...FLAGS], { stdio: ['ignore', 'pipe', 'pipe'] });
     this.process = server;
     let said = '';
     const hear = (chunk: Buffer) => {
@@ -55,9 +58,9 @@ export class Server implements Address {
     await until(async () => {
       if (server.exitCode !== null) throw new Error(`mainstay ended: ${said}`);
       this.link = /http:\S+\/welcome#token=\S+/.exec(said)?.[0] ?? this.link;
-      return said.includes('Mainstay is running at');
-    }, 60_000);
-    this.base = `http://127.0.0.1:${port}`;
+      return RUNNING.test(saw(said));
+    });
+    this.base = RUNNING.exec(said)?.[1] ?? '';
   }
 
   get port(): number {
@@ -109,24 +112,5 @@ export class Server implements Address {
 }
 
 export function cli({ base, token }: Address, ...args: string[]): string {
-  return execFileSync(BINARY, [...args, '--server', base, '--token', token], { encoding: 'utf8', timeout: 200_000, stdio: ['ignore', 'pipe', 'pipe'] });
-}
-
-export async function until(done: () => Promise<boolean>, within: number, step = 200) {
-  const end = Date.now() + within;
-  while (!(await done())) {
-    if (Date.now() > end) throw new Error(`not so after ${within / 1000} s`);
-    await new Promise((resolve) => setTimeout(resolve, step));
-  }
-}
-
-function freePort(): Promise<number> {
-  return new Promise((resolve, reject) => {
-    const probe = createServer();
-    probe.once('error', reject);
-    probe.listen(0, '127.0.0.1', () => {
-      const { port } = probe.address() as { port: number };
-      probe.close(() => resolve(port));
-    });
-  });
+  return saw(execFileSync(BINARY, [...args, '--server', base, '--token', token], { encoding: 'utf8', timeout: 200_000, stdio: ['ignore', 'pipe', 'pipe'] }));
 }

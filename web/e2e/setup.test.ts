@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
-import { sharedWorld } from './world';
+import { seededWorld } from './world';
 
-const world = sharedWorld();
+const world = seededWorld();
 
 it('leads to what is left to set up, and is gone when that is done', async () => {
   const page = await world.newPage();

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
 import { Asking } from './pages/clusters';
-import { expectComplaints, sharedWorld } from './world';
+import { expectComplaints, seededWorld } from './world';
 
-const world = sharedWorld();
+const world = seededWorld();
 
 const SECRET = 'a secret that goes in only';
 

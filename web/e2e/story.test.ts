@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { Page } from 'playwright-core';
 import { afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
-import { expectComplaints, ownWorld, PERSON, SHOTS, until } from './world';
+import { expectComplaints, ownWorld, PERSON, SHOTS, saw, until } from './world';
 
 const world = ownWorld('nobody');
 
@@ -135,7 +135,7 @@ describe('the story of a cluster', () => {
   it('shows a node with what it says', async () => {
     await page.getByRole('link', { name: 'orders-db-3' }).click();
     const drawer = page.getByRole('dialog', { name: 'orders-db-3' });
-    await until(async () => ((await drawer.getByLabel('Log lines of orders-db-3').textContent()) ?? '').includes('ready to accept'), 20_000);
+    await until(async () => saw((await drawer.getByLabel('Log lines of orders-db-3').textContent()) ?? '').includes('ready to accept'));
     expect(await drawer.getByLabel('Log lines of orders-db-3').textContent()).not.toContain('the database system is starting up');
     expect(page.url()).toContain('node=orders-db-3');
     await page.keyboard.press('Escape');
@@ -156,13 +156,13 @@ describe('the story of a cluster', () => {
     expect(await ask.button(/^Apply/).isDisabled()).toBe(true);
     await ask.dialog.getByRole('checkbox').check();
     await ask.confirm(/^Apply/);
-    await until(async () => refused(), 60_000);
+    await until(async () => refused());
     await clusters.idle();
     await page.reload();
     await page.getByRole('button', { name: 'Remove 203.0.113.0/24' }).click();
     await page.getByRole('button', { name: /Review and apply/ }).click();
     await new Asking(page, /Change who may connect/).confirm(/^Apply/);
-    await until(async () => !refused(), 60_000);
+    await until(async () => !refused());
   });
 
   it('changes a setting with its review', async () => {
@@ -176,7 +176,7 @@ describe('the story of a cluster', () => {
     await page.getByRole('textbox', { name: 'work_mem', exact: true }).fill('8MB');
     await page.getByRole('button', { name: 'Review…' }).click();
     await new Asking(page, /Change settings/).confirm('Apply');
-    await until(async () => psql('show work_mem') === '8MB', 90_000);
+    await until(async () => saw(psql('show work_mem')) === '8MB');
     await clusters.idle();
   });
 

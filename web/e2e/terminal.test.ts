@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { beforeAll, expect, it } from 'vitest';
 import { Terminal } from './pages/terminal';
-import { expectComplaints, GONE, ownWorld, PERSON, SHOTS, until } from './world';
+import { expectComplaints, GONE, ownWorld, PERSON, SHOTS, saw, until } from './world';
 
 const world = ownWorld();
 
@@ -41,11 +41,11 @@ it('talks to the engine: rows, errors, a transaction, a statement that is cancel
   await terminal.type('delete from seen;');
   await terminal.sees('DELETE 2');
   await terminal.type('select pg_sleep(3600);');
-  await until(async () => running() === 1, 20_000);
+  await until(async () => saw(running()) === 1);
   await page.keyboard.press('Control+c');
   await terminal.sees('canceling statement due to user request');
   await terminal.sees('kept=!>');
-  await until(async () => running() === 0, 20_000);
+  await until(async () => saw(running()) === 0);
   // The arrow brings back what was typed; what is deleted is gone.
   await page.keyboard.press('ArrowUp');
   await page.keyboard.press('Control+u');
@@ -60,7 +60,7 @@ it('talks to the engine: rows, errors, a transaction, a statement that is cancel
   await page.getByText('Session ended.', { exact: true }).first().waitFor();
   await page.getByRole('button', { name: 'Open again' }).click();
   await page.getByRole('button', { name: 'End session' }).waitFor();
-  await until(async () => (await terminal.text()).trimEnd().endsWith('kept=>'), 20_000);
+  await until(async () => saw(await terminal.text()).trimEnd().endsWith('kept=>'));
   await terminal.type('select count(*) from seen;');
   await terminal.sees('(1 row)');
   expect(await terminal.text()).toMatch(/^\s+2\s*$/m);
@@ -98,7 +98,7 @@ it('can be used on a phone', async () => {
     await terminal.type("select 'a line that is longer than a phone is wide' as long;");
     await terminal.sees('(1 row)');
     await page.getByRole('button', { name: 'Previous line' }).click();
-    await until(async () => (await terminal.text()).replaceAll(/\s/g, '').split('longerthan').length > 3, 10_000);
+    await until(async () => saw(await terminal.text()).replaceAll(/\s/g, '').split('longerthan').length > 3);
     await page.screenshot({ path: join(SHOTS, `terminal-390-${scheme}.png`) });
     const wider = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
     expect(wider).toBeLessThanOrEqual(0);
@@ -119,7 +119,7 @@ it('ends when the person signs out in another tab, and with a reload', async () 
   await terminal.sees('kept=*>');
   await page.reload();
   await page.getByRole('button', { name: 'Open console' }).waitFor();
-  await until(async () => open() === 0, 20_000);
+  await until(async () => saw(open()) === 0);
   await terminal.open('kept');
   const other = await page.context().newPage();
   await other.goto('/p/default/clusters');
@@ -127,7 +127,7 @@ it('ends when the person signs out in another tab, and with a reload', async () 
   for (const tab of [page, other]) expectComplaints(tab, /status of 401/);
   await other.evaluate(() => fetch('/api/v1/session', { method: 'DELETE', headers: { 'x-mainstay-csrf': '1' } }));
   await page.getByText('Session ended: you are no longer signed in or no longer have the required role.').first().waitFor();
-  await until(async () => open() === 0, 20_000);
+  await until(async () => saw(open()) === 0);
   await world.close(page);
 });
 
@@ -143,7 +143,7 @@ it('says when Mainstay is gone, and opens again when it is back', async () => {
   await world.server.up();
   await page.getByText(/Open the console again to continue/).first().waitFor({ timeout: 60_000 });
   await page.getByRole('button', { name: 'Open again' }).click();
-  await until(async () => (await terminal.text()).includes('kept=>'), 20_000);
+  await until(async () => saw(await terminal.text()).includes('kept=>'));
   await world.close(page);
 });
 

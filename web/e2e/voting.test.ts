@@ -5,14 +5,14 @@ import { expect, it } from 'vitest';
 import type { Credentials } from '../src/api/schema';
 import { Asking, Clusters } from './pages/clusters';
 import { Mouse } from './pages/mouse';
-import { ownWorld, SHOTS } from './world';
+import { isMissing, ownWorld, SHOTS } from './world';
 
 const inProject = (path: string) => join(import.meta.dirname, '../..', path);
 const SOAK = Boolean(process.env.MAINSTAY_SOAK);
 // Their starts take minutes together.
 const HEAVY = ['rabbitmq', 'opensearch', 'kafka', 'keycloak'];
-const unpacked = ['etcd', ...(SOAK ? HEAVY : [])].map((name) => inProject(`.deps/${name}`)).filter((dir) => existsSync(dir));
-process.env.MAINSTAY_ENGINE_DIRS = unpacked.map((dir) => realpathSync(dir)).join(':');
+const unpacked = ['etcd', ...(SOAK ? HEAVY : [])].map((name) => inProject(`.deps/${name}`));
+process.env.MAINSTAY_ENGINE_DIRS = unpacked.filter((dir) => existsSync(dir)).map((dir) => realpathSync(dir)).join(':');
 const world = ownWorld();
 
 const amqp = (c: Credentials, ...commands: string[]) => execFileSync(inProject('tests/amqp.py'), { input: [c.url, ...commands].join('\n'), encoding: 'utf8', timeout: 60_000 });
@@ -85,9 +85,7 @@ async function leaveFirstNode(mouse: Mouse, clusters: Clusters, name: string, ha
   await clusters.status('Running').waitFor({ timeout: 60_000 });
 }
 
-it.skip.each(engines.filter((engine) => !tried.includes(engine)))('$title takes minutes; make soak runs it', () => undefined);
-
-it.skipIf(unpacked.length < tried.length).each(tried)('creates, backs up and restores $title', async ({ title, name, write, remove, read }) => {
+it.skipIf(isMissing(...unpacked)).each(tried)('creates, backs up and restores $title', async ({ title, name, write, remove, read }) => {
   const page = await world.newPage();
   const [mouse, clusters] = [new Mouse(page), new Clusters(page)];
   const login = (cluster: string) => JSON.parse(world.cli('cluster', 'credentials', cluster, '--output', 'json')) as Credentials;

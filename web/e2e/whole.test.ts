@@ -5,7 +5,7 @@ import { afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { Asking, Clusters } from './pages/clusters';
 import { Mouse } from './pages/mouse';
 import { Terminal } from './pages/terminal';
-import { ownWorld, PERSON, SHOTS, until } from './world';
+import { ownWorld, PERSON, SHOTS, saw, until } from './world';
 
 /** A server of its own: this story begins where nobody was before. */
 const own = ownWorld('nobody');
@@ -98,7 +98,7 @@ describe('the whole story, by mouse', () => {
     const ask = new Asking(page, 'Add a schedule to shop-db');
     await ask.dialog.getByRole('textbox', { name: 'Name' }).fill('evening');
     await mouse.press('21:00', ask.dialog.getByRole('group', { name: 'Hours' }));
-    await until(async () => (await ask.dialog.getByRole('region', { name: 'Preview' }).getByRole('listitem').count()) === 5, 20_000);
+    await until(async () => saw(await ask.dialog.getByRole('region', { name: 'Preview' }).getByRole('listitem').count()) === 5);
     await ask.confirm('Save schedule');
     await page.getByRole('listitem').filter({ hasText: 'evening' }).getByText(/next in/).waitFor();
   });
@@ -134,7 +134,7 @@ describe('the whole story, by mouse', () => {
     await shot('plan');
     await mouse.press('Restore this cluster', dialog);
     await dialog.waitFor({ state: 'detached' });
-    await until(async () => rows() === '1000', 180_000);
+    await until(async () => saw(rows()) === '1000');
     await clusters.idle();
   });
 
@@ -144,7 +144,7 @@ describe('the whole story, by mouse', () => {
     const ask = new Asking(page, 'Undo the restore of shop-db');
     await ask.type('shop-db');
     await ask.confirm('Undo restore');
-    await until(async () => rows() === '10', 180_000);
+    await until(async () => saw(rows()) === '10');
     await page.getByRole('status', { name: 'Undone' }).waitFor({ timeout: 120_000 });
     await clusters.idle();
   });
@@ -178,7 +178,7 @@ describe('the whole story, by mouse', () => {
     await clusters.row('shop-db-3').getByRole('status', { name: 'Running' }).waitFor({ timeout: 180_000 });
     await clusters.idle();
     await mouse.press('Topology');
-    await until(async () => (await page.getByTestId('topology-edge').count()) === 2, 20_000);
+    await until(async () => saw(await page.getByTestId('topology-edge').count()) === 2);
     await shot('topology');
     await mouse.press('Table');
   });
@@ -209,6 +209,6 @@ describe('the whole story, by mouse', () => {
     await page.getByRole('row', { name: /^Select shop-db|shop-db / }).filter({ hasNotText: 'shop-db-restored' }).getByRole('status', { name: 'Running' }).waitFor({ timeout: 240_000 });
     await mouse.open('shop-db');
     await clusters.idle();
-    await until(async () => rows() === '10', 60_000);
+    await until(async () => saw(rows()) === '10');
   });
 });

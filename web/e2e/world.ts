@@ -2,12 +2,13 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { chromium, type Browser, type BrowserContext, type Page, type Request } from 'playwright-core';
-import { afterAll, beforeAll, inject } from 'vitest';
+import { afterAll, beforeAll } from 'vitest';
 import { expectComplaints, listen } from './complaints';
 import { cli, Server, type Address, type Session } from './server';
 
 export { expectComplaints } from './complaints';
-export { PERSON, until } from './server';
+export { PERSON } from './server';
+export { expectFast, saw, until } from './wait';
 
 /** Chromium without its windows, which take longer to draw than the pages in them. */
 const CHROMIUM = process.env.CHROMIUM ?? '/usr/bin/chromium-headless-shell';
@@ -84,7 +85,7 @@ export class World {
 
   async newTab(context: BrowserContext, fresh = false): Promise<Page> {
     const page = await context.newPage();
-    page.setDefaultTimeout(20_000);
+    page.setDefaultTimeout(60_000);
     listen(page);
     count(page);
     // The page asks who is there, and hears that nobody is.
@@ -125,7 +126,7 @@ async function leave(context: BrowserContext) {
   await context.close();
 }
 
-/** A Mainstay for this file alone: for tests that change what others look at, or stop it. With nobody in it, or with its administrator. */
+/** A Mainstay for this file alone, with nobody in it, or with its administrator. */
 export function ownWorld(people: 'nobody' | 'administrator' = 'administrator'): World & { server: Server } {
   const server = new Server();
   const world = new World(server);
@@ -141,10 +142,22 @@ export function ownWorld(people: 'nobody' | 'administrator' = 'administrator'): 
   return Object.assign(world, { server });
 }
 
-/** The Mainstay that all look at and nobody changes: `kept` with a replica, `sessions`, and the group `shop` of both. */
-export function sharedWorld(): World {
-  const world = new World(inject('shared'));
-  beforeAll(() => world.open());
-  afterAll(() => world.shut());
+/** A Mainstay with something to look at: `kept` with a replica, `sessions`, and the group `shop` of both. */
+export function seededWorld(): World {
+  const world = ownWorld();
+  beforeAll(() => {
+    world.cli('cluster', 'create', 'kept', '--engine', 'postgres', '--mode', 'primary-replica', '--replicas', '1');
+    world.cli('cluster', 'create', 'sessions', '--engine', 'valkey', '--mode', 'single');
+    world.cli('group', 'create', 'shop', 'kept', 'sessions');
+    world.cli('schedule', 'set', '--group', 'shop', '--name', 'weekly', '--days', 'sun');
+    world.cli('group', 'backup', 'shop');
+  });
   return world;
+}
+
+/** Whether one of these programs is not installed. The runner then counts skipped tests as failed in CI. */
+export function isMissing(...paths: string[]): boolean {
+  const absent = paths.filter((path) => !existsSync(path));
+  if (absent.length > 0) process.stderr.write(`\nMISSING ${absent.join(', ')}\n`);
+  return absent.length > 0;
 }

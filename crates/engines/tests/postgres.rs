@@ -20,6 +20,7 @@ use mainstay_model::{
     credentials::Accounts,
     node::{EngineState, NodeRole, Observed},
 };
+use mainstay_testkit::{eventually, saw};
 use std::{
     io::Read,
     os::unix::fs::PermissionsExt,
@@ -30,7 +31,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use support::{TestRuntime, eventually, free_port};
+use support::{TestRuntime, free_port};
 use tokio_postgres::{Client, NoTls};
 
 const USER_PASSWORD: &str = "pä'ss:w\\ord";
@@ -90,14 +91,12 @@ impl Bed {
         let service = self.engine.service(node);
         self.runtime.put_files(node.installed.user.as_deref(), service.files.clone()).await.unwrap();
         self.runtime.ensure(&instance(node), &service.spec).await.unwrap();
-        let log = service.spec.log_file.clone();
-        let deadline = Instant::now() + service.ready_within;
-        while self.probe(node).await.state != EngineState::Ready {
-            let up = self.runtime.inspect(&instance(node)).await.unwrap().state == InstanceState::Running;
-            let log = || std::fs::read_to_string(&log).unwrap_or_default();
-            assert!(up && Instant::now() < deadline, "{} is not ready: {}", node.plan.name, log());
-            tokio::time::sleep(Duration::from_millis(15)).await;
-        }
+        eventually("the node is ready", async || {
+            let log = saw(std::fs::read_to_string(&service.spec.log_file).unwrap_or_default());
+            assert_eq!(self.runtime.inspect(&instance(node)).await.unwrap().state, InstanceState::Running, "{}: {log}", node.plan.name);
+            self.probe(node).await.state == EngineState::Ready
+        })
+        .await;
         if node.exposure == Exposure::Served {
             self.engine.started(node).await.unwrap();
         }
@@ -108,7 +107,7 @@ impl Bed {
     }
 
     async fn probe(&self, node: &Node) -> Observed {
-        self.engine.probe(node, Time::default()).await
+        saw(self.engine.probe(node, Time::default()).await)
     }
 
     async fn primary(&self, cluster: &str) -> Node {
@@ -183,7 +182,7 @@ async fn client(node: &Node) -> Client {
 }
 
 async fn count(node: &Node, table: &str) -> i64 {
-    client(node).await.query_one(&format!("SELECT count(*) FROM {table}"), &[]).await.map(|r| r.get(0)).unwrap_or(-1)
+    saw(client(node).await.query_one(&format!("SELECT count(*) FROM {table}"), &[]).await.map(|r| r.get(0))).unwrap_or(-1)
 }
 
 fn all_good(checks: &[Check]) {

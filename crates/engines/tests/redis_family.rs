@@ -19,7 +19,8 @@ use mainstay_model::{
     credentials::Accounts,
     node::{EngineState, NodeRole, Observed},
 };
-use rand::Rng;
+use mainstay_testkit::{eventually, saw};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use redis::{FromRedisValue, RedisResult, aio::MultiplexedConnection, cmd};
 use std::{
     io::Read,
@@ -31,7 +32,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use support::{TestRuntime, eventually, free_port};
+use support::{TestRuntime, free_port};
 
 const USER_PASSWORD: &str = "pä'ss \"w\\ord#1";
 
@@ -58,7 +59,7 @@ async fn beds() -> Vec<Bed> {
         let engine = mainstay_engines::by_name(name).unwrap();
         match engine.discover(runtime.as_ref(), &extra_dirs()).await.first().cloned() {
             Some(installed) => all.push(Bed { dir, runtime, engine, installed }),
-            None => mainstay_testkit::skipped(&format!("{name}: not on this machine; scripts/fetch.sh valkey .deps/valkey unpacks Valkey")),
+            None => mainstay_testkit::missing(&format!("{name}: not on this machine; scripts/fetch.sh valkey .deps/valkey unpacks Valkey")),
         }
     }
     assert!(!all.is_empty(), "neither Redis nor Valkey is on this machine");
@@ -112,17 +113,13 @@ impl Bed {
 
     async fn start(&self, node: &Node) {
         let service = self.launch(node).await;
-        let deadline = Instant::now() + service.ready_within;
-        loop {
+        eventually("the node is ready", async || {
+            let log = saw(std::fs::read_to_string(&service.spec.log_file).unwrap_or_default());
+            assert_eq!(self.runtime.inspect(&instance(node)).await.unwrap().state, InstanceState::Running, "{}: {log}", node.plan.name);
             let seen = self.probe(node).await;
-            if seen.state == EngineState::Ready && (seen.role == Some(NodeRole::Primary) || seen.link_up == Some(true)) {
-                break;
-            }
-            let up = self.runtime.inspect(&instance(node)).await.unwrap().state == InstanceState::Running;
-            let log = || std::fs::read_to_string(&service.spec.log_file).unwrap_or_default();
-            assert!(up && Instant::now() < deadline, "{} is not ready: {seen:?}\n{}", node.plan.name, log());
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+            seen.state == EngineState::Ready && (seen.role == Some(NodeRole::Primary) || seen.link_up == Some(true))
+        })
+        .await;
         self.engine.started(node).await.unwrap();
     }
 
@@ -131,7 +128,7 @@ impl Bed {
     }
 
     async fn probe(&self, node: &Node) -> Observed {
-        self.engine.probe(node, Time::default()).await
+        saw(self.engine.probe(node, Time::default()).await)
     }
 
     async fn primary(&self, cluster: &str) -> Node {
@@ -237,8 +234,8 @@ async fn try_run<T: FromRedisValue>(link: &mut MultiplexedConnection, words: &st
     c.query_async(link).await
 }
 
-async fn run<T: FromRedisValue>(node: &Node, words: &str) -> T {
-    try_run(&mut client(node).await, words).await.unwrap()
+async fn run<T: FromRedisValue + std::fmt::Debug>(node: &Node, words: &str) -> T {
+    saw(try_run(&mut client(node).await, words).await.unwrap())
 }
 
 async fn admin<T: FromRedisValue>(node: &Node, words: &str) -> T {
@@ -248,7 +245,7 @@ async fn admin<T: FromRedisValue>(node: &Node, words: &str) -> T {
 
 async fn info(node: &Node, key: &str) -> String {
     let text: String = admin(node, "INFO").await;
-    text.lines().find_map(|l| l.strip_prefix(key)?.strip_prefix(':')).unwrap_or("").to_string()
+    saw(text.lines().find_map(|l| l.strip_prefix(key)?.strip_prefix(':'))).unwrap_or("").to_string()
 }
 
 fn failed(checks: &[Check]) -> Vec<&Check> {
@@ -414,7 +411,7 @@ async fn fill(node: &Node, megabytes: usize) {
     let mut link = client(node).await;
     for n in 0..megabytes {
         let mut noise = vec![0; 1 << 20];
-        rand::rng().fill_bytes(&mut noise);
+        StdRng::seed_from_u64(mainstay_testkit::next_seed()).fill_bytes(&mut noise);
         cmd("SET").arg(format!("noise:{n}")).arg(noise).query_async::<()>(&mut link).await.unwrap();
     }
 }

@@ -201,7 +201,7 @@ fn words(line: &str) -> Vec<&str> {
 
 /// An address without a server.
 fn nobody() -> String {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = mainstay_testkit::reserve_port([127, 0, 0, 1]);
     format!("http://127.0.0.1:{port}")
 }
 

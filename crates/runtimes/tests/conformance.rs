@@ -3,9 +3,10 @@
 
 mod common;
 
-use common::{Place, exec, id, soon};
+use common::{Place, exec, id};
 use mainstay_drivers::runtime::*;
 use mainstay_model::Kind;
+use mainstay_testkit::{assert_fast, eventually};
 use std::{
     os::unix::fs::PermissionsExt,
     path::PathBuf,
@@ -97,21 +98,21 @@ mod promise {
     pub async fn the_environment_and_the_output_are_the_specs(place: &Place, driver: Open) {
         let runtime = open(place, driver);
         runtime.ensure(&id("a"), &place.spec("/usr/bin/env", &[])).await.expect("start");
-        soon("the end", || place.log().contains("COLOUR=blue").then_some(())).await;
+        eventually("the end", async || place.log().contains("COLOUR=blue")).await;
         let log = place.log();
         let others: Vec<&str> = log.lines().filter(|l| !l.starts_with("COLOUR=") && !l.starts_with("MAINSTAY_")).collect();
         assert!(others.is_empty(), "{others:?}");
         // Output goes to the end of what is there, errors too.
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
         runtime.ensure(&id("a"), &place.spec("/usr/bin/cat", &["/no/such/file"])).await.expect("start");
-        soon("the message", || place.log().contains("No such file").then_some(())).await;
+        eventually("the message", async || place.log().contains("No such file")).await;
         assert!(place.log().starts_with(&log));
         let last = runtime.logs(&id("a"), 1).await.expect("logs");
         assert!(last.len() == 1 && last[0].contains("No such file"), "{last:?}");
         // There is nothing to read.
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
         runtime.ensure(&id("a"), &place.spec("/usr/bin/wc", &["-c"])).await.expect("start");
-        soon("the count", || place.log().ends_with("\n0\n").then_some(())).await;
+        eventually("the count", async || place.log().ends_with("\n0\n")).await;
         assert_eq!(runtime.logs(&id("nobody"), 1).await.expect_err("unknown").kind, Kind::NotFound);
     }
 
@@ -124,7 +125,8 @@ mod promise {
         let pid = runtime.ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"])).await.expect("start").pid.expect("pid");
         let started = Instant::now();
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
-        assert!(started.elapsed() < Duration::from_secs(3), "a willing instance was waited for");
+        assert!(started.elapsed() < Duration::from_secs(30), "a willing instance got its whole grace period");
+        assert_fast("a stop", started.elapsed(), Duration::from_secs(3));
         assert_eq!(common::state(pid), None, "nothing is left, not even a zombie");
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("again");
         let seen = runtime.inspect(&id("a")).await.expect("look");
@@ -142,10 +144,11 @@ mod promise {
         spec.grace = Duration::from_millis(300);
         spec.env.insert("PATH".into(), "/usr/bin".into());
         let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
-        soon("sleep", || std::fs::read_to_string(format!("/proc/{pid}/comm")).ok().filter(|c| c == "sleep\n")).await;
+        eventually("sleep", async || std::fs::read_to_string(format!("/proc/{pid}/comm")).ok().filter(|c| c == "sleep\n")).await;
         let asked = Instant::now();
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
-        assert!(asked.elapsed() >= Duration::from_millis(300) && asked.elapsed() < Duration::from_secs(3), "{:?}", asked.elapsed());
+        assert!(asked.elapsed() >= Duration::from_millis(300), "{:?}", asked.elapsed());
+        assert_fast("a kill after the grace period", asked.elapsed(), Duration::from_secs(3));
         assert!(!common::lives(pid));
     }
 
@@ -169,7 +172,7 @@ mod promise {
         let mut spec = place.spec("/usr/bin/python3", &["-c", &writes]);
         spec.grace = Duration::from_millis(500);
         runtime.ensure(&id("a"), &spec).await.expect("start");
-        soon("the handler", || place.log().contains("ready").then_some(())).await;
+        eventually("the handler", async || place.log().contains("ready")).await;
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
         assert!(done.exists(), "it was killed while it wrote");
     }
@@ -182,7 +185,8 @@ mod promise {
         runtime.ensure(&id("a"), &spec).await.expect("start");
         let asked = Instant::now();
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
-        assert!(asked.elapsed() < Duration::from_secs(3));
+        assert!(asked.elapsed() < spec.grace);
+        assert_fast("a kill", asked.elapsed(), Duration::from_secs(3));
     }
 
     pub async fn an_instance_is_found_again(place: &Place, driver: Open) {
@@ -193,7 +197,7 @@ mod promise {
         assert_eq!(runtime.ensure(&id("a"), &spec).await.expect("ensure"), started);
         let mut events = runtime.watch();
         common::kill(started.pid.expect("pid"));
-        let event = tokio::time::timeout(Duration::from_secs(2), events.recv()).await.expect("in time").expect("event");
+        let event = tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv()).await.expect("in time").expect("event");
         assert!(matches!(event, InstanceEvent::Exited { id, will_restart: false, .. } if id.0 == "a"));
     }
 
@@ -206,7 +210,7 @@ mod promise {
         runtime.stop(&id("stopped"), StopMode::Graceful).await.expect("stop");
         drop(runtime);
         common::kill(crashed);
-        soon("the end", || (!common::lives(crashed)).then_some(())).await;
+        eventually("the end", async || !common::lives(crashed)).await;
         let runtime = open(place, driver);
         let list = runtime.list().await.expect("list");
         assert!(matches!(&list[0].state, InstanceState::Crashed { detail } if !detail.is_empty()), "{list:?}");
@@ -226,8 +230,8 @@ mod promise {
         for round in 0..4 {
             let killed = Instant::now();
             common::kill(pid);
-            let exited = tokio::time::timeout(Duration::from_secs(5), events.recv()).await.expect("in time").expect("event");
-            assert!(killed.elapsed() < Duration::from_millis(200), "noticed after {:?}", killed.elapsed());
+            let exited = tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv()).await.expect("in time").expect("event");
+            assert_fast("noticing a crash", killed.elapsed(), Duration::from_millis(200));
             let InstanceEvent::Exited { will_restart, detail, .. } = exited else { panic!("{exited:?}") };
             assert!(detail.contains("9"), "{detail}");
             assert_eq!(will_restart, round < 3);
@@ -235,7 +239,7 @@ mod promise {
                 break;
             }
             assert_eq!(runtime.inspect(&id("a")).await.expect("look").state, InstanceState::Running);
-            let restarted = tokio::time::timeout(Duration::from_secs(5), events.recv()).await.expect("in time").expect("event");
+            let restarted = tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv()).await.expect("in time").expect("event");
             assert!(matches!(restarted, InstanceEvent::Restarted { .. }), "{restarted:?}");
             let seen = runtime.inspect(&id("a")).await.expect("look");
             assert_eq!((seen.restarted, seen.crashes), (round + 1, round + 1));
@@ -255,7 +259,7 @@ mod promise {
         let mut events = runtime.watch();
         runtime.ensure(&id("a"), &spec).await.expect("start");
         for _ in 0..3 {
-            tokio::time::timeout(Duration::from_secs(5), events.recv()).await.expect("in time").expect("event");
+            tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv()).await.expect("in time").expect("event");
         }
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
         while events.try_recv().is_ok() {}
@@ -331,7 +335,8 @@ mod promise {
         let began = Instant::now();
         let error = runtime.exec(slow).await.expect_err("too slow");
         assert_eq!(error.kind, Kind::TimedOut);
-        assert!(error.message.contains("timeout") && began.elapsed() < Duration::from_secs(5));
+        assert!(error.message.contains("timeout"));
+        assert_fast("ending a slow tool", began.elapsed(), Duration::from_secs(5));
     }
 
     pub async fn output_has_limits(place: &Place, driver: Open) {

@@ -3,9 +3,10 @@
 
 mod common;
 
-use common::{Place, children, exec, id, lives, session, soon};
+use common::{Place, children, exec, id, lives, session};
 use mainstay_drivers::runtime::*;
 use mainstay_runtimes::{Options, ProcessRuntime};
+use mainstay_testkit::eventually;
 use serde_json::json;
 use std::{
     os::unix::{fs::MetadataExt, process::CommandExt},
@@ -24,9 +25,13 @@ fn open(place: &Place) -> Arc<ProcessRuntime> {
 /// Whether the engine is here and we can be its user; said when not.
 fn have(program: &str, user: &str) -> bool {
     let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let have = Path::new(program).exists() && rustix::process::geteuid().is_root() && users.contains(&format!("\n{user}:"));
+    if !Path::new(program).exists() {
+        mainstay_testkit::missing(program);
+        return false;
+    }
+    let have = rustix::process::geteuid().is_root() && users.contains(&format!("\n{user}:"));
     if !have {
-        mainstay_testkit::skipped(&format!("{program}: needs it, root and the user {user}"));
+        mainstay_testkit::skipped(&format!("{program}: needs root and the user {user}"));
     }
     have
 }
@@ -76,13 +81,13 @@ async fn postgresql_is_held_with_all_its_backends() {
     let spec = postgres(&*runtime, &place).await;
     let pid = runtime.ensure(&id("pg"), &spec).await.expect("start").pid.expect("pid");
     ready(&*runtime, &place).await;
-    let backends = soon("the backends", || Some(children(pid)).filter(|c| c.len() >= 4)).await;
+    let backends = eventually("the backends", async || Some(children(pid)).filter(|c| c.len() >= 4)).await;
     backends.iter().for_each(|b| assert_ne!(session(*b), Some(pid), "backends leave the session"));
     let usage = runtime.usage(&id("pg")).await.expect("usage");
     assert!(usage.memory_bytes > 8 << 20 && usage.memory_bytes < 400 << 20, "{usage:?}");
     assert!(usage.open_files.is_some_and(|n| n > 20), "{usage:?}");
     runtime.reload(&id("pg")).await.expect("reload");
-    soon("the reload", || std::fs::read_to_string(&spec.log_file).ok().filter(|l| l.contains("received SIGHUP"))).await;
+    eventually("the reload", async || std::fs::read_to_string(&spec.log_file).ok().filter(|l| l.contains("received SIGHUP"))).await;
 
     // The pid was lost: it is found by its mark and not mistaken for one of its backends.
     drop(runtime);
@@ -100,7 +105,7 @@ async fn postgresql_is_held_with_all_its_backends() {
         rustix::process::kill_process(backend, rustix::process::Signal::STOP).expect("stop");
     }
     common::kill(pid);
-    soon("its end", || (!lives(pid)).then_some(())).await;
+    eventually("its end", async || !lives(pid)).await;
     assert!(backends.iter().all(|b| lives(*b)));
     let runtime = open(&place);
     assert!(matches!(runtime.list().await.expect("list")[0].state, InstanceState::Crashed { .. }));
@@ -143,15 +148,15 @@ async fn postgresql_starts_over_stale_lock_files_but_never_twice() {
     place.mind(pid);
     ready(&*runtime, &place).await;
     let second = runtime.ensure(&id("pg"), &spec).await.expect("start").pid;
-    soon("the refusal", || std::fs::read_to_string(&spec.log_file).ok().filter(|l| l.contains("already exists"))).await;
-    soon("its end", || (!second.is_some_and(lives)).then_some(())).await;
+    eventually("the refusal", async || std::fs::read_to_string(&spec.log_file).ok().filter(|l| l.contains("already exists"))).await;
+    eventually("its end", async || !second.is_some_and(lives)).await;
     let locks: Vec<String> = spec.lock_files.iter().map(|file| std::fs::read_to_string(file).expect("a lock")).collect();
     assert!(lives(pid) && locks.iter().all(|lock| lock.starts_with(&format!("{pid}\n"))), "{locks:?}");
 
     // It is killed, and its parent does not reap it.
     let backends = children(pid);
     first.kill().expect("kill");
-    soon("its end", || (!lives(pid) && !backends.iter().any(|b| lives(*b))).then_some(())).await;
+    eventually("its end", async || !lives(pid) && !backends.iter().any(|b| lives(*b))).await;
     runtime.ensure(&id("pg"), &spec).await.expect("start");
     ready(&*runtime, &place).await;
     first.wait().expect("reap");
@@ -184,9 +189,9 @@ async fn redis_is_found_though_it_overwrites_its_environment() {
     let mut spec = place.spec(program, &["--port", "0", "--unixsocket", socket.to_str().expect("path"), "--save", ""]);
     (spec.user, spec.working_dir, spec.log_file) = (Some("redis".into()), dir.clone(), dir.join("log"));
     let pid = runtime.ensure(&id("rd"), &spec).await.expect("start").pid.expect("pid");
-    soon("the socket", || socket.exists().then_some(())).await;
+    eventually("the socket", async || socket.exists()).await;
     let is_marked = || std::fs::read(format!("/proc/{pid}/environ")).expect("environ").windows(8).any(|w| w == b"MAINSTAY");
-    soon("that Redis overwrites its environment", || (!is_marked()).then_some(())).await;
+    eventually("that Redis overwrites its environment", async || !is_marked()).await;
     drop(runtime);
     lose_the_pid(&place, "rd");
     let runtime = open(&place);

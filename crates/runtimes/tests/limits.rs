@@ -4,7 +4,7 @@ mod common;
 
 use common::{Place, id};
 use mainstay_drivers::runtime::*;
-use std::time::{Duration, Instant};
+use mainstay_testkit::{eventually, saw};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_instance_is_held_to_its_limits() {
@@ -24,11 +24,7 @@ async fn an_instance_is_held_to_its_limits() {
     runtime.stop(&id, StopMode::Kill).await.unwrap();
     let _ = std::fs::write(format!("{group}/memory.swap.max"), "0");
     let _ = runtime.ensure(&id, &place.spec("/usr/bin/dd", &["if=/dev/zero", "of=/dev/null", "bs=64M"])).await;
-    let began = Instant::now();
-    while read("memory.events").contains("oom_kill 0") {
-        assert!(began.elapsed() < Duration::from_secs(60), "it may take more memory than its limit");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually("it is killed at its memory limit", async || !saw(read("memory.events")).contains("oom_kill 0")).await;
     runtime.remove(&id).await.unwrap();
     assert!(!std::path::Path::new(&group).exists());
 }

@@ -3,9 +3,10 @@
 
 mod common;
 
-use common::{Place, children, exec, id, lives, parent, session, soon, start_ticks, state};
+use common::{Place, children, exec, id, lives, parent, session, start_ticks, state};
 use mainstay_drivers::runtime::*;
 use mainstay_runtimes::{Options, ProcessRuntime, Traced};
+use mainstay_testkit::{assert_fast, eventually};
 use serde_json::json;
 use std::{
     os::unix::fs::{MetadataExt, PermissionsExt},
@@ -124,7 +125,7 @@ async fn a_stop_takes_along_who_left_the_session() {
     let spec = place.spec("/usr/bin/setsid", &["--fork", "--wait", "/usr/bin/sleep", "1000"]);
     for mode in [StopMode::Graceful, StopMode::Kill] {
         let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
-        let child = soon("the child", || children(pid).first().copied().filter(|c| session(*c) == Some(*c))).await;
+        let child = eventually("the child", async || children(pid).first().copied().filter(|c| session(*c) == Some(*c))).await;
         place.mind(child);
         assert!(runtime.usage(&id("a")).await.expect("usage").open_files.is_some_and(|n| n >= 6));
         runtime.stop(&id("a"), mode).await.expect("stop");
@@ -140,7 +141,7 @@ async fn what_a_crashed_instance_left_is_ended_before_it_starts_again() {
     spec.restarts = 1;
     let mut events = runtime.watch();
     let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
-    let child = soon("the child", || children(pid).first().copied().filter(|c| session(*c) == Some(*c))).await;
+    let child = eventually("the child", async || children(pid).first().copied().filter(|c| session(*c) == Some(*c))).await;
     place.mind(child);
     common::kill(pid);
     assert!(matches!(events.recv().await.expect("event"), InstanceEvent::Exited { will_restart: true, .. }));
@@ -171,16 +172,20 @@ async fn a_stop_goes_on_when_nobody_waits_for_it() {
     let place = Place::new();
     let runtime = open(&place);
     let mut spec = place.spec("/usr/bin/env", &["--ignore-signal=TERM", "/usr/bin/sleep", "1000"]);
-    spec.grace = Duration::from_millis(500);
+    spec.grace = Duration::from_secs(3);
     let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    tokio::time::timeout(Duration::from_millis(50), runtime.stop(&id("a"), StopMode::Graceful)).await.expect_err("hung up");
-    assert_eq!(place.record("a")["phase"], "stopping");
+    eventually("it ignores the signal", async || std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "sleep\n"))
+        .await;
+    let instance = id("a");
+    tokio::select! {
+        stopped = runtime.stop(&instance, StopMode::Graceful) => panic!("it had no grace period: {stopped:?}"),
+        () = eventually("the stop begins", async || place.record("a")["phase"] == "stopping") => {}
+    }
     let began = Instant::now();
     assert_eq!(runtime.inspect(&id("a")).await.expect("look").pid, Some(pid));
-    assert!(began.elapsed() < Duration::from_millis(200), "a look does not wait for a stop");
-    soon("the end", || (!lives(pid)).then_some(())).await;
-    soon("the record", || (place.record("a")["phase"] == "stopped").then_some(())).await;
+    assert_fast("inspecting an instance that stops", began.elapsed(), Duration::from_millis(200));
+    eventually("the end", async || !lives(pid)).await;
+    eventually("the record", async || place.record("a")["phase"] == "stopped").await;
 }
 
 #[tokio::test]
@@ -196,7 +201,7 @@ async fn a_stop_that_we_did_not_live_to_see_is_no_crash() {
     drop(runtime);
     place.forge("a", |r| r["phase"] = json!("stopping"));
     common::kill(again.pid.expect("pid"));
-    soon("the end", || (!lives(again.pid.expect("pid"))).then_some(())).await;
+    eventually("the end", async || !lives(again.pid.expect("pid"))).await;
     assert_eq!(open(&place).inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
 }
 
@@ -240,7 +245,7 @@ async fn a_tool_takes_its_grandchildren_along() {
     let mut tool = grandchild(&seconds);
     tool.timeout = Duration::from_millis(600);
     let run = tokio::spawn(async move { runtime.exec(tool).await });
-    let pid = soon("the grandchild", || sleeper(&seconds)).await;
+    let pid = eventually("the grandchild", async || sleeper(&seconds)).await;
     run.await.expect("join").expect_err("too slow");
     assert!(!lives(pid));
 }
@@ -252,12 +257,12 @@ async fn a_tool_nobody_waits_for_is_ended() {
     let seconds = unusual_seconds();
     let tool = grandchild(&seconds);
     let run = tokio::spawn(async move { runtime.exec(tool).await });
-    let pid = soon("the grandchild", || sleeper(&seconds)).await;
+    let pid = eventually("the grandchild", async || sleeper(&seconds)).await;
     let us = std::process::id().cast_signed();
     let tool = std::iter::successors(Some(pid), |p| parent(*p)).find(|p| parent(*p) == Some(us)).expect("the tool");
     run.abort();
-    soon("its end", || (!lives(pid)).then_some(())).await;
-    soon("no zombie of it", || state(tool).is_none().then_some(())).await;
+    eventually("its end", async || !lives(pid)).await;
+    eventually("no zombie of it", async || state(tool).is_none()).await;
 }
 
 #[tokio::test]
@@ -267,7 +272,7 @@ async fn a_tool_of_a_former_life_is_ended() {
     let seconds = unusual_seconds();
     let tool = grandchild(&seconds);
     let run = tokio::spawn(async move { runtime.exec(tool).await });
-    let pid = soon("the grandchild", || sleeper(&seconds)).await;
+    let pid = eventually("the grandchild", async || sleeper(&seconds)).await;
     let _again = tokio::task::spawn_blocking({
         let state = place.state();
         move || ProcessRuntime::new(state, Options::default())
@@ -285,9 +290,9 @@ async fn logs_are_kept_small_under_a_running_instance() {
     let options = Options { log_bytes: 1 << 20, rotate_every: Duration::from_millis(50), ..Options::default() };
     let runtime = ProcessRuntime::new(place.state(), options).expect("a runtime");
     runtime.ensure(&id("a"), &place.spec("/usr/bin/timeout", &["2", "/usr/bin/yes"])).await.expect("start");
-    soon("two old ones", || place.path().join("out.log.2").exists().then_some(())).await;
+    eventually("two old ones", async || place.path().join("out.log.2").exists()).await;
     runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
-    soon("a small one", || (std::fs::metadata(place.path().join("out.log")).expect("log").len() <= 1 << 20).then_some(())).await;
+    eventually("a small one", async || std::fs::metadata(place.path().join("out.log")).expect("log").len() <= 1 << 20).await;
     let names = std::fs::read_dir(place.path()).expect("dir").count();
     assert_eq!(names, 4, "the state, the log and two old ones");
     assert_eq!(runtime.logs(&id("a"), 3).await.expect("logs").last().map(String::as_str), Some("y"));
@@ -331,8 +336,8 @@ async fn killing_us_with_all_our_group_stops_nothing() {
     // It is not our child, and its end is noticed all the same.
     let killed = Instant::now();
     common::kill(pid);
-    let event = tokio::time::timeout(Duration::from_secs(2), events.recv()).await.expect("in time").expect("event");
-    assert!(killed.elapsed() < Duration::from_millis(200), "{:?}", killed.elapsed());
+    let event = tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv()).await.expect("in time").expect("event");
+    assert_fast("noticing the crash of an adopted process", killed.elapsed(), Duration::from_millis(200));
     assert!(matches!(event, InstanceEvent::Exited { will_restart: false, .. }));
     assert!(matches!(runtime.inspect(&id("a")).await.expect("look").state, InstanceState::Crashed { .. }));
 }
@@ -455,13 +460,13 @@ async fn what_is_offline_reaches_nobody_and_what_is_in_the_background_comes_last
     let port = ear.local_addr().expect("its address").port().to_string();
     let mut spec = place.spec("/usr/bin/redis-cli", &["-h", "127.0.0.1", "-p", &port, "PING"]);
     runtime.ensure(&id("a"), &spec).await.expect("start");
-    soon("somebody calls", || ear.accept().ok()).await;
+    eventually("somebody calls", async || ear.accept().ok()).await;
     runtime.remove(&id("a")).await.expect("remove");
 
     if rustix::process::geteuid().is_root() {
         spec.offline = true;
         runtime.ensure(&id("b"), &spec).await.expect("start");
-        soon("it says why not", || place.log().contains("Could not connect").then_some(())).await;
+        eventually("it says why not", async || place.log().contains("Could not connect")).await;
         assert!(ear.accept().is_err(), "it reached this host");
         runtime.remove(&id("b")).await.expect("remove");
     }

@@ -17,7 +17,10 @@ mod fake_sealer;
 pub mod fake_storage;
 pub mod fake_world;
 pub mod faults;
+mod ports;
+mod run;
 pub mod servers;
+pub mod wait;
 #[cfg(feature = "world")]
 pub mod world;
 
@@ -30,27 +33,16 @@ pub use fake_sealer::FakeSealer;
 pub use fake_storage::FakeStorages;
 pub use fake_world::{FakeWorld, Snapshot};
 pub use faults::Faults;
+pub use ports::reserve_port;
+pub use run::{assert_fast, missing, next_seed, not_applicable, skipped, soaks};
+pub use wait::{eventually, saw, until};
 #[cfg(feature = "world")]
 pub use world::World;
 
-use std::{
-    io::Write as _,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Says that something was not tried, and why, past the capture of tests that succeed: such lines are
-/// counted where all tests are run.
-pub fn skipped(why: &str) {
-    let _ = writeln!(std::io::stderr(), "SKIPPED {why}");
-}
-
-/// Whether simulations run in full length, as `make soak` does.
-pub fn soaks() -> bool {
-    std::env::var_os("MAINSTAY_SOAK").is_some()
 }
 
 /// The pause after the `n`th write of a load. Except in `make soak` it grows, because a backup gives way to the writers: at full speed

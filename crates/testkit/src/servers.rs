@@ -1,38 +1,23 @@
 //! Programs that tests of several crates talk to: each a child of the test, on loopback, and gone with it.
 #![allow(clippy::disallowed_methods, reason = "tests need real servers")]
 
-use crate::skipped;
+use crate::{missing, reserve_port, until};
 use mainstay_model::Secret;
 use std::{
     fs,
     io::{Read, Write},
-    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
+    net::{Ipv4Addr, SocketAddr, TcpStream},
     path::Path,
     process::{Child, Command, Stdio},
-    time::{Duration, Instant},
 };
 
-fn free_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+fn reserve_address() -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, reserve_port(Ipv4Addr::LOCALHOST)).into()
 }
 
-/// An address of this process alone: no other server draws the port before the child has it.
-fn own_address() -> SocketAddr {
-    let [_, _, high, low] = std::process::id().to_be_bytes();
-    TcpListener::bind((Ipv4Addr::new(127, 77, high, low.clamp(1, 254)), 0)).unwrap().local_addr().unwrap()
-}
-
-/// Whether the child listens there; one that does not within a minute is ended.
+/// Waits until the child listens there. `false` if it ends before.
 fn listens(child: &mut Child, address: SocketAddr) -> bool {
-    let start = Instant::now();
-    while start.elapsed() < Duration::from_secs(60) && child.try_wait().unwrap().is_none() {
-        if TcpStream::connect(address).is_ok() {
-            return true;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    end(child);
-    false
+    until("the server listens", || if child.try_wait().unwrap().is_some() { Ok(false) } else { TcpStream::connect(address).map(|_| true) })
 }
 
 fn end(child: &mut Child) {
@@ -51,10 +36,10 @@ impl Moto {
     pub fn start() -> Option<Moto> {
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps/moto/bin/moto_server");
         if !program.exists() {
-            skipped("S3: no server; scripts/fetch.sh moto .deps/moto installs one");
+            missing("S3: no server; scripts/fetch.sh moto .deps/moto installs one");
             return None;
         }
-        let address = own_address();
+        let address = reserve_address();
         let mut run = Command::new(program);
         run.args(["-H", &address.ip().to_string(), "-p", &address.port().to_string()]);
         let mut server = run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
@@ -106,12 +91,12 @@ impl SshServer {
     /// not installed.
     pub fn start(users: &[(&str, &str)]) -> Option<SshServer> {
         if !Path::new("/usr/sbin/sshd").exists() {
-            skipped("SSH: sshd is not installed");
+            missing("SSH: sshd is not installed");
             return None;
         }
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("home")).unwrap();
-        let mut server = SshServer { dir, address: free_address(), server: None };
+        let mut server = SshServer { dir, address: reserve_address(), server: None };
         for name in ["host", "other"].into_iter().chain(users.iter().map(|(name, _)| *name)) {
             let mut make = Command::new("ssh-keygen");
             make.args(["-q", "-t", "ed25519", "-N", "", "-C", name, "-f"]).arg(server.dir.path().join(name));
@@ -124,14 +109,8 @@ impl SshServer {
         fs::write(server.file("authorized"), users.iter().map(line).collect::<String>()).unwrap();
         // sshd does not start as root without it.
         let _ = fs::create_dir_all("/run/sshd");
-        // A port that was free a moment ago may be taken by now.
-        for _ in 0..20 {
-            if server.listen() {
-                return Some(server);
-            }
-            server.address = free_address();
-        }
-        panic!("sshd does not start: {}", fs::read_to_string(server.file("log")).unwrap_or_default());
+        assert!(server.listen(), "sshd does not start: {}", fs::read_to_string(server.file("log")).unwrap_or_default());
+        Some(server)
     }
 
     /// At the address it had before.

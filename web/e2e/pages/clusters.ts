@@ -1,6 +1,6 @@
 import type { Locator, Page } from 'playwright-core';
 import { expect } from 'vitest';
-import { until } from '../server';
+import { until } from '../wait';
 
 /** The clusters of a project, and one of them: by role and name, as people find things. */
 export class Clusters {
@@ -41,7 +41,7 @@ export class Clusters {
         await result.getByRole('button', { name: 'Close' }).click({ timeout: 2000 }).catch(() => undefined);
       }
       return (await bars.count()) === 0 && !(await this.isWorkedOn());
-    }, 180_000);
+    });
   }
 
   /** By the server's word: the page hears of an operation a moment after it was asked for. */

@@ -3,9 +3,9 @@ import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import type { BrowserContext, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { expectComplaints, quiet, sharedWorld, SHOTS } from '../world';
+import { expectComplaints, quiet, seededWorld, SHOTS } from '../world';
 
-const world = sharedWorld();
+const world = seededWorld();
 
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 

@@ -4,7 +4,7 @@ use crate::{host::Host, restore::stored};
 use mainstay_drivers::{engine::NodePlan, storage::Stored};
 use mainstay_model::{ClusterId, Error, Result};
 use mainstay_rpc::verbs::*;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A primary of each engine, in a cluster of its own, with a row.
 async fn two(host: &Host) -> [NodePlan; 2] {
@@ -45,11 +45,7 @@ async fn both(host: &Host, verbs: &[Capture; 2]) -> [Result<Stored, Error>; 2] {
 fn takes_writes(host: &Host, plans: &[NodePlan; 2]) {
     for plan in plans {
         let write = || host.world.engine(&plan.engine).write(&plan.id, "after");
-        let until = Instant::now() + Duration::from_secs(2);
-        while let Err(e) = write() {
-            assert!(Instant::now() < until, "{}: {e}", plan.name);
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        mainstay_testkit::wait::until_within(Duration::from_secs(2), &format!("{} takes writes", plan.name), write);
     }
 }
 

@@ -165,7 +165,7 @@ async fn deploying_a_pair_takes_no_time_of_the_agents_own() {
     let host = Host::new().await;
     let begun = std::time::Instant::now();
     pair(&host, "memo").await;
-    assert!(begun.elapsed() < Duration::from_millis(1_500), "{:?}", begun.elapsed());
+    mainstay_testkit::assert_fast("deploying a pair", begun.elapsed(), Duration::from_millis(1_500));
 }
 
 #[tokio::test(flavor = "multi_thread")]

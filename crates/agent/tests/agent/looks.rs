@@ -21,7 +21,7 @@ async fn every_probe_is_answered_in_time() {
     host.world.faults.delay("engine.probe", Duration::from_secs(3600));
     let begun = std::time::Instant::now();
     let seen = host.client().look(&Probe { plans: vec![one.clone(), two.clone(), three.clone(), stranger.clone()] }).await.unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(5));
+    mainstay_testkit::assert_fast("a probe of a node that hangs", begun.elapsed(), Duration::from_secs(5));
     let state = |id: &NodeId| seen[id.as_str()].state;
     assert_eq!(state(&one.id), EngineState::Unknown);
     assert_eq!(state(&two.id), EngineState::Stopped);

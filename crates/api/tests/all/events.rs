@@ -55,7 +55,7 @@ impl Ear {
         let since = Instant::now();
         loop {
             if let Some(i) = self.heard.iter().position(|change| change["noun"] == noun && fits(change)) {
-                assert!(since.elapsed() < SOON * 3, "{noun} took {:?}", since.elapsed());
+                mainstay_testkit::assert_fast(&format!("an event about a {noun}"), since.elapsed(), SOON * 3);
                 return self.heard.remove(i);
             }
             assert!(since.elapsed() < PATIENCE, "no such {noun} was heard: {:#?}", self.heard);

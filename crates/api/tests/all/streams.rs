@@ -22,8 +22,8 @@ async fn a_stream_ends_with_the_server() {
     let since = Instant::now();
     s.stop.cancel();
     assert!(events.next().await.unwrap().is_none());
-    tokio::time::timeout(Duration::from_secs(4), &mut s.ended).await.expect("the server ends").unwrap().unwrap();
-    assert!(since.elapsed() < Duration::from_secs(4));
+    tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, &mut s.ended).await.expect("the server ends").unwrap().unwrap();
+    mainstay_testkit::assert_fast("the end of the server", since.elapsed(), Duration::from_secs(4));
 }
 
 #[tokio::test]
@@ -68,7 +68,7 @@ async fn what_goes_on_ends_with_the_token_it_was_asked_for_with() {
         tokio::time::timeout(Duration::from_secs(20), ended).await.expect("it ends");
     }
     // Two seconds are promised; the rest is what a busy machine adds. The server says that it is there every 15.
-    assert!(since.elapsed() < Duration::from_secs(8), "{:?}", since.elapsed());
+    mainstay_testkit::assert_fast("the end of streams of a revoked token", since.elapsed(), Duration::from_secs(8));
 }
 
 #[tokio::test(flavor = "multi_thread")]

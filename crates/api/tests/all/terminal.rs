@@ -287,11 +287,7 @@ async fn there_are_so_many_and_no_more() {
     assert!(e.kind == Kind::TooMany && e.message.contains("shop-1"), "{e}");
     // What ends makes room.
     mine.clear();
-    let end = std::time::Instant::now() + Duration::from_secs(20);
-    while open(&s, &token).await.is_err() {
-        assert!(std::time::Instant::now() < end, "no room was made");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    mainstay_testkit::eventually("there is room", async || open(&s, &token).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

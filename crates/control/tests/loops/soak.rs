@@ -1,7 +1,7 @@
 //! Random verbs, one upon another, with random faults, crashes and cancels; then a lull, in which
 //! everything must come to a good end, and the world must be as it must be.
 //!
-//! `MAINSTAY_SOAK_SEED` repeats the decisions of a run, `MAINSTAY_SOAK_VERBS` says how many verbs: 100, or 5000 with
+//! `MAINSTAY_SEED` repeats the decisions of a run, `MAINSTAY_SOAK_VERBS` says how many verbs: 100, or 5000 with
 //! `make soak`.
 
 use async_trait::async_trait;
@@ -390,11 +390,10 @@ fn number(name: &str) -> Option<u64> {
 
 #[tokio::test]
 async fn whatever_happens_a_lull_mends_it() {
-    let seed = number("MAINSTAY_SOAK_SEED").unwrap_or_else(|| u64::from(std::process::id()) ^ mainstay_testkit::now().micros() as u64);
-    println!("MAINSTAY_SOAK_SEED={seed}");
+    let seed = mainstay_testkit::next_seed();
     let mut soak = Soak::new(seed).await.unwrap();
     let verbs = number("MAINSTAY_SOAK_VERBS").unwrap_or(if mainstay_testkit::soaks() { 5000 } else { 100 }) as usize;
     if let Err(e) = soak.run(verbs).await {
-        panic!("MAINSTAY_SOAK_SEED={seed}: {}: {} {:?}\n{}", e.code, e.message, e.inside, soak.told.join("\n"));
+        panic!("MAINSTAY_SEED={seed}: {}: {} {:?}\n{}", e.code, e.message, e.inside, soak.told.join("\n"));
     }
 }

@@ -41,15 +41,6 @@ async fn view(app: &Arc<App>, row: &NotifierRow) -> notifiers::NotifierView {
 }
 
 /// Looks until it is so.
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let waited = tokio::time::timeout(Duration::from_secs(60), async {
-        while !is_so().await {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    });
-    waited.await.unwrap_or_else(|_| panic!("never: {what}"));
-}
-
 fn ids(notices: &[Notice]) -> Vec<&str> {
     notices.iter().map(|n| n.id.as_str()).collect()
 }

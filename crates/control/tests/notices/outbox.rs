@@ -9,6 +9,7 @@ use mainstay_control::{
 use mainstay_model::{Kind, backup::BackupStatus};
 use mainstay_store as store;
 use mainstay_testkit::{Mood, World, world::somebody};
+use mainstay_testkit::{eventually, saw};
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -84,7 +85,7 @@ async fn a_dead_notifier_delays_nobody() {
         desk.back_up(&cluster).await.unwrap();
         // Far less than a notifier is waited for, on however slow a machine.
         assert!(begun.elapsed() < alone * 20 + Duration::from_secs(50), "{:?} instead of {alone:?}", begun.elapsed());
-        until("the well one hears of it", async || world.notifiers.sent("well").len() == n).await;
+        eventually("the well one hears of it", async || saw(world.notifiers.sent("well")).len() == n).await;
     }
     assert_eq!(view(&desk.app, &hanging).await.counts.pending, 3);
     shutdown.cancel();
@@ -105,7 +106,7 @@ async fn what_was_committed_is_delivered_after_a_death() {
     // It is taken, and the control plane dies before it knows.
     world.notifiers.are(Mood::Mute);
     let dying = tokio::spawn(deliver::run(desk.app.clone(), CancellationToken::new()));
-    until("it is sent", async || !world.notifiers.sent("ops").is_empty()).await;
+    eventually("it is sent", async || !saw(world.notifiers.sent("ops")).is_empty()).await;
     dying.abort();
     assert_eq!(view(&desk.app, &ops).await.counts.pending, 1);
     desk.close().await;

@@ -16,17 +16,17 @@ use mainstay_model::{
 };
 use mainstay_runtimes::{Options, ProcessRuntime};
 use mainstay_storages::OpenStorages;
-pub use mainstay_testkit::skipped;
+pub use mainstay_testkit::{eventually, missing, reserve_port, saw, skipped};
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, TcpListener},
+    net::{IpAddr, Ipv4Addr},
     os::unix::fs::{PermissionsExt, chown},
     path::{Path, PathBuf},
     sync::{
-        Arc, Weak,
+        Arc,
         atomic::{AtomicU32, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 /// How long anything may take that has no bound of its own.
@@ -50,19 +50,6 @@ pub struct Bed {
     pub versions: Vec<Installed>,
     pub dir: tempfile::TempDir,
     sockets: AtomicU32,
-    templates: Arc<Templates>,
-}
-
-/// Data of new servers by engine and version, for all beds that there are at a time.
-#[derive(Default)]
-pub struct Templates(tokio::sync::Mutex<BTreeMap<String, tempfile::TempDir>>);
-
-pub fn templates() -> Arc<Templates> {
-    static SHARED: std::sync::Mutex<Weak<Templates>> = std::sync::Mutex::new(Weak::new());
-    let mut shared = SHARED.lock().unwrap();
-    let found = shared.upgrade().unwrap_or_default();
-    *shared = Arc::downgrade(&found);
-    found
 }
 
 impl Drop for Bed {
@@ -123,7 +110,12 @@ impl Bed {
         };
         let storage = OpenStorages::new().open(&repository, true).await.unwrap();
         let probe = probes::of(&engine.info());
-        Bed { engine, installed, probe, runtime, storage, repository, versions, dir, sockets: AtomicU32::new(0), templates: templates() }
+        Bed { engine, installed, probe, runtime, storage, repository, versions, dir, sockets: AtomicU32::new(0) }
+    }
+
+    /// A case that is not about this engine returns before it has a node.
+    pub fn was_used(&self) -> bool {
+        self.sockets.load(Ordering::Relaxed) > 0
     }
 
     pub fn failover(&self) -> &dyn Failover {
@@ -215,17 +207,19 @@ impl Bed {
         if database("one").is_none() || database("one") != database("two") {
             return;
         }
-        let name = format!("{} {}", self.engine.info().name, self.installed.version);
-        let mut made = self.templates.0.lock().await;
-        if let Some(template) = made.get(&name) {
-            return self.copy(template.path(), &node.paths.data).await;
+        // The runner names a directory that all tests of a run share.
+        let cache = std::env::var_os("MAINSTAY_TEST_CACHE").map_or_else(|| self.dir.path().into(), PathBuf::from);
+        let template = cache.join(format!("{}-{}", self.engine.info().name, self.installed.version));
+        if template.exists() {
+            return self.copy(&template, &node.paths.data).await;
         }
         self.engine.bootstrap(node).await.unwrap();
-        let template = tempfile::tempdir().unwrap();
-        self.copy(&node.paths.data, template.path()).await;
+        let staged = tempfile::tempdir_in(cache).unwrap();
+        self.copy(&node.paths.data, staged.path()).await;
         // The id of a server of MySQL: by it histories are told apart.
-        let _ = std::fs::remove_file(template.path().join("auto.cnf"));
-        made.insert(name, template);
+        let _ = std::fs::remove_file(staged.path().join("auto.cnf"));
+        // Another test may have been first.
+        let _ = std::fs::rename(staged.path(), template);
     }
 
     async fn copy(&self, from: &Path, to: &Path) {
@@ -291,19 +285,18 @@ impl Bed {
         instance: &InstanceId,
         good: impl Fn(&Observed) -> bool,
     ) -> std::result::Result<Observed, String> {
-        let begun = Instant::now();
-        loop {
+        eventually(&format!("{} reaches the wanted state", node.plan.name), async || {
             let seen = self.look(node).await;
             if good(&seen) {
-                return Ok(seen);
+                return Ok(Ok(seen));
             }
             let state = self.runtime.inspect(instance).await.unwrap().state;
-            if state != InstanceState::Running || begun.elapsed() > PATIENCE {
-                let log = self.runtime.logs(instance, 15).await.unwrap_or_default().join("\n");
-                return Err(format!("{} does not get there: {state:?}, {seen:?}\n{log}", node.plan.name));
-            }
-            pause(begun).await;
-        }
+            let log = saw(self.runtime.logs(instance, 15).await.unwrap_or_default().join("\n"));
+            (state != InstanceState::Running)
+                .then(|| Err(format!("{} does not get there: {state:?}, {seen:?}\n{log}", node.plan.name)))
+                .ok_or(seen)
+        })
+        .await
     }
 
     pub async fn wait(&self, node: &Node, instance: &InstanceId, good: impl Fn(&Observed) -> bool) -> Observed {
@@ -311,7 +304,7 @@ impl Bed {
     }
 
     pub async fn look(&self, node: &Node) -> Observed {
-        self.engine.probe(node, Time::default()).await
+        saw(self.engine.probe(node, Time::default()).await)
     }
 
     pub async fn stop(&self, node: &Node) {
@@ -339,14 +332,14 @@ impl Bed {
     }
 
     pub async fn numbers(&self, node: &Node) -> std::collections::BTreeSet<u64> {
-        self.client(node).await.numbers().await.unwrap()
+        saw(self.client(node).await.numbers().await.unwrap())
     }
 
     /// Waits until the node shows exactly what its primary has.
     pub async fn same_numbers(&self, node: &Node, as_on: &Node) {
         eventually(&format!("{} holds what {} holds", node.plan.name, as_on.plan.name), async || {
             // What was made a moment ago may not be there yet at all.
-            let here = self.client(node).await.numbers().await;
+            let here = saw(self.client(node).await.numbers().await);
             here.is_ok() && here == self.client(as_on).await.numbers().await
         })
         .await;
@@ -381,11 +374,7 @@ pub fn is_in_step(seen: &Observed) -> bool {
 pub fn free_address() -> (IpAddr, u16) {
     let b: [u8; 3] = rand::random();
     let address = Ipv4Addr::new(127, 64 + b[0] % 64, b[1], 1 + b[2] % 250);
-    (address.into(), free_port(address.into()))
-}
-
-pub fn free_port(address: IpAddr) -> u16 {
-    TcpListener::bind((address, 0)).unwrap().local_addr().unwrap().port()
+    (address.into(), reserve_port(address))
 }
 
 /// Gives a path to the engine's user, where we may.
@@ -395,20 +384,6 @@ pub fn give(path: &Path, user: Option<&str>) {
     let line = users.lines().find(|l| l.split(':').next() == Some(user)).expect("the user exists");
     let ids: Vec<u32> = line.split(':').skip(2).take(2).map(|n| n.parse().unwrap()).collect();
     chown(path, Some(ids[0]), Some(ids[1])).unwrap();
-}
-
-/// Calls until it is true or the time is over.
-pub async fn eventually(what: &str, mut is: impl AsyncFnMut() -> bool) {
-    let begun = Instant::now();
-    while !is().await {
-        assert!(begun.elapsed() < PATIENCE, "never came true: {what}");
-        pause(begun).await;
-    }
-}
-
-/// Most questions are a login, so a long wait asks less often.
-async fn pause(begun: Instant) {
-    tokio::time::sleep((begun.elapsed() / 8).clamp(Duration::from_millis(10), Duration::from_millis(250))).await;
 }
 
 /// A verb that must fail, and say why in a sentence.

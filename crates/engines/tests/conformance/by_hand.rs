@@ -28,7 +28,7 @@ struct Person<'a> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_person_with_restic_alone_gets_the_data_back() {
     if !on_path("restic") {
-        return skipped("restic is not installed; apt install restic");
+        return missing("restic is not installed; apt install restic");
     }
     with_voting(Range::All, async |bed| {
         if bed.backups().note().is_some() || ["opensearch", "kafka", "clickhouse"].contains(&bed.engine.info().name) {
@@ -49,7 +49,7 @@ async fn a_person_with_restic_alone_gets_the_data_back() {
         let person = Person {
             bed,
             dir: bed.dir.path().join("by-hand"),
-            port: free_port(Ipv4Addr::LOCALHOST.into()),
+            port: reserve_port(Ipv4Addr::LOCALHOST),
             server: bed.engine.service(&node).spec.program,
             instance: InstanceId("by-hand".into()),
         };

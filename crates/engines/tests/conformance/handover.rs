@@ -192,7 +192,8 @@ async fn a_hand_over_that_breaks_off_leaves_one_primary() {
         let followed = failover.follow(&old, &upstream(&new)).await;
         bed.stop(&old).await;
         bed.launch(&old, &served(&old), None).await;
-        if bed.try_wait(&old, &served(&old), is_ready).await.is_ok()
+        // A replica of the Redis family answers, but is never ready without its primary.
+        if bed.try_wait(&old, &served(&old), |seen| is_ready(seen) || seen.link_up == Some(false)).await.is_ok()
             && let Ok(mut client) = bed.probe.login(&old, &old.plan.accounts.user).await
         {
             assert!(client.write(2).await.is_err(), "there are two primaries: {followed:?}");

@@ -4,8 +4,7 @@
 //!
 //! Where versions of an engine do not differ, a case runs with the newest one; `make soak` runs all with every version.
 //!
-//! Each case runs the verbs in the order in which the agent and the control plane use them. An engine
-//! without an installed version says so on a line that starts with `SKIPPED`.
+//! Each case runs the verbs in the order in which the agent and the control plane use them.
 
 mod accounts;
 mod backups;
@@ -37,7 +36,10 @@ mod voting;
 mod voting_probes;
 mod wal_archive;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn engines_that_are_not_here_are_told() {
-    bed::tell_absent().await;
+#[test]
+fn the_runner_knows_every_engine() {
+    let tiers = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/tiers.toml")).unwrap();
+    let line = tiers.lines().find_map(|line| line.strip_prefix("engines = ")).unwrap();
+    let listed: std::collections::BTreeSet<&str> = serde_json::from_str(line).unwrap();
+    assert_eq!(listed, bed::engines().map(|engine| engine.info().name).collect(), "`engines` in tests/tiers.toml");
 }

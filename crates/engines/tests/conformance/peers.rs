@@ -27,7 +27,7 @@ impl<'a> Peers<'a> {
         bed.engine.bootstrap(&first).await.unwrap();
         if let Err(e) = bed.engine.startable(&first).await {
             assert_eq!(e.code, "tool_missing", "{e}");
-            skipped(&format!("several primaries of {} {}: {e}", bed.engine.info().name, bed.installed.version));
+            missing(&format!("several primaries of {} {}: {e}", bed.engine.info().name, bed.installed.version));
             return None;
         }
         let mut peers = Peers::begun(bed, engine, first).await;

@@ -8,7 +8,7 @@ use mainstay_model::{
     credentials::Credentials,
     engine::{Parameter, ParameterKind},
 };
-use rand::Rng;
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use redis::{IntoConnectionInfo, aio::MultiplexedConnection, cmd};
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 use tokio_postgres::NoTls;
@@ -396,7 +396,7 @@ async fn sql_session(config: &tokio_postgres::Config) -> Told<Box<dyn Session>> 
 /// noise took more than all that was done with it.
 pub fn megabyte() -> String {
     let mut noise = vec![0; 1 << 20];
-    rand::rng().fill_bytes(&mut noise);
+    StdRng::seed_from_u64(mainstay_testkit::next_seed()).fill_bytes(&mut noise);
     noise.iter_mut().for_each(|byte| *byte = b'a' + (*byte & 15));
     let rows: Vec<String> = noise.chunks(8192).map(|row| format!("('{}')", String::from_utf8_lossy(row))).collect();
     rows.join(", ")
@@ -503,7 +503,7 @@ impl Session for Keys {
     async fn fill(&mut self, megabytes: usize) -> Told<()> {
         for n in 0..megabytes {
             let mut noise = vec![0; 1 << 20];
-            rand::rng().fill_bytes(&mut noise);
+            StdRng::seed_from_u64(mainstay_testkit::next_seed()).fill_bytes(&mut noise);
             cmd("SET").arg(format!("filler:{n}")).arg(noise).query_async::<()>(&mut self.0).await.map_err(|e| e.to_string())?;
         }
         Ok(())

@@ -19,11 +19,12 @@ use mainstay_model::{
     credentials::Accounts,
     node::{EngineState, NodeRole},
 };
+use mainstay_testkit::{eventually, saw};
 use std::{
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 use support::{TestRuntime, free_port};
 
@@ -55,7 +56,7 @@ pub async fn beds(engine: &str) -> Vec<Bed> {
     let engine = mainstay_engines::by_name(engine).unwrap();
     let found = engine.discover(&TestRuntime::default(), &extra_dirs()).await;
     if found.is_empty() {
-        mainstay_testkit::skipped(&format!("consoles of {}: not on this machine", engine.info().name));
+        mainstay_testkit::missing(&format!("consoles of {}: not on this machine", engine.info().name));
     }
     let bed = |installed| {
         let dir = tempfile::tempdir().unwrap();
@@ -103,15 +104,11 @@ impl Bed {
         let service = self.engine.service(&self.engine.startable(node).await.unwrap());
         self.runtime.put_files(node.installed.user.as_deref(), service.files.clone()).await.unwrap();
         self.runtime.ensure(&InstanceId(node.plan.id.to_string()), &service.spec).await.unwrap();
-        let deadline = Instant::now() + Duration::from_secs(30);
-        loop {
-            let seen = self.engine.probe(node, Time::default()).await;
-            if seen.state == EngineState::Ready && (seen.role == Some(NodeRole::Primary) || seen.link_up == Some(true)) {
-                break;
-            }
-            assert!(Instant::now() < deadline, "{} is not ready: {seen:?}", node.plan.name);
-            tokio::time::sleep(Duration::from_millis(15)).await;
-        }
+        eventually("the node is ready", async || {
+            let seen = saw(self.engine.probe(node, Time::default()).await);
+            seen.state == EngineState::Ready && (seen.role == Some(NodeRole::Primary) || seen.link_up == Some(true))
+        })
+        .await;
         self.engine.started(node).await.unwrap();
     }
 

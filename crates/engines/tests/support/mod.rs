@@ -10,7 +10,6 @@ use std::{
     path::Path,
     process::{Command, Stdio},
     sync::Mutex,
-    time::Duration,
 };
 use tokio::{io::AsyncWriteExt, process::Child, sync::broadcast};
 
@@ -222,15 +221,6 @@ impl Runtime for TestRuntime {
 pub fn free_port() -> (std::net::IpAddr, u16) {
     let b: [u8; 3] = rand::random();
     let address = std::net::Ipv4Addr::new(127, 64 + b[0] % 64, b[1], 1 + b[2] % 250);
-    let port = std::net::TcpListener::bind((address, 0)).unwrap().local_addr().unwrap().port();
+    let port = mainstay_testkit::reserve_port(address);
     (address.into(), port)
-}
-
-/// Calls until it is true or the time is over.
-pub async fn eventually<F: Future<Output = bool>>(what: &str, mut is: impl FnMut() -> F) {
-    let deadline = std::time::Instant::now() + Duration::from_secs(20);
-    while !is().await {
-        assert!(std::time::Instant::now() < deadline, "never came true: {what}");
-        tokio::time::sleep(Duration::from_millis(15)).await;
-    }
 }

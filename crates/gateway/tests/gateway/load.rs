@@ -40,16 +40,13 @@ async fn a_thousand_idle_sessions_slow_nobody_down() {
     let received = received.unwrap();
     assert_eq!(received.len(), BYTES + "bye".len());
     assert!(received[..BYTES].iter().all(|b| *b == b'x'));
-    let rate = BYTES as f64 / since.elapsed().as_secs_f64() / 1e6;
-    println!("{rate:.0} MB/s there and back beside 1000 idle sessions");
-    assert!(rate > 10.0, "{rate:.0} MB/s there and back");
+    mainstay_testkit::assert_fast("a transfer beside 1000 idle sessions", since.elapsed(), Duration::from_secs_f64(BYTES as f64 / 10e6));
 
     route.allow_list = allow(&["127.0.0.3"]);
     let since = Instant::now();
     let status = world.client.set(&route).await.unwrap();
-    println!("500 sessions cut in {:?}", since.elapsed());
     assert_eq!(status.read_write_sessions, 500);
-    assert!(since.elapsed() < Duration::from_secs(3));
+    mainstay_testkit::assert_fast("closing 500 sessions", since.elapsed(), Duration::from_secs(3));
     for stream in idle.iter_mut().skip(1).step_by(2).take(20) {
         assert!(echoes(stream, "still here").await);
     }

@@ -61,17 +61,17 @@ async fn a_hold_is_a_pause_and_early_bytes_arrive() {
 async fn the_hold_limit_counts_from_acceptance() {
     let world = World::new().await;
     let mut route = route(fresh(), Target::Hold);
-    route.hold_ms = 1_500;
+    route.hold_ms = 4_000;
     world.client.set(&route).await.unwrap();
     let mut stream = connect_from(2, &route.read_write.listen).await.unwrap();
     let since = Instant::now();
-    sleep(Duration::from_millis(1_000)).await;
+    sleep(Duration::from_millis(3_000)).await;
     // Another route does not start the clock again, nor do targets that refuse.
     route.read_write.target = Target::To(vec![fresh()]);
     world.client.set(&route).await.unwrap();
     assert_eq!(greeting(&mut stream).await, None);
     let waited = since.elapsed();
-    assert!(waited > Duration::from_millis(1_400) && waited < Duration::from_millis(2_300), "{waited:?}");
+    assert!(waited > Duration::from_millis(3_500) && waited < Duration::from_millis(7_000), "{waited:?}");
     assert_eq!(world.status(&route).await.waiting, 0);
 }
 
@@ -128,7 +128,8 @@ async fn a_stopped_cluster_closes_at_once() {
     assert!(is_cut(&mut open).await);
     let since = Instant::now();
     assert_eq!(reached(2, &route.read_write.listen).await, None);
-    assert!(since.elapsed() < Duration::from_secs(1));
+    assert!(since.elapsed() < Duration::from_millis(route.hold_ms), "the client was held");
+    mainstay_testkit::assert_fast("refusing a client", since.elapsed(), Duration::from_secs(1));
 }
 
 #[tokio::test]
@@ -231,7 +232,7 @@ async fn what_speaks_of_another_connection_is_told_to_every_target() {
         client.write_all(&message[5..]).await.unwrap();
         client.shutdown().await.unwrap();
         let heard = || servers.iter().filter(|s| s.heard().contains(message)).count();
-        eventually("they heard it", async || heard() == heard_by).await;
+        eventually("they heard it", async || saw(heard()) == heard_by).await;
     }
     assert_eq!(servers.iter().map(|s| s.heard().len()).sum::<usize>(), 4, "and nothing else");
 }

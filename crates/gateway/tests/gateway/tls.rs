@@ -261,6 +261,6 @@ async fn what_speaks_of_another_connection_inside_tls_is_told_to_every_target() 
         client.write_all(&message[5..]).await.unwrap();
         client.shutdown().await.unwrap();
         let heard = || servers.iter().filter(|s| s.heard().contains(message)).count();
-        eventually("they heard it", async || heard() == heard_by).await;
+        eventually("they heard it", async || saw(heard()) == heard_by).await;
     }
 }

@@ -7,6 +7,7 @@ use mainstay_model::{
     cluster::SocketAddress,
     route::{ClusterRoute, Route, RouteStatus, Target},
 };
+pub use mainstay_testkit::{eventually, saw};
 use rand::RngExt;
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -84,7 +85,7 @@ impl World {
     pub async fn start(&mut self, max_sessions: usize) {
         self.stop = CancellationToken::new();
         self.task = Some(tokio::spawn(run(self.options(max_sessions), self.stop.clone())));
-        eventually("the gateway answers", async || self.client.ping().await.is_ok()).await;
+        eventually("the gateway answers", async || self.client.ping().await).await;
     }
 
     pub async fn stop(&mut self) {
@@ -93,7 +94,7 @@ impl World {
     }
 
     pub async fn status(&self, route: &ClusterRoute) -> RouteStatus {
-        self.client.status().await.unwrap()[&route.cluster].clone()
+        saw(self.client.status().await.unwrap()[&route.cluster].clone())
     }
 }
 
@@ -253,14 +254,4 @@ pub async fn echoes(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), text: &s
 pub async fn is_cut(stream: &mut TcpStream) -> bool {
     let read = timeout(Duration::from_millis(500), stream.read_u8()).await;
     matches!(read, Ok(Err(e)) if e.kind() == std::io::ErrorKind::ConnectionReset)
-}
-
-pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    for _ in 0..400 {
-        if holds().await {
-            return;
-        }
-        sleep(Duration::from_millis(25)).await;
-    }
-    panic!("not within ten seconds: {what}");
 }

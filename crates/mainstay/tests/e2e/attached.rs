@@ -2,9 +2,10 @@
 //! with the very commands that `restore steps` prints.
 
 use crate::{
-    clients::{curl, project, stubbed, until},
+    clients::{curl, project, stubbed},
     support::{Mainstay, said},
 };
+use mainstay_testkit::until;
 use serde_json::{Value, json};
 use std::{
     io::{BufRead, BufReader},
@@ -33,7 +34,7 @@ impl Drop for Server {
 }
 
 fn unpacked(name: &str) -> Option<PathBuf> {
-    project().join(".deps").join(name).canonicalize().inspect_err(|_| mainstay_testkit::skipped(&format!("{name} is not unpacked"))).ok()
+    project().join(".deps").join(name).canonicalize().inspect_err(|_| mainstay_testkit::missing(&format!("{name} is not unpacked"))).ok()
 }
 
 /// Runs the commands of all steps except those with this title, in `dir`. `own` are shell functions.

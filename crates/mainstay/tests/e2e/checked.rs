@@ -3,9 +3,10 @@
 use crate::{
     fleet::{FIRST, Fleet},
     soak::unpacked_dir,
-    support::{Mainstay, until_within},
+    support::Mainstay,
 };
 use mainstay_checker::{Engine, Load, Login, Place, Promise, Report, Verdict, Violation, judge, read};
+use mainstay_testkit::until;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::{
@@ -13,8 +14,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The goal is 8 s on a quiet machine; tests share two cores with other suites.
-pub const TAKES_AT_MOST: Duration = Duration::from_secs(30);
+/// How long writes may pause, and replicas may lag, before a test gives up.
+pub const TAKES_AT_MOST: Duration = Duration::from_secs(60);
 
 /// A cluster of each engine, named after it, with its primary on `b`.
 pub fn open(engines: &[&str], disk_of_b: Option<std::path::PathBuf>) -> Option<Fleet> {
@@ -29,9 +30,7 @@ pub fn open(engines: &[&str], disk_of_b: Option<std::path::PathBuf>) -> Option<F
 
 pub fn is_ready(m: &Mainstay, cluster: &str, heirs: usize) {
     let able = |shown: Value| shown["nodes"].as_array().unwrap().iter().filter(|node| node["can_take_over"] == true).count();
-    until_within(180, &format!("replicas of {cluster} can take over"), || {
-        able(m.cli(&["cluster", "show", cluster, "--explain-failover"])) == heirs
-    });
+    until(&format!("replicas of {cluster} can take over"), || able(m.cli(&["cluster", "show", cluster, "--explain-failover"])) == heirs);
 }
 
 pub fn signal(pids: &[Pid], signal: Signal) {
@@ -92,9 +91,8 @@ impl Checked {
 
     pub fn wait_for_other_than(&self, old: &str) {
         let began = Instant::now();
-        while self.primary() == old {
-            assert!(began.elapsed() < TAKES_AT_MOST, "no replica of {} takes over", self.cluster);
-        }
+        until(&format!("a replica of {} takes over", self.cluster), || mainstay_testkit::saw(self.primary()) != old);
+        mainstay_testkit::assert_fast("a takeover", began.elapsed(), Duration::from_secs(30));
     }
 
     /// Of a cluster that is healed. Replicas are given time to catch up.

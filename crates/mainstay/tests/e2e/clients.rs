@@ -1,6 +1,7 @@
 //! Numbers written and read with an engine's own client: `etcdctl`, `redis-cli`, libraries for Python, and `curl`.
 
-use crate::support::{Credentials, Mainstay, said, until_within};
+use crate::support::{Credentials, Mainstay, said};
+use mainstay_testkit::until;
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
     collections::BTreeSet,
@@ -10,11 +11,6 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Three servers may start at once.
-pub fn until(what: &str, holds: impl FnMut() -> bool) {
-    until_within(180, what, holds);
-}
-
 pub fn project() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
@@ -22,7 +18,7 @@ pub fn project() -> PathBuf {
 /// `None` where it is not installed.
 pub fn with(engine: &str) -> Option<Mainstay> {
     let Ok(dir) = project().join(".deps").join(engine).canonicalize() else {
-        mainstay_testkit::skipped(&format!("{engine} is not unpacked; scripts/setup.sh soak fetches it, if a package has it"));
+        mainstay_testkit::missing(&format!("{engine} is not unpacked; scripts/setup.sh test {engine} fetches it"));
         return None;
     };
     Some(Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]))

@@ -1,6 +1,7 @@
 //! One backup in two places, one of which breaks in the middle.
 
-use crate::support::{Mainstay, files, until};
+use crate::support::{Mainstay, files};
+use mainstay_testkit::until;
 use serde_json::Value;
 use std::{
     os::unix::fs::DirBuilderExt,

@@ -1,6 +1,7 @@
 //! A backup whose source dies or whose bytes are damaged raises no hope anywhere.
 
 use crate::support::{Mainstay, files};
+use mainstay_testkit::until;
 use std::{
     io::{Read, Seek, SeekFrom, Write},
     time::Duration,
@@ -55,7 +56,7 @@ fn a_source_that_dies_half_way_fails_the_backup() {
         .unwrap();
     // As soon as packs of the cluster appear the capture is under way.
     let data = format!("{}/data/", m.cli(&["cluster", "show", "pg-one"])["id"].as_str().unwrap());
-    crate::support::until("packs appear", || files(&m.data().join("storages/local")).iter().any(|f| f.to_string_lossy().contains(&data)));
+    until("packs appear", || files(&m.data().join("storages/local")).iter().any(|f| f.to_string_lossy().contains(&data)));
     for (pid, line) in m.processes() {
         if line.contains("postgres") && line.contains("-D") {
             let _ = std::process::Command::new("kill").args(["-9", &pid.to_string()]).status();
@@ -72,6 +73,6 @@ fn a_source_that_dies_half_way_fails_the_backup() {
         assert!(backups[0]["error"].as_str().is_some_and(|e| e.len() > 10), "{backups}");
         assert!(m.cli(&["cluster", "show", "pg-one"])["recoverability"]["to"].is_null());
     }
-    crate::support::until("the engine is back", || m.credentials("pg-one").psql("select 1").code == 0);
+    until("the engine is back", || m.credentials("pg-one").psql("select 1").code == 0);
     std::thread::sleep(Duration::from_millis(100));
 }

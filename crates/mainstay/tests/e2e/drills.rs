@@ -1,6 +1,7 @@
 //! Drills with assertions of the user's own, on a real server.
 
-use crate::support::{Mainstay, until};
+use crate::support::Mainstay;
+use mainstay_testkit::until;
 use serde_json::Value;
 
 fn check<'a>(backup: &'a Value, name: &str) -> &'a Value {

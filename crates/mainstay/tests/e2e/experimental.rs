@@ -1,9 +1,10 @@
 //! Engines whose real server no package has, with what can be had of them.
 
 use crate::{
-    clients::{Client, change, id_of, kill, project, restore, runs, stubbed, until, with},
+    clients::{Client, change, id_of, kill, project, restore, runs, stubbed, with},
     support::{Load, Mainstay},
 };
+use mainstay_testkit::until;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -81,7 +82,7 @@ fn a_stub_of_dragonfly_is_backed_up_and_taken_over() {
 #[test]
 fn keydb_is_promoted_and_moves_to_valkey() {
     let (stub, real) = (stubbed("keydb-server", &[("keydb-check-rdb", "keydb-server".into())]), project().join(".deps/keydb"));
-    let Ok(valkey) = project().join(".deps/valkey").canonicalize() else { return mainstay_testkit::skipped("Valkey is not unpacked") };
+    let Ok(valkey) = project().join(".deps/valkey").canonicalize() else { return mainstay_testkit::missing("Valkey is not unpacked") };
     let keydb = real.canonicalize().unwrap_or(stub.path().into());
     let m = Mainstay::start_with(&["--engine-dir", keydb.to_str().unwrap(), "--engine-dir", valkey.to_str().unwrap()]);
     create(&m, "keydb", &["--replicas", "1", "--set", "maxmemory=100MB"]);

@@ -2,8 +2,9 @@
 
 use crate::{
     nodes::{family, none_lost, signal, sql_present},
-    support::{Mainstay, files, redis_load, sql_load, until, until_within},
+    support::{Mainstay, files, redis_load, sql_load},
 };
+use mainstay_testkit::until;
 use rustix::process::{Pid, Signal};
 use serde_json::Value;
 use std::path::PathBuf;
@@ -57,7 +58,9 @@ fn a_postgres_that_does_not_start_again_is_replaced_and_loses_nothing() {
     let data = lose(&m, "pg-one", |name| name == "pg_control");
     signal(&receiver, Signal::CONT);
     let client = m.credentials("pg-one");
-    until_within(15, "clients write again", || client.psql("insert into w values (1000000000)").code == 0);
+    let lost = std::time::Instant::now();
+    until("clients write again", || client.psql("insert into w values (1000000000)").code == 0);
+    mainstay_testkit::assert_fast("a failover", lost.elapsed(), std::time::Duration::from_secs(15));
     let before = sql_present(&m).len();
     until("the load goes on", || sql_present(&m).len() > before + 10);
     let acked = load.end();
@@ -75,7 +78,9 @@ fn a_key_value_store_that_does_not_start_again_is_replaced() {
     until("the replica is in step", || m.nodes("kv-one")[1]["lag_bytes"].is_u64());
     let data = lose(&m, "kv-one", |name| name.ends_with(".rdb") || name.ends_with(".aof"));
     let client = m.credentials("kv-one");
-    until_within(15, "clients write again", || client.redis(&["set", "after", "1"]).out.trim() == "OK");
+    let lost = std::time::Instant::now();
+    until("clients write again", || client.redis(&["set", "after", "1"]).out.trim() == "OK");
+    mainstay_testkit::assert_fast("a failover", lost.elapsed(), std::time::Duration::from_secs(15));
     load.more(10);
     load.end();
     took_over(&m, "kv-one", &data);

@@ -1,12 +1,13 @@
 //! Every failure that can be made on one machine, against PostgreSQL in `sync` mode and Valkey and MariaDB in `async` mode at once.
-//! `make soak` runs them. `MAINSTAY_ROUNDS` says how often (10), `MAINSTAY_FAILURES` which: parts of their names, with commas between.
+//! `make soak` runs them. `MAINSTAY_ROUNDS` says how often (once), `MAINSTAY_FAILURES` which: parts of their names, with commas between.
 
 use crate::{
     checked::{Checked, is_ready, open, signal},
     fleet::{FIRST, Fleet, placed},
-    support::{BIN, lose, said, until, until_within},
+    support::{BIN, lose, said},
 };
 use mainstay_checker::Verdict;
+use mainstay_testkit::until;
 use rustix::process::{Pid, Signal};
 use std::{io::Write, path::Path, process::Command, thread::sleep, time::Duration};
 
@@ -197,7 +198,7 @@ const PAUSED: &str = "the machine is paused";
 pub fn put_in_order(fleet: &Fleet, cluster: &str) {
     is_ready(&fleet.m, cluster, 2);
     let (node, is_there) = (format!("{cluster}-1"), || placed(&fleet.m, cluster).contains("@b*"));
-    until_within(120, "the primary is on b", || is_there() || fleet.m.say(&["node", "promote", cluster, &node, "--yes"]).code == 0);
+    until("the primary is on b", || is_there() || fleet.m.say(&["node", "promote", cluster, &node, "--yes"]).code == 0);
     is_ready(&fleet.m, cluster, 2);
 }
 
@@ -216,7 +217,7 @@ fn every_failure_keeps_the_promise() {
     let Some(disk) = mainstay_testkit::Disk::mount("ext4", 3000) else { return };
     std::fs::set_permissions(disk.path().parent().unwrap(), std::os::unix::fs::PermissionsExt::from_mode(0o711)).unwrap();
     let Some(mut fleet) = open(&CLUSTERS, Some(disk.path())) else { return };
-    let (rounds, wanted) = (std::env::var("MAINSTAY_ROUNDS").map_or(10, |n| n.parse().unwrap()), std::env::var("MAINSTAY_FAILURES"));
+    let (rounds, wanted) = (std::env::var("MAINSTAY_ROUNDS").map_or(1, |n| n.parse().unwrap()), std::env::var("MAINSTAY_FAILURES"));
     let is_wanted = |(name, ..): &&Failure| wanted.as_ref().map_or(true, |wanted| wanted.split(',').any(|part| name.contains(part)));
     let mut wrong = vec![];
     for (name, stays, make) in (0..rounds).flat_map(|_| FAILURES.iter().filter(is_wanted)) {

@@ -3,7 +3,8 @@
 //! The namespaces have no names: they end with their processes. Each host's Mainstay has a session of its own, as a service has:
 //! Linux shares the processors among sessions, and every engine is one.
 
-use crate::support::{BIN, Mainstay, Said, said, until};
+use crate::support::{BIN, Mainstay, Said, said, test_flags};
+use mainstay_testkit::until;
 use rustix::{
     process::{Pid, Signal, kill_process},
     thread::{LinkNameSpaceType, move_into_link_name_space},
@@ -225,7 +226,7 @@ impl Fleet {
             assert!(entered.1.ip(&format!("link add to-{name} type veth peer name eth0 netns {}", namespace.0.id())));
             assert!(entered.1.ip(&format!("link set to-{name} master br0 up")));
             assert!(namespace.ip(&format!("address add 10.77.0.{n}/24 dev eth0")) && namespace.ip("link set eth0 up"));
-            let flags = flags.iter().map(ToString::to_string).collect();
+            let flags = test_flags().iter().chain(flags).map(ToString::to_string).collect();
             let mut machine =
                 Machine { name, data: disk.as_ref().filter(|_| name == "b").unwrap_or(&m.dir).join(name), flags, namespace, agent: None };
             let joined = machine.join(&token(&m, region));

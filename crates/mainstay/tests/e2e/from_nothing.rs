@@ -4,8 +4,9 @@
 
 use crate::{
     servers::{Bucket, SshHost},
-    support::{BIN, Mainstay, Said, lose, said, until, until_within},
+    support::{BIN, Mainstay, Said, lose, said},
 };
+use mainstay_testkit::until;
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
@@ -109,7 +110,7 @@ impl Day {
     fn reaches(&self, moment: &str) {
         let wanted: jiff::Timestamp = moment.parse().unwrap();
         let there = |s: &Value| s["to"].as_str().is_some_and(|to| to.parse::<jiff::Timestamp>().unwrap() >= wanted);
-        until_within(300, "the window reaches the moment", || {
+        until("the window reaches the moment", || {
             let window = self.m.cli(&["cluster", "pitr", "show", "pg-one"]);
             there(&window) && window["storages"].as_array().unwrap().iter().all(there)
         });
@@ -197,9 +198,7 @@ fn all_in_place(day: &Day, kv: &str, (moment, rows): (&str, &str)) {
     assert_eq!(m.cli(&["backup", "create", "pg-one", "--storage", day.far[0].name])["status"], "completed");
     day.copied();
     // What was between the end and the restore is shown as what it is.
-    until_within(300, "a new window begins", || {
-        m.cli(&["cluster", "pitr", "show", "pg-one"])["gaps"].as_array().is_some_and(|g| g.len() == 1)
-    });
+    until("a new window begins", || m.cli(&["cluster", "pitr", "show", "pg-one"])["gaps"].as_array().is_some_and(|g| g.len() == 1));
 }
 
 #[test]

@@ -7,9 +7,10 @@ use crate::{
     nodes::{none_lost, sql_present},
     pitr::window,
     soak::{over_and_over, unpacked_dir},
-    support::{Mainstay, files, redis_load, sql_load, until},
+    support::{Mainstay, files, redis_load, sql_load},
     terminal::script,
 };
+use mainstay_testkit::until;
 use serde_json::Value;
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
 //! Keycloak with its PostgreSQL, through its own admin API. `make soak` runs the real server, and `make test` a stub of it.
 
 use crate::{
-    clients::{change, curl, id_of, kill, restore, runs, stubbed, until, with},
+    clients::{change, curl, id_of, kill, restore, runs, stubbed, with},
     support::{Credentials, Mainstay},
 };
+use mainstay_testkit::until;
 use serde_json::Value;
 use std::process::Command;
 

@@ -2,8 +2,9 @@
 //! after a new start, engines and open sessions go on, and nothing is left over.
 
 use crate::support::Mainstay;
+use mainstay_testkit::until;
 use serde_json::Value;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Kills at several moments of the verb, each on the same Mainstay; after each kill and new start
 /// every operation has come to an end.
@@ -18,16 +19,11 @@ fn kill_during(m: &mut Mainstay, args: &[&str], after: Duration) -> Value {
 }
 
 pub fn ended(m: &Mainstay, operation: &str) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(90);
-    loop {
+    until("the operation ends", || {
         let o = m.cli(&["operation", "show", operation]);
-        match o["status"].as_str().unwrap() {
-            "succeeded" | "failed" | "cancelled" => return o,
-            "stuck" => panic!("stuck: {o}"),
-            _ => assert!(Instant::now() < deadline, "never ends: {o}"),
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        assert_ne!(o["status"], "stuck", "{o}");
+        matches!(o["status"].as_str().unwrap(), "succeeded" | "failed" | "cancelled").then_some(o)
+    })
 }
 
 #[test]

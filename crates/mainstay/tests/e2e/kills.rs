@@ -6,9 +6,10 @@
 
 use crate::{
     servers::Bucket,
-    support::{Mainstay, files, said, until},
+    support::{Mainstay, files, said},
 };
 use mainstay_model::backup::{BackupStatus, Deleting};
+use mainstay_testkit::until;
 use serde_json::Value;
 use std::{
     collections::BTreeSet,
@@ -75,16 +76,11 @@ pub fn follow(m: &Mainstay, operation: &str, step: &str) -> String {
 }
 
 pub fn end(m: &Mainstay, operation: &str) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    loop {
-        let o = ask(m, &format!("/operations/{operation}"));
-        match o["status"].as_str().unwrap() {
-            "succeeded" | "failed" | "cancelled" => return o,
-            "stuck" => panic!("stuck: {o}"),
-            _ => assert!(Instant::now() < deadline, "never ends: {o}"),
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    until("the operation ends", || {
+        let o = mainstay_testkit::saw(ask(m, &format!("/operations/{operation}")));
+        assert_ne!(o["status"], "stuck", "{o}");
+        matches!(o["status"].as_str().unwrap(), "succeeded" | "failed" | "cancelled").then_some(o)
+    })
 }
 
 /// The backups that are called good, as the catalogue has it.
@@ -163,7 +159,7 @@ fn serves(m: &Mainstay, sql: &str, kv: &str) {
     let begun = Instant::now();
     m.psql(sql, "create table if not exists beat(n int); insert into beat values (1)");
     m.redis(kv, &["set", "beat", "1"]);
-    assert!(begun.elapsed() < Duration::from_secs(6), "clients waited {:?}", begun.elapsed());
+    mainstay_testkit::assert_fast("writes after a recovery", begun.elapsed(), Duration::from_secs(6));
     let replicas = m.nodes(sql).len() - 1;
     assert_eq!(m.psql(sql, "select count(*) from pg_replication_slots"), replicas.to_string());
 }

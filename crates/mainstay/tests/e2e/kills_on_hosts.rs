@@ -6,8 +6,9 @@ use crate::{
     fleet::{Fleet, placed},
     kills::{end, follow},
     nodes::none_lost,
-    support::{Mainstay, sql_load, until},
+    support::{Mainstay, sql_load},
 };
+use mainstay_testkit::until;
 use std::{io::Write, time::Duration};
 
 const CLUSTER: &str = "postgres";

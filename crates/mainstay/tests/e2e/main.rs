@@ -6,6 +6,7 @@
 
 mod access;
 mod attached;
+mod background;
 mod checked;
 mod clients;
 mod copies;

@@ -1,7 +1,8 @@
 //! Many clusters on three hosts: what keeping their roles costs, and that they all fail over at once. `make soak` runs it.
 //! `MAINSTAY_CLUSTERS` says how many (45, as two cores run three hosts).
 
-use crate::{fleet::Fleet, soak::unpacked_dir, support::until_within};
+use crate::{fleet::Fleet, soak::unpacked_dir};
+use mainstay_testkit::until;
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
@@ -65,6 +66,6 @@ fn many_clusters_keep_their_roles_and_fail_over_together() {
 
     let cut = Instant::now();
     fleet.b.cut_power();
-    until_within(180, "all primaries of the lost host are replaced", || on_b(&fleet) == 0);
+    until("all primaries of the lost host are replaced", || on_b(&fleet) == 0);
     let _ = writeln!(std::io::stderr(), "{primaries} primaries lost at once are shown as replaced after {:.1?}", cut.elapsed());
 }

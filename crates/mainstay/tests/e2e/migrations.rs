@@ -1,6 +1,7 @@
 //! A database moves to a new cluster: from a running server, and from a dump on standard input.
 
-use crate::support::{Credentials, Load, Mainstay, redis_load, said, sql_load, until};
+use crate::support::{Credentials, Load, Mainstay, redis_load, said, sql_load};
+use mainstay_testkit::until;
 use std::process::{Command, Stdio};
 
 /// The source is another cluster, reached at its endpoint like any server.
@@ -66,10 +67,10 @@ impl Drop for Server {
 #[test]
 fn keys_move_under_a_writer_although_mainstay_is_killed() {
     let mut m = Mainstay::start();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = mainstay_testkit::reserve_port([127, 0, 0, 1]);
     let mut server = Command::new("redis-server");
     server.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--requirepass", "old", "--save", ""]).stdout(Stdio::null());
-    let Ok(_server) = server.spawn().map(Server) else { return mainstay_testkit::skipped("a migration of keys: no redis-server") };
+    let Ok(_server) = server.spawn().map(Server) else { return mainstay_testkit::missing("a migration of keys: no redis-server") };
     let old = Credentials { user: "default".into(), password: "old".into(), database: String::new(), host: "127.0.0.1".into(), port };
     m.cli(&["cluster", "create", "new", "--engine", m.kv(), "--replicas", "1"]);
     let load = redis_load(old.clone());

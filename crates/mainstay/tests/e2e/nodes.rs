@@ -1,6 +1,7 @@
 //! Adding, removing, resyncing and rebooting nodes, and giving a primary up. Planned promotions are in `soak`.
 
 use crate::support::{Mainstay, sql_load};
+use mainstay_testkit::until;
 
 /// Every acknowledged write is there afterwards.
 pub fn none_lost(acked: &[u64], present: &std::collections::HashSet<u64>) {
@@ -180,14 +181,14 @@ fn a_dead_engine_of_the_redis_family_is_given_up_only_when_that_is_said() {
     m.cli(&["cluster", "create", "kv-one", "--engine", m.kv(), "--replicas", "1", "--no-auto-failover"]);
     m.redis("kv-one", &["set", "before", "1"]);
     let node = m.nodes("kv-one")[0].clone();
-    crate::support::until("the replica follows", || m.nodes("kv-one")[1]["lag_bytes"] == 0);
+    until("the replica follows", || m.nodes("kv-one")[1]["lag_bytes"] == 0);
     // It dies, and what would bring it up again finds that it cannot.
     let data = m.data().join("nodes").join(node["id"].as_str().unwrap()).join("data");
     let old = family(&m, &node);
     std::fs::rename(&data, data.with_file_name("elsewhere")).unwrap();
     signal(&old, rustix::process::Signal::KILL);
     let typed = "mainstay node promote kv-one kv-one-2 --allow-data-loss";
-    crate::support::until("people are told what to type", || m.cli(&["alert", "list", "kv-one"]).to_string().contains(typed));
+    until("people are told what to type", || m.cli(&["alert", "list", "kv-one"]).to_string().contains(typed));
     given_up(&m, "kv-one", "kv-one-2");
     assert_eq!(m.redis("kv-one", &["get", "before"]), "1");
     m.redis("kv-one", &["set", "after", "1"]);

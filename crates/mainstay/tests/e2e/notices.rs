@@ -2,6 +2,7 @@
 //! comes back after Mainstay was killed.
 
 use crate::support::Mainstay;
+use mainstay_testkit::until;
 use serde_json::Value;
 use std::{
     io::{Read, Write},
@@ -75,19 +76,12 @@ impl Receiver {
 
     /// Waits until `count` messages of the event have come, and returns their delivery ids.
     fn has(&self, event: &str, count: usize) -> Vec<String> {
-        let deadline = Instant::now() + Duration::from_secs(90);
-        loop {
+        until(&format!("{count} of {event} arrive"), || {
             let got = self.got.lock().unwrap();
             let ids: Vec<String> =
                 got.iter().filter(|r| r.header("mainstay-event") == event).map(|r| r.header("mainstay-delivery").into()).collect();
-            if ids.len() >= count {
-                return ids;
-            }
-            let all: Vec<_> = got.iter().map(|r| r.header("mainstay-event").to_string()).collect();
-            assert!(Instant::now() < deadline, "no {count} of {event}: {all:?}");
-            drop(got);
-            std::thread::sleep(Duration::from_millis(50));
-        }
+            (ids.len() >= count).then_some(ids).ok_or_else(|| Vec::from_iter(got.iter().map(|r| r.header("mainstay-event").to_string())))
+        })
     }
 }
 

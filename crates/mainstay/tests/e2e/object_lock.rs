@@ -1,7 +1,8 @@
 //! A bucket with object lock: a backup is locked until it expires, says so, and is not deleted before.
 
-use crate::support::{Mainstay, until};
+use crate::support::Mainstay;
 use mainstay_testkit::servers::Moto;
+use mainstay_testkit::until;
 use serde_json::Value;
 
 #[test]

@@ -1,6 +1,7 @@
 //! Mainstay is killed while clients wait at an endpoint, and is not started again: the clients are let in all the same.
 
 use crate::support::Mainstay;
+use mainstay_testkit::until;
 use std::time::{Duration, Instant};
 
 /// New connections wait 8 seconds, and people are promised 10. Beside other tests everything takes longer.
@@ -25,13 +26,10 @@ fn kill_at(m: &mut Mainstay, args: &[&str], step: &str) -> String {
     id
 }
 
-fn writes_again(what: &str, mut write: impl FnMut() -> bool) {
+fn writes_again(what: &str, write: impl FnMut() -> bool) {
     let killed = Instant::now();
-    while !write() {
-        assert!(killed.elapsed() < WITHIN, "{what}: no write within {WITHIN:?}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    println!("{what}: written after {:?}", killed.elapsed());
+    until(what, write);
+    mainstay_testkit::assert_fast(what, killed.elapsed(), WITHIN);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use crate::{
     servers::Bucket,
     support::{Credentials, Load, Mainstay},
 };
+use mainstay_testkit::until;
 use serde_json::Value;
 use std::{
     sync::{Arc, Mutex},
@@ -58,11 +59,6 @@ impl Canary {
         self.load.end();
         self.seen.lock().unwrap().clone()
     }
-}
-
-/// A backup, its check and perhaps a drill lie on the way, on a machine that has other things to do.
-pub fn until(what: &str, holds: impl FnMut() -> bool) {
-    crate::support::until_within(300, what, holds);
 }
 
 pub fn text(micros: i64) -> String {
@@ -262,7 +258,7 @@ fn a_storage_that_is_away_for_too_long_leaves_a_gap() {
 pub fn seventeen() -> Option<Mainstay> {
     let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps/postgresql17");
     let Ok(dir) = dir.canonicalize() else {
-        mainstay_testkit::skipped("PostgreSQL 17: not here; scripts/fetch.sh postgresql17 .deps/postgresql17 unpacks one");
+        mainstay_testkit::missing("PostgreSQL 17: not here; scripts/fetch.sh postgresql17 .deps/postgresql17 unpacks one");
         return None;
     };
     Some(Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]))

@@ -4,8 +4,9 @@
 
 use crate::{
     servers::{Bucket, SECRET, SshHost, by_hand},
-    support::{Mainstay, Said, files, said, until, until_within},
+    support::{Mainstay, Said, files, said},
 };
+use mainstay_testkit::until;
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
@@ -96,7 +97,7 @@ fn a_bucket_and_a_host_break_and_nothing_is_lost() {
     let (shop, memo) = (shop.json()["id"].as_str().unwrap().to_string(), memo.json()["id"].as_str().unwrap().to_string());
     let copied = m.cli(&["backup", "copy", &shop, "--storage", "cloud"]);
     assert_eq!((&copied["status"], &copied["error"]), (&"completed".into(), &Value::Null), "{copied}");
-    until_within(300, "the other is completed by itself", || m.cli(&["backup", "show", &memo])["status"] == "completed");
+    until("the other is completed by itself", || m.cli(&["backup", "show", &memo])["status"] == "completed");
     until("nothing is said any more", || alerts(&m).is_empty());
 
     host.stop();
@@ -112,7 +113,7 @@ fn a_bucket_and_a_host_break_and_nothing_is_lost() {
     assert!(host.listen());
     m.up();
     let id = failed.json()["id"].as_str().unwrap().to_string();
-    until_within(300, "it is completed after a kill, too", || m.cli(&["backup", "show", &id])["status"] == "completed");
+    until("it is completed after a kill, too", || m.cli(&["backup", "show", &id])["status"] == "completed");
     until("nothing is said any more", || alerts(&m).is_empty());
     for name in ["cloud", "vault"] {
         let restored = format!("shop-{name}");

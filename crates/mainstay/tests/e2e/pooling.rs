@@ -2,8 +2,9 @@
 
 use crate::{
     sessions::Bank,
-    support::{Credentials, Mainstay, until},
+    support::{Credentials, Mainstay},
 };
+use mainstay_testkit::until;
 use rustix::process::{Pid, Signal, kill_process};
 
 fn poolers(m: &Mainstay) -> Vec<i32> {
@@ -13,7 +14,7 @@ fn poolers(m: &Mainstay) -> Vec<i32> {
 #[test]
 fn clients_share_connections_through_a_promotion() {
     if !std::path::Path::new("/usr/sbin/pgbouncer").exists() {
-        return mainstay_testkit::skipped("connection pooling: pgbouncer is not installed");
+        return mainstay_testkit::missing("connection pooling: pgbouncer is not installed");
     }
     let m = Mainstay::start();
     assert!(m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"])["pooling"].is_null());

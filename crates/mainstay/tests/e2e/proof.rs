@@ -2,8 +2,9 @@
 
 use crate::{
     recover::Kept,
-    support::{Mainstay, Said, lose, until},
+    support::{Mainstay, Said, lose},
 };
+use mainstay_testkit::until;
 use serde_json::Value;
 use std::{
     io::{Read, Write},

@@ -1,6 +1,7 @@
 //! The worst day: the machine's data is gone, and what is left is a storage and a recovery key.
 
-use crate::support::{BIN, Mainstay, Said, lose, said, until};
+use crate::support::{BIN, Mainstay, Said, lose, said};
+use mainstay_testkit::until;
 use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},

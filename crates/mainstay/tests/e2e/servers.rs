@@ -119,7 +119,7 @@ impl SshHost {
     /// `None` where it cannot be had; that is said.
     pub fn start() -> Option<SshHost> {
         if !Path::new("/usr/bin/borg").exists() {
-            mainstay_testkit::skipped("Borg over ssh: no borg on this machine");
+            mainstay_testkit::missing("Borg over ssh: no borg on this machine");
             return None;
         }
         let server =

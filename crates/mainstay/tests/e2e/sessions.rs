@@ -2,8 +2,9 @@
 
 use crate::{
     soak::promote_around,
-    support::{Credentials, Load, Mainstay, Resp, Session, said, until},
+    support::{Credentials, Load, Mainstay, Resp, Session, said},
 };
+use mainstay_testkit::until;
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
     path::PathBuf,

@@ -1,8 +1,9 @@
 //! Snapshots on a real Btrfs and a real XFS: taken under load through the engine, back in place in a
 //! moment, and a storage like every other for all that is done with backups.
 
-use crate::support::{Mainstay, files, sql_load, until};
+use crate::support::{Mainstay, files, sql_load};
 use mainstay_testkit::Disk;
+use mainstay_testkit::until;
 use serde_json::{Value, json};
 
 const SUM: &str = "select count(*), md5(string_agg(v, ',' order by i)) from t";
@@ -22,15 +23,21 @@ fn says(backup: &Value, check: &str, words: &str) {
 
 #[test]
 fn btrfs() {
-    on("btrfs");
+    on("btrfs", true);
 }
 
 #[test]
 fn xfs() {
-    on("xfs");
+    on("xfs", false);
 }
 
-fn on(kind: &str) {
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn xfs_with_copies_restore_tests_and_downloads() {
+    on("xfs", true);
+}
+
+fn on(kind: &str, with_copies: bool) {
     // A storage passes its check with 1 GiB free, however much the load wrote while a busy machine backed up.
     let Some(disk) = Disk::mount(kind, 4096) else { return };
     let m = Mainstay::start_in(&disk.path());
@@ -45,11 +52,9 @@ fn on(kind: &str) {
     under_load(&m);
     redis_family(&m);
     // The rest is the same code on every file system.
-    if kind == "btrfs" || mainstay_testkit::soaks() {
+    if with_copies {
         with_another_storage(&m);
         as_every_backup(&m);
-    } else {
-        mainstay_testkit::skipped(&format!("{kind}: copies, restore tests and downloads of snapshots; make soak runs them"));
     }
 }
 

@@ -3,10 +3,11 @@
 
 use crate::{
     nodes::{none_lost, promoted},
-    pitr::{Canary, exactly, from_bases_of_changed_pieces, reaches, seventeen, text, until, window},
+    pitr::{Canary, exactly, from_bases_of_changed_pieces, reaches, seventeen, text, window},
     servers::SshHost,
     support::{Credentials, Mainstay, Session, redis_load, said},
 };
+use mainstay_testkit::until;
 use serde_json::json;
 use std::{
     collections::HashSet,
@@ -83,7 +84,7 @@ fn unpacked(engine: &str) -> Option<(Mainstay, PathBuf)> {
 pub fn unpacked_dir(engine: &str) -> Option<PathBuf> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps").join(engine);
     let Ok(dir) = dir.canonicalize() else {
-        mainstay_testkit::skipped(&format!("{engine}: not here; scripts/fetch.sh {engine} .deps/{engine} unpacks it"));
+        mainstay_testkit::missing(&format!("{engine}: not here; scripts/fetch.sh {engine} .deps/{engine} unpacks it"));
         return None;
     };
     Some(dir)

@@ -3,8 +3,9 @@
 use crate::{
     checked::{Checked, is_ready, open},
     fleet::{FIRST, Fleet, Machine},
-    support::{Mainstay, said, until, until_within},
+    support::{Mainstay, said},
 };
+use mainstay_testkit::until;
 use serde_json::Value;
 
 /// A Mainstay of its own runs the PostgreSQL for the other one's database. It lasts through a power cut of the first host.
@@ -52,7 +53,7 @@ fn a_standby_takes_over_with_backups_and_operations() {
 
     checked.load.note_fault("the first host loses power");
     m.cut_power();
-    until_within(90, "c leads", || hosts(&on(c, &["host", "list"])) == "a unreachable, b ready, c* ready");
+    until("c leads", || hosts(&on(c, &["host", "list"])) == "a unreachable, b ready, c* ready");
     assert!(on(c, &["audit", "list"]).to_string().contains("host c is now the first host") && on(b, &["host", "list"]).is_null());
     assert_eq!(on(c, &["backup", "create", "postgres", "--storage", "vault"])["status"], "completed");
     assert!(on(c, &["backup", "create", "postgres", "--storage", "local"]).is_null() && !c.data.join("storages/local").exists());
@@ -61,12 +62,12 @@ fn a_standby_takes_over_with_backups_and_operations() {
 
     m.spawn();
     until("a is an agent", || hosts(&on(c, &["host", "list"])) == "a ready, b ready, c* ready");
-    until_within(120, "its node can be promoted", || !on(c, &["node", "promote", "postgres", "postgres-3", "--yes"]).is_null());
+    until("its node can be promoted", || !on(c, &["node", "promote", "postgres", "postgres-3", "--yes"]).is_null());
     assert!(on(c, &["audit", "verify"]).is_object());
 
     checked.load.note_fault("the control plane on c is killed");
     c.kill_agent();
-    until_within(90, "a leads again", || m.is_ready());
+    until("a leads again", || m.is_ready());
     c.start(m);
     is_ready(m, "postgres", 2);
     assert_eq!(hosts(&m.cli(&["host", "list"])), "a* ready, b ready, c ready");

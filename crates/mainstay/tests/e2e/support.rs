@@ -1,19 +1,35 @@
 //! A Mainstay of a test's own, and the tools a person would use.
 
+use mainstay_testkit::{saw, until};
 use serde_json::Value;
 use std::{
     io::{BufRead, BufReader, Read, Write},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 pub const BIN: &str = env!("CARGO_BIN_EXE_mainstay");
+
+/// For `up` and `agent run`. No backup starts by the clock. Except in `make soak`, nothing else starts that a test did not ask for, and
+/// a busy machine neither starves backups nor ends leases.
+pub fn test_flags() -> &'static [&'static str] {
+    if mainstay_testkit::soaks() {
+        return &["--disable-task=schedule"];
+    }
+    &["--disable-task=schedule,self_backup,scrub,refresh", "--task-period=archive_wal=3s", "--backup-priority=normal", "--lease-ms=9000"]
+}
+
+/// The lease that [`test_flags`] results in.
+pub fn lease() -> Duration {
+    let chosen = test_flags().iter().find_map(|flag| flag.strip_prefix("--lease-ms=")?.parse().ok());
+    Duration::from_millis(chosen.unwrap_or(mainstay_model::leader::DEFAULT_LEASE_MS))
+}
 
 pub struct Mainstay {
     pub dir: PathBuf,
@@ -30,6 +46,12 @@ pub struct Said {
     pub code: i32,
     pub out: String,
     pub err: String,
+}
+
+impl std::fmt::Debug for Said {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "exit {}: {}{}", self.code, self.err, self.out)
+    }
 }
 
 impl Said {
@@ -67,8 +89,8 @@ impl Mainstay {
         let dir = parent.join(format!("mainstay-e2e-{}-{n}", std::process::id()));
         let _ = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir).unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let [flags, through] = [flags, through].map(|words| words.iter().map(ToString::to_string).collect());
+        let port = mainstay_testkit::reserve_port([127, 0, 0, 1]);
+        let [flags, through] = [&[test_flags(), flags].concat(), through].map(|words| words.iter().map(ToString::to_string).collect());
         let mut m = Mainstay { dir, url: format!("http://127.0.0.1:{port}"), flags, through, up: None };
         m.up();
         m
@@ -91,12 +113,10 @@ impl Mainstay {
     /// Starts `up` and waits until it serves.
     pub fn up(&mut self) {
         self.spawn();
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !self.is_ready() {
-            let ended = self.up.as_mut().unwrap().try_wait().unwrap();
-            assert!(ended.is_none() && Instant::now() < deadline, "up does not serve: {}", self.log());
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        until("up serves", || {
+            assert_eq!(self.up.as_mut().unwrap().try_wait().unwrap(), None, "up has ended: {}", self.log());
+            self.is_ready().then_some(()).ok_or_else(|| self.log())
+        });
     }
 
     /// The most memory `up` ever had.
@@ -160,10 +180,6 @@ impl Mainstay {
     pub fn cli(&self, args: &[&str]) -> Value {
         let s = self.say(args);
         assert_eq!(s.code, 0, "{args:?}: {} {}", s.err, s.log_hint(self));
-        if let ["cluster", "create", name, ..] = args {
-            // Or it would be backed up by itself while a test that runs at that hour counts on its peace.
-            self.cli(&["schedule", "pause", name]);
-        }
         if s.out.trim().is_empty() { Value::Null } else { s.json() }
     }
 
@@ -220,7 +236,7 @@ impl Mainstay {
                 found.push((pid, line));
             }
         }
-        found
+        saw(found)
     }
 
     /// What the data directory holds of nodes and of things on their way out.
@@ -257,11 +273,11 @@ impl Drop for Mainstay {
 }
 
 pub fn said(output: Output) -> Said {
-    Said {
+    saw(Said {
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
         err: String::from_utf8_lossy(&output.stderr).into_owned(),
-    }
+    })
 }
 
 #[derive(Clone)]
@@ -362,7 +378,7 @@ impl Load {
     /// Waits until so many further writes are acknowledged.
     pub fn more(&self, writes: usize) {
         let wanted = self.count.load(Ordering::Relaxed) + writes;
-        until_within(180, "writes are acknowledged", || self.count.load(Ordering::Relaxed) >= wanted);
+        until("writes are acknowledged", || saw(self.count.load(Ordering::Relaxed)) >= wanted);
     }
     pub fn end(self) -> Vec<u64> {
         self.stop.store(true, Ordering::Relaxed);
@@ -441,22 +457,6 @@ fn redis_writer(c: Credentials) -> impl FnMut(u64) -> bool + Send + 'static {
 pub fn lose(m: &mut Mainstay) {
     m.cut_power();
     std::fs::remove_dir_all(m.data()).unwrap();
-}
-
-pub fn until(what: &str, holds: impl FnMut() -> bool) {
-    until_within(60, what, holds);
-}
-
-/// For what `borg` on a busy machine takes part in: each of its starts takes seconds there.
-pub fn until_within(seconds: u64, what: &str, mut holds: impl FnMut() -> bool) {
-    let (deadline, mut pause) = (Instant::now() + Duration::from_secs(seconds), Duration::from_millis(20));
-    while !holds() {
-        assert!(Instant::now() < deadline, "not within {seconds} s: {what}");
-        // Most of these ask with a process of their own, which would be much of the machine's work: the longer it takes, the
-        // less often.
-        std::thread::sleep(pause);
-        pause = (pause * 3 / 2).min(Duration::from_millis(600));
-    }
 }
 
 /// Files below `dir`, recursively.

@@ -4,8 +4,9 @@ use crate::{
     checked::{Checked, is_ready, open, signal},
     fleet::{FIRST, Fleet, placed},
     soak::{promote_with, unpacked_dir},
-    support::{Mainstay, files, until},
+    support::{Mainstay, files, lease},
 };
+use mainstay_testkit::until;
 use rustix::process::Signal;
 use std::{
     path::{Path, PathBuf},
@@ -30,7 +31,10 @@ fn mend(m: &Mainstay, old: &str, data: &Path) {
     assert!(files(&data.join("nodes")).iter().any(is_aside), "the data of {old} is gone");
     let timeline = &m.cli(&["cluster", "show", cluster, "--explain-failover"])["timeline"];
     let seconds: Option<Vec<f64>> = timeline["steps"].as_array().unwrap().iter().map(|step| step["seconds"].as_f64()).collect();
-    assert!(timeline["from"] == old && timeline["under_way"] == false && seconds.is_some_and(|all| all[0] > 4.5), "{timeline}");
+    assert!(
+        timeline["from"] == old && timeline["under_way"] == false && seconds.is_some_and(|all| all[0] > lease().as_secs_f64()),
+        "{timeline}"
+    );
 }
 
 #[test]
@@ -59,7 +63,7 @@ fn the_primary_stays_through_the_loss_of_etcd_but_not_of_its_agent() {
     let Fleet { m, b, c, .. } = &mut fleet;
     let (before, majority) = (checked.primary(), [b.pids("bin/etcd"), c.pids("bin/etcd")].concat());
     signal(&majority, Signal::STOP);
-    sleep(Duration::from_secs(8));
+    sleep(lease() + Duration::from_secs(4));
     assert_eq!(checked.primary(), before);
     let refused = m.say(&["node", "promote", "valkey", "valkey-2", "--yes"]);
     assert!(refused.code != 0 && refused.err.contains("etcd does not answer"), "{}", refused.err);

@@ -1,12 +1,13 @@
 //! Terminals: `cluster connect` for scripts and by hand, and what is left of one when Mainstay dies.
 
-use crate::support::{Mainstay, Said, said, until};
+use crate::support::{Mainstay, Said, said};
+use mainstay_testkit::{saw, until};
 use serde_json::Value;
 use std::{
     io::{Read, Write},
     process::{Child, Command, Stdio},
     sync::{Arc, Mutex},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 /// Runs the statements as a script would.
@@ -58,31 +59,15 @@ impl Person {
     }
     /// Waits for it in what came since the last time.
     fn sees(&self, what: &str) {
-        let deadline = Instant::now() + Duration::from_secs(30);
-        loop {
-            let mut seen = self.seen.lock().unwrap();
-            if let Some(at) = seen.find(what) {
-                seen.drain(..at + what.len());
-                return;
-            }
-            assert!(Instant::now() < deadline, "never seen: {what:?} in {seen:?}");
-            drop(seen);
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let at = until(&format!("{what:?} appears"), || saw(self.seen.lock().unwrap()).find(what));
+        self.seen.lock().unwrap().drain(..at + what.len());
     }
     fn leaves(&mut self, keys: &str) -> i32 {
         self.types(keys);
         self.ends()
     }
     fn ends(&mut self) -> i32 {
-        let deadline = Instant::now() + Duration::from_secs(30);
-        loop {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                return status.code().unwrap_or(-1);
-            }
-            assert!(Instant::now() < deadline, "it goes on: {:?}", self.seen.lock().unwrap());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        until("the console ends", || self.child.try_wait().unwrap().ok_or_else(|| self.seen.lock().unwrap().clone())).code().unwrap_or(-1)
     }
 }
 

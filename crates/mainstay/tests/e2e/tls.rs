@@ -1,6 +1,7 @@
 //! TLS at the endpoint, with the engines' own clients.
 
-use crate::support::{Mainstay, Said, said, until};
+use crate::support::{Mainstay, Said, said};
+use mainstay_testkit::until;
 use std::process::{Command, Stdio};
 
 fn psql(url: &str, what: &str) -> Said {

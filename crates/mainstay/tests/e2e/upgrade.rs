@@ -8,7 +8,7 @@ fn fifteen(replicas: &str) -> Option<Mainstay> {
     let engines = m.cli(&["engine", "list"]);
     let postgres = engines.as_array().unwrap().iter().find(|e| e["name"] == "postgres").unwrap();
     if !postgres["versions"].as_array().unwrap().iter().any(|v| v.as_str().unwrap().starts_with("15")) {
-        mainstay_testkit::skipped("PostgreSQL 15: not here, so there is nothing to upgrade");
+        mainstay_testkit::missing("PostgreSQL 15: not here, so there is nothing to upgrade");
         return None;
     }
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--version", "15", "--replicas", replicas]);

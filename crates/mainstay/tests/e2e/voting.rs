@@ -1,9 +1,10 @@
 //! The whole job for engines whose nodes vote.
 
 use crate::{
-    clients::{Client, Kind, amqp, change, curl, etcdctl, id_of, kafka, kill, restore, runs, until, with},
-    support::{Load, Mainstay, until_within},
+    clients::{Client, Kind, amqp, change, curl, etcdctl, id_of, kafka, kill, restore, runs, with},
+    support::{Load, Mainstay},
 };
+use mainstay_testkit::until;
 use std::collections::BTreeSet;
 
 /// Nothing that was acknowledged is lost by a drain, a crash, a power cut, a lost disk, or by leaving one node of three.
@@ -112,7 +113,9 @@ fn a_power_cut_in_the_middle_of_a_restart_leaves_no_voter_waiting() {
     until("it has stopped", || process(&m) != before);
     m.cut_power();
     m.up();
-    until_within(60, "it serves", || Client::of(&m, "shop").numbers() == Some([1].into()));
+    mainstay_testkit::wait::until_within(std::time::Duration::from_secs(60), "it serves", || {
+        Client::of(&m, "shop").numbers() == Some([1].into())
+    });
     runs(&m, "shop", 3);
 }
 
@@ -207,7 +210,7 @@ fn kafka_comes_back_with_the_offsets_that_compaction_took() {
     assert!(shop.kafka(&[topic, "publish users a", "publish users a", "commit lagging users 0"]).is_some());
     std::thread::sleep(std::time::Duration::from_secs(2));
     assert!(shop.kafka(&["publish users z"]).is_some());
-    until_within(120, "it is compacted", || shop.kafka(&["offsets users"]).as_deref() == Some("1:a 2:z"));
+    until("it is compacted", || shop.kafka(&["offsets users"]).as_deref() == Some("1:a 2:z"));
     restore(&m, &m.cli(&["backup", "create", "shop"]), "--to", "shop");
     assert_eq!(shop.kafka(&["offsets users"]).as_deref(), Some("1:a 2:z"));
     assert_eq!(shop.kafka(&["committed lagging users"]).as_deref(), Some("0"));

@@ -4,9 +4,9 @@ use crate::{
     checked::{Checked, open, signal},
     failures::{Run, begin, put_in_order, wait},
     fleet::{Fleet, placed},
-    support::until,
 };
 use mainstay_checker::{Promise, Violation};
+use mainstay_testkit::until;
 use rustix::{
     process::Signal,
     thread::{LinkNameSpaceType, move_into_link_name_space},

@@ -220,13 +220,7 @@ impl Bench {
     }
 
     pub async fn until(&self, what: &str, condition: impl Fn(&World) -> bool) {
-        for _ in 0..1000 {
-            if condition(&self.world) {
-                return;
-            }
-            tokio::time::sleep(MS(10)).await;
-        }
-        panic!("never came: {what}; {:?}", self.world.log());
+        mainstay_testkit::eventually(what, async || condition(&self.world).then_some(()).ok_or_else(|| self.world.log())).await;
     }
 }
 

@@ -4,11 +4,12 @@
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use mainstay_drivers::runtime::*;
+use mainstay_testkit::saw;
 use rustix::process::{Pid, Signal as Sig, kill_process, kill_process_group};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 pub struct Place {
@@ -30,7 +31,7 @@ impl Place {
         self.path().join("state")
     }
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.path().join("out.log")).unwrap_or_default()
+        saw(std::fs::read_to_string(self.path().join("out.log")).unwrap_or_default())
     }
     /// A process that no record names but that must not survive the test.
     pub fn mind(&mut self, pid: i32) -> i32 {
@@ -46,7 +47,7 @@ impl Place {
             user: None,
             log_file: self.path().join("out.log"),
             stop_signal: Signal::Term,
-            grace: Duration::from_secs(10),
+            grace: Duration::from_secs(30),
             restarts: 0,
             offline: false,
             background: false,
@@ -56,7 +57,7 @@ impl Place {
     /// What the record of an instance says now.
     pub fn record(&self, id: &str) -> serde_json::Value {
         let text = std::fs::read(self.state().join(format!("{id}.json"))).expect("a record");
-        serde_json::from_slice(&text).expect("JSON")
+        saw(serde_json::from_slice(&text).expect("JSON"))
     }
     pub fn forge(&self, id: &str, change: impl FnOnce(&mut serde_json::Value)) {
         let mut record = self.record(id);
@@ -107,28 +108,16 @@ fn fields(pid: i32) -> Option<Vec<String>> {
 }
 
 pub fn lives(pid: i32) -> bool {
-    !matches!(state(pid), None | Some('Z'))
+    !matches!(saw(state(pid)), None | Some('Z'))
 }
 
 pub fn children(pid: i32) -> Vec<i32> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
-    text.split_whitespace().filter_map(|p| p.parse().ok()).collect()
+    saw(text.split_whitespace().filter_map(|p| p.parse().ok()).collect())
 }
 
 pub fn kill(pid: i32) {
     kill_process(Pid::from_raw(pid).expect("pid"), Sig::KILL).expect("kill");
-}
-
-/// Waits until `look` finds something.
-pub async fn soon<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(10);
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "{what} did not come about");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 pub fn exec(program: &str, args: &[&str]) -> Exec {

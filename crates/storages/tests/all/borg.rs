@@ -4,6 +4,7 @@ use crate::common::{borg::*, *};
 use mainstay_drivers::{engine::Chunking, progress::Progress, storage::*};
 use mainstay_model::{BackupId, Error, Kind, Secret};
 use mainstay_storages::OpenStorages;
+use mainstay_testkit::{eventually, saw};
 use std::{
     fs,
     os::unix::fs::symlink,
@@ -13,7 +14,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
         mpsc,
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 const PAGES: Chunking = Chunking::Fixed(64 << 10);
@@ -54,14 +55,6 @@ impl Bed {
     /// Nothing lies about between runs.
     fn is_tidy(&self) -> bool {
         fs::read_dir(self.dir.path().join("borg/runs")).unwrap().next().is_none()
-    }
-}
-
-async fn eventually(what: &str, mut seen: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !seen() {
-        assert!(start.elapsed() < Duration::from_secs(120), "{what} did not come true");
-        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
@@ -193,7 +186,7 @@ async fn borg_does_not_outlive_its_caller() {
     assert!(!processes_with(&part).is_empty());
     put.abort();
     let _ = put.await;
-    eventually("the end of borg", || processes_with(&part).is_empty()).await;
+    eventually("the end of borg", async || saw(processes_with(&part)).is_empty()).await;
     release.send(()).unwrap();
     bed.storage.put(&label(), list([file("a", vec![1])]), &quiet()).await.unwrap();
     assert_eq!(bed.storage.list().await.unwrap().len(), 1);
@@ -399,7 +392,7 @@ async fn a_cancelled_backup_ends_borg_at_once() {
     let label = label();
     let put = bed.storage.put(&label, list([endless]), &progress);
     let stop = async {
-        eventually("some progress", || cancel.look().done > 1 << 20).await;
+        eventually("some progress", async || saw(cancel.look().done) > 1 << 20).await;
         cancel.cancel();
     };
     let (put, ()) = tokio::join!(put, stop);

@@ -5,6 +5,7 @@ use mainstay_drivers::{engine::Chunking, progress::Progress, storage::*};
 use mainstay_model::{Error, Kind};
 use mainstay_storages::{MemoryStorages, OpenStorages};
 use mainstay_testkit::Disk;
+use mainstay_testkit::{saw, until};
 use std::{
     collections::VecDeque,
     io,
@@ -12,7 +13,6 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
-    time::{Duration, Instant},
 };
 
 async fn conforms(storages: &dyn Storages, chunking: Chunking) {
@@ -197,11 +197,7 @@ async fn waits_for_late_entries(storage: &dyn Storage, entries: usize) {
     let wait = |count: usize| {
         let dropped = dropped.clone();
         Step::Wait(Box::new(move || {
-            let start = Instant::now();
-            while dropped.load(Ordering::SeqCst) < count {
-                assert!(start.elapsed() < Duration::from_secs(60), "only {} of {count} were dropped", dropped.load(Ordering::SeqCst));
-                std::thread::sleep(Duration::from_millis(1));
-            }
+            until(&format!("{count} entries are dropped"), || saw(dropped.load(Ordering::SeqCst)) >= count);
         }))
     };
     let told = dropped.clone();

@@ -192,6 +192,10 @@ pub fn sample() -> (Vec<Step>, BTreeMap<String, Vec<u8>>) {
 }
 
 pub fn label() -> SnapshotLabel {
+    // Every backup needs a label. Only the suite `background` is about its priority.
+    if env!("CARGO_CRATE_NAME") != "background" {
+        mainstay_drivers::background::use_normal_priority();
+    }
     SnapshotLabel {
         backup: BackupId::new(),
         cluster: ClusterId::new(),

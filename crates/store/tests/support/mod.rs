@@ -10,12 +10,12 @@ use mainstay_model::{
     restore::{Restore, RestoreStatus},
 };
 use mainstay_store::{Store, clusters, projects, storages::StorageRow};
+use mainstay_testkit::{reserve_port, saw, until};
 use std::{
-    net::TcpListener,
+    net::Ipv4Addr,
     os::unix::{fs::chown, process::CommandExt},
     path::Path,
     process::{Child, Command, Stdio},
-    time::{Duration, Instant},
 };
 use tempfile::TempDir;
 
@@ -40,8 +40,7 @@ impl Server {
             .arg(&data)
             .status();
         assert!(made.unwrap().success(), "initdb");
-        let host = format!("127.{}.{}.{}", 64 + std::process::id() % 64, std::process::id() / 64 % 256, 7);
-        let port = TcpListener::bind((host.as_str(), 0)).unwrap().local_addr().unwrap().port();
+        let (host, port) = (Ipv4Addr::LOCALHOST.to_string(), reserve_port(Ipv4Addr::LOCALHOST));
         let child = as_user(BIN, "postgres", owner, dir.path())
             .arg("-D")
             .arg(&data)
@@ -54,16 +53,11 @@ impl Server {
     }
 
     fn wait_ready(&mut self) {
-        let started = Instant::now();
-        while !as_user(BIN, "pg_isready", None, self._dir.path())
-            .args(["-q", "-h", &self.host, "-p", &self.port.to_string()])
-            .status()
-            .unwrap()
-            .success()
-        {
-            assert!(self.child.try_wait().unwrap().is_none() && started.elapsed() < Duration::from_secs(30), "postgres did not start");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        until("PostgreSQL is ready", || {
+            assert_eq!(self.child.try_wait().unwrap(), None, "PostgreSQL ended");
+            let mut ask = as_user(BIN, "pg_isready", None, self._dir.path());
+            saw(ask.args(["-q", "-h", &self.host, "-p", &self.port.to_string()]).status().unwrap()).success()
+        });
     }
 
     /// A new database with this name.

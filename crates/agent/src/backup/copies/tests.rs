@@ -228,7 +228,7 @@ async fn the_only_storage_is_given_up_too_when_it_takes_nothing() {
     let (begun, results) = (Instant::now(), bench.capture(Dies::Never, 1).await.unwrap());
     let e = results[0].as_ref().unwrap_err();
     assert!(e.code == "storage_stalled" && !e.is_transient() && e.message.contains("storage a accepted no data for 1 s"), "{e:?}");
-    assert!(begun.elapsed() < Duration::from_secs(10));
+    mainstay_testkit::assert_fast("giving up a stalled storage", begun.elapsed(), Duration::from_secs(10));
     bench.faults.switch("storage.stalls.a", false);
     while bench.gone.load(Ordering::SeqCst) == 0 {
         tokio::time::sleep(Duration::from_millis(5)).await;
