@@ -152,9 +152,7 @@ async fn a_removal_does_not_wait_for_what_it_makes_pointless() {
     host.world.faults.delay("engine.startup", Duration::from_secs(3600));
     let (client, join) = (host.client(), JoinNode { from: None, plan: three.clone(), upstream: host.world.upstream(&one) });
     let joining = tokio::spawn(async move { client.perform("op", 1, &join, |_| {}).await });
-    while !host.runs(&three.id) {
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    mainstay_testkit::eventually("the node runs", async || host.runs(&three.id)).await;
     host.does(RemoveNode { node: three.id.clone() }).await.unwrap();
     assert_eq!(joining.await.unwrap().unwrap_err().code, "cancelled");
     assert!(!host.runs(&three.id));

@@ -24,7 +24,6 @@ use std::{
         Arc,
         atomic::{AtomicI64, Ordering},
     },
-    time::Duration,
 };
 
 pub const HOUR: i64 = 3600;
@@ -82,9 +81,10 @@ impl Stand {
     /// Until nothing is under way.
     pub async fn calm(&self) {
         let active = Filter { active_only: true, ..Filter::default() };
-        while !self.app().runner.list(active.clone(), None, 10).await.unwrap().items.is_empty() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        mainstay_testkit::eventually("all operations end", async || {
+            mainstay_testkit::saw(self.app().runner.list(active.clone(), None, 10).await.unwrap().items).is_empty()
+        })
+        .await;
     }
 
     pub async fn look(&self) {

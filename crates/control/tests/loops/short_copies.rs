@@ -28,7 +28,7 @@ use mainstay_testkit::{
     World,
     world::{Desk, cluster, ended, project, somebody},
 };
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 async fn add_second(desk: &Desk) -> Result<()> {
     let place = Place::Local { path: "/srv/second".into() };
@@ -135,9 +135,10 @@ impl Stand {
     async fn look(&self) {
         expire::all(self.app()).await.unwrap();
         let active = Filter { active_only: true, ..Filter::default() };
-        while !self.app().runner.list(active.clone(), None, 10).await.unwrap().items.is_empty() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        mainstay_testkit::eventually("all operations end", async || {
+            mainstay_testkit::saw(self.app().runner.list(active.clone(), None, 10).await.unwrap().items).is_empty()
+        })
+        .await;
     }
 
     async fn back_up(&self) -> Backup {

@@ -108,9 +108,10 @@ async fn settings_that_a_server_does_not_start_with_are_taken_back() {
         world.write(&shop.cluster, "still served").unwrap();
 
         settings::all(&desk.app).await.unwrap();
-        while desk.app.runner.holder(shop.cluster.id.as_str()).await.unwrap().is_some() {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
+        mainstay_testkit::eventually("the operation ends", async || {
+            mainstay_testkit::saw(desk.app.runner.holder(shop.cluster.id.as_str()).await.unwrap()).is_none()
+        })
+        .await;
         let back = cluster(&desk.app, "shop").await.unwrap();
         assert_eq!(back.settings["shelves"], "30");
         assert!(back.setup.refused.is_some());

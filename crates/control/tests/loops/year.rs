@@ -25,7 +25,6 @@ use mainstay_testkit::{World, world::Desk};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
 };
 
 fn days() -> i64 {
@@ -87,9 +86,10 @@ impl Year {
 
     async fn calm(&self) {
         let active = Filter { active_only: true, ..Filter::default() };
-        while !self.app().runner.list(active.clone(), None, 10).await.unwrap().items.is_empty() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        mainstay_testkit::eventually("all operations end", async || {
+            mainstay_testkit::saw(self.app().runner.list(active.clone(), None, 10).await.unwrap().items).is_empty()
+        })
+        .await;
     }
 
     /// As the tasks do, one after the other.

@@ -97,6 +97,9 @@ fn keydb_is_promoted_and_moves_to_valkey() {
 
 #[test]
 fn primaries_of_keydb_never_merge_old_data_back_in() {
+    if !project().join(".deps/keydb").exists() {
+        return mainstay_testkit::skipped("KeyDB has no package; unpack one into .deps/keydb");
+    }
     let Some(mut m) = with("keydb") else { return };
     create(&m, "keydb", &["--mode", "multi-primary"]);
     let shop = Client::of(&m, "shop");

@@ -230,9 +230,7 @@ async fn the_only_storage_is_given_up_too_when_it_takes_nothing() {
     assert!(e.code == "storage_stalled" && !e.is_transient() && e.message.contains("storage a accepted no data for 1 s"), "{e:?}");
     mainstay_testkit::assert_fast("giving up a stalled storage", begun.elapsed(), Duration::from_secs(10));
     bench.faults.switch("storage.stalls.a", false);
-    while bench.gone.load(Ordering::SeqCst) == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    mainstay_testkit::eventually("the source is dropped", async || bench.gone.load(Ordering::SeqCst) > 0).await;
     assert_eq!(bench.held().await, vec![None]);
 
     // A slow storage is waited for.
