@@ -3,7 +3,7 @@ CARGO ?= cargo
 ENGINE_DIRS := $(CURDIR)/.deps/valkey
 export MAINSTAY_ENGINE_DIRS ?= $(ENGINE_DIRS)
 
-.PHONY: build package demo test soak check rules bench clean web
+.PHONY: build package demo test test-full soak test-package check rules check-web bench clean web
 
 build:
 	@scripts/setup.sh build
@@ -20,29 +20,19 @@ demo:
 	$(CARGO) build --profile demo --locked -p mainstay
 	target/demo/mainstay demo
 
+# tests/tiers.toml says which tests each of these runs.
 test:
-	@scripts/setup.sh test
-	@$(MAKE) --no-print-directory web
-	scripts/test.sh
+	@scripts/test.sh
 
-# The simulations in full length, every version of every engine, and a hundred promotions of each.
+test-full:
+	@scripts/test.sh --full --only '$(AREA)'
+
 soak:
-	@scripts/setup.sh soak
-	@$(MAKE) --no-print-directory web
-	MAINSTAY_SOAK=1 scripts/test.sh loops schedules simulation 'mainstay-engines conformance'
-	MAINSTAY_SOAK=1 scripts/test.sh --test soak:: 'mainstay e2e'
-	MAINSTAY_SOAK=1 scripts/test.sh --test sessions:: 'mainstay e2e'
-	MAINSTAY_SOAK=1 scripts/test.sh --test hosts:: 'mainstay e2e'
-	MAINSTAY_SOAK=1 scripts/test.sh --test takeovers:: 'mainstay e2e'
-	MAINSTAY_SOAK=1 scripts/test.sh --test failures:: 'mainstay e2e'
-	MAINSTAY_SOAK=1 scripts/test.sh --test wrong_setups:: 'mainstay e2e'
-	MAINSTAY_SOAK=1 scripts/test.sh --test from_nothing::so_does 'mainstay e2e'
-	MAINSTAY_SOAK=1 scripts/test.sh --test snapshots:: 'mainstay e2e'
-	MAINSTAY_SOAK=1 scripts/test.sh --test voting:: 'mainstay e2e'
-	MAINSTAY_SOAK=1 scripts/test.sh --test keycloak:: 'mainstay e2e'
-	MAINSTAY_SOAK=1 scripts/test.sh 'web e2e'
-	MAINSTAY_SOAK=1 scripts/test.sh --test many:: 'mainstay e2e'
-	$(CARGO) run --release --locked -p mainstay-api --example many_clusters
+	@scripts/test.sh --soak --only '$(PART)' --rounds '$(or $(ROUNDS),1)'
+
+# What `make soak PART=package` runs.
+test-package: $(if $(MAINSTAY_BINARY),,build)
+	tests/package/run.sh
 
 # The dashboard's files, made anew where something it is made of changed.
 web: web/dist/index.html
@@ -61,18 +51,24 @@ web/gen/node_modules/.package-lock.json: web/gen/package-lock.json
 
 # Tests are linted as they are compiled. Where they are run anyway, as in CI, that is all there is to compile.
 check:
-	@$(MAKE) --no-print-directory -j2 rules $(if $(CI),web)
+	@scripts/setup.sh check
+	@$(MAKE) --no-print-directory --output-sync -j2 rules check-web
 	$(if $(CI),scripts/test.sh --no-run,$(CARGO) clippy -q --locked --workspace --all-targets -- -D warnings)
 
 rules:
 	$(CARGO) fmt --all --check
 	$(CARGO) run -q --locked -p xtask -- check
+	scripts/check_scripts.py
+
+check-web: web
+	npm --prefix web run --silent check
 
 bench:
 	@scripts/setup.sh bench
 	@$(MAKE) --no-print-directory web
 	$(CARGO) build --release --locked -p mainstay
 	bench/run.sh
+	@scripts/test.sh --bench
 
 clean:
 	$(CARGO) clean

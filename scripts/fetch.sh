@@ -15,13 +15,14 @@ fetch() {
     usr/bin/{mariadb{,-admin,-backup,-binlog,-check,-dump,-install-db,-upgrade},mbstream,my_print_defaults,resolveip,socat1,wsrep_sst_{common,mariabackup}}
     ln -sf socat1 "$dir/usr/bin/socat" ;;
   mysql) debian sid mysql-server usr/{lib,share}/mysql usr/sbin/mysqld usr/bin/mysql{,admin,binlog,check,dump} ;;
-  etcd) debian sid 'etcd-server etcd-client' usr/bin/etcd{,ctl,utl} ;;
+  etcd) debian trixie 'etcd-server etcd-client' usr/bin/etcd{,ctl,utl} ;;
   rabbitmq) debian trixie 'rabbitmq-server libsctp1' usr/lib/{erlang,rabbitmq}
     sed -i "s#ROOTDIR=/usr/lib/erlang#ROOTDIR=$dir/usr/lib/erlang#" "$dir"/usr/lib/erlang/{bin,erts-*/bin}/{erl,start} ;;
   opensearch) opensearch 2.19.1 ;;
   kafka) kafka 4.4.0 ;;
   keycloak) keycloak 26.7.3 ;;
   clickhouse) chdb 26.11.1 ;;
+  linters) python linter-requirements.txt ;;
   moto) python moto-requirements.txt ;;
   *) say "unknown program" >&2; exit 2 ;;
   esac
@@ -76,7 +77,7 @@ chdb() {
 begin() {
   home=$dir/$1 work=$dir/.work
   shift
-  [[ ! -e $home ]] || { say "$dir has it already"; exit; }
+  [[ ! -e $home ]] || exit 0
   for program; do command -v "$program" >/dev/null || { say "it needs $*" >&2; exit 1; }; done
   # Tests take the directory to mean that the server is there.
   trap 'rm -rf "$work"; [[ -e $dir/usr || -e $dir/opt ]] || rm -rf "$dir"' EXIT
@@ -105,7 +106,7 @@ debian() {
   local suite=$1 packages=$2 path
   shift 2
   for path in "$@"; do [[ -e $dir/$path ]] || break; done
-  [[ ! -e $dir/$path ]] || { say "$dir has it already"; return; }
+  [[ ! -e $dir/$path ]] || return 0
   work=$dir/.apt root=$dir/.apt/root new=$dir/.apt/new
   trap 'rm -rf "$work"' EXIT
   rm -rf "$work"
@@ -172,7 +173,6 @@ bring_libraries() {
 python() {
   local wanted=$here/$1
   if [[ -x $dir/bin/python ]] && cmp -s "$wanted" "$dir/requirements.txt"; then
-    say "$dir has it already"
     return
   fi
   # The list goes in last: an interrupted run is begun anew.

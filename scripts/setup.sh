@@ -3,11 +3,11 @@
 #
 #   scripts/setup.sh build   a C compiler
 #   scripts/setup.sh demo    and the engines: PostgreSQL, and Valkey or else Redis
-#   scripts/setup.sh test    and what the tests compare with: restic, borg, PgBouncer, an SSH server that is not
-#                            started, an AMQP client, Chromium, file systems that share blocks; and, unpacked in the
-#                            user's cache directory, further engines and an S3 server (OpenSearch and Kafka only
-#                            where Maven and Java are installed, OpenSearch also needs micromamba)
-#   scripts/setup.sh soak    the same, and Keycloak, nftables and libfaketime
+#   scripts/setup.sh check   a C compiler, ruff, mypy and shellcheck
+#   scripts/setup.sh test    all of these, and what the tests compare with: restic, borg, PgBouncer, an SSH server that
+#                            is not started, Chromium, file systems that share blocks; and, unpacked in the user's
+#                            cache directory, Valkey, PostgreSQL 17, MariaDB and etcd
+#   scripts/setup.sh test NAME...   and these programs of scripts/fetch.sh, or packages as apt:NAME
 #   scripts/setup.sh bench   as for test, and what the benchmarks compare with: pgBackRest, zstd, Patroni
 #
 # The packages' own services are kept from starting; package sources are not changed.
@@ -24,30 +24,38 @@ command -v apt-get >/dev/null || { say "this machine has no apt-get: install a C
 command -v node >/dev/null && command -v npm >/dev/null || { say "node and npm are missing: the dashboard is built with them; install Node 20.19 or later, then run this again"; exit 1; }
 
 packages=()
-unpacked=(valkey postgresql17 mariadb mysql moto etcd rabbitmq opensearch kafka clickhouse)
+unpacked=()
 want() { for p in "$@"; do installed "$p" || packages+=("$p"); done; }
 candidate() { apt-cache policy "$1" 2>/dev/null | grep -q 'Candidate: [0-9]'; }
 
 command -v cc >/dev/null || want gcc libc6-dev
 command -v make >/dev/null || want make
-if [ "$level" != build ]; then
+if [ "$level" != build ] && [ "$level" != check ]; then
   ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || want postgresql
   if ! command -v valkey-server >/dev/null && ! command -v redis-server >/dev/null; then
     if candidate valkey-server; then want valkey-server; else want redis-server; fi
   fi
 fi
-if [ "$level" = soak ]; then
-  [ -x /usr/sbin/nft ] || want nftables
-  want libfaketime
-  unpacked+=(keycloak)
-  level=test
-fi
+for name in "${@:2}"; do
+  case $name in
+  apt:*) want "${name#apt:}" ;;
+  *) unpacked+=("$name") ;;
+  esac
+done
 if [ "$level" = bench ]; then
   want pgbackrest zstd python3-zstandard patroni python3-etcd python3-psycopg2 python3-redis
   if candidate pgcopydb; then want pgcopydb; fi
+  unpacked+=(mysql moto)
   level=test
 fi
+if [ "$level" = check ] || [ "$level" = test ]; then
+  python3 -c 'import ensurepip, venv' 2>/dev/null || want python3 python3-venv
+  command -v shellcheck >/dev/null || want shellcheck
+  command -v git >/dev/null || want git
+  unpacked+=(linters)
+fi
 if [ "$level" = test ]; then
+  unpacked+=(valkey postgresql17 mariadb etcd)
   command -v restic >/dev/null || want restic
   command -v borg >/dev/null || want borgbackup
   command -v strace >/dev/null || want strace
@@ -56,7 +64,6 @@ if [ "$level" = test ]; then
   command -v redis-server >/dev/null || want redis-server
   command -v redis-cli >/dev/null || want redis-tools
   command -v psql >/dev/null || want postgresql-client
-  python3 -c 'import ensurepip, venv' 2>/dev/null || want python3 python3-venv
   command -v chromium-headless-shell >/dev/null || want chromium-headless-shell
   [ -x /sbin/mkfs.btrfs ] || want btrfs-progs
   [ -x /sbin/mkfs.xfs ] || want xfsprogs
@@ -64,7 +71,6 @@ if [ "$level" = test ]; then
   [ -x /usr/sbin/pgbouncer ] || want pgbouncer
   command -v zstd >/dev/null || want zstd
   command -v curl >/dev/null || want curl
-  want python3-pika
   command -v openssl >/dev/null || want openssl
 fi
 
@@ -108,7 +114,7 @@ if [ ${#packages[@]} -gt 0 ]; then
   # A fresh machine has no package lists, and then nothing has a candidate.
   install_packages
 fi
-if [ "$level" = test ]; then
+if [ ${#unpacked[@]} -gt 0 ]; then
   # Downloaded once a user, not once a checkout. Root's cache is where the engines' own users can read.
   cache=${XDG_CACHE_HOME:-$HOME/.cache}/mainstay
   [ "$(id -u)" = 0 ] && cache=/var/cache/mainstay
@@ -116,9 +122,17 @@ if [ "$level" = test ]; then
   [ -d .deps ] && [ ! -L .deps ] || ln -sfn "$cache" .deps
   deps=$(realpath .deps)
   # Side by side: a fresh machine waits for it. Tests look for engines below .deps by themselves.
-  for name in "${unpacked[@]}"; do
-    scripts/fetch.sh "$name" "$deps/$name" || say "$name cannot be fetched: its tests are counted as skipped" &
+  declare -A fetches=()
+  for name in $(printf '%s\n' "${unpacked[@]}" | sort -u); do
+    scripts/fetch.sh "$name" "$deps/$name" &
+    fetches[$name]=$!
   done
-  wait
+  failed=()
+  for name in "${!fetches[@]}"; do wait "${fetches[$name]}" || failed+=("$name"); done
+  if [ ${#failed[@]} -gt 0 ]; then
+    say "could not fetch ${failed[*]}; the reason is above"
+    if [ -n "${CI:-}" ] || [ "$level" = check ]; then exit 1; fi
+    say "the tests that need it will not pass"
+  fi
 fi
 exit 0

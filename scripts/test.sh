@@ -1,3 +1,4 @@
 #!/usr/bin/env bash
-# Every test: compiles, runs all suites, says how long each took, and ends with one line that counts them.
+# Runs tests; see --help.
+command -v python3 >/dev/null || "$(dirname "$0")/setup.sh" check
 exec python3 "$(dirname "$0")/run_tests.py" "$@"

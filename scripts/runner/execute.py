@@ -1,0 +1,112 @@
+"""Runs each test once, as a process with a temporary directory of its own, and ends whatever it leaves running."""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Generator
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from select import select
+
+from .model import Check, Result, Status, Test
+
+# Set by a signal: running tests are killed, and no other starts.
+interrupted = threading.Event()
+
+
+@cache
+def temporary_root() -> str:
+    """Memory if there is enough of it: syncing files to a disk costs processor time as well."""
+    place, needed = "/dev/shm", 12 << 30
+    if "TMPDIR" in os.environ or not os.access(place, os.W_OK):
+        return tempfile.gettempdir()
+    found, memory = os.statvfs(place), re.search(r"MemAvailable: +(\d+)", Path("/proc/meminfo").read_text())
+    is_roomy = memory and min(found.f_bavail * found.f_frsize, int(memory[1]) << 10) > needed
+    return place if is_roomy and not found.f_flag & os.ST_NOEXEC else tempfile.gettempdir()
+
+
+def processes_in(directory: str) -> list[int]:
+    """Engines have sessions of their own, so they are found by the test's directory in their arguments or working directory."""
+    found = []
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            if os.readlink(f"/proc/{pid}/cwd").startswith(directory) or directory.encode() in Path(f"/proc/{pid}/cmdline").read_bytes():
+                found.append(int(pid))
+    return found
+
+
+def clean_up(directory: str) -> None:
+    # A supervisor may start a process again before it is killed itself.
+    for _ in range(100):
+        if not (pids := processes_in(directory)):
+            break
+        for pid in pids:
+            with suppress(OSError):
+                os.kill(pid, signal.SIGKILL)
+        time.sleep(0.05)
+    for line in reversed(Path("/proc/mounts").read_text().splitlines()):
+        if (mount := line.split()[1]).startswith(directory):
+            subprocess.run(["umount", "--lazy", mount], check=False)
+
+
+def wait(pid: int, log: Path, timeout: float) -> bool:
+    """Whether the process ended by itself. The timeout starts again with each output."""
+    descriptor, size, last_output = os.pidfd_open(pid), 0, time.monotonic()
+    try:
+        while not select([descriptor], [], [], 0.5)[0]:
+            if log.stat().st_size != size:
+                size, last_output = log.stat().st_size, time.monotonic()
+            if interrupted.is_set() or time.monotonic() - last_output > timeout:
+                return False
+        return True
+    finally:
+        os.close(descriptor)
+
+
+def run_test(test: Test, env: dict[str, str], logs: Path, timeout: float) -> Result:
+    if interrupted.is_set():
+        return Result(test, [Check(Status.SKIPPED, "the run was interrupted")], 0, "")
+    log = logs / f"{test.name}.log"
+    log.parent.mkdir(parents=True, exist_ok=True)
+    # Short for the paths of Unix sockets, and open to the engines' users.
+    directory = os.path.realpath(tempfile.mkdtemp(prefix="ms", dir=temporary_root()))
+    os.chmod(directory, 0o1777)
+    env, started = {**os.environ, **env, **test.env, "TMPDIR": directory}, time.monotonic()
+    with log.open("w") as file:
+        child = subprocess.Popen(
+            test.command, cwd=test.cwd, env=env, stdin=subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True
+        )
+    ended = wait(child.pid, log, timeout)
+    os.killpg(child.pid, signal.SIGKILL)
+    code = child.wait()
+    clean_up(directory)
+    output = log.read_text(errors="replace")
+    if ended:
+        checks = test.parse(code, output)
+    elif interrupted.is_set():
+        checks = [Check(Status.SKIPPED, "the run was interrupted")]
+    else:
+        checks = [Check(Status.FAILED, f"killed after {timeout:.0f} s without output; its last output: {output[-200:]}")]
+    if any(check.status is Status.FAILED for check in checks) and os.listdir(directory):
+        output += f"\nthe files of this test are kept in {directory}\n"
+    else:
+        shutil.rmtree(directory, ignore_errors=True)
+    return Result(test, checks, time.monotonic() - started, output)
+
+
+def run_all(tests: list[Test], jobs: int, run: Callable[[Test], Result]) -> Generator[Result, None, None]:
+    """Runs `jobs` tests at a time, and then those that need the whole machine."""
+    pool = ThreadPoolExecutor(jobs)
+    try:
+        for future in as_completed([pool.submit(run, test) for test in tests if not test.alone]):
+            yield future.result()
+    finally:
+        pool.shutdown(cancel_futures=True)
+    yield from (run(test) for test in tests if test.alone)

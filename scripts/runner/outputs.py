@@ -1,0 +1,58 @@
+"""Turns the exit code and the output of a test into checks. Nothing passes unless both say so."""
+
+import json
+import os
+import re
+
+from .model import Check, Status
+
+
+def crashed(code: int, output: str) -> Check:
+    return Check(Status.FAILED, "\n".join([f"exit code {code}:", *output.strip().splitlines()[-5:]]))
+
+
+def skips(output: str) -> list[Check]:
+    """The lines that `skipped` and `missing` of the testkit write."""
+    if missing := re.search(r"^MISSING (.*)", output, re.MULTILINE):
+        return [Check(Status.FAILED if os.environ.get("CI") else Status.SKIPPED, f"missing: {missing[1]}")]
+    reasons = re.findall(r"^(?:SKIPPED|package test skipped:) (.*)", output, re.MULTILINE)
+    return [Check(Status.SKIPPED, "; ".join(dict.fromkeys(reasons)))] if reasons else []
+
+
+def script(code: int, output: str) -> list[Check]:
+    return [crashed(code, output)] if code else skips(output) or [Check(Status.PASSED)]
+
+
+def libtest(code: int, output: str) -> list[Check]:
+    if code or "test result: ok. 1 passed" not in output:
+        panics = re.findall(
+            r"^thread '[^\n]* panicked at (.*?)(?=^(?:note: run with|stack backtrace|thread '|FAILED|failures:)|\Z)", output, re.M | re.S
+        )
+        error = re.findall(r"\bError: .*", output)
+        # The last panic ended the test. An earlier one may be its cause, or may have been caught.
+        details = [text.strip() for text in reversed(panics or error)]
+        return [Check(Status.FAILED, "\n".join(details)) if details else crashed(code, output)]
+    return skips(output) or ([] if "NOT-APPLICABLE" in output.splitlines() else [Check(Status.PASSED)])
+
+
+def vitest(code: int, output: str) -> list[Check]:
+    report = re.search(r'^\{"numTotalTestSuites".*', output, re.MULTILINE)
+    if not report:
+        return [crashed(code, output)]
+    checks = []
+    for file in json.loads(report[0])["testResults"]:
+        if file["message"]:
+            checks.append(Check(Status.FAILED, file["message"], os.path.basename(file["name"])))
+        for test in file["assertionResults"]:
+            title = test["fullName"]
+            if test["status"] == "passed":
+                checks.append(Check(Status.PASSED, title=title))
+            elif test["status"] == "failed":
+                checks.append(Check(Status.FAILED, "\n".join(test["failureMessages"]), title))
+            else:
+                checks += skips(output) or [Check(Status.SKIPPED, f"not run: {title}")]
+    if not checks or (code and all(check.status is not Status.FAILED for check in checks)):
+        # Errors of nested hooks and unhandled rejections are only in the text.
+        error = re.search(r"^\w*Error: .*", output, re.MULTILINE)
+        checks.append(Check(Status.FAILED, error[0]) if error else crashed(code, output.replace(report[0], "")))
+    return checks

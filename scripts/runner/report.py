@@ -1,0 +1,53 @@
+"""What a run prints. Its end names every failure, because a shortened log keeps only the end."""
+
+import re
+from collections import Counter, defaultdict
+
+from .model import Result, Status
+
+# With the totals, and the lines that make and .ci/run add, these are the last 60.
+FAILURE_LINES = 54
+SLOW_SECONDS = 5
+
+
+def progress(result: Result, done: int, total: int, verbose: bool) -> list[str]:
+    """Quick tests that pass are shown only now and then."""
+    status = next((status.value for status in (Status.FAILED, Status.SKIPPED, Status.PASSED) if result.having(status)), "n/a")
+    line = f"[{done}/{total}] {status:7} {result.seconds:6.1f} s  {result.test.name}"
+    output = [text[:1000] for text in result.output.splitlines() if text.strip() and not text.startswith('{"numTotal')]
+    if result.having(Status.FAILED) or verbose:
+        return [line, *(f"    {text}" for text in (output if verbose else output[-80:]))]
+    return [line] if result.seconds >= SLOW_SECONDS or done % 200 == 0 or total <= 50 else []
+
+
+def totals(results: list[Result]) -> str:
+    return ", ".join(f"{sum(len(result.having(status)) for result in results)} {status.value}" for status in Status)
+
+
+def suites(results: list[Result]) -> list[str]:
+    by_suite = defaultdict(list)
+    for result in results:
+        by_suite[result.test.suite].append(result)
+    rows = sorted(((sum(result.seconds for result in its), suite, totals(its)) for suite, its in by_suite.items()), reverse=True)
+    return [f"{seconds:7.0f} s  {suite}: {counts}" for seconds, suite, counts in rows]
+
+
+def skips(results: list[Result]) -> list[str]:
+    skipped = [(check.detail, result.test.name) for result in results for check in result.having(Status.SKIPPED)]
+    first, counts = dict(reversed(skipped)), Counter(why for why, _ in skipped)
+    return [f"skipped: {first[why]}{f' and {count - 1} more' if count > 1 else ''}: {why}" for why, count in counts.items()]
+
+
+def failures(results: list[tuple[str, Result]]) -> list[str]:
+    """Name, assertion and command of each failure. `results` has each result with the command of its tier."""
+    entries = []
+    for command, result in results:
+        for check in result.having(Status.FAILED):
+            detail = " ".join(re.sub(r"\x1b\[[0-9;]*m", "", check.detail).split())
+            name = " > ".join(filter(None, [result.test.name, check.title]))
+            entries.append([f"FAILED {name}", f"  {detail[:500]}", f"  rerun: {command} {result.test.name}"])
+    if 3 * len(entries) <= FAILURE_LINES:
+        return [line for entry in entries for line in entry]
+    short = [f"{name}{detail[:160]}{rerun}" for name, detail, rerun in entries]
+    per_line = -(-len(short) // FAILURE_LINES)
+    return [" | ".join(short[at : at + per_line]) for at in range(0, len(short), per_line)]

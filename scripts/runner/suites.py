@@ -1,0 +1,77 @@
+"""Finds every test of the project."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+from . import outputs
+from .model import ROOT, RunError, Test
+
+# Each case of this suite is one test for each engine.
+CONFORMANCE = "engines/conformance"
+
+
+def compile_rust() -> list[tuple[str, str, Path]]:
+    """Suite, program and package of each test program. The linting compiler makes them: a warning fails the build."""
+    command = ["cargo", "test", "--locked", "--workspace", "--lib", "--bins", "--tests", "--examples", "--no-run"]
+    # The compiler is faster with huge pages.
+    env = {"MALLOC_CONF": "thp:always,metadata_thp:always", **os.environ, "RUSTC_WORKSPACE_WRAPPER": str(ROOT / "scripts" / "lint.sh")}
+    build = subprocess.run([*command, "--message-format=json-render-diagnostics"], cwd=ROOT, env=env, check=False, stdout=subprocess.PIPE)
+    if build.returncode:
+        raise RunError("the tests do not compile; the errors are above. To repeat: scripts/test.sh --no-run")
+    programs = []
+    for message in map(json.loads, build.stdout.splitlines()):
+        if message.get("executable") and message["profile"]["test"]:
+            package, target = Path(message["manifest_path"]).parent, message["target"]
+            programs.append((f"{package.name}/{target['name'] if target['kind'] == ['test'] else 'unit'}", message["executable"], package))
+    return sorted(programs)
+
+
+def list_program(program: str, *flags: str) -> list[str]:
+    return re.findall(r"^(\S+): test$", subprocess.check_output([program, "--list", *flags], text=True), re.MULTILINE)
+
+
+def rust(engines: list[str]) -> Iterator[Test]:
+    for suite, program, package in compile_rust():
+        ignored = list_program(program, "--ignored")
+        for name in list_program(program):
+            command = [program, "--exact", name, "--include-ignored", "--nocapture"]
+            test = Test(f"{suite}::{name}", command, outputs.libtest, package, ignored=name in ignored)
+            if suite == CONFORMANCE and "::" in name:
+                yield from (replace(test, name=f"{test.name}@{engine}", env={"MAINSTAY_ENGINE": engine}) for engine in engines)
+            else:
+                yield test
+
+
+def web() -> Iterator[Test]:
+    folder = ROOT / "web"
+    vitest = [str(folder / "node_modules/.bin/vitest"), "run", "--reporter=verbose", "--reporter=json"]
+    yield Test("web/unit::all", vitest, outputs.vitest, folder)
+    for file in sorted((folder / "e2e").rglob("*.test.ts")):
+        name = str(file.relative_to(folder / "e2e")).removesuffix(".test.ts")
+        yield Test(f"web/e2e::{name}", [*vitest, "--config", "e2e/vitest.config.ts", str(file)], outputs.vitest, folder)
+
+
+def scripts() -> Iterator[Test]:
+    released = ROOT / "tests" / "released"
+    engines = ":".join(str(ROOT / ".deps" / name) for name in ("valkey", "mariadb"))
+    env = {"BIN": str(ROOT / "target/debug/mainstay"), "MAINSTAY_ENGINE_DIRS": engines}
+    yield Test("released::interface", [str(released / "interface.py")], outputs.script, env=env)
+    for archive in sorted(released.glob("*.tar.zst")):
+        commit = archive.name.removesuffix(".tar.zst")
+        command = [str(released / "check.py"), commit] if os.geteuid() == 0 else ["echo", "SKIPPED only root can unpack the stored data"]
+        yield Test(f"released::data@{commit}", command, outputs.script, env=env)
+    for file in sorted((ROOT / "scripts").glob("test_*.py")):
+        yield Test(f"scripts/unit::{file.stem}", [sys.executable, str(file)], outputs.script)
+    yield Test("package::all", ["make", "test-package"], outputs.script)
+    example = ["cargo", "run", "--release", "--locked", "-p", "mainstay-api", "--example", "many_clusters"]
+    yield Test("api/examples::many_clusters", example, outputs.script)
+
+
+def discover(engines: list[str]) -> list[Test]:
+    return [*web(), *scripts(), *rust(engines)]
