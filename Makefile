@@ -22,13 +22,14 @@ demo:
 
 # tests/tiers.toml says which tests each of these runs.
 test:
+	$(if $(AREA)$(PART),$(error AREA is for make test-full, and PART for make soak))
 	@scripts/test.sh
 
 test-full:
-	@scripts/test.sh --full --only '$(AREA)'
+	@scripts/test.sh --full --only '$(AREA) $(PART)'
 
 soak:
-	@scripts/test.sh --soak --only '$(PART)' --rounds '$(or $(ROUNDS),1)'
+	@scripts/test.sh --soak --only '$(PART) $(AREA)' --rounds '$(or $(ROUNDS),1)'
 
 # What `make soak PART=package` runs.
 test-package: $(if $(MAINSTAY_BINARY),,build)

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Runs ruff and mypy on Python, and shellcheck on shell: on every script that scripts/exempt.txt does not list."""
 
+import argparse
 import os
 import re
 import subprocess
@@ -17,6 +18,7 @@ def is_script(path: Path, suffix: str, interpreter: bytes) -> bool:
 
 
 def main() -> int:
+    argparse.ArgumentParser(description=__doc__).parse_args()
     os.chdir(ROOT)
     listed = subprocess.check_output(["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"], text=True)
     files = {path for path in map(Path, listed.split("\0")) if path.is_file()}

@@ -37,7 +37,7 @@ def positive(text: str) -> int:
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/test.sh", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("words", nargs="*", metavar="NAME", help="a test's name or a part of it; * stands for any text")
+    parser.add_argument("words", nargs="*", metavar="NAME", help="a test's name, a part of it, or its file; * stands for any text")
     tier = parser.add_mutually_exclusive_group()
     for name, target in [("full", "test-full"), ("soak", "soak"), ("bench", "bench")]:
         tier.add_argument(f"--{name}", dest="tier", action="store_const", const=name, help=f"run the tests of make {target}")
@@ -120,8 +120,10 @@ def record(summary: str, seed: int) -> None:
 
 
 def run_groups(groups: list[Group], args: argparse.Namespace) -> int:
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda *_: execute.interrupted.set())
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        # Under nohup, a closed terminal ends nothing.
+        if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, lambda *_: execute.interrupted.set())
     done: list[tuple[str, Result]] = []
     summaries = []
     for group in groups * args.rounds:
@@ -139,18 +141,13 @@ def run_groups(groups: list[Group], args: argparse.Namespace) -> int:
             record(summaries[-1], seed)
     results = [result for _, result in done]
     failures = report.failures(done)
-    show(
-        [
-            "== sum of the tests' times",
-            *report.suites(results),
-            "== elapsed",
-            *summaries,
-            *report.skips(results),
-            *failures,
-            report.totals(results),
-        ]
-    )
-    return 130 if execute.interrupted.is_set() else int(bool(failures) or not any(result.having(Status.PASSED) for result in results))
+    show(["== sum of the tests' times", *report.suites(results), "== elapsed", *summaries])
+    show([*report.skips(results), *failures, report.totals(results)])
+    if execute.interrupted.is_set():
+        return 130
+    if not failures and not any(result.having(Status.PASSED) for result in results):
+        raise RunError("no test passed, so this run shows nothing")
+    return int(bool(failures))
 
 
 def main() -> int:

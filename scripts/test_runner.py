@@ -2,6 +2,7 @@
 
 import json
 import os
+import subprocess
 import sys
 import tempfile
 import threading
@@ -12,7 +13,7 @@ from unittest.mock import patch
 
 from runner import execute, outputs, report
 from runner.model import Check, Result, RunError, Status, Test
-from runner.tiers import Tiers, select
+from runner.tiers import Tiers, name_from_path, select
 
 OK = "test result: ok. 1 passed; 0 failed\n"
 PANIC = "\nthread 'a' (7) panicked at a.rs:3:5:\nassertion failed\n  left: 1\nnote: run with `RUST_BACKTRACE=1`\n"
@@ -53,6 +54,19 @@ class Outputs(unittest.TestCase):
     def test_a_failure_has_its_assertion(self):
         self.assertEqual(outputs.libtest(101, PANIC)[0].detail, "a.rs:3:5:\nassertion failed\n  left: 1")
 
+    def test_python_tests_that_skip_or_do_not_run_do_not_pass(self):
+        for body, wanted, detail in [
+            ("def test(self): pass", "passed", ""),
+            ("def test(self): self.skipTest('no root')", "skipped", "no root"),
+            ("def test(self): self.assertEqual(1, 2)", "failed", "AssertionError: 1 != 2"),
+            ("pass", "failed", "Ran 0 tests"),
+        ]:
+            code = f"import unittest\nclass Case(unittest.TestCase):\n  {body}\nunittest.main(verbosity=2)"
+            ran = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
+            checks = outputs.unittest(ran.returncode, ran.stderr)
+            self.assertEqual(statuses(checks), wanted)
+            self.assertIn(detail, checks[0].detail)
+
     def test_vitest_counts_each_test_and_errors_outside_of_tests(self):
         for code, message, tests, wanted in [
             (0, "", ["passed", "skipped"], "passed skipped"),
@@ -64,6 +78,7 @@ class Outputs(unittest.TestCase):
             results = [{"fullName": "t", "status": status, "failureMessages": ["no"]} for status in tests]
             output = json.dumps({"numTotalTestSuites": 1, "testResults": [{"name": "f", "message": message, "assertionResults": results}]})
             self.assertEqual(statuses(outputs.vitest(code, output)), wanted)
+            self.assertNotIn("passed", statuses(outputs.vitest(code, "MISSING etcd\n" + output)))
 
 
 class Assignment(unittest.TestCase):
@@ -85,6 +100,16 @@ class Assignment(unittest.TestCase):
         self.assertRaisesRegex(RunError, "mysql matches no test", Tiers(TIERS).assign, [fake("a::hosts")])
         self.assertRaisesRegex(RunError, "choose from: hosts, sql", Tiers(TIERS).of, "full", ["host"])
         self.assertRaisesRegex(RunError, "no test matches typo", select, self.assign(), ["one", "typo"])
+
+    def test_paths_stand_for_their_tests(self):
+        for path, name in [
+            ("crates/model/src/allow_list.rs", "model/unit::allow_list"),
+            ("./crates/control/src/plan/mod.rs", "control/unit::plan"),
+            ("crates/mainstay/tests/e2e/tls.rs", "mainstay/e2e::tls"),
+            ("crates/gateway/", "gateway/"),
+            ("web/e2e/story.test.ts", "web/e2e::story"),
+        ]:
+            self.assertEqual(name_from_path(path), name)
 
     def test_a_whole_name_selects_one_test_once(self):
         for word, wanted in [("a::one", ["a::one"]), ("one", ["a::one", "a::one_mysql"]), ("hosts", ["a::hosts"])]:
@@ -127,7 +152,3 @@ class Report(unittest.TestCase):
             self.assertLessEqual(len(text.splitlines()), report.FAILURE_LINES)
             for n in range(count):
                 self.assertRegex(text, rf"FAILED t{n}\.\s+wrong {n}\.\s+rerun: run t{n}\.")
-
-
-if __name__ == "__main__":
-    unittest.main()

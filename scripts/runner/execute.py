@@ -44,12 +44,13 @@ def processes_in(directory: str) -> list[int]:
 
 def clean_up(directory: str) -> None:
     # A supervisor may start a process again before it is killed itself.
-    for _ in range(100):
+    for attempt in range(100):
         if not (pids := processes_in(directory)):
             break
         for pid in pids:
             with suppress(OSError):
-                os.kill(pid, signal.SIGKILL)
+                # SIGINT lets PostgreSQL free its shared memory.
+                os.kill(pid, signal.SIGINT if attempt < 20 else signal.SIGKILL)
         time.sleep(0.05)
     for line in reversed(Path("/proc/mounts").read_text().splitlines()):
         if (mount := line.split()[1]).startswith(directory):
@@ -91,11 +92,13 @@ def run_test(test: Test, env: dict[str, str], logs: Path, timeout: float) -> Res
     if ended:
         checks = test.parse(code, output)
     elif interrupted.is_set():
-        checks = [Check(Status.SKIPPED, "the run was interrupted")]
+        checks = [Check(Status.SKIPPED, f"interrupted while it ran; see {log}")]
     else:
         checks = [Check(Status.FAILED, f"killed after {timeout:.0f} s without output; its last output: {output[-200:]}")]
-    if any(check.status is Status.FAILED for check in checks) and os.listdir(directory):
-        output += f"\nthe files of this test are kept in {directory}\n"
+    if any(check.status is Status.FAILED for check in checks):
+        output += f"\nthe files and the output of this test are kept in {directory}; delete it when you are done\n"
+        for path in (log, Path(directory, "output.log")):
+            path.write_text(output)
     else:
         shutil.rmtree(directory, ignore_errors=True)
     return Result(test, checks, time.monotonic() - started, output)

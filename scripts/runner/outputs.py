@@ -1,4 +1,4 @@
-"""Turns the exit code and the output of a test into checks. Nothing passes unless both say so."""
+"""Turns the exit code and the output of a test into checks."""
 
 import json
 import os
@@ -13,7 +13,7 @@ def crashed(code: int, output: str) -> Check:
 
 def skips(output: str) -> list[Check]:
     """The lines that `skipped` and `missing` of the testkit write."""
-    if missing := re.search(r"^MISSING (.*)", output, re.MULTILINE):
+    if missing := re.search(r"(?:^|\.\.\. )MISSING (.*)", output, re.MULTILINE):
         return [Check(Status.FAILED if os.environ.get("CI") else Status.SKIPPED, f"missing: {missing[1]}")]
     reasons = re.findall(r"^(?:SKIPPED|package test skipped:) (.*)", output, re.MULTILINE)
     return [Check(Status.SKIPPED, "; ".join(dict.fromkeys(reasons)))] if reasons else []
@@ -21,6 +21,14 @@ def skips(output: str) -> list[Check]:
 
 def script(code: int, output: str) -> list[Check]:
     return [crashed(code, output)] if code else skips(output) or [Check(Status.PASSED)]
+
+
+def unittest(code: int, output: str) -> list[Check]:
+    if code or not re.search(r"^Ran [1-9]\d* tests? ", output, re.MULTILINE):
+        failures = re.findall(r"^(?:FAIL|ERROR): (\S+).*?^Traceback.*?^(\S[^\n]*)", output, re.MULTILINE | re.DOTALL)
+        return [Check(Status.FAILED, error, title) for title, error in failures] or [crashed(code, output)]
+    reasons = re.findall(r"\bskipped (['\"].*)", output)
+    return skips(output) or [Check(Status.SKIPPED, "; ".join(reasons)) if reasons else Check(Status.PASSED)]
 
 
 def libtest(code: int, output: str) -> list[Check]:
@@ -46,7 +54,8 @@ def vitest(code: int, output: str) -> list[Check]:
         for test in file["assertionResults"]:
             title = test["fullName"]
             if test["status"] == "passed":
-                checks.append(Check(Status.PASSED, title=title))
+                # A line about a skip does not name its test, so it counts for the whole file.
+                checks += skips(output) or [Check(Status.PASSED, title=title)]
             elif test["status"] == "failed":
                 checks.append(Check(Status.FAILED, "\n".join(test["failureMessages"]), title))
             else:

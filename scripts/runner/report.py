@@ -29,7 +29,9 @@ def suites(results: list[Result]) -> list[str]:
     for result in results:
         by_suite[result.test.suite].append(result)
     rows = sorted(((sum(result.seconds for result in its), suite, totals(its)) for suite, its in by_suite.items()), reverse=True)
-    return [f"{seconds:7.0f} s  {suite}: {counts}" for seconds, suite, counts in rows]
+    lines = [f"{seconds:7.0f} s  {suite}: {counts}" for seconds, suite, counts in rows]
+    uncounted = sum(not result.checks for result in results)
+    return lines + ([f"not counted: {uncounted} conformance cases that do not apply to their engine"] if uncounted else [])
 
 
 def skips(results: list[Result]) -> list[str]:

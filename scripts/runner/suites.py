@@ -67,7 +67,7 @@ def scripts() -> Iterator[Test]:
         command = [str(released / "check.py"), commit] if os.geteuid() == 0 else ["echo", "SKIPPED only root can unpack the stored data"]
         yield Test(f"released::data@{commit}", command, outputs.script, env=env)
     for file in sorted((ROOT / "scripts").glob("test_*.py")):
-        yield Test(f"scripts/unit::{file.stem}", [sys.executable, str(file)], outputs.script)
+        yield Test(f"scripts/unit::{file.stem}", [sys.executable, "-m", "unittest", "-v", file.stem], outputs.unittest, file.parent)
     yield Test("package::all", ["make", "test-package"], outputs.script)
     example = ["cargo", "run", "--release", "--locked", "-p", "mainstay-api", "--example", "many_clusters"]
     yield Test("api/examples::many_clusters", example, outputs.script)

@@ -1,7 +1,9 @@
 """Reads tests/tiers.toml, which says when each test runs."""
 
+import re
 import tomllib
 from dataclasses import dataclass, field, replace
+from difflib import get_close_matches
 from fnmatch import fnmatchcase
 
 from .model import RunError, Test
@@ -63,14 +65,23 @@ def best(test: Test, groups: list[Group]) -> list[Group]:
     return [group for group, score in zip(groups, scores, strict=True) if score and score == max(scores)]
 
 
+def name_from_path(word: str) -> str:
+    """The start of the names of the tests in a file or folder. Any other word stays as it is."""
+    if path := re.search(r"crates/([\w-]+)(?:/(src|tests)/?(.*?)(?:/?\b(?:mod|main|lib)\.rs|\.rs)?)?/?$", word):
+        return f"{path[1]}/{'unit::' if path[2] == 'src' else ''}{(path[3] or '').replace('/', '::')}"
+    return re.sub(r".*e2e/(.*)\.test\.ts$", r"web/e2e::\1", word)
+
+
 def select(groups: list[Group], words: list[str]) -> list[Group]:
     """Keeps each test that a word names, in the first group that has it. A word is a whole name, or else a part of names."""
     names = {test.name for group in groups for test in group.tests}
     wanted = set() if words else set(names)
     for word in words:
-        found = {word} & names or {name for name in names if fnmatchcase(name, f"*{word}*")}
+        found = {word} & names or {name for name in names if word and fnmatchcase(name, f"*{name_from_path(word)}*")}
         if not found:
-            raise RunError(f"no test matches {word}; scripts/test.sh --list prints all tests with their tiers")
+            similar = get_close_matches(word, sorted({part for name in names for part in name.split("::")} - {word}))
+            hint = f"did you mean {' or '.join(similar)}? " if similar else ""
+            raise RunError(f"no test matches {word} in the chosen tiers; {hint}scripts/test.sh --list NAME searches all tiers")
         wanted |= found
     selected = []
     for group in groups:
