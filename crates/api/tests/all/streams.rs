@@ -68,6 +68,7 @@ async fn what_goes_on_ends_with_the_token_it_was_asked_for_with() {
         tokio::time::timeout(Duration::from_secs(20), ended).await.expect("it ends");
     }
     // Two seconds are promised; the rest is what a busy machine adds. The server says that it is there every 15.
+    assert!(since.elapsed() < Duration::from_secs(12), "the streams ended only with the keep-alive: {:?}", since.elapsed());
     mainstay_testkit::assert_fast("the end of streams of a revoked token", since.elapsed(), Duration::from_secs(8));
 }
 

@@ -159,7 +159,7 @@ fn serves(m: &Mainstay, sql: &str, kv: &str) {
     let begun = Instant::now();
     m.psql(sql, "create table if not exists beat(n int); insert into beat values (1)");
     m.redis(kv, &["set", "beat", "1"]);
-    mainstay_testkit::assert_fast("writes after a recovery", begun.elapsed(), Duration::from_secs(6));
+    assert!(begun.elapsed() < Duration::from_secs(6), "clients waited {:?}", begun.elapsed());
     let replicas = m.nodes(sql).len() - 1;
     assert_eq!(m.psql(sql, "select count(*) from pg_replication_slots"), replicas.to_string());
 }
