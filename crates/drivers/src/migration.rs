@@ -44,10 +44,31 @@ pub struct Survey {
     pub is_live: bool,
 }
 
+/// What the target has after a copy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Arrived {
+    pub tables: u64,
+    /// Rows or keys; `None` if they were not counted.
+    #[serde(default)]
+    pub rows: Option<u64>,
+    /// What the source has and the target lacks, such as a grant; a sentence each.
+    #[serde(default)]
+    pub notes: Vec<String>,
+}
+
+/// A target that follows its source had the same content at one position of the source's log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verified {
+    pub arrived: Arrived,
+    /// What [`Live::hand_over`] needs to notice a later change that the log does not carry.
+    pub mark: String,
+}
+
 /// The same rows on both sides.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compared {
-    pub tables: u64,
+    #[serde(flatten)]
+    pub arrived: Arrived,
     /// What a person runs at the source to allow writes there again.
     pub to_allow_writes: String,
 }
@@ -75,12 +96,15 @@ pub trait Migration: Send + Sync {
     /// The same from a dump that the engine's own tools made, compressed or not.
     async fn load(&self, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>>;
 
+    /// What the target has after [`Self::load`].
+    async fn count(&self, node: &Node) -> Result<Arrived>;
+
     /// The target is empty again.
     async fn empty(&self, node: &Node) -> Result<()>;
 
-    /// An error if a table has more rows on one side, or if the source was written to since the mark. `quickly`, large
-    /// tables are left out, as applications wait. Returns how many tables were counted.
-    async fn compare(&self, node: &Node, source: &Source, mark: &str, quickly: bool) -> Result<u64>;
+    /// An error if the content of a table differs, or if the source was written to since the mark. `quickly` is for a
+    /// cutover: applications wait, and [`Live::verify`] has just compared the content.
+    async fn compare(&self, node: &Node, source: &Source, mark: &str, quickly: bool) -> Result<Arrived>;
 
     fn live(&self) -> Option<&dyn Live> {
         None
@@ -98,8 +122,13 @@ pub trait Live: Send + Sync {
     /// keeps the target from following.
     async fn lag(&self, node: &Node, source: &Source, name: &str) -> Result<u64>;
 
+    /// Compares the content of both sides at one position of the source's log, while the source takes writes. Runs before
+    /// each cutover. The target follows afterwards, also if this fails or is interrupted.
+    async fn verify(&self, node: &Node, source: &Source, name: &str, progress: &Progress) -> Result<Verified>;
+
     /// [`Migration::stop_writes`], with the last changes in the target. Writers wait for a moment before they are refused.
-    async fn hand_over(&self, node: &Node, source: &Source, name: &str) -> Result<String>;
+    /// `verified` is [`Verified::mark`].
+    async fn hand_over(&self, node: &Node, source: &Source, name: &str, verified: &str) -> Result<String>;
 
     /// The target follows nobody. That does not depend on the source.
     async fn detach(&self, node: &Node, name: &str) -> Result<()>;

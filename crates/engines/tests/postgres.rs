@@ -1,5 +1,9 @@
 //! PostgreSQL's engine against the real server: deploy, replicate, hand over, back up, restore.
 
+#[path = "postgres/dumps.rs"]
+mod dumps;
+#[path = "postgres/extract.rs"]
+mod extract;
 #[path = "postgres/lost.rs"]
 mod lost;
 #[path = "postgres/migration.rs"]

@@ -11,7 +11,7 @@ use peers::Rights;
 use mainstay_drivers::{
     engine::{Configured, LogTaken, NodePlan, Upstream, WritesStopped},
     extract::{Copied, Part, Placing},
-    migration::{Compared, Source, Survey},
+    migration::{Arrived, Compared, Source, Survey, Verified},
     storage::{Depth, FoundRepository, RepositoryKeys, RepositoryRef, SnapshotLabel, StorageReport, StorageSpec, StorageUsage, Stored},
     tested::Tests,
     upgrade::UpgradePlan,
@@ -308,6 +308,8 @@ verbs! {
     AllowSourceWrites { plan: NodePlan, source: Source, before: Option<String> } -> Done where on plan.id;
     /// The cluster's database has what the source has, or else the dump. Says what was left out.
     CopySource { plan: NodePlan, source: Option<Source> } -> Vec<String> where on plan.id;
+    /// What the cluster's database has after a dump was loaded.
+    CountDatabase { plan: NodePlan } -> Arrived where on plan.id;
     EmptyDatabase { plan: NodePlan } -> Done where on plan.id;
     /// An error if the two differ, or if somebody wrote to the source since `mark`.
     CompareSource { plan: NodePlan, source: Source, mark: String, quickly: bool, before: Option<String> } -> Compared where on plan.id;
@@ -315,8 +317,10 @@ verbs! {
     FollowSource { plan: NodePlan, source: Source, name: String, before: Option<String> } -> Vec<String> where on plan.id;
     /// Bytes of changes that the cluster lacks.
     SourceLag { plan: NodePlan, source: Source, name: String } -> u64 where on plan.id;
-    /// As `StopSourceWrites`, once the cluster has the last change.
-    TakeOverSource { plan: NodePlan, source: Source, name: String } -> String where on plan.id;
+    /// An error if the two differ at one position of the source's log. The source takes writes meanwhile.
+    VerifySource { plan: NodePlan, source: Source, name: String } -> Verified where on plan.id;
+    /// As `StopSourceWrites`, once the cluster has the last change. `verified` is the mark of `VerifySource`.
+    TakeOverSource { plan: NodePlan, source: Source, name: String, #[serde(default)] verified: String } -> String where on plan.id;
     /// The cluster follows nobody. The source need not be reached.
     LeaveSource { plan: NodePlan, name: String } -> Done where on plan.id;
     /// Removes what `FollowSource` left at the source.

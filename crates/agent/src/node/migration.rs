@@ -6,13 +6,13 @@ use crate::{
     node::{heartbeat::going_on, lifecycle::Entry, locks, registry::Record},
 };
 use mainstay_drivers::{
-    migration::{Compared, Live, Migration, Survey},
+    migration::{Arrived, Compared, Live, Migration, Survey, Verified},
     progress::Progress,
 };
 use mainstay_model::{ClusterId, Error, Kind, Result, migration::MigrationCheck};
 use mainstay_rpc::verbs::{
-    AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, Done, DropDump, EmptyDatabase, FollowSource, LeaveSource,
-    SourceLag, StopSourceWrites, StoreDump, TakeOverSource,
+    AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase, Done, DropDump, EmptyDatabase, FollowSource,
+    LeaveSource, SourceLag, StopSourceWrites, StoreDump, TakeOverSource, VerifySource,
 };
 use std::{
     fs::OpenOptions,
@@ -102,12 +102,18 @@ impl Agent {
         Ok(Done {})
     }
 
+    pub(crate) async fn count_database(&self, verb: CountDatabase, act: &Act) -> Result<Arrived> {
+        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let (node, migration) = (self.node(&verb.plan).await?, self.migration(&verb.plan.engine)?);
+        cancellable(&act.progress, going_on(&act.progress, "counting the rows", migration.count(&node))).await
+    }
+
     pub(crate) async fn compare_source(&self, verb: CompareSource, act: &Act) -> Result<Compared> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let (node, migration) = (self.node(&verb.plan).await?, self.migration(&verb.plan.engine)?);
         let comparing = migration.compare(&node, &verb.source, &verb.mark, verb.quickly);
-        let tables = cancellable(&act.progress, going_on(&act.progress, "counting the rows on both sides", comparing)).await?;
-        Ok(Compared { tables, to_allow_writes: migration.to_allow_writes(&node, &verb.source, verb.before.as_deref()) })
+        let arrived = cancellable(&act.progress, going_on(&act.progress, "comparing the data on both sides", comparing)).await?;
+        Ok(Compared { arrived, to_allow_writes: migration.to_allow_writes(&node, &verb.source, verb.before.as_deref()) })
     }
 
     fn live(&self, engine: &str) -> Result<&dyn Live> {
@@ -128,10 +134,17 @@ impl Agent {
         self.live(&verb.plan.engine)?.lag(&node, &verb.source, &verb.name).await
     }
 
+    pub(crate) async fn verify_source(&self, verb: VerifySource, act: &Act) -> Result<Verified> {
+        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let node = self.complete(&verb.plan).await?;
+        let verifying = self.live(&verb.plan.engine)?.verify(&node, &verb.source, &verb.name, &act.progress);
+        cancellable(&act.progress, going_on(&act.progress, "comparing the data; the source still takes writes", verifying)).await
+    }
+
     pub(crate) async fn take_over_source(&self, verb: TakeOverSource, act: &Act) -> Result<String> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
-        self.live(&verb.plan.engine)?.hand_over(&node, &verb.source, &verb.name).await
+        self.live(&verb.plan.engine)?.hand_over(&node, &verb.source, &verb.name, &verb.verified).await
     }
 
     pub(crate) async fn leave_source(&self, verb: LeaveSource, act: &Act) -> Result<Done> {

@@ -14,12 +14,15 @@ use crate::{
         topology::Topology,
     },
 };
-use mainstay_drivers::{engine::NodePlan, migration::Source};
+use mainstay_drivers::{
+    engine::NodePlan,
+    migration::{Arrived, Source},
+};
 use mainstay_model::{ClusterId, Error, Kind, OperationId, Result, Secret, Time, cluster::ClusterStatus, migration::cutover_failed};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{
-    AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, DropDump, EmptyDatabase, FollowSource, LeaveSource,
-    SourceLag, StopSourceWrites, TakeOverSource,
+    AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase, DropDump, EmptyDatabase, FollowSource,
+    LeaveSource, SourceLag, StopSourceWrites, TakeOverSource, VerifySource,
 };
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -55,6 +58,8 @@ pub struct State {
     pub before: Option<String>,
     pub mark: String,
     pub tables: Option<u64>,
+    #[serde(default)]
+    pub rows: Option<u64>,
     /// What was left out, one sentence each.
     pub notes: Vec<String>,
     /// What a person runs at the source to allow writes there again.
@@ -74,10 +79,24 @@ impl State {
             before: None,
             mark: String::new(),
             tables: None,
+            rows: None,
             notes: vec![],
             to_allow_writes: None,
             read_only_since: None,
             open_since: None,
+        }
+    }
+
+    fn record(&mut self, arrived: Arrived) {
+        (self.tables, self.rows) = (Some(arrived.tables), arrived.rows);
+        self.add_notes(arrived.notes);
+    }
+
+    fn add_notes(&mut self, notes: Vec<String>) {
+        for note in notes {
+            if !self.notes.contains(&note) {
+                self.notes.push(note);
+            }
         }
     }
 }
@@ -99,7 +118,7 @@ impl Operation for Migrate {
         Step::effect(WAIT, "Wait for the cutover", Undo::Nothing("only waits")),
         Step::effect(STOP, "Make the source read-only and end its sessions", Undo::With),
         Step::effect("copy", "Copy the data", Undo::With),
-        Step::effect("compare", "Compare the number of rows or keys", Undo::Nothing("only looks")),
+        Step::effect("compare", "Compare the data on both sides", Undo::Nothing("only looks")),
         Step::effect("open_endpoint", "Allow client connections to the cluster", FORWARD).no_return(),
         Step::effect("clean_source", "Remove what the migration created at the source", FORWARD),
         Step::effect("drop_dump", "Delete the uploaded dump", FORWARD),
@@ -137,12 +156,15 @@ impl Operation for Migrate {
             }
             "copy" => {
                 let source = if s.source.is_some() { Some(source(cx, s).await?) } else { None };
-                s.notes = act(cx, CopySource { plan, source }).await?;
+                s.notes = act(cx, CopySource { plan: plan.clone(), source }).await?;
+                if s.source.is_none() {
+                    s.record(act(cx, CountDatabase { plan }).await?);
+                }
                 Ok(())
             }
             // A cutover has done it already.
             "compare" if s.is_live => Ok(()),
-            "compare" => compare(cx, s, plan).await,
+            "compare" => compare(cx, s, plan).await.map(|arrived| s.record(arrived)),
             "open_endpoint" => {
                 if s.is_live {
                     act(cx, LeaveSource { plan, name: name(&cx.operation) }).await?;
@@ -215,6 +237,7 @@ impl Operation for Migrate {
         serde_json::json!({
             "cluster": s.cluster,
             "tables": s.tables,
+            "rows": s.rows,
             "paused_seconds": paused,
             "notes": s.notes,
             "to_allow_writes": s.to_allow_writes,
@@ -240,11 +263,11 @@ async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
     Ok(())
 }
 
-async fn compare(cx: &Cx<App>, s: &mut State, plan: NodePlan) -> Result<()> {
+async fn compare(cx: &Cx<App>, s: &mut State, plan: NodePlan) -> Result<Arrived> {
     let (mark, before) = (s.mark.clone(), s.before.clone());
     let compared = act(cx, CompareSource { plan, source: source(cx, s).await?, mark, quickly: s.is_live, before }).await?;
-    (s.tables, s.to_allow_writes) = (Some(compared.tables), Some(compared.to_allow_writes));
-    Ok(())
+    s.to_allow_writes = Some(compared.to_allow_writes);
+    Ok(compared.arrived)
 }
 
 /// What is created on both sides has the name of the operation.
@@ -298,11 +321,17 @@ async fn take_over(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<(
     let mut failed = None;
     loop {
         wait(cx, s, topology, failed).await?;
-        s.read_only_since = Some(cx.world.now());
-        let verb = TakeOverSource { plan: plan.clone(), source: source.clone(), name: name(&cx.operation) };
+        let name = name(&cx.operation);
         let taken = async {
-            s.mark = act(cx, verb).await?;
-            compare(cx, s, plan.clone()).await
+            let verified = act(cx, VerifySource { plan: plan.clone(), source: source.clone(), name: name.clone() }).await?;
+            // The cluster may have fallen behind during the comparison.
+            wait(cx, s, topology, None).await?;
+            s.read_only_since = Some(cx.world.now());
+            s.mark = act(cx, TakeOverSource { plan: plan.clone(), source: source.clone(), name, verified: verified.mark }).await?;
+            let last = compare(cx, s, plan.clone()).await?;
+            s.record(verified.arrived);
+            s.add_notes(last.notes);
+            Ok::<_, Error>(())
         };
         let refused = match taken.await {
             Ok(()) => return Ok(()),

@@ -100,11 +100,11 @@ impl Move<'_> {
             let _ = tokio::time::timeout(Duration::from_millis(milliseconds), live.lag(new, source, NAME)).await;
         }
         // A cutover that is given up.
-        live.hand_over(new, source, NAME).await.unwrap();
+        live.hand_over(new, source, NAME, "").await.unwrap();
         self.migration.allow_writes(new, source, None).await.unwrap();
         load.more(50).await;
         live.lag(new, source, NAME).await.unwrap();
-        let mark = live.hand_over(new, source, NAME).await.unwrap();
+        let mark = live.hand_over(new, source, NAME, "").await.unwrap();
         self.migration.compare(new, source, &mark, true).await.unwrap();
         live.detach(new, NAME).await.unwrap();
         live.clean(new, source, NAME, None).await.unwrap();

@@ -96,7 +96,7 @@ async fn a_database_is_copied_with_all_that_it_holds() {
         let notes = migration.copy(&new, &from, &Progress::default()).await.unwrap();
         assert!(notes.len() == 1 && notes[0].starts_with("role tenant was created"), "{notes:?}");
     }
-    assert_eq!(migration.compare(&new, &from, &mark, false).await, Ok(4));
+    assert_eq!(migration.compare(&new, &from, &mark, false).await.unwrap().tables, 4);
     assert!(migration.to_allow_writes(&new, &from, survey.before.as_deref()).contains("RESET"));
     let seen: i64 = client(&new).await.query_one("SELECT count(*) FROM events_26", &[]).await.unwrap().get(0);
     assert_eq!(seen, 4, "the policy applies to the cluster's user");
@@ -241,7 +241,7 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
     let slot = format!("SELECT pg_create_logical_replication_slot('pg_7_sync_8_{system}', 'pgoutput')");
     client(&old).await.batch_execute(&slot).await.unwrap();
     let begun = Instant::now();
-    let mark = live.hand_over(&new, &from, NAME).await.unwrap();
+    let mark = live.hand_over(&new, &from, NAME, "").await.unwrap();
     migration.compare(&new, &from, &mark, true).await.unwrap();
     live.detach(&new, NAME).await.unwrap();
     eprintln!("changed over in {:?}", begun.elapsed());
@@ -277,7 +277,7 @@ async fn is_blocked_until_it_is_safe(migration: &dyn Migration, old: &Node, new:
     admin_in(old, "old").await.batch_execute("CREATE ROLE web LOGIN PASSWORD 'x'; GRANT INSERT ON carts TO web").await.unwrap();
     let at = format!("host={} port={} dbname=old user=web password=x", from.host, from.port);
     let stranger = tokio_postgres::connect(&at, NoTls).await.unwrap();
-    assert!(live.hand_over(new, &from, NAME).await.unwrap_err().message.starts_with("sessions of web could still write"));
+    assert!(live.hand_over(new, &from, NAME, "").await.unwrap_err().message.starts_with("sessions of web could still write"));
     drop(stranger);
     eventually("its session ended", || async { !format!("{:?}", migration.check(new, Some(&from)).await).contains("sessions of web") })
         .await;

@@ -47,6 +47,7 @@ mod support;
 mod takeovers;
 mod terminal;
 mod tls;
+mod untidy;
 mod upgrade;
 mod voting;
 mod wrong_setups;

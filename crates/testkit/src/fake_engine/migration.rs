@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Live, Migration, Source, Survey},
+    migration::{Arrived, Live, Migration, Source, Survey, Verified},
     progress::Progress,
 };
 use mainstay_model::{Error, migration::MigrationCheck};
@@ -17,6 +17,7 @@ use std::path::Path;
 pub const MOVED: &str = "moved ";
 /// In the directory of a source that takes no writes.
 pub const READ_ONLY: &str = "read-only";
+const VERIFIED: &str = "verified";
 
 fn place(source: &Source) -> &Path {
     Path::new(&source.database)
@@ -77,20 +78,25 @@ impl Migration for FakeEngine {
         Ok(vec!["left out: the comments".into()])
     }
 
+    async fn count(&self, node: &Node) -> Result<Arrived> {
+        let rows = read_log(&node.paths.data).iter().filter(|row| row.starts_with(MOVED)).count();
+        Ok(Arrived { tables: 1, rows: Some(rows as u64), notes: vec![] })
+    }
+
     async fn empty(&self, node: &Node) -> Result<()> {
         self.faults.before("engine.empty").await?;
         self.fill(node, &[])?;
         self.faults.after("engine.empty")
     }
 
-    async fn compare(&self, node: &Node, source: &Source, mark: &str, _: bool) -> Result<u64> {
+    async fn compare(&self, node: &Node, source: &Source, mark: &str, _: bool) -> Result<Arrived> {
         self.faults.before("engine.compare").await?;
         let theirs = read_log(place(source));
         let ours: Vec<String> = read_log(&node.paths.data).iter().filter_map(|row| row.strip_prefix(MOVED).map(String::from)).collect();
         if mark != theirs.len().to_string() || ours != theirs {
             return Err(Error::integrity(format!("{ours:?} is not {theirs:?}")));
         }
-        Ok(1)
+        self.count(node).await
     }
 
     fn to_allow_writes(&self, _: &Node, _: &Source, _: Option<&str>) -> String {
@@ -121,7 +127,15 @@ impl Live for FakeEngine {
         }
     }
 
-    async fn hand_over(&self, node: &Node, source: &Source, _: &str) -> Result<String> {
+    async fn verify(&self, node: &Node, _: &Source, _: &str, _: &Progress) -> Result<Verified> {
+        self.faults.before("engine.verify_source").await?;
+        Ok(Verified { arrived: self.count(node).await?, mark: VERIFIED.into() })
+    }
+
+    async fn hand_over(&self, node: &Node, source: &Source, _: &str, verified: &str) -> Result<String> {
+        if verified != VERIFIED {
+            return Err(Error::internal("a cutover without a comparison"));
+        }
         let mark = self.stop_writes(node, source).await?;
         self.fill(node, &read_log(place(source)))?;
         Ok(mark)

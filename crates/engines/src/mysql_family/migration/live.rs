@@ -87,7 +87,17 @@ impl Live for MariaDb {
         Ok(follower.missing().await?.iter().map(|(from, to)| to - from.at).sum())
     }
 
-    async fn hand_over(&self, node: &Node, source: &Source, _name: &str) -> Result<String> {
+    async fn verify(
+        &self,
+        _node: &Node,
+        _source: &Source,
+        _name: &str,
+        _progress: &Progress,
+    ) -> Result<mainstay_drivers::migration::Verified> {
+        Ok(Default::default())
+    }
+
+    async fn hand_over(&self, node: &Node, source: &Source, _name: &str, _verified: &str) -> Result<String> {
         let mut follower = Follower::open(node, source).await?;
         let mark = self.stop_writes(node, source).await?;
         follower.apply(u64::MAX).await.map(|()| mark)

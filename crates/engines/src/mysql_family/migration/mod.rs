@@ -5,6 +5,7 @@
 mod check;
 mod copy;
 mod dump;
+mod import;
 mod listing;
 mod live;
 mod login;
@@ -19,13 +20,12 @@ use super::{
     mysql::{self, is_mysql},
     parameters::{chosen, rows_of},
 };
-use crate::migrating::{UNCOUNTED, cancellable, differences, source_changed, unpacked};
+use crate::migrating::{UNCOUNTED, differences, source_changed};
 use async_trait::async_trait;
-use dump::Dump;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Live, Migration, Source, Survey},
+    migration::{Arrived, Live, Migration, Source, Survey},
     progress::Progress,
 };
 use mainstay_model::{Error, error::shown};
@@ -71,12 +71,11 @@ impl Migration for MariaDb {
     }
 
     async fn load(&self, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
-        prepare(node).await?;
-        let client = login::cluster_user(node).await?;
-        let loading = pipe::feed(node, &client, unpacked(dump)?, Dump::new(is_mysql(node)), progress);
-        let dump = cancellable(progress, "loading the dump", loading).await?;
-        release(node).await?;
-        Ok(dump.notes)
+        import::load(node, dump, progress).await
+    }
+
+    async fn count(&self, node: &Node) -> Result<Arrived> {
+        import::count(node).await
     }
 
     async fn empty(&self, node: &Node) -> Result<()> {
@@ -92,7 +91,7 @@ impl Migration for MariaDb {
         release(node).await
     }
 
-    async fn compare(&self, node: &Node, source: &Source, mark_then: &str, quickly: bool) -> Result<u64> {
+    async fn compare(&self, node: &Node, source: &Source, mark_then: &str, quickly: bool) -> Result<Arrived> {
         let (mut from, mut to) = (login::session(node, source).await?.patient(), admin(node).await?.patient());
         let (database, there) = (&source.database, tables(&mut from, &source.database).await?);
         let here = tables(&mut to, database).await?;
@@ -106,7 +105,7 @@ impl Migration for MariaDb {
             return Err(Error::integrity(format!("the copy is not complete: {found}")));
         }
         release(node).await?;
-        Ok(theirs.values().filter(|rows| **rows != UNCOUNTED).count() as u64)
+        Ok(Arrived { tables: theirs.values().filter(|rows| **rows != UNCOUNTED).count() as u64, ..Arrived::default() })
     }
 
     fn live(&self) -> Option<&dyn Live> {

@@ -152,7 +152,7 @@ pub(super) async fn refresh(node: &Node, from: Login) -> Result<usize> {
     Ok(count)
 }
 
-fn restore(node: &Node, more: &[&str]) -> Tool<'static> {
+pub(super) fn restore(node: &Node, more: &[&str]) -> Tool<'static> {
     let database = login::database(node);
     let args = [&["-w", "--exit-on-error", "-d", database][..], &LEFT_OUT, more].concat().into_iter().map(String::from).collect();
     Tool { name: "pg_restore", args, env: login::target(node), stdin: vec![], timeout: LONG }
@@ -212,40 +212,15 @@ pub(super) async fn copy_rows(node: &Node, from: Login, which: Vec<String>, sett
     ended("pg_restore", &restored)
 }
 
-fn ended(name: &str, out: &ExecOutput) -> Result<()> {
+pub(super) fn ended(name: &str, out: &ExecOutput) -> Result<()> {
     match out.status {
         0 => Ok(()),
         status => Err(Error::failed("tool_failed", format!("{name} failed (exit status {status}): {}", last_words(out)))),
     }
 }
 
-/// An archive of `pg_dump -Fc` or `-Ft`. The tool gets the open file, as its user may not read where the dump lies.
-pub(super) async fn load_archive(node: &Node, dump: &Path) -> Result<Vec<String>> {
-    let open = || Ok::<_, Error>(Streams { input: Some(File::open(dump)?), output: None });
-    let list = node.paths.run.join("migration.list");
-    let listing = Tool { name: "pg_restore", args: vec!["-l".into()], env: vec![], stdin: vec![], timeout: LONG }.exec(node)?;
-    let listed = node.runtime.exec_on(listing, open()?).await?;
-    ended("pg_restore", &listed)?;
-    let (kept, mut notes) = entries(&String::from_utf8_lossy(&listed.stdout), &creatable(node).await?);
-    let of_policies: String = kept.lines().filter(|line| line.split(' ').nth(3) == Some("POLICY")).flat_map(|line| [line, "\n"]).collect();
-    if !of_policies.is_empty() {
-        node.runtime.put_files(node.installed.user.as_deref(), vec![private(list.clone(), of_policies)]).await?;
-        let args = vec!["-f".into(), "-".into(), "-L".into(), arg(&list)];
-        let printing = Tool { name: "pg_restore", args, env: vec![], stdin: vec![], timeout: LONG }.exec(node)?;
-        let (printed, client) = (node.runtime.exec_on(printing, open()?).await?, login::target_client(node).await?);
-        for line in String::from_utf8_lossy(&printed.stdout).lines() {
-            notes.extend(policies::create_roles_of(&client, line).await?);
-        }
-    }
-    node.runtime.put_files(node.installed.user.as_deref(), vec![private(list.clone(), kept)]).await?;
-    let loaded = node.runtime.exec_on(restore(node, &["-L", &arg(&list)]).exec(node)?, open()?).await;
-    remove_file(&list).await?;
-    ended("pg_restore", &loaded?)?;
-    Ok(notes)
-}
-
 /// Only a superuser may create event triggers and some extensions. A table that needs one of those fails later, by name.
-fn entries(list: &str, creatable: &BTreeMap<String, bool>) -> (String, Vec<String>) {
+pub(super) fn entries(list: &str, creatable: &BTreeMap<String, bool>) -> (String, Vec<String>) {
     let (mut kept, mut notes) = (String::new(), vec![]);
     for line in list.lines() {
         let entry = line.splitn(4, ' ').nth(3).unwrap_or_default();

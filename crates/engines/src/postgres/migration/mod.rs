@@ -7,6 +7,7 @@ mod able;
 mod check;
 mod copy;
 mod definitions;
+mod dump;
 mod live;
 mod login;
 mod policies;
@@ -26,11 +27,10 @@ use login::{Login, ask};
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Live, Migration, Source, Survey},
+    migration::{Arrived, Live, Migration, Source, Survey},
     progress::Progress,
 };
 use mainstay_model::Error;
-use script::Format;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, path::Path};
 
@@ -139,9 +139,11 @@ impl Migration for Postgres {
     }
 
     async fn load(&self, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
-        let path = dump.to_owned();
-        let format = tokio::task::spawn_blocking(move || script::format(&path)).await.map_err(Error::internal)??;
-        copy::told(node, progress, "loading the dump", load(node, dump, format)).await
+        dump::load(node, dump, progress).await
+    }
+
+    async fn count(&self, node: &Node) -> Result<Arrived> {
+        dump::count(node).await
     }
 
     async fn empty(&self, node: &Node) -> Result<()> {
@@ -154,7 +156,7 @@ impl Migration for Postgres {
         Some(self)
     }
 
-    async fn compare(&self, node: &Node, source: &Source, mark: &str, quickly: bool) -> Result<u64> {
+    async fn compare(&self, node: &Node, source: &Source, mark: &str, quickly: bool) -> Result<Arrived> {
         let from = login::source(node, source).await?;
         let which = if quickly { QUICK } else { "true" };
         let listing =
@@ -173,7 +175,7 @@ impl Migration for Postgres {
         }
         let objects = (our_objects != their_objects).then(|| format!("it has {our_objects} large objects, the source {their_objects}"));
         match differences(&theirs, &ours).or(objects) {
-            None => Ok(counted.len() as u64),
+            None => Ok(Arrived { tables: counted.len() as u64, ..Arrived::default() }),
             Some(found) => Err(Error::integrity(format!("the copy is not complete: {found}"))),
         }
     }
@@ -186,16 +188,6 @@ async fn rows(node: &Node, login: Login, whom: &str, which: &str) -> Result<(BTr
     Ok((serde_json::from_str(rows).map_err(Error::internal)?, objects.parse().map_err(Error::internal)?))
 }
 
-async fn load(node: &Node, dump: &Path, format: Format) -> Result<Vec<String>> {
-    check::empty(node).await?;
-    let notes = match format {
-        Format::Archive => copy::load_archive(node, dump).await?,
-        Format::Script => script::load(node, dump).await?,
-    };
-    copy::analyze(node).await?;
-    Ok(notes)
-}
-
 #[async_trait]
 impl Live for Postgres {
     async fn follow(&self, node: &Node, source: &Source, name: &str, before: Option<&str>, progress: &Progress) -> Result<Vec<String>> {
@@ -206,7 +198,17 @@ impl Live for Postgres {
         live::lag(node, source, name).await
     }
 
-    async fn hand_over(&self, node: &Node, source: &Source, name: &str) -> Result<String> {
+    async fn verify(
+        &self,
+        _node: &Node,
+        _source: &Source,
+        _name: &str,
+        _progress: &Progress,
+    ) -> Result<mainstay_drivers::migration::Verified> {
+        Ok(Default::default())
+    }
+
+    async fn hand_over(&self, node: &Node, source: &Source, name: &str, _verified: &str) -> Result<String> {
         live::hand_over(node, source, name).await
     }
 

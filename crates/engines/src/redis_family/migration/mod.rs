@@ -18,7 +18,7 @@ use copy::Copy;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Live, Migration, Source, Survey},
+    migration::{Arrived, Live, Migration, Source, Survey},
     progress::Progress,
 };
 use mainstay_model::Error;
@@ -69,18 +69,22 @@ impl Migration for RedisFamily {
         loaded.map(|()| vec![])
     }
 
+    async fn count(&self, _node: &Node) -> Result<Arrived> {
+        Ok(Arrived::default())
+    }
+
     async fn empty(&self, node: &Node) -> Result<()> {
         file::remove(node).await?;
         copy::empty(node).await.map(drop)
     }
 
-    async fn compare(&self, node: &Node, source: &Source, _mark: &str, _quickly: bool) -> Result<u64> {
+    async fn compare(&self, node: &Node, source: &Source, _mark: &str, _quickly: bool) -> Result<Arrived> {
         let mut from = login::session(source).await?;
         if setting(&mut from, DEMANDED).await? != TOO_MANY {
             return Err(source_changed());
         }
         copy::compare(&mut from, &mut admin(node).await?).await?;
-        Ok(0)
+        Ok(Arrived::default())
     }
 
     fn live(&self) -> Option<&dyn Live> {
@@ -99,7 +103,17 @@ impl Live for RedisFamily {
         with_copy(node, source, name, async |copy| copy.catch_up(Some(ROUND), &Progress::default()).await).await
     }
 
-    async fn hand_over(&self, node: &Node, source: &Source, name: &str) -> Result<String> {
+    async fn verify(
+        &self,
+        _node: &Node,
+        _source: &Source,
+        _name: &str,
+        _progress: &Progress,
+    ) -> Result<mainstay_drivers::migration::Verified> {
+        Ok(Default::default())
+    }
+
+    async fn hand_over(&self, node: &Node, source: &Source, name: &str, _verified: &str) -> Result<String> {
         let mark = self.stop_writes(node, source).await?;
         with_copy(node, source, name, async |copy| copy.finish().await).await.map(|()| mark)
     }

@@ -1,0 +1,1 @@
+//! An untidy database goes every way that data can go, and stays the same.
