@@ -11,7 +11,7 @@ use peers::Rights;
 use mainstay_drivers::{
     engine::{Configured, LogTaken, NodePlan, Upstream, WritesStopped},
     extract::{Copied, Part, Placing},
-    migration::{Arrived, Compared, Source, Survey, Verified},
+    migration::{Arrived, Compared, Source, Survey},
     storage::{Depth, FoundRepository, RepositoryKeys, RepositoryRef, SnapshotLabel, StorageReport, StorageSpec, StorageUsage, Stored},
     tested::Tests,
     upgrade::UpgradePlan,
@@ -318,7 +318,7 @@ verbs! {
     /// Bytes of changes that the cluster lacks.
     SourceLag { plan: NodePlan, source: Source, name: String } -> u64 where on plan.id;
     /// An error if the two differ at one position of the source's log. The source takes writes meanwhile.
-    VerifySource { plan: NodePlan, source: Source, name: String } -> Verified where on plan.id;
+    VerifySource { plan: NodePlan, source: Source, name: String } -> mainstay_drivers::migration::Verified where on plan.id;
     /// As `StopSourceWrites`, once the cluster has the last change. `verified` is the mark of `VerifySource`.
     TakeOverSource { plan: NodePlan, source: Source, name: String, #[serde(default)] verified: String } -> String where on plan.id;
     /// The cluster follows nobody. The source need not be reached.
