@@ -12,7 +12,7 @@ use mainstay_drivers::{
     runtime::Exec,
 };
 use mainstay_model::{
-    Secret,
+    Kind, Secret,
     migration::{SourceTls, obstacles},
 };
 use std::time::Duration;
@@ -100,11 +100,14 @@ impl Move<'_> {
             let _ = tokio::time::timeout(Duration::from_millis(milliseconds), live.lag(new, source, NAME)).await;
         }
         // A cutover that is given up.
-        live.hand_over(new, source, NAME, "").await.unwrap();
+        let verified = live.verify(new, source, NAME, &Progress::default()).await.unwrap();
+        live.hand_over(new, source, NAME, &verified.mark).await.unwrap();
         self.migration.allow_writes(new, source, None).await.unwrap();
         load.more(50).await;
         live.lag(new, source, NAME).await.unwrap();
-        let mark = live.hand_over(new, source, NAME, "").await.unwrap();
+        let verified = live.verify(new, source, NAME, &Progress::default()).await.unwrap();
+        load.more(20).await;
+        let mark = live.hand_over(new, source, NAME, &verified.mark).await.unwrap();
         self.migration.compare(new, source, &mark, true).await.unwrap();
         live.detach(new, NAME).await.unwrap();
         live.clean(new, source, NAME, None).await.unwrap();
@@ -112,7 +115,7 @@ impl Move<'_> {
         self.is_all_there().await;
         assert!(self.bed.client(&self.old).await.write(u32::MAX.into()).await.is_err(), "the source stays read-only");
         self.bed.client(new).await.write(u32::MAX.into()).await.unwrap();
-        assert!(refused(self.migration.compare(new, source, &mark, true).await, "one more").message.contains("not complete"));
+        assert_eq!(refused(self.migration.compare(new, source, &mark, false).await, "one more").kind, Kind::Integrity);
         assert!(self.obstacles(source).await.is_some_and(|why| why.contains("new cluster")));
     }
 
