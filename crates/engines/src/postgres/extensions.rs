@@ -7,7 +7,7 @@
 use super::{
     Postgres,
     config::ADMIN,
-    connect::{Session, admin_in, ident, sql},
+    connect::{Session, admin_in, ident, literal, sql},
     edition::{self, library},
     names::Name,
 };
@@ -118,10 +118,7 @@ impl Extensions for Postgres {
 
     async fn create(&self, node: &Node, name: &str) -> Result<()> {
         let session = session(node).await?;
-        let known = KNOWN.iter().any(|(known, ..)| *known == name);
-        let found = found(&session).await?.remove(name).filter(|_| known);
-        let missing = || Error::conflict("extension_not_installed", format!("extension {} is not installed on this host", shown(name)));
-        let found = found.ok_or_else(missing)?;
+        let found = found(&session).await?.remove(name).filter(|_| is_offered(name)).ok_or_else(|| not_installed(name))?;
         if found.created.is_some() {
             return Ok(());
         }
@@ -141,12 +138,77 @@ impl Extensions for Postgres {
 
     /// What depends on it stays, and with it the extension: the server says what that is.
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
-        if !KNOWN.iter().any(|(known, ..)| *known == name) {
+        if !is_offered(name) {
             return Err(Error::invalid("name", format!("Mainstay does not manage the extension {}", shown(name))));
         }
         let drop = format!("DROP EXTENSION IF EXISTS {}", ident(name));
         session(node).await?.batch_execute(&drop).await.map_err(sql(&format!("removing extension {name}")))
     }
+}
+
+/// Whether [`create_in`] creates it, where the host has it.
+pub(super) fn is_offered(name: &str) -> bool {
+    KNOWN.iter().any(|(known, ..)| *known == name)
+}
+
+/// For a migration, whose definitions name the schema that the extension had. That schema is created for the owner, and an
+/// extension that is in another one moves. Clients are kept away meanwhile, so nobody adds to a schema that was found clean.
+pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<()> {
+    const PLACE: &str = "SELECT n.nspname = $2::text, e.extrelocatable FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
+        WHERE e.extname = $1::text";
+    let (session, doing) = (session(node).await?, format!("creating extension {}", shown(name)));
+    let found = found(&session).await?.remove(name).filter(|_| is_offered(name)).ok_or_else(|| not_installed(name))?;
+    let (user, extension, place) = (ident(&node.plan.accounts.user.user), ident(name), ident(schema));
+    let row = session.query_opt(PLACE, &[&name, &schema]).await.map_err(sql(&doing))?;
+    let create = format!("CREATE EXTENSION {extension} SCHEMA {place} CASCADE");
+    let create = if found.is_trusted { format!("SET LOCAL ROLE {user}; {create}; RESET ROLE") } else { create };
+    let statements = match row.map(|row| (row.get(0), row.get(1))) {
+        Some((true, _)) => String::new(),
+        Some((false, true)) => format!("ALTER EXTENSION {extension} SET SCHEMA {place}"),
+        Some((false, false)) => format!("DROP EXTENSION {extension}; {create}"),
+        None => create.clone(),
+    };
+    if !found.is_trusted && statements.ends_with(&create) {
+        refuse_objects_of_users(&session, name, schema).await?;
+    }
+    // A name such as `pg_catalog` is refused even with IF NOT EXISTS.
+    let own_place =
+        if schema == "pg_catalog" { String::new() } else { format!("CREATE SCHEMA IF NOT EXISTS {place} AUTHORIZATION {user}") };
+    session.batch_execute(&format!("{own_place}; {statements}")).await.map_err(sql(&doing))?;
+    // Dumps have the rows that users added to the tables of an extension, such as PostGIS' `spatial_ref_sys`.
+    let grant = format!(
+        "DECLARE t regclass; BEGIN FOR t IN SELECT unnest(extconfig) FROM pg_extension WHERE extname = {} LOOP
+    EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE ON %s TO %I', t, {}); END LOOP; END",
+        literal(name),
+        literal(&node.plan.accounts.user.user)
+    );
+    session.batch_execute(&format!("DO {}", literal(&grant))).await.map_err(sql(&doing))
+}
+
+/// The script of an extension looks for names in its schema and in those of the extensions that it requires.
+async fn refuse_objects_of_users(session: &Session, name: &str, schema: &str) -> Result<()> {
+    const FIRST: &str = "
+WITH RECURSIVE required(name) AS (
+    SELECT $1::text::name UNION SELECT unnest(v.requires) FROM required r JOIN pg_available_extension_versions v USING (name))
+SELECT pg_describe_object(d.classid, d.objid, 0) FROM pg_depend d
+  JOIN pg_namespace n ON d.refclassid = 'pg_namespace'::regclass AND d.refobjid = n.oid
+  JOIN pg_shdepend o ON (o.classid, o.objid, o.deptype) = (d.classid, d.objid, 'o')
+  JOIN pg_database b ON b.oid = o.dbid AND b.datname = current_database()
+  JOIN pg_roles r ON r.oid = o.refobjid AND NOT r.rolsuper
+ WHERE d.classid <> 'pg_extension'::regclass
+   AND (n.nspname = $2::text OR n.oid IN (SELECT extnamespace FROM pg_extension WHERE extname IN (SELECT name FROM required))) LIMIT 1";
+    let first: Option<String> = session.query_opt_scalar(FIRST, &[&name, &schema]).await.map_err(sql("looking at the schema"))?;
+    let Some(object) = first else { return Ok(()) };
+    let sentence = format!(
+        "extension {} needs a superuser, so it cannot be created in a schema that already has {}; create extensions before other objects",
+        shown(name),
+        shown(&object)
+    );
+    Err(Error::conflict("schema_in_use", sentence))
+}
+
+fn not_installed(name: &str) -> Error {
+    Error::conflict("extension_not_installed", format!("extension {} is not installed on this host", shown(name)))
 }
 
 /// The schema is the superuser's, so that nobody can leave anything in it for a script to find.

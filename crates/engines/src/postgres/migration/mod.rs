@@ -5,6 +5,7 @@
 
 mod able;
 mod check;
+pub(super) mod checksum;
 mod copy;
 mod definitions;
 mod dump;
