@@ -3,6 +3,7 @@
 
 use super::{
     accounts::administrator,
+    collations,
     connect::{Session, admin},
     galera,
     parameters::{self, Wanted},
@@ -89,6 +90,7 @@ pub(super) type Line = (&'static str, String);
 
 fn configuration(node: &Node) -> String {
     let mut lines = common_lines(node);
+    lines.extend(collations::line(node));
     match node.exposure {
         Exposure::Served => lines.extend(served_lines(node)),
         Exposure::Isolated => lines.extend(isolated_lines(node)),

@@ -12,10 +12,12 @@ mod accounts;
 mod assertion_queries;
 mod binlog;
 mod capture;
+mod collations;
 mod config;
 mod connect;
 mod console;
 mod counts;
+mod defaults;
 mod discover;
 mod events;
 mod extract;
@@ -37,6 +39,7 @@ mod role;
 mod script;
 mod sizing;
 mod stream_files;
+mod time_zones;
 mod tools;
 mod upgrade;
 
@@ -156,7 +159,9 @@ impl Engine for MariaDb {
     }
 
     async fn started(&self, node: &Node) -> Result<()> {
-        galera::started(node).await
+        galera::started(node).await?;
+        defaults::try_to_ensure(node).await;
+        collations::started(node).await
     }
 
     fn failover(&self) -> Option<&dyn Failover> {

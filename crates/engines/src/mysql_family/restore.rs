@@ -6,7 +6,7 @@ use super::{
     capture::{LAST, STREAM, capture},
     config::{isolated_files, text},
     connect::{Session, admin},
-    counts, events,
+    counts, defaults, events,
     feed::{NOTHING, feed},
     prove::{is_alarm, read_all},
     replicate::{NOTES, prepare},
@@ -53,6 +53,7 @@ impl Backups for MariaDb {
 
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
         self.ensure(node).await?;
+        defaults::try_to_ensure(node).await;
         let mut session = admin(node).await?.patient();
         // Of a primary that this data once had.
         session.run("forgetting replication", "DELETE FROM mysql.gtid_slave_pos").await?;

@@ -9,7 +9,7 @@ pub(super) const MYSQL: Server =
 pub(super) const CLONE: &str = "mysql_clone.so";
 
 /// Where the plugins of an installation are: Debian, Red Hat, the archive from mysql.com.
-pub(super) fn plugins(base: &Path) -> Option<PathBuf> {
+pub(in crate::mysql_family) fn plugins(base: &Path) -> Option<PathBuf> {
     with(CLONE, base, ["lib/mysql/plugin", "lib64/mysql/plugin", "lib/plugin"])
 }
 

@@ -28,9 +28,10 @@ mod role;
 mod shutdown;
 mod sums;
 
+pub(super) use discover::plugins;
 pub(super) use failover::ASLEEP;
 
-use super::{MariaDb, config as shared, discover::discover, parameters::all, sizing};
+use super::{MariaDb, config as shared, defaults, discover::discover, parameters::all, sizing};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -153,7 +154,9 @@ impl Engine for MySql {
     async fn started(&self, node: &Node) -> Result<()> {
         shutdown::call_off(node).await?;
         role::started(node).await?;
-        group::started(node).await
+        group::started(node).await?;
+        defaults::try_to_ensure(node).await;
+        Ok(())
     }
 
     async fn stopping(&self, node: &Node) -> Result<()> {

@@ -15,7 +15,7 @@ use crate::{
         accounts::{ADMIN, USER},
         config::isolated_files,
         connect::admin,
-        events,
+        defaults, events,
         prove::{is_alarm, read_all},
         restore::{same_series, series, table_counts},
         role::Role,
@@ -47,6 +47,7 @@ impl Backups for MySql {
 
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
         let mut session = admin(node).await?;
+        defaults::try_to_ensure(node).await;
         replay(node).await?;
         // The log may have changed the password of this session.
         session.run_all("setting up its accounts", &administrator(node)).await?;
