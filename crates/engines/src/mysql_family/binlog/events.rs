@@ -7,6 +7,9 @@ use mainstay_drivers::Result;
 use mainstay_model::Error;
 use std::path::Path;
 
+const QUERY: u8 = 2;
+/// Rows of a table follow.
+const TABLE_MAP: u8 = 19;
 /// A transaction begins.
 const GTID: u8 = 162;
 /// The last transaction of each server before this file.
@@ -18,6 +21,19 @@ pub(super) struct Transaction {
     pub at: u64,
     pub second: i64,
     pub gtid: Gtid,
+    /// The error with which its statement failed after it had changed something.
+    pub error: Option<u16>,
+    /// `DROP TABLE present, absent` fails, drops one table, and is logged with both names and without an error.
+    pub drops_several: bool,
+    pub has_rows: bool,
+    pub xa: Option<Xa>,
+}
+
+/// An XA transaction is logged in two halves. Each has a checksum of its id here.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Xa {
+    Prepared(u32),
+    Ended(u32),
 }
 
 /// A file, or a part of one.
@@ -49,7 +65,7 @@ impl Events {
 /// From one event to the end of another.
 pub(super) fn read(path: &Path, from: u64, to: u64) -> Result<Events> {
     let mut events = Events::default();
-    let noted = walk(path, (from, to), &[GTID, GTID_LIST], |event| {
+    let noted = walk(path, (from, to), &[QUERY, GTID, GTID_LIST], |event| {
         note(&mut events, &event);
         Ok(true)
     });
@@ -66,8 +82,47 @@ fn note(events: &mut Events, event: &Event<'_>) {
         events.before = own.max_by_key(|gtid| gtid.number);
     } else if event.kind == GTID && body.len() >= 12 && number(&body[8..]) == 0 {
         let gtid = Gtid { server: event.server.into(), number: long(body) };
-        events.transactions.push(Transaction { at: event.at, second: event.second.into(), gtid });
+        events.transactions.push(Transaction {
+            at: event.at,
+            second: event.second.into(),
+            gtid,
+            error: None,
+            drops_several: false,
+            has_rows: false,
+            xa: xa(body),
+        });
+    } else if let Some(last) = events.transactions.last_mut() {
+        last.has_rows |= event.kind == TABLE_MAP;
+        // After the session, the duration and the length of the database's name.
+        if let (QUERY, Some(&[low, high])) = (event.kind, body.get(9..11)) {
+            last.error = last.error.or(Some(u16::from_le_bytes([low, high])).filter(|error| *error != 0));
+            last.drops_several |= statement(body).is_some_and(drops_several);
+        }
     }
+}
+
+/// After the fixed part come the session's variables, and the name of the database with a zero.
+fn statement(body: &[u8]) -> Option<&[u8]> {
+    let variables = u16::from_le_bytes(*body.get(11..)?.first_chunk()?);
+    body.get(13 + usize::from(variables) + usize::from(body[8]) + 1..)
+}
+
+/// A comment may come first.
+fn drops_several(statement: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(statement).to_ascii_uppercase();
+    text.contains(',')
+        && text.split(|c: char| !c.is_ascii_alphabetic()).find(|word| ["DROP", "CREATE", "ALTER"].contains(word)) == Some("DROP")
+}
+
+/// After number and domain come flags, perhaps the id of a group commit, and the XA id: its format, two lengths and its two parts.
+fn xa(body: &[u8]) -> Option<Xa> {
+    const IN_GROUP: u8 = 2;
+    const PREPARED: u8 = 64;
+    const ENDED: u8 = 128;
+    let flags = *body.get(12).filter(|flags| **flags & (PREPARED | ENDED) != 0)?;
+    let id = body.get(if flags & IN_GROUP == 0 { 13 } else { 21 }..)?;
+    let id = crc32c::crc32c(id.get(..6 + usize::from(*id.get(4)?) + usize::from(*id.get(5)?))?);
+    Some(if flags & PREPARED == 0 { Xa::Ended(id) } else { Xa::Prepared(id) })
 }
 
 /// Binary logs for tests.
@@ -85,7 +140,7 @@ pub(super) mod written {
         for gtid in transactions {
             let id = [&gtid.number.to_le_bytes()[..], &[0; 11]].concat();
             all.extend(event(GTID, gtid.number as u32, gtid.server as u32, &id));
-            all.extend(event(2, gtid.number as u32, gtid.server as u32, b"what was written"));
+            all.extend(event(2, gtid.number as u32, gtid.server as u32, &[0; 16]));
         }
         all
     }

@@ -2,14 +2,16 @@
 //! for the isolated server.
 
 use super::{
-    events::{self, Events, Transaction},
+    events::{self, Events, Transaction, Xa},
     walk::START,
 };
 use crate::{
     common::{arg, remove_dir},
+    migrating::said,
     mysql_family::{
         accounts::administrator,
         connect::{LONG, Session, admin},
+        defaults,
         gtid::{self, Gtid},
         login_file::LoginFile,
         replicate::last_of_copy,
@@ -24,14 +26,18 @@ use mainstay_drivers::{
 };
 use mainstay_model::{Error, Time, backup::Check};
 use std::{
+    collections::BTreeSet,
     fs::File,
-    io::{self, PipeWriter},
+    io::{self, PipeWriter, Write},
     os::fd::OwnedFd,
     path::{Path, PathBuf},
 };
 
 /// Beside the restored databases until it was replayed.
 const LAID: &str = "mainstay_replay";
+
+/// A transaction that changes nothing in a replay is not logged, and leaves its number to the next statement that is.
+const USE_LAST_NUMBER: &str = "EXECUTE IMMEDIATE IF(@@gtid_seq_no > 0, 'FLUSH USER_RESOURCES', 'DO 0');\n";
 
 pub(in crate::mysql_family) const DOING: &str = "replaying its binary log";
 
@@ -69,6 +75,8 @@ struct Step {
     log: PathBuf,
     from: u64,
     to: Option<u64>,
+    /// The errors that it may have. A step with any is one transaction.
+    harmless: Vec<u16>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -88,25 +96,59 @@ pub(super) async fn run(node: &Node, until: Time) -> Result<Check> {
     // Numbers go on from the backup's. The largest rows make the largest statements.
     let state = format!("SET GLOBAL gtid_binlog_state = '{}'", base.position().text);
     session.run_all(DOING, &["SET GLOBAL max_allowed_packet = 1073741824".into(), "RESET MASTER".into(), state]).await?;
-    feed(node, &plan.steps).await?;
+    // The log does not say that a session turned this off to create a table.
+    session.run(DOING, "SET GLOBAL innodb_strict_mode = OFF").await?;
+    if has_memory_tables(&mut session).await? {
+        session.run(DOING, "SET GLOBAL slave_exec_mode = IDEMPOTENT").await?;
+    }
+    defaults::try_to_ensure(node).await;
+    for steps in plan.steps.chunk_by(|a, b| a.harmless.is_empty() && b.harmless.is_empty()) {
+        feed(node, steps).await?;
+    }
     let reached = gtid::position(&session.one(DOING, "SELECT @@gtid_binlog_pos").await?);
     // The log may have brought an old password back.
     session.run_all(DOING, &administrator(node)).await?;
     remove_dir(&laid).await?;
-    let (reached, last) = (reached.map_or("none".into(), |p| p.text), plan.last.position().text);
-    if reached == last {
-        return Ok(replayed(until, plan.written.map(|written| (last, written))));
+    let last = plan.last.position();
+    // One transaction may take two numbers here: `CREATE TABLE … AS SELECT` is logged as a definition and rows, and the client
+    // commits each of them.
+    if reached.as_ref().is_some_and(|reached| reached.bytes >= last.bytes) {
+        return replayed(&mut session, until, plan.written.map(|written| (last.text, written))).await;
     }
+    let (reached, last) = (reached.map_or("none".into(), |p| p.text), last.text);
     Ok(Check::new("replay", false, format!("replayed to transaction {reached}, but the log goes to {last}")))
 }
 
+/// A backup has no rows of `MEMORY` tables, so the log may change rows that are not there. The servers can pass over such changes
+/// only for all tables at once. That the log has no gap is checked in either case.
+pub(in crate::mysql_family) async fn has_memory_tables(session: &mut Session) -> Result<bool> {
+    const ANY: &str = "SELECT 1 FROM information_schema.TABLES
+ WHERE TABLE_SCHEMA NOT IN ('information_schema', 'performance_schema') AND ENGINE = 'MEMORY' LIMIT 1";
+    Ok(!session.rows(DOING, ANY).await?.is_empty())
+}
+
+/// The ids of XA transactions that are prepared, as statements take them. Only their coordinator knows how they end.
+async fn prepared(session: &mut Session) -> Result<Vec<String>> {
+    let rows = session.rows(DOING, "XA RECOVER /*M! FORMAT = 'SQL' */ /*!80000 CONVERT XID */").await?;
+    let id = |row: &Vec<Option<String>>| {
+        let [Some(format), Some(length), _, Some(data)] = row.as_slice() else { return None };
+        let Some(digits) = data.strip_prefix("0x") else { return Some(data.clone()) };
+        let (global, branch) = digits.split_at_checked(length.parse::<usize>().ok()? * 2)?;
+        Some(format!("X'{global}',X'{branch}',{format}"))
+    };
+    Ok(rows.iter().filter_map(id).collect())
+}
+
 /// All went well, up to this transaction of that time.
-pub(in crate::mysql_family) fn replayed(until: Time, last: Option<(String, Time)>) -> Check {
-    let detail = match last {
+pub(in crate::mysql_family) async fn replayed(session: &mut Session, until: Time, last: Option<(String, Time)>) -> Result<Check> {
+    let mut detail = match last {
         Some((last, written)) => format!("replayed to {until}: the last transaction is {last}, from {written}"),
         None => format!("replayed to {until}: no transaction was written since the backup"),
     };
-    Check::new("replay", true, detail)
+    for id in prepared(session).await? {
+        detail += &format!("; an XA transaction was prepared then, and locks its rows until you run XA COMMIT or XA ROLLBACK {id}");
+    }
+    Ok(Check::new("replay", true, detail))
 }
 
 /// The backup's last transaction. A replica that was seeded just before has it in a table only.
@@ -128,6 +170,7 @@ fn plan(laid: &Path, base: Gtid, until: Time) -> Result<Plan> {
     }
     let is_later = |t: &Transaction| t.second >= end;
     let mut plan = Plan { steps: vec![], last: base, written: None };
+    let mut without_rows = BTreeSet::new();
     let mut logs = logs.into_iter().map(with_events).peekable();
     while let Some((log, events)) = logs.next().transpose()? {
         if events.from().is_some_and(|from| from > plan.last.number) {
@@ -137,11 +180,17 @@ fn plan(laid: &Path, base: Gtid, until: Time) -> Result<Plan> {
             return Err(lost(&base.position().text));
         }
         let next = logs.peek().and_then(|next| next.as_ref().ok()?.1.from()).unwrap_or(u64::MAX);
-        let new: Vec<Transaction> = events.transactions.into_iter().filter(|t| t.gtid.number > plan.last.number).collect();
+        let all = events.transactions.into_iter().map(|t| (t, harmless(&t, &mut without_rows)));
+        let (new, errors): (Vec<Transaction>, Vec<Vec<u16>>) = all.filter(|(t, _)| t.gtid.number > plan.last.number).unzip();
         let stop = new.iter().position(|t| is_later(t) || t.gtid.number > next);
         let replayed = &new[..stop.unwrap_or(new.len())];
-        if let (Some(first), Some(last)) = (replayed.first(), replayed.last()) {
-            plan.steps.push(Step { log, from: first.at, to: stop.map(|at| new[at].at) });
+        let mut first = 0;
+        for some in errors[..replayed.len()].chunk_by(|a, b| a.is_empty() && b.is_empty()) {
+            let to = new.get(first + some.len()).map(|next| next.at);
+            plan.steps.push(Step { log: log.clone(), from: new[first].at, to, harmless: some[0].clone() });
+            first += some.len();
+        }
+        if let Some(last) = replayed.last() {
             (plan.last, plan.written) = (last.gtid, Some(Time(0).plus_seconds(last.second)));
         }
         if stop.is_some_and(|at| is_later(&new[at])) {
@@ -149,6 +198,21 @@ fn plan(laid: &Path, base: Gtid, until: Time) -> Result<Plan> {
         }
     }
     Ok(plan)
+}
+
+/// The errors that a replay of this transaction may have: the one that it had at first, or that there is nothing to commit. That is so
+/// for an XA transaction `without_rows`, which has changed only tables without transactions: their rows are logged apart from it.
+fn harmless(transaction: &Transaction, without_rows: &mut BTreeSet<u32>) -> Vec<u16> {
+    /// There is no table, view or sequence of that name, or it is of another kind.
+    const NOTHING_TO_DROP: [u16; 6] = [1051, 1347, 1965, 4089, 4091, 4092];
+    const XA_UNKNOWN: u16 = 1397;
+    const XA_ROLLED_BACK: u16 = 1402;
+    match transaction.xa {
+        Some(Xa::Prepared(id)) if !transaction.has_rows => _ = without_rows.insert(id),
+        Some(Xa::Ended(id)) if without_rows.remove(&id) => return vec![XA_UNKNOWN, XA_ROLLED_BACK],
+        _ => {}
+    }
+    transaction.error.into_iter().chain(NOTHING_TO_DROP.into_iter().filter(|_| transaction.drops_several)).collect()
 }
 
 fn with_events(log: PathBuf) -> Result<(PathBuf, Events)> {
@@ -175,19 +239,29 @@ pub(in crate::mysql_family) fn lost(last: &str) -> Error {
     Error::integrity(sentence).with_hint("choose an earlier backup").with_code("log_does_not_follow")
 }
 
-/// One client for all logs. Its error is the one that says what went wrong.
+/// One client for these steps, which have the same harmless errors. Its error is the one that says what went wrong.
 async fn feed(node: &Node, steps: &[Step]) -> Result<()> {
     let login = LoginFile::write(node).await?;
-    let args = vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
+    let harmless = steps.first().map_or(&[][..], |step| &step.harmless);
+    let mut args = vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
+    args.extend((!harmless.is_empty()).then(|| "--force".into()));
     let client = Exec { timeout: LONG, ..tool(node, "mariadb", args)? };
     let (input, output) = io::pipe()?;
     let input = Streams { input: Some(File::from(OwnedFd::from(input))), output: None };
     let (applied, read) = tokio::join!(node.runtime.exec_on(client, input), print(node, steps, output));
-    succeeded("mariadb", node, applied?)?;
+    let applied = applied?;
+    let is_harmless = |line: &&str| harmless.iter().any(|number| line.starts_with(&format!("ERROR {number} ")));
+    let (passed, others): (Vec<&str>, Vec<&str>) = applied.stderr.lines().filter(|line| line.starts_with("ERROR")).partition(is_harmless);
+    if let Some(error) = others.first() {
+        return Err(Error::failed("tool_failed", format!("node {}, {DOING}: {}", node.plan.name, said(error))));
+    }
+    if passed.is_empty() || applied.status < 0 {
+        succeeded("mariadb", node, applied)?;
+    }
     read
 }
 
-async fn print(node: &Node, steps: &[Step], output: PipeWriter) -> Result<()> {
+async fn print(node: &Node, steps: &[Step], mut output: PipeWriter) -> Result<()> {
     for step in steps {
         let mut args = vec!["--no-defaults".into(), "--skip-gtid-strict-mode".into(), format!("--start-position={}", step.from)];
         args.extend(step.to.map(|to| format!("--stop-position={to}")));
@@ -196,7 +270,7 @@ async fn print(node: &Node, steps: &[Step], output: PipeWriter) -> Result<()> {
         let output = Some(File::from(OwnedFd::from(output.try_clone()?)));
         succeeded("mariadb-binlog", node, node.runtime.exec_on(exec, Streams { input: None, output }).await?)?;
     }
-    Ok(())
+    Ok(tokio::task::spawn_blocking(move || output.write_all(USE_LAST_NUMBER.as_bytes())).await.map_err(Error::internal)??)
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Applies binary logs to restored data, and has the part of them that leads from a clone to the point of a group backup.
 
 use crate::mysql_family::{
+    binlog::replay::has_memory_tables,
     config::text,
-    connect::{LONG, Session},
+    connect::{LONG, Session, admin},
     login_file::LoginFile,
     tools::{succeeded, tool},
 };
@@ -61,6 +62,9 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
     }
     let login = LoginFile::write(node).await?;
     let mut read = vec!["--no-defaults".to_string()];
+    if has_memory_tables(&mut admin(node).await?.patient()).await? {
+        read.push("--idempotent".into());
+    }
     read.extend(stop.map(|place| format!("--stop-position={place}")));
     read.extend(logs.iter().map(|log| text(log)));
     // The largest rows make the largest statements.

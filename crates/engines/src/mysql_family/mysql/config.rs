@@ -135,6 +135,9 @@ fn isolated_lines(node: &Node) -> Vec<Line> {
         ("caching_sha2_password_auto_generate_rsa_keys", "OFF".into()),
         // Rows of a binary log may be as large as this.
         ("max_allowed_packet", "1073741824".into()),
+        // A binary log does not say that a session turned these off to create a table.
+        ("innodb_strict_mode", "OFF".into()),
+        ("restrict_fk_on_non_standard_key", "OFF".into()),
         ("init_file", text(&administrator_file(node))),
     ]
 }

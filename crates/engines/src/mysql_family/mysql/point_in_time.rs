@@ -24,6 +24,7 @@ use crate::{
             walk::START,
         },
         connect::{Session, admin, literal},
+        defaults,
     },
 };
 use async_trait::async_trait;
@@ -152,6 +153,7 @@ struct Plan {
 
 async fn replay(node: &Node, until: Time) -> Result<Check> {
     let mut session = admin(node).await?.patient();
+    defaults::try_to_ensure(node).await;
     // A backup of a group ends with a log of its own. What does not come to a good end is thrown away.
     binary_log::replay(node).await?;
     // Either log may bring an old password back.
@@ -174,7 +176,7 @@ async fn replay(node: &Node, until: Time) -> Result<Check> {
     let lacking = subtract(&mut session, &literal(&plan.replayed), "@@GLOBAL.gtid_executed").await?;
     remove_dir(&dir).await?;
     match lacking.is_empty() {
-        true => Ok(replayed(until, plan.last)),
+        true => replayed(&mut session, until, plan.last).await,
         false => Ok(Check::new("replay", false, format!("transactions of the log were not applied: {lacking}"))),
     }
 }
