@@ -4,6 +4,27 @@ import { seededWorld } from './world';
 
 const world = seededWorld();
 
+it('generates the secret of a webhook that is given none, and shows it once', async () => {
+  const page = await world.newPage();
+  await new Clusters(page).list();
+  // Only what the form sends is of interest: the channel would end the set-up of the next test.
+  let sent: { secret?: string } = {};
+  await page.route('**/api/v1/notifiers?*', (route) => {
+    if (route.request().method() !== 'POST') return route.fallback();
+    sent = route.request().postDataJSON() as typeof sent;
+    return route.fulfill({ status: 201, contentType: 'application/json', body: JSON.stringify({ id: 'nf_chat', name: 'chat' }) });
+  });
+  await page.getByRole('region', { name: 'Set up' }).getByRole('button', { name: 'Add channel' }).click();
+  const ask = new Asking(page, /^Add/);
+  await ask.dialog.getByRole('textbox', { name: 'Name' }).fill('chat');
+  await ask.dialog.getByRole('textbox', { name: 'Address' }).fill('https://chat.example.com/hook');
+  await ask.button('Add channel').click();
+  const shown = new Asking(page, 'Secret of chat');
+  await shown.dialog.waitFor();
+  expect(sent.secret).toMatch(/^[0-9a-f]{40}$/);
+  expect(await shown.dialog.innerHTML()).toContain(sent.secret);
+});
+
 it('leads to what is left to set up, and is gone when that is done', async () => {
   const page = await world.newPage();
   const clusters = new Clusters(page);

@@ -11,7 +11,7 @@ use crate::{
 use mainstay_api_types::{DumpPart, MigrationPlan, MigrationRequest, MigrationSource, Operation, OperationStatus};
 use mainstay_model::{
     Error, host,
-    migration::{MigrationMethod, SourceTls, failed_cutover},
+    migration::{CheckResult, MigrationMethod, SourceTls, failed_cutover},
 };
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -68,7 +68,10 @@ async fn start(s: &Session, a: Start) -> Outcome {
     let (trust_source, method) = (a.access.trust_source, method(&a.access));
     let source = a.from.as_deref().map(|from| source(from, a.access)).transpose()?;
     match &a.file {
-        Some(_) if s.is_dry_run() => note("with --dry-run the dump is not uploaded"),
+        Some(file) if s.is_dry_run() => {
+            open(file).await?;
+            note("with --dry-run the dump is not uploaded");
+        }
         Some(file) => upload(s, &a.cluster, file).await?,
         None => {}
     }
@@ -76,7 +79,9 @@ async fn start(s: &Session, a: Start) -> Outcome {
     let plan = checked(s, &request).await?;
     if s.is_dry_run() {
         s.show(&plan)?;
-        return Ok(Exit::Done);
+        // The dump was not uploaded, so its own check does not count.
+        let is_stopped = plan.checks.iter().any(|check| check.result == CheckResult::Stop && check.name != "dump");
+        return if is_stopped { Err(impossible()) } else { Ok(Exit::Done) };
     }
     note(plan.people());
     if !plan.possible {
@@ -99,13 +104,14 @@ async fn start(s: &Session, a: Start) -> Outcome {
 }
 
 async fn cut_over(s: &Session, cluster: &str) -> Outcome {
+    let ask = Ask::post(format!("{}/cutover", cluster::path(cluster)), &nothing());
     if s.is_dry_run() {
-        note(format!("would cut over to cluster {cluster}"));
+        s.at_once::<Operation>(ask, &format!("cut over to cluster {cluster}")).await?;
         return Ok(Exit::Done);
     }
     s.confirm_shown(cluster).await?;
     let before = latest(s, cluster).await?.sentence;
-    let begun: Operation = s.send(&Ask::post(format!("{}/cutover", cluster::path(cluster)), &nothing()), false).await?;
+    let begun: Operation = s.send(&ask, false).await?;
     let has_failed = |o: &Operation| failed_cutover(&o.sentence).is_some_and(|at| Some(at) != failed_cutover(&before));
     s.remember(&begun.id);
     let last = if s.common.no_wait { begun } else { follow::until(&s.client, begun, &has_failed).await? };
@@ -133,18 +139,25 @@ fn method(access: &Access) -> Option<MigrationMethod> {
     })
 }
 
+fn unread(file: &Path) -> impl Fn(std::io::Error) -> Failure {
+    move |e| Failure::usage(format!("cannot read {}: {e}", file.display()))
+}
+
+async fn open(file: &Path) -> Outcome<Box<dyn AsyncRead + Unpin + Send>> {
+    Ok(match file.as_os_str() == "-" {
+        true => Box::new(tokio::io::stdin()),
+        false => Box::new(tokio::fs::File::open(file).await.map_err(unread(file))?),
+    })
+}
+
 /// Sends the file in parts, so that it is never held as a whole.
 async fn upload(s: &Session, cluster: &str, file: &Path) -> Outcome<()> {
-    let unread = |e: std::io::Error| Failure::usage(format!("cannot read {}: {e}", file.display()));
-    let mut from: Box<dyn AsyncRead + Unpin + Send> = match file.as_os_str() == "-" {
-        true => Box::new(tokio::io::stdin()),
-        false => Box::new(tokio::fs::File::open(file).await.map_err(unread)?),
-    };
+    let mut from = open(file).await?;
     let path = format!("{}/dump", cluster::path(cluster));
     let mut offset = 0;
     loop {
         let mut data = vec![];
-        (&mut from).take(PART).read_to_end(&mut data).await.map_err(unread)?;
+        (&mut from).take(PART).read_to_end(&mut data).await.map_err(unread(file))?;
         let length = data.len() as u64;
         // An empty file is uploaded too, in place of an earlier one.
         if length > 0 || offset == 0 {
@@ -206,6 +219,7 @@ fn decoded(text: &str) -> Option<String> {
 #[derive(Debug, Serialize, Deserialize)]
 struct Migrated {
     tables: Option<u64>,
+    rows: Option<u64>,
     paused_seconds: Option<f64>,
     notes: Vec<String>,
     to_allow_writes: Option<String>,
@@ -213,9 +227,15 @@ struct Migrated {
 
 impl Show for Migrated {
     fn people(&self) -> String {
-        let tables = self.tables.filter(|n| *n > 0).map(|n| ("tables compared", n.to_string()));
-        let rows: Vec<_> = tables.into_iter().chain(self.paused_seconds.map(|paused| ("writes paused for", seconds(paused)))).collect();
-        let mut lines = vec![if rows.is_empty() { "The dump is loaded.".into() } else { card(&rows) }];
+        let has_tables = self.tables.is_some_and(|n| n > 0);
+        let mut fields = Vec::from_iter(self.tables.filter(|_| has_tables).map(|n| ("tables", n.to_string())));
+        fields.extend(self.rows.map(|n| (if has_tables { "rows" } else { "rows or keys" }, n.to_string())));
+        fields.extend(self.paused_seconds.map(|paused| ("writes paused for", seconds(paused))));
+        let is_dump = self.to_allow_writes.is_none();
+        let mut lines = vec![
+            if is_dump { "The dump is loaded." } else { "The data is copied, and was compared with the source." }.into(),
+            card(&fields),
+        ];
         lines.extend(self.notes.clone());
         if let Some(statement) = &self.to_allow_writes {
             lines.push(format!("The old database is read-only. To allow writes there again, run:\n  {statement}"));

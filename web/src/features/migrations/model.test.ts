@@ -36,6 +36,7 @@ it('knows when writes stop, and when a cutover is due', () => {
 });
 
 it('reads what a migration has to say at its end', () => {
+  expect(resultOf({ output: { tables: 2, rows: 0 } }).arrived).toBe('Tables: 2. Rows: 0.');
   expect(resultOf({ output: null })).toEqual({ notes: [], allow: undefined, paused: undefined });
   expect(resultOf({ output: { notes: ['a'], to_allow_writes: 'ALTER', paused_seconds: 2 } })).toEqual({ notes: ['a'], allow: 'ALTER', paused: 2 });
 });

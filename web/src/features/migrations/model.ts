@@ -85,9 +85,13 @@ export interface Result {
   /** What allows writes to the old database again. */
   allow?: string;
   paused?: number;
+  /** How many tables and rows arrived. */
+  arrived?: string;
 }
 
 export function resultOf(operation: Pick<Operation, 'output'>): Result {
-  const output = (operation.output ?? {}) as { notes?: string[]; to_allow_writes?: string | null; paused_seconds?: number | null };
-  return { notes: output.notes ?? [], allow: output.to_allow_writes ?? undefined, paused: output.paused_seconds ?? undefined };
+  const output = (operation.output ?? {}) as { notes?: string[]; to_allow_writes?: string | null; paused_seconds?: number | null; tables?: number | null; rows?: number | null };
+  const tables = output.tables ? `Tables: ${output.tables}.` : '';
+  const rows = typeof output.rows === 'number' ? `${tables ? 'Rows' : 'Rows or keys'}: ${output.rows}.` : '';
+  return { notes: output.notes ?? [], allow: output.to_allow_writes ?? undefined, paused: output.paused_seconds ?? undefined, arrived: `${tables} ${rows}`.trim() || undefined };
 }

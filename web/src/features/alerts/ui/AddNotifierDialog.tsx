@@ -5,7 +5,7 @@ import { isProblem } from '~/api/problem';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { CopyField } from '~/shared/ui/CopyField';
 import { Sentence } from '~/shared/ui/Sentence';
-import { emptyNotifier, notifierBody, notifierFaults, type NotifierDraft } from '../model';
+import { emptyNotifier, generateSecret, notifierBody, notifierFaults, type NotifierDraft } from '../model';
 import { useAddNotifier } from '../queries';
 import { EventsField } from './EventsField';
 
@@ -17,8 +17,10 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
   const [tried, setTried] = useState(false);
   const [key, setKey] = useState(newKey);
   const add = useAddNotifier(project);
-  // A webhook without a secret has one drawn, which is told this once.
-  const drawn = (add.data as { secret?: string | null } | undefined)?.secret;
+  // The server never returns a secret, so the one for a webhook without its own is generated here, and shown this once.
+  const [generated] = useState(generateSecret);
+  const usesGenerated = draft.kind === 'webhook' && !draft.secret;
+  const drawn = add.isSuccess && usesGenerated ? generated : undefined;
   const problem = isProblem(add.error) ? add.error : undefined;
   const wrong = tried ? notifierFaults(draft) : {};
   const named = problem?.field && problem.field in draft ? (problem.field as keyof NotifierDraft) : undefined;
@@ -31,7 +33,7 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
     if (drawn) return onClose();
     setTried(true);
     if (Object.keys(notifierFaults(draft)).length > 0) return undefined;
-    return add.mutate({ key, body: notifierBody(draft) }, { onSuccess: (made) => (made as { secret?: string | null }).secret || onClose() });
+    return add.mutate({ key, body: notifierBody(usesGenerated ? { ...draft, secret: generated } : draft) }, { onSuccess: () => usesGenerated || onClose() });
   };
   const input = (name: keyof NotifierDraft & ('name' | 'url' | 'smtp' | 'from' | 'to' | 'username'), label: string, placeholder: string, description?: string) => (
     <TextInput label={label} placeholder={placeholder} description={description} value={draft[name]} onChange={(e) => change({ [name]: e.currentTarget.value })} error={faultOf(name)} autoComplete="off" spellCheck={false} />

@@ -18,7 +18,7 @@ export function Progress({ project, cluster, id, onClose }: { project: string; c
   return (
     <Loaded query={query} things="the migration">
       {(operation) => {
-        const { notes, allow, paused } = resultOf(operation);
+        const { notes, allow, paused, arrived } = resultOf(operation);
         return (
           <Stack gap="md">
             <OperationSteps project={project} operation={operation} />
@@ -36,6 +36,7 @@ export function Progress({ project, cluster, id, onClose }: { project: string; c
               </Sentence>
             ) : null}
             <ActError error={cutOver.error} />
+            {operation.status === 'succeeded' && arrived ? <Sentence tone="good">{arrived}</Sentence> : null}
             {notes.map((note) => (
               <Sentence key={note} tone="warn">
                 {note}
