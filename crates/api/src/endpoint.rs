@@ -61,6 +61,8 @@ pub struct Endpoint {
     pub audited: bool,
     /// Whether the request body is left out of the audit log, as users may enter a password in the wrong field.
     pub discreet: bool,
+    /// Whether the handler answers a dry run with a plan of its own.
+    pub has_plan: bool,
     pub schemas: Vec<(String, RefOr<Schema>)>,
 }
 
@@ -84,6 +86,7 @@ impl Endpoint {
             precondition: None,
             audited: method != Method::Get,
             discreet: false,
+            has_plan: false,
             schemas: vec![],
         };
         row.note::<mainstay_api_types::Problem>()
@@ -131,8 +134,12 @@ impl Endpoint {
         self.query.extend_from_slice(query);
         self
     }
-    /// Accepts `?dry_run=true`.
+    /// Accepts `?dry_run=true`, for which the handler returns a plan.
     pub fn dry(self) -> Self {
+        Endpoint { has_plan: true, ..self.checked() }
+    }
+    /// Accepts `?dry_run=true` for a handler that knows nothing of it. Its first effect must be a commit or a verb of an agent.
+    pub fn checked(self) -> Self {
         self.query(&[("dry_run", "`true` returns the plan with status 200 and changes nothing.")]).note::<mainstay_api_types::Plan>()
     }
     /// Accepts `If-Match` with the ETag of the object.

@@ -5,7 +5,7 @@ use crate::{
     audit::{self, Act, Outcome},
     auth::{self, Caller, Visitor},
     body::{self, Query},
-    dashboard, docs, endpoint, exposition, idempotency, problem,
+    dashboard, docs, dry_run, endpoint, exposition, idempotency, problem,
     rate::counted,
     routes,
     shared::{BASE, Shared},
@@ -197,6 +197,9 @@ async fn admit(shared: &Shared, act: &mut Act<'_>, mut parts: Parts, content: Bo
     parts.extensions.insert(Visitor { actor, peer: act.peer, object: act.object.clone(), became: act.became.clone() });
     if let Some(caller) = caller {
         parts.extensions.insert(caller);
+    }
+    if act.is_dry_run {
+        return dry_run::answer(endpoint, parts, bytes, |request| run(next.clone(), request)).await;
     }
     let request = Request::from_parts(parts, Body::from(bytes));
     let Some(key) = key else { return Ok(run(next, request).await) };

@@ -10,6 +10,7 @@ mod body;
 mod cookies;
 mod dashboard;
 mod docs;
+mod dry_run;
 mod endpoint;
 mod exposition;
 mod feed;

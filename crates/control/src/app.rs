@@ -348,7 +348,7 @@ pub fn new_password() -> Secret {
 
 /// An error unless the user typed this name to confirm.
 pub(crate) fn confirmed(typed: Option<&str>, name: &str) -> Result<()> {
-    if typed == Some(name) {
+    if typed == Some(name) || mainstay_store::dry_run::is_active() {
         return Ok(());
     }
     Err(Error::invalid("confirm", format!("type the name \"{name}\" to confirm")).with_code("confirmation_mismatch"))

@@ -105,8 +105,17 @@ impl Session {
         self.common.output.unwrap_or_default()
     }
 
-    /// A verb that is over when it is answered. With `--dry-run` it is only put in words.
+    /// A verb that is over when it is answered. With `--dry-run` the server only checks it.
     pub async fn at_once<T: DeserializeOwned>(&self, ask: Ask, would: &str) -> Outcome<Option<T>> {
+        if self.common.dry_run {
+            self.show(&Plan { summary: vec![format!("would {would}")], ..self.send(&ask, true).await? })?;
+            return Ok(None);
+        }
+        self.send(&ask, false).await.map(Some)
+    }
+
+    /// The same for a verb that the server cannot check without doing it. With `--dry-run` it is only put in words.
+    pub async fn unchecked<T: DeserializeOwned>(&self, ask: Ask, would: &str) -> Outcome<Option<T>> {
         if self.common.dry_run {
             let plan = Plan {
                 kind: "immediate".into(),

@@ -36,6 +36,7 @@ const VERBS: &[&str] = &[
     "cluster ca-certificate",
     "cluster connect abc",
     "cluster connect abc --node abc-1",
+    "cluster reindex abc",
     "cluster rotate abc",
     "cluster move-endpoint abc",
     "cluster settings abc",

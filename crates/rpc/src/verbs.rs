@@ -66,6 +66,33 @@ macro_rules! verbs {
 
 pub mod peers;
 
+/// The verbs that a dry run may ask: they change nothing.
+pub const READ_ONLY: &[&str] = &[
+    CheckAssertions::NAME,
+    CheckEngine::NAME,
+    CheckMigration::NAME,
+    CheckPart::NAME,
+    CheckPooler::NAME,
+    CheckSettings::NAME,
+    CheckTarget::NAME,
+    Describe::NAME,
+    DiscoverStorage::NAME,
+    Disks::NAME,
+    ExamineAttached::NAME,
+    ListExtensions::NAME,
+    ListSnapshots::NAME,
+    Measure::NAME,
+    NameAccounts::NAME,
+    NodeUsage::NAME,
+    PlanUpgrade::NAME,
+    Probe::NAME,
+    RecommendSettings::NAME,
+    RouteStatuses::NAME,
+    ShowSettings::NAME,
+    SnapshotFacts::NAME,
+    UnloggedTables::NAME,
+];
+
 verbs! {
     // ---- the host ----
     /// What this agent is and has.

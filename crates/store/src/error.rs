@@ -26,6 +26,7 @@ pub fn error(e: sqlx::Error) -> Error {
 /// Commits, with the error mapped. Where it fails because the connection broke, whether it was
 /// committed is not known: [`Kind::Unavailable`].
 pub async fn commit(tx: Transaction<'static, Any>) -> Result<()> {
+    crate::dry_run::before_effect().await;
     tx.commit().await.map_err(error)
 }
 

@@ -20,6 +20,7 @@ pub mod changes;
 pub mod clusters;
 mod doc;
 pub mod drills;
+pub mod dry_run;
 mod error;
 pub mod groups;
 pub mod hosts;

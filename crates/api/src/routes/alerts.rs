@@ -42,6 +42,7 @@ pub fn routes() -> Noun {
         )
         .route(
             Endpoint::new(Patch, "/alerts/thresholds", "patchThresholds", "Change alert thresholds", ADMIN)
+                .checked()
                 .query(&[OF_CLUSTER])
                 .body::<dto::PatchThresholds>()
                 .reply::<dto::Thresholds>(),
@@ -49,7 +50,9 @@ pub fn routes() -> Noun {
         )
         .route(Endpoint::new(Get, "/alerts/{id}", "showAlert", "Show an alert", VIEWER).reply::<dto::Alert>(), show)
         .route(
-            Endpoint::new(Post, "/alerts/{id}/acknowledge", "acknowledgeAlert", "Acknowledge an alert", OPERATOR).reply::<dto::Alert>(),
+            Endpoint::new(Post, "/alerts/{id}/acknowledge", "acknowledgeAlert", "Acknowledge an alert", OPERATOR)
+                .checked()
+                .reply::<dto::Alert>(),
             acknowledge,
         )
 }

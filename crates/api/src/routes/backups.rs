@@ -74,9 +74,9 @@ pub fn routes() -> Noun {
         )
         .route(verb("/backups/{id}/verify", "verifyBackup", "Verify a backup", OPERATOR), verify)
         .route(verb("/backups/{id}/drill", "drillBackup", "Run a restore test", OPERATOR), drill)
-        .route(pin("/backups/{id}/undelete", "undeleteBackup", "Undo the deletion of a backup"), undelete)
-        .route(pin("/backups/{id}/pin", "pinBackup", "Pin a backup"), pin_it)
-        .route(pin("/backups/{id}/unpin", "unpinBackup", "Unpin a backup"), unpin)
+        .route(pin("/backups/{id}/undelete", "undeleteBackup", "Undo the deletion of a backup").checked(), undelete)
+        .route(pin("/backups/{id}/pin", "pinBackup", "Pin a backup").checked(), pin_it)
+        .route(pin("/backups/{id}/unpin", "unpinBackup", "Unpin a backup").checked(), unpin)
         .route(
             Endpoint::new(Get, "/backups/{id}/download", "downloadBackup", "Download a backup", ADMIN)
                 .media("application/octet-stream")
@@ -216,7 +216,7 @@ async fn delete(
 
 /// Checks the confirmation.
 pub(crate) fn confirmed(typed: Option<&str>, what: &str, name: &str) -> Result<()> {
-    if typed == Some(name) {
+    if typed == Some(name) || mainstay_store::dry_run::is_active() {
         return Ok(());
     }
     Err(Error::invalid("confirm", format!("type the {what} \"{name}\" to confirm")).with_code("confirmation_mismatch"))

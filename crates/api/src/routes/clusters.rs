@@ -66,6 +66,7 @@ pub fn routes() -> Noun {
         )
         .route(
             Endpoint::new(Patch, "/clusters/{id}", "patchCluster", "Change options of a cluster", ADMIN)
+                .checked()
                 .body::<dto::PatchCluster>()
                 .reply::<dto::Cluster>()
                 .guarded(),

@@ -32,18 +32,22 @@ pub fn routes() -> Noun {
     Noun::new("groups")
         .route(Endpoint::new(Get, "/groups", "listGroups", "List groups", VIEWER).list::<dto::Group>(), list)
         .route(
-            Endpoint::new(Post, "/groups", "createGroup", "Create a group", ADMIN).body::<dto::CreateGroup>().created::<dto::Group>(),
+            Endpoint::new(Post, "/groups", "createGroup", "Create a group", ADMIN)
+                .checked()
+                .body::<dto::CreateGroup>()
+                .created::<dto::Group>(),
             create,
         )
         .route(Endpoint::new(Get, "/groups/{id}", "showGroup", "Show a group", VIEWER).reply::<dto::Group>(), show)
         .route(
             Endpoint::new(Patch, "/groups/{id}", "setGroup", "Change the members of a group", ADMIN)
+                .checked()
                 .body::<dto::PatchGroup>()
                 .reply::<dto::Group>()
                 .guarded(),
             set,
         )
-        .route(Endpoint::new(Delete, "/groups/{id}", "deleteGroup", "Delete a group", ADMIN).status(204).guarded(), delete)
+        .route(Endpoint::new(Delete, "/groups/{id}", "deleteGroup", "Delete a group", ADMIN).checked().status(204).guarded(), delete)
         .route(
             Endpoint::new(Get, "/groups/{id}/backups", "listGroupBackups", "List backups of a group", VIEWER).list::<dto::GroupBackup>(),
             backups,
@@ -59,8 +63,8 @@ pub fn routes() -> Noun {
             Endpoint::new(Get, "/group-backups/{id}", "showGroupBackup", "Show a group backup", VIEWER).reply::<dto::GroupBackup>(),
             show_backup,
         )
-        .route(pin("/group-backups/{id}/pin", "pinGroupBackup", "Pin a group backup"), pin_it)
-        .route(pin("/group-backups/{id}/unpin", "unpinGroupBackup", "Unpin a group backup"), unpin)
+        .route(pin("/group-backups/{id}/pin", "pinGroupBackup", "Pin a group backup").checked(), pin_it)
+        .route(pin("/group-backups/{id}/unpin", "unpinGroupBackup", "Unpin a group backup").checked(), unpin)
         .route(
             Endpoint::new(Post, "/group-backups/{id}/restore", "restoreGroup", "Restore a group backup", OPERATOR)
                 .body::<dto::RestoreGroup>()

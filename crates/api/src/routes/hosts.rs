@@ -29,13 +29,14 @@ pub fn routes() -> Noun {
         .route(Endpoint::new(Get, "/hosts", "listHosts", "List hosts", VIEWER).list::<dto::Host>(), list)
         .route(
             change(Post, "/hosts/tokens", "createHostToken", "Create a token to add a host")
+                .checked()
                 .body::<dto::CreateHostToken>()
                 .created::<dto::HostToken>(),
             token,
         )
         .route(Endpoint::new(Get, "/hosts/{id}", "showHost", "Show a host", VIEWER).reply::<dto::Host>(), show)
-        .route(change(Patch, "/hosts/{id}", "changeHost", "Change a host").body::<dto::ChangeHost>().reply::<dto::Host>(), update)
-        .route(change(Post, "/hosts/{id}/drain", "drainHost", "Move all nodes off a host").reply::<dto::HostDrain>(), drain)
+        .route(change(Patch, "/hosts/{id}", "changeHost", "Change a host").checked().body::<dto::ChangeHost>().reply::<dto::Host>(), update)
+        .route(change(Post, "/hosts/{id}/drain", "drainHost", "Move all nodes off a host").checked().reply::<dto::HostDrain>(), drain)
         .route(
             change(Delete, "/hosts/{id}", "removeHost", "Remove a host").body::<dto::RemoveHost>().reply::<dto::HostRemoved>().dry(),
             remove,

@@ -25,18 +25,22 @@ pub fn routes() -> Noun {
         .route(Endpoint::new(Get, "/projects/{id}/members", "listMembers", "List members of a project", VIEWER).list::<dto::Member>(), list)
         .route(
             Endpoint::new(Post, "/projects/{id}/members", "addMember", "Add a user to a project", Need::Administrator)
+                .checked()
                 .body::<dto::AddMember>()
                 .created::<dto::Member>(),
             add,
         )
         .route(
             Endpoint::new(Patch, "/projects/{id}/members/{user}", "setMemberRole", "Change the role of a member", OWNER)
+                .checked()
                 .body::<dto::SetRole>()
                 .reply::<dto::Member>(),
             set_role,
         )
         .route(
-            Endpoint::new(Delete, "/projects/{id}/members/{user}", "removeMember", "Remove a member from a project", OWNER).status(204),
+            Endpoint::new(Delete, "/projects/{id}/members/{user}", "removeMember", "Remove a member from a project", OWNER)
+                .checked()
+                .status(204),
             remove,
         )
         .route(
@@ -45,12 +49,14 @@ pub fn routes() -> Noun {
         )
         .route(
             Endpoint::new(Post, "/projects/{id}/invitations", "inviteMember", "Invite a user to a project", OWNER)
+                .checked()
                 .body::<dto::Invite>()
                 .created::<dto::LinkMade>(),
             invite,
         )
         .route(
             Endpoint::new(Delete, "/projects/{id}/invitations/{invitation}", "withdrawInvitation", "Revoke an invitation", OWNER)
+                .checked()
                 .status(204),
             withdraw,
         )

@@ -50,6 +50,7 @@ pub fn routes() -> Noun {
         )
         .route(
             Endpoint::new(Post, "/clusters/{id}/cutover", "cutOverMigration", "Cut over a live migration to the cluster", OWNER)
+                .checked()
                 .operation(),
             cut_over,
         )

@@ -29,6 +29,7 @@ pub fn routes() -> Noun {
         .route(Endpoint::new(Get, "/notifiers", "listNotifiers", "List notification channels", VIEWER).list::<dto::Notifier>(), list)
         .route(
             Endpoint::new(Post, "/notifiers", "addNotifier", "Add a notification channel", OWNER)
+                .checked()
                 .body::<dto::AddNotifier>()
                 .created::<dto::Notifier>(),
             add,
@@ -36,13 +37,17 @@ pub fn routes() -> Noun {
         .route(Endpoint::new(Get, "/notifiers/{id}", "showNotifier", "Show a notification channel", VIEWER).reply::<dto::Notifier>(), show)
         .route(
             Endpoint::new(Patch, "/notifiers/{id}", "setNotifier", "Change a notification channel", OWNER)
+                .checked()
                 .body::<dto::PatchNotifier>()
                 .reply::<dto::Notifier>()
                 .guarded(),
             set,
         )
         .route(
-            Endpoint::new(Delete, "/notifiers/{id}", "removeNotifier", "Remove a notification channel", OWNER).status(204).guarded(),
+            Endpoint::new(Delete, "/notifiers/{id}", "removeNotifier", "Remove a notification channel", OWNER)
+                .checked()
+                .status(204)
+                .guarded(),
             remove,
         )
         .route(

@@ -30,6 +30,7 @@ pub fn routes() -> Noun {
         .route(Endpoint::new(Get, "/projects", "listProjects", "List projects", Need::Known).list::<dto::Project>(), list)
         .route(
             Endpoint::new(Post, "/projects", "createProject", "Create a project", Need::Administrator)
+                .checked()
                 .body::<dto::CreateProject>()
                 .created::<dto::Project>(),
             create,
@@ -52,17 +53,21 @@ pub fn routes() -> Noun {
         )
         .route(
             Endpoint::new(Post, "/projects/{id}/recovery-keys", "addRecoveryKey", "Add a recovery key", OWNER)
+                .checked()
                 .body::<dto::AddRecoveryKey>()
                 .reply::<dto::RecoveryKeyMade>(),
             add_key,
         )
         .route(
             Endpoint::new(Post, "/projects/{id}/recovery-keys/rotate", "rotateRecoveryKey", "Replace the first recovery key", OWNER)
+                .checked()
                 .reply::<dto::RecoveryKeyMade>(),
             rotate_key,
         )
         .route(
-            Endpoint::new(Delete, "/projects/{id}/recovery-keys/{name}", "removeRecoveryKey", "Remove a recovery key", OWNER).operation(),
+            Endpoint::new(Delete, "/projects/{id}/recovery-keys/{name}", "removeRecoveryKey", "Remove a recovery key", OWNER)
+                .checked()
+                .operation(),
             remove_key,
         )
 }

@@ -62,9 +62,12 @@ pub fn routes() -> Noun {
             preview,
         )
         .route(Endpoint::new(Get, "/schedules/{id}", "showSchedule", "Show a schedule", VIEWER).reply::<dto::Schedule>(), show)
-        .route(Endpoint::new(Delete, "/schedules/{id}", "removeSchedule", "Delete a schedule", ADMIN).status(204).guarded(), remove)
-        .route(switch("/schedules/{id}/pause", "pauseSchedule", "Pause a schedule"), pause)
-        .route(switch("/schedules/{id}/resume", "resumeSchedule", "Resume a schedule"), resume)
+        .route(
+            Endpoint::new(Delete, "/schedules/{id}", "removeSchedule", "Delete a schedule", ADMIN).checked().status(204).guarded(),
+            remove,
+        )
+        .route(switch("/schedules/{id}/pause", "pauseSchedule", "Pause a schedule").checked(), pause)
+        .route(switch("/schedules/{id}/resume", "resumeSchedule", "Resume a schedule").checked(), resume)
 }
 
 /// Schedules of groups. Each run backs up all members.

@@ -34,6 +34,7 @@ pub fn routes() -> Noun {
         .route(Endpoint::new(Get, "/storages", "listStorages", "List backup storages", VIEWER).list::<dto::Storage>(), list)
         .route(
             Endpoint::new(Post, "/storages", "addStorage", "Add a backup storage", OWNER)
+                .checked()
                 .body::<dto::AddStorage>()
                 .created::<dto::Storage>(),
             add,
@@ -41,6 +42,7 @@ pub fn routes() -> Noun {
         .route(Endpoint::new(Get, "/storages/{id}", "showStorage", "Show a backup storage", VIEWER).reply::<dto::Storage>(), show)
         .route(
             Endpoint::new(Patch, "/storages/{id}", "setStorage", "Change a backup storage", OWNER)
+                .checked()
                 .body::<dto::PatchStorage>()
                 .reply::<dto::Storage>(),
             set,
@@ -52,7 +54,10 @@ pub fn routes() -> Noun {
                 .guarded(),
             rekey,
         )
-        .route(Endpoint::new(Delete, "/storages/{id}", "removeStorage", "Remove a backup storage", OWNER).status(204).guarded(), remove)
+        .route(
+            Endpoint::new(Delete, "/storages/{id}", "removeStorage", "Remove a backup storage", OWNER).checked().status(204).guarded(),
+            remove,
+        )
         .route(
             Endpoint::new(Post, "/storages/{id}/check", "checkStorage", "Check a backup storage", OPERATOR).reply::<dto::StorageCheck>(),
             check,

@@ -26,11 +26,12 @@ pub fn routes() -> Noun {
         .route(Endpoint::new(Get, "/tokens", "listTokens", "List API tokens", OWNER).list::<dto::Token>(), list)
         .route(
             Endpoint::new(Post, "/tokens", "createToken", "Create an API token", OWNER)
+                .checked()
                 .body::<dto::CreateToken>()
                 .created::<dto::TokenCreated>(),
             create,
         )
-        .route(Endpoint::new(Delete, "/tokens/{id}", "revokeToken", "Revoke an API token", OWNER).status(204), revoke)
+        .route(Endpoint::new(Delete, "/tokens/{id}", "revokeToken", "Revoke an API token", OWNER).checked().status(204), revoke)
 }
 
 /// An owner sees and revokes the tokens of the own project, an administrator all tokens.

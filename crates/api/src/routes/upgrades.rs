@@ -34,7 +34,10 @@ pub fn routes() -> Noun {
     let verb = |path, id, summary| Endpoint::new(Post, path, id, summary, ADMIN).operation().dry().guarded();
     Noun::new("upgrades")
         .route(verb("/clusters/{id}/upgrade", "upgradeCluster", "Upgrade a cluster").body::<dto::UpgradeCluster>(), upgrade)
-        .route(Endpoint::new(Delete, "/clusters/{id}/upgrade", "cancelUpgrade", "Cancel a planned upgrade", ADMIN).status(204), cancel)
+        .route(
+            Endpoint::new(Delete, "/clusters/{id}/upgrade", "cancelUpgrade", "Cancel a planned upgrade", ADMIN).checked().status(204),
+            cancel,
+        )
         .route(verb("/clusters/{id}/undo-upgrade", "undoUpgrade", "Undo the upgrade of a cluster").body::<dto::Confirm>(), undo)
 }
 

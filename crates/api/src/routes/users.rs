@@ -26,17 +26,22 @@ pub fn routes() -> Noun {
         .route(row(Get, "/users/{id}", "showUser", "Show a user").reply::<dto::User>(), show)
         .route(
             row(Patch, "/users/{id}", "patchUser", "Disable a user or change administrator rights")
+                .checked()
                 .body::<dto::PatchUser>()
                 .reply::<dto::User>(),
             patch,
         )
-        .route(row(Delete, "/users/{id}", "deleteUser", "Delete a user").body::<dto::Confirm>().status(204), delete)
+        .route(row(Delete, "/users/{id}", "deleteUser", "Delete a user").checked().body::<dto::Confirm>().status(204), delete)
         .route(
-            row(Post, "/users/{id}/password-link", "createPasswordLink", "Create a link to set a new password").created::<dto::LinkMade>(),
+            row(Post, "/users/{id}/password-link", "createPasswordLink", "Create a link to set a new password")
+                .checked()
+                .created::<dto::LinkMade>(),
             password_link,
         )
         .route(
-            row(Post, "/users/first-link", "createFirstLink", "Create a link for the first administrator").created::<dto::LinkMade>(),
+            row(Post, "/users/first-link", "createFirstLink", "Create a link for the first administrator")
+                .checked()
+                .created::<dto::LinkMade>(),
             first_link,
         )
 }

@@ -3,6 +3,7 @@
 
 mod access;
 mod documents;
+mod dry_runs;
 mod events;
 mod isolation;
 mod journey;

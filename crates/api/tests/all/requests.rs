@@ -167,7 +167,7 @@ async fn bad_requests() {
         ("GET", "/clusters?project=none", 404, "not_found"),
         ("DELETE", "/clusters/abc?dryrun=true", 422, "unknown_parameter"),
         ("DELETE", "/clusters/abc?dry_run=yes", 422, "invalid_field"),
-        ("DELETE", "/storages/local?dry_run=true", 422, "unknown_parameter"),
+        ("POST", "/audit/verify?dry_run=true", 422, "unknown_parameter"),
         ("DELETE", "/storages/local", 409, "default_storage"),
     ] {
         let response = s.send(method, path, Some(&s.admin), None, &[]).await;

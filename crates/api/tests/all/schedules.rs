@@ -193,6 +193,8 @@ async fn a_groups_schedule_and_its_members() {
     assert!(pinned["pinned"] == json!(true) && pinned["parts"].as_array().unwrap().iter().all(|p| p["backup"]["pinned"] == json!(true)));
     let part = pinned["parts"][0]["backup_id"].as_str().unwrap().to_string();
     assert_eq!(pinned["parts"][0]["backup"]["group_backup"], json!(made));
+    assert_eq!(s.problem("DELETE", &format!("/backups/{part}?dry_run=true"), json!({})).await.1, "backup_pinned");
+    s.admin("POST", &format!("/group-backups/{made}/unpin"), Value::Null).await;
     let (_, plan) = s.admin("DELETE", &format!("/backups/{part}?dry_run=true"), json!({})).await;
     assert!(plan["warnings"].to_string().contains(&made), "{plan}");
     assert_eq!(s.send("DELETE", "/groups/both", Some(&s.admin), None, &[]).await.status(), 204);

@@ -198,6 +198,9 @@ impl On<'_> {
         verb: &V,
         progress: impl FnMut(Snapshot) + Send,
     ) -> Result<V::Reply> {
+        if !mainstay_rpc::verbs::READ_ONLY.contains(&V::NAME) {
+            mainstay_store::dry_run::before_effect().await;
+        }
         let mut lent = None;
         if let Some(host) = self.host {
             self.agents.lend(host, lent.insert(verb.clone()).repositories())?;

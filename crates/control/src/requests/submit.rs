@@ -43,7 +43,7 @@ pub(crate) async fn on_backup(app: &App, submit: Submit) -> Result<OperationId> 
 
 /// Submits again for a while, if the cluster or the backup is locked by something that nobody requested.
 async fn after_own_work<F: Future<Output = Result<OperationId>>>(app: &App, submit: impl Fn() -> F) -> Result<OperationId> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + if mainstay_store::dry_run::is_active() { Duration::ZERO } else { PATIENCE };
     loop {
         match submit().await {
             Err(refused) if Instant::now() < deadline && is_for_own_work(app, &refused).await => sleep(PATIENCE / 100).await,
@@ -81,7 +81,7 @@ async fn write<O: Operation>(
     if let Some(node) = to {
         members::send_to(&mut tx, &cluster.id, node).await?;
     }
-    tx.commit().await.map_err(Error::internal)?;
+    mainstay_store::commit(tx).await?;
     app.runner.wake();
     Ok(operation)
 }

@@ -22,6 +22,8 @@ impl Database for StoreDatabase {
         self.0.pool()
     }
     async fn begin_write(&self) -> Result<sqlx::Transaction<'static, sqlx::Any>> {
+        // The journal commits by itself.
+        mainstay_store::dry_run::before_effect().await;
         self.0.begin_write().await
     }
 }

@@ -75,7 +75,7 @@ fn changed(mut list: Vec<Assertion>, a: &Wanted, named: Option<Assertion>) -> Ou
 
 async fn try_now(s: &Session, at: &str, a: &Wanted) -> Outcome {
     let body = TryAssertions { assertions: named(a)?.map(|one| vec![one]) };
-    let Some(tried) = s.at_once::<TriedAssertions>(Ask::post(format!("{at}/try"), &body), "run the assertions on the live data").await?
+    let Some(tried) = s.unchecked::<TriedAssertions>(Ask::post(format!("{at}/try"), &body), "run the assertions on the live data").await?
     else {
         return Ok(Exit::Done);
     };

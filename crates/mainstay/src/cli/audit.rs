@@ -17,7 +17,7 @@ pub async fn run(s: &Session, verb: AuditVerb) -> Outcome {
         AuditVerb::List(filters) => s.show(&s.list::<AuditEntry>("/audit", &query(&timed(filters)?)).await?)?,
         AuditVerb::Export { file, format, filters } => export(s, &file, &format, &timed(filters)?).await?,
         AuditVerb::Verify => {
-            if let Some(verified) = s.at_once::<AuditVerified>(Ask::post("/audit/verify", &nothing()), "verify the audit log").await? {
+            if let Some(verified) = s.unchecked::<AuditVerified>(Ask::post("/audit/verify", &nothing()), "verify the audit log").await? {
                 s.show(&verified)?;
             }
         }

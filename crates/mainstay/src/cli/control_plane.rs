@@ -26,7 +26,7 @@ pub async fn run(s: &Session, now: bool) -> Outcome {
 
 /// Tried in each storage since it was asked for.
 async fn made(s: &Session) -> Outcome<Option<ControlPlaneBackups>> {
-    let Some(before) = s.at_once::<ControlPlaneBackups>(Ask::post(PATH, &nothing()), "back up Mainstay itself").await? else {
+    let Some(before) = s.unchecked::<ControlPlaneBackups>(Ask::post(PATH, &nothing()), "back up Mainstay itself").await? else {
         return Ok(None);
     };
     let tried = |b: &ControlPlaneBackup| before.items.iter().find(|o| o.storage == b.storage).is_none_or(|o| o.tried_at != b.tried_at);

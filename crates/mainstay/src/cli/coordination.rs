@@ -11,7 +11,7 @@ use mainstay_api_types::{Cluster, Coordination, FailoverTimeline, HostFailover};
 pub async fn run(s: &Session, verb: CoordinationVerb) -> Outcome {
     let shown: Option<Coordination> = match verb {
         CoordinationVerb::Show => Some(s.get("/coordination").await?),
-        CoordinationVerb::Rebuild => s.at_once(Ask::post("/coordination/rebuild", &nothing()), "start etcd anew").await?,
+        CoordinationVerb::Rebuild => s.unchecked(Ask::post("/coordination/rebuild", &nothing()), "start etcd anew").await?,
     };
     shown.map_or(Ok(()), |shown| s.show(&shown)).map(|()| Exit::Done)
 }

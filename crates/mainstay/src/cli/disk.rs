@@ -19,7 +19,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
 
 async fn release(s: &Session) -> Outcome<()> {
     let ask = Ask::delete("/disks/reserve", &nothing());
-    let given = s.at_once::<ReleasedReserve>(ask, "free the reserved disk space").await?;
+    let given = s.unchecked::<ReleasedReserve>(ask, "free the reserved disk space").await?;
     given.map_or(Ok(()), |given| s.show(&given))
 }
 

@@ -73,7 +73,7 @@ async fn add(s: &Session, a: Add) -> Outcome<()> {
 
 async fn test(s: &Session, name: &str) -> Outcome {
     let ask = Ask::post(format!("{}/test", path(name)), &nothing());
-    let Some(report) = s.at_once::<NotifierTest>(ask, &format!("send a test message to notification channel {name}")).await? else {
+    let Some(report) = s.unchecked::<NotifierTest>(ask, &format!("send a test message to notification channel {name}")).await? else {
         return Ok(Exit::Done);
     };
     s.show(&report)?;

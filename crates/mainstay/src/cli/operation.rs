@@ -44,7 +44,7 @@ async fn watch(s: &Session, id: &str) -> Outcome<()> {
 /// A person's word on an operation; `wanted` is how it then should end.
 async fn choose(s: &Session, id: &str, verb: &str, wanted: &[OperationStatus]) -> Outcome<()> {
     let ask = Ask::post(format!("{}/{verb}", path(id)), &nothing());
-    let Some(operation) = s.at_once::<Operation>(ask, &format!("{verb} operation {id}")).await? else { return Ok(()) };
+    let Some(operation) = s.unchecked::<Operation>(ask, &format!("{verb} operation {id}")).await? else { return Ok(()) };
     s.remember(&operation.id);
     if s.common.no_wait {
         s.show(&operation)?;

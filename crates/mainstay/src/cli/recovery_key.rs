@@ -64,7 +64,7 @@ fn refuse_existing(file: &Path) -> Outcome<()> {
 async fn export(s: &Session, path: &str, name: &str, file: PathBuf) -> Outcome {
     let ask = Ask::post(format!("{path}/recovery-key"), &nothing());
     let would = format!("write the recovery key of project {name} to {}", file.display());
-    let Some(key) = s.at_once::<RecoveryKey>(ask, &would).await? else { return Ok(Exit::Done) };
+    let Some(key) = s.unchecked::<RecoveryKey>(ask, &would).await? else { return Ok(Exit::Done) };
     write_key(&file, &key.key)?;
     written(s, KeyWritten { project: key.project, file })
 }
@@ -72,7 +72,7 @@ async fn export(s: &Session, path: &str, name: &str, file: PathBuf) -> Outcome {
 async fn kit(s: &Session, path: &str, name: &str, file: PathBuf) -> Outcome {
     let ask = Ask::post(format!("{path}/recovery-kit"), &nothing());
     let would = format!("write a recovery kit of project {name}, with the credentials of its storages, to {}", file.display());
-    let Some(kit) = s.at_once::<RecoveryKit>(ask, &would).await? else { return Ok(Exit::Done) };
+    let Some(kit) = s.unchecked::<RecoveryKit>(ask, &would).await? else { return Ok(Exit::Done) };
     write_key(&file, &serde_json::to_string_pretty(&kit).map_err(Error::internal)?)?;
     for key in kit.borg.iter().filter(|k| k.key_export.is_none()) {
         let why = key.error.as_deref().unwrap_or("unknown reason");

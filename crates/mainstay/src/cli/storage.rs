@@ -157,7 +157,7 @@ async fn add(s: &Session, body: AddStorage) -> Outcome<()> {
 
 async fn check(s: &Session, name: &str) -> Outcome {
     let ask = Ask::post(format!("{}/check", path(name)), &nothing());
-    let Some(report) = s.at_once::<StorageCheck>(ask, &format!("check storage {name}")).await? else { return Ok(Exit::Done) };
+    let Some(report) = s.unchecked::<StorageCheck>(ask, &format!("check storage {name}")).await? else { return Ok(Exit::Done) };
     s.show(&report)?;
     match report.rows.iter().find(|r| r.failed()) {
         None if report.ok => Ok(Exit::Done),
