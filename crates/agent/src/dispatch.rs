@@ -167,7 +167,7 @@ table! {
     ListContents => list_contents,
     QueryOpened => query_opened,
     ExportPart => export_part,
-    ScriptBeside => script_beside,
+    MaskBeside => mask_beside,
     PlanUpgrade => plan_upgrade,
     UpgradeBeside => upgrade_beside,
     KeepLog => keep_log,

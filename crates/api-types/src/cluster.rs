@@ -414,6 +414,9 @@ pub struct CopyCluster {
     /// each refresh. If the script fails, the data is not used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub script: Option<String>,
+    /// Databases to keep beside the cluster's own. With `script`, all others are left out, as they may have data that it does not change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keep_databases: Vec<String>,
     /// When the copy is refreshed from the newest backup: `daily`, `weekly`, or days and times such as `mon-fri 06:00`. Default: only on
     /// request.
     #[serde(default, skip_serializing_if = "Option::is_none")]

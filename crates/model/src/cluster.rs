@@ -178,6 +178,9 @@ pub struct CopyOf {
     pub source: ClusterId,
     /// Changes the restored data before anybody can connect.
     pub script: Option<String>,
+    /// Databases that stay beside the cluster's own, although there is a script.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keep_databases: Vec<String>,
     /// When the copy gets the newest data; `None`: only when somebody asks for it.
     pub refresh: Option<Timing>,
     pub next_at: Option<Time>,

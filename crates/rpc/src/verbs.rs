@@ -380,10 +380,13 @@ verbs! {
     /// (an interrupted call) is done again from the start. The live data is not touched.
     /// With a drill, more is asked of it while it runs, and of its log: see [`RestoredBeside::proof`].
     /// With `replay` the log is fetched too, and replayed to its moment before the checks.
-    RestoreBeside { plan: NodePlan, repository: RepositoryRef, snapshot: String, label: String, #[serde(default)] drill: Option<Drill>, #[serde(default)] replay: Option<Replay> } -> RestoredBeside where on plan.id, using of_restore;
+    /// With `accept_differences`, counts that differ are failed checks in the reply instead of an error.
+    RestoreBeside { plan: NodePlan, repository: RepositoryRef, snapshot: String, label: String, #[serde(default)] drill: Option<Drill>, #[serde(default)] replay: Option<Replay>, #[serde(default)] accept_differences: bool } -> RestoredBeside where on plan.id, using of_restore;
     /// Runs a user's script on what `RestoreBeside` left in `label`, isolated as there, and once only where it succeeds.
-    /// Where it fails, that data must not be served.
-    ScriptBeside { plan: NodePlan, label: String, script: String } -> Done where on plan.id;
+    /// Where it fails, that data must not be served. Says what was left out because the script does not reach it.
+    MaskBeside { plan: NodePlan, label: String, script: String, keep_databases: Vec<String> } -> Vec<String> where on plan.id;
+    /// An error if the running node can never answer one of these assertions, such as for its syntax.
+    CheckAssertions { plan: NodePlan, assertions: Vec<Assertion> } -> Done where on plan.id;
     /// A user's assertions, asked of the running node: one check each, in their order.
     Assert { plan: NodePlan, assertions: Vec<Assertion> } -> Vec<Check> where on plan.id;
     /// With the node stopped: `data` becomes `aside`, `label` becomes `data`. Done already when

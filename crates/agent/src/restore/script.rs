@@ -19,37 +19,38 @@ use mainstay_drivers::{
     script::Scripts,
 };
 use mainstay_model::{Error, Result, backup::Check};
-use mainstay_rpc::verbs::{Done, ScriptBeside};
+use mainstay_rpc::verbs::MaskBeside;
 
-/// In the marker, once the script has run.
+/// In the marker, once the script has run. Its detail has the notes, from the second line on.
 const CHECK: &str = "script";
 
 impl Agent {
-    pub(crate) async fn script_beside(&self, verb: ScriptBeside, act: &Act) -> Result<Done> {
+    pub(crate) async fn mask_beside(&self, verb: MaskBeside, act: &Act) -> Result<Vec<String>> {
         let label = Label::parse(&verb.label)?;
         drop(self.enter(&verb.plan, act, Entry::Known).await?);
         let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
         let missing = || Error::conflict("restore_unfinished", format!("there is no restored data in \"{}\"", label.as_str()));
         let marker = self.markers.get(&verb.plan.id, &label)?.ok_or_else(missing)?;
         let Stage::Ready { mut reply } = marker.stage else { return Err(missing()) };
-        if reply.checks.iter().any(|c| c.name == CHECK) {
-            return Ok(Done {});
+        if let Some(done) = reply.checks.iter().find(|c| c.name == CHECK) {
+            return Ok(done.detail.lines().skip(1).map(String::from).collect());
         }
         let owner = self.owner_of(&verb.plan).await?;
         let paths = self.volumes.prepare_beside(&verb.plan, &label, owner.as_ref())?;
         let node = Node { paths, exposure: Exposure::Isolated, ..self.node(&verb.plan).await? };
         let instance = isolated(&verb.plan.id, &label);
-        let ran = self.run_script(&node, &instance, &verb.script, act).await;
+        let ran = self.run_script(&node, &instance, &verb, act).await;
         // The isolated instance always ends here.
         let ended = self.end_isolated(&instance, StopMode::Kill).await;
         self.clear_isolated_files(&verb.plan.id, &label).await?;
-        ran.and(ended)?;
-        reply.checks.push(Check::new(CHECK, true, "the script ran"));
+        let notes = ran?;
+        ended?;
+        reply.checks.push(Check::new(CHECK, true, format!("the script ran\n{}", notes.join("\n"))));
         self.markers.put(&verb.plan.id, &label, Marker { stage: Stage::Ready { reply }, ..marker }).await?;
-        Ok(Done {})
+        Ok(notes)
     }
 
-    async fn run_script(&self, node: &Node, instance: &InstanceId, script: &str, act: &Act) -> Result<()> {
+    async fn run_script(&self, node: &Node, instance: &InstanceId, verb: &MaskBeside, act: &Act) -> Result<Vec<String>> {
         let (engine, progress) = (self.engine(&node.plan.engine)?, &act.progress);
         let unable = || Error::conflict("no_scripts", format!("{} does not support scripts on restored data", engine.info().title));
         let scripts: &dyn Scripts = engine.scripts().ok_or_else(unable)?;
@@ -66,7 +67,9 @@ impl Agent {
         };
         self.wait_until(&awaited, is_ready).await?;
         progress.say("running the script on the restored data");
-        going_on(progress, "running the script on the restored data", scripts.run(node, script)).await?;
-        self.stop_cleanly(instance, act).await
+        let masking = scripts.mask(node, &verb.script, &verb.keep_databases);
+        let notes = going_on(progress, "running the script on the restored data", masking).await?;
+        self.stop_cleanly(instance, act).await?;
+        Ok(notes)
     }
 }

@@ -39,12 +39,14 @@ async fn copy(
     Body(b): Body<dto::CopyCluster>,
 ) -> Answer {
     let source = find(&s, &c, &id).await?;
-    let new = NewCopy { name: b.name, script: b.script, refresh: b.refresh };
+    let new = NewCopy { name: b.name, script: b.script, keep_databases: b.keep_databases, refresh: b.refresh };
     if q.is_true("dry_run") {
         let (planned, copy) = staging::plan(&s.app, &source, &new).await?;
         let summary = format!("{} is created with the data of {} from {}", new.name, source.name, planned.plan.recovery_point);
         let would = Would::of::<RestoreNew>(summary).warning(planned.plan.warnings);
-        let would = if copy.script.is_some() { would.also("the script runs before anybody can connect") } else { would };
+        let masked = "the script runs before anybody can connect; other databases are left out unless they are named, and other \
+                      logins are disabled";
+        let would = if copy.script.is_some() { would.also(masked) } else { would };
         let would = match copy.refresh {
             Some(timing) => would.also(format!("the copy gets the newest data {timing}")),
             None => would,
@@ -59,5 +61,10 @@ async fn refresh(on: OnCluster) -> Answer {
     let app = &on.shared.app;
     let check = async |cluster: &Cluster| staging::source(app, cluster).await.map(drop);
     let act = async |cluster: &Cluster| staging::refresh(app, &on.caller.actor, cluster).await;
-    on.run::<RestoreInPlace, _, _>("its data is replaced by that of the newest backup; its address and login stay", check, act).await
+    on.run::<RestoreInPlace, _, _>(
+        "its data is replaced by that of the newest backup; its address and login stay; it gets the backup's version if that is newer",
+        check,
+        act,
+    )
+    .await
 }

@@ -14,9 +14,13 @@ use crate::{
     state::{backups, routes, topology::Topology, wal_archive},
 };
 use mainstay_drivers::engine::NodePlan;
-use mainstay_model::{BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time, backup::Backup, restore::RestoreStatus};
+use mainstay_model::{
+    BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time,
+    backup::{Backup, COLLATIONS, Check},
+    restore::RestoreStatus,
+};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::{DropBeside, RemoveNode, RestoreBeside, ScriptBeside, SwapData};
+use mainstay_rpc::verbs::{DropBeside, MaskBeside, RemoveNode, RestoreBeside, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -144,19 +148,40 @@ pub(crate) async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
     s.emptied = backup.facts.as_ref().and_then(|f| damage::emptied(&f.unlogged));
-    let done = act(cx, RestoreBeside { plan: plan.clone(), repository, snapshot, label: LABEL.into(), drill: None, replay }).await;
+    let done = act(
+        cx,
+        RestoreBeside {
+            plan: plan.clone(),
+            repository,
+            snapshot,
+            label: LABEL.into(),
+            drill: None,
+            replay,
+            accept_differences: s.accepted.is_some(),
+        },
+    )
+    .await;
     s.refused = Refused::by(&done, &s.storage, s.until);
-    done?;
-    run_script(cx, &topology, &backup, plan, LABEL.into()).await
+    s.notes = findings(done?.checks, &mut s.accepted);
+    s.notes.extend(run_script(cx, &topology, &backup, plan, LABEL.into()).await?);
+    Ok(())
+}
+
+/// Records the differences that were accepted, and returns the warnings.
+pub(crate) fn findings(checks: Vec<Check>, accepted: &mut Option<Vec<String>>) -> Vec<String> {
+    if let Some(differences) = accepted {
+        *differences = checks.iter().filter(|c| c.failed()).map(|c| format!("{}: {}", c.name, c.detail)).collect();
+    }
+    checks.into_iter().filter(|c| c.name == COLLATIONS && !c.ok).map(|c| c.detail).collect()
 }
 
 /// If the cluster is a copy, its script changes the restored data before anybody can connect. Data of other clusters is left
-/// as it is.
-pub(crate) async fn run_script(cx: &Cx<App>, topology: &Topology, backup: &Backup, plan: NodePlan, label: String) -> Result<()> {
+/// as it is. Returns what was left out.
+pub(crate) async fn run_script(cx: &Cx<App>, topology: &Topology, backup: &Backup, plan: NodePlan, label: String) -> Result<Vec<String>> {
     let copy = topology.cluster.setup.copy.as_ref().filter(|copy| copy.source == backup.cluster);
-    match copy.and_then(|copy| copy.script.clone()) {
-        Some(script) => act(cx, ScriptBeside { plan, label, script }).await.map(drop),
-        None => Ok(()),
+    match copy.and_then(|copy| Some((copy.script.clone()?, copy.keep_databases.clone()))) {
+        Some((script, keep_databases)) => act(cx, MaskBeside { plan, label, script, keep_databases }).await,
+        None => Ok(vec![]),
     }
 }
 

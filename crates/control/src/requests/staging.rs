@@ -23,6 +23,7 @@ use mainstay_store as store;
 pub struct NewCopy {
     pub name: String,
     pub script: Option<String>,
+    pub keep_databases: Vec<String>,
     /// `daily`, `weekly`, or days with times.
     pub refresh: Option<String>,
 }
@@ -57,9 +58,19 @@ pub async fn plan(app: &App, source: &Cluster, new: &NewCopy) -> Result<(restore
     if new.script.is_some() && !engine.capabilities.iter().any(|c| c == "scripts") {
         return Err(Error::conflict("no_scripts", format!("{} does not support scripts on a copy; create it without one", engine.title)));
     }
+    if new.script.is_none() && !new.keep_databases.is_empty() {
+        return Err(Error::invalid("keep_databases", "a copy without a script has all databases; give a script, or name no database"));
+    }
     let refresh = timing(new.refresh.as_deref())?;
     let next_at = next(refresh.as_ref(), app.now())?;
-    let copy = CopyOf { source: source.id.clone(), script: new.script.clone(), refresh, next_at, problem: None };
+    let copy = CopyOf {
+        source: source.id.clone(),
+        script: new.script.clone(),
+        keep_databases: new.keep_databases.clone(),
+        refresh,
+        next_at,
+        problem: None,
+    };
     let backup = newest_backup(app, source).await?;
     let request = RestoreRequest { backup: Some(backup.id.to_string()), new: Some(new.name.clone()), ..RestoreRequest::default() };
     Ok((restores::plan(app, &source.project, &request).await?, copy))

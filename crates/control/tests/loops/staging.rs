@@ -1,20 +1,28 @@
 //! Copies of a cluster for tests.
 
+use crate::scene::{Shop, Story, wrong};
+use async_trait::async_trait;
 use mainstay_control::{
     App,
+    ops::restore_in_place::RestoreInPlace,
     plan::notes,
-    requests::staging::{self, NewCopy},
+    requests::{
+        backups,
+        staging::{self, NewCopy},
+        upgrades,
+    },
     tasks,
 };
-use mainstay_model::{ClusterId, Result, cluster::Cluster};
+use mainstay_model::{ClusterId, OperationId, Result, cluster::Cluster};
+use mainstay_operations::Operation;
 use mainstay_store as store;
 use mainstay_testkit::{
     World,
-    world::{Desk, cluster, somebody},
+    world::{Ack, Desk, cluster, somebody},
 };
 
 async fn copy(desk: &Desk, shop: &Cluster, name: &str, script: &str) -> Result<Cluster> {
-    let new = NewCopy { name: name.into(), script: Some(script.into()), refresh: Some("daily".into()) };
+    let new = NewCopy { name: name.into(), script: Some(script.into()), refresh: Some("daily".into()), ..NewCopy::default() };
     let (_, operation) = staging::create(&desk.app, &somebody(), shop, &new).await?;
     desk.done(&operation).await?;
     cluster(&desk.app, name).await
@@ -73,4 +81,36 @@ async fn a_copy_that_cannot_be_refreshed_says_why() {
     let notes = notes::notes(&stale, &[], desk.app.now());
     assert!(notes.iter().any(|note| note.contains("was not replaced")), "{notes:?}");
     desk.close().await;
+}
+
+/// The source has a newer major version than its copy.
+#[derive(Clone)]
+pub struct RefreshUpgraded(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for RefreshUpgraded {
+    fn kind(&self) -> &'static str {
+        RestoreInPlace::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        let (shop, _) = self.0.open(world, desk).await?;
+        copy(desk, &shop, "staging", "masked").await?;
+        let planned = upgrades::plan(&desk.app, &shop, Some("4")).await?;
+        desk.done(&upgrades::upgrade(&desk.app, &somebody(), &shop, planned, false).await?).await?;
+        // The first backup of a new version counts after its restore test.
+        let all = store::backups::of_cluster(&mut *desk.app.store.read().await?, &shop.id).await?;
+        let first = all.iter().find(|backup| backup.engine_version != shop.version).unwrap();
+        desk.done(&backups::drill(&desk.app, &somebody(), first).await?).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        staging::refresh(app, &somebody(), &cluster(app, "staging").await?).await
+    }
+    fn gives_up(&self, world: &World, ack: &Ack) -> bool {
+        !world.is_live(ack)
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let (version, rows) = (cluster(app, "staging").await?.version, rows(world, app, "staging").await);
+        let is_new = (version.starts_with('4'), rows.contains(&"b".to_string()));
+        if is_new == (succeeded, succeeded) { Ok(()) } else { wrong(format!("version {version} has {rows:?}")) }
+    }
 }

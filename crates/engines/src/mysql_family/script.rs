@@ -1,9 +1,15 @@
 //! Statements of a user on restored data.
 
-use super::{MariaDb, connect};
+use super::{
+    MariaDb,
+    connect::{self, Session, ident},
+    mysql::is_mysql,
+};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, script::Scripts};
-use mainstay_model::Error;
+use mainstay_model::{Error, error::shown};
+
+const OF_USERS: &str = "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
 #[async_trait]
 impl Scripts for MariaDb {
@@ -24,4 +30,63 @@ impl Scripts for MariaDb {
         }
         Ok(())
     }
+
+    /// The script can change other databases too, so those are deleted after it. There are no logins but the cluster's.
+    async fn mask(&self, node: &Node, script: &str, keep: &[String]) -> Result<Vec<String>> {
+        self.run(node, script).await?;
+        let mut session = connect::admin(node).await?.patient();
+        let notes = drop_databases(node, &mut session, keep).await?;
+        match is_mysql(node) {
+            true => drop_histograms(&mut session).await?,
+            false => drop_history(&mut session).await?,
+        }
+        Ok(notes)
+    }
+}
+
+async fn drop_databases(node: &Node, session: &mut Session, keep: &[String]) -> Result<Vec<String>> {
+    let doing = "deleting the other databases";
+    let all = session.rows(doing, &format!("SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {OF_USERS}")).await?;
+    let all: Vec<String> = all.into_iter().flatten().flatten().collect();
+    let unknown = keep.iter().filter(|name| !all.contains(name));
+    let mut notes: Vec<String> = unknown.map(|name| format!("the backup has no database {} to keep", shown(name))).collect();
+    session.run(doing, "SET SESSION foreign_key_checks = 0").await?;
+    for name in all.iter().filter(|name| node.plan.accounts.user.database.as_ref() != Some(name) && !keep.contains(name)) {
+        if is_mysql(node) {
+            session.run(doing, &format!("ALTER DATABASE {} READ ONLY = 0", ident(name))).await?;
+        }
+        session.run(doing, &format!("DROP DATABASE {}", ident(name))).await?;
+        notes.push(format!("left out: database {}; if the script masks it too, keep it with --keep-database", shown(name)));
+    }
+    Ok(notes)
+}
+
+/// Runs a statement for each row of `listing`, which has names.
+async fn for_each(session: &mut Session, doing: &str, listing: &str, statement: impl Fn(&[String]) -> String) -> Result<()> {
+    for row in session.rows(doing, listing).await? {
+        let names: Vec<String> = row.into_iter().flatten().map(|name| ident(&name)).collect();
+        session.rows(doing, &statement(&names)).await?;
+    }
+    Ok(())
+}
+
+/// Histograms have values of their columns.
+async fn drop_histograms(session: &mut Session) -> Result<()> {
+    const ALL: &str = "SELECT SCHEMA_NAME, TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMN_STATISTICS";
+    let doing = "deleting the histograms";
+    for_each(session, doing, ALL, |n| format!("ANALYZE TABLE {}.{} DROP HISTOGRAM ON {}", n[0], n[1], n[2])).await?;
+    // A refusal of that statement is a row, not an error.
+    match session.rows(doing, ALL).await?.is_empty() {
+        true => Ok(()),
+        false => Err(Error::failed("script_failed", "a histogram with original values could not be deleted, so the data is not used")),
+    }
+}
+
+/// Tables with system versioning keep every row as it was before the script, and statistics have values of their columns.
+async fn drop_history(session: &mut Session) -> Result<()> {
+    let versioned = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SYSTEM VERSIONED' AND TABLE_SCHEMA {OF_USERS}"
+    );
+    for_each(session, "deleting the history of rows", &versioned, |n| format!("DELETE HISTORY FROM {}.{}", n[0], n[1])).await?;
+    session.run("deleting the statistics", "DELETE FROM mysql.column_stats").await
 }

@@ -21,6 +21,7 @@ mod extract;
 mod failover;
 mod hold;
 mod in_force;
+mod mask;
 mod migration;
 mod names;
 mod next_timeline;

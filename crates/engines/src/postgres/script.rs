@@ -1,6 +1,6 @@
 //! Statements of a user on restored data, in one transaction.
 
-use super::{Postgres, connect::as_owner};
+use super::{Postgres, connect::as_owner, mask};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, script::Scripts};
 use mainstay_model::Error;
@@ -27,5 +27,12 @@ impl Scripts for Postgres {
         session.batch_execute(script).await.map_err(said)?;
         // A transaction that the script begins and does not end would change nothing.
         session.batch_execute("COMMIT").await.map_err(said)
+    }
+
+    async fn mask(&self, node: &Node, script: &str, keep: &[String]) -> Result<Vec<String>> {
+        let mut notes = mask::before_script(node, keep).await?;
+        self.run(node, script).await?;
+        notes.extend(mask::after_script(node).await?);
+        Ok(notes)
     }
 }

@@ -23,6 +23,7 @@ mod kafka;
 mod life;
 mod limits;
 mod load;
+mod mask;
 mod migration;
 mod mysql;
 mod mysql_defaults;

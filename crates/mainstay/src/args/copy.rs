@@ -10,6 +10,9 @@ The SQL script given with --run changes the copied data before clients can conne
 data. The script runs as the cluster's user, in one transaction. If the script fails, the copy is not created. If
 the script fails during a refresh, the copy keeps its previous data.
 
+With --run, other databases are left out, other logins are disabled, and statistics and materialized views are
+computed anew, so that they do not show the original values.
+
 Examples:
   mainstay cluster copy shop --new shop-staging
   mainstay cluster copy shop --new shop-staging --refresh daily --run mask.sql")]
@@ -26,6 +29,9 @@ pub struct Copy {
     /// File with SQL to run on the copied data; use - for standard input
     #[arg(long = "run", value_name = "FILE")]
     pub script: Option<PathBuf>,
+    /// Keep this database too, with whatever the script leaves in it; can be repeated [default with --run: only the cluster's own]
+    #[arg(long = "keep-database", value_name = "NAME", requires = "script")]
+    pub keep_databases: Vec<String>,
 }
 
 /// Refresh a cluster copy with the newest data, or change its refresh schedule

@@ -21,4 +21,8 @@ impl Scripts for FakeEngine {
             row => append_to_log(&server.data, row),
         }
     }
+
+    async fn mask(&self, node: &Node, script: &str, _: &[String]) -> Result<Vec<String>> {
+        self.run(node, script).await.map(|()| vec![])
+    }
 }

@@ -1,0 +1,49 @@
+//! What single engines derive from rows has no original value after a mask.
+
+use crate::bed::*;
+use std::time::Duration;
+
+/// What makes derived data, and a query for all of it.
+fn derived(engine: &str) -> Option<(&'static [&'static str], &'static str)> {
+    match engine {
+        "mariadb" => Some((
+            &["ALTER TABLE people ADD SYSTEM VERSIONING", "ANALYZE TABLE people PERSISTENT FOR ALL"],
+            "SELECT mail FROM people FOR SYSTEM_TIME ALL",
+        )),
+        "mysql" => Some((
+            &["ANALYZE TABLE people UPDATE HISTOGRAM ON mail"],
+            "SELECT CONVERT(FROM_BASE64(SUBSTRING_INDEX(HISTOGRAM->>'$.buckets[0][0]', ':', -1)) USING utf8mb4) \
+             FROM information_schema.COLUMN_STATISTICS",
+        )),
+        "timescaledb" => Some((
+            &[
+                "ALTER TABLE people ADD at timestamptz NOT NULL DEFAULT '2020-01-01'",
+                "SELECT create_hypertable('people', 'at', migrate_data => true)",
+                "INSERT INTO people SELECT * FROM people",
+                "ANALYZE",
+            ],
+            "SELECT DISTINCT trim(most_common_vals::text, '{}') FROM pg_stats WHERE attname = 'mail'",
+        )),
+        _ => None,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn derived_data_and_other_databases_do_not_outlast_a_mask() {
+    everywhere(async |bed| {
+        let Some((statements, query)) = derived(bed.engine.info().name) else { return };
+        let primary = bed.primary("masked").await;
+        let first = ["CREATE DATABASE personal", "CREATE TABLE people (mail varchar(20))", "INSERT INTO people VALUES ('real')"];
+        for statement in first.iter().chain(statements) {
+            bed.client(&primary).await.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
+        }
+        let ask = async || bed.engine.assertion_queries().unwrap().ask(&primary, query, Duration::from_secs(20)).await.unwrap();
+        assert_eq!(ask().await, "real");
+
+        let notes = bed.engine.scripts().unwrap().mask(&primary, "UPDATE people SET mail = 'hidden'", &[]).await.unwrap();
+        assert!(matches!(&notes[..], [only] if only.contains("personal")), "{notes:?}");
+        assert_eq!(ask().await, if bed.engine.info().name == "mysql" { "" } else { "hidden" });
+        bed.client(&primary).await.run("CREATE DATABASE personal").await.expect("it was deleted");
+    })
+    .await;
+}
