@@ -73,6 +73,7 @@ pub struct Agent {
     pub(crate) consoles: consoles::Consoles,
     pub(crate) disks: Looking,
     pub(crate) leads: Leads,
+    pub(crate) findings: crate::node::upkeep::Findings,
     /// Nodes on other hosts whose addresses the gateway listens on.
     pub(crate) far_nodes: Mutex<Vec<FarNode>>,
     /// Not set on the first host itself.

@@ -72,6 +72,7 @@ table! {
     ShowSettings => show_settings,
     ListExtensions => list_extensions,
     SetExtension => set_extension,
+    Reindex => reindex,
     FindPort => find_port,
     LastActs => last_acts,
     CheckEngine => check_engine,

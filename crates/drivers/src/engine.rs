@@ -385,6 +385,9 @@ pub trait Engine: Send + Sync {
     fn upgrades(&self) -> Option<&dyn crate::upgrade::Upgrades> {
         None
     }
+    fn upkeep(&self) -> Option<&dyn crate::upkeep::Upkeep> {
+        None
+    }
     fn scripts(&self) -> Option<&dyn crate::script::Scripts> {
         None
     }

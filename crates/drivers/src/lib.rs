@@ -31,6 +31,7 @@ pub mod storage;
 pub mod synchronous;
 pub mod tested;
 pub mod upgrade;
+pub mod upkeep;
 pub mod wal_archive;
 
 pub use mainstay_model::{Error, Result};

@@ -18,6 +18,9 @@ pub struct UpgradePlan {
     pub warnings: Vec<String>,
 }
 
+/// The name of a check that found something which works only with the old version.
+pub const BROKEN: &str = "broken_by_upgrade";
+
 /// An upgrade works on a copy: the data that the old version served are only read, so that it can serve them again.
 #[async_trait]
 pub trait Upgrades: Send + Sync {
@@ -35,6 +38,12 @@ pub trait Upgrades: Send + Sync {
     /// With the isolated instance of the new version running and ready: finishes the upgrade and gathers statistics. A
     /// check that is absent is a warning for the user.
     async fn finish(&self, node: &Node, progress: &Progress) -> Result<Vec<Check>>;
+
+    /// In a rehearsal only, last: tries what may stop working with the new version, and may change the data for that. What fails
+    /// is an absent check named [`BROKEN`].
+    async fn rehearse(&self, _node: &Node) -> Result<Vec<Check>> {
+        Ok(vec![])
+    }
 }
 
 /// Whether both versions begin with the same `count` numbers, and `to` is not the older one. With 0 only the latter counts.

@@ -11,6 +11,8 @@ mod migration;
 #[path = "postgres/ordinary.rs"]
 mod ordinary;
 mod support;
+#[path = "postgres/upkeep.rs"]
+mod upkeep;
 
 use mainstay_drivers::{
     engine::*,

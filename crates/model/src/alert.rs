@@ -65,6 +65,8 @@ pub enum AlertKind {
     EtcdUnwell,
     /// A cluster accepts no writes, because replicas or hosts that it needs do not answer.
     WritesBlocked,
+    /// A node sorts text by other rules than its indexes were built with, because ICU or the C library has changed.
+    CollationChanged,
 }
 
 impl AlertKind {
@@ -97,6 +99,7 @@ impl AlertKind {
             AlertKind::HostUnreachable => "host_unreachable",
             AlertKind::EtcdUnwell => "etcd_unwell",
             AlertKind::WritesBlocked => "writes_blocked",
+            AlertKind::CollationChanged => "collation_changed",
         }
     }
 

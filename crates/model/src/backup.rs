@@ -91,6 +91,25 @@ impl Check {
     pub fn failed(&self) -> bool {
         !self.ok && !self.optional
     }
+
+    /// Whether it compares numbers that Mainstay counted, such as `key_counts`. Such a check can fail for intact data.
+    pub fn compares_counts(&self) -> bool {
+        self.name.ends_with("_counts")
+    }
+}
+
+/// The name of the check that compares the size of a backup with that of the previous one.
+pub const PLAUSIBLE: &str = "plausible";
+/// The name of the check that is absent if restored indexes were sorted by other rules than this host has.
+pub const COLLATIONS: &str = "collations";
+
+/// The error of the first failed check. It offers a way out if only counts differ.
+pub fn first_failure(checks: &[Check]) -> crate::Result<()> {
+    let Some(bad) = checks.iter().filter(|c| c.failed()).min_by_key(|c| c.compares_counts()) else { return Ok(()) };
+    let error = crate::Error::integrity(format!("the restored data failed the check {}: {}", bad.name, bad.detail));
+    let way_out = "the files are intact and the server starts, so to use this data anyway, run `mainstay restore run` with \
+                   --accept-differences";
+    Err(if bad.compares_counts() { error.with_hint(way_out) } else { error })
 }
 
 /// One step of a restore that a person does.

@@ -107,6 +107,9 @@ pub struct Observed {
     /// What is wrong although the node runs, and what the steps after a start may mend. The cluster is degraded meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
+    /// Collations that sort by other rules on its host than its indexes were built with. `None` if that is not known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changed_collations: Option<Vec<String>>,
     /// Settings that take effect at its next start.
     #[serde(default)]
     pub waiting: Vec<WaitingSetting>,
@@ -137,6 +140,7 @@ impl Observed {
             detail: Some(why.into()),
             blocked: None,
             trouble: None,
+            changed_collations: None,
             waiting: vec![],
             refused: None,
             crashes: None,

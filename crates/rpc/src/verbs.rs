@@ -111,6 +111,8 @@ verbs! {
     ListExtensions { plan: NodePlan } -> Vec<Extension> where on plan.id;
     /// The extension is there, or is not.
     SetExtension { plan: NodePlan, name: String, wanted: bool } -> Done where on plan.id;
+    /// Rebuilds the indexes of the running primary that were sorted by other rules than its host has. Returns how many.
+    Reindex { plan: NodePlan } -> u64 where on plan.id;
     /// The first port from `port` upward that can be listened on at `address`; names the holder
     /// of `port` where it is another one. What `node` itself listens on, or the endpoint of `cluster`, is theirs.
     FindPort { address: IpAddr, port: u16, #[serde(default)] node: Option<NodeId>, #[serde(default)] cluster: Option<ClusterId> } -> FoundPort;

@@ -21,6 +21,7 @@ pub mod migration;
 mod script;
 mod shelves;
 mod upgrade;
+mod upkeep;
 pub mod voters;
 mod wal_archive;
 
@@ -461,6 +462,9 @@ impl Engine for FakeEngine {
         Some(self)
     }
     fn upgrades(&self) -> Option<&dyn Upgrades> {
+        Some(self)
+    }
+    fn upkeep(&self) -> Option<&dyn mainstay_drivers::upkeep::Upkeep> {
         Some(self)
     }
     fn scripts(&self) -> Option<&dyn Scripts> {

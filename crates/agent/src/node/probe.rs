@@ -1,4 +1,4 @@
-//! Reads the state of nodes. These calls change nothing and need no generation.
+//! Reads the state of nodes. These calls need no generation.
 
 use crate::{
     agent::{Act, Agent},
@@ -55,7 +55,11 @@ impl Agent {
             InstanceState::Crashed { detail } => no_process(EngineState::Crashed, clean(&detail)),
             InstanceState::Running => {
                 let node = self.node(plan).await?;
-                let seen = self.look(self.engine(&plan.engine)?.as_ref(), &node).await;
+                let engine = self.engine(&plan.engine)?;
+                let mut seen = self.look(engine.as_ref(), &node).await;
+                if seen.state == EngineState::Ready {
+                    seen.changed_collations = self.findings.changed_collations(engine, &node, instance.pid).await;
+                }
                 Observed { refused: record.refused, ..seen }
             }
         };

@@ -180,6 +180,9 @@ impl Agent {
             Some(drill) => self.prove(node, instance, &Facts::default(), drill, progress).await?,
             None => vec![],
         };
+        if verb.drill.is_some() {
+            proof.extend(going_on(progress, "trying the new version", upgrades(engine.as_ref())?.rehearse(node)).await?);
+        }
         let proof_seconds = proving.elapsed().as_secs_f64();
         self.stop_cleanly(instance, act).await?;
         if verb.drill.is_some() {

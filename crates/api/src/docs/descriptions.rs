@@ -70,6 +70,7 @@ const ROWS: &[(&str, &str)] = &[
     ("showPointInTime", "Shows the settings and the recovery window."),
     ("restartCluster", "Restarts the nodes one at a time. If possible, a replica takes over before the primary restarts."),
     ("resyncCluster", "Deletes the data of the replicas and copies it again from the primary."),
+    ("reindexCluster", "Resolves the alert `collation_changed`. Fails, and names the values, if a unique index has duplicates by now."),
     ("rotateCredentials", "Creates a new password. Open connections are not closed."),
     ("listClusterSchedules", "Oldest first."),
     ("previewSchedule", "Shows when the schedule would run. Nothing is saved."),

@@ -26,7 +26,7 @@ use mainstay_control::{
     ops::{
         create_cluster,
         delete::cluster,
-        move_endpoint, resync, rotate,
+        move_endpoint, reindex, resync, rotate,
         start_stop::{restart, start, stop},
     },
     plan::activity::Event,
@@ -83,6 +83,7 @@ pub fn routes() -> Noun {
         .route(verb("/clusters/{id}/stop", "stopCluster", "Stop a cluster", ADMIN), stop)
         .route(verb("/clusters/{id}/start", "startCluster", "Start a cluster", OPERATOR), start)
         .route(verb("/clusters/{id}/restart", "restartCluster", "Restart a cluster", OPERATOR), restart)
+        .route(verb("/clusters/{id}/reindex", "reindexCluster", "Rebuild indexes after a collation change", ADMIN), reindex)
         .route(verb("/clusters/{id}/rotate", "rotateCredentials", "Change the password of a cluster", ADMIN), rotate)
         .route(verb("/clusters/{id}/move-endpoint", "moveEndpoint", "Move the endpoint to the default address", ADMIN), move_endpoint)
         .route(verb("/clusters/{id}/resync", "resyncCluster", "Rebuild replicas from the primary", ADMIN).body::<dto::Resync>(), resync)
@@ -294,6 +295,12 @@ async fn start(on: OnCluster) -> Answer {
 async fn restart(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::restart(&on.shared.app, &on.caller.actor, cluster).await;
     on.run::<restart::RestartCluster, _, _>("all nodes restart, one after the other", async |cluster| running(cluster), act).await
+}
+
+async fn reindex(on: OnCluster) -> Answer {
+    let act = async |cluster: &Cluster| clusters::reindex(&on.shared.app, &on.caller.actor, cluster).await;
+    let summary = "indexes whose sort order has changed are rebuilt; queries of a table wait while one of its indexes is rebuilt";
+    on.run::<reindex::Reindex, _, _>(summary, async |cluster| running(cluster), act).await
 }
 
 async fn rotate(on: OnCluster) -> Answer {

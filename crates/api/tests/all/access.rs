@@ -106,7 +106,7 @@ fn the_table_says_what_was_agreed() {
         ),
         (
             Need::Role(Role::Admin),
-            "createCluster createExtension removeExtension upgradeCluster cancelUpgrade undoUpgrade copyCluster refreshCopy stopCluster moveEndpoint rotateCredentials showCredentials setAllowList setPooling patchSettings patchThresholds addNode removeNode promoteNode \
+            "createCluster reindexCluster createExtension removeExtension upgradeCluster cancelUpgrade undoUpgrade copyCluster refreshCopy stopCluster moveEndpoint rotateCredentials showCredentials setAllowList setPooling patchSettings patchThresholds addNode removeNode promoteNode \
              moveNode resyncCluster createGroup setGroup deleteGroup setGroupSchedule setSchedule pauseSchedule resumeSchedule removeSchedule downloadBackup deleteBackup setBackupPolicy applyBackupPolicy undoRestore extractTable openBackup showBackupContents queryBackup exportTable setAssertions tryAssertions openTerminal \
              listAudit exportAudit",
         ),

@@ -23,6 +23,7 @@ pub mod placing;
 pub mod promote;
 pub mod readable;
 pub mod recover_cluster;
+pub mod reindex;
 pub mod rekey_storage;
 pub mod remove_node;
 pub mod restore_group;
@@ -88,6 +89,7 @@ pub fn registry() -> Registry<App> {
         .with(restore_new::RestoreNew)
         .with(resync::Resync)
         .with(resync_node::ResyncNode)
+        .with(reindex::Reindex)
         .with(rotate::Rotate)
         .with(set_allow_list::SetAllowList)
         .with(set_pooling::SetPooling)

@@ -4,6 +4,7 @@ pub mod activity;
 pub mod base;
 pub mod candidate;
 pub mod certificate;
+pub mod collations;
 pub mod damage;
 pub mod delivery;
 pub mod disk;

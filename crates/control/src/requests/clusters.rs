@@ -13,7 +13,7 @@ pub use login::{Login, credentials};
 use crate::{
     Actor, App,
     ops::{
-        rotate, set_allow_list,
+        reindex, rotate, set_allow_list,
         start_stop::{restart, start, stop},
     },
     plan::{
@@ -188,7 +188,9 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     let full_disk = app.disks.trouble_of(nodes.iter().map(|n| &n.node.id));
     let blocked = nodes.iter().find_map(|n| Some(format!("{} refuses writes: {}", n.node.name, n.observed.blocked.as_ref()?)));
     let trouble = nodes.iter().find_map(|n| n.observed.trouble.clone());
-    let (status, status_reason) = status::with_disk(status::cluster_status(&cluster, &rows), full_disk.or(blocked).or(trouble));
+    let sorting = crate::plan::collations::changed(&cluster, &nodes.iter().map(|n| (&n.node, &n.observed)).collect::<Vec<_>>());
+    let problem = full_disk.or(blocked).or(trouble).or(sorting);
+    let (status, status_reason) = status::with_disk(status::cluster_status(&cluster, &rows), problem);
     let url_scheme = shared.url_schemes.get(&cluster.engine).cloned().unwrap_or_default();
     let log = pitr::view(app, &cluster).await?;
     let moment = log.window().map(|w| w.to);
@@ -243,6 +245,11 @@ pub async fn restart(app: &App, by: &Actor, cluster: &Cluster) -> Result<Operati
         &restart::State { cluster: cluster.id.clone(), primary: None, next: None, primary_first: false },
     )
     .await
+}
+
+pub async fn reindex(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
+    crate::state::clusters::running(cluster)?;
+    submit::<reindex::Reindex>(app, by, cluster, &reindex::State { cluster: cluster.id.clone(), indexes: 0 }).await
 }
 
 pub async fn rotate(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {

@@ -76,7 +76,7 @@ pub async fn upgrade(app: &App, by: &Actor, cluster: &Cluster, planned: Planned,
             let rehearsal = rehearse.then(|| rehearse::State::new(&id, &backup.id, &to));
             let (away_from, away_until, warnings, backup) = (None, None, planned.warnings, None);
             let lock = if rehearse { Lock::None } else { major::UpgradeCluster::LOCK };
-            let state = major::State { cluster: id, node, from, to, rehearsal, away_from, away_until, warnings, backup };
+            let state = major::State { cluster: id, node, from, to, rehearsal, away_from, away_until, warnings, broken: vec![], backup };
             submit_with::<major::UpgradeCluster>(app, by, cluster, &state, lock).await
         }
     }

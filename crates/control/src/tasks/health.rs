@@ -3,7 +3,7 @@
 use crate::{
     Actor, App,
     ops::{back_up::BackUp, extract::Extract, upgrade::rehearse::RehearseUpgrade},
-    plan::{certificate, disk, health, usage},
+    plan::{certificate, collations, disk, health, usage},
     requests::{activity, coordination, disks, thresholds::AllThresholds},
     state::{alerts, leaders, projects, topology::census},
 };
@@ -37,11 +37,16 @@ async fn check(app: &App) -> Result<()> {
     let mut holding = disk::conditions(&found, |kind, object| open.iter().any(|a| a.condition.is(kind, object)));
     holding.extend(stuck(app).await?);
     holding.extend(lasting(app, &clusters, &open).await?);
+    for health in &clusters {
+        let nodes: Vec<_> = health.nodes.iter().map(|n| (&n.node, &n.seen)).collect();
+        holding.extend(collations::condition(&health.cluster, &nodes, &open));
+    }
     let kinds = [
         &health::KINDS[..],
         &disk::KINDS,
         &usage::KINDS,
         &[AlertKind::CertificateExpiring, AlertKind::HostUnreachable, AlertKind::EtcdUnwell, AlertKind::WritesBlocked],
+        &[AlertKind::CollationChanged],
     ]
     .concat();
     alerts::settle(app, &kinds, &holding).await?;

@@ -7,6 +7,7 @@ mod bin;
 mod calendar;
 mod census;
 mod clusters;
+mod collations;
 mod comes_up;
 mod copies;
 mod extract;
@@ -125,7 +126,9 @@ loops! {
     restore_in_place_stopped: restores::InPlaceStopped(LEDGERS);
     restore_in_place_pair: restores::InPlace(MEMOS, "shop");
     restore_new: restores::New(LEDGERS);
+    restore_refresh_upgraded: staging::RefreshUpgraded(LEDGER);
     restore_undo: restores::Undo(MEMOS);
+    reindex: collations::Reindex(LEDGERS);
     storage_rekey: rekey::Rekey(MEMO);
     set_allow_list: settings::SetAllowList(MEMO, Is::Running);
     set_allow_list_stopped: settings::SetAllowList(LEDGER, Is::Stopped);

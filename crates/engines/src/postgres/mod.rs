@@ -10,6 +10,7 @@ mod amcheck;
 mod assertion_queries;
 mod bootstrap;
 mod capture;
+mod collations;
 mod config;
 mod configure;
 mod connect;
@@ -44,6 +45,8 @@ mod tools;
 mod trouble;
 mod unlogged;
 mod upgrade;
+mod upkeep;
+mod views;
 mod wal_archive;
 
 use async_trait::async_trait;
@@ -252,11 +255,14 @@ impl Engine for Postgres {
     fn upgrades(&self) -> Option<&dyn Upgrades> {
         Some(self)
     }
+    fn upkeep(&self) -> Option<&dyn mainstay_drivers::upkeep::Upkeep> {
+        Some(self)
+    }
     fn scripts(&self) -> Option<&dyn Scripts> {
         Some(self)
     }
-    /// The tables of an edition's extension take more than copying rows.
+    /// Hydra's columnar tables would arrive as plain ones.
     fn migration(&self) -> Option<&dyn Migration> {
-        self.0.is_none().then_some(self as &dyn Migration)
+        self.0.is_none_or(|edition| edition.extension == "timescaledb").then_some(self as &dyn Migration)
     }
 }

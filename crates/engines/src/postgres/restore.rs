@@ -9,12 +9,14 @@ use super::{
     Postgres,
     amcheck::amcheck,
     capture::{MANIFEST, PIECES, capture},
+    collations,
     config::{ADMIN, auto_conf, cleaned, isolated_files, private, read_auto_conf},
     connect::{Session, admin, ident, sql, try_admin},
     edition::{self, Edition},
     migration,
     probe::Standing,
     prove::{is_alarm, point},
+    roles,
     survey::Survey,
     tools::{ControlData, LONG, Tool, arg, last_words, remove_file},
     trouble::is_of_the_host,
@@ -102,6 +104,8 @@ impl Backups for Postgres {
         rename(&session, node, facts).await?;
         self.ensure(node).await?;
         migration::forget(node).await?;
+        roles::keep_manageable(node).await?;
+        checks.extend(collations::check(node).await?);
         if let Some(edition) = edition::of(node) {
             checks.extend(edition.works(node).await?);
         }
@@ -115,7 +119,16 @@ impl Backups for Postgres {
 
     async fn prove(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
         let mut proof: Vec<Check> = point(node, facts).await?.into_iter().collect();
-        proof.push(amcheck(node).await?);
+        // An index that was sorted by other rules is not damaged.
+        let sorted = match collations::changed(node).await?.is_empty() {
+            true => Ok(0),
+            false => collations::reindex(node, collations::Scope::Changed, &Progress::default()).await,
+        };
+        proof.push(match sorted {
+            Ok(_) => amcheck(node).await?,
+            Err(e) if e.is_transient() => return Err(e),
+            Err(e) => Check::absent("amcheck", format!("not checked, as this host sorts text by other rules: {}", e.message)),
+        });
         Ok(proof)
     }
 

@@ -4,12 +4,12 @@
 use super::{
     Postgres,
     bootstrap::initdb,
+    collations::{self, Scope, databases},
     config::{ADMIN, config_files, port},
-    connect::{Session, admin, admin_in, literal, sql},
-    edition,
-    names::Name,
-    own,
+    connect::{Session, admin_in, literal, sql},
+    edition, own, roles,
     tools::{ControlData, LONG, Tool, arg, environment, last_words, remove_dir, remove_file},
+    views,
 };
 use crate::common::{copy_data, unless_cancelled, upgrade_failed};
 use async_trait::async_trait;
@@ -18,13 +18,13 @@ use mainstay_drivers::{
     engine::{Exposure, Node, Paths},
     progress::Progress,
     runtime::{Exec, ExecOutput},
-    upgrade::Upgrades,
+    upgrade::{BROKEN, Upgrades},
 };
-use mainstay_model::{Error, backup::Check};
+use mainstay_model::{Error, backup::Check, error::shown};
 use std::{collections::BTreeSet, path::Path};
 
-/// Templates too: a database that is created takes its order from one.
-const DATABASES: &str = "SELECT textsend(datname::text) FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1";
+/// The usual reason why a function works in queries, but not in an upgrade or with version 17.
+const QUALIFY: &str = "if a function names an object without its schema, add the schema, or run ALTER FUNCTION … SET search_path";
 
 #[async_trait]
 impl Upgrades for Postgres {
@@ -39,7 +39,7 @@ impl Upgrades for Postgres {
         let is_missing = |name: &String| !edition::control(&to.installed.bin_dir, name).is_some_and(|file| file.is_file());
         let version = &to.installed.version;
         let warning = |name: String| format!("extension {name} is not installed for version {version}; install its package first");
-        Ok(created.into_iter().filter(is_missing).map(warning).collect())
+        Ok(created.into_iter().filter(is_missing).map(warning).chain(roles::lost_by_upgrade(node, to).await?).collect())
     }
 
     async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()> {
@@ -60,22 +60,31 @@ impl Upgrades for Postgres {
     }
 
     async fn finish(&self, node: &Node, progress: &Progress) -> Result<Vec<Check>> {
+        roles::keep_manageable(node).await?;
+        collations::reindex(node, Scope::AfterUpgrade, progress).await?;
         let mut checks = vec![];
         for database in databases(node).await? {
             let Some(session) = admin_in(node, &database).await? else { continue };
-            progress.say("rebuilding indexes whose order may have changed");
-            sort_again(&session).await?;
             checks.extend(update_extensions(node, &session).await);
         }
         progress.say("gathering statistics");
         checks.push(statistics(node).await?);
         Ok(checks)
     }
-}
 
-async fn databases(node: &Node) -> Result<Vec<Name>> {
-    let rows = admin(node).await?.query(DATABASES, &[]).await.map_err(sql("listing the databases"))?;
-    Ok(rows.iter().map(|row| Name::new(row.get(0))).collect())
+    async fn rehearse(&self, node: &Node) -> Result<Vec<Check>> {
+        let mut checks = vec![];
+        for database in databases(node).await? {
+            let Some(session) = admin_in(node, &database).await? else { continue };
+            for (view, why) in views::refill(&session).await? {
+                let (database, version) = (shown(&database.to_string()), &node.installed.version);
+                let detail =
+                    format!("version {version} cannot refresh the materialized view {view} in database {database}: {why}; {QUALIFY}");
+                checks.push(Check::absent(BROKEN, detail));
+            }
+        }
+        Ok(checks)
+    }
 }
 
 /// The old version on a copy of its data.
@@ -140,50 +149,50 @@ fn refused(new: &Node, out: &ExecOutput) -> Error {
     let said = String::from_utf8_lossy(&out.stdout);
     let lines: Vec<&str> = said.lines().chain(out.stderr.lines()).map(str::trim).filter(|line| !line.is_empty()).collect();
     let end = lines[lines.len().saturating_sub(4)..].join("; ");
-    let mut found = vec![];
-    objections(&new.paths.data.join("pg_upgrade_output.d"), &mut found);
-    let listed = if found.is_empty() { String::new() } else { format!("; it lists: {}", found.join("; ")) };
-    upgrade_failed(format!("pg_upgrade could not upgrade the data (exit status {}): {end}{listed}", out.status))
+    let (mut lists, mut errors) = (vec![], vec![]);
+    objections(&new.paths.data.join("pg_upgrade_output.d"), &mut lists, &mut errors);
+    let why = match cause(errors) {
+        _ if !lists.is_empty() => format!("{end}; it lists: {}", lists.join("; ")),
+        Some(error) if error.contains(STATEMENT_FAILED) => format!("{error}; {QUALIFY}"),
+        Some(error) => error,
+        None => end,
+    };
+    upgrade_failed(format!("pg_upgrade could not upgrade the data (exit status {}): {why}", out.status))
 }
 
-/// The first lines of its lists, such as `loadable_libraries.txt`.
-fn objections(dir: &Path, found: &mut Vec<String>) {
+const STATEMENT_FAILED: &str = "ERROR:  ";
+
+/// When one job fails, the others lose their connections. The log of a tool says more than that of the server.
+fn cause(errors: Vec<String>) -> Option<String> {
+    errors.into_iter().min_by_key(|error| (!error.contains(STATEMENT_FAILED), !error.starts_with("pg_")))
+}
+
+/// The first error in the log of a tool or of the server, with the object and the statement that it is about.
+fn first_error(log: &str) -> Option<String> {
+    const LINES: usize = 12;
+    const CHARS: usize = 800;
+    const FAILED: [&str; 4] = [": error: ", STATEMENT_FAILED, "FATAL:  ", "PANIC:  "];
+    // The server refuses the logins with which the tool waits for it.
+    let is_error = |line: &&str| FAILED.iter().any(|mark| line.contains(mark)) && !line.contains("the database system is");
+    let lines: Vec<&str> = log.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("--")).collect();
+    let at = lines.iter().position(is_error)?;
+    let object = at.checked_sub(1).map(|before| lines[before]).filter(|line| line.contains("from TOC entry"));
+    let said = object.into_iter().chain(lines[at..].iter().copied().take(LINES)).filter(|line| !line.contains("binary_upgrade_"));
+    Some(said.collect::<Vec<_>>().join(" ").chars().filter(|c| !c.is_control()).take(CHARS).collect())
+}
+
+/// The first lines of its lists, such as `loadable_libraries.txt`, and the errors in its logs.
+fn objections(dir: &Path, found: &mut Vec<String>, errors: &mut Vec<String>) {
     const LINES: usize = 5;
     for path in std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
         if path.is_dir() {
-            objections(&path, found);
+            objections(&path, found, errors);
         } else if path.extension().is_some_and(|e| e == "txt") {
             let text = std::fs::read_to_string(&path).unwrap_or_default();
             found.extend(text.lines().map(str::trim).filter(|line| !line.is_empty()).take(LINES).map(String::from));
+        } else if path.extension().is_some_and(|e| e == "log") && !path.ends_with("pg_upgrade_internal.log") {
+            errors.extend(first_error(&String::from_utf8_lossy(&std::fs::read(&path).unwrap_or_default())));
         }
-    }
-}
-
-/// Whether the session's database was sorted by another version of the rules.
-async fn sorts_otherwise(session: &Session) -> Result<bool> {
-    const OTHERWISE: &str = "SELECT coalesce(datcollversion <> pg_database_collation_actual_version(oid), false)
-                               FROM pg_database WHERE datname = current_database()";
-    session.query_one_scalar(OTHERWISE, &[]).await.map_err(sql("reading the version of the sort order"))
-}
-
-/// An index of text that is sorted by other rules now would miss rows. Those in byte order (950 and 951) are as they were.
-/// The database knows by which version of the rules its default order (100) was made; of other orders nothing is known.
-async fn sort_again(session: &Session) -> Result<()> {
-    const SORTED: &str = "SELECT c.oid FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid WHERE c.relkind = 'i'
-                             AND EXISTS (SELECT FROM unnest(i.indcollation) o WHERE o NOT IN (0, 950, 951) AND ($1 OR o <> 100))";
-    const NOTE: &str = "DO $$ BEGIN EXECUTE format('ALTER DATABASE %I REFRESH COLLATION VERSION', current_database()); END $$";
-    let doing = "rebuilding the indexes of text";
-    // An isolated instance has a limit that is too low for large indexes.
-    session.batch_execute("SET temp_file_limit = -1").await.map_err(sql(doing))?;
-    let otherwise = sorts_otherwise(session).await?;
-    for row in session.query(SORTED, &[&otherwise]).await.map_err(sql(doing))? {
-        let index: u32 = row.get(0);
-        let rebuild = format!("DO $$ BEGIN EXECUTE format('REINDEX INDEX %s', {index}::regclass); END $$");
-        session.batch_execute(&rebuild).await.map_err(sql(doing))?;
-    }
-    match otherwise {
-        true => session.batch_execute(NOTE).await.map_err(sql("recording the version of the sort order")),
-        false => Ok(()),
     }
 }
 
@@ -223,8 +232,18 @@ mod tests {
         std::fs::create_dir(&inner).unwrap();
         std::fs::write(inner.join("loadable_libraries.txt"), "could not load library \"$libdir/rum\"\n\nIn database: shop\n").unwrap();
         std::fs::write(inner.join("pg_upgrade_server.log"), "noise\n").unwrap();
-        let mut found = vec![];
-        objections(dir.path(), &mut found);
+        let log = "pg_restore: creating INDEX \"public.i\"\npg_restore: from TOC entry 3; 1259 5 INDEX i shop\n\
+                   pg_restore: error: could not execute query: ERROR:  function unaccent(text) does not exist\nCommand was:\n-- For upgrade\n\
+                   SELECT pg_catalog.binary_upgrade_set_next_index_pg_class_oid(5);\nCREATE INDEX i ON t (f(s));\n";
+        std::fs::write(inner.join("pg_upgrade_dump_5.log"), log).unwrap();
+        for other in ["pg_upgrade_dump_1.log", "pg_upgrade_dump_9.log"] {
+            std::fs::write(inner.join(other), "pg_restore: error: could not execute query: FATAL:  terminating connection\n").unwrap();
+        }
+        let (mut found, mut errors) = (vec![], vec![]);
+        objections(dir.path(), &mut found, &mut errors);
+        let error = cause(errors).unwrap();
+        assert!(error.starts_with("pg_restore: from TOC entry 3; 1259 5 INDEX i shop"), "{error}");
+        assert!(error.ends_with("does not exist Command was: CREATE INDEX i ON t (f(s));"), "{error}");
         assert_eq!(found, ["could not load library \"$libdir/rum\"", "In database: shop"]);
     }
 }

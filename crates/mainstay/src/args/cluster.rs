@@ -58,6 +58,14 @@ Example:
     /// Print the CA certificate that clients use to verify endpoints
     #[command(after_help = "Example:\n  mainstay cluster ca-certificate > ca.pem")]
     CaCertificate,
+    /// Rebuild indexes after an update of ICU or the C library has changed how text is sorted
+    #[command(after_help = "\
+Run this when the alert collation_changed says so. Only the affected indexes are rebuilt. Queries of a table wait
+while one of its indexes is rebuilt.
+
+Example:
+  mainstay cluster reindex shop")]
+    Reindex(Named),
     /// Generate a new password for the cluster's user; open connections are kept
     #[command(after_help = "Example:\n  mainstay cluster rotate shop")]
     Rotate(Named),

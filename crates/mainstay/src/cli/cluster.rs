@@ -35,6 +35,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Stop(a) => stop(s, &a.name).await,
         Verb::Start(a) => simple(s, &a.name, "start").await,
         Verb::Restart(a) => simple(s, &a.name, "restart").await,
+        Verb::Reindex(a) => reindex(s, &a.name).await,
         Verb::Rotate(a) => rotate(s, &a.name).await,
         Verb::MoveEndpoint(a) => simple(s, &a.name, "move-endpoint").await,
         Verb::Pooling(a) => pooling(s, a).await,
@@ -158,6 +159,12 @@ async fn pooling(s: &Session, a: crate::args::pooling::Pooling) -> Outcome {
     let ask = Ask::put(format!("{}/pooling", path(&a.named.name)), &mainstay_api_types::SetPooling { mode, size: a.size });
     let Some(o) = s.perform(ask).await? else { return Ok(Exit::Done) };
     shown(s, &get(s, id_in(&o, "cluster", &a.named.name)).await?)
+}
+
+async fn reindex(s: &Session, name: &str) -> Outcome {
+    let Some(o) = s.perform(Ask::post(format!("{}/reindex", path(name)), &nothing())).await? else { return Ok(Exit::Done) };
+    note(format!("indexes rebuilt: {}", o.output["indexes"]));
+    shown(s, &get(s, name).await?)
 }
 
 async fn rotate(s: &Session, name: &str) -> Outcome {

@@ -1,6 +1,7 @@
 //! PostgreSQL from 15 to 17 and back, with a replica; and a copy for tests that a script has changed.
 
 use crate::{pitr::seventeen, support::Mainstay};
+use mainstay_testkit::until;
 
 /// A cluster with version 15, a table with an index of text, an extension, and a backup.
 fn fifteen(replicas: &str) -> Option<Mainstay> {
@@ -82,4 +83,42 @@ fn a_copy_for_tests_is_masked_before_anybody_connects() {
     assert!(said.err.contains("no_such_function"), "{}", said.err);
     let all = m.cli(&["cluster", "list"]);
     assert!(!all.to_string().contains("unmasked"), "{all}");
+}
+
+#[test]
+fn what_worked_before_an_upgrade_works_after_it_or_is_named() {
+    let Some(m) = fifteen("0") else { return };
+    m.psql(
+        "shop",
+        "create role analyst login password 'x'; create role readers; create role deputy; grant pg_read_all_data, readers to analyst;
+         grant readers to shop; grant shop to deputy; create extension unaccent;
+         create function plain(text) returns text language sql immutable as 'select unaccent($1)';
+         create index plain_names on customers (plain(name));
+         create function total() returns bigint language plpgsql as 'begin return (select count(*) from customers); end';
+         create materialized view totals as select total()",
+    );
+    m.cli(&["backup", "create", "shop"]);
+    m.cli(&["cluster", "copy", "shop", "--new", "staging"]);
+    let upgrade = ["cluster", "upgrade", "shop", "--to", "17", "--yes"];
+    let plan = m.cli(&[&upgrade[..], &["--dry-run"]].concat());
+    assert!(plan["warnings"].to_string().contains("role deputy is a member of shop"), "{plan}");
+    let failed = m.say(&upgrade);
+    assert!(failed.err.contains("function unaccent(text) does not exist") && failed.err.contains("plain_names"), "{}", failed.err);
+
+    m.psql("shop", "alter function plain set search_path = public");
+    m.cli(&["backup", "create", "shop"]);
+    let upgraded = m.say(&upgrade);
+    assert!(upgraded.code == 0 && upgraded.err.contains("cannot refresh the materialized view public.totals"), "{}", upgraded.err);
+    assert_eq!(m.psql("shop", "select pg_has_role('readers', 'usage'), pg_has_role('analyst', 'usage')"), "t|f");
+    m.psql("shop", "alter role analyst password 'y' nologin; revoke pg_read_all_data, readers from analyst");
+    assert_eq!(m.psql("shop", "select count(*) from pg_auth_members where member = 'analyst'::regrole"), "0");
+    m.psql("shop", "drop role analyst, readers");
+
+    assert!(m.psql("staging", "show server_version").starts_with("15"));
+    until("the first backup of the new version has passed its restore test", || {
+        m.cli(&["backup", "list", "shop"])[0]["proof"] == "drilled"
+    });
+    let refreshed = m.cli(&["cluster", "refresh", "staging", "--yes"]);
+    assert!(refreshed["version"].as_str().unwrap().starts_with("17") && refreshed["status"] == "running", "{refreshed}");
+    assert!(m.psql("staging", "show server_version").starts_with("17"));
 }

@@ -22,6 +22,7 @@ const kinds: Record<string, string> = {
   host_unreachable: 'Host unreachable',
   etcd_unwell: 'etcd unhealthy',
   writes_blocked: 'Writes blocked',
+  collation_changed: 'Collation changed',
   notifier_unwell: 'Notification channel unhealthy',
   control_plane_late: 'Mainstay’s own backup overdue',
 };

@@ -30,6 +30,7 @@ const done: Record<string, (cluster: string) => string> = {
   rotate_credentials: (c) => `Rotated the credentials of ${c}`,
   set_allow_list: (c) => `Applied the allow-list of ${c}`,
   set_log: (c) => `Changed PITR of ${c}`,
+  reindex: (c) => `Rebuilt the indexes of ${c}`,
   set_pooling: (c) => `Changed the connection pooling of ${c}`,
   start_cluster: (c) => `Started ${c}`,
   stop_cluster: (c) => `Stopped ${c}`,

@@ -30,6 +30,7 @@ const kinds: Record<string, string> = {
   resync_node: 'Resync node',
   rotate_credentials: 'Rotate credentials',
   set_allow_list: 'Apply allow-list',
+  reindex: 'Rebuild indexes',
   set_pooling: 'Change connection pooling',
   move_endpoint: 'Move endpoint',
   set_log: 'Change PITR',

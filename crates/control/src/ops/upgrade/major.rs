@@ -39,6 +39,9 @@ pub struct State {
     pub away_from: Option<Time>,
     pub away_until: Option<Time>,
     pub warnings: Vec<String>,
+    /// What the rehearsal found not to work with the new version.
+    #[serde(default)]
+    pub broken: Vec<String>,
     /// The first backup of the new version.
     pub backup: Option<BackupId>,
 }
@@ -184,11 +187,12 @@ fn sentence(s: &State) -> String {
     format!("being upgraded to version {}; client connections are paused", s.to.version)
 }
 
-async fn rehearse(cx: &Cx<App>, s: &State) -> Result<()> {
-    match &s.rehearsal {
-        Some(rehearsal) => child::<rehearse::RehearseUpgrade>(cx, "rehearsal", rehearsal).await.map(drop),
-        None => Ok(()),
-    }
+async fn rehearse(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    let Some(rehearsal) = &s.rehearsal else { return Ok(()) };
+    let output = child::<rehearse::RehearseUpgrade>(cx, "rehearsal", rehearsal).await?;
+    // Its other warnings are about the temporary instance, or come again.
+    s.broken = serde_json::from_value(output["broken"].clone()).unwrap_or_default();
+    Ok(())
 }
 
 /// The primary, its version and its settings may have changed until this operation locked the cluster.
@@ -211,7 +215,7 @@ async fn upgrade(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()>
     let to = plan_with(plan.clone(), &s.to);
     let verb = UpgradeBeside { plan, to, source: String::new(), label: label("upgraded", &cx.operation), drill: None };
     let done = act(cx, verb).await?;
-    s.warnings = rehearse::warnings(&done.checks).into_iter().map(String::from).collect();
+    s.warnings = rehearse::warnings(&done.checks).into_iter().map(String::from).chain(s.broken.clone()).collect();
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use crate::{
     ops::drill::{first_failure, temporary_node},
     state::{backups, topology::Topology},
 };
+use mainstay_drivers::upgrade::BROKEN;
 use mainstay_model::{
     BackupId, ClusterId, Error, NodeId, OptionalExtension, Result,
     backup::Check,
@@ -85,7 +86,10 @@ impl Operation for RehearseUpgrade {
 
     fn output(&self, s: &State) -> serde_json::Value {
         let warnings = warnings(&s.checks);
-        serde_json::json!({ "cluster": s.cluster, "version": s.to.version, "pause_seconds": s.seconds, "warnings": warnings })
+        let broken: Vec<&str> = s.checks.iter().filter(|c| c.name == BROKEN).map(|c| c.detail.as_str()).collect();
+        serde_json::json!({
+            "cluster": s.cluster, "version": s.to.version, "pause_seconds": s.seconds, "warnings": warnings, "broken": broken,
+        })
     }
 }
 
@@ -100,7 +104,15 @@ async fn upgrade(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let plan = temporary_node(&Topology::load(&cx.world, &s.cluster).await?, &s.node, &backup.engine_version, "upgrade");
     let assertions = store::assertions::of_cluster(&mut *cx.world.store.read().await?, &s.cluster).await?;
     act(cx, PrepareNode { plan: plan.clone() }).await?;
-    let restore = RestoreBeside { plan: plan.clone(), repository, snapshot, label: "restored".into(), drill: None, replay: None };
+    let restore = RestoreBeside {
+        plan: plan.clone(),
+        repository,
+        snapshot,
+        label: "restored".into(),
+        drill: None,
+        replay: None,
+        accept_differences: false,
+    };
     act(cx, restore).await?;
     let to = plan_with(plan.clone(), &s.to);
     let drill = Some(Drill { assertions });

@@ -1,0 +1,88 @@
+//! Slow checks of running servers: after each start of a server or of the agent, and now and then. They run in the background,
+//! and probes report their last result.
+
+use mainstay_drivers::engine::{Engine, Node};
+use mainstay_model::NodeId;
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::time::{Instant, timeout};
+
+/// A replica's data can change under it, when its primary is reindexed on a host with other rules.
+const INTERVAL: Duration = Duration::from_secs(60);
+/// While something is wrong or unknown.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a probe waits for the first result of a process.
+const FIRST_RESULT: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+#[derive(Default, Clone)]
+pub(crate) struct Findings(Arc<Mutex<HashMap<NodeId, Finding>>>);
+
+#[derive(Default, Clone)]
+struct Finding {
+    pid: Option<i32>,
+    /// `None` while a check runs.
+    next_check: Option<Instant>,
+    is_repaired: bool,
+    changed_collations: Option<Vec<String>>,
+}
+
+impl Findings {
+    fn lock(&self) -> MutexGuard<'_, HashMap<NodeId, Finding>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The next probe checks again.
+    pub(crate) fn forget(&self, node: &NodeId) {
+        self.lock().remove(node);
+    }
+
+    /// The last result for the server process `pid`. Starts a check if one is due.
+    pub(crate) async fn changed_collations(&self, engine: &Arc<dyn Engine>, node: &Node, pid: Option<i32>) -> Option<Vec<String>> {
+        engine.upkeep()?;
+        let (due, is_first) = {
+            let mut all = self.lock();
+            let known = all.get(&node.plan.id).filter(|known| known.pid == pid).cloned();
+            let is_first = known.is_none();
+            let known = known.unwrap_or(Finding { pid, next_check: Some(Instant::now()), ..Finding::default() });
+            if known.next_check.is_none_or(|at| at > Instant::now()) {
+                return known.changed_collations;
+            }
+            all.insert(node.plan.id.clone(), Finding { next_check: None, ..known.clone() });
+            (known, is_first)
+        };
+        let checking = tokio::spawn(self.clone().check(engine.clone(), node.clone(), due));
+        if is_first {
+            let _ = timeout(FIRST_RESULT, checking).await;
+        }
+        self.lock().get(&node.plan.id)?.changed_collations.clone()
+    }
+
+    async fn check(self, engine: Arc<dyn Engine>, node: Node, mut finding: Finding) {
+        let Some(upkeep) = engine.upkeep() else { return };
+        let name = &node.plan.name;
+        if !finding.is_repaired {
+            match timeout(TIMEOUT, upkeep.repair(&node)).await {
+                Ok(Err(e)) if e.is_transient() => tracing::debug!("{name} is repaired later: {e}"),
+                Ok(Err(e)) => {
+                    tracing::warn!("{name} could not be repaired: {e}");
+                    finding.is_repaired = true;
+                }
+                done => finding.is_repaired = done.is_ok(),
+            }
+        }
+        match timeout(TIMEOUT, upkeep.changed_collations(&node)).await {
+            Ok(Ok(changed)) => finding.changed_collations = Some(changed),
+            Ok(Err(e)) => tracing::debug!("the collations of {name} could not be checked: {e}"),
+            Err(_) => tracing::warn!("the collations of {name} could not be checked in time"),
+        }
+        let is_good = finding.is_repaired && finding.changed_collations.as_ref().is_some_and(Vec::is_empty);
+        finding.next_check = Some(Instant::now() + if is_good { INTERVAL } else { RETRY_INTERVAL });
+        if let Some(known) = self.lock().get_mut(&node.plan.id).filter(|known| known.pid == finding.pid) {
+            *known = finding;
+        }
+    }
+}

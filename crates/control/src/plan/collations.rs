@@ -1,0 +1,38 @@
+//! Nodes that sort text by other rules than their indexes were built with.
+
+use mainstay_model::{
+    alert::{Alert, AlertKind, Condition},
+    cluster::Cluster,
+    node::{Node, NodeRole, Observed},
+};
+
+/// How many collations a sentence names.
+const NAMED: usize = 3;
+
+/// What is wrong and what to do. Reindexing the primary comes first, as it decides what is right for the replicas.
+pub fn changed(cluster: &Cluster, nodes: &[(&Node, &Observed)]) -> Option<String> {
+    let affected = nodes.iter().filter_map(|(node, seen)| Some((node, seen.changed_collations.as_ref().filter(|all| !all.is_empty())?)));
+    let (node, all) = affected.min_by_key(|(node, _)| cluster.role_of(&node.id) != NodeRole::Primary)?;
+    let more = if all.len() > NAMED { format!("; and {} more", all.len() - NAMED) } else { String::new() };
+    let (name, which) = (&node.name, format!("{}{more}", all[..all.len().min(NAMED)].join("; ")));
+    Some(match cluster.role_of(&node.id) {
+        NodeRole::Primary => format!(
+            "the rules for sorting text have changed on {name} ({which}), so queries may miss rows and unique indexes may accept \
+             duplicates; run `mainstay cluster reindex {}`",
+            cluster.name
+        ),
+        _ => format!(
+            "the replica {name} sorts text by other rules than its primary ({which}), so its queries may miss rows; install the same \
+             versions of ICU and the C library on both hosts and restart it, or remove it"
+        ),
+    })
+}
+
+/// An open alert stays while a node cannot say.
+pub fn condition(cluster: &Cluster, nodes: &[(&Node, &Observed)], open: &[Alert]) -> Option<Condition> {
+    if let Some(sentence) = changed(cluster, nodes) {
+        return Some(Condition::of_cluster(cluster, AlertKind::CollationChanged, sentence));
+    }
+    let is_unknown = nodes.iter().any(|(node, seen)| seen.changed_collations.is_none() && !node.is_fenced());
+    open.iter().find(|a| is_unknown && a.condition.is(AlertKind::CollationChanged, cluster.id.as_str())).map(|a| a.condition.clone())
+}

@@ -1,0 +1,64 @@
+//! A change in the rules for sorting text is never shown as good, and one operation ends it.
+
+use crate::scene::{Shop, Story, wrong};
+use async_trait::async_trait;
+use mainstay_control::{App, ops::reindex, requests::clusters, tasks};
+use mainstay_model::{OperationId, Result, alert::AlertKind, cluster::ClusterStatus};
+use mainstay_operations::Operation;
+use mainstay_store as store;
+use mainstay_testkit::{
+    World,
+    world::{Desk, cluster, somebody},
+};
+
+const CHANGED: &str = "engine.collation_changed";
+
+#[derive(Clone)]
+pub struct Reindex(pub Shop);
+
+#[async_trait(?Send)]
+impl Story for Reindex {
+    fn kind(&self) -> &'static str {
+        reindex::Reindex::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        clusters::reindex(app, &somebody(), &cluster(app, "shop").await?).await
+    }
+    async fn check(&self, _: &World, app: &App, _: bool) -> Result<()> {
+        let phase = cluster(app, "shop").await?.phase;
+        if phase.is_none() { Ok(()) } else { wrong(format!("the cluster is {phase:?}")) }
+    }
+}
+
+async fn status_and_alerts(app: &App) -> (ClusterStatus, Vec<String>) {
+    tasks::observe::all(app).await.unwrap();
+    tasks::health::all(app).await.unwrap();
+    let open = store::alerts::all_open(&mut app.store.read().await.unwrap()).await.unwrap();
+    let alerts = open.into_iter().filter(|a| a.condition.kind == AlertKind::CollationChanged).map(|a| a.condition.sentence);
+    (clusters::show(app, &cluster(app, "shop").await.unwrap()).await.unwrap().status, alerts.collect())
+}
+
+#[tokio::test]
+async fn a_start_with_other_rules_is_an_alert_until_the_indexes_are_rebuilt() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    let app = &desk.app;
+    let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
+    assert_eq!(status_and_alerts(app).await, (ClusterStatus::Running, vec![]));
+
+    world.outside.faults.switch(CHANGED, true);
+    desk.done(&clusters::restart(app, &somebody(), &shop).await.unwrap()).await.unwrap();
+    let (status, alerts) = status_and_alerts(app).await;
+    assert!(status == ClusterStatus::Degraded && alerts[0].ends_with("run `mainstay cluster reindex shop`"), "{status:?} {alerts:?}");
+
+    desk.done(&clusters::stop(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap()).await.unwrap();
+    assert_eq!(status_and_alerts(app).await.1, alerts, "a stop resolves nothing");
+    desk.done(&clusters::start(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap()).await.unwrap();
+
+    desk.done(&clusters::reindex(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap()).await.unwrap();
+    assert_eq!(status_and_alerts(app).await, (ClusterStatus::Running, vec![]));
+    desk.close().await;
+}

@@ -1,0 +1,84 @@
+//! Changed collations, and what a mask leaves of the original data.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changed_collations_are_noticed_until_their_indexes_are_rebuilt() {
+    let bed = Bed::new().await;
+    let node = bed.primary("sorted").await;
+    let (user, admin, upkeep) = (client(&node).await, admin_in(&node, "sorted").await, bed.engine.upkeep().unwrap());
+    user.batch_execute(
+        "CREATE TABLE words (word text PRIMARY KEY, german text COLLATE \"de-x-icu\", bytes text COLLATE \"C\", n int);
+         CREATE INDEX ON words (german); CREATE INDEX ON words (bytes); CREATE INDEX ON words (n); INSERT INTO words VALUES ('a')",
+    )
+    .await
+    .unwrap();
+    admin.batch_execute("UPDATE pg_collation SET collversion = '1.0' WHERE collname = 'sv-x-icu'").await.unwrap();
+    assert_eq!(upkeep.changed_collations(&node).await, Ok(vec![]), "no index uses that collation");
+
+    // What another version of ICU leaves: other recorded versions, and a duplicate that the index does not know.
+    admin
+        .batch_execute(
+            "UPDATE pg_database SET datcollversion = '1.0' WHERE datname = 'sorted';
+             UPDATE pg_collation SET collversion = '1.0' WHERE collname = 'de-x-icu';
+             UPDATE pg_index SET indisready = false WHERE indexrelid = 'words_pkey'::regclass",
+        )
+        .await
+        .unwrap();
+    user.batch_execute("INSERT INTO words VALUES ('a')").await.unwrap();
+    admin.batch_execute("UPDATE pg_index SET indisready = true WHERE indexrelid = 'words_pkey'::regclass").await.unwrap();
+    let changed = upkeep.changed_collations(&node).await.unwrap();
+    assert!(
+        matches!(&changed[..], [german, default] if german.contains("de-x-icu was version 1.0") && default.contains("default")),
+        "{changed:?}"
+    );
+
+    let refused = upkeep.reindex(&node, &Progress::default()).await.unwrap_err().message;
+    assert!(refused.contains("public.words_pkey") && refused.contains("(word)=(a)"), "{refused}");
+    assert_eq!(upkeep.changed_collations(&node).await, Ok(changed));
+
+    user.batch_execute("DELETE FROM words WHERE ctid = '(0,2)'").await.unwrap();
+    assert_eq!(upkeep.reindex(&node, &Progress::default()).await, Ok(2));
+    assert_eq!(upkeep.changed_collations(&node).await, Ok(vec![]));
+    user.batch_execute("INSERT INTO words VALUES ('a')").await.unwrap_err();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mask_leaves_no_original_value_and_no_original_login() {
+    let bed = Bed::new().await;
+    let node = bed.primary("masked").await;
+    let user = client(&node).await;
+    user.batch_execute(
+        "CREATE TABLE people AS SELECT i AS id, 'real' || i % 5 AS mail FROM generate_series(1, 40) i;
+         CREATE TABLE secrets AS TABLE people; CREATE INDEX ON people (upper(mail)); CREATE STATISTICS pairs (mcv) ON id, mail FROM secrets;
+         CREATE FUNCTION later() RETURNS text LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+         CREATE MATERIALIZED VIEW first AS SELECT later(); CREATE MATERIALIZED VIEW second AS TABLE people;
+         CREATE OR REPLACE FUNCTION later() RETURNS text LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT min(mail) FROM public.second); END';
+         REFRESH MATERIALIZED VIEW first;
+         CREATE MATERIALIZED VIEW broken AS SELECT min(mail), 1 / count(*) AS n FROM secrets;
+         CREATE ROLE analyst LOGIN PASSWORD 'production'; CREATE ROLE tester LOGIN PASSWORD 'production'; ANALYZE",
+    )
+    .await
+    .unwrap();
+    for statement in ["CREATE DATABASE \"Personal Data\" IS_TEMPLATE true", "CREATE DATABASE postcodes"] {
+        user.batch_execute(statement).await.unwrap();
+    }
+    let everything =
+        "SELECT concat((SELECT array_agg(s) FROM pg_stats s WHERE schemaname = 'public'), (SELECT array_agg(s) FROM pg_stats_ext s),
+                                    (SELECT array_agg(v) FROM first v), (SELECT array_agg(v) FROM second v))";
+    let shown = async || user.query_one(everything, &[]).await.unwrap().get::<_, String>(0).to_lowercase();
+    assert!(shown().await.contains("real"));
+
+    let script = "UPDATE people SET mail = 'hidden'; DELETE FROM secrets; ALTER ROLE tester LOGIN PASSWORD 'staging'";
+    let notes = bed.engine.scripts().unwrap().mask(&node, script, &["postcodes".into()]).await.unwrap().join("\n");
+    let now = shown().await;
+    assert!(!now.contains("real") && now.contains("hidden"), "{now}");
+    assert_eq!((count(&node, "first WHERE later = 'hidden'").await, count(&node, "broken").await), (1, -1));
+    assert_eq!(count(&node, "pg_database WHERE datname IN ('Personal Data', 'postcodes')").await, 1);
+    for (role, password, works) in [("analyst", "production", false), ("tester", "production", false), ("tester", "staging", true)] {
+        assert_eq!(login(&node, role, password, "masked").await.is_ok(), works, "{role} {password}");
+    }
+    for named in ["Personal Data", "postcodes is kept", "analyst", "public.broken is empty"] {
+        assert!(notes.contains(named), "{named}: {notes}");
+    }
+}
