@@ -112,6 +112,7 @@ impl Agent {
             consoles: consoles::Consoles::default(),
             disks: Looking::default(),
             leads: Leads::open(own.join("lead"))?,
+            findings: Default::default(),
             far_nodes: Mutex::default(),
             first_host: OnceLock::new(),
             parts,

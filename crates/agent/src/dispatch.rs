@@ -157,6 +157,7 @@ table! {
     ExamineAttached => examine_attached,
     RestoreSteps => restore_steps,
     RestoreBeside => restore_beside,
+    CheckAssertions => check_assertions,
     Assert => assert_all,
     SwapData => swap_data,
     SwapBack => swap_back,

@@ -32,6 +32,9 @@ pub struct Restore {
     pub until: Option<Time>,
     /// Why the restore failed. `null` if there was no error.
     pub error: Option<String>,
+    /// Counts that differ from those of the backup and were accepted with `accept_differences`. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differences: Vec<String>,
 }
 
 /// What to restore, and where. Give either `to` or `new`. Also give `backup`, `until` or both.
@@ -60,6 +63,10 @@ pub struct RestoreRequest {
     /// Name of the cluster in `to`, as confirmation. Required if its data is replaced.
     #[serde(default)]
     pub confirm: Option<String>,
+    /// Whether to use the data although counts of tables, rows or keys differ from those that the backup recorded. All other checks
+    /// must pass. The restore lists the differences.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_differences: bool,
 }
 
 /// One table, one database, or some keys, to copy from a backup to a running cluster. Give `backup`, `until` or both.

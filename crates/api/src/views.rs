@@ -293,6 +293,7 @@ pub fn restore(r: Restore) -> dto::Restore {
         safety_backup: r.safety_backup.map(|b| b.to_string()),
         until: r.until,
         error: r.error,
+        differences: r.differences,
     }
 }
 

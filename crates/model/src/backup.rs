@@ -346,6 +346,13 @@ impl Backup {
     pub fn is_restorable(&self) -> bool {
         matches!(self.status, BackupStatus::Completed | BackupStatus::Partial) && self.copies.iter().any(Copy::is_good)
     }
+    /// Whether only a restore or a restore test has failed it, and no check but a comparison of counts is known to fail.
+    pub fn may_only_differ(&self) -> bool {
+        self.status == BackupStatus::Failed
+            && self.drill.as_ref().is_some_and(|drill| !drill.ok)
+            && self.copies.iter().any(Copy::is_good)
+            && self.checks.iter().all(|c| !c.failed() || c.compares_counts() || c.name == PLAUSIBLE)
+    }
     /// From when on nothing but other backups keeps it: what its rules say by time is over then. `None`
     /// where time alone never lets it go. Retention decides; this only says when it is worth asking.
     pub fn lapses_at(&self) -> Option<Time> {

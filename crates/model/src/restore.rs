@@ -37,4 +37,7 @@ pub struct Restore {
     /// The moment the log was replayed to.
     #[serde(default)]
     pub until: Option<Time>,
+    /// Counts that differ from those of the backup, which a user has accepted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differences: Vec<String>,
 }

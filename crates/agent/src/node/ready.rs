@@ -174,11 +174,17 @@ impl Agent {
         let name = &awaited.node.plan.name;
         let why = seen.detail.clone().unwrap_or_else(|| format!("{:?}", seen.state).to_lowercase());
         let (cluster, said) = (&awaited.node.plan.cluster_name, self.last_words(&awaited.instance).await);
+        let sentence = match awaited.node.exposure {
+            Exposure::Served => {
+                format!("{name} is running, but not ready: {why}; restart it with `mainstay node restart {cluster} {name}`")
+            }
+            Exposure::Isolated => format!(
+                "the temporary instance for {cluster} did not become ready: {why}; the cluster is not affected, so check the load of the \
+                 host and try again"
+            ),
+        };
         // Not a transient error, as a retry would only wait again for the same process.
-        Error::failed(
-            "engine_hangs",
-            format!("{name} is running, but not ready: {why}; restart it with `mainstay node restart {cluster} {name}`{said}"),
-        )
+        Error::failed("engine_hangs", sentence + &said)
     }
 
     /// The last lines of an instance's log, for an error message.

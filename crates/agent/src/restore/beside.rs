@@ -25,7 +25,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{
     Error, Kind, NodeId, Result,
-    backup::{Check, Facts},
+    backup::{Check, Facts, first_failure},
 };
 use mainstay_rpc::verbs::{Replay, RestoreBeside, RestoredBeside};
 use std::{path::Path, sync::Arc, time::Instant};
@@ -131,6 +131,10 @@ impl Agent {
         checks.extend(ran.checks);
         self.mark(&beside, Stage::Checked).await?;
         going_on(&act.progress, "checking every page", backups.settle(&beside.node)).await?;
+        // A restore test is judged by its caller, together with its proof.
+        if !verb.accept_differences && verb.drill.is_none() {
+            first_failure(&checks)?;
+        }
         self.sync(&beside).await?;
         self.clear_isolated_files(&verb.plan.id, label).await?;
         let (seconds, start_seconds) = (begun.elapsed().as_secs_f64(), ran.start_seconds);
@@ -315,11 +319,11 @@ fn refuse_other_engine(plan: &NodePlan, facts: &Facts) -> Result<()> {
     Err(Error::conflict("other_engine", sentence))
 }
 
-/// The checks, or the error of the first one that failed.
+/// The checks, or the error of the first one that failed. Counts are judged last, when everything else is known to be good.
 fn good(checks: Vec<Check>) -> Result<Vec<Check>> {
-    match checks.iter().find(|c| c.failed()) {
-        None => Ok(checks),
-        Some(bad) => Err(Error::integrity(format!("the restored data failed the check {}: {}", bad.name, bad.detail))),
+    match checks.iter().any(|c| c.failed() && !c.compares_counts()) {
+        true => first_failure(&checks).map(|()| checks),
+        false => Ok(checks),
     }
 }
 

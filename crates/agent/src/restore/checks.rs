@@ -17,11 +17,12 @@ use mainstay_model::{
     backup::{Check, Facts},
     text::count,
 };
-use mainstay_rpc::verbs::{Assert, Drill};
+use mainstay_rpc::verbs::{Assert, CheckAssertions, Done, Drill};
 use std::time::Duration;
 
 /// The time limit of one query.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many lines of the log are searched.
 const LOG_LINES: usize = 10_000;
 
@@ -36,6 +37,24 @@ impl Agent {
     pub(crate) async fn assert_all(&self, verb: Assert, act: &Act) -> Result<Vec<Check>> {
         let node = self.node(&verb.plan).await?;
         self.assertions(&node, &verb.assertions, &act.progress).await
+    }
+
+    /// A query that is slow, or asks about a table that is not there yet, is valid.
+    pub(crate) async fn check_assertions(&self, verb: CheckAssertions, _: &Act) -> Result<Done> {
+        let node = self.node(&verb.plan).await?;
+        let Some(queries) = self.engine(&node.plan.engine)?.assertion_queries() else { return Ok(Done {}) };
+        for assertion in &verb.assertions {
+            match queries.ask(&node, &assertion.query, VALIDATION_TIMEOUT).await {
+                Err(e) if e.kind == Kind::Invalid || e.code == "engine_refused" => {
+                    return Err(Error::invalid(
+                        "query",
+                        format!("assertion {} is not valid, so it was not saved: {}", assertion.name, e.message),
+                    ));
+                }
+                _ => {}
+            }
+        }
+        Ok(Done {})
     }
 
     pub(crate) async fn prove(

@@ -80,8 +80,8 @@ pub fn routes() -> Noun {
 }
 
 fn request(b: dto::RestoreRequest) -> RestoreRequest {
-    let dto::RestoreRequest { backup, until, from_cluster, to, new, storage, confirm } = b;
-    RestoreRequest { backup, until, from_cluster, to, new, storage, confirm }
+    let dto::RestoreRequest { backup, until, from_cluster, to, new, storage, confirm, accept_differences } = b;
+    RestoreRequest { backup, until, from_cluster, to, new, storage, confirm, accept_differences, follow_version: false }
 }
 
 async fn plan(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::RestoreRequest>) -> Answer {
@@ -123,7 +123,7 @@ async fn run(
 
 async fn extract(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::ExtractRequest>) -> Answer {
     let dto::ExtractRequest { backup, until, from_cluster, storage, name, database, to, rename, replace, confirm } = b;
-    let source = RestoreRequest { backup, until, from_cluster, to: Some(to), new: None, storage, confirm };
+    let source = RestoreRequest { backup, until, from_cluster, to: Some(to), storage, confirm, ..RestoreRequest::default() };
     let request = ExtractRequest { source, database, name, rename, replace };
     if q.is_true("dry_run") {
         return would_extract(&s, restores::extract::plan(&s.app, &c.project.id, &request).await?).await;

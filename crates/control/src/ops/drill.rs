@@ -158,7 +158,8 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     act(cx, PrepareNode { plan: plan.clone() }).await?;
     let drill = Some(Asked { assertions });
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
-    let done = act(cx, RestoreBeside { plan, repository, snapshot, label: "drill".into(), drill, replay }).await?;
+    let done =
+        act(cx, RestoreBeside { plan, repository, snapshot, label: "drill".into(), drill, replay, accept_differences: false }).await?;
     s.seconds = Some(cx.world.now().seconds_since(began));
     s.checks = [done.checks, done.proof].concat();
     first_failure(&s.checks)
@@ -166,9 +167,7 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
 
 /// Fails with the first failed check. Also fails if an assertion could not run, as then nothing is proven.
 pub(crate) fn first_failure(checks: &[Check]) -> Result<()> {
-    if let Some(bad) = checks.iter().find(|c| c.failed()) {
-        return Err(Error::integrity(format!("the restored data failed the check {}: {}", bad.name, bad.detail)));
-    }
+    mainstay_model::backup::first_failure(checks)?;
     match checks.iter().find(|c| c.name.starts_with(assertion::CHECK) && !c.ok) {
         None => Ok(()),
         Some(open) => {

@@ -83,7 +83,15 @@ async fn restore(cx: &Cx<App>, s: &State) -> Result<()> {
     let plan = temporary(cx, s).await?;
     act_on(cx, s.host.as_ref(), PrepareNode { plan: plan.clone() }).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
-    let restore = RestoreBeside { plan, repository, snapshot, label: label("extract", &cx.operation), drill: None, replay };
+    let restore = RestoreBeside {
+        plan,
+        repository,
+        snapshot,
+        label: label("extract", &cx.operation),
+        drill: None,
+        replay,
+        accept_differences: false,
+    };
     act_on(cx, s.host.as_ref(), restore).await.map(drop)
 }
 

@@ -21,10 +21,11 @@ use crate::{
         wal_archive,
     },
 };
+use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time,
     backup::{BackupKind, ReadFrom},
-    cluster::{ClusterStatus, Wanted},
+    cluster::{Cluster, ClusterStatus, Release, Wanted},
     node::{EngineState, Node},
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
@@ -64,6 +65,15 @@ pub struct State {
     /// The other nodes that keep their previous data.
     #[serde(default)]
     pub voters: Vec<NodeId>,
+    /// The counts that differ, if a user accepts such differences.
+    #[serde(default)]
+    pub accepted: Option<Vec<String>>,
+    /// What the user should know of the restored data, a sentence each.
+    #[serde(default)]
+    pub notes: Vec<String>,
+    /// From and to, if a copy gets the newer version of its source together with the data.
+    #[serde(default)]
+    pub upgrade: Option<(Release, Release)>,
 }
 
 pub struct RestoreInPlace;
@@ -134,12 +144,21 @@ impl Operation for RestoreInPlace {
     }
 
     async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        if step == "swap" {
+            set_release(cx, &s.cluster, s.upgrade.as_ref().map(|(from, _)| from)).await?;
+        }
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         let plan = topology.plan_of(&s.node)?;
         let (new, old) = (label("restored", &cx.operation), label("previous", &cx.operation));
         match step {
             MEET => together::may_turn_back(cx, s.group.as_deref()).await,
-            "restore" => act(cx, DropBeside { node: s.node.clone(), label: new }).await.map(drop),
+            "restore" => {
+                if s.upgrade.is_some() {
+                    // The agent has recorded the new version for the node.
+                    act(cx, ReclaimNode { plan }).await?;
+                }
+                act(cx, DropBeside { node: s.node.clone(), label: new }).await.map(drop)
+            }
             "hold" if s.was_stopped => routes::lead(cx, &topology, &Lead::Closed).await,
             "hold" => routes::lead_by_role(cx, &s.cluster).await,
             "stop" if s.was_stopped => Ok(()),
@@ -171,7 +190,7 @@ impl Operation for RestoreInPlace {
         if end == End::Abandoned {
             serving::set_phase(tx, &s.cluster, None).await?;
         }
-        restore_new::end_restore(end, cx, tx, &s.restore, s.refused.as_ref()).await
+        restore_new::end_restore(end, cx, tx, &s.restore, s.refused.as_ref(), s.accepted.clone()).await
     }
 
     fn needs(&self, step: &str, s: &State) -> bool {
@@ -189,7 +208,10 @@ impl Operation for RestoreInPlace {
 
     fn output(&self, s: &State) -> serde_json::Value {
         let away = s.away_until.zip(s.away_from).map(|(u, f)| u.seconds_since(f));
-        serde_json::json!({ "restore": s.restore, "cluster": s.cluster, "away_seconds": away, "safety_backup": s.safety, "emptied": s.emptied })
+        serde_json::json!({
+            "restore": s.restore, "cluster": s.cluster, "away_seconds": away, "safety_backup": s.safety, "emptied": s.emptied,
+            "notes": s.notes,
+        })
     }
 }
 
@@ -208,20 +230,52 @@ async fn safety_backup(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Resu
 }
 
 async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
-    let plan = topology.plan_of(&s.node)?;
+    let plan = restored_plan(s, topology)?;
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
     s.emptied = backup.facts.as_ref().and_then(|f| damage::emptied(&f.unlogged));
     act(cx, ReclaimNode { plan: plan.clone() }).await?;
-    let done = act(cx, RestoreBeside { plan, repository, snapshot, label: label("restored", &cx.operation), drill: None, replay }).await;
+    let done = act(
+        cx,
+        RestoreBeside {
+            plan: plan.clone(),
+            repository,
+            snapshot,
+            label: label("restored", &cx.operation),
+            drill: None,
+            replay,
+            accept_differences: s.accepted.is_some(),
+        },
+    )
+    .await;
     s.refused = Refused::by(&done, &s.storage, s.until);
-    done?;
-    restore_new::run_script(cx, topology, &backup, topology.plan_of(&s.node)?, label("restored", &cx.operation)).await
+    s.notes = restore_new::findings(done?.checks, &mut s.accepted);
+    s.notes.extend(s.refresh.then(|| format!("the data is that of the newest good backup, from {}", backup.data_as_of())));
+    s.notes.extend(restore_new::run_script(cx, topology, &backup, plan, label("restored", &cx.operation)).await?);
+    Ok(())
+}
+
+/// The node as it is with the restored data.
+fn restored_plan(s: &State, topology: &Topology) -> Result<NodePlan> {
+    let plan = topology.plan_of(&s.node)?;
+    Ok(match &s.upgrade {
+        Some((_, to)) => NodePlan { version: to.version.clone(), settings: to.settings.clone(), ..plan },
+        None => plan,
+    })
+}
+
+async fn set_release(cx: &Cx<App>, cluster: &ClusterId, release: Option<&Release>) -> Result<()> {
+    let Some(release) = release else { return Ok(()) };
+    let mut tx = cx.world.store.begin_write().await?;
+    let row = store::clusters::get(&mut tx, cluster).await?;
+    store::clusters::update(&mut tx, &Cluster { version: release.version.clone(), settings: release.settings.clone(), ..row }).await?;
+    store::commit(tx).await
 }
 
 async fn swap(cx: &Cx<App>, s: &State, topology: &Topology) -> Result<()> {
-    let plan = topology.plan_of(&s.node)?;
+    set_release(cx, &s.cluster, s.upgrade.as_ref().map(|(_, to)| to)).await?;
+    let plan = restored_plan(s, topology)?;
     let aside = label("previous", &cx.operation);
     for voter in voters(cx, topology, &s.node).await? {
         let plan = topology.plan_of(&voter)?;

@@ -43,6 +43,12 @@ pub struct State {
     /// A sentence about tables that are empty after the restore.
     #[serde(default)]
     pub emptied: Option<String>,
+    /// The counts that differ, if a user accepts such differences.
+    #[serde(default)]
+    pub accepted: Option<Vec<String>>,
+    /// What the user should know of the restored data, a sentence each.
+    #[serde(default)]
+    pub notes: Vec<String>,
 }
 
 pub struct RestoreNew;
@@ -99,7 +105,7 @@ impl Operation for RestoreNew {
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        end_restore(end, cx, tx, &s.restore, s.refused.as_ref()).await?;
+        end_restore(end, cx, tx, &s.restore, s.refused.as_ref(), s.accepted.clone()).await?;
         match end {
             End::Failed(_) | End::Cancelled | End::Abandoned => create_cluster::forget(tx, &s.create).await,
             End::Succeeded | End::Stuck(_) => Ok(()),
@@ -111,13 +117,21 @@ impl Operation for RestoreNew {
     }
 
     fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "restore": s.restore, "cluster": s.create.cluster, "emptied": s.emptied })
+        serde_json::json!({ "restore": s.restore, "cluster": s.create.cluster, "emptied": s.emptied, "notes": s.notes })
     }
 }
 
 /// Records the end of the restore. If the backup was damaged, it fails at once.
-pub(crate) async fn end_restore(end: End<'_>, cx: &Cx<App>, tx: &mut Tx, id: &RestoreId, refused: Option<&Refused>) -> Result<()> {
+pub(crate) async fn end_restore(
+    end: End<'_>,
+    cx: &Cx<App>,
+    tx: &mut Tx,
+    id: &RestoreId,
+    refused: Option<&Refused>,
+    accepted: Option<Vec<String>>,
+) -> Result<()> {
     let mut row = store::restores::get(tx, id).await?;
+    row.differences = accepted.unwrap_or_default();
     row.finished_at = Some(cx.world.now());
     row.error = end.failure();
     row.status = if row.error.is_none() { RestoreStatus::Completed } else { RestoreStatus::Failed };
@@ -131,7 +145,19 @@ pub(crate) async fn end_restore(end: End<'_>, cx: &Cx<App>, tx: &mut Tx, id: &Re
 impl State {
     pub fn new(cluster: ClusterId, node: NodeId, default_port: u16, restore: RestoreId, backup: BackupId, storage: StorageId) -> Self {
         let create = create_cluster::State { cluster, default_port, placing: Placing::default(), with_read_only: false };
-        State { create, restore, backup, storage, until: None, node, group: None, refused: None, emptied: None }
+        State {
+            create,
+            restore,
+            backup,
+            storage,
+            until: None,
+            node,
+            group: None,
+            refused: None,
+            emptied: None,
+            accepted: None,
+            notes: vec![],
+        }
     }
 
     pub fn until(self, until: Option<Time>) -> Self {

@@ -42,8 +42,7 @@ pub fn source(restores: &[Restore]) -> Option<&Restore> {
     ended.max_by_key(|r| r.finished_at).filter(|r| r.status == RestoreStatus::Completed)
 }
 
-/// The name of the check that says why a backup is suspicious.
-pub const PLAUSIBLE: &str = "plausible";
+pub use mainstay_model::backup::PLAUSIBLE;
 
 fn fewer_bytes(bytes: u64, before: u64) -> Option<String> {
     let much = bytes.saturating_mul(2) < before;

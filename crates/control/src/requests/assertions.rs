@@ -11,7 +11,7 @@ use mainstay_model::{
     backup::Check,
     cluster::Cluster,
 };
-use mainstay_rpc::verbs::Assert;
+use mainstay_rpc::verbs::{Assert, CheckAssertions};
 use mainstay_store as store;
 
 /// A requested assertion.
@@ -52,9 +52,19 @@ pub async fn checked(app: &App, cluster: &Cluster, wishes: &[Wish]) -> Result<Ve
     Ok(all)
 }
 
-/// Replaces the cluster's assertions.
+/// Replaces the cluster's assertions. New ones are checked by the server, if it runs.
 pub async fn set(app: &App, cluster: &Cluster, assertions: &[Assertion]) -> Result<()> {
     clusters::alive(cluster)?;
+    let known = list(app, cluster).await?;
+    let new: Vec<Assertion> = assertions.iter().filter(|a| !known.iter().any(|k| k.query == a.query)).cloned().collect();
+    if !new.is_empty()
+        && clusters::running(cluster).is_ok()
+        && let Ok(plan) = Topology::load(app, &cluster.id).await?.primary_plan()
+        && let Err(e) = app.agent.look(&CheckAssertions { plan, assertions: new }).await
+        && e.field.as_deref() == Some("query")
+    {
+        return Err(e);
+    }
     let mut tx = app.store.begin_write().await?;
     store::assertions::put(&mut tx, &cluster.id, assertions).await?;
     store::commit(tx).await

@@ -98,6 +98,8 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
         with_read_only: count > 1,
     };
     let data = restore_new::State {
+        accepted: None,
+        notes: vec![],
         until: None,
         create,
         restore: restore.id.clone(),

@@ -91,9 +91,10 @@ pub(crate) async fn prepare(app: &App, by: &Actor, project: &ProjectId, planned:
     }
 }
 
-/// Gives a copy the data of this backup.
+/// Gives a copy the data of this backup, and the version that the backup needs.
 pub(crate) async fn refresh(app: &App, by: &Actor, copy: &Cluster, backup: &BackupId) -> Result<OperationId> {
-    let request = RestoreRequest { backup: Some(backup.to_string()), to: Some(copy.id.to_string()), ..RestoreRequest::default() };
+    let (backup, to) = (Some(backup.to_string()), Some(copy.id.to_string()));
+    let request = RestoreRequest { backup, to, follow_version: true, ..RestoreRequest::default() };
     let planned = plan(app, &copy.project, &request).await?;
     let target = planned.target.clone().unwrap_or_else(|| copy.clone());
     let prepared = prepare_into(app, by, planned, target, None, true)?;
@@ -123,6 +124,7 @@ pub(crate) fn begun(app: &App, backup: &BackupId, target: &Cluster, in_place: bo
         safety_backup: None,
         error: None,
         until: None,
+        differences: vec![],
     }
 }
 
@@ -145,6 +147,9 @@ fn prepare_into(app: &App, by: &Actor, planned: Planned, target: Cluster, group:
         emptied: None,
         refresh,
         voters: vec![],
+        accepted: planned.accept_differences.then(Vec::new),
+        notes: vec![],
+        upgrade: planned.upgrade.map(|to| (ops::upgrade::release_of(&target), to)),
     };
     let submit = ops::submit::submission::<restore_in_place::RestoreInPlace>(
         &state,
@@ -188,7 +193,7 @@ async fn prepare_new(app: &App, by: &Actor, project: &ProjectId, planned: Planne
         planned.plan.storage.clone(),
     )
     .until(planned.until);
-    let state = restore_new::State { group: group.map(Into::into), ..new };
+    let state = restore_new::State { group: group.map(Into::into), accepted: planned.accept_differences.then(Vec::new), ..new };
     let submit =
         ops::submit::submission::<restore_new::RestoreNew>(&state, Some(ops::submit::subject(&cluster)), Lock::Exclusive, &by.name)?;
     Ok(Prepared { row, submit, target: Target::New { cluster: Box::new(cluster), nodes, accounts } })
@@ -223,6 +228,9 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     let Some((aside, node)) = aside.filter(|_| matches!(restore.status, RestoreStatus::Completed | RestoreStatus::Undone)) else {
         return Err(gone(&format!("the replaced data is no longer kept{backup}")));
     };
+    if restore.previous_until.is_some_and(|until| until <= app.now()) {
+        return Err(gone(&format!("the replaced data is no longer kept{backup}")));
+    }
     let cluster = store::clusters::get(&mut *app.store.read().await?, &restore.target).await?;
     state::clusters::running(&cluster)?;
     if cluster.setup.previous_version.as_ref().is_some_and(|old| old.since > restore.started_at) {

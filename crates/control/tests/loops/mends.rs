@@ -315,6 +315,18 @@ async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
     assert!(!refused.is_restorable() && refused.error.unwrap().contains("row_counts"));
     let record = drills::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
     assert_eq!((record.result, record.backup), (DrillResult::Failed, s.backup.id.clone()));
+
+    // Nothing but a count is wrong, so the user can have the data.
+    let plain = RestoreRequest { backup: request.backup.clone(), new: Some("anyway".into()), ..RestoreRequest::default() };
+    assert!(restores::plan(s.app(), &project, &plain).await.unwrap_err().message.contains("--accept-differences"));
+    let accepting = RestoreRequest { accept_differences: true, ..plain };
+    let hash = restores::plan(s.app(), &project, &accepting).await.unwrap().hash;
+    let (restore, id) = restores::run(s.app(), &somebody(), &project, &accepting, &hash).await.unwrap();
+    assert_eq!(s.end(&id).await.status, Status::Succeeded);
+    let differences = restores::resolve(s.app(), &project, restore.id.as_str()).await.unwrap().differences;
+    assert!(matches!(&differences[..], [only] if only.starts_with("row_counts: ")), "{differences:?}");
+    assert!(!s.look(&s.backup).await.is_good());
+
     s.world.outside.faults.switch("engine.check_finds_loss", false);
     let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
     assert_eq!(s.end(&id).await.status, Status::Succeeded);

@@ -33,6 +33,7 @@ mod probe;
 mod prove;
 mod replicate;
 mod restore;
+mod roles;
 mod script;
 mod sessions;
 mod short_segment;

@@ -98,6 +98,11 @@ pub struct Wanted {
     /// Storage to read the backup from [default: any storage with a good copy]
     #[arg(long)]
     pub storage: Option<String>,
+    /// Use the data even if counts of tables, rows or keys differ from those in the backup; the differences are listed
+    ///
+    /// All other checks must pass. The option is recorded in the audit log.
+    #[arg(long)]
+    pub accept_differences: bool,
 }
 
 #[derive(Debug, Args)]

@@ -37,9 +37,9 @@ async fn get(s: &Session, id: &str) -> Outcome<Restore> {
 }
 
 fn request(a: Wanted) -> Outcome<RestoreRequest> {
-    let Wanted { backup, until, from_cluster, to, new, storage } = a;
+    let Wanted { backup, until, from_cluster, to, new, storage, accept_differences } = a;
     let until = input::moment("--until", until)?;
-    Ok(RestoreRequest { backup, until, from_cluster, to, new, storage, confirm: None })
+    Ok(RestoreRequest { backup, until, from_cluster, to, new, storage, confirm: None, accept_differences })
 }
 
 async fn plan(s: &Session, request: &RestoreRequest) -> Outcome<RestorePlan> {
@@ -75,7 +75,15 @@ async fn show_restore(s: &Session, o: &Operation, id: &str) -> Outcome<()> {
         note(format!("the cluster was unavailable for {}", seconds(away)));
     }
     tell_emptied(o);
+    tell_notes(o);
     Ok(())
+}
+
+/// What a restore has left out, or found.
+pub(super) fn tell_notes(o: &Operation) {
+    for text in o.output["notes"].as_array().into_iter().flatten().filter_map(|text| text.as_str()) {
+        note(format!("note: {}", clean(&in_local_time(text))));
+    }
 }
 
 async fn undo(s: &Session, id: &str) -> Outcome<()> {
@@ -117,6 +125,7 @@ impl Show for Restore {
             ("safety backup", self.safety_backup.clone().unwrap_or_else(|| "-".into())),
         ];
         fields.extend(self.until.map(|t| ("point in time", local(t))));
+        fields.extend(self.differences.iter().map(|difference| ("accepted difference", difference.clone())));
         fields.extend(self.error.clone().map(|e| ("error", e)));
         card(&fields)
     }

@@ -33,6 +33,10 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
     let saved = say(add("--add", &[]));
     assert!(saved.code == 0 && saved.err.contains("does not pass on the live data"), "{}", saved.err);
     assert_eq!(say(add("--add", &[])).code, 4, "there is one of that name");
+    for query in ["selct 1", "delete from pg_class", "select no_such_function()"] {
+        let invalid = m.say(&["cluster", "assertions", "pg-one", "--add", "bad", "--query", query, "--expect", "at least 1"]);
+        assert!(invalid.code == 2 && invalid.err.contains("not saved"), "{query}: {} {}", invalid.code, invalid.err);
+    }
     let bad = m.say(&["cluster", "assertions", "pg-one", "--add", "bad", "--query", "select 1", "--expect", "roughly 3"]);
     assert!(bad.code == 2 && bad.err.contains("expect"), "{} {}", bad.code, bad.err);
 

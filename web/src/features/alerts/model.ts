@@ -78,6 +78,9 @@ export interface NotifierDraft {
   events: string[];
 }
 
+/** 160 random bits. */
+export const generateSecret = (): string => Array.from(crypto.getRandomValues(new Uint8Array(20)), (byte) => byte.toString(16).padStart(2, '0')).join('');
+
 export const emptyNotifier: NotifierDraft = { kind: 'webhook', name: '', url: '', secret: '', smtp: '', from: '', to: '', username: '', password: '', events: [] };
 
 export function notifierFaults(d: NotifierDraft): Partial<Record<keyof NotifierDraft, string>> {

@@ -16,14 +16,14 @@ use crate::{
     },
     state::{self, engines, hosts, topology::Topology},
 };
-use mainstay_drivers::storage::SNAPSHOT;
+use mainstay_drivers::{storage::SNAPSHOT, upgrade::order};
 use mainstay_model::{
     ClusterName, Error, HostId, Kind, OptionalExtension, ProjectId, Result, Time,
     backup::{Backup, Copy},
-    cluster::{Cluster, Mode, Wanted},
+    cluster::{Cluster, Mode, Release, Wanted},
 };
 use mainstay_operations::Operation;
-use mainstay_rpc::verbs::{AccountNames, CheckTarget, Describe, NameAccounts};
+use mainstay_rpc::verbs::{AccountNames, CheckTarget, Describe, NameAccounts, PlanUpgrade};
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
@@ -38,6 +38,9 @@ pub struct Planned {
     pub(super) target: Option<Cluster>,
     /// The cluster that was backed up, if this installation has it. A new cluster gets its settings.
     pub(super) origin: Option<Cluster>,
+    pub(super) accept_differences: bool,
+    /// The version that the target gets together with the data.
+    pub(super) upgrade: Option<Release>,
 }
 
 pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Planned> {
@@ -47,11 +50,16 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
     }
     let source = source::find(app, project, request).await?;
     let copy = source::choose_copy(app, project, &source.backup, request.storage.as_deref()).await?;
-    let planned = match (&request.to, &request.new) {
-        (Some(to), None) => plan_into(app, project, source, copy, to).await,
+    let mut planned = match (&request.to, &request.new) {
+        (Some(to), None) => plan_into(app, project, source, copy, to, request.follow_version).await,
         (None, Some(new)) => plan_new(app, project, source, copy, new).await,
         _ => Err(neither_nor_both()),
     }?;
+    if request.accept_differences {
+        planned.accept_differences = true;
+        planned.plan.warnings.extend(planned.backup.error.as_ref().map(|why| format!("this backup has failed before: {why}")));
+        planned.plan.warnings.push("counts that differ from those of the backup are accepted and listed; other checks must pass".into());
+    }
     // Data restored from a snapshot on this host shares its disk blocks.
     // The host of a new cluster is not chosen yet; its agent checks that.
     if planned.copy_kind != SNAPSHOT && (request.to.is_some() || app.agent.is_alone()) {
@@ -111,12 +119,15 @@ fn base(source: &Source, copy: &Copy, target: &str, action: Action, steps: &[mai
     }
 }
 
-async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, to: &str) -> Result<Planned> {
+async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, to: &str, follow_version: bool) -> Result<Planned> {
     let backup = &source.backup;
     let target = requests::clusters::resolve(app, project, to).await?;
     state::clusters::alive(&target)?;
     state::clusters::managed(&target)?;
+    let topology = Topology::load(app, &target.id).await?;
+    let upgrade = if follow_version { newer_release(app, &topology, backup).await? } else { None };
     match engines::facts(app, &target.engine).await? {
+        _ if upgrade.is_some() => {}
         Some(facts) if facts.reads_backups_of.contains(&backup.engine) => {}
         Some(facts) if facts.pinned && backup.engine == target.engine && backup.engine_version != target.version => {
             let (made, has) = (&backup.engine_version, &target.version);
@@ -127,7 +138,6 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
         }
         _ => check_engine(backup, &target.engine, &target.version)?,
     }
-    let topology = Topology::load(app, &target.id).await?;
     let action = if target.id == backup.cluster { Action::InPlace } else { Action::OtherCluster };
     let mut plan = base(&source, &copy, target.name.as_str(), action, restore_in_place::RestoreInPlace::STEPS);
     plan.loses.push(format!("all changes to {} since {} are lost", target.name, plan.recovery_point));
@@ -156,7 +166,22 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     plan.warnings.extend(engine_warnings(app, backup, names, &target.settings).await?);
     let basis = format!("{:?}/{is_stopped}/{:?}", target.primary, topology.nodes.iter().map(|n| &n.id).collect::<Vec<_>>());
     let until = source.replay.map(|r| r.until);
-    Ok(Planned { hash: plan.hash(&basis), plan, until, copy_kind: copy.kind, backup: source.backup, target: Some(target), origin: None })
+    let (hash, backup, target) = (plan.hash(&basis), source.backup, Some(target));
+    Ok(Planned { hash, plan, until, copy_kind: copy.kind, backup, target, origin: None, accept_differences: false, upgrade })
+}
+
+/// The version and the settings that the cluster needs for the data of a backup, if it has an older major version.
+async fn newer_release(app: &App, topology: &Topology, backup: &Backup) -> Result<Option<Release>> {
+    let (cluster, made) = (&topology.cluster, &backup.engine_version);
+    if backup.engine != cluster.engine || order(made, &cluster.version).is_le() {
+        return Ok(None);
+    }
+    let (_, version) = engines::choose_for_data(app, &backup.engine, made, Mode::Single).await?;
+    if version == cluster.version {
+        return Ok(None);
+    }
+    let found = app.agent.look(&PlanUpgrade { plan: topology.primary_plan()?, version: Some(version) }).await?;
+    Ok(Some(Release { version: found.version, settings: found.settings }))
 }
 
 async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, new: &str) -> Result<Planned> {
@@ -175,7 +200,17 @@ async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, ne
     plan.warnings.extend(engine_warnings(app, &source.backup, names, &settings).await?);
     let basis = origin.as_ref().map(|c| format!("{:?}/{:?}", c.settings, c.allow_list));
     let (hash, until) = (plan.hash(&basis.unwrap_or_default()), source.replay.map(|r| r.until));
-    Ok(Planned { hash, plan, until, copy_kind: copy.kind, backup: source.backup, target: None, origin })
+    Ok(Planned {
+        hash,
+        plan,
+        until,
+        copy_kind: copy.kind,
+        backup: source.backup,
+        target: None,
+        origin,
+        accept_differences: false,
+        upgrade: None,
+    })
 }
 
 /// Asks the engine for warnings about restoring this data into a cluster with these names and settings.
@@ -193,7 +228,7 @@ pub(super) fn check_engine(backup: &Backup, engine: &str, version: &str) -> Resu
     }
     if !compatible(&backup.engine_version, version) {
         let why = format!("the backup was made by version {}, which version {version} cannot read", backup.engine_version);
-        return Err(Error::invalid("to", why).with_code("wrong_version"));
+        return Err(Error::invalid("to", why).with_hint("restore it to a new cluster").with_code("wrong_version"));
     }
     Ok(())
 }

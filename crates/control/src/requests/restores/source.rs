@@ -32,6 +32,10 @@ pub struct RestoreRequest {
     pub new: Option<String>,
     pub storage: Option<String>,
     pub confirm: Option<String>,
+    /// Whether the data is used although counts differ from those of the backup.
+    pub accept_differences: bool,
+    /// Whether the cluster `to` gets the version of the backup, if that is a newer one. Its data is then not kept.
+    pub follow_version: bool,
 }
 
 /// What is restored: a backup, and for a point in time the WAL to replay after it.
@@ -61,7 +65,8 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
         Some(id) => Some(requests::backups::resolve(app, project, id).await?),
         None => None,
     };
-    if let Some(backup) = named.as_ref().filter(|b| !b.is_restorable()) {
+    let is_usable = |b: &Backup| b.is_restorable() || request.accept_differences && b.may_only_differ();
+    if let Some(backup) = named.as_ref().filter(|b| !is_usable(b)) {
         return Err(state::backups::not_restorable(backup));
     }
     if let Some(backup) = &named {

@@ -125,6 +125,7 @@ function columns(backups: readonly Backup[], undo: (r: Restore) => ReactNode): C
         <>
           <StatusBadge noun="restore" status={r.status} />
           {r.error ? <span className={classes.error}>{r.error}</span> : null}
+          {r.differences?.length ? <span className={classes.error}>Accepted differences: {r.differences.join('; ')}</span> : null}
         </>
       ),
     },
