@@ -24,6 +24,16 @@ pub(super) trait Filter: Send + 'static {
     /// Writes what becomes of a line, which has its line end unless it is the last.
     fn line(&mut self, line: &[u8], to: &mut impl Write) -> io::Result<()>;
 
+    /// Writes what was held back after the last line.
+    fn rest(&mut self, _to: &mut impl Write) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Where the client prints its answers, with the server's warnings. `None` if nobody reads them.
+    fn answers(&mut self) -> Option<File> {
+        None
+    }
+
     /// An error if more had to come.
     fn end(&self) -> io::Result<()> {
         Ok(())
@@ -43,12 +53,15 @@ pub(super) async fn feed<F: Filter>(
     progress: &Progress,
 ) -> Result<F> {
     let flags = ["--binary-mode", "--local-infile=0", "--skip-reconnect", "--max-allowed-packet=1G", "--default-character-set=utf8mb4"];
-    let args = std::iter::once(login.argument()).chain(flags.map(String::from)).collect();
+    let answers = filter.answers();
+    let warnings = answers.as_ref().map(|_| "--show-warnings".into());
+    let args = std::iter::once(login.argument()).chain(flags.map(String::from)).chain(warnings).collect();
     let client = Exec { timeout: LONG, ..tool(node, if is_mysql(node) { "mysql" } else { "mariadb" }, args)? };
     let ((input, output), progress) = (io::pipe()?, progress.clone());
     let passing = tokio::task::spawn_blocking(move || pass(from, &mut filter, output, &progress).map(|()| filter));
     // What a dump selects is of no interest, and may be endless.
-    let streams = Streams { input: Some(File::from(OwnedFd::from(input))), output: Some(File::create("/dev/null")?) };
+    let output = Some(answers.map_or_else(|| File::create("/dev/null"), Ok)?);
+    let streams = Streams { input: Some(File::from(OwnedFd::from(input))), output };
     let loaded = node.runtime.exec_on(client, streams).await?;
     match passing.await.map_err(Error::internal)? {
         Err(e) if e.kind() != io::ErrorKind::BrokenPipe => Err(unreadable(e)),
@@ -78,6 +91,7 @@ fn pass(from: impl Read, filter: &mut impl Filter, to: impl Write, progress: &Pr
         progress.add(line.len() as u64);
         line.clear();
     }
+    filter.rest(&mut to)?;
     to.flush()?;
     filter.end()
 }
