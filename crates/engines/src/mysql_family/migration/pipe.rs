@@ -34,6 +34,11 @@ pub(super) trait Filter: Send + 'static {
         None
     }
 
+    /// Whether comments in routines and triggers reach the server, whatever the client's default is.
+    fn keeps_comments(&self) -> bool {
+        false
+    }
+
     /// An error if more had to come.
     fn end(&self) -> io::Result<()> {
         Ok(())
@@ -55,7 +60,8 @@ pub(super) async fn feed<F: Filter>(
     let flags = ["--binary-mode", "--local-infile=0", "--skip-reconnect", "--max-allowed-packet=1G", "--default-character-set=utf8mb4"];
     let answers = filter.answers();
     let warnings = answers.as_ref().map(|_| "--show-warnings".into());
-    let args = std::iter::once(login.argument()).chain(flags.map(String::from)).chain(warnings).collect();
+    let comments = filter.keeps_comments().then(|| "--comments".into());
+    let args = std::iter::once(login.argument()).chain(flags.map(String::from)).chain(warnings).chain(comments).collect();
     let client = Exec { timeout: LONG, ..tool(node, if is_mysql(node) { "mysql" } else { "mariadb" }, args)? };
     let ((input, output), progress) = (io::pipe()?, progress.clone());
     let passing = tokio::task::spawn_blocking(move || pass(from, &mut filter, output, &progress).map(|()| filter));
