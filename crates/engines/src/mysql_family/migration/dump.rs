@@ -1,180 +1,324 @@
-//! Makes a dump fit the cluster: what belongs to the source's server is left out, and all else belongs to the cluster's user.
+//! Makes a dump fit the cluster, statement by statement: what belongs to the source's server is left out, and all else belongs to
+//! the cluster's user. Each kind of change gets a note. All other bytes reach the client as they are, on their own lines.
 //!
 //! This is no guard. The client runs with that user's rights, whatever passes here.
 
+mod databases;
+mod definition;
+mod ending;
+mod split;
+mod statement;
+#[cfg(test)]
+mod tests;
+
 use super::pipe::{Filter, find};
-use std::io::{self, Write};
+use databases::{Databases, Fate};
+use ending::Ending;
+use split::{Piece, Splitter};
+use statement::{Statement, line_ends, tokens};
+use std::{
+    collections::BTreeSet,
+    fs::File,
+    io::{self, Write},
+    ops::Range,
+};
 
-/// Statements about the server that wrote the dump. The set of transactions may have several lines.
-const OF_THE_SERVER: [&str; 8] = [
-    "SET @MYSQLDUMP_TEMP_LOG_BIN",
-    "SET @@SESSION.SQL_LOG_BIN",
-    "SET @@GLOBAL.GTID_PURGED",
-    "SET GLOBAL gtid_slave_pos",
-    "/*!50606 SET GLOBAL INNODB_STATS_AUTO_RECALC",
-    "CHANGE MASTER TO",
-    "CHANGE REPLICATION SOURCE TO",
-    "/*M!100101 SET GLOBAL gtid_slave_pos",
-];
+const OF_THE_SERVER: &str = "statements about the old server, such as its settings and its replication, are left out";
+const OF_ACCOUNTS: &str = "accounts, roles and grants are left out: the cluster's user owns everything";
+const CONVERTED: &str = "MyISAM, Aria, ARCHIVE and CSV tables are converted to InnoDB, as this cluster backs up or replicates only those";
+/// SQL modes that MySQL 8 has removed, and that have no effect on data or stored code.
+const REMOVED_MODES: [&str; 4] = ["NO_AUTO_CREATE_USER", "NO_FIELD_OPTIONS", "NO_KEY_OPTIONS", "NO_TABLE_OPTIONS"];
+const MOST_NOTES: usize = 30;
 
-#[derive(Default)]
+/// What is special about a file that a user gave.
+pub(super) struct Upload {
+    /// Where it goes without `USE`.
+    pub database: String,
+    pub only_innodb: bool,
+    /// The file is in UTF-16, and arrives here in UTF-8.
+    pub was_utf16: bool,
+    /// See [`Filter::answers`].
+    pub answers: Option<File>,
+}
+
 pub(super) struct Dump {
     is_for_mysql: bool,
-    is_begun: bool,
-    /// The engine's tool wrote it, and its last comment has not come yet.
-    is_open: bool,
-    is_in_skipped_statement: bool,
-    is_in_system_database: bool,
-    /// What was left out or changed, one sentence each.
+    upload: Option<(Upload, Databases)>,
+    splitter: Splitter,
+    ending: Ending,
+    noted: Notes,
+    /// The number of the last line, and whether it had its line end.
+    line: u64,
+    is_line_whole: bool,
+    /// The last line end outside of quotes was LF alone.
+    has_bare_line_feeds: bool,
+    /// The dump says that its statements are in another character set than UTF-8.
+    has_other_names: bool,
+    /// What was left out or changed, one sentence each. Complete after the last line.
     pub notes: Vec<String>,
 }
 
-impl Dump {
-    pub fn new(is_for_mysql: bool) -> Dump {
-        Dump { is_for_mysql, ..Dump::default() }
-    }
+#[derive(Default)]
+struct Notes {
+    /// Where the present statement begins.
+    line: u64,
+    seen: BTreeSet<String>,
+    all: Vec<(String, u64)>,
+}
 
-    fn note(&mut self, note: &str) {
-        if !self.notes.iter().any(|known| known == note) {
-            self.notes.push(note.into());
+impl Notes {
+    fn add(&mut self, note: &str) {
+        if self.seen.insert(note.into()) {
+            self.all.push((note.into(), self.line));
+        }
+    }
+}
+
+impl Dump {
+    /// For what the engine's tool reads from a source just now.
+    pub fn new(is_for_mysql: bool) -> Dump {
+        Dump {
+            is_for_mysql,
+            upload: None,
+            splitter: Splitter::new(),
+            ending: Ending::default(),
+            noted: Notes::default(),
+            line: 0,
+            is_line_whole: true,
+            has_bare_line_feeds: false,
+            has_other_names: false,
+            notes: vec![],
         }
     }
 
-    fn comment(&mut self, text: &str) {
-        if text.starts_with("MySQL dump") || text.starts_with("MariaDB dump") {
-            self.is_open = true;
-        } else if text.starts_with("Dump completed") {
-            self.is_open = false;
-        } else if let Some(database) = text.strip_prefix("Current Database: ") {
-            self.is_in_system_database = ["`mysql`", "`sys`"].contains(&database);
-            if self.is_in_system_database {
-                self.note("accounts and the other system tables of the dump are left out");
+    pub fn uploaded(is_for_mysql: bool, upload: Upload) -> Dump {
+        let databases = Databases::new(&upload.database);
+        Dump { upload: Some((upload, databases)), ..Dump::new(is_for_mysql) }
+    }
+
+    fn only_innodb(&self) -> bool {
+        self.upload.as_ref().map_or(self.is_for_mysql, |(upload, _)| upload.only_innodb)
+    }
+
+    fn refused(&self, why: impl std::fmt::Display) -> io::Error {
+        io::Error::other(format!("line {}: {why}", self.line))
+    }
+
+    fn comment(&mut self, comment: &[u8]) -> io::Result<()> {
+        let text = String::from_utf8_lossy(comment.trim_ascii());
+        if text == "PostgreSQL database dump" {
+            return Err(io::Error::other("it is a dump of PostgreSQL; load it into a PostgreSQL cluster"));
+        }
+        if let Some((_, databases)) = &mut self.upload {
+            databases.comment(&text);
+        }
+        self.ending.comment(&text).map_err(io::Error::other)
+    }
+
+    /// With another delimiter than `;`, the client sends several statements at once.
+    fn statements(&mut self, mut text: &[u8], to: &mut impl Write) -> io::Result<()> {
+        while self.splitter.delimiter != b";" {
+            let escapes = self.splitter.backslash_escapes;
+            let Some(end) = tokens(text, escapes).find(|token| token.is(";")).map(|token| token.at) else { break };
+            if !definition::is_simple(&Statement::new(&text[..end], escapes)) {
+                break;
+            }
+            self.statement(&text[..end], to)?;
+            text = &text[end + 1..];
+            if text.trim_ascii().is_empty() {
+                return to.write_all(text);
+            }
+        }
+        self.statement(text, to)
+    }
+
+    fn statement(&mut self, text: &[u8], to: &mut impl Write) -> io::Result<()> {
+        let was_utf16 = self.upload.as_ref().is_some_and(|(upload, _)| upload.was_utf16);
+        if was_utf16 && !text.is_ascii() && (self.has_other_names || find(text, "_binary").is_some()) {
+            return Err(self.refused("it was saved as UTF-16, which changed bytes that are not UTF-8 text; dump again with --result-file"));
+        }
+        let mut statement = Statement::new(text, self.splitter.backslash_escapes);
+        self.ending.statement(&statement);
+        let (before, after) = match self.fit(&mut statement) {
+            Fate::LeftOut => return to.write_all(&line_ends(text)),
+            Fate::Stays => (None, None),
+            Fate::Between(before, after) => (before, after),
+        };
+        let whole = |added: Option<String>| added.map(|added| [added.as_bytes(), &self.splitter.delimiter].concat()).unwrap_or_default();
+        to.write_all(&whole(before))?;
+        statement.write(to)?;
+        to.write_all(&self.splitter.delimiter)?;
+        to.write_all(&whole(after))
+    }
+
+    fn fit(&mut self, statement: &mut Statement<'_>) -> Fate {
+        let kind = definition::kind(statement);
+        if let Some(note) = of_the_server(statement, kind) {
+            self.noted.add(note);
+            return Fate::LeftOut;
+        }
+        if statement.has(0, &["SET"]) && !statement.has(1, &["STATEMENT"]) {
+            return self.set(statement);
+        }
+        let fate = self.upload.as_mut().map_or(Fate::Stays, |(_, databases)| databases.statement(statement, kind, &mut self.noted));
+        if let Some(kind) = kind.filter(|_| !matches!(fate, Fate::LeftOut)) {
+            self.definition(statement, kind);
+        }
+        fate
+    }
+
+    fn definition(&mut self, statement: &mut Statement<'_>, kind: usize) {
+        if let Some(account) = definition::definer(statement).filter(|account| !statement.has(account.start, &["CURRENT_USER"])) {
+            self.noted.add("views, routines, triggers and events belong to the cluster's user, whoever defined them");
+            statement.replace(account, " CURRENT_USER ");
+        }
+        let replica = if self.is_for_mysql { "REPLICA" } else { "SLAVE" };
+        if statement.has(0, &["CREATE"]) && statement.has(kind, &["EVENT"]) && definition::put_to_sleep(statement, replica) {
+            self.noted.add("events that were disabled only because the old server was a replica are enabled");
+        }
+        if statement.has(kind, &["TABLE"]) && self.only_innodb() && definition::convert(statement) {
+            self.noted.add(CONVERTED);
+        }
+    }
+
+    /// Leaves the assignments out that are for the whole server or its binary log. A scope counts until the next one.
+    fn set(&mut self, statement: &mut Statement<'_>) -> Fate {
+        if statement.token(1).is_any(&["NAMES", "CHARSET", "CHARACTER"]) {
+            self.has_other_names = !statement.tokens.iter().any(|name| name.names_any(&["utf8", "utf8mb3", "utf8mb4"]));
+        }
+        let ends: Vec<usize> =
+            statement.outermost().into_iter().filter(|at| statement.has(*at, &[","])).chain([statement.tokens.len()]).collect();
+        let (mut start, mut is_global, mut is_any_kept) = (1, false, false);
+        for end in ends {
+            let first = statement.token(start);
+            is_global = first.is_any(&["GLOBAL", "PERSIST", "PERSIST_ONLY"]) || is_global && !first.is_any(&["SESSION", "LOCAL"]);
+            let (name, value) = assignment(statement, start..end);
+            self.ending.set(&name, &statement.tokens[value.clone()]);
+            let is_scoped = statement.has(start, &["@", "@"]) && statement.token(start + 2).is_any(&["GLOBAL", "PERSIST", "PERSIST_ONLY"]);
+            if is_global && !first.is("@") || is_scoped || name == "sql_log_bin" {
+                self.noted.add(OF_THE_SERVER);
+                // With one of the commas beside it.
+                statement.replace(if is_any_kept { start - 1..end } else { start..end + 1 }, "");
+            } else {
+                is_any_kept = true;
+                self.setting(statement, &name, value);
+            }
+            start = end + 1;
+        }
+        if is_any_kept { Fate::Stays } else { Fate::LeftOut }
+    }
+
+    fn setting(&mut self, statement: &mut Statement<'_>, name: &str, value: Range<usize>) {
+        if name == "default_storage_engine" && self.only_innodb() && statement.token(value.start).names_any(&definition::CONVERTED) {
+            self.noted.add(CONVERTED);
+            statement.replace(value, "InnoDB");
+        } else if name == "sql_mode" {
+            let has_mode = |at: usize| statement.token(at).value().to_ascii_uppercase().contains("NO_BACKSLASH_ESCAPES");
+            let is_taken_out = statement.has(value.start, &["REPLACE"]);
+            self.splitter.backslash_escapes = is_taken_out || !value.clone().any(has_mode);
+            let given = statement.token(value.start);
+            let modes = given.value();
+            let (removed, kept): (Vec<&str>, Vec<&str>) =
+                modes.split(',').partition(|mode| REMOVED_MODES.iter().any(|removed| mode.trim().eq_ignore_ascii_case(removed)));
+            if self.is_for_mysql && given.is_text() && !removed.is_empty() {
+                self.noted.add(&format!("the SQL mode {} is left out, as MySQL no longer has it", removed.join(",")));
+                statement.replace(value.start..value.start + 1, &format!("'{}'", kept.join(",").replace(['\'', '\n'], "")));
             }
         }
     }
 
-    fn definition(&mut self, line: &[u8]) -> Vec<u8> {
-        let mut line = without_definer(line);
-        // Else they would change the data while it is loaded and compared.
-        if find(&line, "CREATE*/").is_some() && find(&line, " EVENT ").is_some() {
-            let asleep = if self.is_for_mysql { "PRESERVE DISABLE ON REPLICA" } else { "PRESERVE DISABLE ON SLAVE" };
-            replace(&mut line, "PRESERVE ENABLE", asleep);
+    /// The client makes LF of each CR LF, unless it is in binary mode. A value keeps its CR only if the lines around it have none.
+    fn line_end(&mut self, end: &'static [u8]) -> &'static [u8] {
+        if !self.splitter.is_in_quotes() {
+            self.has_bare_line_feeds = end == b"\n";
         }
-        line
+        if end != b"\r\n" || self.upload.is_none() || self.has_bare_line_feeds {
+            return end;
+        }
+        if self.splitter.is_in_quotes() {
+            self.noted.add("the lines of the dump end with CR LF; in values that becomes LF, as with the engine's own client");
+        }
+        b"\n"
     }
+}
+
+/// The note for a statement that only an administrator of the old server could run.
+fn of_the_server(statement: &Statement<'_>, kind: Option<usize>) -> Option<&'static str> {
+    let (verb, next) = (statement.token(0), statement.token(1));
+    let is_account = kind.is_some_and(|at| statement.token(at).is_any(&["USER", "ROLE"])) || statement.has(0, &["RENAME", "USER"]);
+    let is_login = verb.is("SET") && next.is_any(&["PASSWORD", "ROLE", "DEFAULT"]);
+    if is_account || is_login || verb.is_any(&["GRANT", "REVOKE"]) {
+        return Some(OF_ACCOUNTS);
+    }
+    let is_replication =
+        verb.is_any(&["CHANGE", "START", "STOP", "RESET"]) && next.is_any(&["MASTER", "REPLICATION", "SLAVE", "REPLICA", "ALL", "BINARY"]);
+    (is_replication || verb.is("FLUSH")).then_some(OF_THE_SERVER)
+}
+
+/// The name of a variable in lower case, with `@` if it is a user's, and the tokens of its value.
+fn assignment(statement: &Statement<'_>, tokens: Range<usize>) -> (String, Range<usize>) {
+    let Some(equals) = tokens.clone().find(|at| statement.has(*at, &["="])) else { return (String::new(), tokens.end..tokens.end) };
+    let name = statement.token(equals - 1 - usize::from(statement.has(equals - 1, &[":"]))).value().to_ascii_lowercase();
+    let is_users = statement.has(tokens.start, &["@"]) && !statement.has(tokens.start + 1, &["@"]);
+    (if is_users { format!("@{name}") } else { name }, equals + 1..tokens.end)
 }
 
 impl Filter for Dump {
-    /// Lines that are left out stay as empty ones, so that errors name the right line.
-    fn line(&mut self, mut line: &[u8], to: &mut impl Write) -> io::Result<()> {
-        if !std::mem::replace(&mut self.is_begun, true) {
-            if line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff") {
-                return Err(io::Error::other("it was saved as UTF-16, which damages binary values; dump again with --result-file"));
+    fn line(&mut self, line: &[u8], to: &mut impl Write) -> io::Result<()> {
+        let end = [&b"\r\n"[..], b"\n"].into_iter().find(|end| line.ends_with(end)).unwrap_or_default();
+        let mut rest = &line[..line.len() - end.len()];
+        (self.line, self.is_line_whole) = (self.line + 1, !end.is_empty());
+        loop {
+            if !self.splitter.is_in_statement() {
+                self.noted.line = self.line;
             }
-            if line.contains(&0) && !line.starts_with(b"INSERT ") {
-                return Err(io::Error::other("it is not SQL, nor SQL compressed with gzip"));
+            match self.splitter.next(&mut rest).map_err(|why| self.refused(why))? {
+                Some(Piece::Statement(text)) => self.statements(&text, to)?,
+                Some(Piece::Between(text)) => {
+                    text.strip_prefix(b"-- ").map_or(Ok(()), |comment| self.comment(comment))?;
+                    to.write_all(text)?;
+                }
+                None => break,
             }
-            line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
         }
-        let starts = |start: &str| line.starts_with(start.as_bytes());
-        if let Some(comment) = line.strip_prefix(b"-- ") {
-            self.comment(String::from_utf8_lossy(comment).trim_end());
+        let end = self.line_end(end);
+        if !self.splitter.is_in_statement() {
+            return to.write_all(end);
         }
-        if self.is_in_skipped_statement || OF_THE_SERVER.into_iter().any(starts) {
-            self.is_in_skipped_statement = !line.trim_ascii_end().ends_with(b";");
-            return to.write_all(b"\n");
-        }
-        // The second is a command for MariaDB's client, which binary mode replaces.
-        if self.is_in_system_database || starts("/*M!999999\\-") || starts("/*!999999\\-") {
-            return to.write_all(b"\n");
-        }
-        if starts("/*!5") || starts("CREATE ") {
-            return to.write_all(&self.definition(line));
-        }
-        if self.is_for_mysql && starts(") ENGINE=MyISAM") {
-            self.note("MyISAM tables are converted to InnoDB, as only those can be backed up");
-            let mut line = line.to_vec();
-            replace(&mut line, "MyISAM", "InnoDB");
-            replace(&mut line, " ROW_FORMAT=FIXED", "");
-            return to.write_all(&line);
-        }
-        to.write_all(line)
+        self.splitter.go_on(end);
+        Ok(())
     }
 
-    /// A pipe may have ended early, also between two statements.
-    fn end(&self) -> io::Result<()> {
-        if self.is_open { Err(io::Error::other("it is not complete: its last line, \"-- Dump completed\", is missing")) } else { Ok(()) }
-    }
-}
-
-fn replace(line: &mut Vec<u8>, old: &str, new: &str) {
-    if let Some(at) = find(line, old) {
-        line.splice(at..at + old.len(), new.bytes());
-    }
-}
-
-/// A definer is a quoted name, with a quoted host unless it is a role.
-fn without_definer(line: &[u8]) -> Vec<u8> {
-    let Some(at) = find(line, "DEFINER=").map(|at| at + "DEFINER=".len()) else { return line.into() };
-    let rest = after_name(&line[at..]).map(|rest| rest.strip_prefix(b"@").and_then(after_name).unwrap_or(rest));
-    rest.map_or_else(|| line.into(), |rest| [&line[..at], b"CURRENT_USER", rest].concat())
-}
-
-/// A doubled quote ends a name and begins another, which comes to the same.
-fn after_name(text: &[u8]) -> Option<&[u8]> {
-    let quote = *text.first().filter(|first| b"`\"'".contains(first))?;
-    let mut rest = text;
-    while rest.first() == Some(&quote) {
-        rest = &rest[rest[1..].iter().position(|byte| *byte == quote)? + 2..];
-    }
-    Some(rest)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use rand::{RngExt, SeedableRng, rngs::StdRng};
-
-    fn passed(text: &[u8]) -> (Vec<u8>, Dump) {
-        let (mut dump, mut out) = (Dump::new(true), vec![]);
-        text.split_inclusive(|byte| *byte == b'\n').for_each(|line| dump.line(line, &mut out).unwrap());
-        (out, dump)
-    }
-
-    #[test]
-    fn lines_are_made_to_fit() {
-        for (given, wanted) in [
-            ("\u{feff}CREATE DEFINER=`a``b`@`%` PROCEDURE `p`()", "CREATE DEFINER=CURRENT_USER PROCEDURE `p`()"),
-            ("/*!50013 DEFINER=\"a role\" SQL SECURITY DEFINER */", "/*!50013 DEFINER=CURRENT_USER SQL SECURITY DEFINER */"),
-            ("INSERT INTO t VALUES ('DEFINER=`a`@`b`');", "INSERT INTO t VALUES ('DEFINER=`a`@`b`');"),
-            ("SET @@GLOBAL.GTID_PURGED='a:1,\r\nb:2';\r\nDO 1;", "\n\nDO 1;"),
-            (") ENGINE=MyISAM ROW_FORMAT=FIXED;", ") ENGINE=InnoDB;"),
-            (
-                "/*!50106 CREATE*/ /*!50106 EVENT e NOT PRESERVE ENABLE DO",
-                "/*!50106 CREATE*/ /*!50106 EVENT e NOT PRESERVE DISABLE ON REPLICA DO",
-            ),
-            ("-- Current Database: `mysql`\nDO 1;\n-- Current Database: `a`\nDO 2;", "\n\n-- Current Database: `a`\nDO 2;"),
-        ] {
-            assert_eq!(String::from_utf8(passed(given.as_bytes()).0).unwrap(), wanted);
+    /// The client runs a last statement that lacks its delimiter. One that also lacks its line end may have been cut anywhere.
+    fn rest(&mut self, to: &mut impl Write) -> io::Result<()> {
+        let Some(last) = self.splitter.rest() else {
+            let place = format!("a value, a name or a comment from line {} on", self.noted.line);
+            return Err(io::Error::other(format!("it is not complete: it ends in {place}; dump again")));
+        };
+        if !last.is_empty() {
+            if !self.is_line_whole {
+                let delimiter = String::from_utf8_lossy(&self.splitter.delimiter);
+                return Err(io::Error::other(ending::incomplete("it ends in the middle of a statement", &delimiter)));
+            }
+            self.noted.add("the last statement has no delimiter; make sure that the dump is not cut off");
+            self.statements(&last, to)?;
         }
-    }
-
-    #[test]
-    fn only_whole_sql_is_a_dump() {
-        let begin = "-- MySQL dump 10.13\nDO 1;\n";
-        assert!(passed(begin.as_bytes()).1.end().is_err());
-        assert!(passed(format!("{begin}-- Dump completed on 2026").as_bytes()).1.end().is_ok());
-        assert!(Dump::new(true).line(b"PGDMP\x01\0", &mut vec![]).is_err());
-        assert!(Dump::new(true).line(b"\xff\xfe-\0-\0", &mut vec![]).is_err());
-    }
-
-    #[test]
-    fn any_text_keeps_its_number_of_lines() {
-        let parts = ["CREATE ", "/*!5", "DEFINER=", "`", "'", "@", "-- ", "CHANGE MASTER TO", ";", "\n", "é", "7"];
-        let mut random = StdRng::seed_from_u64(1);
-        for _ in 0..5000 {
-            let text: String = (0..random.random_range(0..12)).map(|_| parts[random.random_range(0..parts.len())]).chain(["\n"]).collect();
-            assert_eq!(passed(text.as_bytes()).0.iter().filter(|byte| **byte == b'\n').count(), text.matches('\n').count(), "{text}");
+        self.ending.judge().map_err(io::Error::other)?;
+        let place = |line: &u64| if self.upload.is_some() { format!(" (first at line {line})") } else { String::new() };
+        let mut notes: Vec<String> = self.noted.all.iter().map(|(note, line)| format!("{note}{}", place(line))).collect();
+        if notes.len() > MOST_NOTES {
+            let more = notes.split_off(MOST_NOTES).len();
+            notes.push(format!("{more} more notes like these are not shown"));
         }
+        self.notes = notes;
+        Ok(())
+    }
+
+    fn keeps_comments(&self) -> bool {
+        self.upload.is_none()
+    }
+
+    fn answers(&mut self) -> Option<File> {
+        self.upload.as_mut()?.0.answers.take()
     }
 }
