@@ -132,6 +132,9 @@ async fn all_accept_writes_and_outlive_a_loss_and_a_full_stop() {
         peers.hold(&peers.nodes, &written).await;
         let others = peers.engine.membership(&peers.nodes[3]).await.unwrap().others;
         assert_eq!(others.len(), 3, "{others:?}");
+        for node in peers.nodes.iter().filter(|_| crate::mysql_dumps::is_of_the_family(bed)) {
+            crate::mysql_defaults::has_defaults(node).await;
+        }
 
         the_newest_begins_after_a_full_stop(&peers).await;
     })

@@ -7,18 +7,19 @@ use mainstay_drivers::{
     runtime::{InstanceId, StopMode},
     upgrade::order,
 };
+use mainstay_model::backup::Check;
 use std::cmp::Ordering;
 
 impl Bed {
     /// The same node with another version.
-    fn with(&self, node: &Node, installed: &Installed) -> Node {
+    pub fn with(&self, node: &Node, installed: &Installed) -> Node {
         let mut node = Node { installed: installed.clone(), ..node.clone() };
         node.plan.version.clone_from(&installed.version);
         node
     }
 
     /// Upgrades the data of a stopped node beside them, as an agent does it.
-    async fn upgrade_beside(&self, node: &Node, to: &Installed) -> mainstay_model::Result<()> {
+    pub async fn upgrade_beside(&self, node: &Node, to: &Installed) -> mainstay_model::Result<Vec<Check>> {
         let beside = self.with(&self.beside(node, "upgraded").await, to);
         std::fs::remove_dir(&beside.paths.data).unwrap();
         let (upgrades, progress) = (self.engine.upgrades().unwrap(), Progress::default());
@@ -29,9 +30,7 @@ impl Bed {
         let checks = upgrades.finish(&beside, &progress).await;
         self.runtime.stop(&instance, StopMode::Graceful).await?;
         self.runtime.remove(&instance).await?;
-        let checks = checks?;
-        assert!(!checks.is_empty() && checks.iter().all(|c| c.ok), "{checks:?}");
-        Ok(())
+        checks
     }
 }
 
@@ -53,7 +52,8 @@ async fn data_go_to_a_newer_version_and_stay_with_the_old_one() {
             let next = bed.with(&node, to);
             assert_eq!(bed.engine.upgrades().unwrap().obstacles(&node, &next).await.unwrap(), [""; 0]);
             bed.stop(&node).await;
-            bed.upgrade_beside(&node, to).await.unwrap();
+            let checks = bed.upgrade_beside(&node, to).await.unwrap();
+            assert!(!checks.is_empty() && checks.iter().all(|c| c.ok), "{checks:?}");
 
             bed.swap(&node, "upgraded", "old");
             bed.start(&next).await;

@@ -1,5 +1,7 @@
 //! The log: taken over as it is written, said how far it is complete, and replayed to a moment.
 
+mod mysql;
+
 use crate::{
     bed::{Bed, eventually, give, is_ready, on_every_version, on_newest, upstream},
     handover::hand_over,
@@ -68,6 +70,21 @@ async fn replayed(
     spool: (&PathBuf, &Reach),
     until: Time,
 ) -> BTreeSet<u64> {
+    let (node, _) = recovered(bed, segments, name, snapshot, spool, until).await;
+    let numbers = bed.numbers(&node).await;
+    bed.stop(&node).await;
+    numbers
+}
+
+/// A running node that was restored from the backup and the log, and what its replay says.
+async fn recovered(
+    bed: &Bed,
+    segments: &dyn WalArchive,
+    name: &str,
+    snapshot: &str,
+    spool: (&PathBuf, &Reach),
+    until: Time,
+) -> (Node, String) {
     let node = bed.node(name);
     bed.prepare(&node).await;
     let beside = bed.beside(&node, "restored").await;
@@ -91,9 +108,7 @@ async fn replayed(
     bed.swap(&node, "restored", "before-restore");
     bed.start(&node).await;
     bed.keeper().ensure(&node).await.unwrap();
-    let numbers = bed.numbers(&node).await;
-    bed.stop(&node).await;
-    numbers
+    (node, check.detail)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
