@@ -2,7 +2,8 @@
 """An AMQP client for tests, with RabbitMQ's own library. The first line of input is the URL. Each further one is a command, and gets
 one line: `ok` with its result, or `error` with the reason.
 
-    declare QUEUE [TYPE]    publish QUEUE BODY...    fill MEGABYTES    read QUEUE    first STREAM    delete QUEUE
+    declare QUEUE [TYPE|default [NAME=NUMBER...]]    publish QUEUE BODY...    fill MEGABYTES    read QUEUE    first STREAM    delete QUEUE
+    requeue QUEUE TIMES (how often its first message was delivered)           work QUEUE (one message, as Celery consumes)
 """
 
 import os
@@ -13,10 +14,19 @@ import pika
 from pika.adapters.blocking_connection import BlockingChannel
 
 
-def declare(channel: BlockingChannel, queue: str, kind: str = "") -> None:
-    # Reading returns every message to its queue, which counts as a failed delivery.
-    arguments = {"x-queue-type": kind} if kind else {"x-delivery-limit": -1}
+def declare(channel: BlockingChannel, queue: str, kind: str = "quorum", *numbers: str) -> None:
+    arguments: dict[str, object] = {name: int(value) for name, value in (one.split("=") for one in numbers)}
+    if kind != "default":
+        arguments["x-queue-type"] = kind
     channel.queue_declare(queue, durable=True, arguments=arguments)
+
+
+def requeue(channel: BlockingChannel, queue: str, times: int) -> int:
+    for done in range(times):
+        if (delivery := channel.basic_get(queue)[0]) is None:
+            return done
+        channel.basic_nack(delivery.delivery_tag)
+    return times
 
 
 def publish(channel: BlockingChannel, queue: str, body: bytes) -> None:
@@ -41,6 +51,11 @@ def perform(channel: BlockingChannel, verb: str, words: list[str]) -> list[str]:
         channel.basic_qos(prefetch_count=1)
         body = next(channel.consume(words[0], arguments={"x-stream-offset": "first"}, inactivity_timeout=5))[2]
         found.append((body or b"").decode())
+    elif verb == "requeue":
+        found.append(str(requeue(channel, words[0], int(words[1]))))
+    elif verb == "work":
+        channel.basic_qos(prefetch_count=4, global_qos=True)
+        found.append((next(channel.consume(words[0], inactivity_timeout=5))[2] or b"").decode())
     elif verb == "delete":
         channel.queue_delete(words[0])
     else:

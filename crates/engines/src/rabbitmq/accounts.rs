@@ -4,6 +4,7 @@
 use super::{
     RabbitMq,
     api::{api, get, put, tool},
+    defaults, definitions,
     member::Member,
 };
 use crate::{
@@ -62,7 +63,8 @@ impl AccountKeeper for RabbitMq {
                 "users": [{ "name": USER, "password": user["password"], "tags": ["administrator"] }],
                 "permissions": [{ "user": USER, "vhost": "/", "configure": ".*", "write": ".*", "read": ".*" }],
             });
-            api.ask(DOING, reqwest::Method::POST, "/api/definitions", Some(&new)).await?;
+            definitions::add(node, DOING, &new).await?;
+            defaults::apply(node).await?;
         }
         if node.paths.run.join(REFUSING).exists() {
             limit_connections(node, "infinity").await?;

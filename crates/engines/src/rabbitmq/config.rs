@@ -2,6 +2,7 @@
 
 use super::{
     accounts,
+    defaults::{self, AUTO, CLASSIC, QUEUE_TYPE, QUORUM},
     member::{FIRST, FIRST_HOST, name_at},
 };
 use crate::{
@@ -34,7 +35,7 @@ pub(super) const NO_EPMD: &str = "-start_epmd false -erl_epmd_port 25670";
 const MEMORY: &str = "vm_memory_high_watermark.absolute";
 
 pub(super) fn parameters() -> Vec<Parameter> {
-    use ParameterKind::{Duration, Integer, Size};
+    use ParameterKind::{Duration, Integer, OneOf, Size};
     vec![
         parameter("channel_max", Integer { min: 1, max: 65_535, unit: None }, "2047", "Most channels of one connection."),
         parameter(
@@ -42,6 +43,13 @@ pub(super) fn parameters() -> Vec<Parameter> {
             Duration { min: 60_000, max: 30 * 86_400_000 },
             "30min",
             "How long a consumer may keep a message without acknowledging it.",
+        ),
+        parameter(
+            QUEUE_TYPE,
+            OneOf { values: [AUTO, CLASSIC, QUORUM].map(String::from).into() },
+            AUTO,
+            "Type of a durable queue whose client names none. auto is classic in a cluster that was created with one node, else quorum. \
+             After a change to quorum, clients must name the type of the classic queues that exist.",
         ),
         parameter(
             "disk_free_limit.absolute",
@@ -155,9 +163,11 @@ fn configuration(node: &Node) -> String {
     let plan = &node.plan;
     let mut lines = vec![
         format!("cluster_name = {}", plan.cluster_name),
-        "default_queue_type = quorum".into(),
         "definitions.import_backend = local_filesystem".into(),
         format!("definitions.local.path = {}", arg(&node.paths.run.join("own-user.json"))),
+        // Celery and other clients need these, which RabbitMQ 4.3 refuses by default.
+        "deprecated_features.permit.global_qos = true".into(),
+        "deprecated_features.permit.transient_nonexcl_queues = true".into(),
         "log.console = true".into(),
         "log.console.use_colors = off".into(),
         "log.file = false".into(),
@@ -173,9 +183,11 @@ fn configuration(node: &Node) -> String {
             ["listeners.tcp = none", "management.http.max_body_size = 2000000000", "collect_statistics_interval = 500"].map(String::from)
         }
     });
+    lines.extend(defaults::configuration(node));
     let all = parameters();
     let chosen = at_start::wanted(&all, node).map(|(parameter, value)| (&parameter.name, at_start::plain(parameter, value)));
-    lines.extend(chosen.filter(|(name, value)| *name != MEMORY || value != "0").map(|(name, value)| format!("{name} = {value}")));
+    let chosen = chosen.filter(|(name, value)| *name != QUEUE_TYPE && (*name != MEMORY || value != "0"));
+    lines.extend(chosen.map(|(name, value)| format!("{name} = {value}")));
     lines.join("\n") + "\n"
 }
 

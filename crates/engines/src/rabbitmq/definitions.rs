@@ -38,9 +38,14 @@ pub(super) async fn export(node: &Node) -> Result<Value> {
     Ok(all)
 }
 
+/// What exists and is not named stays.
+pub(super) async fn add(node: &Node, doing: &str, some: &Value) -> Result<()> {
+    api(node).within(PATIENCE).ask(doing, Method::POST, "/api/definitions", Some(some)).await.map(drop)
+}
+
 /// Into an empty broker.
 pub(super) async fn import(node: &Node, wanted: &Value) -> Result<Check> {
-    api(node).within(PATIENCE).ask("importing definitions", Method::POST, "/api/definitions", Some(wanted)).await?;
+    add(node, "importing definitions", wanted).await?;
     Ok(compare(wanted, &export(node).await?))
 }
 

@@ -10,6 +10,7 @@ mod api;
 mod assertion_queries;
 mod backups;
 mod config;
+mod defaults;
 mod definitions;
 mod member;
 mod members;
@@ -95,6 +96,8 @@ impl Engine for RabbitMq {
         if let Some(first) = Member::read(&node).await?.first {
             node.plan.settings.insert(config::FIRST_AT.into(), first.to_string());
         }
+        let auto = defaults::auto_type(&node).await?;
+        node.plan.settings.insert(defaults::AUTO_TYPE.into(), auto.into());
         Ok(node)
     }
 
@@ -104,7 +107,11 @@ impl Engine for RabbitMq {
 
     /// The server makes its files itself.
     async fn bootstrap(&self, node: &Node) -> Result<()> {
-        if Member::read(node).await.is_ok() { Ok(()) } else { Member::default().write(node).await }
+        if Member::read(node).await.is_ok() {
+            return Ok(());
+        }
+        defaults::write_auto_type(node, if node.plan.peers.is_some() { defaults::QUORUM } else { defaults::CLASSIC }).await?;
+        Member::default().write(node).await
     }
 
     async fn probe(&self, node: &Node, now: Time) -> Observed {
@@ -120,7 +127,8 @@ impl Engine for RabbitMq {
     }
 
     async fn started(&self, node: &Node) -> Result<()> {
-        members::announce_first(node).await
+        members::announce_first(node).await?;
+        defaults::apply(node).await
     }
 
     async fn stopping(&self, node: &Node) -> Result<()> {

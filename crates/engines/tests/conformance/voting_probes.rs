@@ -3,6 +3,7 @@
 use crate::probes::{Ordinary, Probe, Session, Target, Told, megabyte};
 use async_trait::async_trait;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use mainstay_drivers::engine::Node;
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, process::Stdio, time::Duration};
 use tokio::{
@@ -95,29 +96,47 @@ pub const CLICKHOUSE: Probe = Probe {
 };
 
 /// `tests/amqp.py` or `tests/kafka.py`, which have the same commands.
-struct Script(Child, BufReader<ChildStdout>);
+pub struct Script(Child, BufReader<ChildStdout>);
 
 pub async fn amqp(at: &Target) -> Told<Box<dyn Session>> {
-    script("amqp", at).await
+    Ok(Box::new(script("amqp", at, "").await?))
 }
 
 pub async fn kafka(at: &Target) -> Told<Box<dyn Session>> {
-    script("kafka", at).await
+    Ok(Box::new(script("kafka", at, "").await?))
 }
 
 #[allow(clippy::disallowed_methods, reason = "the client of a customer")]
-async fn script(scheme: &str, at: &Target) -> Told<Box<dyn Session>> {
+async fn script(scheme: &str, at: &Target, path: &str) -> Told<Script> {
     // A client that is started again and again would take the processors from a server that is starting.
     tokio::net::TcpStream::connect((at.address, at.port)).await.map_err(|e| e.to_string())?;
     let mut client = Command::new(format!("{}/../../tests/{scheme}.py", env!("CARGO_MANIFEST_DIR")));
     let mut child = client.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     let out = BufReader::new(child.stdout.take().unwrap());
     let (mut session, password) = (Script(child, out), at.password.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>());
-    session.ask(&format!("{scheme}://{}:{password}@{}:{}", at.user, at.address, at.port)).await?;
-    Ok(Box::new(session))
+    session.ask(&format!("{scheme}://{}:{password}@{}:{}{path}", at.user, at.address, at.port)).await?;
+    Ok(session)
 }
 
 impl Script {
+    /// As the customer. `path` ends the URL.
+    pub async fn to(scheme: &str, node: &Node, path: &str) -> Script {
+        let (plan, who) = (&node.plan, &node.plan.accounts.user);
+        let at = Target {
+            address: plan.address,
+            port: plan.port,
+            user: who.user.clone(),
+            password: who.password.reveal().into(),
+            database: None,
+        };
+        script(scheme, &at, path).await.unwrap()
+    }
+
+    /// The result of a command that must succeed.
+    pub async fn must(&mut self, command: &str) -> String {
+        self.ask(command).await.unwrap_or_else(|e| panic!("{command}: {e}")).trim().into()
+    }
+
     async fn ask(&mut self, command: &str) -> Told<String> {
         let mut line = String::new();
         self.0.stdin.as_mut().unwrap().write_all(format!("{command}\n").as_bytes()).await.map_err(|e| e.to_string())?;

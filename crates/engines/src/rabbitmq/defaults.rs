@@ -1,0 +1,116 @@
+//! What a queue is when its client does not say: its type, and no delivery limit.
+//!
+//! **The default type never changes by itself**, not when nodes are added and not in a restore: RabbitMQ refuses a client that declares
+//! its classic queue again once the default is `quorum`. So a file in the data directory says what `auto` stands for.
+
+use super::{
+    api::{api, get, put},
+    definitions,
+};
+use crate::{
+    common::private_file,
+    http::{Api, each, text},
+};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_model::Error;
+use serde_json::{Value, json};
+use std::io::ErrorKind;
+
+pub(super) const QUEUE_TYPE: &str = "default_queue_type";
+pub(super) const AUTO: &str = "auto";
+pub(super) const CLASSIC: &str = "classic";
+pub(super) const QUORUM: &str = "quorum";
+/// The setting by which `startable` passes on what `auto` stands for.
+pub(super) const AUTO_TYPE: &str = "auto_queue_type";
+/// In the data directory and in backups. Those of earlier versions have none, and their type is `quorum`.
+pub(super) const FILE: &str = "queue_type";
+/// The global parameter with what `auto` stands for, for nodes that join, and with the type that the virtual hosts were last given.
+const PARAMETER: &str = "mainstay-queue-type";
+
+/// An operator policy, which RabbitMQ combines with a user's policy and with a queue's arguments: the lowest limit holds.
+/// A new virtual host gets it with the priority 0, and of policies with one priority the first by name applies.
+const POLICY: &str = "zz-no-delivery-limit";
+const PRIORITY: i64 = -1_000_000;
+/// Out of reach. With -1, returned messages would go to the back of their queue, and 4.0.5 would reconfigure each queue at every tick.
+const DELIVERY_LIMIT: i64 = 1_000_000_000_000;
+const DOING: &str = "setting the defaults of its queues";
+
+/// Anything but `classic` is `quorum`.
+fn known(name: &str) -> &'static str {
+    if name == CLASSIC { CLASSIC } else { QUORUM }
+}
+
+pub(super) async fn auto_type(node: &Node) -> Result<&'static str> {
+    let path = node.paths.data.join(FILE);
+    match tokio::fs::read_to_string(&path).await {
+        Ok(name) => Ok(known(&name)),
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(QUORUM),
+        Err(e) => Err(Error::from(e).context(format!("reading {}", path.display()))),
+    }
+}
+
+pub(super) async fn write_auto_type(node: &Node, name: &str) -> Result<()> {
+    let user = node.installed.user.as_deref();
+    node.runtime.put_dir(user, &node.paths.data, 0o700).await?;
+    node.runtime.put_files(user, vec![private_file(node.paths.data.join(FILE), name)]).await
+}
+
+/// For a node that joins the cluster of `member`.
+pub(super) async fn adopt_auto_type(node: &Node, member: &Api) -> Result<()> {
+    write_auto_type(node, known(text(&recorded(member).await?["auto"]))).await
+}
+
+fn chosen(node: &Node) -> Option<&'static str> {
+    node.plan.settings.get(QUEUE_TYPE).filter(|name| *name != AUTO).map(|name| known(name))
+}
+
+pub(super) async fn queue_type(node: &Node) -> Result<&'static str> {
+    Ok(chosen(node).unwrap_or(auto_type(node).await?))
+}
+
+async fn recorded(api: &Api) -> Result<Value> {
+    let all = get(api, DOING, "global-parameters").await?;
+    Ok(each(&all).find(|one| one["name"] == PARAMETER).map_or(Value::Null, |one| one["value"].clone()))
+}
+
+/// Lines of `rabbitmq.conf`.
+pub(super) fn configuration(node: &Node) -> [String; 3] {
+    let auto = known(node.plan.settings.get(AUTO_TYPE).map_or(QUORUM, String::as_str));
+    [
+        format!("{QUEUE_TYPE} = {}", chosen(node).unwrap_or(auto)),
+        // A client may declare its quorum queue again after the default has become `classic`.
+        "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration = true".into(),
+        format!("default_policies.operator.{POLICY}.delivery_limit = {DELIVERY_LIMIT}"),
+    ]
+}
+
+/// For the virtual hosts that exist. The configuration reaches new ones only.
+pub(super) async fn apply(node: &Node) -> Result<()> {
+    let (api, wanted) = (api(node), queue_type(node).await?);
+    let (hosts, before) = (get(&api, DOING, "vhosts?disable_stats=true").await?, recorded(&api).await?);
+    let policies = get(&api, DOING, "operator-policies").await?;
+    let has_policy =
+        |host: &Value| each(&policies).any(|one| one["vhost"] == host["name"] && one["name"] == POLICY && one["priority"] == PRIORITY);
+    let policy = |host: &Value| {
+        let definition = json!({ "delivery-limit": DELIVERY_LIMIT });
+        let value = json!({ "pattern": ".*", "apply-to": "quorum_queues", "priority": PRIORITY, "definition": definition });
+        json!({ "component": "operator_policy", "vhost": host["name"], "name": POLICY, "value": value })
+    };
+    let lacking: Vec<_> = each(&hosts).filter(|host| !has_policy(host)).map(policy).collect();
+    // An import, and RabbitMQ 4.1 and later, write the default into each virtual host. One with another type was given that by a user.
+    let last = known(text(&before["applied"]));
+    let retyped = |host: &Value| {
+        let metadata =
+            json!({ "description": text(&host["description"]), "tags": Vec::from_iter(each(&host["tags"])), QUEUE_TYPE: wanted });
+        json!({ "name": host["name"], "metadata": metadata })
+    };
+    let outdated: Vec<_> = each(&hosts).filter(|host| last != wanted && host[QUEUE_TYPE] == last).map(retyped).collect();
+    if !lacking.is_empty() || !outdated.is_empty() {
+        definitions::add(node, DOING, &json!({ "vhosts": outdated, "parameters": lacking })).await?;
+    }
+    let now = json!({ "auto": auto_type(node).await?, "applied": wanted });
+    if now == before {
+        return Ok(());
+    }
+    put(&api, DOING, &format!("global-parameters/{PARAMETER}"), json!({ "name": PARAMETER, "value": now })).await
+}
