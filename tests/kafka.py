@@ -4,10 +4,14 @@ with its result, or `error` with the reason.
 
     declare TOPIC [PARTITIONS [NAME=VALUE...]]    publish TOPIC BODY...    fill MEGABYTES    read TOPIC    delete TOPIC
     transaction commit|abort|open TOPIC BODY      offsets TOPIC    commit GROUP TOPIC OFFSET    committed GROUP TOPIC
-    setting TOPIC NAME                            tune NAME=VALUE (of the brokers)
+    setting TOPIC NAME [group]                    tune NAME=VALUE (of the brokers)    configure GROUP NAME=VALUE
+    trim TOPIC OFFSET                             share GROUP TOPIC COUNT (with Kafka's own client)
+
+The key of a message is the first 20 characters of its body.
 """
 
 import os
+import subprocess
 import sys
 import time
 from pathlib import Path
@@ -16,9 +20,10 @@ from urllib.parse import unquote, urlsplit
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / ".deps/kafka/opt/kafka/client"))
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition  # noqa: E402
-from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic  # noqa: E402
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic  # noqa: E402
 
 WAIT = 20
+JARS = Path(sys.path[0]).parent / "libs"
 
 
 def only(futures: dict[Any, Any], seconds: int) -> Any:
@@ -111,8 +116,30 @@ class Client:
             time.sleep(0.2)
             return self.committed(group, topic, tries - 1)
 
-    def setting(self, topic: str, name: str) -> list[str]:
-        return [only(self.admin.describe_configs([ConfigResource("topic", topic)]), WAIT)[name].value]
+    def setting(self, of: str, name: str, kind: str = "topic") -> list[str]:
+        return [only(self.admin.describe_configs([ConfigResource(kind, of)]), WAIT)[name].value]
+
+    def configure(self, group: str, setting: str) -> None:
+        entry = ConfigEntry(*setting.split("=", 1), incremental_operation=AlterConfigOpType.SET)
+        only(self.admin.incremental_alter_configs([ConfigResource("group", group, incremental_configs=[entry])]), WAIT)
+
+    def trim(self, topic: str, offset: str) -> None:
+        only(self.admin.delete_records([TopicPartition(topic, 0, int(offset))]), WAIT)
+
+    def share(self, group: str, topic: str, count: str) -> list[str]:
+        def escaped(text: str, special: str) -> str:
+            return "".join("\\" + c if c in special else c for c in text)
+
+        user, password = (escaped(str(self.settings[f"sasl.{name}"]), '\\"') for name in ("username", "password"))
+        login = f'org.apache.kafka.common.security.scram.ScramLoginModule required username="{user}" password="{password}";'
+        settings = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config=" + escaped(login, "\\")
+        java = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{JARS}/*", "org.apache.kafka.tools.consumer.ConsoleShareConsumer"]
+        where = ["--bootstrap-server", str(self.settings["bootstrap.servers"]), "--command-config", "/dev/stdin"]
+        what = ["--group", group, "--topic", topic, "--max-messages", count, "--timeout-ms", str(WAIT * 1000)]
+        done = subprocess.run([*java, *where, *what], input=settings.encode("latin-1"), capture_output=True, check=False)
+        if done.returncode:
+            raise KafkaException(done.stderr.decode())
+        return done.stdout.decode().split()
 
     def tune(self, setting: str) -> None:
         only(self.admin.alter_configs([ConfigResource("broker", self.broker, dict([setting.split("=", 1)]))]), WAIT)

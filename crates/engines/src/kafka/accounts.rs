@@ -2,7 +2,7 @@
 
 use super::{
     Kafka,
-    wire::{Link, fine, patiently, text},
+    wire::{Link, explained, patiently, text},
 };
 use async_trait::async_trait;
 use aws_lc_rs::pbkdf2;
@@ -57,7 +57,7 @@ async fn until_known(node: &Node, rules: usize) -> Result<()> {
     let request = of_user.with_resource_type_filter(ANY).with_pattern_type_filter(ANY).with_operation(ANY).with_permission_type(ANY);
     patiently(|| async {
         let known = Link::own(node).await?.ask(&request).await?;
-        fine(DOING, known.error_code)?;
+        explained(DOING, known.error_code, known.error_message.as_deref())?;
         let is_known = known.resources.iter().map(|resource| resource.acls.len()).sum::<usize>() == rules;
         if is_known { Ok(()) } else { Err(Error::unavailable("engine_busy", format!("{} has not applied its accounts", node.plan.name))) }
     })
@@ -67,8 +67,11 @@ async fn until_known(node: &Node, rules: usize) -> Result<()> {
 /// Without the password: a node that was down during a rotation knows an old one.
 pub(super) async fn let_clients_in(node: &Node) -> Result<()> {
     let request = CreateAclsRequest::default().with_creations(rights());
-    patiently(|| async { Link::own(node).await?.ask(&request).await?.results.iter().try_for_each(|one| fine(DOING, one.error_code)) })
-        .await?;
+    patiently(|| async {
+        let done = Link::own(node).await?.ask(&request).await?;
+        done.results.iter().try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))
+    })
+    .await?;
     until_known(node, request.creations.len()).await
 }
 
@@ -85,8 +88,11 @@ impl AccountKeeper for Kafka {
             ScramCredentialUpsertion::default().with_name(text(USER)).with_mechanism(SCRAM_SHA_512).with_iterations(ROUNDS.get() as i32);
         let request = AlterUserScramCredentialsRequest::default()
             .with_upsertions(vec![user.with_salt(salt.to_vec().into()).with_salted_password(hash.into())]);
-        patiently(|| async { Link::own(node).await?.ask(&request).await?.results.iter().try_for_each(|one| fine(DOING, one.error_code)) })
-            .await?;
+        patiently(|| async {
+            let done = Link::own(node).await?.ask(&request).await?;
+            done.results.iter().try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))
+        })
+        .await?;
         let_clients_in(node).await
     }
 
@@ -96,7 +102,7 @@ impl AccountKeeper for Kafka {
             DeleteAclsFilter::default().with_principal_filter(Some(text(PRINCIPAL))).with_resource_name_filter(None).with_host_filter(None);
         let filter = of_user.with_resource_type_filter(ANY).with_pattern_type_filter(ANY).with_operation(ANY).with_permission_type(ANY);
         let done = Link::own(node).await?.ask(&DeleteAclsRequest::default().with_filters(vec![filter])).await?;
-        done.filter_results.iter().try_for_each(|one| fine("refusing clients", one.error_code))?;
+        done.filter_results.iter().try_for_each(|one| explained("refusing clients", one.error_code, one.error_message.as_deref()))?;
         until_known(node, 0).await
     }
 }

@@ -50,6 +50,11 @@ pub(super) fn offsets(batch: &[u8]) -> Result<std::ops::Range<i64>, &'static str
     first.checked_add(i64::from(delta) + 1).filter(|end| *end > first).map(|end| first..end).ok_or("has impossible offsets")
 }
 
+/// Whether compaction has left all messages of a batch that has these [`offsets`].
+pub(super) fn is_complete(batch: &[u8], offsets: &std::ops::Range<i64>) -> bool {
+    i64::from(i32::from_be_bytes(field(batch, COUNT))) == offsets.end - offsets.start
+}
+
 /// For the batches of one partition, in order.
 #[derive(Default)]
 pub(super) struct Adapter {

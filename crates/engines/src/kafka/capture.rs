@@ -1,15 +1,17 @@
-//! A backup: the segments of every partition up to where it ended when the backup began, then a list of topics and groups.
+//! A backup: the segments of every partition at least up to where it ended when the backup began, then a list of topics and groups.
 //!
 //! The groups' offsets are read first, so after a restore a consumer may get a message again, and skips none.
 
 use super::{
     cluster::{Cluster, Partition},
+    groups::{self, Committed},
     reading::Reading,
-    wire::{Link, fine, patiently, text},
+    wire::{Link, explained, patiently, text},
 };
 use crate::staged::facts_now;
 use kafka_protocol::messages::{
-    DescribeConfigsRequest, ListGroupsRequest, OffsetFetchRequest, describe_configs_request::DescribeConfigsResource,
+    DescribeConfigsRequest, describe_configs_request::DescribeConfigsResource,
+    describe_configs_response::DescribeConfigsResourceResult as Setting,
 };
 use mainstay_drivers::{
     Result,
@@ -17,7 +19,7 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{Entry, EntryKind, Keep, Opener, Source},
 };
-use mainstay_model::{Error, backup::Facts};
+use mainstay_model::{Error, backup::Facts, error::shown};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -31,6 +33,8 @@ use tokio::runtime::Handle;
 
 pub(super) const PARTITIONS: &str = "partitions";
 pub(super) const MANIFEST: &str = "topics.json";
+/// Among the tools of a backup that has share groups and the settings of groups.
+pub(super) const FORMAT: &str = "manifest";
 pub(super) const RETENTION: &str = "retention.ms";
 /// Kafka counts the bytes and the offsets of a segment in 31 bits.
 const SEGMENT: u64 = 1 << 30;
@@ -41,6 +45,10 @@ pub(super) struct Manifest {
     /// By their names.
     pub partitions: BTreeMap<String, Log>,
     pub groups: BTreeMap<String, Vec<Committed>>,
+    #[serde(default)]
+    pub share_groups: BTreeMap<String, Vec<Committed>>,
+    #[serde(default)]
+    pub group_settings: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -50,6 +58,23 @@ pub(super) struct Topic {
     pub settings: BTreeMap<String, String>,
     /// In force, wherever it was set. `None` where messages are not deleted by their age.
     pub retention_ms: Option<i64>,
+    #[serde(skip)]
+    index: Index,
+}
+
+/// Kafka does not start if the index that it builds for a segment is larger than the topic allows.
+#[derive(Default, Clone, Copy)]
+struct Index {
+    entries: u64,
+    /// The bytes of a segment after which it gets an entry.
+    interval: u64,
+}
+
+impl Index {
+    fn has_room(self, batches: u64, bytes: u64) -> bool {
+        // Kafka keeps the last entry for the end of the segment.
+        batches.min(bytes / (self.interval + 1)) + 1 < self.entries
+    }
 }
 
 #[derive(Default, Clone, Serialize, Deserialize)]
@@ -59,21 +84,15 @@ pub(super) struct Log {
     pub segments: BTreeMap<String, u64>,
 }
 
-#[derive(Serialize, Deserialize)]
-pub(super) struct Committed {
-    pub topic: String,
-    pub partition: i32,
-    pub offset: i64,
-    pub metadata: Option<String>,
-}
-
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
     let mut facts = facts_now(node);
     let (cluster, mut manifest) = patiently(|| survey(node)).await?;
-    manifest
-        .groups
-        .values_mut()
-        .for_each(|all| all.retain(|one| manifest.partitions.contains_key(&format!("{}-{}", one.topic, one.partition))));
+    for offsets in manifest.groups.values_mut().chain(manifest.share_groups.values_mut()) {
+        offsets.retain(|one| manifest.partitions.contains_key(&one.partition_name()));
+    }
+    manifest.groups.retain(|_, offsets| !offsets.is_empty());
+    manifest.share_groups.retain(|_, offsets| !offsets.is_empty());
+    facts.tools.insert(FORMAT.into(), "2".into());
     (facts.history, facts.estimates) = (cluster.id.clone(), [("topics".to_string(), manifest.topics.len() as u64)].into());
     let (node, progress, left) = (node.clone(), progress.clone(), cluster.of_customers().cloned().collect());
     Ok(Box::new(Segments { handle: Handle::current(), node, progress, facts, manifest, left, reading: None, stage: Stage::New }))
@@ -83,9 +102,7 @@ async fn survey(node: &Node) -> Result<(Cluster, Manifest)> {
     let (cluster, mut manifest) = (Cluster::read(node).await?, Manifest::default());
     // Also Kafka's own, which have the groups.
     cluster.partitions.iter().try_for_each(|partition| cluster.leader_of(partition).map(drop))?;
-    for broker in cluster.brokers.values() {
-        manifest.groups.extend(groups(&mut Link::to(node, *broker).await?).await?);
-    }
+    groups::read(node, &cluster, &mut manifest).await?;
     let spans = cluster.spans(node, cluster.of_customers().collect()).await?;
     manifest.partitions = spans.into_iter().map(|(name, offsets)| (name, Log { offsets, ..Log::default() })).collect();
     for partition in cluster.of_customers() {
@@ -101,34 +118,31 @@ async fn survey(node: &Node) -> Result<(Cluster, Manifest)> {
 async fn describe(link: &mut Link, name: &str, topic: &mut Topic) -> Result<()> {
     const TOPIC: i8 = 2;
     const SET_FOR_TOPIC: i8 = 1;
-    let asked = DescribeConfigsResource::default().with_resource_type(TOPIC).with_resource_name(text(name)).with_configuration_keys(None);
-    for found in link.ask(&DescribeConfigsRequest::default().with_resources(vec![asked])).await?.results {
-        fine("reading the settings of a topic", found.error_code)?;
-        let value =
-            |name: &str| found.configs.iter().find(|one| one.name.as_str() == name).and_then(|one| one.value.as_deref()).unwrap_or("");
-        topic.retention_ms = value(RETENTION).parse().ok().filter(|ms| *ms >= 0 && value("cleanup.policy").contains("delete"));
-        // Those of a throttle name the brokers of this cluster.
-        let own = found.configs.iter().filter(|one| one.config_source == SET_FOR_TOPIC && !one.name.ends_with(".throttled.replicas"));
-        topic.settings = own.filter_map(|one| Some((one.name.to_string(), one.value.as_ref()?.to_string()))).collect();
-    }
+    /// Of the index by time, which has the larger ones.
+    const ENTRY_BYTES: u64 = 12;
+    let all = settings(link, TOPIC, name).await?;
+    let value = |name: &str| all.iter().find(|one| one.name.as_str() == name).and_then(|one| one.value.as_deref()).unwrap_or("");
+    let number = |key: &str| {
+        value(key).parse::<u64>().map_err(|_| Error::failed("engine_refused", format!("Kafka does not tell {key} of {}", shown(name))))
+    };
+    topic.retention_ms = value(RETENTION).parse().ok().filter(|ms| *ms >= 0 && value("cleanup.policy").contains("delete"));
+    topic.index = Index { entries: number("segment.index.bytes")? / ENTRY_BYTES, interval: number("index.interval.bytes")? };
+    topic.settings = own_settings(&all, SET_FOR_TOPIC);
     Ok(())
 }
 
-/// Those that this broker coordinates.
-pub(super) async fn groups(link: &mut Link) -> Result<BTreeMap<String, Vec<Committed>>> {
-    const DOING: &str = "reading the offsets of consumer groups";
-    let (listed, mut all) = (link.ask(&ListGroupsRequest::default()).await?, BTreeMap::<_, Vec<_>>::new());
-    fine(DOING, listed.error_code)?;
-    for group in listed.groups.into_iter().filter(|group| group.protocol_type.as_str() != "share") {
-        let found = link.ask(&OffsetFetchRequest::default().with_group_id(group.group_id.clone()).with_topics(None)).await?;
-        fine(DOING, found.error_code)?;
-        for (topic, one) in found.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic.name.to_string(), one))) {
-            fine(DOING, one.error_code)?;
-            let (partition, offset, metadata) = (one.partition_index, one.committed_offset, one.metadata.as_deref().map(String::from));
-            all.entry(group.group_id.to_string()).or_default().push(Committed { topic, partition, offset, metadata });
-        }
-    }
-    Ok(all)
+/// All that are in force for a topic or a group.
+pub(super) async fn settings(link: &mut Link, kind: i8, name: &str) -> Result<Vec<Setting>> {
+    let asked = DescribeConfigsResource::default().with_resource_type(kind).with_resource_name(text(name)).with_configuration_keys(None);
+    let found = link.ask(&DescribeConfigsRequest::default().with_resources(vec![asked])).await?.results.pop();
+    let found = found.ok_or_else(|| Error::internal("no settings were described"))?;
+    explained(&format!("reading the settings of {}", shown(name)), found.error_code, found.error_message.as_deref())?;
+    Ok(found.configs)
+}
+
+pub(super) fn own_settings(all: &[Setting], source: i8) -> BTreeMap<String, String> {
+    let own = all.iter().filter(|one| one.config_source == source);
+    own.filter_map(|one| Some((one.name.to_string(), one.value.as_ref()?.to_string()))).collect()
 }
 
 type Shared = Arc<Mutex<Reading>>;
@@ -141,6 +155,8 @@ struct Segment {
     reading: Shared,
     name: String,
     base: i64,
+    index: Index,
+    batches: u64,
     batch: Cursor<Vec<u8>>,
 }
 
@@ -149,12 +165,14 @@ impl Read for Segment {
         if self.batch.position() == self.batch.get_ref().len() as u64 {
             let mut reading = locked(&self.reading);
             let size = reading.log.segments[&self.name];
-            let fits = |offsets: &Range<i64>| size == 0 || size < SEGMENT && ((offsets.end - self.base) as u64) < SEGMENT;
+            let has_room = size < SEGMENT && self.index.has_room(self.batches, size);
+            let fits = |offsets: &Range<i64>| size == 0 || has_room && ((offsets.end - self.base) as u64) < SEGMENT;
             if reading.peek().map_err(io::Error::other)?.as_ref().is_some_and(fits)
                 && let Some((offsets, batch)) = reading.ready.pop_front()
             {
                 reading.log.segments.insert(self.name.clone(), size + batch.len() as u64);
                 (reading.written, self.batch) = (Some(offsets.end), Cursor::new(batch));
+                self.batches += 1;
             }
         }
         self.batch.read(buffer)
@@ -208,8 +226,11 @@ impl Segments {
             reading.log.offsets.start = reading.log.offsets.start.max(base);
         }
         reading.written = next.map_or(Some(base), |_| reading.written);
-        let (path, segment) =
-            ([PARTITIONS, &partition, &name].iter().collect(), Segment { reading: shared.clone(), name, base, batch: Cursor::default() });
+        let index = self.manifest.topics[&reading.partition.topic].index;
+        let (path, segment) = (
+            [PARTITIONS, &partition, &name].iter().collect(),
+            Segment { reading: shared.clone(), name, base, index, batches: 0, batch: Cursor::default() },
+        );
         self.reading = Some(shared.clone());
         Ok(Some((path, file(None, Box::new(|| Ok(Box::new(segment)))))))
     }

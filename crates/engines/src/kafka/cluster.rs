@@ -1,6 +1,6 @@
 //! What a broker knows of its cluster: brokers, partitions, offsets, and the controllers that vote.
 
-use super::wire::{Link, fine, text};
+use super::wire::{Link, explained, fine, text};
 use kafka_protocol::messages::{
     BrokerId, DescribeQuorumRequest, ListOffsetsRequest, MetadataRequest, TopicName, describe_quorum_request as quorum,
     describe_quorum_response::PartitionData as Quorum,
@@ -109,8 +109,8 @@ pub(super) async fn quorum(link: &mut Link) -> Result<Quorum> {
     let topic =
         quorum::TopicData::default().with_topic_name(TopicName(text("__cluster_metadata"))).with_partitions(vec![Default::default()]);
     let answer = link.ask(&DescribeQuorumRequest::default().with_topics(vec![topic])).await?;
-    fine(DOING, answer.error_code)?;
+    explained(DOING, answer.error_code, answer.error_message.as_deref())?;
     let found =
         answer.topics.into_iter().flat_map(|topic| topic.partitions).next().ok_or_else(|| Error::internal("no quorum was described"))?;
-    fine(DOING, found.error_code).map(|()| found)
+    explained(DOING, found.error_code, found.error_message.as_deref()).map(|()| found)
 }

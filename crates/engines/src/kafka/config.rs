@@ -166,8 +166,9 @@ share.coordinator.state.topic.num.partitions=12
         lines.push((&parameter.name, switch.unwrap_or_else(|| at_start::plain(parameter, value))));
     }
     if node.exposure == Exposure::Isolated {
-        // Nothing that was restored is deleted or compacted before it is counted.
-        lines.extend([("log.initial.task.delay.ms", "86400000".into()), ("log.cleaner.min.compaction.lag.ms", i64::MAX.to_string())]);
+        // Nothing that was restored is deleted or compacted before it is counted. No default of a topic's setting can do that: a
+        // topic may override it, and Kafka refuses a topic whose own settings contradict it.
+        lines.extend([("log.initial.task.delay.ms", "86400000".into()), ("log.cleaner.enable", "false".into())]);
     }
     // The file is read as Latin-1.
     let escaped = |c: u16| char::from_u32(c.into()).filter(char::is_ascii).map_or_else(|| format!("\\u{c:04x}"), String::from);

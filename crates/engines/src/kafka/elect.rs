@@ -5,7 +5,7 @@ use super::{
     cluster::{Cluster, Partition},
     config::{self, CONTROLLER_PORT, broker_id},
     members::reassign,
-    wire::{Link, TIMEOUT_MS, fine, text},
+    wire::{Link, TIMEOUT_MS, explained, fine, text},
 };
 use kafka_protocol::messages::{
     BrokerId, DescribeConfigsRequest, ElectLeadersRequest, ListOffsetsRequest, TopicName,
@@ -95,8 +95,10 @@ async fn elect_first(link: &mut Link, partition: &Partition) -> Result<()> {
     let one = TopicPartitions::default().with_topic(TopicName(text(&partition.topic))).with_partitions(vec![partition.index]);
     let request = ElectLeadersRequest::default().with_election_type(ANY_COPY).with_timeout_ms(TIMEOUT_MS);
     let done = link.ask(&request.with_topic_partitions(Some(vec![one]))).await?;
-    let codes = done.replica_election_results.iter().flat_map(|topic| &topic.partition_result).map(|one| one.error_code);
-    codes.chain([done.error_code]).filter(|code| *code != NOT_NEEDED).try_for_each(|code| fine(DOING, code))
+    let mut results =
+        done.replica_election_results.iter().flat_map(|topic| &topic.partition_result).filter(|one| one.error_code != NOT_NEEDED);
+    results.try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))?;
+    if done.error_code == NOT_NEEDED { Ok(()) } else { fine(DOING, done.error_code) }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use super::{
     cluster::{Cluster, Partition, quorum},
     config::{self, CONTROLLER_PORT, COPIES, FACTOR, broker_id},
     elect,
-    wire::{Link, TIMEOUT_MS, fine, patiently, text},
+    wire::{Link, TIMEOUT_MS, explained, patiently, text},
 };
 use crate::{
     at_start,
@@ -128,8 +128,11 @@ pub(super) async fn reassign(link: &mut Link, changes: &[(&Partition, Vec<i32>)]
             .with_replicas(Some(replicas.iter().copied().map(BrokerId).collect()));
         let topic = ReassignableTopic::default().with_name(TopicName(text(&partition.topic))).with_partitions(vec![to]);
         let done = link.ask(&AlterPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(vec![topic])).await?;
-        fine(DOING, done.error_code)?;
-        done.responses.iter().flat_map(|topic| &topic.partitions).try_for_each(|one| fine(DOING, one.error_code))?;
+        explained(DOING, done.error_code, done.error_message.as_deref())?;
+        done.responses
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))?;
     }
     Ok(())
 }
@@ -141,7 +144,8 @@ async fn require_copies(node: &Node, copies: usize) -> Result<()> {
     let request = IncrementalAlterConfigsRequest::default()
         .with_resources(vec![AlterConfigsResource::default().with_resource_type(BROKERS).with_configs(vec![setting])]);
     patiently(|| async {
-        Link::own(node).await?.ask(&request).await?.responses.iter().try_for_each(|one| fine("changing a setting", one.error_code))
+        let done = Link::own(node).await?.ask(&request).await?;
+        done.responses.iter().try_for_each(|one| explained("changing a setting", one.error_code, one.error_message.as_deref()))
     })
     .await
 }
@@ -196,7 +200,8 @@ async fn take_vote(link: &mut Link, id: i32) -> Result<()> {
     let (cluster, quorum) = (Cluster::over(link).await?, quorum(link).await?);
     let Some(voter) = quorum.current_voters.iter().find(|voter| voter.replica_id.0 == id) else { return Ok(()) };
     let request = RemoveRaftVoterRequest::default().with_cluster_id(Some(text(&cluster.id))).with_voter_id(id);
-    fine("taking the vote from a node", link.ask(&request.with_voter_directory_id(voter.replica_directory_id)).await?.error_code)
+    let done = link.ask(&request.with_voter_directory_id(voter.replica_directory_id)).await?;
+    explained("taking the vote from a node", done.error_code, done.error_message.as_deref())
 }
 
 async fn give_vote(node: &Node) -> Result<()> {
@@ -210,7 +215,8 @@ async fn give_vote(node: &Node) -> Result<()> {
         Listener::default().with_name(text("CONTROLLER")).with_host(text(&node.plan.address.to_string())).with_port(CONTROLLER_PORT);
     let request = AddRaftVoterRequest::default().with_cluster_id(Some(text(&cluster.id))).with_timeout_ms(TIMEOUT_MS).with_voter_id(own);
     let request = request.with_voter_directory_id(observer.replica_directory_id).with_listeners(vec![listener]);
-    fine("giving a node its vote", link.ask(&request).await?.error_code)
+    let done = link.ask(&request).await?;
+    explained("giving a node its vote", done.error_code, done.error_message.as_deref())
 }
 
 #[async_trait]
@@ -288,8 +294,12 @@ impl MultiPrimary for Kafka {
             const NOT_REGISTERED: i16 = 102;
             let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
             let forget = || async {
-                let code = Link::own(node).await?.ask(&request).await?.error_code;
-                if code == NOT_REGISTERED { Ok(()) } else { fine("forgetting a node", code) }
+                let done = Link::own(node).await?.ask(&request).await?;
+                if done.error_code == NOT_REGISTERED {
+                    Ok(())
+                } else {
+                    explained("forgetting a node", done.error_code, done.error_message.as_deref())
+                }
             };
             patiently(forget).await?;
         }

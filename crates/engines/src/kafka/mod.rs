@@ -10,6 +10,7 @@ mod capture;
 mod cluster;
 mod config;
 mod elect;
+mod groups;
 mod members;
 mod reading;
 mod restore;

@@ -3,18 +3,17 @@
 
 use super::{
     Kafka, batches,
-    capture::{self, Log, MANIFEST, Manifest, PARTITIONS, RETENTION, Topic},
+    capture::{self, FORMAT, Log, MANIFEST, Manifest, PARTITIONS, RETENTION, Topic},
     cluster::Cluster,
-    config,
+    config, groups,
     reading::Reading,
-    wire::{Link, TIMEOUT_MS, fine, patiently, text},
+    wire::{Link, TIMEOUT_MS, explained, patiently, text},
 };
 use crate::common::{give_to, not_newer, private_file, remove_dir, remove_file};
 use async_trait::async_trait;
 use kafka_protocol::messages::{
-    CreateTopicsRequest, FindCoordinatorRequest, GroupId, OffsetCommitRequest, TopicName,
+    CreateTopicsRequest, TopicName,
     create_topics_request::{CreatableTopic, CreatableTopicConfig},
-    offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
 };
 use mainstay_drivers::{
     Result,
@@ -48,7 +47,15 @@ pub(super) fn warnings(facts: &Facts) -> Vec<String> {
     let longer = format!(
         "{RETENTION} of each topic is raised by {hours}, for the age of the backup, or Kafka would delete its oldest messages at once"
     );
-    vec!["restart all producers and consumers afterwards: the restored cluster has a new id".into(), longer]
+    let mut all = vec!["restart all producers and consumers afterwards: the restored cluster has a new id".into(), longer];
+    if !facts.tools.contains_key(FORMAT) {
+        all.push(
+            "this backup is of an earlier Mainstay, and has no settings of groups and no offsets of share groups; set them before consumers \
+             start, or share groups skip the messages that wait"
+                .into(),
+        );
+    }
+    all
 }
 
 fn manifest(node: &Node) -> Result<Manifest> {
@@ -116,14 +123,15 @@ async fn create_topics(node: &Node, instance: &InstanceId, manifest: &Manifest, 
     for (name, topic) in &manifest.topics {
         let done =
             link.ask(&CreateTopicsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(vec![creatable(name, topic, age)])).await?;
-        done.topics.iter().try_for_each(|one| fine(&format!("creating the topic {}", shown(name)), one.error_code))?;
+        let doing = format!("creating the topic {}", shown(name));
+        done.topics.iter().try_for_each(|one| explained(&doing, one.error_code, one.error_message.as_deref()))?;
     }
     // Until the broker has made the directory of every partition.
     offsets_differ(node, manifest).await?;
     node.runtime.stop(instance, StopMode::Graceful).await
 }
 
-/// The first partition that has other offsets than in the backup.
+/// The partitions that have other offsets than in the backup.
 async fn offsets_differ(node: &Node, manifest: &Manifest) -> Result<Option<String>> {
     let spans = patiently(|| async {
         let cluster = Cluster::read(node).await?;
@@ -132,9 +140,10 @@ async fn offsets_differ(node: &Node, manifest: &Manifest) -> Result<Option<Strin
         (spans.len() >= manifest.partitions.len()).then_some(spans).ok_or_else(early)
     });
     let spans = spans.await?;
-    let differs = manifest.partitions.iter().find(|(name, log)| spans.get(*name) != Some(&log.offsets));
-    Ok(differs
-        .map(|(name, log)| format!("{name} has the offsets {:?}, but had {:?}", spans.get(name).cloned().unwrap_or_default(), log.offsets)))
+    let differs = manifest.partitions.iter().filter(|(name, log)| spans.get(*name) != Some(&log.offsets));
+    let all = differs
+        .map(|(name, log)| format!("{name} has the offsets {:?}, but had {:?}", spans.get(name).cloned().unwrap_or_default(), log.offsets));
+    Ok(all.reduce(|all, one| all + "; " + &one))
 }
 
 async fn put_segments(node: &Node, manifest: &Manifest) -> Result<()> {
@@ -156,28 +165,6 @@ async fn put_segments(node: &Node, manifest: &Manifest) -> Result<()> {
     }
     node.runtime.put_files(node.installed.user.as_deref(), vec![private_file(logs.join("log-start-offset-checkpoint"), starts)]).await?;
     remove_dir(&node.paths.data.join(PARTITIONS)).await
-}
-
-async fn commit_groups(node: &Node, manifest: &Manifest) -> Result<()> {
-    const DOING: &str = "restoring the offsets of a consumer group";
-    for (group, offsets) in &manifest.groups {
-        let one = |one: &capture::Committed| {
-            let start = manifest.partitions.get(&format!("{}-{}", one.topic, one.partition)).map_or(one.offset, |log| log.offsets.start);
-            let at =
-                OffsetCommitRequestPartition::default().with_partition_index(one.partition).with_committed_offset(one.offset.max(start));
-            let at = at.with_committed_metadata(one.metadata.as_deref().map(text));
-            OffsetCommitRequestTopic::default().with_name(TopicName(text(&one.topic))).with_partitions(vec![at])
-        };
-        let request = OffsetCommitRequest::default().with_group_id(GroupId(text(group))).with_topics(offsets.iter().map(one).collect());
-        patiently(|| async {
-            let mut link = Link::own(node).await?;
-            // This creates the topic of the offsets.
-            fine(DOING, link.ask(&FindCoordinatorRequest::default().with_key(text(group))).await?.error_code)?;
-            link.ask(&request).await?.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|one| fine(DOING, one.error_code))
-        })
-        .await?;
-    }
-    Ok(())
 }
 
 #[async_trait]
@@ -208,12 +195,13 @@ impl Backups for Kafka {
         let manifest = manifest(node)?;
         self.ensure(node).await?;
         let differs = offsets_differ(node, &manifest).await?;
-        commit_groups(node, &manifest).await?;
+        groups::restore(node, &manifest).await?;
         let (partitions, groups) = (count(manifest.partitions.len(), "partition"), count(manifest.groups.len(), "consumer group"));
+        let (shared, tuned) = (count(manifest.share_groups.len(), "share group"), count(manifest.group_settings.len(), "group"));
         Ok(vec![Check::new(
-            "offsets",
+            "offset_counts",
             differs.is_none(),
-            differs.unwrap_or(format!("{partitions} with the offsets of the source; {groups}")),
+            differs.unwrap_or(format!("{partitions} with the offsets of the source; {groups}; {shared}; the settings of {tuned}")),
         )])
     }
 
@@ -251,6 +239,7 @@ impl Backups for Kafka {
             "# Give the copies to the broker's user (chown), and start it. It reports missing index files, and rebuilds them.".into(),
             format!("# Deleted messages may be back: run kafka-delete-records.sh up to each partition's offsets.start in {MANIFEST}."),
             format!("# Set the offsets of the groups in {MANIFEST} with kafka-consumer-groups.sh --reset-offsets."),
+            "# Do the same for its share_groups with kafka-share-groups.sh, and set its group_settings with kafka-configs.sh.".into(),
             format!("# Last, set each topic's {RETENTION} to its retention_ms in {MANIFEST}. Kafka then deletes older messages."),
         ]
     }

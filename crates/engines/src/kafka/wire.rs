@@ -48,6 +48,7 @@ macro_rules! requests {
 requests! {
     AddRaftVoter 0: AddRaftVoterRequest -> AddRaftVoterResponse,
     AlterPartitionReassignments 0: AlterPartitionReassignmentsRequest -> AlterPartitionReassignmentsResponse,
+    AlterShareGroupOffsets 0: AlterShareGroupOffsetsRequest -> AlterShareGroupOffsetsResponse,
     AlterUserScramCredentials 0: AlterUserScramCredentialsRequest -> AlterUserScramCredentialsResponse,
     CreateAcls 3: CreateAclsRequest -> CreateAclsResponse,
     CreateTopics 7: CreateTopicsRequest -> CreateTopicsResponse,
@@ -55,15 +56,18 @@ requests! {
     DescribeAcls 3: DescribeAclsRequest -> DescribeAclsResponse,
     DescribeConfigs 4: DescribeConfigsRequest -> DescribeConfigsResponse,
     DescribeQuorum 2: DescribeQuorumRequest -> DescribeQuorumResponse,
+    DescribeShareGroupOffsets 0: DescribeShareGroupOffsetsRequest -> DescribeShareGroupOffsetsResponse,
     ElectLeaders 2: ElectLeadersRequest -> ElectLeadersResponse,
     Fetch 13: FetchRequest -> FetchResponse,
-    FindCoordinator 3: FindCoordinatorRequest -> FindCoordinatorResponse,
+    FindCoordinator 6: FindCoordinatorRequest -> FindCoordinatorResponse,
     IncrementalAlterConfigs 1: IncrementalAlterConfigsRequest -> IncrementalAlterConfigsResponse,
+    ListConfigResources 1: ListConfigResourcesRequest -> ListConfigResourcesResponse,
     ListGroups 4: ListGroupsRequest -> ListGroupsResponse,
     ListOffsets 7: ListOffsetsRequest -> ListOffsetsResponse,
     Metadata 12: MetadataRequest -> MetadataResponse,
     OffsetCommit 8: OffsetCommitRequest -> OffsetCommitResponse,
     OffsetFetch 7: OffsetFetchRequest -> OffsetFetchResponse,
+    ReadShareGroupState 0: ReadShareGroupStateRequest -> ReadShareGroupStateResponse,
     RemoveRaftVoter 0: RemoveRaftVoterRequest -> RemoveRaftVoterResponse,
     SaslAuthenticate 2: SaslAuthenticateRequest -> SaslAuthenticateResponse,
     SaslHandshake 1: SaslHandshakeRequest -> SaslHandshakeResponse,
@@ -94,7 +98,8 @@ impl Link {
         let mut link = Link { stream, name };
         fine("logging in", link.ask(&SaslHandshakeRequest::default().with_mechanism(text("PLAIN"))).await?.error_code)?;
         let login = SaslAuthenticateRequest::default().with_auth_bytes(format!("\0{ADMIN}\0{}", password(node)).into());
-        fine("logging in", link.ask(&login).await?.error_code).map(|()| link)
+        let done = link.ask(&login).await?;
+        explained("logging in", done.error_code, done.error_message.as_deref()).map(|()| link)
     }
 
     pub async fn ask<R: Request>(&mut self, request: &R) -> Result<R::Answer> {
@@ -125,10 +130,16 @@ pub(super) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.into())
 }
 
-/// An error of a code that Kafka's clients would try again is one that passes.
+/// For answers that have a code and no message.
 pub(super) fn fine(doing: &str, code: i16) -> Result<()> {
+    explained(doing, code, None)
+}
+
+/// An error of a code that Kafka's clients would try again is one that passes.
+pub(super) fn explained(doing: &str, code: i16, message: Option<&str>) -> Result<()> {
     let Some(error) = ResponseError::try_from_code(code) else { return Ok(()) };
-    let sentence = format!("Kafka refused while Mainstay was {doing}: {error}");
+    let reason = message.filter(|message| !message.is_empty()).map_or_else(|| error.to_string(), |message| format!("{message} ({error})"));
+    let sentence = format!("Kafka refused while Mainstay was {doing}: {reason}");
     Err(if error.is_retriable() { Error::unavailable("engine_busy", sentence) } else { Error::failed("engine_refused", sentence) })
 }
 

@@ -1,1 +1,98 @@
-//! Cases that only this engine has.
+//! Cases that only Kafka has. One backup serves all of them, because each start of a broker takes long.
+
+use crate::{bed::*, voting_probes::Script};
+use mainstay_drivers::{engine::Node, progress::Progress};
+use std::path::Path;
+
+/// With so small an index, a segment holds only a few batches.
+const SETTINGS: [&str; 7] = [
+    "cleanup.policy=compact",
+    "max.compaction.lag.ms=86400000",
+    "min.insync.replicas=1",
+    "segment.index.bytes=120",
+    "index.interval.bytes=0",
+    "message.timestamp.type=LogAppendTime",
+    "leader.replication.throttled.replicas=0:1",
+];
+
+fn message(key: u32, value: &str) -> String {
+    format!("{key:020}{value}")
+}
+
+async fn fill(client: &mut Script) {
+    client.must(&format!("declare tuned 1 {}", SETTINGS.join(" "))).await;
+    for key in 0..40 {
+        client.must(&format!("publish tuned {key}")).await;
+    }
+    client.must("declare state 1 cleanup.policy=compact segment.ms=100 min.cleanable.dirty.ratio=0").await;
+    client.must(&format!("publish state {} {}", message(1, "old"), message(2, "old"))).await;
+    client.must("declare window 1").await;
+    client.must("publish window old").await;
+
+    client.must("commit readers tuned 7").await;
+    client.must("configure unborn consumer.session.timeout.ms=55000").await;
+    client.must("configure workers share.auto.offset.reset=earliest").await;
+    // Two of its partitions stay empty, and the group has no offset in them.
+    client.must("declare jobs 3").await;
+    client.must(&format!("publish jobs {}", message(0, "done"))).await;
+    assert_eq!(client.must("share workers jobs 1").await, message(0, "done"));
+    client.must(&format!("publish jobs {}", message(0, "waits"))).await;
+}
+
+/// Kafka deletes messages that the backup has yet to read.
+async fn overtake(client: &mut Script) {
+    client.must("publish window new").await;
+    client.must("trim window 1").await;
+    eventually("the old value is compacted", async || {
+        client.must(&format!("publish state {}", message(1, "new"))).await;
+        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+        !saw(client.must("read state").await).contains(&message(1, "old"))
+    })
+    .await;
+}
+
+async fn assert_complete(copy: &Node, tuned: &str) {
+    let mut client = Script::to("kafka", copy, "").await;
+    for (name, value) in SETTINGS.iter().filter_map(|setting| setting.split_once('=')).chain([("min.compaction.lag.ms", "0")]) {
+        assert_eq!(client.must(&format!("setting tuned {name}")).await, value, "{name}");
+    }
+    assert_eq!(client.must("offsets tuned").await, tuned);
+    let state = client.must("read state").await;
+    assert!(state.contains(&message(1, "new")) && state.contains(&message(2, "old")), "{state}");
+    assert_eq!(client.must("offsets window").await, "1:new");
+    assert_eq!(client.must("committed readers tuned").await, "7");
+    assert_eq!(client.must("setting unborn consumer.session.timeout.ms group").await, "55000");
+    assert_eq!(client.must("share workers jobs 1").await, message(0, "waits"));
+}
+
+/// The list as earlier versions wrote it, with a setting that Kafka refuses.
+fn old_and_wrong(data: &Path) {
+    let path = data.join("topics.json");
+    let mut list: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    list.as_object_mut().unwrap().retain(|name, _| ["topics", "partitions", "groups"].contains(&name.as_str()));
+    list["topics"]["window"]["settings"]["segment.ms"] = "0".into();
+    std::fs::write(path, list.to_string()).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn settings_groups_and_keys_that_were_compacted_meanwhile_come_back() {
+    on_voting(async |bed| {
+        if bed.engine.info().name != "kafka" {
+            return;
+        }
+        let (node, progress) = (bed.primary("source").await, Progress::default());
+        let mut client = Script::to("kafka", &node, "").await;
+        fill(&mut client).await;
+        let source = bed.backups().capture(&node, &progress).await.unwrap();
+        overtake(&mut client).await;
+        let stored = bed.put(&node, source, &progress).await.unwrap();
+        let tuned = client.must("offsets tuned").await;
+        drop(client);
+        bed.stop(&node).await;
+
+        assert_complete(&bed.restored("copy", &stored.snapshot).await, &tuned).await;
+        let error = refused(bed.restore_altered(&node, &stored.snapshot, "wrong", old_and_wrong).await, "a wrong setting");
+        assert!(error.message.contains("window") && error.message.contains("segment.ms"), "{error:?}");
+    })
+    .await;
+}
