@@ -189,7 +189,8 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
 async fn refuse_objects_of_users(session: &Session, name: &str, schema: &str) -> Result<()> {
     const FIRST: &str = "
 WITH RECURSIVE required(name) AS (
-    SELECT $1::text::name UNION SELECT unnest(v.requires) FROM required r JOIN pg_available_extension_versions v USING (name))
+    SELECT $1::text::name COLLATE \"C\"
+    UNION SELECT unnest(v.requires) FROM required r JOIN pg_available_extension_versions v USING (name))
 SELECT pg_describe_object(d.classid, d.objid, 0) FROM pg_depend d
   JOIN pg_namespace n ON d.refclassid = 'pg_namespace'::regclass AND d.refobjid = n.oid
   JOIN pg_shdepend o ON (o.classid, o.objid, o.deptype) = (d.classid, d.objid, 'o')
