@@ -1,7 +1,7 @@
 import createClient, { type Middleware } from 'openapi-fetch';
 import { heard, lost, setConnection } from './connection';
 import { ApiProblem, problemOf, Unreachable } from './problem';
-import type { paths } from './schema';
+import type { paths, Plan } from './schema';
 
 /** Where somebody who is not signed in is expected; a 401 there opens nothing. */
 const AT_THE_DOOR = /\/api\/v1\/(session|welcome)/;
@@ -43,6 +43,9 @@ interface Answer<T> {
 export async function ask<T>(answer: Promise<Answer<T>>): Promise<T> {
   return (await answer).data as T;
 }
+
+/** The body of the answer to a request that is not a dry run. */
+export const askResult = <T>(answer: Promise<Answer<T>>) => ask(answer) as Promise<Exclude<T, Plan>>;
 
 /** The body with its ETag, which goes back as `If-Match` with the act that rests on it. */
 export async function askTagged<T>(answer: Promise<Answer<T>>): Promise<{ data: T; tag?: string }> {

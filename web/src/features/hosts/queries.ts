@@ -1,5 +1,5 @@
 import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
 import type { ChangeHost, Host, Plan } from '~/api/schema';
 
@@ -25,7 +25,7 @@ function useReload(project: string) {
 export function useCreateHostToken(project: string) {
   return useMutation({
     mutationFn: ({ key, region }: { key: string; region: string }) =>
-      ask(api.POST('/api/v1/hosts/tokens', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body: region ? { region } : {} })),
+      askResult(api.POST('/api/v1/hosts/tokens', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body: region ? { region } : {} })),
     gcTime: 0,
   });
 }

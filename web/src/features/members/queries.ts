@@ -1,5 +1,5 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
 import type { Invite, Role } from '~/api/schema';
@@ -33,7 +33,7 @@ export function useInvite(project: string) {
   return useMutation({
     gcTime: 0,
     mutationFn: ({ key, body }: { key: string; body: Invite }) =>
-      ask(api.POST('/api/v1/projects/{id}/invitations', { params: { path: { id: project }, query: {}, header: { 'Idempotency-Key': key } }, body })),
+      askResult(api.POST('/api/v1/projects/{id}/invitations', { params: { path: { id: project }, query: {}, header: { 'Idempotency-Key': key } }, body })),
     onSuccess,
   });
 }
@@ -67,6 +67,6 @@ export function useRemoveMember(project: string) {
 export function usePasswordLink() {
   return useMutation({
     gcTime: 0,
-    mutationFn: ({ key, user }: { key: string; user: string }) => ask(api.POST('/api/v1/users/{id}/password-link', { params: { path: { id: user }, query: {}, header: { 'Idempotency-Key': key } } })),
+    mutationFn: ({ key, user }: { key: string; user: string }) => askResult(api.POST('/api/v1/users/{id}/password-link', { params: { path: { id: user }, query: {}, header: { 'Idempotency-Key': key } } })),
   });
 }

@@ -1,5 +1,5 @@
 import { useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
 import type { MigrationRequest, Operation } from '~/api/schema';
 import { began } from '~/features/operations';
@@ -15,7 +15,7 @@ export function useCheckMigration(project: string) {
 export function useCutOver(project: string, cluster: string) {
   const client = useQueryClient();
   return useMutation({
-    mutationFn: (key: string) => ask(api.POST('/api/v1/clusters/{id}/cutover', { params: { path: { id: cluster }, query: { project }, header: { 'Idempotency-Key': key } } })),
+    mutationFn: (key: string) => askResult(api.POST('/api/v1/clusters/{id}/cutover', { params: { path: { id: cluster }, query: { project }, header: { 'Idempotency-Key': key } } })),
     onSuccess: (operation) => began(client, project, operation),
   });
 }

@@ -1,5 +1,5 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
-import { api, ask } from '~/api/client';
+import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
 import { pace } from '~/api/pace';
 import type { CreateToken } from '~/api/schema';
@@ -17,7 +17,7 @@ export function useCreateToken(project: string) {
   const client = useQueryClient();
   return useMutation({
     gcTime: 0,
-    mutationFn: ({ key, body }: { key: string; body: CreateToken }) => ask(api.POST('/api/v1/tokens', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
+    mutationFn: ({ key, body }: { key: string; body: CreateToken }) => askResult(api.POST('/api/v1/tokens', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
     onSuccess: () => client.invalidateQueries({ queryKey: keys.all(project, 'tokens') }),
   });
 }
