@@ -45,6 +45,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
 
 #[async_trait]
 pub trait Follower: Send {
+    /// The session is connected to a node. `epoch` grows whenever the cluster's primary may have become another process, also without
+    /// a promotion.
+    fn connected(&mut self, _epoch: u64) {}
+
     /// How many of these bytes go to the node now; the rest is shown again. That is all of them unless `is_pausing`.
     fn client_sent(&mut self, bytes: &mut [u8], is_pausing: bool) -> usize;
 

@@ -56,6 +56,10 @@ pub(crate) struct Cluster {
     complained: Mutex<Option<Instant>>,
     engines: Arc<[Arc<dyn Engine>]>,
     followers: std::sync::OnceLock<Option<Followers>>,
+    /// See [`Follower::connected`].
+    epoch: AtomicU64,
+    /// The last target of read-write sessions, except a hold that they outlive.
+    primary: Mutex<Target>,
     /// Of the last pause.
     tally: Mutex<Option<Arc<Tally>>>,
 }
@@ -74,6 +78,8 @@ impl Cluster {
         engines: Arc<[Arc<dyn Engine>]>,
     ) -> Arc<Self> {
         let cluster = Arc::new(Cluster {
+            epoch: AtomicU64::new(0),
+            primary: Mutex::new(route.read_write.target.clone()),
             policy: watch::channel(Arc::new(Policy::new(route, None))).0,
             leaving: Mutex::default(),
             endpoints: tokio::sync::Mutex::default(),
@@ -146,6 +152,15 @@ impl Cluster {
         self.followers.get_or_init(of_engine).as_ref().map(|follower| follower())
     }
 
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epoch.load(Relaxed)
+    }
+
+    /// The next primary that is reached may be another process.
+    pub(crate) fn end_epoch(&self) {
+        self.epoch.fetch_add(1, Relaxed);
+    }
+
     pub(crate) fn tally(&self) -> Option<Arc<Tally>> {
         locked(&self.tally).clone()
     }
@@ -180,6 +195,10 @@ impl Cluster {
     }
 
     fn publish(&self, route: ClusterRoute, pause: Option<Arc<Pause>>) {
+        let target = &route.read_write.target;
+        if *target != Target::Hold && std::mem::replace(&mut *locked(&self.primary), target.clone()) != *target {
+            self.end_epoch();
+        }
         let old = self.policy.send_replace(Arc::new(Policy::new(route, pause)));
         let mut leaving = locked(&self.leaving);
         leaving.retain(|gone| !gone.is_cancelled());

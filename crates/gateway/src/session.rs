@@ -202,6 +202,9 @@ async fn seek(
                 return Some((backend, at.clone()));
             }
         }
+        if side.leads_to_primary() {
+            cluster.end_epoch();
+        }
         let stays = stays_until(client, deadline.min(Instant::now() + pause)).await;
         let left = deadline.saturating_duration_since(Instant::now());
         if !stays || left.is_zero() {

@@ -3,7 +3,9 @@
 
 mod custom;
 mod login;
+mod settings;
 mod state;
+mod statements;
 mod wire;
 
 use super::{
@@ -11,7 +13,7 @@ use super::{
     connect::{admin, sql},
 };
 use async_trait::async_trait;
-use custom::CustomParameters;
+use custom::{CustomParameters, LOOKAHEAD_BYTES, MOST_NAMES};
 use login::Login;
 use mainstay_drivers::{
     Result,
@@ -20,9 +22,10 @@ use mainstay_drivers::{
 };
 use mainstay_model::{Secret, route::Verifiers};
 use state::State;
+use statements::STATEMENTS;
 use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 use wire::{Frames, Talk, UNTAGGED, message};
 
@@ -30,7 +33,10 @@ const CANCEL: [u8; 4] = 80_877_102_u32.to_be_bytes();
 const ENCRYPTION: [[u8; 4]; 2] = [80_877_103_u32.to_be_bytes(), 80_877_104_u32.to_be_bytes()];
 /// A longer statement is scanned in windows that overlap.
 const WINDOW_BYTES: usize = 64 << 10;
-const OVERLAP_BYTES: usize = 512;
+const OVERLAP_BYTES: usize = 2 * LOOKAHEAD_BYTES;
+const SET_CONFIG: [u8; 4] = 2078_u32.to_be_bytes();
+/// The settings by which the server reads a statement's constants. It reports each change of them.
+const READING: [&str; 5] = ["DateStyle\0", "IntervalStyle\0", "TimeZone\0", "client_encoding\0", "standard_conforming_strings\0"];
 
 /// A client cancels queries with the key of its first server: by that key, the one of the server that it has now.
 static CANCEL_KEYS: Mutex<BTreeMap<Vec<u8>, Vec<u8>>> = Mutex::new(BTreeMap::new());
@@ -42,7 +48,12 @@ fn cancel_keys() -> MutexGuard<'static, BTreeMap<Vec<u8>, Vec<u8>>> {
 #[async_trait]
 impl Sessions for Postgres {
     fn followers(&self) -> Followers {
-        Box::new(|| Box::new(Session::default()))
+        let names = Arc::default();
+        Box::new(move || {
+            let mut session = Session::default();
+            session.cluster_names = Arc::clone(&names);
+            Box::new(session)
+        })
     }
 
     async fn verifiers(&self, node: &Node) -> Result<Verifiers> {
@@ -76,6 +87,11 @@ struct Session {
     /// That was too long to keep, and is not bound yet.
     needs_bind: bool,
     custom: CustomParameters,
+    /// Custom parameters that any session has named: the function or the role's default that set one may be gone by now.
+    cluster_names: Arc<Mutex<BTreeSet<String>>>,
+    has_prepared: bool,
+    /// One of [`READING`] has changed since a statement was prepared.
+    reads_differently: bool,
     moving: State,
     /// Once set, nothing more is looked at.
     obstacle: Option<Obstacle>,
@@ -94,12 +110,20 @@ impl Session {
     fn take_request(&mut self, bytes: &mut &[u8]) -> Result<(), Obstacle> {
         let piece = self.requests.take(bytes, !self.login.startup.is_empty())?;
         let (tag, (body, is_cut)) = (self.requests.tag, &mut self.request);
-        if matches!(tag, UNTAGGED | b'p' | b'Q' | b'P') {
+        if matches!(tag, UNTAGGED | b'p' | b'Q' | b'P' | b'F') {
             body.extend_from_slice(piece.body);
         }
         if matches!(tag, b'Q' | b'P') && (piece.is_last || body.len() > WINDOW_BYTES) {
+            let known = self.custom.names.len();
             self.custom.scan(body);
+            if self.custom.names.len() > known && self.status.is_some() {
+                let mut all = self.cluster_names.lock().unwrap_or_else(PoisonError::into_inner);
+                let room = MOST_NAMES.saturating_sub(all.len());
+                let new: Vec<_> = self.custom.names.difference(&all).take(room).cloned().collect();
+                all.extend(new);
+            }
         }
+        self.custom.are_unknown |= tag == b'F' && !*is_cut && body.starts_with(&SET_CONFIG);
         if body.len() > WINDOW_BYTES {
             body.drain(..body.len() - OVERLAP_BYTES);
             *is_cut = true;
@@ -112,6 +136,7 @@ impl Session {
     }
 
     fn note_request(&mut self, tag: u8, body: Vec<u8>, is_cut: bool) -> Result<(), Obstacle> {
+        self.has_prepared |= tag == b'P' && (is_cut || !body.starts_with(b"\0"));
         match tag {
             UNTAGGED if ENCRYPTION.iter().any(|code| body == code) => self.awaits_refusal = true,
             UNTAGGED if body.starts_with(&[0, 3]) && !is_cut => (self.login.startup, self.pending) = (body, 1),
@@ -143,7 +168,7 @@ impl Session {
             return Ok(());
         }
         let piece = self.answers.take(bytes, true)?;
-        if matches!(self.answers.tag, b'R' | b'K' | b'Z') && self.answer.len() < WINDOW_BYTES {
+        if matches!(self.answers.tag, b'R' | b'K' | b'Z' | b'C' | b'S') && self.answer.len() < WINDOW_BYTES {
             self.answer.extend_from_slice(piece.body);
         }
         if !piece.is_last {
@@ -152,6 +177,8 @@ impl Session {
         match self.answers.tag {
             b'R' => self.login.node_said(&self.answer),
             b'K' => self.cancel_key.clone_from(&self.answer),
+            b'C' if self.answer == b"PREPARE\0" => self.has_prepared = true,
+            b'S' => self.reads_differently |= self.has_prepared && READING.iter().any(|name| self.answer.starts_with(name.as_bytes())),
             b'Z' => {
                 self.pending = self.pending.checked_sub(1).ok_or(UNKNOWN_PROTOCOL)?;
                 (self.status, self.is_copying_in) = (self.answer.first().copied(), false);
@@ -210,7 +237,11 @@ impl Follower for Session {
 
     async fn leave(&mut self, node: &mut dyn Duplex, verifiers: &Verifiers) -> Result<(), Obstacle> {
         let mut node = Talk::with(node);
-        self.moving = State::ask(&mut node, &self.custom).await?;
+        let others = self.cluster_names.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect();
+        self.moving = State::ask(&mut node, self.custom.clone(), others, self.unnamed.as_deref()).await?;
+        if self.reads_differently && self.moving.statements.have_constants() {
+            return Err(STATEMENTS);
+        }
         self.login.recover_key(verifiers)?;
         node.say(&message(b'X', &[])).await
     }
@@ -220,9 +251,6 @@ impl Follower for Session {
         let cancel_key = self.login.repeat(&mut node).await?;
         cancel_keys().insert(self.cancel_key.clone(), cancel_key);
         std::mem::take(&mut self.moving).set_up(&mut node).await?;
-        // A Parse that fails here has failed before, or would fail at its next use. Ours must not be taken for the client's.
-        let unnamed = self.unnamed.as_ref().map_or(message(b'C', &[b"S\0"]), |parse| message(b'P', &[parse]));
-        node.run(&unnamed).await?;
         node.end()
     }
 }
@@ -306,7 +334,8 @@ mod tests {
 
     #[test]
     fn any_bytes_pass() {
-        const PARTS: &[&[u8]] = &[b"\0", b",", b"set ", b"set_config(", b"'", b"a.b", b")", b"\0\0\0\x0b", b"I", b",p="];
+        const PARTS: &[&[u8]] =
+            &[b"\0", b",", b"set ", b"set_config(", b"'", b"a.b", b")", b"\0\0\0\x0b", b"I", b",p=", b"/*", b"\"", b"\\"];
         for seed in 0..3000 {
             let (mut rng, mut session) = (StdRng::seed_from_u64(seed), after("", 100));
             for _ in 0..20 {

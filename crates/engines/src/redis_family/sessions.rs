@@ -1,11 +1,14 @@
 //! A session is at rest when every command has its reply, outside `MULTI` and `WATCH`. The commands that set it up (`AUTH`,
 //! `HELLO`, `SELECT`, some of `CLIENT`) are remembered as they were sent, and sent to the new primary again, and so are its [`scripts`].
+//! Its [`cursors`] cannot move.
 
+mod cursors;
 mod frames;
 mod scripts;
 
 use super::RedisFamily;
 use async_trait::async_trait;
+use cursors::{Cursors, Issued};
 use frames::{Frames, words};
 use mainstay_drivers::sessions::{Duplex, Follower, Followers, LOGIN_REFUSED, NO_ANSWER, Obstacle, Sessions, Standing, UNKNOWN_PROTOCOL};
 use mainstay_model::route::Verifiers;
@@ -21,8 +24,8 @@ const TOO_MUCH_SETUP: Obstacle = "session settings";
 #[async_trait]
 impl Sessions for RedisFamily {
     fn followers(&self) -> Followers {
-        let known = Shared::default();
-        Box::new(move || Box::new(Session::new(&known)))
+        let (known, issued) = (Shared::default(), Issued::default());
+        Box::new(move || Box::new(Session::new(&known, &issued)))
     }
 }
 
@@ -42,6 +45,10 @@ enum Effect {
     SendsScript(usize),
     /// These words are SHAs of scripts.
     NamesScripts(std::ops::Range<usize>),
+    /// The word at this place is a cursor.
+    Scans(usize),
+    /// The session cannot move, and has one reply for each command as before.
+    Tracks,
     Binds(Obstacle),
 }
 
@@ -58,6 +65,8 @@ fn effect(command: &[u8]) -> Option<Effect> {
             b"exists" => Effect::NamesScripts(2..usize::MAX),
             _ => Effect::Nothing,
         },
+        b"scan" => Effect::Scans(1),
+        b"hscan" | b"sscan" | b"zscan" => Effect::Scans(2),
         b"reset" => Effect::Resets,
         b"multi" => Effect::Multi,
         b"exec" | b"discard" => Effect::EndsMulti,
@@ -76,7 +85,7 @@ fn effect(command: &[u8]) -> Option<Effect> {
             b"no-evict" => Effect::Sets("no-evict"),
             b"no-touch" => Effect::Sets("no-touch"),
             b"capa" => Effect::Sets("capabilities"),
-            b"tracking" => Effect::Binds("client-side caching"),
+            b"tracking" => Effect::Tracks,
             b"reply" => Effect::Binds("CLIENT REPLY"),
             _ => Effect::Nothing,
         },
@@ -106,19 +115,22 @@ struct Session {
     unconfirmed: VecDeque<(u64, Effect, Vec<u8>)>,
     setup: Vec<(Effect, Vec<u8>)>,
     scripts: Scripts,
+    cursors: Cursors,
     /// The commands that load them, during a move.
     loads: Vec<Vec<u8>>,
     is_in_multi: bool,
     is_watching: bool,
     /// The number of the last command that may wait without end.
     blocking: u64,
+    /// An obstacle with which the session is still followed, for its cursors.
+    bound: Option<Obstacle>,
     /// Once set, nothing more is looked at.
     obstacle: Option<Obstacle>,
 }
 
 impl Session {
-    fn new(known: &Shared) -> Session {
-        Session { commands: Frames::of_client(), scripts: Scripts::new(known), ..Session::default() }
+    fn new(known: &Shared, issued: &Issued) -> Session {
+        Session { commands: Frames::of_client(), scripts: Scripts::new(known), cursors: Cursors::new(issued), ..Session::default() }
     }
 
     fn is_logged_in(&self) -> bool {
@@ -132,8 +144,19 @@ impl Session {
     fn keep_head(&mut self, bytes: &[u8]) {
         let (first, rest) = bytes.split_at(bytes.len().min(HEAD_BYTES.saturating_sub(self.head.len())));
         self.head.extend_from_slice(first);
-        if !rest.is_empty() && matches!(effect(&self.head), Some(Effect::SendsScript(_))) {
+        if !rest.is_empty() && matches!(effect(&self.head), Some(Effect::SendsScript(_) | Effect::Scans(_))) {
             self.head.extend_from_slice(&rest[..rest.len().min(scripts::COMMAND_BYTES - self.head.len())]);
+        }
+    }
+
+    /// `bytes` have just been added to the head, at `from`. Redis answers "invalid cursor" to one that ends with a letter.
+    fn check_cursor(&mut self, bytes: &mut [u8], from: usize) {
+        let Some(Effect::Scans(place)) = effect(&self.head) else { return };
+        let Some((scan, cursor, end)) = cursors::find(&self.head, place) else { return };
+        if let Some(last_digit) = (end - 1).checked_sub(from).and_then(|at| bytes.get_mut(at))
+            && !self.cursors.admit(scan, cursor)
+        {
+            *last_digit = b'x';
         }
     }
 
@@ -141,6 +164,13 @@ impl Session {
         // An empty line has no reply.
         let Some(effect) = effect(&self.head).or((self.head.len() == HEAD_BYTES).then_some(Effect::Nothing)) else { return };
         self.sent += 1;
+        let scan = if let Effect::Scans(place) = effect { cursors::find(&self.head, place).map(|(scan, ..)| scan) } else { None };
+        match effect {
+            _ if !self.is_in_multi => self.cursors.sent(self.sent, scan),
+            Effect::EndsMulti | Effect::Resets => self.cursors.executed(self.sent),
+            Effect::Multi | Effect::Watches(true) => {}
+            _ => self.cursors.queued(scan),
+        }
         match effect {
             Effect::SendsScript(at) => {
                 let body = words(&self.head).nth(at).filter(|_| self.is_logged_in());
@@ -151,10 +181,11 @@ impl Session {
             Effect::EndsMulti if self.is_in_multi => (self.is_in_multi, self.is_watching) = (false, false),
             Effect::Watches(is_watching) if !self.is_in_multi => self.is_watching = is_watching,
             Effect::Blocks if !self.is_in_multi => self.blocking = self.sent,
+            Effect::Tracks => self.bound = Some("client-side caching"),
             Effect::Binds(obstacle) => self.obstacle = Some(obstacle),
-            Effect::Sets(_) | Effect::LogsIn if self.is_in_multi || self.head.len() == HEAD_BYTES => self.obstacle = Some(TOO_MUCH_SETUP),
+            Effect::Sets(_) | Effect::LogsIn if self.is_in_multi || self.head.len() == HEAD_BYTES => self.bound = Some(TOO_MUCH_SETUP),
             Effect::Sets(_) | Effect::LogsIn | Effect::Resets if self.unconfirmed.len() >= 32 * MOST_SETUP_COMMANDS => {
-                self.obstacle = Some(TOO_MUCH_SETUP);
+                self.bound = Some(TOO_MUCH_SETUP);
             }
             Effect::Sets(_) | Effect::LogsIn => self.unconfirmed.push_back((self.sent, effect, self.head.clone())),
             Effect::Resets => {
@@ -167,6 +198,7 @@ impl Session {
 
     fn note_reply(&mut self) {
         self.answered += 1;
+        self.cursors.answered(self.answered);
         if self.answered > self.sent {
             self.obstacle = Some(UNKNOWN_PROTOCOL);
         }
@@ -175,7 +207,7 @@ impl Session {
         match effect {
             _ if is_error(self.reply_kind) || last_login.is_some_and(|(_, last)| *last == command) => {}
             Effect::Resets => self.setup.clear(),
-            _ if self.setup.len() == MOST_SETUP_COMMANDS => self.obstacle = Some(TOO_MUCH_SETUP),
+            _ if self.setup.len() == MOST_SETUP_COMMANDS => self.bound = Some(TOO_MUCH_SETUP),
             _ => {
                 self.setup.retain(|(earlier, _)| *earlier != effect || effect == Effect::LogsIn);
                 self.setup.push((effect, command));
@@ -190,17 +222,23 @@ fn is_error(kind: u8) -> bool {
 
 #[async_trait]
 impl Follower for Session {
+    fn connected(&mut self, epoch: u64) {
+        self.cursors.connected(epoch);
+    }
+
     fn client_sent(&mut self, bytes: &mut [u8], is_pausing: bool) -> usize {
         let mut at = 0;
         while at < bytes.len() && self.obstacle.is_none() {
-            if is_pausing && self.is_between_transactions() {
+            if is_pausing && self.bound.is_none() && self.is_between_transactions() {
                 return at;
             }
             let Ok(taken) = self.commands.take(&bytes[at..]) else {
                 self.obstacle = Some(UNKNOWN_PROTOCOL);
                 break;
             };
+            let from = self.head.len();
             self.keep_head(&bytes[at..at + taken]);
+            self.check_cursor(&mut bytes[at..at + taken], from);
             at += taken;
             if self.commands.is_between() {
                 self.note_command();
@@ -217,15 +255,19 @@ impl Follower for Session {
                 self.reply_kind = bytes[0];
             }
             let Ok(taken) = self.replies.take(bytes) else { return self.obstacle = Some(UNKNOWN_PROTOCOL) };
-            bytes = &bytes[taken..];
-            if self.replies.is_between() {
-                self.note_reply();
+            // A push of client-side caching answers no command.
+            if self.reply_kind != b'>' || self.bound.is_none() {
+                self.cursors.hear(self.answered + 1, &bytes[..taken]);
+                if self.replies.is_between() {
+                    self.note_reply();
+                }
             }
+            bytes = &bytes[taken..];
         }
     }
 
     fn standing(&self) -> Standing {
-        match self.obstacle {
+        match self.bound.or(self.obstacle) {
             Some(obstacle) => Standing::Bound(obstacle),
             None if self.answered < self.blocking => Standing::Bound("blocking commands"),
             None if self.answered == self.sent && self.replies.is_between() && self.is_between_transactions() => Standing::AtRest,
@@ -273,7 +315,7 @@ mod tests {
     }
 
     fn after_in(cluster: &Shared, talk: &[(&str, &str)], piece: usize) -> Session {
-        let mut session = Session::new(cluster);
+        let mut session = Session::new(cluster, &Issued::default());
         for (command, reply) in talk {
             let mut sent = if command.ends_with('\n') { command.to_string() } else { array(command) }.into_bytes();
             sent.chunks_mut(piece).for_each(|bytes| assert_eq!(session.client_sent(bytes, false), bytes.len()));
@@ -337,6 +379,39 @@ mod tests {
     }
 
     #[test]
+    fn only_cursors_of_an_earlier_process_are_spoiled() {
+        let page = |cursor: &str| format!("*2\r\n${}\r\n{cursor}\r\n*1\r\n$1\r\nk\r\n", cursor.len());
+        let long = format!("sscan {}", "k".repeat(2 * HEAD_BYTES));
+        for piece in [1, 3, 10_000] {
+            let issued = Issued::default();
+            // Each talk has a connection of its own. Returns whether the commands reached the node unchanged.
+            let passes = |epoch, talk: &[(&str, &str)]| {
+                let mut session = Session::new(&Shared::default(), &issued);
+                session.connected(epoch);
+                talk.iter().all(|(command, reply)| {
+                    let mut sent = array(command).into_bytes();
+                    sent.chunks_mut(piece).for_each(|bytes| _ = session.client_sent(bytes, false));
+                    reply.as_bytes().chunks(piece).for_each(|bytes| session.node_sent(bytes));
+                    sent == array(command).as_bytes()
+                })
+            };
+            let (ok, queued, executed) = ("+OK\r\n", "+QUEUED\r\n", format!("*2\r\n{}{}", page("5"), page("33")));
+            assert!(passes(0, &[("scan 0", &page("17")), ("scan 17 count 5", &page("240")), (&format!("{long} 0"), &page("9"))]));
+            assert!(passes(0, &[("multi", ok), ("lrange l 0 1", queued), ("zscan z 0", queued), ("exec", &executed)]));
+            assert!(passes(0, &[("client tracking on", ok), ("hscan h 0", &format!(">1\r\n+invalidate\r\n{}", page("64")))]));
+            assert!(passes(0, &[("scan 17", &page("240"))]), "a cursor may be used again");
+            for old in ["scan 17", "SCAN 240 match a*", "zscan z 33", "hscan h 64", &format!("{long} 9"), "scan 240"] {
+                assert!(!passes(1, &[(old, "")]), "{old:.20}");
+            }
+            for other in ["scan 0", "scan 24", "scan 2400", "zscan z 5", "hscan other 64", "get 240"] {
+                assert!(passes(1, &[(other, "")]), "{other}");
+            }
+            assert!(passes(1, &[("scan 0", &page("240"))]) && passes(1, &[("scan 240", &page("0"))]), "a new scan has the same number");
+            assert!(!passes(1, &[("scan 240", "")]), "the new scan is past it");
+        }
+    }
+
+    #[test]
     fn a_pause_lets_only_the_transaction_under_way_pass() {
         let mut session = after(&[("multi", "+OK\r\n")], 100);
         let mut bytes = ["incr n", "exec", "incr n"].map(array).concat().into_bytes();
@@ -345,7 +420,8 @@ mod tests {
 
     #[test]
     fn any_bytes_pass() {
-        const PARTS: &[&str] = &["*", "$", "%", "|", "-", "1", "2", "0", "99999999999", "2147483647", "\r\n", "\n", "auth", "client", " "];
+        const PARTS: &[&str] =
+            &["*", "$", "%", "|", "-", "1", "2", "0", "99999999999", "2147483647", "\r\n", "\n", "auth", "client", " ", "scan "];
         for seed in 0..3000 {
             let (mut rng, mut session) = (StdRng::seed_from_u64(seed), after(&[], 1));
             for _ in 0..20 {

@@ -54,6 +54,7 @@ impl Followed<'_> {
 
     async fn converse(&mut self, client: &mut TcpStream, mut pump: Pump) -> Result<(), Cut> {
         self.until_first_word(client).await?;
+        pump.follower.connected(self.session.cluster.epoch());
         let (cluster, peer, link) = (self.session.cluster.clone(), self.session.peer, self.link.as_mut().ok_or(Cut)?);
         let Some(notes) = self.session.finish(&link.at, tls::wanted(&cluster.certificates, client, &mut link.backend)).await? else {
             return self.pump(client, &mut pump).await;
@@ -121,6 +122,7 @@ impl Followed<'_> {
         let left = self.session.finish(&link.at, timeout(TALK_LIMIT, follower.leave(&mut link.backend, &pause.verifiers))).await?;
         self.unless_hindered(pause, left.unwrap_or(Err(NO_ANSWER)))?;
         self.change_node(pause).await?;
+        follower.connected(self.session.cluster.epoch());
         let link = self.link.as_mut().ok_or(Cut)?;
         let arrived = self.session.finish(&link.at, timeout(TALK_LIMIT, follower.arrive(&mut link.backend))).await?;
         self.unless_hindered(pause, arrived.unwrap_or(Err(NO_ANSWER)))?;

@@ -4,7 +4,7 @@ use crate::{
     soak::promote_around,
     support::{Credentials, Load, Mainstay, Resp, Session, said},
 };
-use mainstay_testkit::until;
+use mainstay_testkit::{eventually, until};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
     path::PathBuf,
@@ -103,6 +103,91 @@ fn postgres_sessions_keep_their_state() {
     is_cancelled(&m, kept);
 }
 
+/// A database, its content, what a session does there, what another one does afterwards, and a question to the session.
+type Case = [&'static str; 5];
+
+const TENANT: &str = "select current_setting('app.' || 'tenant', true)";
+const KEPT: &[Case] = &[
+    ["shop", "create function f() returns text return set_config('app.tenant', 'f', false)", "select f()", "", TENANT],
+    ["shop", "", "select 1", "", TENANT],
+    [
+        "shop",
+        "create procedure p() begin atomic select set_config('a.atomic', 'p', false); end",
+        "call p()",
+        "",
+        "select current_setting('a.' || 'atomic')",
+    ],
+    ["shop", "create view v as select set_config('a.view', 'v', false)", "table v", "", "select current_setting('a.' || 'view')"],
+    ["shop", "", "set /* comment */ a . y = '1'", "", "select current_setting('a.' || 'y')"],
+    ["shop", "", "begin; set local a.local = '1'; commit", "", "select current_setting('a.' || 'local')"],
+    ["shop", "", "set lock_timeout = 7; set statement_timeout = 1", "", "show statement_timeout; show lock_timeout; show jit"],
+    ["shop", "create table grows as select 1 as n", "prepare p as select n from grows", "alter table grows add m int", "execute p"],
+    ["roles", "alter role current_user in database roles set role = ro", "set role none", "", "select current_user"],
+];
+const CLOSED: &[Case] = &[
+    ["shop", "create table item as select 100 as price", "prepare p as table item", "alter table item alter price type real", ""],
+    ["shop", "create table named as select 1 as a", "prepare p as table named", "alter table named rename a to b", ""],
+    ["shop", "", "select setseed(0.5)", "", ""],
+    ["path", "", "select 1", "alter role current_user in database path set search_path = s2", ""],
+    ["reset", "", "set timezone = 'Asia/Tokyo'", "alter database reset set timezone = 'Europe/Berlin'", ""],
+    ["computed", "create function f(n text) returns text return set_config('app.' || n, 'f', false)", "select f('tenant')", "", ""],
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn postgres_sessions_are_the_same_or_closed() {
+    use tokio_postgres::{Client, NoTls, SimpleQueryMessage::Row};
+    let m = Mainstay::start();
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"]);
+    let c = m.credentials("shop");
+    let connect = async |database: &str| {
+        let mut config = tokio_postgres::Config::new();
+        config.host(&c.host).port(c.port).user(&c.user).password(&c.password).dbname(database);
+        let (client, connection) = config.connect(NoTls).await.unwrap();
+        tokio::spawn(connection);
+        client
+    };
+    // Backwards, so that the gateway learns no names from it.
+    let elsewhere = async |database: &str, sql: &str| {
+        let block = format!("do $$ begin execute reverse($x${}$x$); end $$", String::from_iter(sql.chars().rev()));
+        if !sql.is_empty() {
+            connect(database).await.batch_execute(&block).await.unwrap();
+        }
+    };
+    let answer = async |client: &Client, question: &str| {
+        let all = eventually("it answers within its timeout", async || client.simple_query(question).await).await;
+        Vec::from_iter(all.iter().filter_map(|message| if let Row(row) = message { Some(row.get(0).map(String::from)) } else { None }))
+    };
+    elsewhere("shop", "create role ro; grant ro to current_user").await;
+    for database in ["roles", "path", "reset", "computed"] {
+        m.psql("shop", &format!("create database {database}"));
+    }
+    let mut sessions = vec![];
+    for [database, content, own, other, question] in KEPT.iter().chain(CLOSED) {
+        elsewhere(database, content).await;
+        let client = connect(database).await;
+        client.batch_execute(own).await.unwrap();
+        elsewhere(database, other).await;
+        sessions.push((answer(&client, question).await, client));
+    }
+    let [stale, dated, sound] = [connect("shop").await, connect("shop").await, connect("shop").await];
+    let by_protocol = "select m from grows where n = $1";
+    let _stale = stale.prepare(by_protocol).await.unwrap();
+    elsewhere("shop", "alter table grows alter m type real using 1.5").await;
+    let _dated = dated.prepare("select '01/02/2030'::date").await.unwrap();
+    dated.batch_execute("set datestyle = dmy").await.unwrap();
+    let statement = sound.prepare(by_protocol).await.unwrap();
+
+    let closed = "8 closed (changed default settings: 2, custom parameters with unknown names: 1, prepared statements: 4, setseed: 1)";
+    assert_eq!(promote(&m, "shop", "shop-2"), format!("{} kept, {closed}", KEPT.len() + 1));
+    for ([.., own, _, question], (before, client)) in KEPT.iter().zip(&sessions) {
+        assert_eq!(&answer(client, question).await, before, "{own}");
+    }
+    for client in sessions[KEPT.len()..].iter().map(|(_, client)| client).chain([&stale, &dated]) {
+        assert!(client.batch_execute("select 1").await.is_err());
+    }
+    assert_eq!(sound.query_one(&statement, &[&1]).await.unwrap().get::<_, f32>(0), 1.5);
+}
+
 /// With the key that the client has from its first server.
 fn is_cancelled(m: &Mainstay, mut session: Session) {
     let (client, sleeping) = (session.pid(), "select count(*) from pg_stat_activity where wait_event = 'PgSleep'");
@@ -137,8 +222,15 @@ fn redis_sessions_keep_their_state() {
     assert_eq!(subscriber.call(&["SUBSCRIBE", "news"]).unwrap(), "*3");
     let popped = std::thread::spawn(move || worker.call(&["BLPOP", "jobs", "0"]).ok());
     until("the worker waits", || m.redis("memo", &["info", "clients"]).contains("blocked_clients:1"));
+    m.redis("memo", &["eval", "for n = 1, 1000 do redis.call('set', 'k' .. n, 1); redis.call('sadd', 'set', 'm' .. n) end", "0"]);
+    let page = |command: &[&str]| m.redis("memo", command).lines().map(String::from).collect::<Vec<_>>();
+    let (keys, members) = (page(&["scan", "0"]), page(&["sscan", "set", "0"]));
     let (load, failed) = counter(&c);
     assert_eq!(promote(&m, "memo", "memo-2"), "2 kept, 2 closed (blocking commands: 1, subscriptions: 1)");
+    for old in [&["scan", &keys[0]][..], &["sscan", "set", &members[0]]] {
+        assert_eq!(c.redis(old).out.trim(), "ERR invalid cursor");
+    }
+    assert_eq!(page(&["--scan", "--pattern", "k*"]).len(), 1000);
     assert_eq!(popped.join().unwrap(), None);
     assert_eq!({ silent }.call(&["AUTH", &c.user, &c.password]).unwrap(), "+OK");
     assert_eq!(promote(&m, "memo", "memo-1"), "1 kept, 0 closed");

@@ -1,70 +1,179 @@
-//! Finds the names of custom parameters (`SET app.tenant = …`) in a session's statements. The server has no list of them, and a
-//! session that lost one would see other rows. A name too many does no harm.
+//! Finds the names of custom parameters (`SET app.tenant = …`). The server has no list of them, and a session that lost one would
+//! see other rows. So all names count that the session or its database sets or reads: a name too many does no harm.
 
 use std::collections::BTreeSet;
 
-const MOST_NAMES: usize = 200;
+pub(super) const MOST_NAMES: usize = 1000;
+/// So much is read after a keyword.
+pub(super) const LOOKAHEAD_BYTES: usize = 2048;
+/// The server cuts a longer identifier.
+const LONGEST_PART: usize = 63;
 
-#[derive(Default)]
+/// All SQL in a database that may name one. 2077, 3294 and 2078 are the OIDs of `current_setting` and `set_config`. The text is not
+/// converted, as the session's encoding may lack its characters.
+pub(super) const SOURCES: &str = r"
+SELECT pg_catalog.convert_to(source, pg_catalog.getdatabaseencoding()) FROM (
+  SELECT prosrc FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ~* $$set_config|current_setting|set\M(?!\s+\w+\s*=)$$
+  UNION ALL SELECT 'SET ' || pg_catalog.unnest(proconfig) FROM pg_catalog.pg_proc WHERE oid >= 16384
+  UNION ALL SELECT pg_catalog.pg_get_functiondef(oid) FROM pg_catalog.pg_proc
+    WHERE oid >= 16384 AND pg_catalog.concat(prosqlbody, proargdefaults) ~ ':funcid (2077|3294|2078) '
+  UNION ALL SELECT pg_catalog.pg_get_ruledef(oid) FROM pg_catalog.pg_rewrite
+    WHERE oid >= 16384 AND pg_catalog.concat(ev_qual, ev_action) ~ ':funcid (2077|3294|2078) '
+  UNION ALL SELECT pg_catalog.concat(pg_catalog.pg_get_expr(polqual, polrelid), ' ', pg_catalog.pg_get_expr(polwithcheck, polrelid))
+    FROM pg_catalog.pg_policy WHERE pg_catalog.concat(polqual, polwithcheck) ~ ':funcid (2077|3294|2078) '
+  UNION ALL SELECT pg_catalog.pg_get_expr(adbin, adrelid) FROM pg_catalog.pg_attrdef WHERE adbin ~ ':funcid (2077|3294|2078) '
+  UNION ALL SELECT pg_catalog.pg_get_constraintdef(oid) FROM pg_catalog.pg_constraint WHERE conbin ~ ':funcid (2077|3294|2078) '
+  UNION ALL SELECT pg_catalog.pg_get_triggerdef(oid) FROM pg_catalog.pg_trigger WHERE tgqual ~ ':funcid (2077|3294|2078) '
+  UNION ALL SELECT typdefault FROM pg_catalog.pg_type WHERE oid >= 16384 AND typdefault IS NOT NULL
+) AS sources (source)";
+
+#[derive(Default, Clone)]
 pub(super) struct CustomParameters {
     /// Letters, digits, `_`, `$` and dots only.
     pub(super) names: BTreeSet<String>,
-    /// One was set for the session under a name that could not be read.
+    /// One may have been set under a name that could not be read.
     pub(super) are_unknown: bool,
+    /// The seed of `random` is a setting that cannot be read back.
+    pub(super) has_seed: bool,
 }
 
 impl CustomParameters {
     pub(super) fn scan(&mut self, text: &[u8]) {
-        for at in 0..text.len().saturating_sub(3) {
-            let is_set = text[at] | 0x20 == b's' && text[at + 1] | 0x20 == b'e' && text[at + 2] | 0x20 == b't';
-            if is_set && (at == 0 || !text[at - 1].is_ascii_alphanumeric()) {
-                self.after_set(&text[at + 3..]);
+        let (mut at, mut builds_set, mut executes) = (0, false, false);
+        while at < text.len() && !self.are_unknown {
+            // In a string with escapes, `\n` ends a word.
+            if text[at] == b'\\' && matches!(text.get(at + 1), Some(b'n' | b'r' | b't')) {
+                at += 2;
+                continue;
             }
+            let length = text[at..].iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_').count();
+            let (word, rest) = text[at..].split_at(length);
+            let is = |keyword: &str| word.eq_ignore_ascii_case(keyword.as_bytes());
+            let mut ahead = Ahead(&rest[..rest.len().min(LOOKAHEAD_BYTES)]);
+            if is("set") || is("reset") || is("show") {
+                builds_set |= self.after_set(&mut ahead, is("set") && may_begin_statement(&text[..at]));
+            } else if is("set_config") || is("current_setting") {
+                ahead.take("\"");
+                if ahead.take("(") && !self.after_parenthesis(&mut ahead) {
+                    self.are_unknown |= is("set_config");
+                }
+            }
+            self.are_unknown |= ahead.0.is_empty() && rest.len() >= LOOKAHEAD_BYTES;
+            self.has_seed |= is("setseed");
+            executes |= is("execute") || is("spi_exec") || is("spi_exec_query");
+            at += length.max(1);
         }
+        self.are_unknown |= builds_set && executes;
     }
 
-    fn after_set(&mut self, rest: &[u8]) {
-        if let Some(call) = after(rest, "_config").and_then(|rest| after(rest.strip_prefix(b"\"").unwrap_or(rest), "(")) {
-            match after(call, "'").map(name) {
-                Some((name, rest)) if after(rest, "'").is_some_and(|rest| after(rest, "|").is_none()) => self.add(name),
-                _ => self.are_unknown |= !is_local(call),
-            }
-        } else if rest.first().is_some_and(|byte| byte.is_ascii_whitespace() || *byte == b'"') {
-            let rest = after(rest, "session").filter(|rest| rest.first().is_some_and(u8::is_ascii_whitespace)).unwrap_or(rest);
-            self.add(name(rest.trim_ascii_start()).0);
+    /// Whether the name is put together at run time: `'SET app.' || name`, `format('SET %I …`.
+    fn after_set(&mut self, ahead: &mut Ahead, is_statement: bool) -> bool {
+        let has_space = ahead.0.first().is_some_and(u8::is_ascii_whitespace);
+        let mut parts = ahead.name();
+        if matches!(&parts[..], [scope] if scope.eq_ignore_ascii_case(b"session") || scope.eq_ignore_ascii_case(b"local")) {
+            parts = ahead.name();
         }
+        let name = parts.join(&b'.');
+        self.has_seed |= is_statement && name.eq_ignore_ascii_case(b"seed");
+        self.are_unknown |= name.eq_ignore_ascii_case(b"u") && ahead.0.starts_with(b"&\"");
+        self.add(&name);
+        is_statement && has_space && matches!(ahead.0.first(), Some(b'\'' | b'%' | b'{' | b'$'))
+    }
+
+    /// Whether the first argument is a plain string. Inside another string its quotes are doubled.
+    fn after_parenthesis(&mut self, ahead: &mut Ahead) -> bool {
+        if !ahead.quotes() {
+            return false;
+        }
+        let name = ahead.name().join(&b'.');
+        let is_closed = ahead.quotes();
+        if ahead.take("::") {
+            ahead.name();
+        }
+        self.has_seed |= name.eq_ignore_ascii_case(b"seed");
+        self.add(&name);
+        is_closed && ahead.take(",")
     }
 
     fn add(&mut self, name: &[u8]) {
-        if !name.contains(&b'.') {
+        if !name.contains(&b'.') || name.ends_with(b".") {
             return;
         }
-        if name.is_ascii() && name.len() <= 200 && self.names.len() < MOST_NAMES {
-            self.names.insert(name.iter().filter(|byte| **byte != b'"').map(|byte| byte.to_ascii_lowercase() as char).collect());
+        let is_plain = name.is_ascii() && name.len() <= 200 && name.split(|byte| *byte == b'.').all(|part| part.len() <= LONGEST_PART);
+        if is_plain && self.names.len() < MOST_NAMES {
+            self.names.insert(String::from_utf8_lossy(name).to_ascii_lowercase());
         } else {
             self.are_unknown = true;
         }
     }
 }
 
-fn after<'a>(text: &'a [u8], word: &str) -> Option<&'a [u8]> {
-    let (first, rest) = text.trim_ascii_start().split_at_checked(word.len())?;
-    first.eq_ignore_ascii_case(word.as_bytes()).then_some(rest)
+/// Not so in `'UPDATE ' || name || ' SET '`.
+fn may_begin_statement(before: &[u8]) -> bool {
+    match before.trim_ascii_end() {
+        [earlier @ .., b'\''] => !earlier.trim_ascii_end().ends_with(b"||"),
+        [.., b'"'] => before.ends_with(b"\""),
+        [.., last] => b";$/\0".contains(last),
+        [] => true,
+    }
 }
 
-fn name(text: &[u8]) -> (&[u8], &[u8]) {
-    text.split_at(text.iter().take_while(|byte| byte.is_ascii_alphanumeric() || !byte.is_ascii() || b"_$.\"".contains(byte)).count())
-}
+/// What follows a keyword.
+struct Ahead<'a>(&'a [u8]);
 
-/// Whether these arguments of `set_config` end with `true`: for the transaction only.
-fn is_local(arguments: &[u8]) -> bool {
-    let mut depth = 1;
-    let end = arguments.iter().take(500).position(|byte| {
-        depth += i32::from(*byte == b'(') - i32::from(*byte == b')');
-        depth == 0
-    });
-    let last = end.and_then(|end| arguments[..end].rsplit(|byte| *byte == b',').next());
-    last.is_some_and(|last| last.trim_ascii().eq_ignore_ascii_case(b"true"))
+impl<'a> Ahead<'a> {
+    fn skip_space_and_comments(&mut self) {
+        let mut depth = 0;
+        loop {
+            let length = match self.0 {
+                [b'/', b'*', ..] => {
+                    depth += 1;
+                    2
+                }
+                [b'*', b'/', ..] if depth > 0 => {
+                    depth -= 1;
+                    2
+                }
+                [b'-', b'-', ..] if depth == 0 => self.0.iter().take_while(|byte| !b"\r\n".contains(byte)).count(),
+                [byte, ..] if depth > 0 || byte.is_ascii_whitespace() || *byte == 0x0b => 1,
+                _ => return,
+            };
+            self.0 = &self.0[length..];
+        }
+    }
+
+    /// Takes nothing if something else comes, unless that is the end.
+    fn take(&mut self, token: &str) -> bool {
+        let mut next = Ahead(self.0);
+        next.skip_space_and_comments();
+        let rest = next.0.strip_prefix(token.as_bytes());
+        self.0 = rest.unwrap_or(if next.0.is_empty() { next.0 } else { self.0 });
+        rest.is_some()
+    }
+
+    fn quotes(&mut self) -> bool {
+        let has_one = self.take("'");
+        self.0 = &self.0[self.0.iter().take_while(|byte| **byte == b'\'').count()..];
+        has_one
+    }
+
+    /// The parts between its dots.
+    fn name(&mut self) -> Vec<&'a [u8]> {
+        let mut parts = vec![];
+        loop {
+            self.skip_space_and_comments();
+            let is_quoted = self.take("\"");
+            let is_inside = |(at, byte): &(usize, &u8)| {
+                byte.is_ascii_alphanumeric() || !byte.is_ascii() || **byte == b'_' || (**byte == b'$' && *at > 0)
+            };
+            let (part, rest) = self.0.split_at(self.0.iter().enumerate().take_while(is_inside).count());
+            parts.push(part);
+            self.0 = rest.strip_prefix(b"\"").filter(|_| is_quoted || parts.len() > 1).unwrap_or(rest);
+            if !self.take(".") {
+                return parts;
+            }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -73,16 +182,29 @@ mod tests {
 
     #[test]
     fn statements_have_their_rows() {
+        let long_comment = format!("set /* {} */ a.b = 1", "x".repeat(LOOKAHEAD_BYTES));
         for (statement, names, are_unknown) in [
-            ("update t set a = 1; select offset_a.b, asset.id from asset", "", false),
+            ("update t set a = 1; select offset_a.b, asset.id, my_set_config($1) from asset", "", false),
             ("SET App.Tenant = 5", "app.tenant", false),
             ("begin;set\n session \"app\".\"user\" to 'x'; set session.id = 1", "app.user session.id", false),
-            ("set \"rls.id\"=1", "rls.id", false),
+            ("set \"rls.id\"=1; set local a.b = 1; reset c.d; show e.f", "a.b c.d e.f rls.id", false),
+            ("SET/* a /* b */ c */app -- d\n . /**/ y = '1'; set session\"a\".b = 1", "a.b app.y", false),
             ("select pg_catalog.SET_CONFIG ( 'a.b', $1, false), set_config('search_path', '', false)", "a.b", false),
-            ("select set_config($1, lower($2), TRUE)", "", false),
-            ("select set_config($1, $2, false)", "", true),
+            ("RETURN \"set_config\"/**/(/**/'a.b'::text, t, false)", "a.b", false),
+            ("select current_setting('a.b'), current_setting($1)", "a.b", false),
+            (r"execute 'select set_config(''a.b'', $1, false)'; execute E'\nset c.d = 1'", "a.b c.d", false),
+            ("execute 'update ' || t || ' set ' || c; execute format('update \"%s\" set %I = 1', t, c)", "", false),
+            ("execute 'set role ' || r; execute format('set a.b = %L', v)", "a.b", false),
+            ("insert into t values ('Set 5%', 'set ')", "", false),
+            ("execute 'set ' || name || ' = 1'", "", true),
+            ("execute format('SET LOCAL app.%s = 1', name)", "", true),
+            ("select set_config($1, lower($2), TRUE)", "", true),
             ("select set_config('app.' || $1, $2, $3)", "", true),
+            ("select set_config(('app.'::text || n), v, false)", "", true),
+            ("select set_config('app.'\n'x', '1', false)", "", true),
             ("set größe.x = 1", "", true),
+            (r#"set U&"\0061.b" = 1"#, "", true),
+            (&long_comment, "", true),
         ] {
             let mut found = CustomParameters::default();
             found.scan(statement.as_bytes());

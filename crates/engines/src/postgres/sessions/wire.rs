@@ -6,6 +6,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 
 /// Stands for the tag of a client's first messages, which have none.
 pub(super) const UNTAGGED: u8 = 0;
+/// The SQLSTATE of a statement that ran into its timeout.
+pub(super) const CANCELLED: &[u8] = b"57014";
 /// All that a node may answer at once, so that a session cannot fill the gateway's memory.
 const MOST_ANSWERED_BYTES: usize = 16 << 20;
 
@@ -53,6 +55,36 @@ pub(super) fn message(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     [head, &(body.len() as u32 + 4).to_be_bytes(), &body].concat()
 }
 
+/// Runs a statement with parameters as text and results in binary form. It has a name, as the unnamed one is the client's.
+pub(super) fn run(statement: &[u8], parameters: &[&[u8]]) -> Vec<u8> {
+    const NAME: &[u8] = b"mainstay: moving this session\0";
+    let values: Vec<u8> = parameters.iter().flat_map(|value| [&(value.len() as u32).to_be_bytes()[..], value].concat()).collect();
+    let bind = message(b'B', &[b"\0", NAME, &[0; 2], &(parameters.len() as u16).to_be_bytes(), &values, &[0, 1, 0, 1]]);
+    let close = || message(b'C', &[b"S", NAME]);
+    [close(), message(b'P', &[NAME, statement, &[0; 3]]), bind, message(b'E', &[&[0; 5]]), close()].concat()
+}
+
+/// NULL is empty.
+pub(super) type Row = Vec<Vec<u8>>;
+
+fn columns(row: &[u8]) -> Option<Row> {
+    let (count, mut rest) = row.split_first_chunk()?;
+    let next = |_| {
+        let (length, after) = rest.split_first_chunk()?;
+        let (column, after) = after.split_at_checked(usize::try_from(i32::from_be_bytes(*length)).unwrap_or(0))?;
+        rest = after;
+        Some(column.to_vec())
+    };
+    (0..u16::from_be_bytes(*count)).map(next).collect()
+}
+
+#[derive(Default)]
+pub(super) struct Answer {
+    pub(super) rows: Vec<Row>,
+    /// Two for each statement that was described: of its parameters, and of its result.
+    pub(super) descriptions: Vec<Vec<u8>>,
+}
+
 /// A node, while the client waits.
 pub(super) struct Talk<'a> {
     node: BufReader<&'a mut dyn Duplex>,
@@ -73,7 +105,7 @@ impl<'a> Talk<'a> {
         loop {
             let tag = self.node.read_u8().await.map_err(|_| NO_ANSWER)?;
             let length = self.node.read_u32().await.map_err(|_| NO_ANSWER)? as usize;
-            self.room = self.room.checked_sub(length).ok_or("too many prepared statements")?;
+            self.room = self.room.checked_sub(length).ok_or("more than 16 MB of statements and functions")?;
             let mut body = vec![0; length.checked_sub(4).ok_or(UNKNOWN_PROTOCOL)?];
             self.node.read_exact(&mut body).await.map_err(|_| NO_ANSWER)?;
             if !matches!(tag, b'N' | b'S' | b'v') {
@@ -82,16 +114,33 @@ impl<'a> Talk<'a> {
         }
     }
 
-    /// Sends messages that end with a `Sync`, and says whether all succeeded.
-    pub(super) async fn run(&mut self, messages: &[u8]) -> Result<bool, Obstacle> {
+    /// Sends messages as one transaction. The inner error is the SQLSTATE of the one that failed.
+    pub(super) async fn ask(&mut self, messages: &[u8]) -> Result<Result<Answer, Vec<u8>>, Obstacle> {
         self.say(&[messages, &message(b'S', &[])].concat()).await?;
-        let mut has_failed = false;
+        let (mut answer, mut failure) = (Answer::default(), None);
         loop {
-            match self.hear().await?.0 {
-                b'Z' => return Ok(!has_failed),
-                tag => has_failed |= tag == b'E',
+            match self.hear().await? {
+                (b'D', body) => answer.rows.push(columns(&body).ok_or(UNKNOWN_PROTOCOL)?),
+                (b't' | b'T' | b'n', body) => answer.descriptions.push(body),
+                (b'E', body) => {
+                    failure = Some(body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(b"C")).unwrap_or_default().to_vec());
+                }
+                (b'1' | b'2' | b'3' | b'C', _) => {}
+                (b'Z', status) if status == b"I" => return Ok(failure.map_or(Ok(answer), Err)),
+                (b'A', _) => return Err("LISTEN"),
+                _ => return Err(UNKNOWN_PROTOCOL),
             }
         }
+    }
+
+    /// All must succeed. Returns their descriptions.
+    pub(super) async fn ask_each(&mut self, requests: &[Vec<u8>], obstacle: Obstacle) -> Result<Vec<Vec<u8>>, Obstacle> {
+        let mut descriptions = vec![];
+        // So few at once that they or their answers fit into the connection's buffers while nobody reads.
+        for some in requests.chunks(50) {
+            descriptions.extend(self.ask(&some.concat()).await?.map_err(|_| obstacle)?.descriptions);
+        }
+        Ok(descriptions)
     }
 
     /// An error if the node has sent more than was heard: the client would miss it.
