@@ -6,6 +6,11 @@ use crate::{
 };
 use mainstay_testkit::until;
 use rustix::process::{Pid, Signal, kill_process};
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    time::Duration,
+};
 
 fn poolers(m: &Mainstay) -> Vec<i32> {
     m.processes().into_iter().filter(|(_, line)| line.contains("pgbouncer")).map(|(pid, _)| pid).collect()
@@ -29,6 +34,17 @@ fn clients_share_connections_through_a_promotion() {
     until("all go on", || m.psql("shop", "select count(*) > 60 from pgbench_history") == "t");
     assert!(m.psql("shop", "select count(*) from pg_stat_activity where usename = user").parse::<u32>().unwrap() <= 3);
     bank.close(&pooled());
+
+    // What JDBC sends for `currentSchema` is refused, not ignored, and a role's default takes its place.
+    let mut client = TcpStream::connect((pooled().host, pooled().port)).unwrap();
+    let startup = format!("\0\x03\0\0user\0{}\0database\0shop\0search_path\0sales\0\0", pooled().user);
+    client.write_all(&[&(startup.len() as u32 + 4).to_be_bytes(), startup.as_bytes()].concat()).unwrap();
+    let mut refusal = vec![];
+    client.set_read_timeout(Some(Duration::from_secs(15))).and_then(|()| client.read_to_end(&mut refusal)).unwrap();
+    assert!(String::from_utf8_lossy(&refusal).contains("unsupported startup parameter: search_path"));
+    m.psql("shop", "create role sales login password 'secret'; alter role sales set search_path = sales");
+    let sales = Credentials { user: "sales".into(), password: "secret".into(), ..pooled() };
+    until("the role has its schema", || sales.psql("show search_path").out.trim() == "sales");
 
     let old = pooled();
     m.cli(&["cluster", "rotate", "shop", "--yes"]);
