@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statements_have_their_rows() {
+    fn names_are_found_or_called_unknown() {
         let long_comment = format!("set /* {} */ a.b = 1", "x".repeat(LOOKAHEAD_BYTES));
         for (statement, names, are_unknown) in [
             ("update t set a = 1; select offset_a.b, asset.id, my_set_config($1) from asset", "", false),
