@@ -1,13 +1,19 @@
-//! Databases that come from another server, or from a dump of one.
+//! Databases that come from another server.
+
+#[path = "migration/copying.rs"]
+mod copying;
+#[path = "migration/following.rs"]
+mod following;
 
 use super::*;
-use flate2::{Compression, write::GzEncoder};
 use mainstay_drivers::{
     migration::{Migration, Source},
     runtime::Exec,
 };
-use mainstay_model::migration::{CheckResult, SourceTls};
-use std::io::Write;
+use mainstay_model::{
+    Kind,
+    migration::{CheckResult, SourceTls, obstacles},
+};
 use tokio_postgres::error::SqlState;
 
 const NAME: &str = "mainstay_op_test";
@@ -68,6 +74,56 @@ fn source(node: &Node) -> Source {
     }
 }
 
+/// A primary of the newest version that is unpacked or installed.
+async fn newest(bed: &Bed, engine: &str, cluster: &str) -> Option<Node> {
+    let unpacked = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps")).into_iter().flatten().flatten();
+    let mut unpacked: Vec<PathBuf> = unpacked.filter_map(|entry| entry.path().canonicalize().ok()).collect();
+    unpacked.extend(std::env::var_os("MAINSTAY_ENGINE_DIRS").iter().flat_map(std::env::split_paths));
+    let found = mainstay_engines::by_name(engine).unwrap().discover(bed.runtime.as_ref(), &unpacked).await;
+    let mut node = Node { installed: found.into_iter().max_by_key(|installed| installed.version.clone())?, ..bed.node(cluster, 1).await };
+    (node.plan.engine, node.plan.version) = (engine.into(), node.installed.version.clone());
+    bed.engine.bootstrap(&node).await.unwrap();
+    bed.start(&node).await;
+    bed.engine.accounts().unwrap().ensure(&node).await.unwrap();
+    Some(node)
+}
+
+async fn run(node: &Node, statements: &str) {
+    client(node).await.batch_execute(statements).await.unwrap_or_else(|e| panic!("{statements}: {e:?}"));
+}
+
+async fn answer(node: &Node, question: &str) -> String {
+    client(node).await.query_one(&format!("SELECT ({question})::text"), &[]).await.unwrap().get(0)
+}
+
+/// The rows and the values of sequences as the `pg_dump` of `tools` prints them, sorted.
+async fn dumped(node: &Node, tools: &Node) -> Vec<String> {
+    let Source { host, port, user, database, password, .. } = source(node);
+    let exec = Exec {
+        program: tools.installed.bin_dir.join("pg_dump"),
+        args: ["--data-only", "-h", &host, "-p", &port.to_string(), "-U", &user, &database].map(String::from).into(),
+        env: tools.installed.env.clone().into_iter().chain([("PGPASSWORD".into(), password.reveal().into())]).collect(),
+        working_dir: tools.paths.root.clone(),
+        user: tools.installed.user.clone(),
+        stdin: vec![],
+        timeout: Duration::from_secs(60),
+        background: false,
+    };
+    let out = tools.runtime.exec(exec).await.unwrap();
+    assert_eq!(out.status, 0, "{}", out.stderr);
+    let is_data = |line: &&str| !["--", "\\restrict", "\\unrestrict"].iter().any(|start| line.starts_with(start)) && !line.is_empty();
+    let mut lines: Vec<String> = String::from_utf8(out.stdout).unwrap().lines().filter(is_data).map(String::from).collect();
+    lines.sort();
+    lines
+}
+
+/// The checks that stop a migration. The tools of this machine may be older than what is safe with strangers.
+async fn stops(migration: &dyn Migration, old: &Node, new: &Node) -> Option<String> {
+    let mut checks = migration.check(new, Some(&source(old))).await.unwrap().checks;
+    checks.retain(|check| check.name != "tools");
+    obstacles(&checks)
+}
+
 async fn pair(bed: &Bed) -> (Node, Node, &dyn Migration) {
     let (old, new) = (bed.primary("old").await, bed.primary("new").await);
     admin(&old).await.batch_execute("ALTER ROLE old BYPASSRLS").await.unwrap();
@@ -96,7 +152,8 @@ async fn a_database_is_copied_with_all_that_it_holds() {
         let notes = migration.copy(&new, &from, &Progress::default()).await.unwrap();
         assert!(notes.len() == 1 && notes[0].starts_with("role tenant was created"), "{notes:?}");
     }
-    assert_eq!(migration.compare(&new, &from, &mark, false).await.unwrap().tables, 4);
+    let arrived = migration.compare(&new, &from, &mark, false).await.unwrap();
+    assert_eq!((arrived.tables, arrived.rows, arrived.notes), (4, Some(1015), vec![]));
     assert!(migration.to_allow_writes(&new, &from, survey.before.as_deref()).contains("RESET"));
     let seen: i64 = client(&new).await.query_one("SELECT count(*) FROM events_26", &[]).await.unwrap().get(0);
     assert_eq!(seen, 4, "the policy applies to the cluster's user");
@@ -132,63 +189,6 @@ async fn what_would_be_lost_is_found_before() {
     assert_eq!(stops(&Source { password: Secret::new("wrong"), ..app }, &new).await, ["login"]);
     assert_eq!(stops(&Source { tls: SourceTls::Verify, ..source(&old) }, &new).await, ["login"], "this server has no TLS");
     assert_eq!(stops(&source(&new), &old).await, ["target"], "nothing is overwritten");
-}
-
-impl Bed {
-    async fn dump(&self, node: &Node, more: &[&str]) -> Vec<u8> {
-        let user = &node.plan.accounts.user;
-        let login = [
-            ("PGHOST", node.plan.address.to_string()),
-            ("PGPORT", node.plan.port.to_string()),
-            ("PGUSER", user.user.clone()),
-            ("PGPASSWORD", user.password.reveal().into()),
-            ("PGDATABASE", user.database.clone().unwrap()),
-        ];
-        let exec = Exec {
-            program: node.installed.bin_dir.join("pg_dump"),
-            args: more.iter().map(ToString::to_string).collect(),
-            env: login.map(|(name, value)| (name.to_string(), value)).into(),
-            working_dir: node.paths.root.clone(),
-            user: node.installed.user.clone(),
-            stdin: vec![],
-            timeout: Duration::from_secs(60),
-            background: false,
-        };
-        let out = self.runtime.exec(exec).await.unwrap();
-        assert_eq!(out.status, 0, "{}", out.stderr);
-        out.stdout
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn dumps_are_loaded_in_every_form_and_broken_ones_leave_nothing() {
-    let bed = Bed::new().await;
-    let (old, new, migration) = pair(&bed).await;
-    let file = bed.dir.path().join("dump");
-    let load = async |dump: &[u8]| {
-        std::fs::write(&file, dump).unwrap();
-        migration.load(&new, &file, &Progress::default()).await
-    };
-    let plain = bed.dump(&old, &[]).await;
-    let mut packed = GzEncoder::new(vec![], Compression::fast());
-    packed.write_all(&plain).unwrap();
-    for dump in [plain.clone(), packed.finish().unwrap(), bed.dump(&old, &["--inserts"]).await, bed.dump(&old, &["-Fc"]).await] {
-        let notes = load(&dump).await.unwrap();
-        assert!(notes.len() == 1 && notes[0].starts_with("role tenant was created"), "{notes:?}");
-        assert_eq!(held(&new).await, held(&old).await);
-    }
-    let half = load(&plain[..plain.len() / 2]).await.unwrap_err();
-    assert!(half.message.contains("not complete"), "{half:?}");
-    let end = plain.windows(8).rposition(|text| text == b"complete").unwrap();
-    let cut = plain[..end].iter().rposition(|byte| *byte == b'\n').unwrap();
-    let no_end = load(&plain[..=cut]).await.unwrap_err();
-    assert!(no_end.message.contains("not complete"), "{no_end:?}");
-    let hostile = load(b"CREATE TABLE a (n int);\n\\! touch /tmp/x\n").await.unwrap_err();
-    assert!(hostile.message.contains("line 2"), "{hostile:?}");
-    let failing = load(b"CREATE TABLE a (n int);\nCREATE TABLE b (n nothing);\n").await.unwrap_err();
-    assert!(failing.message.contains("line 2") && failing.message.contains("nothing"), "{failing:?}");
-    migration.empty(&new).await.unwrap();
-    assert!(client(&new).await.batch_execute("SELECT * FROM a").await.is_err());
 }
 
 /// Inserts one row after the other until the server takes no more, and returns the numbers that were acknowledged.
@@ -228,11 +228,7 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
         live.follow(&new, &from, NAME, before, &Progress::default()).await.unwrap();
     }
     // A table without a key, whose changes need all of the old row.
-    client(&old)
-        .await
-        .batch_execute("UPDATE events SET n = n + 1; DELETE FROM events WHERE n = 2; UPDATE notes SET b = '2'")
-        .await
-        .unwrap();
+    run(&old, "UPDATE events SET n = n + 1; DELETE FROM events WHERE n = 2; UPDATE notes SET b = '2'").await;
     let unreplicated = "INSERT INTO carts VALUES (2); SELECT lo_unlink(oid) FROM pg_largeobject_metadata; SELECT lo_from_bytea(7, 'later')";
     client(&old).await.batch_execute(unreplicated).await.unwrap();
     is_blocked_until_it_is_safe(migration, &old, &new).await;
@@ -240,11 +236,12 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
     let system: String = admin(&new).await.query_one("SELECT system_identifier::text FROM pg_control_system()", &[]).await.unwrap().get(0);
     let slot = format!("SELECT pg_create_logical_replication_slot('pg_7_sync_8_{system}', 'pgoutput')");
     client(&old).await.batch_execute(&slot).await.unwrap();
+    let verified = live.verify(&new, &from, NAME, &Progress::default()).await.unwrap();
     let begun = Instant::now();
-    let mark = live.hand_over(&new, &from, NAME, "").await.unwrap();
+    let mark = live.hand_over(&new, &from, NAME, &verified.mark).await.unwrap();
     migration.compare(&new, &from, &mark, true).await.unwrap();
     live.detach(&new, NAME).await.unwrap();
-    eprintln!("changed over in {:?}", begun.elapsed());
+    mainstay_testkit::assert_fast("the pause of a cutover", begun.elapsed(), Duration::from_secs(2));
     live.clean(&new, &from, NAME, before).await.unwrap();
 
     let acked = writing.await.unwrap();
@@ -287,7 +284,8 @@ async fn nothing_is_left(old: &Node, new: &Node) {
     let left = "SELECT (SELECT count(*) FROM pg_replication_slots) + (SELECT count(*) FROM pg_publication)
         + (SELECT count(*) FROM pg_class WHERE relreplident = 'f') + (SELECT count(*) FROM pg_subscription)
         + (SELECT count(*) FROM pg_roles WHERE rolname LIKE 'mainstay_op%' OR rolname = 'new' AND rolbypassrls)
-        + (SELECT count(*) FROM pg_parameter_acl)";
+        + (SELECT count(*) FROM pg_parameter_acl) + (SELECT count(*) FROM pg_event_trigger)
+        + (SELECT count(*) FROM pg_namespace WHERE nspname LIKE 'mainstay_op%')";
     for node in [old, new] {
         let database = node.plan.accounts.user.database.clone().unwrap();
         let mut config = tokio_postgres::Config::new();

@@ -2,15 +2,18 @@
 
 use super::{
     Before, Keyless, OWN, able,
-    login::{self, ask},
-    policies, rest,
+    hypertables::Hypertables,
+    login::{self, ask, block},
+    policies, rest, settings,
 };
 use crate::{
     common::version_key,
     migrating::{WITHIN, only, room, silent},
     postgres::{
         Postgres,
-        connect::{Session, admin_in, ident, sql},
+        connect::{Session, admin_in, ident, literal, sql},
+        edition,
+        extensions::is_offered,
         names::Name,
     },
 };
@@ -42,7 +45,7 @@ pub(super) fn strangers() -> String {
         "SELECT usename FROM (SELECT DISTINCT a.usename, a.usesysid FROM pg_stat_activity a
   WHERE a.datname = current_database() AND a.pid <> pg_backend_pid() AND a.usesysid IS NOT NULL AND NOT {MAY_END}
     AND a.usename NOT IN ('rdsadmin', 'cloudsqladmin', 'azuresu', 'azure_superuser', 'supabase_admin', 'cloud_admin')
-    AND a.pid NOT IN (SELECT pid FROM pg_stat_replication)) s
+    AND a.application_name <> 'TimescaleDB Background Worker Scheduler' AND a.pid NOT IN (SELECT pid FROM pg_stat_replication)) s
  WHERE EXISTS (SELECT {OWN} AND has_table_privilege(s.usesysid, c.oid, 'INSERT, UPDATE, DELETE')) LIMIT 10"
     )
 }
@@ -61,7 +64,7 @@ SELECT json_build_object(
     'collation', d.datcollate,
     'owned_by', CASE WHEN NOT pg_has_role(d.datdba, 'USAGE') THEN pg_get_userbyid(d.datdba) END,
     'standby', pg_is_in_recovery(),
-    'tables', (SELECT count(*) FROM mine WHERE relkind = 'r'),
+    'tables', (SELECT count(*) FROM mine WHERE relkind = 'r' AND name !~ '^_timescaledb_internal[.]'),
     'unreadable', (SELECT coalesce(json_agg(name), '[]') FROM (SELECT name FROM mine WHERE NOT readable ORDER BY name LIMIT 10) x),
     'filtered', (SELECT coalesce(json_agg(name), '[]')
                    FROM (SELECT name FROM mine WHERE relkind = 'r' AND row_security_active(oid) ORDER BY name LIMIT 10) x),
@@ -150,8 +153,9 @@ async fn facts(node: &Node, source: &Source, checks: &mut Vec<MigrationCheck>) -
     let answer = ask(node, login.clone(), "the source", &FACTS.replace("{strangers}", &strangers())).await?;
     let unread = |e| Error::failed("source_unreadable", "the answer of the source is not understood").with_inside(e);
     let facts: Facts = serde_json::from_str(&answer).map_err(unread)?;
-    let (live, is_live, keyless) = able::check(node, login, major).await?;
-    checks.extend(live);
+    let hypertables = Hypertables::of(node, &login).await?;
+    let (live, is_live, keyless) = able::check(node, login, major, !hypertables.is_empty()).await?;
+    checks.extend(hypertables.checks(node).into_iter().chain(live));
     Ok(Some(Facts { is_live, keyless, ..facts }))
 }
 
@@ -206,6 +210,10 @@ fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
             "COMMIT PREPARED or ROLLBACK PREPARED those in pg_prepared_xacts",
         ));
     }
+    if facts.before.as_deref().is_some_and(|value| !["off", "false"].contains(&value)) {
+        let found = "the source is read-only by default_transaction_read_only; the cluster will take writes";
+        checks.push(MigrationCheck::warning("read-only", found, "set it in the cluster too if that is wanted"));
+    }
     if !facts.strangers.is_empty() {
         let found =
             format!("{user} may not end the sessions of {}, so writes cannot be stopped while they are open", facts.strangers.join(", "));
@@ -229,10 +237,11 @@ fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
 
 const AVAILABLE: &str = "SELECT name::text, bool_or(trusted OR NOT superuser) FROM pg_available_extension_versions GROUP BY name";
 
-/// Extensions that this host has, and whether the owner of a database may create them.
+/// Extensions that this host has, and whether they are left to the owner of the database: not those that Mainstay creates.
 pub(super) async fn creatable(node: &Node) -> Result<BTreeMap<String, bool>> {
     let rows = target(node).await?.query(AVAILABLE, &[]).await.map_err(sql("reading the available extensions"))?;
-    Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
+    let is_ours = |name: &str| is_offered(name) || edition::ALL.iter().any(|edition| edition.extension == name);
+    Ok(rows.iter().map(|row| (row.get(0), row.get::<_, bool>(1) && !is_ours(row.get(0)))).collect())
 }
 
 async fn extensions(node: &Node, used: &[Used]) -> Result<Vec<MigrationCheck>> {
@@ -240,8 +249,17 @@ async fn extensions(node: &Node, used: &[Used]) -> Result<Vec<MigrationCheck>> {
     let hint = |name: &str| known.iter().find(|e| e.name == name).and_then(|e| e.install_hint.clone());
     let one = |e: &Used| {
         let name = shown(&e.name);
-        let (found, fix) = match here.get(&e.name) {
+        let edition = edition::ALL.iter().find(|edition| edition.extension == e.name);
+        let is_created = is_offered(&e.name) || edition.is_some_and(|edition| edition.name == node.plan.engine);
+        let (found, fix) = match here.get(&e.name).map(|by_user| *by_user || is_created) {
+            Some(true) if known.iter().any(|k| k.name == e.name && k.preload) => {
+                let fix = format!("after the migration, run `mainstay cluster extensions {} --create {name}`", node.plan.cluster_name);
+                return MigrationCheck::warning("extension", format!("{name} is created, but works only if the server loads it"), &fix);
+            }
             Some(true) => return MigrationCheck::ok("extension", format!("{name} is created in the cluster")),
+            _ if e.name == "timescaledb" => {
+                (format!("extension {name} works only in a TimescaleDB cluster"), "create the cluster with --engine timescaledb".into())
+            }
             None => {
                 (format!("extension {name} is not installed on this host"), hint(&e.name).unwrap_or_else(|| "install its package".into()))
             }
@@ -282,11 +300,43 @@ async fn empty_target(node: &Node) -> Result<MigrationCheck> {
 
 /// Removes what a migration created. Extensions that Mainstay created for the owner stay.
 pub(super) async fn empty(node: &Node) -> Result<()> {
+    const DOING: &str = "emptying the database of the cluster";
     const PUBLIC: &str = "CREATE SCHEMA IF NOT EXISTS public AUTHORIZATION pg_database_owner; GRANT USAGE ON SCHEMA public TO PUBLIC";
-    let statements = format!("DROP OWNED BY {} CASCADE; {PUBLIC}", ident(&node.plan.accounts.user.user));
+    let (admin, user) = (target(node).await?, &node.plan.accounts.user.user);
+    // A statement goes on after its tool was killed, and holds its locks.
+    let end_statements = format!(
+        "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
+          WHERE datname = current_database() AND usename = {} AND backend_type = 'client backend' AND state <> 'idle'",
+        literal(user)
+    );
+    // TimescaleDB tidies its catalogue in an event trigger.
+    let with_triggers = "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name = 'event_triggers'".into();
+    for statement in [end_statements, with_triggers, drop_tables(user)] {
+        admin.batch_execute(&statement).await.map_err(sql(DOING))?;
+    }
     rest::drop_large_objects(node).await?;
-    target(node).await?.batch_execute(&statements).await.map_err(sql("emptying the database of the cluster"))?;
-    policies::undo(node).await
+    admin.batch_execute(&format!("DROP OWNED BY {} CASCADE; {PUBLIC}", ident(user))).await.map_err(sql(DOING))?;
+    policies::undo(node).await?;
+    settings::restore(node).await
+}
+
+/// One transaction for each, as the server has room for a few thousand locks. Chunks go with their hypertable. Rows that the user
+/// has added to the tables of extensions are deleted.
+fn drop_tables(user: &str) -> String {
+    let user = literal(user);
+    block(&format!(
+        "DECLARE statement text; BEGIN
+FOR statement IN (SELECT format('DROP TABLE IF EXISTS %I.%I CASCADE', n.nspname, c.relname) {OWN} AND pg_get_userbyid(c.relowner) = {user}
+                   ORDER BY c.relispartition DESC, c.oid DESC)
+    UNION ALL (SELECT format('DELETE FROM %s %s', c.oid::regclass, x.condition)
+                 FROM pg_extension e, unnest(e.extconfig, e.extcondition) x(id, condition) JOIN pg_class c ON c.oid = x.id
+                WHERE c.relkind = 'r' AND pg_get_userbyid(c.relowner) = current_user AND has_table_privilege({user}, c.oid, 'DELETE')
+                ORDER BY c.oid DESC) LOOP
+    SET LOCAL synchronous_commit = off;
+    EXECUTE statement;
+    COMMIT;
+END LOOP; END"
+    ))
 }
 
 #[cfg(test)]

@@ -3,14 +3,21 @@
 
 use super::{
     OWN,
-    check::{creatable, empty},
-    login::{self, Login, ask},
-    policies,
+    check::{creatable, empty, target},
+    content::{Name, quoted},
+    dialogue::Dialogue,
+    hypertables::{CHUNK_SCHEMA, Hypertables},
+    login::{self, Login, ask, read},
+    policies, settings,
 };
-use crate::postgres::{
-    config::private,
-    connect::{admin, ident, sql},
-    tools::{LONG, Tool, arg, last_words, remove_file},
+use crate::{
+    migrating::SOURCE,
+    postgres::{
+        config::private,
+        connect::{admin, ident, sql},
+        extensions,
+        tools::{LONG, Tool, arg, last_words, remove_file},
+    },
 };
 use mainstay_drivers::{
     Result,
@@ -55,14 +62,17 @@ pub(super) async fn copy(node: &Node, source: &Source, progress: &Progress) -> R
 async fn copy_parts(node: &Node, from: Login, archive: &Archive) -> Result<Vec<String>> {
     empty(node).await?;
     archive.fetch(node, from.clone()).await?;
-    let (entries, mut notes) = archive.entries(node).await?;
-    archive.restore(node, &entries, "--section=pre-data").await?;
+    let (entries, hypertables) = (archive.restore_tables(node, &from).await?, Hypertables::of(node, &from).await?);
     copy_all_rows(node, &from).await?;
-    notes.extend(policies::create_roles(node, &from).await?);
+    let notes = policies::create_roles(node, &from).await?;
     archive.restore(node, &entries, "--section=post-data").await?;
+    policies::bypass(node, true).await?;
+    hypertables.copy(node, &from).await?;
+    policies::bypass(node, false).await?;
+    settings::copy(node, &mut Dialogue::open(node, from.clone(), SOURCE).await?).await?;
     refresh(node, from).await?;
     analyze(node).await?;
-    Ok(notes)
+    Ok([notes, hypertables.left_out()].concat())
 }
 
 /// The definitions of a source on their way to the cluster, and the list of those that are restored.
@@ -85,17 +95,44 @@ impl Archive {
         remove_file(&self.list).await
     }
 
+    /// Without chunks, and without the schema that a live migration has created at the source.
     pub async fn fetch(&self, node: &Node, from: Login) -> Result<()> {
-        let definitions = [&["-w", "-Fc", "--schema-only"][..], &LEFT_OUT, &["-f"]].concat();
+        let definitions = [&["-w", "-Fc", "--schema-only", "-N", CHUNK_SCHEMA, "-N", "mainstay_op_*"][..], &LEFT_OUT, &["-f"]].concat();
         let args = definitions.into_iter().map(String::from).chain([arg(&self.schema)]).collect();
         Tool { name: "pg_dump", args, env: from, stdin: vec![], timeout: LONG }.succeed(node).await.map(drop)
     }
 
-    /// Everything that the cluster's user can create, and what is left out.
-    pub async fn entries(&self, node: &Node) -> Result<(String, Vec<String>)> {
+    /// Everything that the cluster's user can create. A hypertable gets its own trigger from TimescaleDB.
+    pub async fn entries(&self, node: &Node) -> Result<String> {
         let args = vec!["-l".into(), arg(&self.schema)];
         let listed = Tool { name: "pg_restore", args, env: vec![], stdin: vec![], timeout: LONG }.succeed(node).await?;
-        Ok(entries(&String::from_utf8_lossy(&listed.stdout), &creatable(node).await?))
+        let (kept, _) = entries(&String::from_utf8_lossy(&listed.stdout), &creatable(node).await?);
+        Ok(without(&kept, |entry| entry.contains(" TRIGGER ") && entry.contains(" ts_insert_blocker ")))
+    }
+
+    /// Creates the extensions that Mainstay offers, then all that comes before the rows. Returns the [`Self::entries`].
+    pub async fn restore_tables(&self, node: &Node, from: &Login) -> Result<String> {
+        // An extension is younger than those that it requires.
+        const QUESTION: &str = "SELECT json_build_array(
+    (SELECT coalesce(json_agg(json_build_array(extname, nspname) ORDER BY e.oid), '[]')
+       FROM pg_extension e JOIN pg_namespace n ON n.oid = extnamespace),
+    (SELECT json_object_agg(nspname, oid::text) FROM pg_namespace));";
+        const SCHEMAS: &str = "SELECT nspname::text, pg_has_role($1::text, nspowner, 'USAGE') FROM pg_namespace";
+        let (mut used, oids): (Vec<Name>, BTreeMap<String, String>) = read(node, from.clone(), SOURCE, QUESTION).await?;
+        let installed = creatable(node).await?;
+        used.retain(|(name, _)| extensions::is_offered(name) && installed.contains_key(name));
+        for (name, schema) in &used {
+            extensions::create_in(node, name, schema).await?;
+        }
+        let mut present = vec![];
+        for row in target(node).await?.query(SCHEMAS, &[&node.plan.accounts.user.user]).await.map_err(sql("listing the schemas"))? {
+            let (name, is_own): (&str, bool) = (row.get(0), row.get(1));
+            present.extend(oids.get(name).map(|oid| format!("2615 {oid} SCHEMA ")));
+            present.extend((!is_own).then(|| format!("0 0 COMMENT - SCHEMA {name} ")));
+        }
+        let entries = without(&self.entries(node).await?, |entry| present.iter().any(|start| entry.starts_with(start)));
+        self.restore(node, &entries, "--section=pre-data").await?;
+        Ok(entries)
     }
 
     pub async fn restore(&self, node: &Node, entries: &str, section: &str) -> Result<()> {
@@ -106,8 +143,20 @@ impl Archive {
     }
 }
 
-/// Keys with what attaches them to those of partitioned tables, and all other entries.
-pub(super) fn split_keys(entries: &str) -> (String, String) {
+/// An entry is what follows the number of its line.
+fn without(list: &str, is_left_out: impl Fn(&str) -> bool) -> String {
+    list.lines().filter(|line| !line.split_once("; ").is_some_and(|(_, entry)| is_left_out(entry))).flat_map(|line| [line, "\n"]).collect()
+}
+
+/// Indexes that `REPLICA IDENTITY USING INDEX` names.
+pub(super) async fn identity_indexes(node: &Node, login: Login, whom: &str) -> Result<Vec<Name>> {
+    const INDEXES: &str = "SELECT coalesce(json_agg(json_build_array(n.nspname, c.relname)), '[]')
+  FROM pg_index JOIN pg_class c ON c.oid = indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace WHERE indisreplident;";
+    read(node, login, whom, INDEXES).await
+}
+
+/// Keys with what attaches them to those of partitioned tables and the indexes that are named, and all other entries.
+pub(super) fn split_keys(entries: &str, indexes: &[Name]) -> (String, String) {
     let words = |line: &str| line.split(' ').skip(3).map(String::from).collect::<Vec<_>>();
     let is = |line: &[String], kind: &[&str]| line.iter().zip(kind).filter(|(a, b)| a == b).count() == kind.len();
     let named = entries.lines().map(words).filter(|line| is(line, &["CONSTRAINT"]));
@@ -117,7 +166,8 @@ pub(super) fn split_keys(entries: &str) -> (String, String) {
         let entry = words(line);
         let is_key =
             is(&entry, &["CONSTRAINT"]) || is(&entry, &["INDEX", "ATTACH"]) && entry.get(3).is_some_and(|name| keys.contains(name));
-        let part = if is_key { &mut first } else { &mut rest };
+        let is_named = indexes.iter().any(|(schema, name)| entry.join(" ").starts_with(&format!("INDEX {schema} {name} ")));
+        let part = if is_key || is_named { &mut first } else { &mut rest };
         part.extend([line, "\n"]);
     }
     (first, rest)
@@ -171,8 +221,20 @@ async fn copy_all_rows(node: &Node, from: &Login) -> Result<()> {
     let largest: Vec<(String, String, u64)> =
         serde_json::from_str(&ask(node, from.clone(), "the source", &largest).await?).map_err(Error::internal)?;
     let largest = largest.into_iter().map(|(schema, name, bytes)| (format!("{}.{}", ident(&schema), ident(&name)), bytes));
-    let parts = shares(largest, jobs(node).await?).into_iter().map(|which| copy_rows(node, from.clone(), which, vec![]));
-    futures::future::try_join_all(parts).await.map(drop)
+    let mut shares = shares(largest, jobs(node).await?);
+    shares[0].extend(rows_left_out(node, from).await?);
+    futures::future::try_join_all(shares.into_iter().map(|which| copy_rows(node, from.clone(), which, login::target(node)))).await.map(drop)
+}
+
+/// Arguments of `pg_dump` against chunks, and the tables of extensions that the cluster's user may not write to.
+async fn rows_left_out(node: &Node, from: &Login) -> Result<Vec<String>> {
+    const TABLES: &str = "SELECT coalesce(json_agg(json_build_array(extname, json_build_array(n.nspname, c.relname))), '[]')
+  FROM pg_extension JOIN pg_class c ON c.oid = ANY (extconfig) JOIN pg_namespace n ON n.oid = c.relnamespace;";
+    let (tables, here): (Vec<(String, Name)>, _) = (read(node, from.clone(), SOURCE, TABLES).await?, creatable(node).await?);
+    let is_filled = |name: &str| here.get(name).is_some_and(|by_user| *by_user || extensions::is_offered(name));
+    let others =
+        tables.iter().filter(|(extension, _)| !is_filled(extension)).map(|(_, table)| format!("--exclude-table-data={}", quoted(table)));
+    Ok(others.chain([format!("--exclude-schema={CHUNK_SCHEMA}")]).collect())
 }
 
 /// Arguments of `pg_dump` for each job. The first takes whatever the others do not.
@@ -189,27 +251,29 @@ fn shares(largest_first: impl Iterator<Item = (String, u64)>, jobs: u32) -> Vec<
     std::iter::once(first).chain(others().map(|names| names.iter().map(|name| format!("--table={name}")).collect())).collect()
 }
 
-/// The rows pass from one tool to the other and never lie on the disk in between. `which` are arguments of the first, `settings`
-/// variables of the second.
-pub(super) async fn copy_rows(node: &Node, from: Login, which: Vec<String>, settings: Login) -> Result<()> {
+/// `which` are arguments of `pg_dump`.
+pub(super) async fn copy_rows(node: &Node, from: Login, which: Vec<String>, into: Login) -> Result<()> {
     let args = ["-w", "-Fc", "-Z0", "--data-only"].map(String::from).into_iter().chain(which).collect();
-    let dump = Tool { name: "pg_dump", args, env: from, stdin: vec![], timeout: LONG }.exec(node)?;
-    let mut restore = restore(node, &["--data-only"]);
-    restore.env.extend(settings);
-    let restore = restore.exec(node)?;
+    let dump = Tool { name: "pg_dump", args, env: from, stdin: vec![], timeout: LONG };
+    pipe(node, dump, Tool { env: into, ..restore(node, &["--data-only"]) }).await
+}
+
+/// The rows pass from one tool to the other and never lie on the disk in between.
+pub(super) async fn pipe(node: &Node, reader: Tool<'_>, writer: Tool<'_>) -> Result<()> {
+    let (first, second) = (reader.name, writer.name);
     let (input, output) = io::pipe()?;
     let (input, output) = (File::from(OwnedFd::from(input)), File::from(OwnedFd::from(output)));
-    let dumping = node.runtime.exec_on(dump, Streams { input: None, output: Some(output) });
-    let restoring = node.runtime.exec_on(restore, Streams { input: Some(input), output: None });
-    let (dumped, restored) = tokio::join!(dumping, restoring);
-    let (dumped, restored) = (dumped?, restored?);
+    let reading = reader.run_on(node, Streams { input: None, output: Some(output) });
+    let writing = writer.run_on(node, Streams { input: Some(input), output: None });
+    let (read, written) = tokio::join!(reading, writing);
+    let (read, written) = (read?, written?);
     // Where the second gives up, the first fails at its next write and has nothing more to say.
-    let has_no_reader = dumped.status < 0 || last_words(&dumped).contains("Broken pipe");
-    if has_no_reader && restored.status != 0 {
-        return ended("pg_restore", &restored);
+    let has_no_reader = read.status < 0 || last_words(&read).contains("Broken pipe");
+    if has_no_reader && written.status != 0 {
+        return ended(second, &written);
     }
-    ended("pg_dump", &dumped)?;
-    ended("pg_restore", &restored)
+    ended(first, &read)?;
+    ended(second, &written)
 }
 
 pub(super) fn ended(name: &str, out: &ExecOutput) -> Result<()> {
@@ -290,6 +354,7 @@ mod tests {
         let keys = "5; 2606 7 CONSTRAINT public events events_pkey app
 6; 2606 8 CONSTRAINT public events_26 events_26_pkey app
 8; 0 0 INDEX ATTACH public events_26_pkey app
+11; 1259 10 INDEX public by code app
 ";
         let rest = "4; 1259 6 TABLE public events app
 7; 1259 9 INDEX public events_day app
@@ -298,7 +363,7 @@ mod tests {
 ";
         let mut all: Vec<&str> = keys.lines().chain(rest.lines()).collect();
         all.sort_by_key(|line| line.split(';').next().and_then(|n| n.parse::<u32>().ok()));
-        assert_eq!(split_keys(&all.join("\n")), (keys.to_string(), rest.to_string()));
+        assert_eq!(split_keys(&all.join("\n"), &[("public".into(), "by code".into())]), (keys.to_string(), rest.to_string()));
     }
 
     #[test]

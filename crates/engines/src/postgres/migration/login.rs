@@ -1,20 +1,24 @@
 //! Who logs in where. PostgreSQL's own tools take all of it from their environment, so that no password is in an
 //! argument, and the name of the source is verified while the judged address is connected to.
 
-use crate::migrating::{said, trusted_certificates};
+use crate::migrating::{SOURCE, said, trusted_certificates};
 use crate::postgres::{
     config::private,
-    connect::sql,
+    connect::{literal, sql},
     own,
     tools::{LONG, Tool, arg, last_words},
 };
-use mainstay_drivers::{Result, engine::Node, migration::Source};
+use mainstay_drivers::{Result, engine::Node, migration::Source, runtime::ExecOutput};
 use mainstay_model::{Error, migration::SourceTls};
-use std::time::Duration;
+use serde::de::DeserializeOwned;
+use std::{fmt::Display, time::Duration};
 use tokio_postgres::{Client, Config, NoTls};
 
 /// Variables of a tool's environment.
 pub(super) type Login = Vec<(&'static str, String)>;
+
+/// What the target is called in errors.
+pub(super) const CLUSTER: &str = "the cluster";
 
 /// The code of an error where somebody else uses a table that is to be locked.
 pub(super) const LOCKED: &str = "source_locked";
@@ -34,6 +38,7 @@ pub(super) async fn source(node: &Node, source: &Source) -> Result<Login> {
         ("PGPASSWORD", source.password.reveal().into()),
         ("PGSSLMODE", mode.into()),
         ("PGGSSENCMODE", "disable".into()),
+        ("PGCLIENTENCODING", "UTF8".into()),
         ("PGCONNECT_TIMEOUT", "5".into()),
         ("PGAPPNAME", "mainstay migration".into()),
         // Those of the node are for its own version, and connection poolers refuse any.
@@ -64,6 +69,7 @@ pub(super) fn target(node: &Node) -> Login {
         ("PGUSER", user.user.clone()),
         ("PGPASSWORD", user.password.reveal().into()),
         ("PGSSLMODE", "disable".into()),
+        ("PGCLIENTENCODING", "UTF8".into()),
         ("PGAPPNAME", "mainstay migration".into()),
     ]
 }
@@ -86,29 +92,62 @@ pub(super) async fn target_client(node: &Node) -> Result<Client> {
     Ok(client)
 }
 
-/// What the statements return: one line a row. A role may be read-only or limited in time by its own settings.
-pub(super) async fn ask(node: &Node, login: Login, whom: &str, statements: &str) -> Result<String> {
-    const FIRST: &str = "SET default_transaction_read_only = off;
+/// A role may be read-only or limited in time by its own settings. Compiling a query of the catalogue takes longer than running it.
+pub(super) const FIRST: &str = "SET default_transaction_read_only = off;
+SET default_transaction_isolation = 'read committed';
 SET search_path = pg_catalog;
 SET statement_timeout = 0;
+SET standard_conforming_strings = on;
 SET client_min_messages = warning;
+DO $$ BEGIN PERFORM set_config(name, '0', false) FROM unnest('{lock_timeout, idle_in_transaction_session_timeout, idle_session_timeout,
+    transaction_timeout, jit, quote_all_identifiers}'::text[]) name WHERE current_setting(name, true) IS NOT NULL; END $$;
 ";
-    // Codes of errors are the same in every language.
-    let args = ["-X", "-w", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=verbose", "-f", "-"].map(String::from).into();
-    let stdin = format!("{FIRST}{statements}\n").into_bytes();
-    let mut out = Tool { name: "psql", args, env: login, stdin, timeout: LONG }.run(node).await?;
-    let is_told = |line: &&str| !line.starts_with("LOCATION:") && !line.starts_with("CONTEXT:  PL/pgSQL function inline_code_block");
+
+/// Codes of errors are the same in every language.
+pub(super) fn psql(login: Login, more: &[&str]) -> Tool<'static> {
+    let args = ["-X", "-w", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=verbose"];
+    Tool { name: "psql", args: args.iter().chain(more).map(|arg| arg.to_string()).collect(), env: login, stdin: vec![], timeout: LONG }
+}
+
+/// A statement that runs PL/pgSQL, whatever names it has in it.
+pub(super) fn block(body: &str) -> String {
+    format!("DO {};", literal(body))
+}
+
+/// Names are the source's own words. `psql` drops the rest of a line at a NUL, with the quote that keeps it from obeying them.
+pub(super) fn without_nul(statements: &str) -> Result<&str> {
+    if statements.contains('\0') { Err(not_understood(SOURCE, "a name has a NUL")) } else { Ok(statements) }
+}
+
+/// What the statements return: one line a row.
+pub(super) async fn ask(node: &Node, login: Login, whom: &str, statements: &str) -> Result<String> {
+    let stdin = format!("{FIRST}{}\n", without_nul(statements)?).into_bytes();
+    let out = Tool { stdin, ..psql(login, &["-f", "-"]) }.run(node).await?;
+    if out.status == 0 { Ok(String::from_utf8_lossy(&out.stdout).trim().to_string()) } else { Err(failure(out, whom)) }
+}
+
+/// The answer is JSON.
+pub(super) async fn read<T: DeserializeOwned>(node: &Node, login: Login, whom: &str, question: &str) -> Result<T> {
+    serde_json::from_str(&ask(node, login, whom, question).await?).map_err(|e| not_understood(whom, e))
+}
+
+pub(super) fn not_understood(whom: &str, why: impl Display) -> Error {
+    Error::failed("source_unreadable", format!("the answer of {whom} is not understood")).with_inside(why)
+}
+
+/// Why `psql` has ended.
+pub(super) fn failure(mut out: ExecOutput, whom: &str) -> Error {
+    let is_told = |line: &&str| !line.starts_with("LOCATION:") && !line.contains("PL/pgSQL function inline_code_block");
     out.stderr = out.stderr.lines().filter(is_told).collect::<Vec<_>>().join("\n");
     let said = said(&last_words(&out));
     // What our own statements raise.
     if let Some((_, sentence)) = said.split_once("P0001: ") {
-        return Err(Error::failed("source_refused", sentence));
+        return Error::failed("source_refused", sentence);
     }
     match out.status {
-        0 => Ok(String::from_utf8_lossy(&out.stdout).trim().to_string()),
         // No connection, or no longer.
-        2 => Err(Error::unavailable("source_unreachable", format!("{whom} cannot be reached: {said}"))),
-        _ if said.contains("55P03") => Err(Error::unavailable(LOCKED, format!("{whom} is busy: {said}"))),
-        _ => Err(Error::failed("source_refused", format!("{whom} refused a statement: {said}"))),
+        2 => Error::unavailable("source_unreachable", format!("{whom} cannot be reached: {said}")),
+        _ if out.stderr.contains("55P03") => Error::unavailable(LOCKED, format!("{whom} is busy: {said}")),
+        _ => Error::failed("source_refused", format!("{whom} refused a statement: {said}")),
     }
 }

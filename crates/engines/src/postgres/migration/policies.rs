@@ -77,7 +77,8 @@ pub(super) async fn undo(node: &Node) -> Result<()> {
     const ROLES: &str = "SELECT rolname::text FROM pg_roles WHERE shobj_description(oid, 'pg_authid') = $1";
     let admin = target(node).await?;
     for row in admin.query(ROLES, &[&CREATED]).await.map_err(sql("listing roles"))? {
-        admin.batch_execute(&format!("DROP ROLE {}", ident(row.get(0)))).await.map_err(sql("deleting a role"))?;
+        let role = ident(row.get(0));
+        admin.batch_execute(&format!("DROP OWNED BY {role} CASCADE; DROP ROLE {role}")).await.map_err(sql("deleting a role"))?;
     }
     bypass(node, false).await
 }

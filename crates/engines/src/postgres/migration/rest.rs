@@ -2,49 +2,54 @@
 //! while writes pause.
 
 use super::{
-    OWN,
     check::target,
+    content::{Name, quoted},
     copy::copy_rows,
-    login::{self, Login, ask},
+    login::{self, CLUSTER, Login, ask, read},
 };
-use crate::postgres::{
-    connect::{ident, sql},
-    own,
+use crate::{
+    migrating::SOURCE,
+    postgres::{
+        connect::{ident, sql},
+        own,
+    },
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::Error;
 
 const DOING: &str = "replacing what replication leaves out";
-/// Like replication, the copy fires no triggers and checks no foreign keys: the source has done that.
 const AS_REPLICA: &str = "session_replication_role";
 
 /// In place of what an earlier call copied.
-pub(super) async fn copy(node: &Node, from: &Login, publication: &str) -> Result<()> {
-    let question = format!(
-        "SELECT json_build_array(EXISTS (SELECT FROM pg_largeobject_metadata), (
-    SELECT coalesce(json_agg(json_build_array(n.nspname, c.relname)), '[]') {OWN} AND c.relkind = 'r'
-       AND coalesce(pg_partition_root(c.oid)::oid, c.oid) NOT IN (
-           SELECT r.prrelid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid WHERE p.pubname = '{publication}')));"
-    );
-    let answer = ask(node, from.clone(), "the source", &question).await?;
-    let (has_large_objects, tables): (bool, Vec<(String, String)>) = serde_json::from_str(&answer).map_err(Error::internal)?;
-    drop_large_objects(node).await?;
+pub(super) async fn copy(node: &Node, from: &Login, tables: &[Name]) -> Result<()> {
+    const HAS_LARGE_OBJECTS: &str = "SELECT to_json(EXISTS (SELECT FROM pg_largeobject_metadata));";
+    let (has_large_objects, ()) = tokio::try_join!(read::<bool>(node, from.clone(), SOURCE, HAS_LARGE_OBJECTS), drop_large_objects(node))?;
     if !has_large_objects && tables.is_empty() {
         return Ok(());
     }
-    let names: Vec<String> = tables.iter().map(|(schema, name)| format!("{}.{}", ident(schema), ident(name))).collect();
-    let (admin, user) = (target(node).await?, ident(&node.plan.accounts.user.user));
-    admin.batch_execute(&format!("GRANT SET ON PARAMETER {AS_REPLICA} TO {user}")).await.map_err(sql(DOING))?;
-    let emptied: String = names.iter().map(|name| format!("DELETE FROM ONLY {name};")).collect();
-    login::target_client(node).await?.batch_execute(&format!("SET {AS_REPLICA} = replica; {emptied}")).await.map_err(sql(DOING))?;
-    let mut which: Vec<String> = names.iter().map(|name| format!("--table={name}")).collect();
-    which.extend(names.is_empty().then(|| "--exclude-table=*.*".into()));
+    let into = delete_rows(node, tables).await?;
+    let mut which: Vec<String> = tables.iter().map(|name| format!("--table={}", quoted(name))).collect();
+    which.extend(tables.is_empty().then(|| "--exclude-table=*.*".into()));
     which.push("-b".into());
-    let options = format!("{} -c {AS_REPLICA}=replica", own::tool(&node.installed.version));
-    copy_rows(node, from.clone(), which, vec![("PGOPTIONS", options)]).await
+    copy_rows(node, from.clone(), which, into).await
 }
 
-/// Takes back the right that [`copy`] gave to the cluster's user.
+/// Returns the login of [`as_replica`].
+pub(super) async fn delete_rows(node: &Node, tables: &[Name]) -> Result<Login> {
+    let statements: String = tables.iter().map(|name| format!("DELETE FROM ONLY {};\n", quoted(name))).collect();
+    let login = as_replica(node).await?;
+    ask(node, login.clone(), CLUSTER, &statements).await?;
+    Ok(login)
+}
+
+/// The cluster's user, who like replication fires no triggers and checks no foreign keys: the source has done that.
+pub(super) async fn as_replica(node: &Node) -> Result<Login> {
+    let grant = format!("GRANT SET ON PARAMETER {AS_REPLICA} TO {}", ident(&node.plan.accounts.user.user));
+    target(node).await?.batch_execute(&grant).await.map_err(sql(DOING))?;
+    let options = format!("{} -c {AS_REPLICA}=replica", own::tool(&node.installed.version));
+    Ok(login::target(node).into_iter().chain([("PGOPTIONS", options)]).collect())
+}
+
+/// Takes back the right that [`as_replica`] gave to the cluster's user.
 pub(super) async fn end(node: &Node) -> Result<()> {
     let statement = format!("REVOKE SET ON PARAMETER {AS_REPLICA} FROM {}", ident(&node.plan.accounts.user.user));
     target(node).await?.batch_execute(&statement).await.map_err(sql(DOING))

@@ -1,0 +1,109 @@
+//! A copy while the source is read-only: what arrives, what is listed, and what is found to differ.
+
+use super::*;
+
+const UNTIDY: &str = r#"
+CREATE SCHEMA ext; CREATE EXTENSION citext SCHEMA ext; CREATE EXTENSION earthdistance CASCADE; CREATE EXTENSION dblink;
+CREATE SCHEMA old;
+CREATE TABLE old.users (email ext.citext PRIMARY KEY, gone int, "json" json, at timestamptz, span interval, x float8, raw bytea, cost money,
+    place earth, "é\" serial);
+ALTER TABLE old.users DROP gone;
+INSERT INTO old.users VALUES ('A@example.com', '{"a":  1}', '2026-03-04 05:06+02', '-1 day +2 hours', 0.1::float8 + 0.2, '\x00ff', 7, ll_to_earth(1, 2)),
+    ('', NULL, NULL, NULL, 'NaN', '', NULL, NULL);
+CREATE TABLE public.parent (n int); CREATE TABLE public.child (m int) INHERITS (public.parent); CREATE TABLE public.nothing ();
+INSERT INTO public.child VALUES (1, 1), (1, 1); INSERT INTO public.nothing DEFAULT VALUES;
+SELECT lo_from_bytea(7, repeat('x', 1100000)::bytea);
+CREATE ROLE web; GRANT SELECT (n) ON public.parent TO web; CREATE PUBLICATION feed FOR TABLE public.nothing;
+CREATE FUNCTION public.secret() RETURNS int LANGUAGE sql AS 'SELECT 1'; REVOKE ALL ON FUNCTION public.secret FROM PUBLIC;
+ALTER DATABASE old SET search_path = "$user", public, ext; ALTER DATABASE old SET timezone = 'Asia/Tokyo';
+ALTER DATABASE old SET datestyle = 'SQL, DMY'; ALTER DATABASE old SET app.tenant = 'it''s'; ALTER DATABASE old SET log_statement = none;
+ALTER ROLE old SET intervalstyle = iso_8601; ALTER ROLE web IN DATABASE old SET work_mem = '9MB';
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_and_extensions_arrive_and_every_difference_is_told() {
+    let bed = Bed::new().await;
+    let (old, new, migration) = (bed.primary("old").await, newest(&bed, "postgres", "new").await.unwrap(), bed.engine.migration().unwrap());
+    admin(&old).await.batch_execute("ALTER ROLE old SUPERUSER").await.unwrap();
+    run(&old, UNTIDY).await;
+    bed.engine.extensions().unwrap().create(&new, "earthdistance").await.unwrap();
+    const SETTINGS: &str = "SELECT json_agg(setconfig ORDER BY setrole) FROM pg_db_role_setting WHERE setdatabase <> 0";
+    let (from, settings) = (source(&old), answer(&new, SETTINGS).await);
+    assert_eq!(stops(migration, &old, &new).await, None);
+    let mark = migration.stop_writes(&new, &from).await.unwrap();
+    migration.copy(&new, &from, &Progress::default()).await.unwrap();
+    migration.empty(&new).await.unwrap();
+    assert_eq!(answer(&new, SETTINGS).await, settings, "an undone migration leaves no setting");
+
+    // This time the cluster lacks the extension, which only a superuser can create.
+    bed.engine.extensions().unwrap().remove(&new, "earthdistance").await.unwrap();
+    migration.copy(&new, &from, &Progress::default()).await.unwrap();
+    let arrived = migration.compare(&new, &from, &mark, false).await.unwrap();
+    let listed = [
+        "not copied: extension (dblink)",
+        "not copied: privileges of role web (public.parent.n)",
+        "not copied: publication (feed)",
+        "not copied: revoked privileges of PUBLIC (public.secret())",
+        "not copied: settings of role web (work_mem)",
+        "not copied: the setting log_statement = none of the database, which the cluster does not allow",
+    ];
+    assert_eq!((arrived.tables, arrived.rows, arrived.notes), (4, Some(5), listed.map(String::from).into()));
+    const FOUND: &str = "SELECT concat_ws(' ', at, span, current_setting('app.tenant')) FROM users WHERE email = 'a@example.com'";
+    assert_eq!(answer(&new, FOUND).await, answer(&old, FOUND).await);
+
+    for (change, back, named) in [
+        ("UPDATE users SET x = 0.3 WHERE cost IS NOT NULL", "UPDATE users SET x = 0.1::float8 + 0.2 WHERE x = 0.3", "old.users"),
+        ("UPDATE users SET raw = NULL WHERE raw = ''", "UPDATE users SET raw = '' WHERE raw IS NULL", "old.users"),
+        ("UPDATE child SET m = 2", "UPDATE child SET m = 1", "public.child"),
+        ("SELECT lo_put(7, 1099999, 'y')", "SELECT lo_put(7, 1099999, 'x')", "large objects"),
+        (r#"SELECT setval('"users_é\_seq"', 1)"#, r#"SELECT setval('"users_é\_seq"', 2)"#, "sequence"),
+    ] {
+        run(&new, change).await;
+        let differs = migration.compare(&new, &from, &mark, false).await.unwrap_err();
+        assert!(differs.kind == Kind::Integrity && differs.message.contains(named) && !differs.message.contains(';'), "{differs:?}");
+        run(&new, back).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hypertables_arrive_in_timescaledb_and_stop_the_checks_elsewhere() {
+    const MADE: &str = "
+CREATE TABLE devices (id int PRIMARY KEY); INSERT INTO devices VALUES (0), (1);
+CREATE TABLE readings (at timestamptz, device int REFERENCES devices, value float8, twice float8 GENERATED ALWAYS AS (2 * value) STORED,
+    PRIMARY KEY (at, device));
+SELECT create_hypertable('readings', 'at', 'device', 2, chunk_time_interval => interval '10 days');
+INSERT INTO readings SELECT '2026-01-01 UTC'::timestamptz + n * interval '1 day', n % 2, n / 7.0 FROM generate_series(0, 59) n;
+CREATE FUNCTION zero() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN new.value := 0; RETURN new; END';
+CREATE TRIGGER zero BEFORE INSERT ON readings FOR EACH ROW EXECUTE FUNCTION zero();
+CREATE TABLE ticks (n bigint NOT NULL); SELECT create_hypertable('ticks', 'n', chunk_time_interval => 100);
+CREATE FUNCTION last_tick() RETURNS bigint STABLE LANGUAGE sql AS 'SELECT 1::bigint'; SELECT set_integer_now_func('ticks', 'last_tick');
+CREATE VIEW daily AS SELECT time_bucket('1 day', at), count(*) FROM readings GROUP BY 1";
+    const HELD: &str = "SELECT concat((SELECT string_agg(r::text, '' ORDER BY at) FROM readings r), (SELECT count(*) FROM daily),
+        (SELECT string_agg(d::text, '' ORDER BY d::text) FROM timescaledb_information.dimensions d), (SELECT count(*) FROM show_chunks('readings')))";
+    let bed = Bed::new().await;
+    let Some(old) = newest(&bed, "timescaledb", "old").await else { return mainstay_testkit::skipped("TimescaleDB is not installed") };
+    run(&old, MADE).await;
+    let mut plain = newest(&bed, "timescaledb", "new").await.unwrap();
+    let (new, engine) = (plain.clone(), mainstay_engines::by_name("timescaledb").unwrap());
+    let (from, migration) = (source(&old), engine.migration().unwrap());
+    plain.plan.engine = "postgres".into();
+    assert!(
+        stops(migration, &old, &plain).await.is_some_and(|why| why.contains("public.readings") && why.contains("--engine timescaledb"))
+    );
+    assert_eq!(stops(migration, &old, &new).await, None);
+    let mark = migration.stop_writes(&new, &from).await.unwrap();
+    for _ in 0..2 {
+        migration.copy(&new, &from, &Progress::default()).await.unwrap();
+    }
+    let arrived = migration.compare(&new, &from, &mark, false).await.unwrap();
+    assert_eq!((arrived.tables, arrived.rows, arrived.notes), (3, Some(62), vec![]));
+    assert_eq!(answer(&new, HELD).await, answer(&old, HELD).await);
+    run(&new, "UPDATE readings SET value = 7 WHERE value = 1").await;
+    assert_eq!(migration.compare(&new, &from, &mark, false).await.unwrap_err().kind, Kind::Integrity);
+    migration.empty(&new).await.unwrap();
+    assert_eq!(answer(&new, "SELECT count(*) FROM _timescaledb_catalog.hypertable").await, "0");
+    assert_eq!(stops(migration, &old, &new).await, None);
+    migration.allow_writes(&new, &from, None).await.unwrap();
+    run(&old, "CREATE TABLE remarks (at timestamptz, device int, FOREIGN KEY (at, device) REFERENCES readings)").await;
+    assert!(stops(migration, &old, &new).await.is_some_and(|why| why.contains("foreign keys") && why.contains("public.readings")));
+}
