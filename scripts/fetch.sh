@@ -9,8 +9,11 @@ set -euo pipefail
 fetch() {
   case $name in
   valkey) debian trixie 'valkey-server valkey-tools' usr/bin/valkey-{server,cli,benchmark,check-aof,check-rdb} ;;
+  valkey9) debian sid 'valkey-server valkey-tools' usr/bin/valkey-{server,cli,benchmark,check-aof,check-rdb} ;;
+  redis8) conda redis-server=8.8 ;;
   postgresql17) debian trixie 'postgresql-17 postgresql-17-timescaledb' \
     usr/{lib,share}/postgresql/17 usr/lib/postgresql/17/lib/timescaledb.so ;;
+  postgresql18) debian sid postgresql-18 usr/{lib,share}/postgresql/18 ;;
   mariadb) debian trixie 'mariadb-server mariadb-backup galera-4 socat' usr/share/mariadb usr/lib/{mysql,galera,libgalera_smm.so} usr/sbin/mariadbd \
     usr/bin/{mariadb{,-admin,-backup,-binlog,-check,-dump,-install-db,-upgrade},mbstream,my_print_defaults,resolveip,socat1,wsrep_sst_{common,mariabackup}}
     ln -sf socat1 "$dir/usr/bin/socat" ;;
@@ -29,6 +32,13 @@ fetch() {
 }
 
 say() { printf 'fetch %s: %s\n' "$name" "$*"; }
+
+# A package of conda-forge, whose programs find their libraries beside them.
+conda() {
+  begin usr micromamba
+  micromamba create -q -y --always-copy -p "$work" -c conda-forge "$1" >/dev/null
+  finish "$work"
+}
 
 # conda-forge's build lacks the security plugin, which the official packages have. It runs on the machine's Java.
 opensearch() {

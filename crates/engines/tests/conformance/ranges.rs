@@ -51,6 +51,9 @@ enum Nodes {
 const ONLY: &str = "MAINSTAY_ENGINE";
 /// PostgreSQL with an extension.
 const EDITIONS: [&str; 2] = ["timescaledb", "hydra"];
+/// Versions that are tried only under a name of their own, so that fetching them changes no other test: that name, as
+/// `scripts/fetch.sh` has it, the engine, and the major version.
+pub const LATER: [(&str, &str, &str); 3] = [("postgresql18", "postgres", "18"), ("valkey9", "valkey", "9"), ("redis8", "redis", "8")];
 
 async fn run(nodes: Nodes, range: Range, case: impl AsyncFn(&Bed)) {
     end_what_killed_runs_left().await;
@@ -60,17 +63,15 @@ async fn run(nodes: Nodes, range: Range, case: impl AsyncFn(&Bed)) {
     }
     let (only, mut applies) = (std::env::var(ONLY).ok(), false);
     for engine in engines() {
+        let name = only.as_deref().unwrap_or(engine.info().name);
         let (info, kind) = (engine.info(), if engine.failover().is_some() { Nodes::Replicate } else { Nodes::Vote });
         let is_in_range = [Nodes::Any, kind].contains(&nodes) && (range == Range::All || !EDITIONS.contains(&info.name));
-        if !is_in_range || only.as_deref().is_some_and(|only| only != info.name) {
+        if !is_in_range || engine_of(name) != info.name {
             continue;
         }
-        let versions = versions(engine.as_ref()).await;
-        if versions.is_empty() {
-            missing(&format!("{} is not installed; {}", info.title, info.install_hint));
-        }
-        let most = if range == Range::Newest && kind == Nodes::Replicate { 1 } else { versions.len() };
-        for installed in versions.iter().take(most) {
+        let (tried, versions) = versions(engine.as_ref(), name).await;
+        let most = if range == Range::Newest && kind == Nodes::Replicate { 1 } else { tried.len() };
+        for installed in tried.iter().take(most) {
             let bed = Bed::new(engine.clone(), installed.clone(), versions.clone()).await;
             // Shown where the case fails.
             eprintln!("{} {}", info.title, installed.version);
@@ -88,20 +89,41 @@ pub fn engines() -> impl Iterator<Item = Arc<dyn Engine>> {
     mainstay_engines::all().into_iter().filter(|engine| engine.attached().is_none() && engine.clients() != Clients::PrimaryOnly)
 }
 
-/// Newest first.
-async fn versions(engine: &dyn Engine) -> Vec<Installed> {
+fn engine_of(name: &str) -> &str {
+    LATER.iter().find(|later| later.0 == name).map_or(name, |later| later.1)
+}
+
+/// The newest version of another engine, or one of [`LATER`].
+pub async fn bed_of(name: &str) -> Option<Bed> {
+    let engine = mainstay_engines::by_name(engine_of(name)).unwrap();
+    let (tried, versions) = versions(engine.as_ref(), name).await;
+    Some(Bed::new(engine, tried.into_iter().next()?, versions).await)
+}
+
+/// Those that are tried under this name, and all. Newest first.
+async fn versions(engine: &dyn Engine, name: &str) -> (Vec<Installed>, Vec<Installed>) {
     let scratch = tempfile::tempdir().unwrap();
     let runtime = ProcessRuntime::new(scratch.path().join("runtime"), Options::default()).unwrap();
-    engine.discover(runtime.as_ref(), &extra_dirs()).await
+    let all = engine.discover(runtime.as_ref(), &extra_dirs(name)).await;
+    let major = LATER.iter().find(|later| later.0 == name).map(|later| later.2);
+    let is_tried = |installed: &&Installed| major.is_none() || installed.version.split('.').next() == major;
+    let tried: Vec<_> = all.iter().filter(is_tried).cloned().collect();
+    match major {
+        _ if !tried.is_empty() => {}
+        Some(_) => missing(&format!("{name} is not here; scripts/fetch.sh {name} .deps/{name} unpacks it")),
+        None => missing(&format!("{} is not installed; {}", engine.info().title, engine.info().install_hint)),
+    }
+    (tried, all)
 }
 
 /// Folders with unpacked packages: those that are named, and those that scripts fetched.
-fn extra_dirs() -> Vec<PathBuf> {
+fn extra_dirs(name: &str) -> Vec<PathBuf> {
     let named = std::env::var_os("MAINSTAY_ENGINE_DIRS").unwrap_or_default();
     let named = std::env::split_paths(&named).filter(|p| p.is_dir()).filter_map(|p| p.canonicalize().ok());
     let fetched = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps");
     let fetched = std::fs::read_dir(fetched).into_iter().flatten().flatten().filter_map(|e| e.path().canonicalize().ok());
-    let mut all: Vec<_> = named.chain(fetched).collect();
+    let is_hidden = |dir: &PathBuf| LATER.iter().any(|later| later.0 != name && dir.ends_with(later.0));
+    let mut all: Vec<_> = named.chain(fetched).filter(|dir| !is_hidden(dir)).collect();
     all.sort();
     all.dedup();
     all
