@@ -4,9 +4,13 @@
 //! [`Engine::bootstrap`](crate::engine::Engine::bootstrap) prepares the node's directory for the engine's own notes, and
 //! [`Engine::started`](crate::engine::Engine::started) undoes what an interrupted backup left.
 
-use crate::{Result, engine::Node};
+use crate::{Result, engine::Node, place::S3Place};
 use async_trait::async_trait;
-use mainstay_model::backup::{Facts, RestoreStep};
+use mainstay_model::{
+    Secret,
+    backup::{Facts, RestoreStep},
+};
+use std::{collections::BTreeMap, io::Read, sync::Arc, time::Duration};
 
 pub const URL: &str = "url";
 
@@ -24,3 +28,16 @@ pub trait Attached: Send + Sync {
         None
     }
 }
+
+/// The objects below a prefix in S3, where such a cluster writes its own backups. Calls block, as those of a
+/// [`Source`](crate::storage::Source) do.
+pub trait Bucket: Send + Sync {
+    /// Their sizes, by their keys without the prefix.
+    fn list(&self) -> Result<BTreeMap<String, u64>>;
+
+    /// The reader fails if the object has fewer than `size` bytes.
+    fn open(self: Arc<Self>, key: &str, size: u64) -> Box<dyn Read + Send>;
+}
+
+/// With the secret access key, and how long the server may be without a good answer.
+pub type OpenBucket = fn(&S3Place, &Secret, Duration) -> Result<Arc<dyn Bucket>>;
