@@ -75,7 +75,7 @@ fn source(node: &Node) -> Source {
 }
 
 /// A primary of the newest version that is unpacked or installed.
-async fn newest(bed: &Bed, engine: &str, cluster: &str) -> Option<Node> {
+pub async fn newest(bed: &Bed, engine: &str, cluster: &str) -> Option<Node> {
     let unpacked = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps")).into_iter().flatten().flatten();
     let mut unpacked: Vec<PathBuf> = unpacked.filter_map(|entry| entry.path().canonicalize().ok()).collect();
     unpacked.extend(std::env::var_os("MAINSTAY_ENGINE_DIRS").iter().flat_map(std::env::split_paths));
