@@ -310,6 +310,7 @@ impl Filter for Dump {
             let more = notes.split_off(MOST_NOTES).len();
             notes.push(format!("{more} more notes like these are not shown"));
         }
+        notes.extend(self.ending.doubt());
         self.notes = notes;
         Ok(())
     }

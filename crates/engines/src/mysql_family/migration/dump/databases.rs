@@ -101,7 +101,7 @@ impl Databases {
                 return Fate::LeftOut;
             }
         }
-        if self.is_home_unused && statement.has(0, &["CREATE"]) {
+        if self.is_home_unused && statement.token(0).is_any(&["CREATE", "ALTER", "RENAME", "EXECUTE"]) {
             self.is_home_unused = self.current != self.home && statement.tokens.iter().all(|token| token.value() != self.home);
         }
         let Some(kind) = kind.map(|at| statement.token(at)) else { return Fate::Stays };

@@ -13,6 +13,8 @@ pub(super) struct Ending {
     /// The first variable in which the dump saved a setting, until that is restored.
     saved: Option<String>,
     has_locks: bool,
+    /// Some tools turn these checks on again with their last statement. Others never do, so this is only a doubt.
+    is_without_key_checks: bool,
     /// A transaction was begun with a statement. Only a statement counts as its end, as exports have definitions inside of it.
     is_begun: bool,
     is_without_autocommit: bool,
@@ -37,9 +39,9 @@ impl Ending {
         } else if text.starts_with("Adminer ") && text.ends_with(" dump") {
             self.tool = Some(Tool::Adminer);
         } else if text.starts_with(COMPLETED) {
-            (self.tool, self.saved, self.has_locks) = (None, None, false);
+            (self.tool, self.saved, self.has_locks, self.is_without_key_checks) = (None, None, false, false);
         } else if self.tool == Some(Tool::Adminer) && text.get(..10).is_some_and(|date| date.parse::<jiff::civil::Date>().is_ok()) {
-            self.tool = None;
+            (self.tool, self.is_without_key_checks) = (None, false);
         }
         Ok(())
     }
@@ -69,9 +71,12 @@ impl Ending {
         } else if self.saved.is_none() && name.starts_with("@old_") && matches!(value, [a, b, ..] if a.is("@") && b.is("@")) {
             self.saved = Some(name.into());
         }
+        let is_off = last.names_any(&["0", "OFF", "FALSE"]);
         if name == "autocommit" {
-            self.is_without_autocommit = last.names_any(&["0", "OFF", "FALSE"]);
-            self.has_uncommitted_rows &= self.is_without_autocommit;
+            self.is_without_autocommit = is_off;
+            self.has_uncommitted_rows &= is_off;
+        } else if name == "foreign_key_checks" {
+            self.is_without_key_checks = is_off;
         }
     }
 
@@ -81,6 +86,11 @@ impl Ending {
             Some(Tool::Adminer) => Err(cut("its last line, a comment with the date, is missing")),
             None => Ok(()),
         }
+    }
+
+    /// A note for a sign that whole dumps have too.
+    pub fn doubt(&self) -> Option<String> {
+        self.is_without_key_checks.then(|| "the dump does not turn FOREIGN_KEY_CHECKS on again; make sure that it is not cut off".into())
     }
 
     pub fn judge(&self) -> Result<(), String> {

@@ -27,6 +27,8 @@ fn what_only_looks_like_a_statement_stays_as_it_is() {
         "DO 1;\nINSERT INTO t VALUES ('a\r\nb');\n",
         "-- Host: db    Database: shop\nCREATE VIEW v AS SELECT shop.id, EXTRACT(DAY FROM shop.at) FROM shop;",
         "CREATE EVENT e ON SCHEDULE EVERY 1 DAY DISABLE DO DO 1;",
+        "SET FOREIGN_KEY_CHECKS = 0; SET FOREIGN_KEY_CHECKS = 1;",
+        "CREATE DATABASE a; USE a; RENAME TABLE t TO app.t; CREATE DATABASE IF NOT EXISTS app;",
     ] {
         assert_eq!(passed(text).unwrap(), (text.into(), vec![]));
     }
@@ -55,6 +57,7 @@ fn each_change_has_a_note() {
         ("use shop\nDO 1;", "CREATE DATABASE IF NOT EXISTS `shop`;use shop;\nDO 1;", "shop is created"),
         ("DO 1;\r\nDO 'a\r\nb';\r\n", "DO 1;\nDO 'a\nb';\n", "CR LF"),
         ("DO 1\n", "DO 1\n;", "no delimiter"),
+        ("SET FOREIGN_KEY_CHECKS = 0;", "SET FOREIGN_KEY_CHECKS = 0;", "cut off"),
     ] {
         let (out, notes) = passed(given).unwrap();
         assert_eq!(out, wanted);
