@@ -1,6 +1,11 @@
 //! Compares the catalogues of both sides, and lists what has not arrived.
 
-use super::{OWN_SCHEMA, checksum::SETTINGS, dialogue::Sides, settings};
+use super::{
+    OWN_SCHEMA,
+    checksum::SETTINGS,
+    dialogue::{Dialogue, Sides},
+    settings,
+};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::error::shown;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,7 +68,7 @@ fn with_objects() -> String {
         "{SETTINGS}
 WITH schemas AS (SELECT n.oid FROM pg_namespace n WHERE {OWN_SCHEMA} AND n.nspname !~ {OURS} AND NOT EXISTS (
     SELECT FROM pg_depend WHERE classid = 'pg_namespace'::regclass AND objid = n.oid AND deptype = 'e')),
-parts AS (SELECT classid, objid FROM pg_depend WHERE objid >= 16384 AND objsubid = 0 AND (deptype = 'e' OR deptype = 'i'
+parts AS (SELECT classid, objid FROM pg_depend WHERE objsubid = 0 AND (deptype = 'e' OR deptype = 'i' AND objid >= 16384
     AND classid IN ('pg_proc'::regclass, 'pg_cast'::regclass))),
 relations AS (SELECT c.oid, c.relkind FROM pg_class c LEFT JOIN pg_index i ON i.indexrelid = c.oid
     WHERE c.relnamespace IN (SELECT oid FROM schemas) AND ('pg_class'::regclass::oid, coalesce(i.indrelid, c.oid)) NOT IN (SELECT * FROM parts)
@@ -127,13 +132,26 @@ type Object = (String, String, String, bool);
 /// Names by what is said about them.
 type Listed = BTreeMap<String, BTreeSet<String>>;
 
-/// One sentence for each kind of thing that differs.
-pub(super) async fn notes(node: &Node, sides: &mut Sides) -> Result<Vec<String>> {
-    let (theirs, ours) = sides.read::<Vec<Object>>(&(with_objects() + &DEFINED.replace("{ours}", OURS))).await?;
-    let never: Vec<(String, String)> = sides.source.read(&(with_objects() + NEVER_COPIED)).await?;
+/// A word that changes with every object and privilege of the database, and is much cheaper to get than they are. Objects of
+/// other kinds than these have rows in `pg_depend`. The migration itself rewrites the comment of its publication.
+pub(super) async fn stamp(session: &mut Dialogue) -> Result<String> {
+    const CATALOGUES: &str = "attrdef attribute class constraint database default_acl depend enum index inherits namespace policy proc \
+        publication publication_rel rewrite seclabel sequence trigger type";
+    let all = CATALOGUES.split(' ').chain(["description WHERE classoid <> 'pg_publication'::regclass"]);
+    let sums: Vec<String> = all.map(|name| format!("(SELECT concat(count(*), '/', sum(xmin::text::bigint)) FROM pg_{name})")).collect();
+    session.ask(&format!("SELECT md5(concat_ws(' ', {}));", sums.join(", "))).await
+}
+
+/// One sentence for each kind of thing that differs. Without `of_objects`, only for what [`stamp`] does not notice.
+pub(super) async fn notes(node: &Node, sides: &mut Sides, of_objects: bool) -> Result<Vec<String>> {
+    let (mut listed, mut never) = (Listed::new(), Vec::<(String, String)>::new());
+    if of_objects {
+        let (theirs, ours) = sides.read::<Vec<Object>>(&(with_objects() + &DEFINED.replace("{ours}", OURS))).await?;
+        listed = differences(&theirs, &ours);
+        never = sides.source.read(&(with_objects() + NEVER_COPIED)).await?;
+    }
     let (their_rows, our_rows) = sides.read::<BTreeMap<String, String>>(ADDED_ROWS).await?;
     let settings = settings::notes(node, &mut sides.source).await?;
-    let mut listed = differences(&theirs, &ours);
     let rows = their_rows.iter().filter(|(table, rows)| our_rows.get(*table) != Some(*rows));
     for (kind, name) in never.into_iter().chain(rows.map(|(table, _)| ("rows in tables of extensions".into(), table.clone()))) {
         listed.entry(format!("not copied: {}", shown(&kind))).or_default().insert(name);

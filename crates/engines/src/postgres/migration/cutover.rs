@@ -167,7 +167,8 @@ pub(super) async fn verify(node: &Node, source: &Source, name: &str, progress: &
     holder.ask("COMMIT;").await?;
     drop(holder);
     let (published, others): (Vec<_>, Vec<_>) = tables(&mut both.sides.source, name).await?.0.into_iter().partition(|t| t.is_published);
-    let mark = published.iter().map(|table| table.stamp.as_str()).collect::<Vec<_>>().join(" ");
+    let of_catalogue = catalogue::stamp(&mut both.sides.source).await?;
+    let mark = published.iter().map(|table| table.stamp.as_str()).chain([of_catalogue.as_str()]).collect::<Vec<_>>().join(" ");
     unverified(&mut both.sides.source, name, &mark).await?;
     both.tables(&among(&published.into_iter().map(|table| table.name).collect::<Vec<_>>())).await?;
     for table in others {
@@ -179,7 +180,7 @@ pub(super) async fn verify(node: &Node, source: &Source, name: &str, progress: &
     live::same_definitions(node, &mut both.sides).await?;
     let cause = "replication does not carry changes such as ALTER TABLE … USING; start the migration again";
     let mut arrived = both.result().map_err(|e| e.with_hint(cause))?;
-    arrived.notes.extend(catalogue::notes(node, &mut both.sides).await?);
+    arrived.notes.extend(catalogue::notes(node, &mut both.sides, true).await?);
     Ok(Verified { arrived, mark })
 }
 
@@ -191,8 +192,10 @@ pub(super) async fn hand_over(node: &Node, source: &Source, name: &str, verified
     let (mut sides, admin) = tokio::try_join!(Sides::open(node, &from), target(node))?;
     // What is known to fail ends no session.
     sides.source.ask(&refuse).await?;
-    unverified(&mut sides.source, name, verified).await?;
-    live::same_definitions(node, &mut sides).await?;
+    let mut tables = unverified(&mut sides.source, name, verified).await?;
+    if !verified.ends_with(&catalogue::stamp(&mut sides.source).await?) {
+        live::same_definitions(node, &mut sides).await?;
+    }
     sides.source = hold(node, &from, &mut sides.source, name).await?;
     let read_only = format!("ALTER DATABASE {database} SET default_transaction_read_only = on;");
     sides.source.ask(&format!("{refuse} {read_only} {end} COMMIT; {end} SELECT pg_sleep(0.2); {end} SELECT pg_sleep({ENDED});")).await?;
@@ -201,14 +204,17 @@ pub(super) async fn hand_over(node: &Node, source: &Source, name: &str, verified
         return Err(too_slow());
     }
     publication::watch(&mut sides.source, name).await?;
-    live::same_definitions(node, &mut sides).await?;
+    let is_as_verified = verified.ends_with(&catalogue::stamp(&mut sides.source).await?);
+    if !is_as_verified {
+        live::same_definitions(node, &mut sides).await?;
+        tables = unverified(&mut sides.source, name, verified).await?;
+    }
     settings::copy(node, &mut sides.source).await?;
-    let tables = unverified(&mut sides.source, name, verified).await?;
     let unpublished: Vec<Name> = tables.iter().filter(|table| !table.is_published).map(|table| table.name.clone()).collect();
     tokio::try_join!(rest::copy(node, &from, &unpublished), copy_sequences(&mut sides))?;
     // The worker commits without waiting for the disk, and this commit waits for all before it.
     live::mark_complete(&admin, name).await?;
-    Ok(Mark { written, unverified: tables.into_iter().map(|table| table.name).collect() })
+    Ok(Mark { written, unverified: tables.into_iter().map(|table| table.name).collect(), is_as_verified })
 }
 
 /// Replication leaves them out, and the next row would get a number that is taken.

@@ -92,12 +92,14 @@ struct Mark {
     written: String,
     /// At a cutover, the tables that have not been compared as they are now.
     unverified: Vec<Name>,
+    /// At a cutover, whether all objects are as they were when their differences were listed.
+    is_as_verified: bool,
 }
 
 impl Mark {
     /// Without a cutover, a mark is the bare number.
     fn read(text: &str) -> Mark {
-        serde_json::from_str(text).unwrap_or_else(|_| Mark { written: text.into(), unverified: vec![] })
+        serde_json::from_str(text).unwrap_or_else(|_| Mark { written: text.into(), unverified: vec![], is_as_verified: false })
     }
 }
 
@@ -196,7 +198,7 @@ async fn compare(node: &Node, from: &Login, mark: &Mark, quickly: bool) -> Resul
         return Err(source_changed());
     }
     let mut arrived = both.result()?;
-    arrived.notes.extend(catalogue::notes(node, &mut both.sides).await?);
+    arrived.notes.extend(catalogue::notes(node, &mut both.sides, !(quickly && mark.is_as_verified)).await?);
     Ok(arrived)
 }
 

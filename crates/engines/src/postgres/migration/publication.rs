@@ -24,11 +24,13 @@ use std::{collections::BTreeSet, time::Duration};
 const LOCK_TRIES: u32 = 60;
 const TRY_EVERY: Duration = Duration::from_millis(500);
 
-/// The rows `r` of `pg_publication_rel` that publish the table `c`: its own, or that of its partitioned table.
+/// The rows `r` of `pg_publication_rel` that publish the table `c`: its own, or that of its partitioned table. `OFFSET` makes the
+/// server look each up by its index: its statistics know nothing of the new rows, and it would read all of them for each table.
 pub(super) fn memberships(name: &str) -> String {
     format!(
-        "FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid
-          WHERE p.pubname = '{name}' AND r.prrelid IN (c.oid, pg_partition_root(c.oid)::oid)"
+        "FROM (SELECT xmin, prpubid FROM pg_publication_rel WHERE prrelid = c.oid
+               UNION ALL SELECT xmin, prpubid FROM pg_publication_rel WHERE c.relispartition AND prrelid = pg_partition_root(c.oid) OFFSET 0) r
+          JOIN pg_publication p ON p.oid = r.prpubid WHERE p.pubname = '{name}'"
     )
 }
 

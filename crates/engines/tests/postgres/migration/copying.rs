@@ -103,6 +103,9 @@ CREATE VIEW daily AS SELECT time_bucket('1 day', at), count(*) FROM readings GRO
     migration.empty(&new).await.unwrap();
     assert_eq!(answer(&new, "SELECT count(*) FROM _timescaledb_catalog.hypertable").await, "0");
     assert_eq!(stops(migration, &old, &new).await, None);
+    let without = source(&bed.primary("plain").await);
+    let unwritten = migration.stop_writes(&new, &without).await.unwrap();
+    assert_eq!(migration.compare(&new, &without, &unwritten, false).await.unwrap().notes, [""; 0], "the extension is no difference");
     migration.allow_writes(&new, &from, None).await.unwrap();
     run(&old, "CREATE TABLE remarks (at timestamptz, device int, FOREIGN KEY (at, device) REFERENCES readings)").await;
     assert!(stops(migration, &old, &new).await.is_some_and(|why| why.contains("foreign keys") && why.contains("public.readings")));

@@ -85,7 +85,8 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
     live.detach(&new, NAME).await.unwrap();
     mainstay_testkit::assert_fast("the pause of a cutover", begun.elapsed(), Duration::from_secs(2));
     live.clean(&new, &from, NAME, before.as_deref()).await.unwrap();
-    assert_eq!(notes, ["changed at the source after the copy: columns of table (public.plain)", "not copied: view (public.later)"]);
+    let listed = ["changed at the source after the copy: columns of table (public.plain)", "not copied: view (public.later)"];
+    assert_eq!((verified.arrived.notes, notes), (listed.map(String::from).into(), vec![]));
     assert_eq!((verified.arrived.tables, verified.arrived.rows), (12, Some(21)));
     assert_eq!(dumped(&new, &new).await, dumped(&old, &new).await);
     const GENERATED: &str = "SELECT attgenerated FROM pg_attribute WHERE attname = 'twice'";
@@ -122,6 +123,12 @@ async fn what_the_log_does_not_carry_is_found() {
     .await;
     let refused = live.hand_over(&new, &from, NAME, &verified).await.unwrap_err();
     assert!(refused.code == "pause_too_long" && refused.message.contains("public.large"), "{refused:?}");
+
+    let verified = verify().await.unwrap().mark;
+    run(&old, "CREATE FUNCTION late() RETURNS int LANGUAGE sql AS 'SELECT 1'").await;
+    let mark = live.hand_over(&new, &from, NAME, &verified).await.unwrap();
+    assert_eq!(migration.compare(&new, &from, &mark, true).await.unwrap().notes, ["not copied: function (public.late())"]);
+    migration.allow_writes(&new, &from, before.as_deref()).await.unwrap();
 
     let verified = verify().await.unwrap().mark;
     run(&old, r#"ALTER TABLE small ALTER "json" TYPE int USING "json" + 1; INSERT INTO scratch VALUES ('new')"#).await;
