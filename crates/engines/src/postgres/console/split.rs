@@ -1,6 +1,8 @@
 //! Where a statement ends: at a semicolon outside of quotes, comments, parentheses and the body of an SQL
 //! function, as `psql` sees it.
 
+use std::ops::Range;
+
 /// Lines of a statement that is not whole yet.
 #[derive(Default)]
 pub(in crate::postgres) struct Splitter {
@@ -13,6 +15,8 @@ pub(in crate::postgres) struct Splitter {
     words: Vec<String>,
     /// `BEGIN`s and `CASE`s that are open in it.
     blocks: u32,
+    /// A backslash escapes in every string, as after `SET standard_conforming_strings = off`.
+    pub has_escapes: bool,
 }
 
 /// What stands around the next character.
@@ -47,15 +51,40 @@ impl Splitter {
             at += taken;
             let ends = taken == 1 && chars[at - 1] == ';' && self.at == Place::Plain && self.parens == 0 && self.blocks == 0;
             if ends {
-                let whole_one = std::mem::take(self);
+                let whole_one = self.reset();
                 // Semicolons with nothing before them are nothing.
                 whole.extend(whole_one.has_code.then(|| whole_one.text.trim().to_string()));
             }
         }
         if !self.is_unfinished() {
-            *self = Splitter::default();
+            self.reset();
         }
         whole
+    }
+
+    fn reset(&mut self) -> Splitter {
+        std::mem::replace(self, Splitter { has_escapes: self.has_escapes, ..Splitter::default() })
+    }
+
+    /// The words, quoted texts and signs of a statement, without spaces and comments, as ranges of its bytes.
+    pub fn tokens(&self, statement: &str) -> impl Iterator<Item = Range<usize>> + use<> {
+        let mut reader = Splitter { has_escapes: self.has_escapes, ..Splitter::default() };
+        let (chars, mut at, mut byte) = (statement.chars().collect::<Vec<_>>(), 0, 0);
+        std::iter::from_fn(move || {
+            let mut start = byte;
+            reader.has_code = false;
+            while at < chars.len() {
+                let taken = reader.step(&chars[at..]);
+                byte += chars[at..at + taken].iter().map(|c| c.len_utf8()).sum::<usize>();
+                at += taken;
+                match reader.at {
+                    Place::Plain if reader.has_code => return Some(start..byte),
+                    Place::Plain => start = byte,
+                    _ => {}
+                }
+            }
+            None
+        })
     }
 
     /// Looks at what comes next, and says how many characters of it belong together.
@@ -64,7 +93,7 @@ impl Splitter {
         match (&mut self.at, pair) {
             (Place::Plain, _) => return self.plain(next, pair),
             (Place::Single { escapes: true }, ('\\', _)) => return next.len().min(2),
-            // A doubled quote is one inside; it ends and begins anew, which comes to the same.
+            (Place::Single { .. }, ('\'', '\'')) | (Place::Double, ('"', '"')) => return 2,
             (Place::Single { .. }, ('\'', _)) | (Place::Double, ('"', _)) => self.at = Place::Plain,
             (Place::Block(_), ('/', '*')) => self.deeper(1),
             (Place::Block(_), ('*', '/')) => {
@@ -94,12 +123,12 @@ impl Splitter {
         let comments = matches!(pair, ('-', '-') | ('/', '*'));
         self.has_code |= !comments && pair.0 != ';' && !pair.0.is_whitespace();
         match pair {
-            ('-', '-') => return next.iter().position(|c| *c == '\n').unwrap_or(next.len()),
+            ('-', '-') => return next.iter().position(|c| matches!(c, '\n' | '\r')).unwrap_or(next.len()),
             ('/', '*') => {
                 self.at = Place::Block(1);
                 return 2;
             }
-            ('\'', _) => self.at = Place::Single { escapes: false },
+            ('\'', _) => self.at = Place::Single { escapes: self.has_escapes },
             ('"', _) => self.at = Place::Double,
             ('(', _) => self.parens += 1,
             (')', _) => self.parens = self.parens.saturating_sub(1),
@@ -125,9 +154,9 @@ impl Splitter {
         }
         match word.as_str() {
             // `BEGIN ATOMIC` of a function, and nothing else that begins.
-            "begin" if self.makes_routine() => self.blocks += 1,
-            "case" if self.blocks > 0 => self.blocks += 1,
-            "end" => self.blocks = self.blocks.saturating_sub(1),
+            "begin" if self.parens == 0 && self.makes_routine() => self.blocks += 1,
+            "case" if self.parens == 0 && self.blocks > 0 => self.blocks += 1,
+            "end" if self.parens == 0 => self.blocks = self.blocks.saturating_sub(1),
             _ => {}
         }
         if self.words.len() < 4 {
@@ -187,6 +216,8 @@ mod tests {
         for one in [
             "select ';', '''; ', \"a;\"\"b\";",
             r"select E'\';', 'a\';",
+            r"select E'a''\';';",
+            "create function f(begin int) returns int return 1;",
             "select $$ ; $$, $x$ ; $$ ; $x$;",
             "select 1 -- ; '\n;",
             "select /* ; /* ; */ ; */ 1;",
@@ -205,6 +236,13 @@ mod tests {
         assert_eq!(split("begin; select 1; end;").0.len(), 3);
         assert_eq!(split("select $1; select 2;").0.len(), 2);
         assert_eq!(split("select e'a;b'; select rate'x;';").0, ["select e'a;b';", "select rate'x;';"]);
+    }
+
+    #[test]
+    fn tokens_are_whole_and_comments_are_none() {
+        let text = "/* a */ SET \"é\"\"x\" -- b\r= E'c''\\'', $d$;$d$;";
+        let tokens: Vec<&str> = Splitter::default().tokens(text).map(|range| &text[range]).collect();
+        assert_eq!(tokens, ["SET", "\"é\"\"x\"", "=", "E'c''\\''", ",", "$d$;$d$"]);
     }
 
     #[test]

@@ -1,339 +1,386 @@
-//! A dump in plain SQL, as `pg_dump` writes it by default. It is read here and sent statement by statement as the
-//! cluster's user: `psql` would obey commands in it that start programs.
+//! A dump in plain SQL. It is read here and sent statement by statement as the cluster's user: `psql` would obey commands in it
+//! that start programs. Each statement runs, is named in a note, or ends the load.
+
+mod commands;
+mod lines;
+mod notes;
+mod statement;
+mod triggers;
+
+pub(super) use triggers::AS_REPLICA;
 
 use super::{login, policies};
 use crate::{
-    migrating::{GZIP, unreadable},
-    postgres::{connect::sql, console::Splitter},
+    dump_file::{DumpFile, Encoding},
+    migrating::said,
+    postgres::{
+        connect::{ident, sql},
+        console::Splitter,
+        edition, extensions,
+    },
 };
 use bytes::{Bytes, BytesMut};
-use flate2::read::MultiGzDecoder;
+use commands::Command;
 use futures::SinkExt;
+use lines::{BLOCK, Decoder, Lines};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{Error, error::shown};
-use std::{
-    fs::File,
-    io::{self, BufRead, BufReader, Read},
-    path::Path,
-    pin::pin,
-};
-use tokio::sync::mpsc;
-use tokio_postgres::{Client, error::SqlState};
+use notes::Notes;
+use statement::{DATABASE, Excuse, Statement, Treat};
+use std::pin::pin;
+use tokio_postgres::{Client, SimpleQueryMessage, error::SqlState};
+use triggers::Triggers;
 
-/// Lines are handed over in blocks of about this size.
-const BLOCK: usize = 256 << 10;
-/// No row of PostgreSQL is longer.
-const LONGEST: u64 = 1 << 30;
 /// Comments of `pg_dump`. Without the second, a pipe may have ended early, between two statements.
 const BEGIN: &str = "-- PostgreSQL database dump";
 const END: &str = "-- PostgreSQL database dump complete";
-/// How much of a dump is looked at to know its format.
-const HEAD: u64 = 512;
+const ONE_DATABASE: &str = "a cluster takes one database, so create a dump of each with pg_dump";
+const HYPERTABLES: &str = "the dump has hypertables of TimescaleDB, which only a superuser can load; migrate from the running server into a \
+    TimescaleDB cluster instead (--from), or create the hypertables there and copy their rows with \\copy";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
-    /// Of `pg_dump -Fc` or `-Ft`.
-    Archive,
-    Script,
-}
-
-/// Refuses a compressed archive: the tool that reads it would need it unpacked.
-pub(super) fn format(dump: &Path) -> Result<Format> {
-    let head = |mut from: Box<dyn Read>| -> io::Result<Vec<u8>> {
-        let mut head = vec![];
-        from.by_ref().take(HEAD).read_to_end(&mut head)?;
-        Ok(head)
+/// `is_archive`: the script is what `pg_restore` made of an archive, so nobody knows its lines.
+pub(super) async fn load(node: &Node, dump: DumpFile, is_archive: bool) -> Result<Vec<String>> {
+    let mut loader = Loader {
+        node,
+        client: session(node).await?,
+        lines: Lines::read(dump.content),
+        is_marked: dump.encoding != Encoding::Unmarked,
+        has_new_line_ends: dump.has_new_line_ends,
+        splitter: Splitter::default(),
+        decoder: Decoder::default(),
+        triggers: Triggers::default(),
+        notes: Notes::default(),
+        database: None,
+        is_first: true,
+        missing: vec![],
+        begun: None,
+        is_restricted: false,
     };
-    let is_archive = |head: &[u8]| head.starts_with(b"PGDMP") || head.get(257..262) == Some(b"ustar".as_slice());
-    let plain = head(Box::new(File::open(dump)?))?;
-    if is_archive(&plain) {
-        return Ok(Format::Archive);
+    while let Some(line) = loader.lines.next().await? {
+        let place = loader.lines.number;
+        loader.line(line).await.map_err(|e| if is_archive { e } else { e.context(format!("line {place} of the dump")) })?;
     }
-    if plain.starts_with(&GZIP) && is_archive(&head(Box::new(MultiGzDecoder::new(File::open(dump)?))).map_err(unreadable)?) {
-        let why = "the file is a compressed archive of pg_dump; unpack it with gunzip first (the archive itself is compressed already)";
-        return Err(Error::invalid("file", why));
-    }
-    Ok(Format::Script)
+    loader.refuse_unfinished().await?;
+    Ok(loader.notes.sentences())
 }
 
-/// What is done with a statement.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Treat {
-    Run,
-    /// It is about accounts or other servers, and all belongs to the cluster's user here.
-    Skip,
-    /// Only a superuser may do it in some cases. Where the server refuses, that is told.
-    Try,
-}
-
-fn treat(statement: &str) -> Treat {
-    let is = |start: &str| statement.get(..start.len()).is_some_and(|s| s.eq_ignore_ascii_case(start));
-    let skipped = [
-        "GRANT ",
-        "REVOKE ",
-        "ALTER DEFAULT PRIVILEGES ",
-        "SET SESSION AUTHORIZATION ",
-        "SET default_tablespace ",
-        "CREATE PUBLICATION ",
-        "ALTER PUBLICATION ",
-        "CREATE SUBSCRIPTION ",
-        "ALTER SUBSCRIPTION ",
-    ];
-    let tried =
-        ["CREATE EXTENSION ", "COMMENT ON EXTENSION ", "CREATE EVENT TRIGGER ", "ALTER EVENT TRIGGER ", "COMMENT ON EVENT TRIGGER "];
-    if skipped.into_iter().any(is) || is("ALTER ") && gives_away(statement) {
-        Treat::Skip
-    } else if tried.into_iter().any(is) || is("SET ") {
-        // Later versions have settings that this one does not know.
-        Treat::Try
-    } else {
-        Treat::Run
-    }
-}
-
-/// Ends with `OWNER TO` and a name.
-fn gives_away(statement: &str) -> bool {
-    let Some((_, owner)) = statement.trim_end_matches(';').rsplit_once(" OWNER TO ") else { return false };
-    let is_quoted = owner.len() > 1 && owner.starts_with('"') && owner.ends_with('"');
-    is_quoted || owner.chars().all(|c| c.is_alphanumeric() || c == '_' || c == '$')
-}
-
-fn takes_rows(statement: &str) -> bool {
-    let end = statement.trim_end_matches(';').trim_end();
-    statement.get(..5).is_some_and(|s| s.eq_ignore_ascii_case("COPY ")) && end.to_ascii_lowercase().ends_with(" from stdin")
-}
-
-pub(super) async fn load(node: &Node, dump: &Path) -> Result<Vec<String>> {
-    let client = login::target_client(node).await?;
+async fn session(node: &Node) -> Result<Client> {
     // Hundreds of thousands of single rows need not wait for the disk each. The statistics that follow do.
-    client.batch_execute("SET synchronous_commit = off").await.map_err(sql("preparing the session"))?;
-    let (sender, blocks) = mpsc::channel(4);
-    let dump = dump.to_owned();
-    let reading = tokio::task::spawn_blocking(move || read(&dump, &sender));
-    let mut loader = Loader { client, lines: Lines { blocks, block: Bytes::new(), number: 0 }, notes: vec![] };
-    let loaded = loader.run().await;
-    let notes = loader.notes;
-    // The reader ends where nobody takes its lines.
-    drop(loader.lines);
-    // Where a file cannot be read to its end, the statements only look incomplete.
-    reading.await.map_err(Error::internal)??;
-    loaded.map(|()| notes)
+    const PREPARE: &str = "SET synchronous_commit = off";
+    let client = login::target_client(node).await?;
+    client.batch_execute(PREPARE).await.map_err(sql("preparing the session"))?;
+    Ok(client)
 }
 
-fn read(dump: &Path, to: &mpsc::Sender<Bytes>) -> Result<()> {
-    let mut first = [0; 2];
-    let is_packed = File::open(dump)?.read_exact(&mut first).is_ok() && first == GZIP;
-    let file = File::open(dump)?;
-    let mut from: Box<dyn BufRead> =
-        if is_packed { Box::new(BufReader::new(MultiGzDecoder::new(file))) } else { Box::new(BufReader::new(file)) };
-    let mut block = vec![];
-    loop {
-        let taken = from.by_ref().take(LONGEST).read_until(b'\n', &mut block).map_err(unreadable)?;
-        if taken as u64 == LONGEST && !block.ends_with(b"\n") {
-            return Err(Error::invalid("file", "the dump has a line of more than 1 GB"));
-        }
-        let is_over = taken == 0;
-        let is_due = block.len() >= BLOCK || is_over && !block.is_empty();
-        // Nobody takes it where a statement failed, and that is told.
-        let is_refused = is_due && to.blocking_send(Bytes::from(std::mem::take(&mut block))).is_err();
-        if is_over || is_refused {
-            return Ok(());
-        }
-    }
+fn refused(why: impl Into<String>) -> Error {
+    Error::invalid("file", why)
 }
 
-struct Lines {
-    blocks: mpsc::Receiver<Bytes>,
-    block: Bytes,
-    number: u64,
+fn incomplete(why: &str) -> Error {
+    refused(format!("the dump is not complete: {why}; create or copy it again"))
 }
 
-impl Lines {
-    /// With its end, where it has one.
-    async fn next(&mut self) -> Option<Bytes> {
-        if self.block.is_empty() {
-            self.block = self.blocks.recv().await?;
-        }
-        self.number += 1;
-        let end = self.block.iter().position(|b| *b == b'\n').map_or(self.block.len(), |at| at + 1);
-        Some(self.block.split_to(end))
-    }
-}
-
-struct Loader {
+struct Loader<'a> {
+    node: &'a Node,
     client: Client,
     lines: Lines,
-    notes: Vec<String>,
+    /// The file says itself that it is Unicode. An editor that saved it so has left the encoding that it names.
+    is_marked: bool,
+    has_new_line_ends: bool,
+    splitter: Splitter,
+    decoder: Decoder,
+    triggers: Triggers,
+    notes: Notes,
+    /// The one that the dump has connected to.
+    database: Option<String>,
+    /// Nothing was created yet.
+    is_first: bool,
+    /// Extensions that were left out.
+    missing: Vec<String>,
+    /// The line of a first comment of `pg_dump` whose last comment has not come yet.
+    begun: Option<u64>,
+    is_restricted: bool,
 }
 
-impl Loader {
-    async fn run(&mut self) -> Result<()> {
-        let mut splitter = Splitter::default();
-        let (mut has_begin, mut has_end) = (false, false);
-        while let Some(line) = self.lines.next().await {
-            let number = self.lines.number;
-            let text = std::str::from_utf8(&line).map_err(|_| {
-                Error::invalid("file", format!("line {number} of the dump is not UTF-8; create the dump with pg_dump --encoding=UTF8"))
-            })?;
-            let text = text.trim_end_matches(['\n', '\r']);
-            if text.starts_with('\\') && !splitter.is_unfinished() {
-                command(text, number)?;
-                continue;
-            }
-            if !splitter.is_unfinished() {
-                (has_begin, has_end) = (has_begin || text == BEGIN, has_end || text == END);
-            }
-            for statement in splitter.line(text) {
-                self.notes.extend(policies::create_roles_of(&self.client, &statement).await?);
-                self.perform(&statement).await.map_err(|e| e.context(format!("line {number} of the dump")))?;
+impl Loader<'_> {
+    async fn line(&mut self, line: Bytes) -> Result<()> {
+        const NOT_UTF8: &str = "the text is not UTF-8; create the dump with pg_dump --encoding=UTF8 --file, or name its encoding in a \
+            first line such as SET client_encoding = 'LATIN1';";
+        let line = self.decoder.decode(line).await?;
+        let text = std::str::from_utf8(&line).map_err(|_| refused(NOT_UTF8))?;
+        // A CR before the LF may be a part of a text.
+        let mut text = text.strip_suffix('\n').unwrap_or(text);
+        if self.has_new_line_ends {
+            text = text.strip_suffix('\r').unwrap_or(text);
+        }
+        if !self.splitter.is_unfinished() {
+            // Files that were joined have a mark each.
+            text = text.trim_start_matches('\u{feff}');
+            match text.trim() {
+                // People paste dumps into others, as in the Sakila sample.
+                BEGIN => self.notes.others.extend(self.begun.replace(self.lines.number).map(|line| {
+                    format!("another dump begins inside the one at line {line}; if that one was cut off, its remaining rows are missing")
+                })),
+                END => (self.begun, self.is_restricted) = (None, false),
+                "-- PostgreSQL database cluster dump" => return Err(refused(format!("the dump is of pg_dumpall; {ONE_DATABASE}"))),
+                command if command.starts_with('\\') => return self.obey(commands::parse(command)?).await,
+                _ => {}
             }
         }
-        match (splitter.is_unfinished(), has_begin && !has_end) {
-            (true, _) => Err(Error::invalid("file", "the dump ends in the middle of a statement; it is not complete")),
-            (_, true) => Err(Error::invalid("file", "the last lines of the dump are missing; it is not complete")),
-            _ => Ok(()),
+        for text in self.splitter.line(text) {
+            self.perform(Statement::new(text, &self.splitter)).await?;
         }
+        Ok(())
     }
 
-    async fn perform(&mut self, statement: &str) -> Result<()> {
-        if takes_rows(statement) {
-            return self.copy(statement).await;
+    async fn obey(&mut self, command: Command<'_>) -> Result<()> {
+        match command {
+            Command::Nothing => {}
+            Command::Restrict(true) if self.is_restricted => return Err(incomplete("one dump in it ends early, and another follows")),
+            Command::Restrict(is_on) => self.is_restricted = is_on,
+            Command::Encoding(encoding) => self.decode_from(encoding).await?,
+            Command::Copy(text) => self.perform(Statement::new(text, &self.splitter)).await?,
+            Command::Connect(database) => {
+                self.refuse_open_transaction().await?;
+                if let Some(name) = database.filter(|name| self.database.as_deref() != Some(name)) {
+                    if self.has_objects().await? {
+                        return Err(refused(format!("the dump goes on in another database, {}; {ONE_DATABASE}", shown(name))));
+                    }
+                    self.database = Some(name.into());
+                    self.notes.leave_out(format!("\\connect {}", shown(name)), DATABASE);
+                }
+                self.client = session(self.node).await?;
+                self.splitter.has_escapes = false;
+                self.triggers.reconnected();
+            }
         }
-        let how = treat(statement);
-        if how == Treat::Skip {
+        Ok(())
+    }
+
+    async fn decode_from(&mut self, encoding: &str) -> Result<()> {
+        if !self.is_marked {
+            self.decoder = Decoder::new(self.node, encoding).await?;
+        }
+        Ok(())
+    }
+
+    async fn perform(&mut self, statement: Statement) -> Result<()> {
+        if statement.shows_hypertable() {
+            return Err(refused(HYPERTABLES));
+        }
+        if self.has_new_line_ends && statement.writes_lines() {
+            let why = "a text has a line end, and the dump is in UTF-16, as PowerShell's `>` writes it, which changes line ends";
+            return Err(refused(format!("{why}; create it again with pg_dump --file in place of `>`")));
+        }
+        let how = statement.treat(self.is_first);
+        self.triggers.prepare(&self.client, &statement).await.map_err(sql("disabling the checks of foreign keys"))?;
+        if statement.takes_rows() {
+            return self.copy(&statement, how).await;
+        }
+        if let Treat::Skip(why) = how {
+            self.notes.leave_out(statement.heading(), why);
             return Ok(());
         }
-        match self.client.batch_execute(statement).await {
-            Err(e) if how == Treat::Try && is_refusal(e.code()) => {
-                // Who reads of a setting or of a comment learns nothing from it.
-                if statement.get(..7).is_some_and(|s| s.eq_ignore_ascii_case("CREATE ")) {
-                    let why = e.as_db_error().map_or("refused", |db| db.message());
-                    self.notes.push(format!("left out: {} ({})", shown(statement), shown(why)));
-                }
-                Ok(())
+        match statement.setting() {
+            Some((name, value)) if name == "client_encoding" => return self.decode_from(&value).await,
+            Some((name, value)) if name == "standard_conforming_strings" => {
+                self.splitter.has_escapes = ["off", "false", "no", "0"].contains(&value.as_str());
             }
-            done => done.map_err(sql(&shown(statement))),
+            _ => {}
         }
+        self.is_first &= !statement.starts("CREATE");
+        if let Some((name, schema)) = statement.extension()
+            && self.provide(&statement, &name, schema).await?
+        {
+            return Ok(());
+        }
+        if let Some(policy) = statement.policy() {
+            self.notes.others.extend(policies::create_roles_of(&self.client, &policy).await?);
+        }
+        let adapted = self.adapt(&statement).await.map_err(|e| self.explain(&statement, e))?;
+        let text = adapted.as_deref().unwrap_or(&statement.text);
+        match how {
+            Treat::Try(excuse) => self.attempt(&statement, text, excuse).await,
+            _ => self.client.batch_execute(text).await,
+        }
+        .map_err(|e| self.explain(&statement, e))
+    }
+
+    /// Mainstay creates the extensions that it offers. `false` if that is left to the statement.
+    async fn provide(&mut self, statement: &Statement, name: &str, schema: Option<String>) -> Result<bool> {
+        const DOING: &str = "preparing for an extension";
+        let of_other = edition::ALL.iter().find(|edition| edition.extension == name && edition.name != self.node.plan.engine);
+        let why = match of_other {
+            Some(edition) => format!("it needs a cluster with --engine {}", edition.name),
+            None if !extensions::is_offered(name) => return Ok(false),
+            None => {
+                // Another session does it, which would wait for this one. A load that fails is undone as a whole anyway.
+                if self.is_in_transaction().await.map_err(sql(DOING))? {
+                    self.client.batch_execute("COMMIT AND CHAIN").await.map_err(sql(DOING))?;
+                }
+                let current = self.client.query_one_scalar("SELECT coalesce(current_schema()::text, 'public')", &[]).await;
+                match extensions::create_in(self.node, name, &schema.unwrap_or(current.map_err(sql(DOING))?)).await {
+                    Err(e) if e.code == "extension_not_installed" || e.code == "schema_in_use" => e.message,
+                    created => return created.map(|()| true),
+                }
+            }
+        };
+        self.missing.push(shown(name));
+        self.notes.leave_out(statement.heading(), &why);
+        Ok(true)
+    }
+
+    /// Another text, where that of the dump is for a superuser or names what is not here.
+    async fn adapt(&mut self, statement: &Statement) -> Result<Option<String>, tokio_postgres::Error> {
+        const KIND: &str =
+            "SELECT category ~ '^(Reporting and Logging|Statistics)' FROM pg_settings WHERE name = $1 AND context = 'superuser'";
+        if let Some((table, is_off, own)) = statement.all_triggers() {
+            self.triggers.switch(&self.client, table, is_off).await?;
+            return Ok(Some(own));
+        }
+        let mut dropped = vec![];
+        for (name, clause) in statement.routine_settings() {
+            let what = format!("SET {} in {}", shown(&name), statement.heading());
+            match self.client.query_opt_scalar::<bool, _>(KIND, &[&name]).await? {
+                Some(true) => {
+                    self.notes.others.push(format!("left out: {what} (only a superuser may change what is logged)"));
+                    dropped.push(clause);
+                }
+                Some(false) => self.notes.others.push(format!("{what} needs a superuser, so calls of that routine will fail")),
+                None => {}
+            }
+        }
+        Ok(if dropped.is_empty() { statement.localized(&ident(login::database(self.node))) } else { Some(statement.with(&dropped, "")) })
+    }
+
+    /// A refusal that the excuse covers becomes a note, and does not end the dump's transaction.
+    async fn attempt(&mut self, statement: &Statement, text: &str, excuse: Excuse) -> Result<(), tokio_postgres::Error> {
+        // These are not allowed after a query or a savepoint.
+        let is_guarded = !statement.starts("SET TRANSACTION") && self.is_in_transaction().await?;
+        if is_guarded {
+            self.client.batch_execute("SAVEPOINT mainstay").await?;
+        }
+        let Err(e) = self.client.batch_execute(text).await else {
+            return if is_guarded { self.client.batch_execute("RELEASE mainstay").await } else { Ok(()) };
+        };
+        let Some(db) = e.as_db_error() else { return Err(e) };
+        let is = |code: SqlState| *db.code() == code;
+        let is_storage = statement.setting().is_some_and(|(name, _)| name == "default_table_access_method");
+        let why = match excuse {
+            Excuse::Missing if excuse.covers(db.code()) => "there is nothing to drop".into(),
+            // What the cluster has before the dump, such as the schema of an extension, stays.
+            Excuse::Missing if self.is_first && (is(SqlState::INSUFFICIENT_PRIVILEGE) || is(SqlState::DEPENDENT_OBJECTS_STILL_EXIST)) => {
+                said(db.message())
+            }
+            _ if excuse.covers(db.code()) || is_storage => said(db.message()),
+            _ if statement.extension().is_some() && is(SqlState::DUPLICATE_OBJECT) => said(db.message()),
+            _ => return Err(e),
+        };
+        self.missing.extend(statement.extension().filter(|_| !is(SqlState::DUPLICATE_OBJECT)).map(|(name, _)| shown(&name)));
+        self.notes.leave_out(statement.heading(), &why);
+        if is_guarded { self.client.batch_execute("ROLLBACK TO mainstay; RELEASE mainstay").await } else { Ok(()) }
+    }
+
+    /// The server's refusal with a way out.
+    fn explain(&self, statement: &Statement, e: tokio_postgres::Error) -> Error {
+        let hint = match e.code() {
+            None => return sql(&statement.heading())(e),
+            Some(&SqlState::INSUFFICIENT_PRIVILEGE) => "a dump is loaded without superuser rights, so remove this from it".into(),
+            Some(&SqlState::CHARACTER_NOT_IN_REPERTOIRE) => "create the dump with pg_dump --encoding=UTF8 --file".into(),
+            Some(&SqlState::DISK_FULL) => "free disk space".into(),
+            Some(code) if code.code().starts_with("23") => "correct the rows at the source or in the dump".into(),
+            _ if !self.missing.is_empty() => format!(
+                "it may need an extension that was left out ({}): see `mainstay cluster extensions`, or exclude the object from the dump",
+                self.missing.join(", ")
+            ),
+            Some(code) if Excuse::Missing.covers(code) && e.as_db_error().is_some_and(|db| db.where_().is_some()) => {
+                "a function may name it without its schema, which a dump's empty search_path does not find: add the schema in that \
+                 function, or remove this statement and run it after the load"
+                    .into()
+            }
+            Some(&SqlState::UNDEFINED_TABLE) if self.is_first => "the dump has rows but no tables; create it without --data-only".into(),
+            _ => "correct the dump, or, if a newer PostgreSQL wrote it, load it into a cluster of that version".to_string(),
+        };
+        sql(&statement.heading())(e).with_hint(hint)
     }
 
     /// The lines up to `\.` are rows.
-    async fn copy(&mut self, statement: &str) -> Result<()> {
-        let doing = shown(statement);
-        let mut sink = pin!(self.client.copy_in::<str, Bytes>(statement).await.map_err(sql(&doing))?);
-        let mut rows = BytesMut::new();
+    async fn copy(&mut self, statement: &Statement, how: Treat) -> Result<()> {
+        let (mut rows, mut is_over) = self.next_rows().await?;
+        if statement.lists_hypertables() && !rows.is_empty() {
+            return Err(refused(HYPERTABLES));
+        }
+        // Dumps name the tables in which an extension keeps its settings, even without rows, and those are not the user's.
+        let is_idle = is_over && rows.is_empty() && !self.may_write(statement).await.map_err(|e| self.explain(statement, e))?;
+        if is_idle || how != Treat::Run {
+            while !is_over {
+                is_over = self.next_rows().await?.1;
+            }
+            self.notes.leave_out(statement.heading(), if let Treat::Skip(why) = how { why } else { "it has no rows" });
+            return Ok(());
+        }
+        let mut sink = pin!(self.client.copy_in::<str, Bytes>(&statement.text).await.map_err(|e| self.explain(statement, e))?);
         loop {
-            let Some(line) = self.lines.next().await else {
-                return Err(Error::invalid("file", "the dump ends in the middle of a table; it is not complete"));
-            };
-            let is_over = matches!(&line[..], b"\\.\n" | b"\\.\r\n" | b"\\.");
+            sink.send(rows).await.map_err(|e| self.explain(statement, e))?;
+            if is_over {
+                return sink.finish().await.map(drop).map_err(|e| self.explain(statement, e));
+            }
+            (rows, is_over) = self.next_rows().await?;
+        }
+    }
+
+    async fn may_write(&self, statement: &Statement) -> Result<bool, tokio_postgres::Error> {
+        const MAY: &str = "SELECT coalesce(has_table_privilege(to_regclass($1::text), 'INSERT'), $2)";
+        self.client.query_one_scalar(MAY, &[&statement.target(), &self.missing.is_empty()]).await
+    }
+
+    /// Some rows, and whether they are the last.
+    async fn next_rows(&mut self) -> Result<(Bytes, bool)> {
+        let (mut rows, mut is_over) = (BytesMut::new(), false);
+        while !is_over && rows.len() < BLOCK {
+            let line = self.lines.next().await?.ok_or_else(|| incomplete("it ends in the middle of a table"))?;
+            is_over = matches!(&line[..], b"\\.\n" | b"\\.\r\n" | b"\\.");
             if !is_over {
                 rows.extend_from_slice(&line);
             }
-            if is_over || rows.len() >= BLOCK {
-                sink.send(rows.split().freeze()).await.map_err(sql(&doing))?;
-            }
-            if is_over {
-                return sink.finish().await.map(drop).map_err(sql(&doing));
-            }
         }
-    }
-}
-
-fn is_refusal(code: Option<&SqlState>) -> bool {
-    let refusals = [
-        SqlState::INSUFFICIENT_PRIVILEGE,
-        SqlState::FEATURE_NOT_SUPPORTED,
-        SqlState::UNDEFINED_FILE,
-        SqlState::UNDEFINED_OBJECT,
-        SqlState::INVALID_PARAMETER_VALUE,
-    ];
-    code.is_some_and(|code| refusals.contains(code))
-}
-
-/// Of the commands of `psql`, dumps have those that keep it from obeying others.
-fn command(line: &str, number: u64) -> Result<()> {
-    let word = line.split_whitespace().next().unwrap_or_default();
-    if matches!(word, "\\restrict" | "\\unrestrict") {
-        return Ok(());
-    }
-    let hint = if word == "\\connect" { "; create the dump of one database, without --create" } else { "" };
-    Err(Error::invalid("file", format!("line {number} of the dump has the command {}, which is not allowed{hint}", shown(word))))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::io::Write;
-
-    #[test]
-    fn statements_about_accounts_are_skipped_and_no_others() {
-        for skipped in [
-            "ALTER TABLE public.a OWNER TO app;",
-            "ALTER FUNCTION public.f(integer, text) OWNER TO \"my app\";",
-            "GRANT SELECT ON TABLE public.a TO reader;",
-            "ALTER DEFAULT PRIVILEGES FOR ROLE app GRANT SELECT ON TABLES TO reader;",
-            "CREATE SUBSCRIPTION s CONNECTION 'host=elsewhere' PUBLICATION p;",
-        ] {
-            assert_eq!(treat(skipped), Treat::Skip, "{skipped}");
-        }
-        for run in [
-            "ALTER TABLE public.a ADD CONSTRAINT c CHECK (t <> ' OWNER TO app');",
-            "ALTER TABLE ONLY public.a ADD CONSTRAINT a_pkey PRIMARY KEY (id);",
-            "CREATE TABLE public.grant_log (id int);",
-            "SELECT pg_catalog.set_config('search_path', '', false);",
-        ] {
-            assert_eq!(treat(run), Treat::Run, "{run}");
-        }
-        assert_eq!((treat("CREATE EXTENSION IF NOT EXISTS postgis;"), treat("SET transaction_timeout = 0;")), (Treat::Try, Treat::Try));
+        Ok((self.decoder.decode(rows.freeze()).await?, is_over))
     }
 
-    #[test]
-    fn rows_follow_a_copy_from_the_input_only() {
-        assert!(takes_rows("COPY public.a (id, \"from\") FROM stdin;") && takes_rows("copy a from stdin;"));
-        assert!(!takes_rows("COPY public.a TO stdout;") && !takes_rows("COPY a FROM PROGRAM 'id';"));
+    /// The two times are the same only in the first statement of a transaction.
+    async fn is_in_transaction(&self) -> Result<bool, tokio_postgres::Error> {
+        let answer = self.client.simple_query("SELECT WHERE pg_catalog.now() <> pg_catalog.statement_timestamp()").await?;
+        Ok(answer.iter().any(|message| matches!(message, SimpleQueryMessage::Row(_))))
     }
 
-    #[test]
-    fn commands_that_could_do_anything_name_their_line() {
-        assert!(command("\\restrict abc", 3).is_ok() && command("\\unrestrict abc", 9).is_ok());
-        for bad in ["\\! id", "\\copy a from program 'id'", "\\connect other", "\\i /etc/passwd"] {
-            assert!(command(bad, 7).unwrap_err().message.contains("line 7"), "{bad}");
+    async fn refuse_open_transaction(&self) -> Result<()> {
+        match self.is_in_transaction().await.map_err(sql("reading the state of the session"))? {
+            true => Err(incomplete("it begins a transaction and has no COMMIT for it")),
+            false => Ok(()),
         }
     }
 
-    #[test]
-    fn the_format_is_known_by_the_content() {
-        let dir = tempfile::tempdir().unwrap();
-        let written = |name: &str, bytes: &[u8]| {
-            let file = dir.path().join(name);
-            std::fs::write(&file, bytes).unwrap();
-            format(&file)
-        };
-        let packed = |bytes: &[u8]| {
-            let mut to = flate2::write::GzEncoder::new(vec![], flate2::Compression::fast());
-            to.write_all(bytes).unwrap();
-            to.finish().unwrap()
-        };
-        assert_eq!(written("a", b"PGDMP\x01\x0e"), Ok(Format::Archive));
-        assert_eq!(written("b", b"--\n-- PostgreSQL database dump\n--\n"), Ok(Format::Script));
-        assert_eq!(written("c", &packed(b"SELECT 1;\n")), Ok(Format::Script));
-        assert!(written("d", &packed(b"PGDMP\x01\x0e")).unwrap_err().message.contains("gunzip"));
+    async fn has_objects(&self) -> Result<bool> {
+        const ANY: &str = "SELECT EXISTS (SELECT FROM pg_shdepend s JOIN pg_database d ON d.oid = s.dbid
+            WHERE d.datname = current_database() AND s.deptype = 'o' AND s.classid <> 'pg_namespace'::regclass)";
+        self.client.query_one_scalar(ANY, &[]).await.map_err(sql("looking at what arrived"))
     }
 
-    #[tokio::test]
-    async fn lines_come_whole_whatever_the_blocks_are() {
-        let dir = tempfile::tempdir().unwrap();
-        let dump = dir.path().join("dump.sql");
-        let text: String = (0..50_000).map(|n| format!("line {n}\n")).collect::<String>() + "end";
-        std::fs::write(&dump, &text).unwrap();
-        let (sender, blocks) = mpsc::channel(4);
-        let reading = tokio::task::spawn_blocking(move || read(&dump, &sender));
-        let mut lines = Lines { blocks, block: Bytes::new(), number: 0 };
-        let mut all = String::new();
-        while let Some(line) = lines.next().await {
-            all.push_str(std::str::from_utf8(&line).unwrap());
+    async fn refuse_unfinished(&self) -> Result<()> {
+        if self.splitter.is_unfinished() {
+            return Err(incomplete("it ends in the middle of a statement, or without a semicolon"));
         }
-        reading.await.unwrap().unwrap();
-        assert!(all == text && lines.number == 50_001);
+        if self.begun.is_some() || self.is_restricted {
+            let why = format!("it lacks the line with which pg_dump ends, `{END}`");
+            return Err(incomplete(&why).with_hint("if the file was edited and is whole, add that line"));
+        }
+        self.refuse_open_transaction().await?;
+        if let Some(table) = self.triggers.left_off() {
+            return Err(incomplete(&format!("it disables the triggers of {} and has no ENABLE TRIGGER ALL for them", shown(table))));
+        }
+        match self.has_objects().await? {
+            true => Ok(()),
+            false => Err(refused("the dump is empty: it creates no table or other object; check that it is of the right database")),
+        }
     }
 }
