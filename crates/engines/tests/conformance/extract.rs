@@ -301,6 +301,32 @@ async fn connected_once_others_are_done(bed: &Bed, node: &Node, snapshot: &str) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hypertable_comes_as_a_file_with_all_its_rows() {
+    const MADE: &str = "CREATE TABLE readings (at timestamptz NOT NULL, n int, twice int GENERATED ALWAYS AS (n * 2) STORED);
+        SELECT create_hypertable('readings', 'at');
+        INSERT INTO readings SELECT '2026-01-01 UTC'::timestamptz + n * interval '1 hour', n FROM generate_series(1, 500) n";
+    const HELD: &str = "SELECT count(*), md5(string_agg(r::text, ',' ORDER BY at)) FROM readings r";
+    on_newest(async |bed| {
+        if bed.engine.info().name != "timescaledb" {
+            return;
+        }
+        let node = bed.primary("metrics").await;
+        bed.client(&node).await.run(MADE).await.unwrap();
+        let (held, snapshot) = (said(bed, &node, HELD).await, bed.backup(&node).await.snapshot);
+        let (opened, file) = (Opened::new(bed, &node, &snapshot, "opened").await, bed.dir.path().join("file"));
+        opened.engine().export(&opened.source, "readings", ExportFormat::Sql, std::fs::File::create(&file).unwrap()).await.unwrap();
+        assert!(opened.copy(&part("readings", "mainstay_a")).await.unwrap_err().message.contains("--file"));
+        opened.close().await;
+        let other = bed.primary("other").await;
+        bed.engine.migration().unwrap().load(&other, &file, &Progress::default()).await.unwrap();
+        is(bed, &other, HELD, &held).await;
+        let converted = "SELECT create_hypertable('readings', 'at', migrate_data => true); INSERT INTO readings VALUES (now(), 1)";
+        bed.client(&other).await.run(converted).await.unwrap();
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_come_back_by_a_pattern() {
     on_newest(async |bed| {
         if bed.engine.info().url_scheme != "redis" || bed.engine.extract().is_none() {

@@ -2,11 +2,12 @@
 
 use super::{
     super::{
-        connect::{admin, admin_named, sql},
+        connect::{Session, admin, admin_named, literal, sql},
         survey::databases,
         tools::last_words,
     },
-    find::{find, tables},
+    find::{FAMILY, Kind, Table, find, kind, tables},
+    qualified,
     transfer::{conninfo, tool},
 };
 use mainstay_drivers::{Result, engine::Node, runtime::Streams};
@@ -14,7 +15,7 @@ use mainstay_model::{
     Error,
     contents::{BackupContents, BackupItem, ExportFormat},
 };
-use std::fs::File;
+use std::{fs::File, io::Write};
 
 fn database(source: &Node) -> &str {
     source.plan.accounts.user.database.as_deref().unwrap_or("postgres")
@@ -42,28 +43,71 @@ pub(super) async fn export(source: &Node, name: &str, format: ExportFormat, outp
     let session = admin_named(source, database(source)).await?;
     let all = tables(&session).await?;
     let table = find(name, &all)?;
-    let quoted = format!("{}.{}", table.quoted.0, table.quoted.1);
-    let to = conninfo(database(source));
-    let (program, args) = match format {
-        ExportFormat::Csv => {
-            let copy = format!("COPY (SELECT * FROM {quoted}) TO STDOUT WITH (FORMAT csv, HEADER)");
-            ("psql", vec!["--no-psqlrc".into(), "--no-password".into(), "--quiet".into(), format!("--command={copy}"), to])
+    match (kind(&session, table).await?, format) {
+        (_, ExportFormat::Csv) => {
+            copy_out(source, &format!("(SELECT * FROM {}) TO STDOUT WITH (FORMAT csv, HEADER)", quoted(table)), output).await
         }
-        ExportFormat::Sql => {
-            let mut args: Vec<String> = ["--no-password", "--no-owner", "--no-privileges", to.as_str()].map(String::from).into();
-            args.extend(with_partitions(&session, table.id).await?.iter().map(|table| format!("--table={table}")));
-            ("pg_dump", args)
-        }
-    };
-    let out = tool(program, args, source).run_on(source, Streams { input: None, output: Some(output) }).await?;
-    if out.status == 0 { Ok(()) } else { Err(Error::failed("tool_failed", format!("{program} failed: {}", last_words(&out)))) }
+        (Kind::Hypertable, ExportFormat::Sql) => export_hypertable(source, &session, table, output).await,
+        (_, ExportFormat::Sql) => dump(source, patterns(&session, table.id).await?, Some(output)).await.map(drop),
+    }
 }
 
-/// In quotes, as patterns of names have them too.
-async fn with_partitions(session: &super::Session, table: u32) -> Result<Vec<String>> {
-    const ALL: &str = "SELECT format('\"%s\".\"%s\"', replace(n.nspname::text, '\"', '\"\"'), replace(c.relname::text, '\"', '\"\"'))
-        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-       WHERE c.oid = $1 OR c.oid IN (SELECT relid::oid FROM pg_partition_tree($1::oid::regclass))";
-    let rows = session.query(ALL, &[&table]).await.map_err(sql("listing the partitions"))?;
-    Ok(rows.iter().map(|row| row.get(0)).collect())
+fn quoted(table: &Table) -> String {
+    format!("{}.{}", table.quoted.0, table.quoted.1)
+}
+
+/// `pg_dump` finds no rows in a hypertable, and its chunks mean nothing without TimescaleDB's catalogue. The file has a plain table.
+async fn export_hypertable(source: &Node, session: &Session, table: &Table, output: File) -> Result<()> {
+    const COLUMNS: &str = "SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
+        WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped AND attgenerated = ''";
+    let columns: String = session.query_one_scalar(COLUMNS, &[&table.id]).await.map_err(sql("listing the columns"))?;
+    let section = |name: &str| {
+        let args =
+            vec![format!("--table={}", qualified(&table.schema, &table.name)), format!("--section={name}"), "--encoding=UTF8".into()];
+        dump(source, args, None)
+    };
+    let (before, after, name) = (section("pre-data").await?, section("post-data").await?, quoted(table));
+    let convert = format!("SELECT create_hypertable({}, 'TIME_COLUMN', migrate_data => true);", literal(&name)).replace(['\n', '\r'], " ");
+    let first = format!("-- The rows of a hypertable, in a plain table. To make it a hypertable again, run:\n-- {convert}\n");
+    write(&output, format!("{first}{before}COPY {name} ({columns}) FROM stdin;\n")).await?;
+    copy_out(source, &format!("(SELECT {columns} FROM {name}) TO STDOUT"), output.try_clone()?).await?;
+    // This trigger refuses every row of a table that is no hypertable.
+    let after: String = after.split_inclusive('\n').filter(|line| !line.starts_with("CREATE TRIGGER ts_insert_blocker ")).collect();
+    write(&output, format!("\\.\n\n{after}")).await
+}
+
+async fn write(output: &File, text: String) -> Result<()> {
+    let mut output = output.try_clone()?;
+    Ok(tokio::task::spawn_blocking(move || output.write_all(text.as_bytes())).await.map_err(Error::internal)??)
+}
+
+/// `what` follows `COPY`. Intervals are written so that every server reads the same.
+async fn copy_out(source: &Node, what: &str, output: File) -> Result<()> {
+    let first = ["--no-psqlrc", "--quiet", "--command=SET client_encoding = 'UTF8'; SET intervalstyle = postgres"];
+    let args = first.map(String::from).into_iter().chain([format!("--command=COPY {what}")]).collect();
+    run(source, "psql", args, Some(output)).await.map(drop)
+}
+
+async fn dump(source: &Node, mut args: Vec<String>, output: Option<File>) -> Result<String> {
+    args.extend(["--no-owner", "--no-privileges", "--strict-names"].map(String::from));
+    run(source, "pg_dump", args, output).await
+}
+
+/// Without an `output`, the reply is what the program printed.
+async fn run(source: &Node, program: &str, mut args: Vec<String>, output: Option<File>) -> Result<String> {
+    args.extend(["--no-password".into(), conninfo(database(source))]);
+    let out = tool(program, args, source).run_on(source, Streams { input: None, output }).await?;
+    match out.status {
+        0 => Ok(String::from_utf8_lossy(&out.stdout).into_owned()),
+        _ => Err(Error::failed("tool_failed", format!("{program} failed: {}", last_words(&out)))),
+    }
+}
+
+/// Arguments of `pg_dump` for all tables that have rows of this one. In quotes, as patterns of names have them too.
+async fn patterns(session: &Session, table: u32) -> Result<Vec<String>> {
+    let all = format!(
+        "SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid IN ({FAMILY})"
+    );
+    let rows = session.query(&all, &[&table]).await.map_err(sql("listing the partitions"))?;
+    Ok(rows.iter().map(|row| format!("--table={}", qualified(row.get(0), row.get(1)))).collect())
 }

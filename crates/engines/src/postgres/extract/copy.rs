@@ -2,9 +2,10 @@
 
 use super::{
     super::connect::{Session, admin_named, ident, literal, sql},
-    at_once, database,
-    find::{Table, find, tables},
-    moves, note, only_table, qualified,
+    TREE, at_once, catalogue, database, existing,
+    find::{Kind, Table, find, kind, tables},
+    links::{self, Parent},
+    moves, note, only_table, qualified, rows,
     transfer::Transfer,
 };
 use mainstay_drivers::{
@@ -14,113 +15,131 @@ use mainstay_drivers::{
     progress::Progress,
 };
 use mainstay_model::Error;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// What the table was in the backup, before it was set apart.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Origin {
+    name: String,
+    is_renamed: bool,
+    parents: Vec<Parent>,
+    /// Partitions in other schemas than their table.
+    elsewhere: Vec<String>,
+}
+
+/// The administrator and the table on both sides.
+struct Sides<'a> {
+    there: &'a Session,
+    here: &'a Session,
+    original: u32,
+    copy: u32,
+    /// The schema and the name that the copy is to have.
+    place: (&'a str, &'a str),
+}
 
 pub(super) async fn copy(source: &Node, target: &Node, part: &Part, table: &str, progress: &Progress) -> Result<Copied> {
     let (stage, database) = (part.stage.as_str(), database(target, part));
     let (there, here) = (admin_named(source, database).await?, admin_named(target, database).await?);
-    let name = set_apart(&there, part, table).await?;
-    here.batch_execute(&format!("DROP SCHEMA IF EXISTS {} CASCADE", ident(stage))).await.map_err(sql("removing an interrupted copy"))?;
+    let origin = set_apart(&there, part, table).await?;
+    let interrupted = format!("DROP SCHEMA IF EXISTS {}, {} CASCADE", ident(stage), ident(&links::attaching(part)));
+    here.batch_execute(&interrupted).await.map_err(sql("removing an interrupted copy"))?;
     let transfer = Transfer { source, target, database, schema: stage };
     progress.say("copying the rows");
     transfer.data().await?;
     // Where the table belongs is not left to how the tools treat comments.
     let schema = note(&there, stage).await?.unwrap_or_default();
     here.batch_execute(&format!("COMMENT ON SCHEMA {} IS {}", ident(stage), literal(&schema))).await.map_err(sql("describing the copy"))?;
-    let rows = compared(&there, &here, stage).await?;
+    progress.say("comparing the rows");
+    let (rows, mut left_out) = rows::compare(source, target, database, stage, Some(stage)).await?;
     progress.say("creating indexes and constraints");
-    let mut left_out = transfer.rest().await?;
-    same_indexes(&there, &here, stage, &left_out).await?;
-    left_out.extend(give(&there, &here, stage, &target.plan.accounts.user.user).await?);
-    if part.rename.is_none() {
-        left_out.extend(dependants(&there, &here, stage).await?);
+    let mut reasons = transfer.rest().await?;
+    same_indexes(&there, &here, stage, &reasons).await?;
+    reasons.extend(give(&there, &here, stage, &target.plan.accounts.user.user).await?);
+    let gone = || Error::failed("copy_gone", "the copy was deleted while it was made");
+    let ((original, name), (copy, _)) = only_table(&there, stage).await?.zip(only_table(&here, stage).await?).ok_or_else(gone)?;
+    let sides = Sides { there: &there, here: &here, original, copy, place: (&schema, &name) };
+    if origin.is_renamed {
+        left_out.extend(origin.parents.iter().map(|parent| parent.left_out(&qualified(&schema, &name), "the copy has another name")));
+    } else if !origin.parents.is_empty() {
+        let owner = rows::session(target.clone(), database).await?;
+        left_out.extend(links::plan_attaching(&here, &owner, part, sides.place, &origin.parents).await?);
     }
-    Ok(Copied { name, rows, left_out })
+    left_out.extend(origin.elsewhere.iter().map(|partition| format!("the schema of partition {partition}: it is now in {schema}")));
+    left_out.extend(connect_and_compare(&sides, part, origin.is_renamed).await?);
+    let reasons: Vec<String> = BTreeSet::from_iter(reasons).into_iter().map(|reason| reason.replace(stage, &schema)).collect();
+    left_out.extend((!reasons.is_empty()).then(|| format!("what the cluster refused for these reasons: {}", reasons.join("; "))));
+    Ok(Copied { name: origin.name, rows, left_out })
 }
 
-/// Views and foreign keys of other tables that `DROP TABLE … CASCADE` took with it, one sentence each.
-async fn dependants(there: &Session, here: &Session, stage: &str) -> Result<Vec<String>> {
-    const OF_TABLE: &str = "SELECT conrelid::regclass::text, conname::text FROM pg_constraint
-         WHERE confrelid = $1 AND conrelid <> $1 AND conparentid = 0
-        UNION SELECT r.ev_class::regclass::text, NULL FROM pg_depend d JOIN pg_rewrite r ON r.oid = d.objid
-         WHERE d.classid = 'pg_rewrite'::regclass AND d.refobjid = $1 AND r.ev_class <> $1 ORDER BY 1, 2";
-    const IS_HERE: &str = "SELECT CASE WHEN $2::text IS NULL THEN to_regclass($1::text) IS NOT NULL
-        ELSE EXISTS (SELECT FROM pg_constraint WHERE conrelid = to_regclass($1::text) AND conname = $2::text) END";
-    const DOING: &str = "looking for what depends on the table";
-    let Some((table, _)) = only_table(there, stage).await? else { return Ok(vec![]) };
-    let mut missing = vec![];
-    for row in there.query(OF_TABLE, &[&table]).await.map_err(sql(DOING))? {
-        let (relation, key): (String, Option<String>) = (row.get(0), row.get(1));
-        if !here.query_one_scalar::<bool, _>(IS_HERE, &[&relation, &key]).await.map_err(sql(DOING))? {
-            let what = key.map_or_else(|| format!("view {relation}"), |key| format!("foreign key {key} of {relation}"));
-            missing.push(format!("{what}, which uses this table in the backup but is not in the cluster"));
-        }
+/// A table that takes the place of another gets the publications of that one. The reply is all that the copy lacks of either.
+async fn connect_and_compare(sides: &Sides<'_>, part: &Part, is_renamed: bool) -> Result<Vec<String>> {
+    let Sides { there, here, original, copy, place: (schema, name) } = *sides;
+    let current = if part.replace { existing(here, &qualified(schema, name)).await? } else { None };
+    let mut left_out = match current {
+        Some(current) => links::publish_like(here, current, here, &part.stage).await?,
+        None if is_renamed => vec![],
+        None => links::publish_like(there, original, here, &part.stage).await?,
+    };
+    let quoted: String = here.query_one_scalar("SELECT quote_ident($1)", &[&schema]).await.map_err(sql("naming the schema"))?;
+    let placed = |text: &str| if text == part.stage { schema.to_string() } else { text.replace(&part.stage, &quoted) };
+    let all_placed = |all: BTreeSet<String>| all.iter().map(|text| placed(text)).collect::<BTreeSet<_>>();
+    let got = all_placed(catalogue::of_table(here, copy).await?);
+    let wanted = all_placed(catalogue::of_table(there, original).await?);
+    left_out.extend(catalogue::missing(&wanted, &got, ""));
+    if let Some(current) = current {
+        let known = got.union(&wanted).cloned().collect();
+        left_out.extend(catalogue::missing(&catalogue::of_table(here, current).await?, &known, ", which only the replaced table had"));
     }
-    Ok(missing)
+    left_out.extend(links::shared_sequences(there, here, original).await?);
+    left_out.extend(links::large_objects(there, original).await?);
+    if !is_renamed {
+        left_out.extend(catalogue::dependants(there, here, original, placed).await?);
+    }
+    Ok(left_out)
 }
 
-/// Moves the table into the schema of the copy, under its final name, and returns its full name from before. What it
-/// was a part of stays: in the cluster its rows would show up there.
-async fn set_apart(session: &Session, part: &Part, typed: &str) -> Result<String> {
+/// Moves the table into the schema of the copy, under its final name. What it was a part of stays.
+async fn set_apart(session: &Session, part: &Part, typed: &str) -> Result<Origin> {
     let before = format!("{}_from", part.stage);
-    if let Some(name) = note(session, &before).await? {
-        return Ok(name);
+    if let Some(kept) = note(session, &before).await? {
+        // Earlier releases kept only the name.
+        return Ok(serde_json::from_str(&kept).unwrap_or_else(|_| Origin { name: kept.clone(), ..Origin::default() }));
     }
     let all = tables(session).await?;
     let table = find(typed, &all)?;
     refuse_without_rows(session, table).await?;
+    let elsewhere = format!("SELECT oid::regclass::text FROM pg_class WHERE oid IN ({TREE}) AND relnamespace <> $2::text::regnamespace");
+    let elsewhere = session.query(&elsewhere, &[&table.id, &table.quoted.0]).await.map_err(sql("listing the partitions"))?;
+    let rename = part.rename.as_ref().filter(|name| **name != table.name);
+    let origin = Origin {
+        name: table.full(),
+        is_renamed: rename.is_some(),
+        parents: Parent::all_of(session, table.id).await?,
+        elsewhere: elsewhere.iter().map(|row| row.get(0)).collect(),
+    };
     let (stage, mark) = (ident(&part.stage), ident(&before));
     let mut statements = vec![
         format!("CREATE SCHEMA {stage}"),
         format!("COMMENT ON SCHEMA {stage} IS {}", literal(&table.schema)),
         format!("CREATE SCHEMA {mark}"),
-        format!("COMMENT ON SCHEMA {mark} IS {}", literal(&table.full())),
+        format!("COMMENT ON SCHEMA {mark} IS {}", literal(&serde_json::to_string(&origin).map_err(Error::internal)?)),
     ];
-    statements.extend(leaves(session, table.id).await?);
+    statements.extend(origin.parents.iter().map(|parent| parent.detach(&qualified(&table.schema, &table.name))));
     statements.extend(moves(session, table.id, &part.stage).await?);
-    if let Some(name) = part.rename.as_ref().filter(|name| **name != table.name) {
-        statements.push(format!("ALTER TABLE {} RENAME TO {}", qualified(&part.stage, &table.name), ident(name)));
-    }
+    statements.extend(rename.map(|name| format!("ALTER TABLE {} RENAME TO {}", qualified(&part.stage, &table.name), ident(name))));
     at_once(session, "preparing the table in the backup", &statements).await?;
-    Ok(table.full())
+    Ok(origin)
 }
 
 /// Rows of tables that inherit are not in the table itself. That is also how TimescaleDB keeps them.
 async fn refuse_without_rows(session: &Session, table: &Table) -> Result<()> {
-    const ROWS: &str = "SELECT relpersistence = 'u', relkind = 'r' AND EXISTS (SELECT FROM pg_inherits WHERE inhparent = c.oid) FROM pg_class c WHERE oid = $1";
-    let row = session.query_one(ROWS, &[&table.id]).await.map_err(sql("looking at the table"))?;
-    let (is_unlogged, is_parent): (bool, bool) = (row.get(0), row.get(1));
-    let why = match () {
-        () if is_unlogged => "it is unlogged, and backups do not contain the rows of such tables",
-        () if is_parent => "its rows are in other tables that inherit from it; restore the backup to a new cluster instead",
-        () => return Ok(()),
+    let why = match kind(session, table).await? {
+        Kind::Plain => return Ok(()),
+        Kind::Hypertable => "it is a hypertable; write it to a file with --file, or restore the backup to a new cluster",
+        Kind::Inherited => "its rows are in other tables that inherit from it; restore the backup to a new cluster instead",
     };
     Err(Error::conflict("no_rows", format!("table {} cannot be copied: {why}", table.full())))
-}
-
-async fn leaves(session: &Session, table: u32) -> Result<Vec<String>> {
-    const PARENTS: &str =
-        "SELECT CASE WHEN c.relispartition THEN format('ALTER TABLE %s DETACH PARTITION %s', i.inhparent::regclass, c.oid::regclass)
-                                       ELSE format('ALTER TABLE %s NO INHERIT %s', c.oid::regclass, i.inhparent::regclass) END
-                             FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid WHERE c.oid = $1";
-    let rows = session.query(PARENTS, &[&table]).await.map_err(sql("looking for the table's parents"))?;
-    Ok(rows.iter().map(|row| row.get(0)).collect())
-}
-
-/// How many rows there are: as many on both sides, or an error.
-async fn compared(there: &Session, here: &Session, stage: &str) -> Result<u64> {
-    let (wanted, copied) = (rows(there, stage).await?, rows(here, stage).await?);
-    if wanted == copied {
-        return Ok(copied);
-    }
-    Err(Error::integrity(format!("the backup has {wanted} rows of the table, but {copied} were copied")))
-}
-
-async fn rows(session: &Session, stage: &str) -> Result<u64> {
-    let gone = || Error::failed("copy_gone", "the copy was deleted while it was made");
-    let (_, name) = only_table(session, stage).await?.ok_or_else(gone)?;
-    let count = format!("SELECT count(*) FROM {}", qualified(stage, &name));
-    let rows: i64 = session.query_one_scalar(&count, &[]).await.map_err(sql("counting the rows"))?;
-    Ok(rows.unsigned_abs())
 }
 
 /// A missing index may be a missing primary key, and then the copy is none.
@@ -139,29 +158,41 @@ async fn same_indexes(there: &Session, here: &Session, stage: &str, left_out: &[
     Err(Error::failed("does_not_fit", why))
 }
 
-/// Owner and grants, where the cluster has these roles; else the table belongs to the cluster's user. The reply is what
-/// was left out.
+/// Owner and grants, where the cluster has these roles; else the table belongs to the cluster's user. The reply is why
+/// some were refused.
 async fn give(there: &Session, here: &Session, stage: &str, user: &str) -> Result<Vec<String>> {
     const TABLES: &str = "SELECT c.oid::regclass::text, format('ALTER TABLE %s OWNER TO %I', c.oid::regclass, pg_get_userbyid(c.relowner))
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1::text AND c.relkind IN ('r', 'p')";
-    const GRANTS: &str = "SELECT format('GRANT %s ON %s TO %s%s', a.privilege_type, c.oid::regclass,
-               CASE WHEN a.grantee = 0 THEN 'PUBLIC' ELSE quote_ident(pg_get_userbyid(a.grantee)) END,
-               CASE WHEN a.is_grantable THEN ' WITH GRANT OPTION' ELSE '' END)
-        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace CROSS JOIN LATERAL aclexplode(c.relacl) a
-       WHERE n.nspname = $1::text AND c.relkind IN ('r', 'p', 'S') AND a.grantee <> c.relowner";
+    // Default privileges of the cluster are for new tables.
+    const DEFAULTS: &str =
+        "SELECT DISTINCT format('REVOKE ALL ON %s FROM %s', c.oid::regclass, coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC'))
+        FROM pg_class c, aclexplode(c.relacl) a WHERE c.relnamespace = $1::text::regnamespace AND a.grantee <> c.relowner";
+    const GRANTS: &str =
+        "WITH tables AS (SELECT * FROM pg_class WHERE relnamespace = $1::text::regnamespace AND relkind IN ('r', 'p', 'S'))
+        SELECT format('GRANT %s %s ON %s TO %s%s', a.privilege_type, o.columns, c.oid::regclass,
+               coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC'), CASE WHEN a.is_grantable THEN ' WITH GRANT OPTION' END)
+          FROM tables c, LATERAL (SELECT '', c.relacl UNION ALL SELECT format('(%I)', attname), attacl FROM pg_attribute
+                                   WHERE attrelid = c.oid AND NOT attisdropped) o (columns, acl), aclexplode(o.acl) a
+         WHERE a.grantee <> c.relowner OR o.columns <> ''";
+    // An owner may have given up privileges of its own.
+    const GIVEN_UP: &str = "SELECT format('REVOKE %s ON %s FROM %s', a.privilege_type, c.oid::regclass, c.relowner::regrole)
+        FROM pg_class c, aclexplode(acldefault('r', c.relowner)) a
+       WHERE c.relnamespace = $1::text::regnamespace AND c.relkind IN ('r', 'p') AND c.relacl IS NOT NULL
+         AND NOT EXISTS (SELECT FROM aclexplode(c.relacl) h WHERE (h.grantee, h.privilege_type) = (c.relowner, a.privilege_type))";
     let mut wanted: Vec<String> = vec![];
     for row in there.query(TABLES, &[&stage]).await.map_err(sql("reading the owners"))? {
         let table: String = row.get(0);
         here.batch_execute(&format!("ALTER TABLE {table} OWNER TO {}", ident(user))).await.map_err(sql("setting the owner"))?;
         wanted.push(row.get(1));
     }
-    wanted.extend(there.query(GRANTS, &[&stage]).await.map_err(sql("reading the grants"))?.iter().map(|row| row.get::<_, String>(0)));
-    let mut left_out = vec![];
+    for (session, query) in [(here, DEFAULTS), (there, GIVEN_UP), (there, GRANTS)] {
+        wanted.extend(session.query(query, &[&stage]).await.map_err(sql("reading the grants"))?.iter().map(|row| row.get::<_, String>(0)));
+    }
+    let mut reasons = vec![];
     for statement in wanted {
-        if let Err(e) = here.batch_execute(&statement).await.map_err(sql("a role was left out")) {
-            left_out.push(e.message);
+        if let Err(e) = here.batch_execute(&statement).await {
+            reasons.push(e.as_db_error().map(|db| db.message().to_string()).ok_or_else(|| sql("giving the grants")(e))?);
         }
     }
-    left_out.dedup();
-    Ok(left_out)
+    Ok(reasons)
 }

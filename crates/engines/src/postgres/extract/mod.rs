@@ -5,9 +5,12 @@
 //! cluster, where nothing else has its name, and one transaction moves the table from there to its place.
 
 mod browse;
+mod catalogue;
 mod copy;
 mod find;
+mod links;
 mod place;
+mod rows;
 mod transfer;
 mod whole;
 
@@ -27,6 +30,9 @@ use mainstay_model::{
     contents::{BackupContents, ExportFormat},
 };
 use std::fs::File;
+
+/// The ids of the table `$1` and of its partitions.
+const TREE: &str = "SELECT relid::oid AS id FROM pg_partition_tree($1::oid::regclass) UNION SELECT $1::oid";
 
 #[async_trait]
 impl Extract for Postgres {
@@ -69,12 +75,19 @@ fn database<'a>(node: &'a Node, part: &'a Part) -> &'a str {
     part.database.as_deref().or_else(own).unwrap_or("postgres")
 }
 
-/// Statements that move a table and its partitions to another schema. Indexes and sequences go with them.
+/// Statements that move a table, its partitions and their statistics objects to another schema. Indexes and sequences go with them.
 async fn moves(session: &Session, table: u32, schema: &str) -> Result<Vec<String>> {
-    const MOVES: &str = "SELECT format('ALTER TABLE %s SET SCHEMA %I', t.id::regclass, $2::text)
-        FROM (SELECT relid::oid AS id FROM pg_partition_tree($1::oid::regclass) UNION SELECT $1::oid) t";
-    let rows = session.query(MOVES, &[&table, &schema]).await.map_err(sql("listing the partitions"))?;
+    let moves = format!(
+        "WITH tree AS ({TREE}) SELECT format('ALTER TABLE %s SET SCHEMA %I', id::regclass, $2::text) FROM tree
+         UNION ALL SELECT format('ALTER STATISTICS %s.%I SET SCHEMA %I', stxnamespace::regnamespace, stxname, $2::text)
+                     FROM pg_statistic_ext WHERE stxrelid IN (TABLE tree)"
+    );
+    let rows = session.query(&moves, &[&table, &schema]).await.map_err(sql("listing the partitions"))?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
+}
+
+async fn existing(session: &Session, place: &str) -> Result<Option<u32>> {
+    session.query_one_scalar("SELECT to_regclass($1::text)::oid", &[&place]).await.map_err(sql("looking for the table"))
 }
 
 /// The table of a schema that has one, with its partitions: its id and its name.

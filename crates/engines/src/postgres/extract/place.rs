@@ -5,9 +5,10 @@
 
 use super::{
     super::connect::{Session, admin_named, ident, literal, sql},
-    at_once, database,
+    at_once, database, existing,
     find::tables,
-    moves, note, only_table, qualified,
+    links::{self, Parent},
+    moves, note, only_table, qualified, rows,
 };
 use crate::tables::{table_busy, table_exists, table_needed};
 use mainstay_drivers::{Result, engine::Node, extract::Part};
@@ -45,35 +46,47 @@ fn listed<'a>(facts: &'a Facts, database: &str, typed: &str) -> Option<(&'a str,
     of(typed).or_else(|| of(&format!("public.{typed}")))
 }
 
-/// Everybody sees the old table until the commit, and the new one from then on.
+/// A copy with a parent is attached in a second step, by the cluster's user.
 pub(super) async fn publish(target: &Node, part: &Part) -> Result<()> {
     let session = admin_named(target, database(target, part)).await?;
+    let place = match note(&session, &replaced(part)).await? {
+        Some(place) => place,
+        None => give_name(&session, part).await?,
+    };
+    let Some(table) = existing(&session, &place).await? else { return Ok(()) };
+    let Some(attach) = links::to_attach(&session, part, table).await? else { return Ok(()) };
+    let owner = rows::session(target.clone(), database(target, part)).await?;
+    run(&owner, &["SET lock_timeout = '10s'".into(), attach]).await
+}
+
+/// Everybody sees the old table until the commit, and the new one from then on. The reply is its full name.
+async fn give_name(session: &Session, part: &Part) -> Result<String> {
     let (stage, old) = (part.stage.as_str(), replaced(part));
-    if note(&session, &old).await?.is_some() {
-        return Ok(());
-    }
     let gone = || Error::conflict("copy_gone", "the copy was deleted before it got its name");
-    let schema = note(&session, stage).await?.ok_or_else(gone)?;
-    let (table, name) = only_table(&session, stage).await?.ok_or_else(gone)?;
+    let schema = note(session, stage).await?.ok_or_else(gone)?;
+    let (table, name) = only_table(session, stage).await?.ok_or_else(gone)?;
     let place = qualified(&schema, &name);
     // Whoever waits behind this for the old table waits no longer.
     session.batch_execute("BEGIN; SET LOCAL lock_timeout = '10s'").await.map_err(sql("publishing the copy"))?;
-    let mut statements = vec![
+    let schemas = [
         format!("CREATE SCHEMA {}", ident(&old)),
         format!("COMMENT ON SCHEMA {} IS {}", ident(&old), literal(&place)),
         format!("CREATE SCHEMA IF NOT EXISTS {}", ident(&schema)),
     ];
-    if let Some(existing) = existing(&session, &place).await? {
+    run(session, &schemas).await?;
+    if let Some(existing) = existing(session, &place).await? {
         if !part.replace {
             return Err(table_exists(&format!("{schema}.{name}")));
         }
-        can_go(&session, &place).await?;
-        statements.extend(moves(&session, existing, &old).await?);
+        can_go(session, existing, &place).await?;
+        // From here on it is locked, and its sequences stand still.
+        run(session, &moves(session, existing, &old).await?).await?;
+        run(session, &links::advance_sequences(session, table, existing).await?).await?;
     }
-    run(&session, &statements).await?;
-    run(&session, &renames(&session, stage, &schema).await?).await?;
-    run(&session, &moves(&session, table, &schema).await?).await?;
-    session.batch_execute("COMMIT").await.map_err(sql("publishing the copy"))
+    run(session, &renames(session, stage, &schema).await?).await?;
+    run(session, &moves(session, table, &schema).await?).await?;
+    session.batch_execute("COMMIT").await.map_err(sql("publishing the copy"))?;
+    Ok(place)
 }
 
 async fn run(session: &Session, statements: &[String]) -> Result<()> {
@@ -88,16 +101,10 @@ fn busy(e: tokio_postgres::Error) -> Error {
     }
 }
 
-async fn existing(session: &Session, place: &str) -> Result<Option<u32>> {
-    session.query_one_scalar("SELECT to_regclass($1::text)::oid", &[&place]).await.map_err(sql("looking for the table"))
-}
-
-/// An error if views, foreign keys or a partitioned table need the table that is replaced: they would be lost with it.
-async fn can_go(session: &Session, place: &str) -> Result<()> {
-    const PARTITION: &str = "SELECT relispartition FROM pg_class WHERE oid = to_regclass($1::text)";
-    let is_partition: bool = session.query_one_scalar(PARTITION, &[&place]).await.map_err(sql("looking at the table"))?;
-    if is_partition {
-        return Err(table_needed(place, "it is a partition"));
+/// An error if views, foreign keys or a parent need the table that is replaced: they would be lost with it.
+async fn can_go(session: &Session, table: u32, place: &str) -> Result<()> {
+    if let Some(parent) = Parent::all_of(session, table).await?.first() {
+        return Err(table_needed(place, &parent.relation()));
     }
     let tried = session.batch_execute(&format!("SAVEPOINT mainstay; DROP TABLE {place}; ROLLBACK TO SAVEPOINT mainstay")).await;
     tried.map_err(|e| match e.as_db_error() {
@@ -108,13 +115,17 @@ async fn can_go(session: &Session, place: &str) -> Result<()> {
     })
 }
 
-/// Indexes, sequences and partitions whose names others have there already get another one.
+/// Indexes, sequences, partitions and statistics objects whose names others have there already get another one.
 async fn renames(session: &Session, stage: &str, schema: &str) -> Result<Vec<String>> {
     const TAKEN: &str =
         "SELECT format('ALTER TABLE %s RENAME TO %I', c.oid::regclass, left(c.relname::text, 50) || '_' || right($1::text, 6))
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
         JOIN pg_class t ON t.relname = c.relname JOIN pg_namespace s ON s.oid = t.relnamespace
-       WHERE n.nspname = $1::text AND s.nspname = $2::text AND c.relkind IN ('r', 'p', 'i', 'I', 'S')";
+       WHERE n.nspname = $1::text AND s.nspname = $2::text AND c.relkind IN ('r', 'p', 'i', 'I', 'S')
+       UNION ALL SELECT format('ALTER STATISTICS %I.%I RENAME TO %I', $1::text, c.stxname, left(c.stxname::text, 50) || '_' || right($1::text, 6))
+        FROM pg_statistic_ext c JOIN pg_namespace n ON n.oid = c.stxnamespace
+        JOIN pg_statistic_ext t ON t.stxname = c.stxname JOIN pg_namespace s ON s.oid = t.stxnamespace
+       WHERE n.nspname = $1::text AND s.nspname = $2::text";
     let rows = session.query(TAKEN, &[&stage, &schema]).await.map_err(sql("looking for names in use"))?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
@@ -125,18 +136,21 @@ pub(super) async fn withdraw(target: &Node, part: &Part) -> Result<()> {
     let mut statements = vec![];
     if let Some(place) = note(&session, &old).await? {
         let schema = note(&session, stage).await?.unwrap_or_else(|| "public".into());
+        if let Some(table) = existing(&session, &place).await? {
+            statements.extend(Parent::all_of(&session, table).await?.iter().map(|parent| parent.detach(&place)));
+        }
         statements.push(format!("DROP TABLE IF EXISTS {place}"));
         if let Some((table, _)) = only_table(&session, &old).await? {
             statements.extend(moves(&session, table, &schema).await?);
         }
         statements.push(format!("DROP SCHEMA {}", ident(&old)));
     }
-    statements.push(format!("DROP SCHEMA IF EXISTS {} CASCADE", ident(stage)));
+    statements.push(format!("DROP SCHEMA IF EXISTS {}, {} CASCADE", ident(stage), ident(&links::attaching(part))));
     at_once(&session, "removing the copy", &statements).await
 }
 
 pub(super) async fn finish(target: &Node, part: &Part) -> Result<()> {
     let session = admin_named(target, database(target, part)).await?;
     let drop = |schema: &str| format!("DROP SCHEMA IF EXISTS {} CASCADE", ident(schema));
-    at_once(&session, "deleting what was replaced", &[drop(&part.stage), drop(&replaced(part))]).await
+    at_once(&session, "deleting what was replaced", &[drop(&part.stage), drop(&replaced(part)), drop(&links::attaching(part))]).await
 }

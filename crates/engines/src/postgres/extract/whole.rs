@@ -9,9 +9,7 @@ use super::{
         connect::{Session, admin, admin_named, ident, literal, sql},
         edition,
     },
-    database,
-    find::{Table, tables},
-    qualified,
+    catalogue, database, rows,
     transfer::Transfer,
 };
 use crate::tables::{database_exists, database_replaced};
@@ -23,6 +21,12 @@ use mainstay_drivers::{
 };
 use mainstay_model::Error;
 use tokio_postgres::error::SqlState;
+
+/// The comment of the copy is in use while it gets its name.
+const LOST: &str = "SELECT format('the rows of %s: it is unlogged, and backups do not contain them', oid::regclass)
+    FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'
+    UNION SELECT 'the comment on the database' FROM pg_database
+           WHERE datname = current_database() AND shobj_description(oid, 'pg_database') IS NOT NULL ORDER BY 1";
 
 fn final_name<'a>(target: &'a Node, part: &'a Part) -> &'a str {
     part.rename.as_deref().unwrap_or(database(target, part))
@@ -61,7 +65,13 @@ pub(super) async fn copy(source: &Node, target: &Node, part: &Part, progress: &P
         .map_err(sql("removing an interrupted copy"))?;
     progress.say("copying the database");
     Transfer { source, target, database: stage, schema: stage }.whole().await?;
-    let rows = compared(&admin_named(source, stage).await?, &admin_named(target, stage).await?).await?;
+    progress.say("comparing the rows");
+    let (rows, notes) = rows::compare(source, target, stage, stage, None).await?;
+    let (there, here) = (admin_named(source, stage).await?, admin_named(target, stage).await?);
+    rows::compare_large_objects(&there, &here).await?;
+    left_out.extend(notes);
+    left_out.extend(listed(&there, "listing what a copy lacks", LOST).await?);
+    left_out.extend(catalogue::missing(&catalogue::of_database(&there).await?, &catalogue::of_database(&here).await?, ""));
     Ok(Copied { name: name.into(), rows, left_out })
 }
 
@@ -114,29 +124,6 @@ async fn leave_extensions(there: &Session, here: &Session) -> Result<Vec<String>
         left_out.push(format!("extension {name}: create it with `mainstay cluster extensions`"));
     }
     Ok(left_out)
-}
-
-/// The rows of all tables together.
-async fn compared(there: &Session, here: &Session) -> Result<u64> {
-    let (wanted, copied) = (tables(there).await?, tables(here).await?);
-    let names = |all: &[Table]| all.iter().map(Table::full).collect::<Vec<_>>();
-    if names(&wanted) != names(&copied) {
-        return Err(Error::integrity(format!("the backup has {} tables, but {} were copied", wanted.len(), copied.len())));
-    }
-    let mut all = 0;
-    for table in &wanted {
-        // Rows of partitions and child tables are counted there.
-        let count = format!("SELECT count(*) FROM ONLY {}", qualified(&table.schema, &table.name));
-        let mut counts = [0i64; 2];
-        for (rows, session) in counts.iter_mut().zip([there, here]) {
-            *rows = session.query_one_scalar(&count, &[]).await.map_err(sql("counting the rows"))?;
-        }
-        if counts[0] != counts[1] {
-            return Err(Error::integrity(format!("the backup has {} rows of {}, but {} were copied", counts[0], table.full(), counts[1])));
-        }
-        all += counts[0].unsigned_abs();
-    }
-    Ok(all)
 }
 
 pub(super) async fn place(target: &Node, part: &Part, placing: Placing) -> Result<()> {

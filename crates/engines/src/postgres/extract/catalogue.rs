@@ -1,0 +1,113 @@
+//! What a table or a database has besides rows, in PostgreSQL's own words, so that two of them can be compared. Objects are known by
+//! their names: the same expression may be printed differently after a copy.
+
+use super::{
+    super::connect::{Session, sql},
+    TREE,
+};
+use mainstay_drivers::Result;
+use mainstay_model::text::count;
+use std::collections::BTreeSet;
+use tokio_postgres::error::SqlState;
+
+const DOING: &str = "comparing the definitions";
+/// Of each list; the rest is counted.
+const NAMED: usize = 50;
+
+/// Constraints that the server names itself: copies for partitions, and from version 18 on `NOT NULL`.
+const IS_DERIVED: &str = "(d.classid = 'pg_constraint'::regclass
+    AND EXISTS (SELECT FROM pg_constraint k WHERE k.oid = d.objid AND (k.conparentid <> 0 OR k.contype = 'n')))";
+
+const PROPERTIES: &str = "
+SELECT pg_describe_object(classid, objid, 0) FROM parts
+UNION SELECT format('%s of type %s%s', name, format_type(atttypid, atttypmod), CASE WHEN attnotnull THEN ' NOT NULL' END) FROM columns
+UNION SELECT 'comment on ' || pg_describe_object(classoid, objoid, objsubid) FROM pg_description JOIN parts ON (classoid, objoid) = (classid, objid)
+UNION SELECT format('%s of %s', property, name) FROM relations, unnest(ARRAY[
+        'owner ' || pg_get_userbyid(relowner), CASE WHEN relrowsecurity THEN 'row-level security' END,
+        CASE WHEN relforcerowsecurity THEN 'forced row-level security' END,
+        CASE WHEN relkind <> 'S' AND relreplident <> 'd' THEN 'replica identity' END,
+        'tablespace ' || (SELECT spcname FROM pg_tablespace WHERE oid = reltablespace)] || reloptions) property WHERE property IS NOT NULL
+UNION SELECT 'the disabled state of ' || pg_describe_object(tableoid, oid, 0) FROM pg_trigger
+       WHERE tgrelid IN (TABLE tree) AND tgenabled = 'D' AND NOT tgisinternal
+UNION SELECT format('privilege %s of %s on %s', a.privilege_type, coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC'), o.name)
+        FROM (SELECT name, relacl AS acl, relowner FROM relations UNION ALL SELECT name, attacl, relowner FROM columns) o, aclexplode(o.acl) a
+       WHERE a.grantee <> o.relowner";
+
+/// A table with its partitions and all that is dropped with them.
+pub(super) async fn of_table(session: &Session, table: u32) -> Result<BTreeSet<String>> {
+    let query = format!(
+        "WITH tree AS ({TREE}), parts AS (
+    SELECT 'pg_class'::regclass::oid AS classid, id AS objid FROM tree
+    UNION SELECT d.classid, d.objid FROM pg_depend d
+           WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid IN (TABLE tree) AND NOT {IS_DERIVED}
+             AND (d.deptype = 'a' OR d.deptype = 'i' AND d.classid = 'pg_class'::regclass AND d.refobjsubid > 0 AND d.objsubid = 0)),
+relations AS (SELECT c.*, pg_describe_object(classid, objid, 0) AS name FROM pg_class c JOIN parts ON (classid, objid) = (c.tableoid, c.oid)
+               WHERE c.relkind IN ('r', 'p', 'S')),
+columns AS (SELECT a.*, r.relowner, pg_describe_object('pg_class'::regclass, attrelid, attnum) AS name
+              FROM pg_attribute a JOIN relations r ON r.oid = attrelid WHERE attnum > 0 AND NOT attisdropped AND r.relkind <> 'S')
+{PROPERTIES}"
+    );
+    Ok(session.query(&query, &[&table]).await.map_err(sql(DOING))?.iter().map(|row| row.get(0)).collect())
+}
+
+/// All that users made in the session's database, and where they changed privileges.
+pub(super) async fn of_database(session: &Session) -> Result<BTreeSet<String>> {
+    let query = format!(
+        "WITH objects AS (
+    SELECT d.classid, d.objid FROM pg_depend d WHERE d.objid >= 16384 AND d.deptype IN ('n', 'a') AND NOT {IS_DERIVED}
+    UNION SELECT 'pg_largeobject'::regclass, oid FROM pg_largeobject_metadata UNION SELECT tableoid, oid FROM pg_publication
+    UNION SELECT tableoid, oid FROM pg_namespace WHERE oid >= 16384 AND nspname !~ '^pg_'
+    EXCEPT SELECT classid, objid FROM pg_depend WHERE deptype IN ('e', 'i') AND objsubid = 0),
+granted AS (
+    SELECT tableoid, oid FROM pg_class WHERE relacl <> acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::\"char\", relowner)
+    UNION SELECT 'pg_class'::regclass, attrelid FROM pg_attribute WHERE attacl IS NOT NULL
+    UNION SELECT tableoid, oid FROM pg_proc WHERE proacl <> acldefault('f', proowner)
+    UNION SELECT tableoid, oid FROM pg_namespace WHERE nspacl <> acldefault('n', nspowner))
+SELECT what FROM (
+    SELECT pg_describe_object(classid, objid, 0) FROM objects
+    UNION SELECT 'privileges on ' || pg_describe_object(classid, objid, 0) FROM (TABLE objects INTERSECT TABLE granted) o) x (what)
+ WHERE what !~ 'pg_toast|pg_temp_'"
+    );
+    Ok(session.query(&query, &[]).await.map_err(sql(DOING))?.iter().map(|row| row.get(0)).collect())
+}
+
+/// What `wanted` has and `got` lacks, each with the `remark` behind it.
+pub(super) fn missing(wanted: &BTreeSet<String>, got: &BTreeSet<String>, remark: &str) -> Vec<String> {
+    let mut all: Vec<String> = wanted.difference(got).map(|what| format!("{what}{remark}")).collect();
+    if all.len() > NAMED {
+        let more = all.split_off(NAMED).len() as u64;
+        all.push(format!("{}{remark}", count(more, "more object")));
+    }
+    all
+}
+
+/// What `DROP TABLE … CASCADE` took with it, such as views and foreign keys of other tables. `placed` turns a name of the copy's
+/// schema into the final one.
+pub(super) async fn dependants(there: &Session, here: &Session, table: u32, placed: impl Fn(&str) -> String) -> Result<Vec<String>> {
+    let query = format!(
+        "WITH tree AS ({TREE}), parts AS (
+    SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND refobjid IN (TABLE tree) AND deptype IN ('a', 'i')
+    UNION SELECT 'pg_class'::regclass, id FROM tree)
+SELECT DISTINCT pg_describe_object(o.class, o.id, d.objsubid), a.type, a.object_names, a.object_args
+  FROM pg_depend d LEFT JOIN pg_rewrite r ON (r.tableoid, r.oid, r.rulename) = (d.classid, d.objid, '_RETURN'),
+       LATERAL (SELECT CASE WHEN r.oid IS NULL THEN d.classid ELSE 'pg_class'::regclass::oid END, coalesce(r.ev_class, d.objid)) o (class, id),
+       pg_identify_object_as_address(o.class, o.id, d.objsubid) a
+ WHERE d.deptype = 'n' AND (d.refclassid, d.refobjid) IN (TABLE parts) AND (d.classid, d.objid) NOT IN (TABLE parts) AND NOT {IS_DERIVED}
+ ORDER BY 1"
+    );
+    // Looking for an object locks it, and one that is locked is there.
+    here.batch_execute("SET lock_timeout = '1s'").await.map_err(sql(DOING))?;
+    let mut missing = vec![];
+    for row in there.query(&query, &[&table]).await.map_err(sql(DOING))? {
+        let names = |at: usize| row.get::<_, Vec<&str>>(at).into_iter().map(&placed).collect::<Vec<_>>();
+        let (kind, names, arguments): (&str, _, _) = (row.get(1), names(2), names(3));
+        match here.execute("SELECT pg_get_object_address($1, $2, $3)::text", &[&kind, &names, &arguments]).await {
+            Err(e) if e.code().is_none() => return Err(sql(DOING)(e)),
+            Err(e) if e.code() != Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+                missing.push(format!("{}, which uses this table in the backup but is not in the cluster", placed(row.get(0))));
+            }
+            _ => {}
+        }
+    }
+    Ok(missing)
+}
