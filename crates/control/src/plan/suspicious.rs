@@ -263,6 +263,7 @@ pub(crate) mod tests {
             previous_node: None,
             previous_voters: vec![],
             previous_until: None,
+            differences: vec![],
             safety_backup: None,
             error: None,
             until: None,

@@ -219,6 +219,7 @@ async fn a_recovery_forgets_no_suspicion() {
         previous_voters: vec![],
         previous_until: None,
         safety_backup: None,
+        differences: vec![],
         error: None,
         until: None,
     };

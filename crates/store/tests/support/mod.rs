@@ -253,6 +253,7 @@ pub fn restore(backup: &Backup, started_at: Time) -> Restore {
         previous_voters: vec![],
         previous_until: None,
         safety_backup: None,
+        differences: vec![],
         error: None,
         until: None,
     }
