@@ -12,10 +12,10 @@ use tokio::time::{Instant, timeout};
 
 /// A replica's data can change under it, when its primary is reindexed on a host with other rules.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// While something is wrong or unknown.
+/// While a check fails.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a probe waits for the first result of a process.
-const FIRST_RESULT: Duration = Duration::from_millis(500);
+/// How long a probe waits for a check while no good result is known.
+const PROBE_WAIT: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Default, Clone)]
@@ -43,20 +43,22 @@ impl Findings {
     /// The last result for the server process `pid`. Starts a check if one is due.
     pub(crate) async fn changed_collations(&self, engine: &Arc<dyn Engine>, node: &Node, pid: Option<i32>) -> Option<Vec<String>> {
         engine.upkeep()?;
-        let (due, is_first) = {
+        let (due, should_wait) = {
             let mut all = self.lock();
             let known = all.get(&node.plan.id).filter(|known| known.pid == pid).cloned();
             let is_first = known.is_none();
             let known = known.unwrap_or(Finding { pid, next_check: Some(Instant::now()), ..Finding::default() });
-            if known.next_check.is_none_or(|at| at > Instant::now()) {
+            // A replica's finding is out of date as soon as its primary was reindexed.
+            let has_changed = known.changed_collations.as_ref().is_some_and(|changed| !changed.is_empty());
+            if known.next_check.is_none_or(|at| at > Instant::now() && !has_changed) {
                 return known.changed_collations;
             }
             all.insert(node.plan.id.clone(), Finding { next_check: None, ..known.clone() });
-            (known, is_first)
+            (known, is_first || has_changed)
         };
         let checking = tokio::spawn(self.clone().check(engine.clone(), node.clone(), due));
-        if is_first {
-            let _ = timeout(FIRST_RESULT, checking).await;
+        if should_wait {
+            let _ = timeout(PROBE_WAIT, checking).await;
         }
         self.lock().get(&node.plan.id)?.changed_collations.clone()
     }

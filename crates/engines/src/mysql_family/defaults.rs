@@ -3,15 +3,24 @@
 //! Each node gets them by itself, outside of the binary log, so replicas have no transaction of their own.
 
 use super::{
+    MariaDb,
     connect::admin,
     mysql::{is_mysql, plugins},
     time_zones,
     tools::base_dir,
 };
-use mainstay_drivers::{Result, engine::Node};
+use async_trait::async_trait;
+use mainstay_drivers::{Result, engine::Node, upkeep::Upkeep};
 
 /// Has `MD5()` and `SHA1()`. Versions that have the functions built in have no such file.
 const HASHING: &str = "component_classic_hashing";
+
+#[async_trait]
+impl Upkeep for MariaDb {
+    async fn repair(&self, node: &Node) -> Result<()> {
+        ensure(node).await
+    }
+}
 
 /// The server is of use without them, so a failure here stops no start and no restore.
 pub(super) async fn try_to_ensure(node: &Node) {
@@ -21,7 +30,7 @@ pub(super) async fn try_to_ensure(node: &Node) {
 }
 
 /// Writes only what is missing, and may run at any moment.
-pub(super) async fn ensure(node: &Node) -> Result<()> {
+async fn ensure(node: &Node) -> Result<()> {
     const DOING: &str = "installing its hash functions";
     let mut session = admin(node).await?;
     session.run("leaving its binary log", "SET SESSION sql_log_bin = 0 /*M! , wsrep_on = OFF */").await?;

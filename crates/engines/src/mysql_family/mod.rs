@@ -194,6 +194,9 @@ impl Engine for MariaDb {
     fn scripts(&self) -> Option<&dyn mainstay_drivers::script::Scripts> {
         Some(self)
     }
+    fn upkeep(&self) -> Option<&dyn mainstay_drivers::upkeep::Upkeep> {
+        Some(self)
+    }
     fn upgrades(&self) -> Option<&dyn Upgrades> {
         Some(self)
     }

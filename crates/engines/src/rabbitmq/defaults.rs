@@ -4,6 +4,7 @@
 //! its classic queue again once the default is `quorum`. So a file in the data directory says what `auto` stands for.
 
 use super::{
+    RabbitMq,
     api::{api, get, put},
     definitions,
 };
@@ -11,7 +12,8 @@ use crate::{
     common::private_file,
     http::{Api, each, text},
 };
-use mainstay_drivers::{Result, engine::Node};
+use async_trait::async_trait;
+use mainstay_drivers::{Result, engine::Node, upkeep::Upkeep};
 use mainstay_model::Error;
 use serde_json::{Value, json};
 use std::io::ErrorKind;
@@ -34,6 +36,13 @@ const PRIORITY: i64 = -1_000_000;
 /// Out of reach. With -1, returned messages would go to the back of their queue, and 4.0.5 would reconfigure each queue at every tick.
 const DELIVERY_LIMIT: i64 = 1_000_000_000_000;
 const DOING: &str = "setting the defaults of its queues";
+
+#[async_trait]
+impl Upkeep for RabbitMq {
+    async fn repair(&self, node: &Node) -> Result<()> {
+        apply(node).await
+    }
+}
 
 /// Anything but `classic` is `quorum`.
 fn known(name: &str) -> &'static str {

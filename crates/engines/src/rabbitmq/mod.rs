@@ -144,6 +144,9 @@ impl Engine for RabbitMq {
     fn assertion_queries(&self) -> Option<&dyn AssertionQueries> {
         Some(self)
     }
+    fn upkeep(&self) -> Option<&dyn mainstay_drivers::upkeep::Upkeep> {
+        Some(self)
+    }
     fn multi_primary(&self) -> Option<&dyn MultiPrimary> {
         Some(self)
     }

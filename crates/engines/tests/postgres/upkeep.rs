@@ -1,4 +1,4 @@
-//! Changed collations, and what a mask leaves of the original data.
+//! Changed collations, roles after an upgrade, and what a mask leaves of the original data.
 
 use super::*;
 
@@ -41,6 +41,25 @@ async fn changed_collations_are_noticed_until_their_indexes_are_rebuilt() {
     assert_eq!(upkeep.reindex(&node, &Progress::default()).await, Ok(2));
     assert_eq!(upkeep.changed_collations(&node).await, Ok(vec![]));
     user.batch_execute("INSERT INTO words VALUES ('a')").await.unwrap_err();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn roles_that_an_earlier_upgrade_took_away_are_given_back() {
+    let bed = Bed::new().await;
+    let node = migration::newest(&bed, "postgres", "upgraded").await.unwrap();
+    let (user, admin) = (client(&node).await, admin_in(&node, "upgraded").await);
+    // As `pg_upgrade` leaves them.
+    admin.batch_execute("CREATE ROLE analyst LOGIN; CREATE ROLE readers; GRANT readers, pg_read_all_data TO analyst").await.unwrap();
+    let manage = "ALTER ROLE analyst NOLOGIN; REVOKE readers, pg_read_all_data FROM analyst";
+    user.batch_execute(manage).await.unwrap_err();
+
+    for _ in 0..2 {
+        bed.engine.upkeep().unwrap().repair(&node).await.unwrap();
+    }
+    assert_eq!(count(&node, "pg_auth_members WHERE member = 'analyst'::regrole").await, 2);
+    user.batch_execute(manage).await.unwrap();
+    assert_eq!(count(&node, "pg_auth_members WHERE member = 'analyst'::regrole").await, 0);
+    user.batch_execute("DROP ROLE analyst, readers").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -193,6 +193,9 @@ impl Engine for MySql {
     fn scripts(&self) -> Option<&dyn mainstay_drivers::script::Scripts> {
         Some(&MariaDb)
     }
+    fn upkeep(&self) -> Option<&dyn mainstay_drivers::upkeep::Upkeep> {
+        Some(&MariaDb)
+    }
     fn upgrades(&self) -> Option<&dyn Upgrades> {
         Some(self)
     }
