@@ -49,5 +49,9 @@ fn the_runner_knows_every_engine() {
     let tiers = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/tiers.toml")).unwrap();
     let line = tiers.lines().find_map(|line| line.strip_prefix("engines = ")).unwrap();
     let listed: std::collections::BTreeSet<&str> = serde_json::from_str(line).unwrap();
-    assert_eq!(listed, bed::engines().map(|engine| engine.info().name).collect(), "`engines` in tests/tiers.toml");
+    assert_eq!(
+        listed,
+        bed::engines().map(|engine| engine.info().name).chain(bed::LATER.map(|later| later.0)).collect(),
+        "`engines` in tests/tiers.toml"
+    );
 }
