@@ -76,7 +76,7 @@ impl Etcd {
     pub async fn doubt(&self, member: usize) -> Option<String> {
         let status: Status = self.ask(member, "/etcdserverpb.Maintenance/Status", ()).await.ok()?;
         let list: MemberList = self.ask(member, "/etcdserverpb.Cluster/MemberList", ()).await.ok()?;
-        doubt(&status.version, list.members.len())
+        alarm(&status.errors).or_else(|| doubt(&status.version, list.members.len()))
     }
 
     fn name(&self, cluster: &ClusterId) -> Vec<u8> {
@@ -97,9 +97,7 @@ impl Etcd {
         let answer = async {
             grpc.ready().await.map_err(silent)?;
             let answer = grpc.unary(tonic::Request::new(request), PathAndQuery::from_static(path), ProstCodec::<Q, A>::default()).await;
-            answer
-                .map(tonic::Response::into_inner)
-                .map_err(|status| silent(std::error::Error::source(&status).map_or(status.message().into(), innermost)))
+            answer.map(tonic::Response::into_inner).map_err(failure)
         };
         tokio::time::timeout(self.timeout, answer).await.unwrap_or_else(|_| Err(silent("no answer in time")))
     }
@@ -112,6 +110,31 @@ fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
 fn silent(why: impl std::fmt::Display) -> Error {
     let sentence = "etcd does not answer, so the primary cannot be changed; see `mainstay coordination show`";
     Error::unavailable("etcd_unreachable", sentence).with_inside(why)
+}
+
+fn failure(status: tonic::Status) -> Error {
+    use tonic::Code::{DataLoss, PermissionDenied, ResourceExhausted, Unauthenticated};
+    let why = std::error::Error::source(&status).map_or(status.message().into(), innermost);
+    match status.code() {
+        ResourceExhausted | PermissionDenied | Unauthenticated | DataLoss => {
+            let sentence = format!("etcd refuses the request ({why}), so the primary cannot be changed; see `mainstay coordination show`");
+            Error { message: sentence, ..silent(why) }
+        }
+        _ => silent(why),
+    }
+}
+
+/// With an alarm, etcd still answers reads. `errors` has it as `memberID:1 alarm:NOSPACE`.
+fn alarm(errors: &[String]) -> Option<String> {
+    let what = match errors.iter().flat_map(|error| error.split_whitespace()).find_map(|word| word.strip_prefix("alarm:"))? {
+        "NOSPACE" => "is full",
+        "CORRUPT" => "has corrupt data",
+        _ => "has raised an alarm",
+    };
+    Some(format!(
+        "etcd {what} and refuses writes, so no replica can take over; run `mainstay coordination rebuild`. In an etcd of your own, \
+         first remove the cause and run `etcdctl alarm disarm`"
+    ))
 }
 
 fn doubt(version: &str, members: usize) -> Option<String> {
@@ -169,6 +192,8 @@ struct Found {
 struct Status {
     #[prost(string, tag = "2")]
     version: String,
+    #[prost(string, repeated, tag = "8")]
+    errors: Vec<String>,
 }
 
 #[derive(prost::Message)]

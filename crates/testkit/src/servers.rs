@@ -25,6 +25,37 @@ fn end(child: &mut Child) {
     let _ = child.wait();
 }
 
+/// One member of etcd, without TLS.
+pub struct EtcdServer {
+    server: Child,
+    _dir: tempfile::TempDir,
+    pub address: SocketAddr,
+}
+
+impl EtcdServer {
+    pub fn start(flags: &[&str]) -> Option<EtcdServer> {
+        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps/etcd/usr/bin/etcd");
+        if !program.exists() {
+            missing("etcd; scripts/fetch.sh etcd .deps/etcd installs it");
+            return None;
+        }
+        let (dir, address) = (tempfile::tempdir().unwrap(), reserve_address());
+        let (clients, peers) = (format!("http://{address}"), format!("http://{}", reserve_address()));
+        let mut run = Command::new(program);
+        run.args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients, "--listen-peer-urls", &peers]);
+        run.args(flags).arg("--data-dir").arg(dir.path());
+        let mut server = run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        assert!(listens(&mut server, address), "etcd does not listen at {address}");
+        Some(EtcdServer { server, _dir: dir, address })
+    }
+}
+
+impl Drop for EtcdServer {
+    fn drop(&mut self) {
+        end(&mut self.server);
+    }
+}
+
 /// moto's S3 server, which knows versions and object lock and checks no signatures. What it holds is in its memory.
 pub struct Moto {
     server: Child,
