@@ -65,12 +65,30 @@ pub async fn show(
     }
     let mut families = Families::default();
     families.registry.register("mainstay", "Version of Mainstay", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
+    of_tasks(&s, &mut families);
     for project in &found {
         of_project(&s, project, &mut families).await?;
     }
     let mut out = String::new();
     text::encode(&mut out, &families.registry).map_err(Error::internal)?;
     Ok(([(header::CONTENT_TYPE, MEDIA)], out))
+}
+
+fn of_tasks(s: &Shared, families: &mut Families) {
+    for (task, result) in s.app.tasks.all() {
+        let labels = vec![("task", task.to_string())];
+        families.set("task_crashes", "How often the background task crashed since Mainstay started", &labels, result.panics as f64);
+        if let Some((at, succeeded)) = result.last_run {
+            families.set(
+                "task_last_run_successful",
+                "Whether the last run of the background task succeeded",
+                &labels,
+                f64::from(succeeded),
+            );
+            let help = "When the last run of the background task ended, as a Unix timestamp";
+            families.set("task_last_run_timestamp_seconds", help, &labels, at.micros() as f64 / 1e6);
+        }
+    }
 }
 
 async fn of_project(s: &Shared, project: &Project, families: &mut Families) -> Result<()> {

@@ -11,6 +11,7 @@ pub mod machine;
 pub mod measures;
 pub mod outages;
 pub mod start_attempts;
+pub mod task_results;
 pub mod terminals;
 pub mod write_queue;
 
@@ -182,6 +183,7 @@ pub struct App {
     /// Who writes to which storage, and who waits.
     pub write_queue: write_queue::WriteQueue,
     pub terminals: terminals::Terminals,
+    pub tasks: task_results::TaskResults,
     /// With the time at which the probe began.
     observed: Mutex<HashMap<NodeId, (Observed, Instant)>>,
     /// The last known position of each node, for nodes that do not respond.
@@ -256,6 +258,7 @@ impl App {
             measures: measures::Measures::default(),
             write_queue: write_queue::WriteQueue::default(),
             terminals: terminals::Terminals::default(),
+            tasks: task_results::TaskResults::default(),
             observed: Mutex::default(),
             positions: Mutex::default(),
             description: Mutex::default(),

@@ -67,6 +67,8 @@ pub enum AlertKind {
     WritesBlocked,
     /// A node sorts text by other rules than its indexes were built with, because ICU or the C library has changed.
     CollationChanged,
+    /// A background task of Mainstay crashed and was started again.
+    TaskCrashed,
 }
 
 impl AlertKind {
@@ -100,6 +102,7 @@ impl AlertKind {
             AlertKind::EtcdUnwell => "etcd_unwell",
             AlertKind::WritesBlocked => "writes_blocked",
             AlertKind::CollationChanged => "collation_changed",
+            AlertKind::TaskCrashed => "task_crashed",
         }
     }
 
@@ -119,7 +122,7 @@ impl AlertKind {
 pub struct Condition {
     pub project: ProjectId,
     pub kind: AlertKind,
-    /// `cluster`, `node`, `operation`, `disk`, `machine`, `host`, `certificate`, `storage`, `schedule`, `group`, `notifier`.
+    /// `cluster`, `node`, `operation`, `disk`, `machine`, `host`, `certificate`, `storage`, `schedule`, `group`, `notifier`, `task`.
     pub object_kind: String,
     pub object: String,
     pub object_name: String,

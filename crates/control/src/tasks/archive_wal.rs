@@ -1,5 +1,6 @@
 //! Keeps the WAL archives of clusters with point-in-time recovery up to date.
 
+use super::supervisor::catch_panic;
 use crate::{
     Actor, App,
     ops::{child_backup, drill::Drill},
@@ -24,6 +25,7 @@ use mainstay_rpc::verbs::{KeptLog, StoreLog};
 use mainstay_store as store;
 use std::{collections::BTreeSet, sync::Arc};
 
+pub(super) const NAME: &str = "archive_wal";
 /// How long after a base backup was started it may be requested again.
 const BASE_AGAIN_SECONDS: i64 = 120;
 
@@ -151,7 +153,7 @@ async fn begin_store(app: &Arc<App>, cluster: &Cluster, line: &Line, storage: &S
     }
     let (app, cluster, line, storage, kept) = (app.clone(), cluster.clone(), line.clone(), storage.clone(), kept.clone());
     tokio::spawn(async move {
-        let outcome = store_one(&app, &cluster, &line, &storage, &kept, &reached).await;
+        let outcome = catch_panic(&app, NAME, store_one(&app, &cluster, &line, &storage, &kept, &reached)).await;
         if let Err(e) = outcome {
             tracing::warn!(
                 inside = e.inside,

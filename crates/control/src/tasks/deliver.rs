@@ -3,6 +3,7 @@
 //! Each notifier has its own queue, so that a slow or broken one does not delay the others. A notification is marked as
 //! delivered afterwards. If Mainstay stops in between, it is sent again with the same ID.
 
+use super::supervisor::{activate, catch_panic};
 use crate::{
     App,
     plan::delivery::{self, Next},
@@ -22,6 +23,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+pub(super) const NAME: &str = "deliver";
 const PERIOD: Duration = Duration::from_secs(1);
 /// Longer than the time limit of any channel.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(60);
@@ -39,13 +41,8 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
             _ = tick.tick() => {}
         }
         at_work.retain(|_, task| !task.is_finished());
-        match due(&app).await {
-            Ok(ids) => {
-                for id in ids.into_iter().filter(|id| !at_work.contains_key(id)).collect::<Vec<_>>() {
-                    at_work.insert(id.clone(), tokio::spawn(drain(app.clone(), id)));
-                }
-            }
-            Err(e) => tracing::warn!(inside = e.inside, "the notification queue could not be read: {e}"),
+        for id in activate(&app, NAME, due(&app)).await.unwrap_or_default() {
+            at_work.entry(id.clone()).or_insert_with(|| tokio::spawn(drain(app.clone(), id)));
         }
     }
     // They are sent again after the next start.
@@ -80,7 +77,7 @@ fn is_due(app: &App, row: &NotifierRow) -> bool {
 
 async fn drain(app: Arc<App>, id: NotifierId) {
     loop {
-        match next(&app, &id).await {
+        match catch_panic(&app, NAME, next(&app, &id)).await {
             Ok(true) => {}
             Ok(false) => return,
             // The notifier was deleted in the meantime.

@@ -4,6 +4,7 @@
 //! A test without enough disk space is skipped with a sentence, and tried again the next day. After a failed test, a
 //! new backup is started at once, as the cluster may have none that works.
 
+use super::supervisor::activate;
 use crate::{
     Actor, App, ops,
     plan::{self, pitr},
@@ -27,6 +28,7 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
+pub(super) const NAME: &str = "drill";
 const PERIOD: Duration = Duration::from_secs(600);
 /// The transaction that woke this task has to be committed first.
 const SOON: Duration = Duration::from_secs(2);
@@ -46,11 +48,8 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
                 }
             }
         }
-        for looked in [replace_failed(&app).await, once(&app).await, tested::all(&app).await] {
-            if let Err(e) = looked {
-                tracing::warn!(inside = e.inside, "restore tests could not be scheduled and will be retried: {e}");
-            }
-        }
+        // Each part runs although an earlier one failed.
+        activate(&app, NAME, async { replace_failed(&app).await.and(once(&app).await).and(tested::all(&app).await) }).await;
     }
 }
 

@@ -4,6 +4,7 @@
 //! does not respond or differs from the list of backups, or if unusually many backups would be deleted at once. The
 //! reason is shown as a warning of the cluster.
 
+use super::supervisor::activate;
 use crate::{App, plan::retention::Clock, requests::retention::sweep};
 use mainstay_model::{ClusterId, Result, Time};
 use mainstay_store::{self as store, retention::Notes};
@@ -14,6 +15,7 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
+pub(super) const NAME: &str = "expire";
 const PERIOD: Duration = Duration::from_secs(3600);
 /// After a start, the agent needs a moment.
 const FIRST: Duration = Duration::from_secs(60);
@@ -24,19 +26,16 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
     let mut hour = tokio::time::interval_at(tokio::time::Instant::now() + FIRST, PERIOD);
     hour.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        let looked = tokio::select! {
+        tokio::select! {
             () = shutdown.cancelled() => return,
-            _ = hour.tick() => all(&app).await,
+            _ = hour.tick() => activate(&app, NAME, all(&app)).await,
             () = app.dirty.bell.notified() => {
                 if shutdown.run_until_cancelled(tokio::time::sleep(SOON)).await.is_none() {
                     return;
                 }
-                apply_to(&app, app.dirty.take()).await.map(drop)
+                activate(&app, NAME, apply_to(&app, app.dirty.take())).await.map(drop)
             }
         };
-        if let Err(e) = looked {
-            tracing::warn!(inside = e.inside, "retention did not run, retrying later: {e}");
-        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! its database running. If that is not enough, for example because the endpoint is closed, an operation starts the
 //! cluster. It waits for other operations and replaces one that is stuck.
 
+use super::supervisor::{activate, catch_panic};
 use crate::{
     Actor, App,
     requests::clusters,
@@ -24,6 +25,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+pub(super) const NAME: &str = "keep_running";
 const EVERY: Duration = Duration::from_secs(3);
 /// How many clusters are worked on at once.
 const AT_ONCE: usize = 256;
@@ -31,9 +33,7 @@ const AT_ONCE: usize = 256;
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
     let turns = Arc::new(Semaphore::new(AT_ONCE));
     loop {
-        if let Err(e) = check_clusters(&app, &turns).await {
-            tracing::warn!(inside = e.inside, "could not check whether all clusters are running, retrying: {e}");
-        }
+        activate(&app, NAME, check_clusters(&app, &turns)).await;
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(EVERY) => {}
@@ -56,7 +56,7 @@ async fn check_clusters(app: &Arc<App>, turns: &Arc<Semaphore>) -> Result<()> {
         let (app, route, turn) = (app.clone(), route.cloned(), turns.clone().acquire_owned().await);
         tokio::spawn(async move {
             let (cluster, _turn) = (&topology.cluster, turn);
-            let kept = keep(&app, cluster, route.as_ref()).await;
+            let kept = catch_panic(&app, NAME, keep(&app, cluster, route.as_ref())).await;
             if let Err(e) = &kept {
                 tracing::warn!(inside = e.inside, "cluster {} is not running correctly, retrying: {e}", cluster.name);
             }

@@ -26,6 +26,7 @@ pub mod schedule;
 pub mod scrub;
 pub mod self_backup;
 pub mod settings;
+pub mod supervisor;
 pub mod tested;
 pub mod tidy;
 pub mod undeletable;
@@ -64,15 +65,16 @@ pub fn start(app: &Arc<App>, overrides: Overrides, shutdown: &CancellationToken)
     Ok(())
 }
 
+/// The first ones also run when they are woken, so they have their own loops around [`supervisor::activate`].
 fn spawn_all(tasks: &mut Tasks<'_>) {
     let (app, shutdown) = (tasks.app, tasks.shutdown);
-    tasks.spawn("keep_running", keep_running::run(app.clone(), shutdown.clone()));
-    tasks.spawn("expire", expire::run(app.clone(), shutdown.clone()));
-    tasks.spawn("deliver", deliver::run(app.clone(), shutdown.clone()));
-    tokio::spawn(self_backup::run(app.clone(), tasks.is_enabled("self_backup"), shutdown.clone()));
-    tasks.spawn("schedule", schedule::run(app.clone(), shutdown.clone()));
-    tasks.spawn("drill", drill::run(app.clone(), shutdown.clone()));
-    tasks.spawn("overdue", overdue::run(app.clone(), shutdown.clone()));
+    tasks.spawn(keep_running::NAME, keep_running::run(app.clone(), shutdown.clone()));
+    tasks.spawn(expire::NAME, expire::run(app.clone(), shutdown.clone()));
+    tasks.spawn(deliver::NAME, deliver::run(app.clone(), shutdown.clone()));
+    tokio::spawn(self_backup::run(app.clone(), tasks.is_enabled(self_backup::NAME), shutdown.clone()));
+    tasks.spawn(schedule::NAME, schedule::run(app.clone(), shutdown.clone()));
+    tasks.spawn(drill::NAME, drill::run(app.clone(), shutdown.clone()));
+    tasks.spawn(overdue::NAME, overdue::run(app.clone(), shutdown.clone()));
     tasks.every("fail_over", Duration::from_secs(1), |app| async move { fail_over::all(&app).await });
     tasks.every("hosts", Duration::from_secs(1), |app| async move { hosts::all(&app).await });
     tasks.every("leaders", Duration::from_secs(1), |app| async move { failover(&app).await });
@@ -82,8 +84,9 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     tasks.every("settings", Duration::from_secs(3), |app| async move { settings::all(&app).await });
     tasks.every("health", Duration::from_secs(5), |app| async move { health::all(&app).await });
     tasks.every("limits", Duration::from_secs(10), |app| async move { limits::all(&app).await });
-    tasks.every("archive_wal", Duration::from_secs(10), |app| async move { archive_wal::all(&app).await });
+    tasks.every(archive_wal::NAME, Duration::from_secs(10), |app| async move { archive_wal::all(&app).await });
     tasks.every("lock_newest", Duration::from_secs(15), |app| async move { lock::newest(&app).await });
+    tasks.every("task_alerts", Duration::from_secs(60), |app| async move { supervisor::settle_alerts(&app).await });
     tasks.every("upgrade", Duration::from_secs(60), |app| async move { upgrade::all(&app).await });
     tasks.every("refresh", Duration::from_secs(60), |app| async move { refresh::all(&app).await });
     tasks.every("expire_wal", Duration::from_secs(600), |app| async move { archive_wal::expire(&app).await });
@@ -122,9 +125,9 @@ impl Tasks<'_> {
         }
     }
 
-    fn every<R: Future<Output = Result<()>> + Send + 'static>(&mut self, name: &str, period: Duration, activate: fn(Arc<App>) -> R) {
+    fn every<R: Future<Output = Result<()>> + Send + 'static>(&mut self, name: &'static str, period: Duration, run: fn(Arc<App>) -> R) {
         let period = self.overrides.periods.remove(name).unwrap_or(period);
-        self.spawn(name, every(period, self.shutdown.clone(), self.app.clone(), activate));
+        self.spawn(name, every(name, period, self.shutdown.clone(), self.app.clone(), run));
     }
 }
 
@@ -134,20 +137,13 @@ async fn failover(app: &App) -> Result<()> {
     leaders::all(app).await.and(etcd)
 }
 
-/// An error is logged, and the task runs again after the next period.
-async fn every<F, R>(period: Duration, shutdown: CancellationToken, app: Arc<App>, activate: F)
+async fn every<R>(name: &'static str, period: Duration, shutdown: CancellationToken, app: Arc<App>, run: fn(Arc<App>) -> R)
 where
-    F: Fn(Arc<App>) -> R,
     R: Future<Output = Result<()>>,
 {
     let mut tick = tokio::time::interval(period);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            _ = tick.tick() => if let Err(e) = activate(app.clone()).await {
-                tracing::warn!(inside = e.inside, "a background task failed and will be retried: {e}");
-            },
-        }
+    while shutdown.run_until_cancelled(tick.tick()).await.is_some() {
+        supervisor::activate(&app, name, run(app.clone())).await;
     }
 }

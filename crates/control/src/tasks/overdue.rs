@@ -3,6 +3,7 @@
 //! It only reads the rows that schedules and operations leave, so it also works if those do not. It runs every minute,
 //! and soon after an operation has ended.
 
+use super::supervisor::activate;
 use crate::{
     App,
     plan::{
@@ -27,6 +28,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
+pub(super) const NAME: &str = "overdue";
 const PERIOD: Duration = Duration::from_secs(60);
 /// Several operations often end together, and the transaction that woke this task has to be committed first.
 const SOON: Duration = Duration::from_secs(2);
@@ -42,9 +44,7 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
                 return;
             },
         }
-        if let Err(e) = all(&app).await {
-            tracing::warn!(inside = e.inside, "the backups could not be checked for alerts, retrying: {e}");
-        }
+        activate(&app, NAME, all(&app)).await;
     }
 }
 

@@ -3,6 +3,7 @@
 //! One transaction marks the run as used and submits its backup, so that a crash never causes two backups or none. Only
 //! schedules that are due are read.
 
+use super::supervisor::activate;
 use crate::{
     App,
     plan::schedule,
@@ -19,6 +20,7 @@ use mainstay_store as store;
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
+pub(super) const NAME: &str = "schedule";
 /// The longest pause between two checks, so that a changed clock is noticed.
 const PERIOD: Duration = Duration::from_secs(30);
 /// The shortest pause.
@@ -33,13 +35,7 @@ const TOGETHER: usize = 50;
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
     loop {
-        let wait = match tick(&app).await {
-            Ok(next) => until(app.now(), next),
-            Err(e) => {
-                tracing::warn!(inside = e.inside, "schedules could not be read, retrying: {e}");
-                PERIOD
-            }
-        };
+        let wait = activate(&app, NAME, tick(&app)).await.map_or(PERIOD, |next| until(app.now(), next));
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(wait) => {}

@@ -6,6 +6,7 @@
 //!
 //! This is a task, not an operation, because an operation would change the database that it copies.
 
+use super::supervisor::activate;
 use crate::{
     App,
     state::self_backup::{self, KEEP, Last, Standing},
@@ -29,6 +30,7 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
+pub(super) const NAME: &str = "self_backup";
 /// How often changes are checked.
 const LOOK: Duration = Duration::from_secs(5);
 /// Without a pause in the changes, a copy is made after this time.
@@ -73,9 +75,7 @@ pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken)
             () = app.control_plane_changed.notified() => true,
             () = tokio::time::sleep(LOOK), if is_automatic => false,
         };
-        if let Err(e) = check(&app, &dir, &mut seen, asked).await {
-            tracing::warn!(inside = e.inside, "the backup of Mainstay's own database failed, retrying: {e}");
-        }
+        activate(&app, NAME, check(&app, &dir, &mut seen, asked)).await;
     }
 }
 

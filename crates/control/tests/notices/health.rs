@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The machine's clock, and so many seconds more.
 #[derive(Default)]
-struct Ahead(AtomicI64);
+pub struct Ahead(pub AtomicI64);
 
 impl Clock for Ahead {
     fn now(&self) -> Time {

@@ -4,6 +4,7 @@
 mod alerts;
 mod health;
 mod outbox;
+mod tasks;
 use mainstay_control::{
     App,
     requests::notifiers::{self, NewNotifier},

@@ -23,6 +23,7 @@ const kinds: Record<string, string> = {
   etcd_unwell: 'etcd unhealthy',
   writes_blocked: 'Writes blocked',
   collation_changed: 'Collation changed',
+  task_crashed: 'Background task crashed',
   notifier_unwell: 'Notification channel unhealthy',
   control_plane_late: 'Mainstay’s own backup overdue',
 };

@@ -1,0 +1,60 @@
+//! Every run of a background task goes through here, so that a panic ends that run only, and does not go unnoticed.
+
+use crate::{
+    App,
+    app::task_results::TaskResult,
+    state::{alerts, projects},
+};
+use futures::FutureExt;
+use mainstay_model::{
+    Error, Result, Time,
+    alert::{AlertKind, Condition},
+};
+use std::panic::AssertUnwindSafe;
+
+/// How long an alert lasts at least, so that somebody sees it although the next run succeeds.
+const ALERT_SECONDS: f64 = 3600.0;
+
+/// One run of `task`. Its result is recorded, and an error is logged.
+pub async fn activate<T>(app: &App, task: &'static str, run: impl Future<Output = Result<T>>) -> Option<T> {
+    let result = catch_panic(app, task, run).await;
+    app.tasks.note_run(task, app.now(), result.is_ok());
+    result.inspect_err(|e| tracing::warn!(inside = e.inside, "the background task {task} failed and will be retried: {e}")).ok()
+}
+
+/// For work that `task` spawns. The alert is raised here, as any task may be the one that panics.
+pub async fn catch_panic<T>(app: &App, task: &'static str, work: impl Future<Output = Result<T>>) -> Result<T> {
+    if let Ok(result) = AssertUnwindSafe(work).catch_unwind().await {
+        return result;
+    }
+    app.tasks.note_panic(task, app.now());
+    if let Ok(Err(e)) = AssertUnwindSafe(settle_alerts(app)).catch_unwind().await {
+        tracing::warn!(inside = e.inside, "the alert about the background task {task} is raised later: {e}");
+    }
+    Err(Error::internal(format!("the background task {task} panicked")))
+}
+
+pub async fn settle_alerts(app: &App) -> Result<()> {
+    let (project, now) = (projects::resolve(app, projects::DEFAULT).await?.id, app.now());
+    let condition = |task: &str| Condition {
+        project: project.clone(),
+        kind: AlertKind::TaskCrashed,
+        object_kind: "task".into(),
+        object: task.into(),
+        object_name: task.into(),
+        cluster: None,
+        cluster_name: None,
+        clusters: vec![],
+        sentence: format!(
+            "the background task {task} crashed and was started again; some of its work may not be done. This is a bug in Mainstay: \
+             search its log for \"panicked\", and report it"
+        ),
+    };
+    let crashed = app.tasks.all().into_iter().filter(|(_, result)| is_alarming(result, now));
+    alerts::settle(app, &[AlertKind::TaskCrashed], &crashed.map(|(task, _)| condition(task)).collect::<Vec<_>>()).await
+}
+
+fn is_alarming(result: &TaskResult, now: Time) -> bool {
+    let has_recovered = |panic: Time| result.last_run.is_some_and(|(at, succeeded)| succeeded && at > panic);
+    result.last_panic.is_some_and(|panic| now.seconds_since(panic) < ALERT_SECONDS || !has_recovered(panic))
+}
