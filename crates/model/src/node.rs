@@ -91,6 +91,9 @@ pub struct Observed {
     pub position: Option<Position>,
     /// A replica's link to its upstream.
     pub link_up: Option<bool>,
+    /// Why a replica has stopped applying the changes that it receives. Its data may differ from the primary's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub apply_error: Option<String>,
     pub lag_bytes: Option<u64>,
     pub lag_seconds: Option<f64>,
     pub connections: Option<u64>,
@@ -132,6 +135,7 @@ impl Observed {
             role: None,
             position: None,
             link_up: None,
+            apply_error: None,
             lag_bytes: None,
             lag_seconds: None,
             connections: None,

@@ -60,7 +60,8 @@ impl Agent {
             (EngineState::Stopped | EngineState::Crashed, _) => Engine::Down,
             (EngineState::Starting, _) => Engine::Starting,
             (EngineState::Ready, Some(NodeRole::Primary)) => Engine::Primary,
-            (EngineState::Ready, Some(NodeRole::Replica)) if serves(&record) => {
+            // One that has stopped applying takes no part. Following the primary anew would clear its error.
+            (EngineState::Ready, Some(NodeRole::Replica)) if serves(&record) && seen.apply_error.is_none() => {
                 Engine::Replica { is_connected: seen.link_up == Some(true) }
             }
             _ => Engine::Unknown,
@@ -81,7 +82,7 @@ impl Agent {
         let if_cut_off = async || {
             let seen = self.probe_one(&record.plan).await;
             let is_replica = serves(&record) && seen.state == EngineState::Ready && seen.role == Some(NodeRole::Replica);
-            seen.position.filter(|_| is_replica && seen.link_up != Some(true))
+            seen.position.filter(|_| is_replica && seen.link_up != Some(true) && seen.apply_error.is_none())
         };
         brief(async {
             loop {

@@ -234,7 +234,8 @@ fn forced(topology: &Topology, node: &Node, loss: &Loss) -> Result<Would<'static
     Ok(Would::of::<forced::ForcePromote>(summary)
         .also(format!("{old} is stopped and fenced; `cluster resync` deletes its data and rebuilds it as a replica"))
         .warning(vec![loss.sentence(&node.name)])
-        .number("bytes_lost", loss.bytes)
+        // The primary may have taken writes since it was last seen.
+        .number("bytes_lost", loss.bytes.filter(|bytes| *bytes > 0))
         .number("seconds_unseen", unseen))
 }
 

@@ -77,11 +77,16 @@ pub(crate) struct Standing {
     pub key: Option<Key>,
     /// The generation of the route, and whether it holds clients.
     pub route: Option<(i64, bool)>,
+    /// Replicas that get no reads.
+    pub outdated: Vec<NodeId>,
 }
 
 impl PartialEq for Standing {
     fn eq(&self, other: &Standing) -> bool {
-        Arc::ptr_eq(&self.topology, &other.topology) && self.key == other.key && self.route == other.route
+        Arc::ptr_eq(&self.topology, &other.topology)
+            && self.key == other.key
+            && self.route == other.route
+            && self.outdated == other.outdated
     }
 }
 

@@ -1,10 +1,12 @@
 //! Decides whether a node can be promoted, and whether a backup can read from it.
 
+use crate::plan::status::STALE_SECONDS;
 use mainstay_model::{
-    Error, Result, Time,
+    Error, NodeId, Result, Time,
     node::{EngineState, Node, NodeRole, Observed, Position},
 };
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 
 /// What to do if data may be lost.
 const ANYWAY: &str = "; use --allow-data-loss to promote it anyway (you see the possible data loss first)";
@@ -25,6 +27,9 @@ pub fn may_promote(name: &str, candidate: &Observed, primary: &Observed, max_lag
             "candidate_diverged",
             "the database on it accepts writes, so its data may differ from the primary's; rebuild it with `cluster resync`".into(),
         );
+    }
+    if let Some(error) = &candidate.apply_error {
+        return refuse("candidate_disconnected", format!("{}; rebuild it with `cluster resync`{ANYWAY}", stopped_applying(error)));
     }
     if primary.state != EngineState::Ready {
         let why = format!(
@@ -71,6 +76,9 @@ pub struct Loss {
     /// Whether the node got the primary's remaining log. Then `bytes` is the exact loss.
     #[serde(default)]
     pub log_taken: bool,
+    /// Why the node had stopped applying changes. Then `bytes` is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub apply_error: Option<String>,
 }
 
 /// The primary's position when it was last known, and when that was.
@@ -93,12 +101,51 @@ pub fn may_force(node: &Node, candidate: &Observed, primary: Option<&LastKnown>,
     }
     let here = candidate.position.as_ref();
     Ok(Loss {
-        bytes: here.zip(primary).and_then(|(here, (there, _))| here.behind(there)),
+        bytes: here.zip(primary).and_then(|(here, (there, _))| here.behind(there)).filter(|_| candidate.apply_error.is_none()),
         seconds: primary.map(|(_, at)| now.seconds_since(*at).max(0.0)),
         primary: primary.map(|(p, _)| p.text.clone()),
         node: here.map(|p| p.text.clone()),
         log_taken: false,
+        apply_error: candidate.apply_error.clone(),
     })
+}
+
+pub fn stopped_applying(error: &str) -> String {
+    format!("it has stopped applying changes ({error}), so its data may differ from the primary's")
+}
+
+/// Of the replicas that answer, the one with the most of the primary's data. One that has stopped applying comes last.
+pub fn best<'n, 'o>(replicas: &[(&'n Node, &'o Observed)]) -> Option<(&'n Node, &'o Observed)> {
+    let is_able = |(node, seen): &(&Node, &Observed)| {
+        node.phase.is_none() && seen.state == EngineState::Ready && seen.role == Some(NodeRole::Replica)
+    };
+    let rank = |(node, seen): &(&Node, &Observed)| {
+        (seen.apply_error.is_none(), seen.position.as_ref().map(|position| position.bytes), Reverse(node.number))
+    };
+    replicas.iter().copied().filter(is_able).max_by_key(rank)
+}
+
+/// An error that names the better replica, if a promotion of `node` would lose what that one has. Replicas that are connected
+/// are not probed at the same moment, so one of them may be `max_lag` behind.
+pub fn no_better(cluster: &str, (node, seen): (&Node, &Observed), replicas: &[(&Node, &Observed)], max_lag: u64) -> Result<()> {
+    let comparable: Vec<_> =
+        replicas.iter().copied().filter(|(_, other)| seen.apply_error.is_some() || behind(seen, other).is_some()).collect();
+    let Some((better, theirs)) = best(&comparable).filter(|(other, theirs)| other.id != node.id && theirs.apply_error.is_none()) else {
+        return Ok(());
+    };
+    let tolerated = if seen.link_up == Some(true) { max_lag } else { 0 };
+    let why = match (&seen.apply_error, behind(seen, theirs)) {
+        (Some(error), _) => stopped_applying(error),
+        (None, Some(bytes)) if bytes > tolerated => format!("{} has writes that it lacks", better.name),
+        _ => return Ok(()),
+    };
+    let (name, better) = (&node.name, &better.name);
+    let sentence = format!("{name} cannot be promoted: {why}. Run `mainstay node promote {cluster} {better} --allow-data-loss` instead");
+    Err(Error::conflict("better_candidate", sentence))
+}
+
+fn behind(node: &Observed, other: &Observed) -> Option<u64> {
+    node.position.as_ref()?.behind(other.position.as_ref()?)
 }
 
 impl Loss {
@@ -124,8 +171,11 @@ impl Loss {
         let position = |p: &Option<String>| p.as_deref().unwrap_or("unknown").to_string();
         let (there, here) = (position(&self.primary), position(&self.node));
         let since = |s: f64| format!("when it was last seen, {s:.0} seconds ago; later writes may be lost");
+        if let Some(error) = &self.apply_error {
+            return format!("the data loss is unknown: {node} is at {here}, the primary was at {there}; {}", stopped_applying(error));
+        }
         match (self.bytes, self.seconds) {
-            (Some(0), Some(s)) => format!("no data loss is known: {node} has everything that the primary had ({here}) {}", since(s)),
+            (Some(0), Some(s)) => format!("the data loss is unknown: {node} has everything that the primary had ({here}) {}", since(s)),
             (Some(bytes), Some(s)) => {
                 format!("{bytes} bytes will be lost: {node} is at {here}, the primary was at {there} {}", since(s))
             }
@@ -142,6 +192,13 @@ impl Loss {
 
 fn detail(o: &Observed) -> String {
     o.detail.as_ref().map(|d| format!(" ({d})")).unwrap_or_default()
+}
+
+/// Replicas that get no reads: those that are known to be disconnected, while another one is known to be connected.
+pub fn outdated(replicas: &[(&Node, Observed)], now: Time) -> Vec<NodeId> {
+    let link = |seen: &Observed| seen.link_up.filter(|_| seen.state == EngineState::Ready && now.seconds_since(seen.at) <= STALE_SECONDS);
+    let has_current = replicas.iter().any(|(node, seen)| node.phase.is_none() && link(seen) == Some(true));
+    replicas.iter().filter(|(_, seen)| has_current && link(seen) == Some(false)).map(|(node, _)| node.id.clone()).collect()
 }
 
 /// Whether the replica is connected and has the primary's history, so that a backup can read from it.
@@ -206,7 +263,7 @@ mod tests {
             "100 bytes will be lost: abc-2 is at 900, the primary was at 1000 when it was last seen, 40 seconds ago; later writes may be \
              lost"
         );
-        assert!(said(Some(&known("h", 900))).sentence("abc-2").starts_with("no data loss is known"));
+        assert!(said(Some(&known("h", 900))).sentence("abc-2").starts_with("the data loss is unknown: abc-2 has everything"));
         for unknown in [said(Some(&known("other", 1000))), said(None)] {
             assert!(unknown.bytes.is_none() && unknown.sentence("abc-2").starts_with("the data loss is unknown"));
         }
@@ -217,6 +274,43 @@ mod tests {
         ] {
             assert_eq!(may_force(&node, &seen, None, now).unwrap_err().code, code);
         }
+    }
+
+    #[test]
+    fn a_forced_promotion_gives_up_nothing_that_another_replica_has() {
+        use {EngineState::*, NodeRole::Replica};
+        let node = |number: i64| -> Node {
+            let value = serde_json::json!({
+                "id": mainstay_model::NodeId::new(), "cluster": mainstay_model::ClusterId::new(), "name": format!("shop-{number}"),
+                "number": number, "address": { "host": "127.0.0.1", "port": 1 }, "phase": null, "created_at": Time(0),
+            });
+            serde_json::from_value(value).unwrap()
+        };
+        let at = |link, bytes| look(Ready, Replica, link, "h", bytes);
+        let broken = |bytes| Observed { apply_error: Some("Duplicate entry".into()), ..at(false, bytes) };
+        let (chosen, other) = (node(2), node(3));
+        for (what, seen, theirs, refusal) in [
+            ("equal", at(false, 900), at(false, 900), None),
+            ("behind", at(false, 899), at(true, 900), Some("shop-3 has writes")),
+            ("both are connected", at(true, 899), at(true, 900), None),
+            ("connected, but far behind", at(true, 100), at(true, 900), Some("shop-3 has writes")),
+            ("the other does not answer", at(false, 1), look(Unknown, Replica, false, "h", 900), None),
+            ("the other has another history", at(false, 1), look(Ready, Replica, false, "x", 900), None),
+            ("the other has stopped applying", at(false, 1), broken(900), None),
+            ("it has stopped applying", broken(900), at(false, 1), Some("Duplicate entry")),
+            ("both have", broken(1), broken(900), None),
+        ] {
+            let refused = no_better("shop", (&chosen, &seen), &[(&chosen, &seen), (&other, &theirs)], 500).err();
+            assert_eq!(refused.is_some(), refusal.is_some(), "{what}: {refused:?}");
+            for (refused, why) in refused.iter().zip(refusal) {
+                assert!(refused.message.contains(why) && refused.message.contains("promote shop shop-3"), "{what}: {refused}");
+            }
+        }
+        let without_reads = |seen, theirs| outdated(&[(&chosen, seen), (&other, theirs)], Time(0));
+        assert_eq!(without_reads(at(false, 1), at(true, 9)), std::slice::from_ref(&chosen.id));
+        assert_eq!(without_reads(at(false, 1), at(false, 9)), [], "old data is better than none");
+        let loss = may_force(&chosen, &broken(900), Some(&(at(false, 900).position.unwrap(), Time(0))), Time(0)).unwrap();
+        assert!(loss.bytes.is_none() && loss.sentence("shop-2").contains("Duplicate entry"), "{loss:?}");
     }
 
     #[test]

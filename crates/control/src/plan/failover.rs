@@ -3,7 +3,7 @@
 //!
 //! Refused settings cause no failover: the node starts with its previous settings instead.
 
-use crate::plan::candidate::{LastKnown, may_force};
+use crate::plan::candidate::{LastKnown, best, may_force, stopped_applying};
 use mainstay_model::{
     Time,
     node::{EngineState, Node, Observed},
@@ -84,31 +84,34 @@ pub fn decide<'a>(f: &Facts<'a>) -> Decision<'a> {
     if !f.outage.is_final(f.now) {
         return Decision::Wait;
     }
-    let able = f.candidates.iter().map(|c| missing(f, c).map(|bytes| (bytes, c.node)));
+    let able = f.candidates.iter().map(|c| may_take_over(f, c).map(|()| (c.node, &c.seen)));
     let (able, unable): (Vec<_>, Vec<_>) = able.partition(Result::is_ok);
-    let best = able.into_iter().flatten().min_by_key(|(bytes, node)| (*bytes, node.number)).map(|(_, node)| node);
+    let chosen = best(&able.into_iter().flatten().collect::<Vec<_>>()).map(|(node, _)| node);
     let lately = f.last.is_some_and(|last| f.now.seconds_since(last) < AT_MOST_EVERY_SECONDS);
-    let why = match best {
+    let why = match chosen {
         _ if !f.is_on => "automatic failover is turned off".into(),
         _ if lately => "the last automatic failover was less than 10 minutes ago".into(),
         Some(node) => return Decision::Promote(node),
         None if unable.is_empty() => "no replica is connected to it".into(),
         None => unable.into_iter().filter_map(Result::err).collect::<Vec<_>>().join("; "),
     };
-    let runs = f.candidates.iter().find(|c| c.seen.state == EngineState::Ready).map(|c| c.node);
-    Decision::Tell(advice(f, &why, best.or(runs)))
+    let all: Vec<_> = f.candidates.iter().map(|c| (c.node, &c.seen)).collect();
+    Decision::Tell(advice(f, &why, best(&all).map(|(node, _)| node)))
 }
 
-/// How many bytes the replica is missing, or why it cannot take over automatically.
-fn missing(f: &Facts, c: &Candidate) -> Result<u64, String> {
+/// The error says why the replica cannot take over automatically.
+fn may_take_over(f: &Facts, c: &Candidate) -> Result<(), String> {
     let name = &c.node.name;
+    if let Some(error) = &c.seen.apply_error {
+        return Err(format!("{name} cannot take over, as {}", stopped_applying(error)));
+    }
     let loss = may_force(c.node, &c.seen, f.position.as_ref(), f.now).map_err(|e| e.message)?;
     match (loss.bytes, c.free_bytes) {
         (None, _) => Err(format!("it is unknown how much data {name} is missing")),
         (Some(bytes), _) if bytes > f.max_loss_bytes => Err(format!("{name} is missing more than {} bytes", f.max_loss_bytes)),
         (_, None) => Err(format!("the free disk space of {name} is unknown")),
         (_, Some(free)) if free < ROOM_BYTES => Err(format!("the disk of {name} is full")),
-        (Some(bytes), _) => Ok(bytes),
+        _ => Ok(()),
     }
 }
 
@@ -203,7 +206,9 @@ mod tests {
         let cases = [
             (on, &known, one(replica("h", 900), room), Ok("shop-2")),
             (once, &known, one(replica("h", 900), room), Ok("shop-2")),
-            (on, &known, both, Ok("shop-3")),
+            (on, &known, both.clone(), Ok("shop-3")),
+            (on, &Some((position("h", 600), at(0))), both, Ok("shop-3")),
+            (on, &known, one(Observed { apply_error: Some("Duplicate entry".into()), ..replica("h", 900) }, room), Err("Duplicate entry")),
             (off, &known, one(replica("h", 900), room), Err("turned off")),
             (lately, &known, one(replica("h", 900), room), Err("less than 10 minutes ago")),
             (on, &known, one(replica("h", 900), Some(1 << 20)), Err("the disk of shop-2 is full")),

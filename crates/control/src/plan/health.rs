@@ -1,6 +1,7 @@
 //! Alerts about nodes that are down and operations that are stuck.
 
 use crate::plan::{
+    candidate,
     pending::{Delays, Pending},
     status,
 };
@@ -46,7 +47,7 @@ pub fn nodes_down(clusters: &[ClusterHealth], open: &[Alert], pending: &mut Pend
         let delays = Delays { raise: delay, pause: 10.0, clear: 30.0 };
         let key = (AlertKind::NodeDown, node.node.id.as_str());
         if let Some(since) = pending.lasts(key, bad, delays, told.map(|a| a.raised_at), now) {
-            all.push(told.map_or_else(|| down(health, node, &why, since), |a| a.condition.clone()));
+            all.push(told.map_or_else(|| down(health, node, &why, (since, now)), |a| a.condition.clone()));
         }
     }
     all
@@ -149,9 +150,13 @@ fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>
     (Some(true), delay, why.or(node.seen.trouble.clone()).unwrap_or_else(|| "it does not answer".into()))
 }
 
-fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, since: Time) -> Condition {
+fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, (since, now): (Time, Time)) -> Condition {
     let (cluster, name) = (&health.cluster.name, &node.node.name);
-    let mut replicas = health.nodes.iter().filter(|n| n.role == NodeRole::Replica && !n.node.is_fenced());
+    let replicas: Vec<_> =
+        health.nodes.iter().filter(|n| n.role == NodeRole::Replica && !n.node.is_fenced()).map(|n| (&n.node, &n.seen)).collect();
+    let is_silent_primary = node.role == NodeRole::Primary && node.seen.state == EngineState::Unknown && !health.cluster.is_multi_primary();
+    let is_fed = |seen: &Observed| seen.link_up == Some(true) && now.seconds_since(seen.at) <= status::STALE_SECONDS;
+    let fed = replicas.iter().find(|(_, seen)| is_silent_primary && is_fed(seen));
     let logs = format!("; for details, run `mainstay node logs {cluster} {name}`");
     let restart = format!("To restart it, run `mainstay node restart {cluster} {name}`");
     let start = match node.seen.state {
@@ -160,12 +165,12 @@ fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, since: Time) -> Co
         _ if node.seen.trouble.is_some() => restart,
         _ => format!("To start it, run `mainstay cluster start {cluster}`"),
     };
-    let (what, way_out) = match (node.role, replicas.next()) {
+    let (what, way_out) = match (node.role, candidate::best(&replicas).or(replicas.first().copied())) {
         // The reason for a fenced node already says what to do.
         _ if node.node.is_fenced() => ("a former primary", String::new()),
         _ if health.cluster.is_multi_primary() && health.nodes.len() > 1 => ("one of several primaries", format!("{logs}. {start}")),
-        (NodeRole::Primary, Some(replica)) => {
-            let promote = format!("to promote a replica, run `mainstay node promote {cluster} {}`", replica.node.name);
+        (NodeRole::Primary, Some((replica, _))) => {
+            let promote = format!("to promote a replica, run `mainstay node promote {cluster} {}`", replica.name);
             ("the primary", format!("{logs}. {start}; {promote}"))
         }
         (NodeRole::Primary, None) => ("the only node", format!("{logs}. {start}")),
@@ -173,6 +178,12 @@ fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, since: Time) -> Co
     };
     let sentence = if health.cluster.setup.attached {
         format!("the attached cluster {cluster} has been unhealthy since {since}: {why}. Check it on the machines where it runs")
+    } else if let Some((replica, _)) = fed {
+        format!(
+            "Mainstay has had no answer from node {name}, the primary of cluster {cluster}, since {since}: {why}. It still feeds {}, so it \
+             is running and may take writes. Check the load of its host, and the network between that and the first host",
+            replica.name
+        )
     } else {
         format!("node {name}, {what} of cluster {cluster}, has been down since {since}: {why}{way_out}")
     };
@@ -326,6 +337,24 @@ pub(super) mod tests {
         let mut attached = health(NodeRole::Primary, vec![]);
         attached.cluster.setup.attached = true;
         assert!(said(attached).ends_with("exit code 1. Check it on the machines where it runs"));
+    }
+
+    #[test]
+    fn no_promotion_is_advised_while_the_primary_feeds_a_replica() {
+        let replica = |name: &str, link_up, bytes| {
+            let mut replica = node(NodeRole::Replica, None, EngineState::Ready);
+            replica.seen.position = Some(mainstay_model::node::Position { history: "h".into(), text: String::new(), bytes });
+            (replica.node.name, replica.seen.link_up, replica.seen.at) = (name.into(), Some(link_up), at(120));
+            replica
+        };
+        let said = |link_up| {
+            let nodes =
+                vec![node(NodeRole::Primary, None, EngineState::Unknown), replica("shop-2", false, 1), replica("shop-3", link_up, 9)];
+            let health = ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false };
+            down(&health, &health.nodes[0], "its host does not answer", (at(0), at(120))).sentence
+        };
+        assert!(said(true).contains("still feeds shop-3") && !said(true).contains("promote"), "{}", said(true));
+        assert!(said(false).contains("`mainstay node promote shop shop-3`"), "{}", said(false));
     }
 
     fn operation(parent: Option<&View>) -> View {

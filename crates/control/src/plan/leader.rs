@@ -116,6 +116,8 @@ pub struct Facts<'a> {
     pub etcd_answers: Option<bool>,
     /// Replicas that are known not to follow a primary that runs.
     pub disconnected: &'a [NodeId],
+    /// Replicas that have stopped applying changes.
+    pub broken: &'a [NodeId],
     pub last: Option<&'a Takeover>,
 }
 
@@ -127,7 +129,9 @@ pub fn outlook(f: &Facts) -> Outlook {
         _ if f.etcd_answers == Some(false) => Some("etcd does not answer; see `mainstay coordination show`"),
         (_, None) => Some("failover is paused during an operation and for some seconds after it, or until the primary answers"),
         (_, Some(key)) if key.phase != Phase::Open => Some("a failover is under way, or waits for a host that does not answer"),
-        (_, Some(key)) if !key.can_be_taken() => Some("no replica on another host is up to date"),
+        (_, Some(key)) if !key.can_be_taken() || key.heirs.iter().all(|heir| f.broken.contains(heir)) => {
+            Some("no replica on another host is up to date")
+        }
         (_, Some(key)) if silent(key) == key.heirs.len() || key.confirmed && silent(key) > 0 => {
             Some("the host of a replica does not answer")
         }
@@ -140,6 +144,7 @@ pub fn outlook(f: &Facts) -> Outlook {
             _ if node.phase.is_some() => Some("it does not have all data yet"),
             _ if Some(&node.host) == primary => Some("it is on the host of the primary"),
             _ if !answers => Some("its host does not answer"),
+            _ if f.broken.contains(&node.id) => Some("it has stopped applying changes; rebuild it with `cluster resync`"),
             None if f.key.is_some_and(|key| !key.heirs.contains(&node.id)) => Some("it is not connected to the primary, or is behind"),
             other => other,
         };

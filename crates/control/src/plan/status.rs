@@ -45,6 +45,9 @@ fn ready(role: NodeRole, seen: &Observed) -> (NodeStatus, Option<String>) {
     if role == NodeRole::Primary {
         return (NodeStatus::Running, seen.detail.clone());
     }
+    if let Some(error) = &seen.apply_error {
+        return (NodeStatus::Lagging, Some(format!("stopped applying changes: {error}")));
+    }
     match (seen.link_up, seen.lag_bytes) {
         (Some(true), Some(lag)) if lag > LAG_BYTES => (NodeStatus::Lagging, Some(format!("{lag} bytes behind the primary"))),
         (Some(true), _) => (NodeStatus::Running, None),
@@ -71,7 +74,11 @@ pub fn cluster_status(cluster: &Cluster, nodes: &[(String, NodeRole, NodeStatus,
     };
     match primary.2 {
         NodeStatus::Running => replicas(nodes),
-        NodeStatus::Unknown => (ClusterStatus::Unreachable, Some(format!("{} {}", primary.0, why(&primary.3, "does not answer")))),
+        NodeStatus::Unknown => {
+            let connected = nodes.iter().find(|n| n.1 == NodeRole::Replica && n.2 == NodeStatus::Running);
+            let but = connected.map(|n| format!("; {} is still connected to it, so it may be running", n.0)).unwrap_or_default();
+            (ClusterStatus::Unreachable, Some(format!("{} {}{but}", primary.0, why(&primary.3, "does not answer"))))
+        }
         NodeStatus::Seeding => (ClusterStatus::Degraded, Some(format!("{} is starting{}", primary.0, tail(&primary.3)))),
         _ => (
             ClusterStatus::Failed,

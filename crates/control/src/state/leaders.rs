@@ -82,11 +82,13 @@ pub(crate) async fn outlook(app: &App, stored: &Stored, cluster: &Cluster, nodes
         runs && (seen.link_up == Some(false) || matches!(seen.state, EngineState::Stopped | EngineState::Crashed))
     };
     let disconnected: Vec<_> = nodes.iter().map(|node| node.id.clone()).filter(is_off).collect();
+    let broken: Vec<_> = nodes.iter().map(|node| node.id.clone()).filter(|id| app.observed(id).apply_error.is_some()).collect();
     let nodes: Vec<_> = nodes.into_iter().map(|node| (node, !app.agent.is_silent(node.host.as_ref()))).collect();
     Ok(Some(leader::outlook(&Facts {
         cluster,
         nodes: &nodes,
         disconnected: &disconnected,
+        broken: &broken,
         last: stored.takeovers.get(&cluster.id),
         replication: replication(app, cluster).await?,
         key: key.as_ref().map(|value| &value.key),

@@ -5,7 +5,7 @@ use crate::{
     App,
     app::{census::Census, leaders::Standing, lock},
     ops::child_backup,
-    plan::leader::why_not,
+    plan::{candidate, leader::why_not},
     state::{
         copies, hosts,
         leaders::{self, Stored},
@@ -15,7 +15,7 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{
-    ClusterId, Kind, OptionalExtension, Result,
+    ClusterId, Kind, NodeId, OptionalExtension, Result,
     cluster::{Cluster, Wanted},
     fleet::Host,
     leader::{Key, MemberNode, Members, Phase},
@@ -61,7 +61,12 @@ pub async fn all(app: &App) -> Result<()> {
     for topology in census.all().filter(|topology| !topology.cluster.setup.attached) {
         let (id, route) = (&topology.cluster.id, routes.get(topology.cluster.id.as_str()));
         let key = app.leaders.key(id).map(|value| Key { position: None, ..value.key });
-        let standing = Standing { topology: topology.clone(), key, route: route.map(|route| (route.generation, route.held)) };
+        let standing = Standing {
+            topology: topology.clone(),
+            key,
+            route: route.map(|route| (route.generation, route.held)),
+            outdated: outdated(app, topology),
+        };
         if stored.to_back_up.contains(id) || lock(&app.leaders.settled).clusters.get(id) != Some(&standing) {
             open.push((id, route, standing));
         }
@@ -154,7 +159,7 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
     let Some(generation) = route.filter(|route| !route.held || key.is_some()).map(|route| route.generation) else {
         return Ok(false);
     };
-    let lead = if cluster.wanted == Wanted::Running { Lead::Roles { without: vec![] } } else { Lead::Closed };
+    let lead = if cluster.wanted == Wanted::Running { Lead::Roles { without: outdated(app, &topology) } } else { Lead::Closed };
     let (members, route) = (Arc::new(members(&topology, all)), Arc::new(routes::route(&topology, &lead, generation, app.options.hold_ms)));
     let are_told = join_all(told.iter().map(|host| tell(app, host, cluster, &members, &route))).await;
     let are_told = !are_told.into_iter().collect::<Result<Vec<bool>>>()?.contains(&false);
@@ -189,6 +194,10 @@ async fn let_in_again(app: &App, topology: &Topology) -> Result<()> {
         value.into_iter().for_each(|value| app.leaders.note(cluster, value));
     }
     Ok(())
+}
+
+fn outdated(app: &App, topology: &Topology) -> Vec<NodeId> {
+    candidate::outdated(&topology.replicas().map(|node| (node, app.observed(&node.id))).collect::<Vec<_>>(), app.now())
 }
 
 fn serves(app: &App, topology: &Topology) -> bool {

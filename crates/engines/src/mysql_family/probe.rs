@@ -124,6 +124,7 @@ pub(super) fn observe(standing: &Named, following: Option<&Named>, idle: bool, n
         let is_running = |thread: &str| status.get(thread).is_some_and(|said| said == "Yes");
         let up = is_running("Slave_IO_Running") && is_running("Slave_SQL_Running");
         seen.link_up = Some(up);
+        seen.apply_error = status.get("Last_SQL_Error").filter(|why| !why.is_empty() && !is_running("Slave_SQL_Running")).cloned();
         seen.lag_seconds = status.get("Seconds_Behind_Master").and_then(|s| s.parse().ok());
         seen.detail = (!up).then(|| trouble(status));
     }
@@ -159,6 +160,7 @@ mod tests {
         let stopped = with(&[("Slave_IO_Running", "Yes"), ("Slave_SQL_Running", "No"), ("Last_SQL_Error", "Duplicate entry")]);
         assert_eq!((stopped.link_up, stopped.lag_seconds), (Some(false), None));
         assert!(stopped.detail.unwrap().contains("Duplicate entry"));
+        assert_eq!((stopped.apply_error.as_deref(), up.apply_error), (Some("Duplicate entry"), None));
         let primary = observe(&standing, None, false, Time(0));
         assert_eq!((primary.role, primary.link_up, primary.position.unwrap().bytes), (Some(NodeRole::Primary), None, 3 * 1024));
         assert_eq!(observe(&standing, None, true, Time(0)).link_up, Some(false));

@@ -7,6 +7,7 @@
 mod access;
 mod attached;
 mod background;
+mod candidates;
 mod checked;
 mod clients;
 mod copies;

@@ -149,9 +149,17 @@ impl Operation for ForcePromote {
     }
 }
 
-/// Estimates what would be lost. An error if the node cannot take over at all. Also called before the operation is
-/// submitted.
+/// Estimates what would be lost. An error if the node cannot take over, or another replica would lose less. Also called before
+/// the operation is submitted.
 pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss> {
+    let loss = estimate(app, topology, node).await?;
+    let observed: Vec<_> = topology.replicas().map(|replica| (replica, app.observed(&replica.id))).collect();
+    let replicas: Vec<_> = observed.iter().map(|(replica, seen)| (*replica, seen)).collect();
+    let (cluster, max_lag) = (topology.cluster.name.as_str(), app.options.promote_max_lag_bytes);
+    candidate::no_better(cluster, (topology.node(node)?, &app.observed(node)), &replicas, max_lag).map(|()| loss)
+}
+
+async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss> {
     probe::look(app, topology).await?;
     let candidate = topology.node(node)?;
     candidate::may_force(candidate, &app.observed(node), app.last_position(&topology.primary()?.id).as_ref(), app.now())
@@ -159,7 +167,11 @@ pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<
 
 async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
-    s.expected = may_force(&cx.world, &topology, &s.node).await?;
+    // An automatic promotion has chosen the best replica that can take over, which may not be the one with the most data.
+    s.expected = match s.automatic {
+        true => estimate(&cx.world, &topology, &s.node).await?,
+        false => may_force(&cx.world, &topology, &s.node).await?,
+    };
     s.emptied = damage::emptied(&unlogged::unlogged(&cx.world, &topology).await);
     let old = cx.world.observed(&s.old).state;
     if s.automatic && old == EngineState::Ready {
@@ -215,7 +227,7 @@ async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
         // A transient error is retried: the last writes may exist only there.
         taken => taken?,
     };
-    let lost = may_force(&cx.world, &topology, &s.node).await?;
+    let lost = estimate(&cx.world, &topology, &s.node).await?;
     s.lost = Some(match taken {
         Some(log) => lost.with_log(log.unreadable),
         None => lost,
