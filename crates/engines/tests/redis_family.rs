@@ -3,6 +3,8 @@
 //! Every test runs for each member of the family that this machine has, also in the folders named
 //! by `MAINSTAY_ENGINE_DIRS` and in `.deps/valkey`.
 
+#[path = "redis_family/experimental.rs"]
+mod experimental;
 #[path = "redis_family/patience.rs"]
 mod patience;
 mod support;
@@ -498,8 +500,7 @@ async fn replicas_empty_ones_and_several_databases_are_backed_up() {
         let mut lossy = facts.clone();
         lossy.exact.insert("keys.db5".into(), 9);
         let (_, checks) = bed.restore(&taken, &lossy, "lossy").await;
-        assert_eq!(failed(&checks).len(), 3, "{checks:?}");
-        assert!(failed(&checks).iter().any(|c| c.name == "values" && c.detail.contains("2 values of db5 were read")), "{checks:?}");
+        assert!(matches!(failed(&checks)[..], [one] if one.name == "key_counts" && one.detail.contains("db5 has 2 keys")), "{checks:?}");
     }
 }
 

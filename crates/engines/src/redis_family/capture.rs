@@ -6,7 +6,7 @@
 //! backup, and exact only if nothing was written in between.
 
 use super::{
-    Flavour,
+    Flavour, VALKEY,
     accounts::REPLICATION,
     config::DUMP,
     connect::{Access, Session, admin},
@@ -14,6 +14,7 @@ use super::{
     rdb::Header,
     stream::{Outcome, SnapshotStream},
 };
+use crate::common::version_key;
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -79,8 +80,15 @@ impl Source for Snapshot {
         }
         let (socket, password) = (self.admin.socket.clone(), self.password.clone());
         let (gate, progress, outcome, every) = (self.gate.clone(), self.progress.clone(), self.outcome.clone(), self.every);
+        let version = match version_key(&self.facts.engine_version)[..] {
+            [major, minor, patch, ..] if major >= 9 && self.facts.engine == VALKEY.name => Some(format!("{major}.{minor}.{patch}")),
+            _ => None,
+        };
         let open = Box::new(move || {
-            let link = SnapshotStream::connect(&socket, (REPLICATION, &password), every, progress, outcome)?;
+            let mut link = SnapshotStream::connect(&socket, (REPLICATION, &password), every, progress, outcome)?;
+            if let Some(version) = &version {
+                link.name_version(version)?;
+            }
             if let Some(gate) = &gate {
                 gate.pass().map_err(std::io::Error::other)?;
             }

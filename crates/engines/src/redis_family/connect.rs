@@ -4,6 +4,7 @@
 
 use super::{
     config::{ADMIN, socket},
+    dragonfly,
     info::Info,
 };
 use crate::{
@@ -14,7 +15,7 @@ use mainstay_drivers::{Result, engine::Node, runtime::InstanceState};
 use mainstay_model::{Error, Secret};
 use redis::{
     AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ErrorKind, FromRedisValue, IntoConnectionInfo, Pipeline, RedisConnectionInfo,
-    RedisError, RedisResult, ServerErrorKind, aio::MultiplexedConnection,
+    RedisError, RedisResult, ServerErrorKind, Value, aio::MultiplexedConnection,
 };
 use std::{
     path::{Path, PathBuf},
@@ -30,17 +31,21 @@ const ANSWER: Duration = Duration::from_secs(15);
 pub(super) struct Access {
     pub name: String,
     pub socket: PathBuf,
-    user: &'static str,
-    password: Secret,
+    /// `None` for Dragonfly, which asks for no login at its socket, and has no users while it has no port.
+    password: Option<Secret>,
 }
 
 impl Access {
     pub fn admin(node: &Node) -> Access {
-        Access { name: node.plan.name.clone(), socket: socket(node), user: ADMIN, password: node.plan.accounts.admin.clone() }
+        let password = (node.plan.engine != dragonfly::NAME).then(|| node.plan.accounts.admin.clone());
+        Access { name: node.plan.name.clone(), socket: socket(node), password }
     }
 
     fn client(&self) -> RedisResult<Client> {
-        let login = RedisConnectionInfo::default().set_username(self.user).set_password(self.password.reveal()).set_skip_set_lib_name();
+        let mut login = RedisConnectionInfo::default().set_skip_set_lib_name();
+        if let Some(password) = &self.password {
+            login = login.set_username(ADMIN).set_password(password.reveal());
+        }
         Client::open(ConnectionAddr::Unix(self.socket.clone()).into_connection_info()?.set_redis_settings(login))
     }
 
@@ -151,6 +156,23 @@ impl Session {
     /// Several commands in one go, answered in order.
     pub async fn ask_all<T: FromRedisValue>(&mut self, doing: &str, cmds: &Pipeline) -> Result<T> {
         cmds.query_async(&mut self.link).await.map_err(|e| reading(&self.whom, doing, &e))
+    }
+
+    /// The same, where an error with one of the `expected` codes is the answer `Nil`.
+    pub async fn ask_each(&mut self, doing: &str, cmds: Vec<Cmd>, expected: &[&str]) -> Result<Vec<Value>> {
+        if cmds.is_empty() {
+            return Ok(vec![]);
+        }
+        let mut all = redis::pipe();
+        for cmd in cmds {
+            all.add_command(cmd);
+        }
+        let answers: Vec<RedisResult<Value>> = self.ask_all(doing, all.ignore_errors()).await?;
+        let judged = |e: RedisError| match e.code().is_some_and(|code| expected.contains(&code)) {
+            true => Ok(Value::Nil),
+            false => Err(reading(&self.whom, doing, &e)),
+        };
+        answers.into_iter().map(|answer| answer.or_else(judged)).collect()
     }
 
     pub async fn info(&mut self) -> Result<Info> {

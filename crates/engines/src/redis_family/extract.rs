@@ -5,7 +5,9 @@
 
 use super::{
     RedisFamily,
+    comparison::Comparison,
     connect::{Session, admin},
+    values::{Key, Server},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -28,14 +30,15 @@ const BATCH: usize = 200;
 /// All of them are renamed in one transaction, and nobody else is served meanwhile.
 const MOST: usize = 100_000;
 
-type Key = Vec<u8>;
-
 /// The names that a copy uses.
 struct Stage<'a>(&'a str);
 
 impl Stage<'_> {
     fn copy(&self, key: &[u8]) -> Key {
         [self.0.as_bytes(), b":new:", key].concat()
+    }
+    fn copies(&self, keys: &[Key]) -> Vec<Key> {
+        keys.iter().map(|key| self.copy(key)).collect()
     }
     fn replaced(&self, key: &[u8]) -> Key {
         [self.0.as_bytes(), b":old:", key].concat()
@@ -64,20 +67,28 @@ impl Extract for RedisFamily {
     }
 
     async fn copy(&self, source: &Node, target: &Node, part: &Part, progress: &Progress) -> Result<Copied> {
-        let (mut there, mut here) = (session(source, part).await?, session(target, part).await?);
+        let (mut there, mut here) = (Server::new(session(source, part).await?).await?, Server::new(session(target, part).await?).await?);
         let stage = Stage(&part.stage);
-        drop_stage(&mut here, &stage).await?;
-        let keys = matching(&mut there, pattern(part)?).await?;
+        drop_stage(&mut here.session, &stage).await?;
+        let keys = matching(&mut there.session, pattern(part)?).await?;
         progress.say("copying the keys");
         let mut copied = 0;
         for batch in keys.chunks(BATCH) {
             copied += copy_batch(&mut there, &mut here, &stage, batch).await?;
         }
-        let listed: u64 = here.ask("counting the keys", cmd("SCARD").arg(stage.keys())).await?;
+        let listed: u64 = here.session.ask("counting the keys", cmd("SCARD").arg(stage.keys())).await?;
         if listed != copied {
             return Err(Error::integrity(format!("{copied} keys were read, but {listed} were copied")));
         }
-        Ok(Copied { name: pattern(part)?.into(), rows: copied, left_out: vec![] })
+        progress.say("comparing the keys");
+        let mut comparison = Comparison::default();
+        for batch in keys.chunks(BATCH) {
+            if let Some(first) = comparison.differences(&mut there, &mut here, batch, &stage.copies(batch)).await?.first() {
+                let way_out = "if the cluster evicts keys, raise its setting maxmemory; or restore the backup to a new cluster";
+                return Err(Error::integrity(format!("the copy differs from the backup: {first}")).with_hint(way_out));
+            }
+        }
+        Ok(Copied { name: pattern(part)?.into(), rows: copied, left_out: comparison.notes() })
     }
 
     async fn place(&self, target: &Node, part: &Part, placing: Placing) -> Result<()> {
@@ -137,25 +148,15 @@ async fn matching(session: &mut Session, pattern: &str) -> Result<Vec<Key>> {
 }
 
 /// How many of them were there: some may expire meanwhile.
-async fn copy_batch(there: &mut Session, here: &mut Session, stage: &Stage<'_>, keys: &[Key]) -> Result<u64> {
-    let (mut dumps, mut ends) = (pipe(), pipe());
-    for key in keys {
-        dumps.cmd("DUMP").arg(key);
-        ends.cmd("PEXPIRETIME").arg(key);
+async fn copy_batch(there: &mut Server, here: &mut Server, stage: &Stage<'_>, keys: &[Key]) -> Result<u64> {
+    let values = there.read(keys).await?;
+    // Listed first: what is not on the list is never deleted.
+    let found: Vec<&Key> = keys.iter().zip(&values).filter(|(_, value)| value.is_some()).map(|(key, _)| key).collect();
+    if !found.is_empty() {
+        here.session.ask::<()>("listing the copied keys", cmd("SADD").arg(stage.keys()).arg(&found)).await?;
     }
-    // The time first: a key that is gone by the second question has no value.
-    let ends: Vec<i64> = there.ask_all("reading the keys", &ends).await?;
-    let dumps: Vec<Option<Vec<u8>>> = there.ask_all("reading the keys", &dumps).await?;
-    let (mut write, mut copied) = (pipe(), 0);
-    for ((key, end), dump) in keys.iter().zip(ends).zip(dumps) {
-        let Some(dump) = dump else { continue };
-        // Listed first: what is not on the list is never deleted.
-        write.cmd("SADD").arg(stage.keys()).arg(key).ignore();
-        write.cmd("RESTORE").arg(stage.copy(key)).arg(end.max(0)).arg(dump).arg("REPLACE").arg("ABSTTL").ignore();
-        copied += 1;
-    }
-    here.ask_all::<()>("writing the keys", &write).await?;
-    Ok(copied)
+    here.write(&stage.copies(keys), &values).await?;
+    Ok(found.len() as u64)
 }
 
 async fn listed(session: &mut Session, stage: &Stage<'_>) -> Result<Vec<Key>> {
@@ -189,20 +190,16 @@ async fn publish(session: &mut Session, stage: &Stage<'_>, replace: bool) -> Res
     if let Some((key, _)) = keys.iter().zip(&taken).find(|(_, taken)| **taken && !replace) {
         return Err(exists(key));
     }
-    let copies: Vec<Key> = keys.iter().map(|key| stage.copy(key)).collect();
-    // A copy may have expired since.
-    let alive = there(session, &copies).await?;
     let mut all = transaction();
-    for ((key, taken), alive) in keys.iter().zip(taken).zip(alive) {
+    for (key, taken) in keys.iter().zip(taken) {
         if taken {
             all.cmd("RENAME").arg(key).arg(stage.replaced(key)).ignore();
         }
-        if alive {
-            all.cmd("RENAME").arg(stage.copy(key)).arg(key).ignore();
-        }
+        all.cmd("RENAME").arg(stage.copy(key)).arg(key).ignore();
     }
-    all.cmd("SET").arg(stage.published()).arg(1).ignore();
-    session.ask_all("publishing the keys", &all).await
+    all.cmd("SET").arg(stage.published()).arg(1);
+    // A RENAME fails if its key has expired by now, and the transaction goes on.
+    session.ask_all::<((),)>("publishing the keys", all.ignore_errors()).await.map(drop)
 }
 
 async fn withdraw(session: &mut Session, stage: &Stage<'_>) -> Result<()> {

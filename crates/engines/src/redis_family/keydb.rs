@@ -31,9 +31,17 @@ use mainstay_drivers::{
 use mainstay_model::{
     Error,
     node::{EngineState, Observed, Position},
+    text::count,
 };
 use redis::{aio::MultiplexedConnection, cmd};
-use std::{collections::BTreeMap, net::IpAddr, time::UNIX_EPOCH};
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{BufRead, BufReader, Read},
+    net::IpAddr,
+    path::PathBuf,
+    time::UNIX_EPOCH,
+};
 
 pub(super) const NAME: &str = "keydb";
 pub(super) const FLAVOUR: Flavour = Flavour {
@@ -108,6 +116,33 @@ pub(super) async fn save_first_snapshot(node: &Node) -> Result<()> {
         true => admin_within(node, STILL).await?.ask("writing a snapshot", &cmd("SAVE")).await,
         false => Ok(()),
     }
+}
+
+/// Says how many members of a snapshot have a time of `EXPIREMEMBER`, if any do. KeyDB writes each as a field of its own
+/// between the keys, which other servers skip.
+pub(super) async fn lost_member_expiries(snapshot: PathBuf) -> Result<Option<String>> {
+    let found = tokio::task::spawn_blocking(move || member_expiries(BufReader::with_capacity(1 << 20, File::open(snapshot)?)));
+    let found = found.await.map_err(Error::internal)??;
+    let lost = "set with KeyDB's EXPIREMEMBER cannot be kept, so these members would stay for ever";
+    Ok((found > 0).then(|| format!("{} {lost}", count(found, "expiry time"))))
+}
+
+fn member_expiries(mut snapshot: impl BufRead) -> std::io::Result<u64> {
+    const FIELD: u8 = 0xfa;
+    // With its length. It is too short to be compressed.
+    const FIELD_NAME: &[u8] = b"\x13keydb-subexpire-key";
+    let (mut found, mut name) = (0, vec![]);
+    while snapshot.skip_until(FIELD)? > 0 {
+        loop {
+            name.clear();
+            snapshot.by_ref().take(FIELD_NAME.len() as u64).read_until(FIELD, &mut name)?;
+            if name.last() != Some(&FIELD) {
+                break;
+            }
+        }
+        found += u64::from(name == FIELD_NAME);
+    }
+    Ok(found)
 }
 
 /// A node has joined when its snapshot has the usual name, which it gets last.
@@ -248,6 +283,21 @@ impl BeginsAlone for RedisFamily {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rand::{Rng, SeedableRng, rngs::StdRng};
+
+    #[test]
+    fn expiry_times_of_members_are_found_between_any_bytes() {
+        let mut random = StdRng::seed_from_u64(mainstay_testkit::next_seed());
+        for members in 0..50 {
+            let mut file = vec![];
+            for _ in 0..members {
+                file.extend((0..random.next_u32() % 30).map(|_| [0xfa, 0x13, b'k'][random.next_u32() as usize % 3]));
+                file.extend(b"\xfa\x13keydb-subexpire-key\x01m\xfa\x14keydb-subexpire-when\x011");
+            }
+            file.extend(b"\x13keydb-subexpire-key\xfa\x13keydb");
+            assert_eq!(member_expiries(BufReader::with_capacity(7, &file[..])).unwrap(), members);
+        }
+    }
 
     #[test]
     fn every_link_of_a_node_is_read() {

@@ -11,6 +11,7 @@
 mod accounts;
 mod assertion_queries;
 mod capture;
+mod comparison;
 mod config;
 mod connect;
 mod console;
@@ -20,6 +21,7 @@ mod extract;
 mod failover;
 mod hold;
 mod info;
+mod key_counts;
 mod keydb;
 mod migration;
 mod parameters;
@@ -32,6 +34,7 @@ mod role;
 mod sessions;
 mod sizing;
 mod stream;
+mod values;
 mod walk;
 
 use crate::common::version_key;

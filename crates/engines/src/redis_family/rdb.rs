@@ -17,8 +17,10 @@ pub(super) struct Judge {
 const HEAD: usize = 64 * 1024;
 /// The end mark and the checksum.
 const TAIL: usize = 9;
+/// What ends the stream of a snapshot to a replica.
+const MARK: usize = 40;
 const END: u8 = 0xff;
-/// Servers can be told to write none.
+/// Servers can be told to write none, and formats before version 5 have none.
 pub(super) const NO_CHECKSUM: &str = "it has no checksum";
 
 impl Judge {
@@ -27,8 +29,19 @@ impl Judge {
         self.bytes += bytes.len() as u64;
         let room = HEAD - self.head.len();
         self.head.extend_from_slice(&bytes[..room.min(bytes.len())]);
-        self.tail.extend_from_slice(&bytes[bytes.len().saturating_sub(TAIL)..]);
-        self.tail.drain(..self.tail.len().saturating_sub(TAIL));
+        self.tail.extend_from_slice(&bytes[bytes.len().saturating_sub(TAIL + MARK)..]);
+        self.tail.drain(..self.tail.len().saturating_sub(TAIL + MARK));
+    }
+
+    /// `redis-cli --rdb -` leaves the end of the stream in its output. A server reads such a file, and checks its checksum.
+    pub fn ends_with_mark(&self) -> bool {
+        is_magic(&self.head) && self.tail.len() == TAIL + MARK && self.tail[0] == END && self.tail[TAIL..].iter().all(u8::is_ascii_hexdigit)
+    }
+
+    /// Whether the snapshot was written as the beginning of an append-only file.
+    pub fn begins_log(&self) -> bool {
+        let fields = if is_magic(&self.head) { Header::parse(&self.head).fields } else { BTreeMap::new() };
+        ["aof-base", "aof-preamble"].into_iter().any(|name| fields.get(name).is_some_and(|value| value == "1"))
     }
 
     /// The header of a file that is whole, or why it is not one.
@@ -36,10 +49,11 @@ impl Judge {
         if !is_magic(&self.head) {
             return Err("it does not start like a snapshot");
         }
-        if self.tail.len() < TAIL || self.tail[0] != END {
-            return Err("its end is missing");
+        if self.head[..9] < b"REDIS0005"[..] && self.tail.last() == Some(&END) {
+            return Err(NO_CHECKSUM);
         }
-        if self.tail[1..] == [0; 8] {
+        let Some([END, checksum @ ..]) = self.tail.last_chunk::<TAIL>() else { return Err("its end is missing") };
+        if *checksum == [0; 8] {
             return Err(NO_CHECKSUM);
         }
         // Over data and its own checksum together this checksum is 0.
@@ -194,5 +208,8 @@ mod tests {
         let n = unsummed.len();
         unsummed[n - 8..].fill(0);
         assert_eq!(judged(&unsummed, 16), Err("it has no checksum"));
+        assert_eq!(judged(b"REDIS0004\xfe\x00\x00\x01a\x01b\xff", 3), Err(NO_CHECKSUM));
+        assert_eq!(judged(b"REDIS0004\xfe\x00\x00\x01a\x01b", 3), Err("its end is missing"));
+        assert_eq!(judged(b"REDIS0005\xfe\x00\x00\x01a\x01b\xff", 3), Err("its end is missing"));
     }
 }

@@ -8,9 +8,9 @@
 use super::{
     RedisFamily,
     capture::capture,
-    config::{DUMP, environment, isolated_files, text},
+    config::{DUMP, environment, isolated_files, service, text},
     connect::{Session, admin},
-    info::Info,
+    key_counts::{counted, hashes_not_loaded},
     keydb,
     replicate::make_directories,
     role::{self, LOG_DIR, Role},
@@ -67,12 +67,18 @@ impl Backups for RedisFamily {
             let sentence = format!("{} is still loading the backup; check it when it is ready", node.plan.name);
             return Err(Error::unavailable("engine_starting", sentence));
         }
-        let loaded = (!self.is_keydb()).then(|| loaded(&info, facts));
-        Ok(loaded.into_iter().chain([counted(&info, facts), write_log(&mut session, node).await?]).collect())
+        let log = tokio::fs::read(service(self.flavour, node).spec.log_file).await.unwrap_or_default();
+        let mut checks = vec![counted(&info, facts, hashes_not_loaded(&String::from_utf8_lossy(&log)))];
+        if facts.engine == keydb::NAME && !self.is_keydb() {
+            let lost = keydb::lost_member_expiries(node.paths.data.join(DUMP)).await?;
+            checks.push(Check::new("member_expiry_counts", lost.is_none(), lost.unwrap_or("no member has an expiry time".into())));
+        }
+        checks.push(write_log(&mut session, node).await?);
+        Ok(checks)
     }
 
-    async fn prove(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
-        Ok(vec![read_all(node, facts).await?])
+    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+        Ok(vec![read_all(node).await?])
     }
 
     fn is_alarm(&self, line: &str) -> bool {
@@ -152,53 +158,6 @@ async fn read_through(name: &str, node: &Node) -> Result<Check> {
     })
 }
 
-/// Every key of the file was either loaded or had expired meanwhile: a server drops the latter
-/// while it reads, and counts them.
-fn loaded(info: &Info, facts: &Facts) -> Check {
-    let number = |key| info.number::<u64>(key);
-    let (Some(loaded), Some(expired)) = (number("rdb_last_load_keys_loaded"), number("rdb_last_load_keys_expired")) else {
-        return Check::absent("keys_loaded", "the server does not report how many keys it loaded");
-    };
-    let known: Option<u64> = is_total(facts).then(|| facts.exact.values().sum());
-    match known {
-        Some(keys) if loaded + expired != keys => {
-            Check::new("keys_loaded", false, format!("{loaded} keys loaded and {expired} expired, but the source had {keys}"))
-        }
-        _ => Check::new("keys_loaded", true, format!("{loaded} keys loaded, {expired} expired since the backup")),
-    }
-}
-
-/// Whether every database that the source had is counted exactly.
-fn is_total(facts: &Facts) -> bool {
-    let databases = facts.estimates.keys().filter(|k| k.starts_with("keys."));
-    !facts.exact.is_empty() && databases.into_iter().all(|k| facts.exact.contains_key(k))
-}
-
-/// Database by database: as many keys as in the source, less at most those that were to expire.
-/// Keys that expire go on doing so in the checked instance, so fewer is no fault up to there.
-pub(super) fn counted(info: &Info, facts: &Facts) -> Check {
-    let now = info.keyspace();
-    let mut wrong = vec![];
-    for (name, source) in &facts.exact {
-        let Some(db) = name.strip_prefix("keys.db").and_then(|db| db.parse::<u32>().ok()) else { continue };
-        let keys = now.get(&db).map_or(0, |k| k.keys);
-        let may_expire = facts.estimates.get(&format!("expires.db{db}")).copied().unwrap_or(0);
-        if keys > *source || keys + may_expire < *source {
-            wrong.push(format!("db{db} has {keys} keys, but the source had {source}, {may_expire} of them with an expiry"));
-        }
-    }
-    let total: u64 = now.values().map(|k| k.keys).sum();
-    let before: u64 = facts.estimates.iter().filter(|(name, _)| name.starts_with("keys.")).map(|(_, n)| n).sum();
-    let expires: u64 = facts.estimates.iter().filter(|(name, _)| name.starts_with("expires.")).map(|(_, n)| n).sum();
-    if total == 0 && before > expires {
-        wrong.push(format!("nothing was restored, but the source had about {before} keys"));
-    }
-    match wrong.is_empty() {
-        true => Check::new("key_counts", true, format!("{total} keys in {} databases", now.len())),
-        false => Check::new("key_counts", false, wrong.join("; ")),
-    }
-}
-
 /// Has the server write all it holds into a log, and waits until that is on disk.
 async fn write_log(session: &mut Session, node: &Node) -> Result<Check> {
     let mut keep = cmd("CONFIG");
@@ -246,38 +205,5 @@ async fn remove_file(file: &Path) -> Result<()> {
     match tokio::fs::remove_file(file).await {
         Err(e) if e.kind() != ErrorKind::NotFound => Err(Error::from(e).context(format!("removing {}", file.display()))),
         _ => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::collections::BTreeMap;
-
-    fn facts(keys: u64, expires: u64) -> Facts {
-        let both = |n, e| BTreeMap::from([("keys.db0".to_string(), n), ("expires.db0".to_string(), e)]);
-        Facts { exact: BTreeMap::from([("keys.db0".to_string(), keys)]), estimates: both(keys, expires), ..Facts::default() }
-    }
-
-    fn info(loaded: u64, expired: u64, keys: u64) -> Info {
-        let db = if keys > 0 { format!("db0:keys={keys},expires=0,avg_ttl=0\r\n") } else { String::new() };
-        Info::parse(&format!("rdb_last_load_keys_loaded:{loaded}\r\nrdb_last_load_keys_expired:{expired}\r\n{db}"))
-    }
-
-    #[test]
-    fn expired_keys_are_allowed_and_lost_ones_are_not() {
-        assert!(loaded(&info(8, 2, 8), &facts(10, 2)).ok);
-        assert!(!loaded(&info(8, 1, 8), &facts(10, 2)).ok);
-        assert!(counted(&info(8, 2, 8), &facts(10, 2)).ok);
-        assert!(!counted(&info(7, 2, 7), &facts(10, 2)).ok);
-        assert!(!counted(&info(11, 0, 11), &facts(10, 2)).ok);
-    }
-
-    #[test]
-    fn nothing_where_something_was_is_wrong() {
-        let vague = Facts { exact: BTreeMap::new(), ..facts(10, 2) };
-        assert!(!counted(&info(0, 0, 0), &vague).ok);
-        assert!(counted(&info(9, 0, 9), &vague).ok);
-        assert!(counted(&info(0, 2, 0), &facts(2, 2)).ok);
     }
 }

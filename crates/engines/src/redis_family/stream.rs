@@ -77,6 +77,11 @@ impl SnapshotStream {
         Ok(stream)
     }
 
+    /// Valkey writes a snapshot in the format of the version that asks for it, and fails at a value which that cannot hold.
+    pub fn name_version(&mut self, version: &str) -> io::Result<()> {
+        self.tell(&["REPLCONF", "version", version])
+    }
+
     /// Returns when the snapshot has begun: what is written from now on is not in it.
     pub fn begin(mut self) -> io::Result<SnapshotStream> {
         self.send(&["SYNC"])?;

@@ -10,10 +10,7 @@ use super::{
     info::{Info, Keys},
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{
-    Error,
-    backup::{Check, Facts},
-};
+use mainstay_model::{Error, backup::Check};
 use redis::cmd;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,7 +20,7 @@ const BATCH: usize = 500;
 /// One answer is about that many values, whatever their size; how long all of it may take is the drill's to say.
 const ANSWER: Duration = Duration::from_secs(3600);
 
-pub(super) async fn read_all(node: &Node, facts: &Facts) -> Result<Check> {
+pub(super) async fn read_all(node: &Node) -> Result<Check> {
     let mut session = admin_within(node, ANSWER).await?;
     let mut read = BTreeMap::new();
     for db in session.info().await?.keyspace().into_keys() {
@@ -37,7 +34,7 @@ pub(super) async fn read_all(node: &Node, facts: &Facts) -> Result<Check> {
             Err(e) => return Ok(Check::new(NAME, false, format!("a value of database {db} cannot be read: {}", e.message))),
         };
     }
-    Ok(judged(&read, &session.info().await?, facts))
+    Ok(judged(&read, &session.info().await?))
 }
 
 /// How many keys of the database have a value that was read. One may be counted twice: while a server moves its
@@ -66,20 +63,13 @@ async fn database(session: &mut Session, db: u32) -> Result<u64> {
     }
 }
 
-/// All that is there now was read, and as many as the source had, less at most those that were to expire.
-fn judged(read: &BTreeMap<u32, u64>, now: &Info, facts: &Facts) -> Check {
+/// All that is there now was read. How much should be there is a matter of [`super::key_counts`].
+fn judged(read: &BTreeMap<u32, u64>, now: &Info) -> Check {
     let of = |db: u32| read.get(&db).copied().unwrap_or(0);
     let mut wrong = vec![];
     for (db, Keys { keys, .. }) in now.keyspace() {
         if of(db) < keys {
             wrong.push(format!("db{db} has {keys} keys, but only {} were found", of(db)));
-        }
-    }
-    for (name, source) in &facts.exact {
-        let Some(db) = name.strip_prefix("keys.db").and_then(|db| db.parse::<u32>().ok()) else { continue };
-        let may_expire = facts.estimates.get(&format!("expires.db{db}")).copied().unwrap_or(0);
-        if of(db).saturating_add(may_expire) < *source {
-            wrong.push(format!("{} values of db{db} were read, but the source had {source}, {may_expire} of them with an expiry", of(db)));
         }
     }
     match wrong.is_empty() {
@@ -92,35 +82,14 @@ fn judged(read: &BTreeMap<u32, u64>, now: &Info, facts: &Facts) -> Check {
 mod tests {
     use super::*;
 
-    fn facts(keys: u64, expires: u64) -> Facts {
-        Facts {
-            exact: BTreeMap::from([("keys.db0".to_string(), keys)]),
-            estimates: BTreeMap::from([("expires.db0".to_string(), expires)]),
-            ..Facts::default()
-        }
-    }
-
     #[test]
-    fn what_was_not_read_is_told_unless_it_may_have_expired() {
-        let now = |keys: u64| match keys {
-            0 => Info::parse(""),
-            _ => Info::parse(&format!("db0:keys={keys},expires=0,avg_ttl=0\r\n")),
-        };
-        for (read, there, source, expires, ok) in [
-            (10, 10, 10, 0, true),
-            (0, 0, 0, 0, true),
-            // Counted twice, or expired after it was read.
-            (11, 10, 10, 0, true),
-            (10, 7, 10, 3, true),
-            (7, 7, 10, 3, true),
-            (6, 6, 10, 3, false),
-            (9, 10, 10, 0, false),
-            (0, 0, 1, 0, false),
-        ] {
-            let check = judged(&BTreeMap::from([(0, read)]), &now(there), &facts(source, expires));
-            assert_eq!(check.ok, ok, "{read} {there} {source} {expires}: {}", check.detail);
+    fn every_key_that_is_there_was_read() {
+        let now = |keys: u64| Info::parse(&format!("db0:keys={keys},expires=0,avg_ttl=0\r\n"));
+        // One may be counted twice, or expire after it was read.
+        for (read, there, ok) in [(10, 10, true), (0, 0, true), (11, 10, true), (9, 10, false)] {
+            let check = judged(&BTreeMap::from([(0, read)]), &now(there));
+            assert_eq!(check.ok, ok, "{read} {there}: {}", check.detail);
         }
-        assert!(!judged(&BTreeMap::new(), &now(3), &Facts::default()).ok, "a database nobody went through");
-        assert!(judged(&BTreeMap::from([(0, 3)]), &now(3), &Facts::default()).ok, "nothing is known of the source");
+        assert!(!judged(&BTreeMap::new(), &now(3)).ok, "a database nobody went through");
     }
 }

@@ -1,1 +1,336 @@
-//! Cases that only this engine has.
+//! Copies of Redis and Valkey have the same values and expiry times, also between versions, or say that they have not.
+
+use crate::bed::*;
+use mainstay_drivers::{
+    engine::Node,
+    extract::{Part, Placing},
+    migration::{Migration, Source},
+    progress::Progress,
+    runtime::{Exec, InstanceId},
+};
+use mainstay_model::{
+    Kind,
+    migration::{SourceTls, obstacles},
+};
+use redis::{FromRedisValue, IntoConnectionInfo, RedisResult, Value, aio::MultiplexedConnection, cmd};
+use std::time::{Duration, Instant};
+
+const NAME: &str = "mainstay_redis";
+/// In the year 2100.
+const FAR: &str = "4102444800000";
+
+/// A statement that changes one thing of what [`Client::fill`] makes.
+const CHANGES: [&str; 17] = [
+    "SET text other",
+    "DEL text",
+    "SET more x",
+    "SET more x PXAT 4102444800000",
+    "PEXPIREAT lasts 4102444800001",
+    "PERSIST lasts",
+    "PEXPIREAT text 4102444800000",
+    "LSET list 7 other",
+    "LMOVE list list LEFT RIGHT",
+    "SMOVE set small m1",
+    "ZINCRBY scores 0.000000001 m7",
+    "HSET hash m7 other",
+    "PFADD visitors c",
+    "XDEL stream 1-1",
+    "XACK stream group 1-1",
+    "XGROUP SETID stream group 0",
+    "XSETID stream 9-9",
+];
+const CHANGES_OF_FIELDS: [&str; 2] = ["HPERSIST hash FIELDS 1 m1", "HPEXPIREAT hash 4102444800001 FIELDS 1 m1"];
+
+struct Client(MultiplexedConnection);
+
+impl Client {
+    async fn of(node: &Node) -> Client {
+        let login = redis::RedisConnectionInfo::default().set_username("mainstay").set_password(node.plan.accounts.admin.reveal());
+        let address = redis::ConnectionAddr::Tcp(node.plan.address.to_string(), node.plan.port);
+        let client = redis::Client::open(address.into_connection_info().unwrap().set_redis_settings(login)).unwrap();
+        let config = redis::AsyncConnectionConfig::new().set_response_timeout(Some(PATIENCE)).set_connection_timeout(Some(PATIENCE));
+        Client(client.get_multiplexed_async_connection_with_config(&config).await.unwrap())
+    }
+
+    async fn try_ask<T: FromRedisValue>(&mut self, statement: &str) -> RedisResult<T> {
+        let words: Vec<_> = statement.split(' ').collect();
+        cmd(words[0]).arg(&words[1..]).query_async(&mut self.0).await
+    }
+
+    async fn ask<T: FromRedisValue>(&mut self, statement: &str) -> T {
+        self.try_ask(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"))
+    }
+
+    async fn run(&mut self, statements: &[&str]) {
+        for statement in statements {
+            self.ask::<()>(statement).await;
+        }
+    }
+
+    async fn has_expiring_fields(&mut self) -> bool {
+        self.try_ask::<()>("HPEXPIRETIME nothing FIELDS 1 f").await.is_ok()
+    }
+
+    /// Every type, small and too large for a compact encoding. Returns how many keys these are.
+    async fn fill(&mut self) -> u64 {
+        let many = |item: fn(u32) -> String| (0..600).map(item).collect::<Vec<_>>().join(" ");
+        let (members, pairs, scores) = (many(|n| format!("m{n}")), many(|n| format!("m{n} {n}")), many(|n| format!("{n}.1 m{n}")));
+        self.run(&[&format!("RPUSH list {members}"), &format!("SADD set {members}"), &format!("HSET hash {pairs}")]).await;
+        self.run(&[&format!("ZADD scores {scores} -0 zero inf top"), &format!("SET lasts x PXAT {FAR}")]).await;
+        self.run(&["SET text ä\0\n", "SADD small a 1", "SADD numbers 3 1", "ZADD few 0.1 a", "HSET pair a 1", "PFADD visitors a b"]).await;
+        self.run(&["XADD stream 1-1 a 1", "XADD stream 2-1 a 2 a 3", "XGROUP CREATE stream group 0"]).await;
+        self.run(&["XREADGROUP GROUP group reader STREAMS stream >", "SELECT 3", "SET text far", "SELECT 0"]).await;
+        if self.has_expiring_fields().await {
+            self.run(&[&format!("HPEXPIREAT hash {FAR} FIELDS 1 m1"), &format!("HPEXPIREAT pair {FAR} FIELDS 1 a")]).await;
+        }
+        13
+    }
+
+    /// What an application sees of that.
+    async fn seen(&mut self) -> Vec<String> {
+        let mut all = vec![];
+        for question in ["GET text", "PEXPIRETIME lasts", "PEXPIRETIME text", "LRANGE list 0 -1", "SORT_RO set ALPHA", "PFCOUNT visitors"] {
+            all.push(format!("{:?}", self.ask::<Value>(question).await));
+        }
+        for question in ["XRANGE stream - +", "XPENDING stream group", "HMGET hash m1 m7 m599", "HLEN hash", "DBSIZE"] {
+            all.push(format!("{:?}", self.ask::<Value>(question).await));
+        }
+        all.push(format!("{:?}", self.ask::<Vec<f64>>("ZMSCORE scores m7 m599 top").await));
+        all.push(self.try_ask::<Vec<i64>>("HPEXPIRETIME hash FIELDS 1 m1").await.map_or(-1, |times| times[0]).to_string());
+        all
+    }
+}
+
+fn migration(bed: &Bed) -> Option<&dyn Migration> {
+    bed.engine.migration().filter(|_| bed.engine.info().url_scheme == "redis")
+}
+
+fn source(node: &Node) -> Source {
+    let (address, port, password) = (node.plan.address, node.plan.port, node.plan.accounts.admin.clone());
+    let (host, database, user) = (address.to_string(), String::new(), "mainstay".into());
+    Source { host, address, port, database, user, password, tls: SourceTls::Off, ca: None, max_retained: None }
+}
+
+fn part(pattern: &str) -> Part {
+    Part { database: None, name: Some(pattern.into()), rename: None, replace: true, stage: NAME.into() }
+}
+
+/// A backup of the node, running beside it.
+async fn opened(bed: &Bed, node: &Node, snapshot: &str) -> Node {
+    bed.restore_beside(node, snapshot, "opened").await.unwrap();
+    let (beside, instance) = (bed.beside(node, "opened").await, InstanceId(format!("{}.opened", node.plan.id)));
+    bed.launch(&beside, &instance, Some(0)).await;
+    bed.wait(&beside, &instance, is_ready).await;
+    beside
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_restores_after_the_last_field_of_a_hash_has_expired() {
+    on_newest(async |bed| {
+        let Some(_) = migration(bed) else { return };
+        let node = bed.primary("fields").await;
+        let mut client = Client::of(&node).await;
+        client.fill().await;
+        let before = client.seen().await;
+        let expires = if client.has_expiring_fields().await { "HPEXPIRE login 1500 FIELDS 1 token" } else { "PEXPIRE login 1500" };
+        client.run(&["SELECT 3", "HSET login token x", expires, "SELECT 0", "HSET login token x", expires]).await;
+        let backup = bed.backup(&node).await;
+        assert_eq!(backup.facts.exact["keys.db0"], 13);
+        eventually("the hash has expired", async || Client::of(&node).await.ask::<u64>("EXISTS login").await == 0).await;
+
+        let beside = opened(bed, &node, &backup.snapshot).await;
+        eventually("the restored hashes are gone", async || {
+            let checks = saw(bed.backups().check(&beside, &backup.facts).await.unwrap());
+            assert!(checks.iter().all(|check| check.ok), "{checks:?}");
+            checks[0].detail.starts_with("13 keys")
+        })
+        .await;
+        assert!(bed.backups().prove(&beside, &backup.facts).await.unwrap().iter().all(|check| check.ok));
+        let mut lossy = backup.facts.clone();
+        lossy.exact.extend([("keys.db0".into(), 14), ("keys.db3".into(), 2)]);
+        assert!(bed.backups().check(&beside, &lossy).await.unwrap()[0].failed(), "a key that is lost has not expired");
+        assert_eq!(Client::of(&bed.restored("back", &backup.snapshot).await).await.seen().await, before);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn extracted_keys_are_compared_with_the_backup() {
+    on_newest(async |bed| {
+        let (Some(_), Some(extract)) = (migration(bed), bed.engine.extract()) else { return };
+        let node = bed.primary("keys").await;
+        let mut client = Client::of(&node).await;
+        client.fill().await;
+        let before = client.seen().await;
+        client.run(&[&format!("SET brief x PXAT {FAR}"), "SELECT 1", "SETRANGE large 8000000 x", "SET small x", "SELECT 0"]).await;
+        let beside = opened(bed, &node, &bed.backup(&node).await.snapshot).await;
+        client.run(&["FLUSHALL", "SET text newer"]).await;
+        let copied = extract.copy(&beside, &node, &part("*"), &Progress::default()).await.unwrap();
+        assert_eq!((copied.rows, copied.left_out), (13, vec![]));
+        client.run(&[&format!("PEXPIREAT {NAME}:new:brief 1")]).await;
+        for placing in [Placing::Publish, Placing::Finish] {
+            extract.place(&node, &part("*"), placing).await.unwrap();
+        }
+        assert_eq!(client.seen().await, before);
+
+        // The cluster accepts each key, and evicts it.
+        client.run(&["CONFIG SET maxmemory 6mb maxmemory-policy allkeys-random"]).await;
+        let large = Part { database: Some("1".into()), ..part("large") };
+        assert_eq!(refused(extract.copy(&beside, &node, &large, &Progress::default()).await, "evicted").kind, Kind::Integrity);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_migration_notices_each_change_of_a_value_or_an_expiry_time() {
+    on_newest(async |bed| {
+        let Some(migration) = migration(bed) else { return };
+        let (old, new, live, progress) =
+            (bed.primary("old").await, bed.primary("new").await, migration.live().unwrap(), Progress::default());
+        let (source, mut there, mut here) = (source(&old), Client::of(&old).await, Client::of(&new).await);
+        let keys = there.fill().await;
+        let of_fields = if there.has_expiring_fields().await { &CHANGES_OF_FIELDS[..] } else { &[] };
+        for change in CHANGES.iter().chain(of_fields).filter(|change| !change.starts_with('X') || change.starts_with("XDEL")) {
+            live.follow(&new, &source, NAME, None, &progress).await.unwrap();
+            here.run(&[change]).await;
+            assert_eq!(refused(live.verify(&new, &source, NAME, &progress).await, change).kind, Kind::Integrity);
+        }
+        there.run(&["ACL SETUSER reports on", "CONFIG SET notify-keyspace-events Ex"]).await;
+        let mark = migration.stop_writes(&new, &source).await.unwrap();
+        for change in CHANGES.iter().chain(of_fields) {
+            migration.copy(&new, &source, &progress).await.unwrap();
+            here.run(&[change]).await;
+            assert_eq!(refused(migration.compare(&new, &source, &mark, false).await, change).kind, Kind::Integrity);
+        }
+        migration.copy(&new, &source, &progress).await.unwrap();
+        there.run(&["PFCOUNT visitors"]).await;
+        let arrived = migration.compare(&new, &source, &mark, false).await.unwrap();
+        assert_eq!(arrived.rows, Some(keys));
+        assert!(matches!(&arrived.notes[..], [users, setting] if users.contains("reports") && setting.contains("notify")), "{arrived:?}");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_is_compared_while_it_changes() {
+    on_newest(async |bed| {
+        let Some(migration) = migration(bed) else { return };
+        let (old, new, live, progress) =
+            (bed.primary("old").await, bed.primary("new").await, migration.live().unwrap(), Progress::default());
+        let (source, mut there) = (source(&old), Client::of(&old).await);
+        there.fill().await;
+        let many = "for n=1,5000 do redis.call('SET','k'..n,n) redis.call('XADD','long',n..'-1','n',n) end".replace(' ', "\n");
+        there.run(&[&format!("EVAL {many} 0"), "XGROUP CREATE long group 0", "SWAPDB 0 3"]).await;
+        live.follow(&new, &source, NAME, None, &progress).await.unwrap();
+        there.run(&["SWAPDB 0 3"]).await;
+        let fields = if there.has_expiring_fields().await { "HPEXPIRE brief 9 FIELDS 1 f" } else { "PEXPIRE brief 9" };
+        let writes = async {
+            for n in 0u64.. {
+                let own = [format!("SET k{} x PX {}", n % 5000, 1 + n % 3000), format!("HSET hash m7 {n}"), format!("RPUSH list {n}")];
+                let all =
+                    ["ZINCRBY scores 0.1 m7", "XADD stream * a b", "XREADGROUP GROUP group reader STREAMS stream >", "HSET brief f 1"];
+                for statement in own.iter().map(String::as_str).chain(all).chain([fields, "DEL brief", "DEL k0"]) {
+                    if let Err(e) = there.try_ask::<()>(statement).await {
+                        return assert_eq!(e.code(), Some("NOREPLICAS"), "{e}");
+                    }
+                }
+            }
+        };
+        let cutover = async {
+            let verified = live.verify(&new, &source, NAME, &progress).await.unwrap();
+            Client::of(&old).await.run(&["XREADGROUP GROUP group reader COUNT 3 STREAMS long >"]).await;
+            let begun = Instant::now();
+            let mark = live.hand_over(&new, &source, NAME, &verified.mark).await.unwrap();
+            migration.compare(&new, &source, &mark, true).await.unwrap();
+            mainstay_testkit::assert_fast("the cutover", begun.elapsed(), Duration::from_secs(2));
+            eprintln!("the cutover took {:?}: {mark}", begun.elapsed());
+            mark
+        };
+        let ((), mark) = tokio::join!(writes, cutover);
+        migration.compare(&new, &source, &mark, false).await.unwrap();
+        let mut here = Client::of(&new).await;
+        assert_eq!(here.ask::<Value>("XPENDING long group").await, there.ask::<Value>("XPENDING long group").await);
+        eventually("what is brief has expired", async || Client::of(&new).await.seen().await == Client::of(&old).await.seen().await).await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_version_is_copied_exactly_or_refused_by_the_check() {
+    on_newest(async |bed| {
+        let Some(migration) = migration(bed) else { return };
+        let new = bed.primary("new").await;
+        let is_later = LATER.iter().any(|(_, engine, major)| *engine == new.plan.engine && new.plan.version.starts_with(major));
+        for name in ["redis", "valkey", "redis8", "valkey9"].into_iter().take(if is_later { 4 } else { 2 }) {
+            let Some(other) = bed_of(name).await else { continue };
+            let old = other.primary("old").await;
+            let (source, mut there, mut here) = (source(&old), Client::of(&old).await, Client::of(&new).await);
+            there.run(&["SELECT 3", "SET text x"]).await;
+            let dump: Vec<u8> = there.ask("DUMP text").await;
+            let is_readable = cmd("RESTORE").arg("text").arg(0).arg(dump).arg("REPLACE").exec_async(&mut here.0).await.is_ok();
+            migration.empty(&new).await.unwrap();
+            let found = obstacles(&migration.check(&new, Some(&source)).await.unwrap().checks);
+            assert_eq!((found.is_none(), here.ask("DBSIZE").await), (is_readable, 0), "{name}: {found:?}");
+            if is_readable {
+                there.run(&["SELECT 0"]).await;
+                there.fill().await;
+                let mark = migration.stop_writes(&new, &source).await.unwrap();
+                migration.copy(&new, &source, &Progress::default()).await.unwrap();
+                assert_eq!(migration.compare(&new, &source, &mark, false).await.unwrap().rows, Some(13), "{name}");
+                assert_eq!(here.seen().await, there.seen().await, "{name}");
+            }
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dump_loads_as_the_server_loads_it_and_an_empty_one_is_refused() {
+    on_newest(async |bed| {
+        let Some(migration) = migration(bed) else { return };
+        let (old, new, file) = (bed.primary("old").await, bed.primary("new").await, bed.dir.path().join("dump"));
+        let load = async |dump: &[u8]| {
+            std::fs::write(&file, dump).unwrap();
+            migration.load(&new, &file, &Progress::default()).await
+        };
+        let (mut there, mut here) = (Client::of(&old).await, Client::of(&new).await);
+        let (head, key, expired) = (&b"REDIS0004\xfe\x00"[..], b"\x00\x06colour\x05green", b"\xfc\x01\0\0\0\0\0\0\0\x00\x01a\x01b");
+        let notes = load(&[head, key, expired, b"\xff"].concat()).await.unwrap();
+        assert!(matches!(&notes[..], [first, second] if first.contains("no checksum") && second.contains("1 key")), "{notes:?}");
+        assert_eq!((here.ask("GET colour").await, migration.count(&new).await.unwrap().rows), ("green".to_string(), Some(1)));
+        for (dump, why) in [
+            (vec![], "not a complete"),
+            ([head, key].concat(), "not a complete"),
+            ([head, b"\x00\x01a\x09b\xff"].concat(), "cannot load"),
+            ([head, b"\xff"].concat(), "no keys"),
+            ([head, expired, b"\xff"].concat(), "have expired"),
+            (b"REDIS0009\xfa\x0caof-preamble\xc0\x01\xff12345678*1\r\n$4\r\nPING\r\n".to_vec(), "append-only"),
+        ] {
+            let refusal = refused(load(&dump).await, why);
+            assert!(refusal.message.contains(why), "{refusal:?}");
+        }
+
+        let keys = there.fill().await;
+        there.run(&["SAVE"]).await;
+        let saved = std::fs::read(old.paths.data.join("dump.rdb")).unwrap();
+        assert_eq!(load(&saved).await.unwrap(), [""; 0]);
+        assert_eq!((here.seen().await, migration.count(&new).await.unwrap().rows), (there.seen().await, Some(keys)));
+        // Valkey 9 may send its client an old format, which has no fields that expire.
+        there.run(&["DEL pair", "HDEL hash m1"]).await;
+        let at =
+            ["-h", &old.plan.address.to_string(), "-p", &old.plan.port.to_string(), "--user", "mainstay", "--rdb", "-"].map(String::from);
+        let piped = Exec {
+            program: old.installed.bin_dir.join(format!("{}-cli", old.plan.engine)),
+            args: at.into(),
+            env: [("REDISCLI_AUTH".into(), old.plan.accounts.admin.reveal().into())].into(),
+            working_dir: "/".into(),
+            user: None,
+            stdin: vec![],
+            timeout: PATIENCE,
+            background: false,
+        };
+        load(&bed.runtime.exec(piped).await.unwrap().stdout).await.unwrap();
+        assert_eq!(here.seen().await, there.seen().await);
+    })
+    .await;
+}

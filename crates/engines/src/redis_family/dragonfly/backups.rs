@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     common::{give_to, not_newer, remove_file},
-    redis_family::{connect::admin, restore::counted},
+    redis_family::{connect::admin, key_counts::counted},
     staged::{Staged, facts_now, while_it_grows},
     summed::{self, SUMS},
 };
@@ -54,7 +54,7 @@ impl Backups for Dragonfly {
 
     /// The snapshot is written again, by as many threads as this node has.
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
-        let keys = counted(&info(&mut admin(node).await?).await?, facts);
+        let keys = counted(&info(&mut admin(node).await?).await?, facts, 0);
         save(node, SNAPSHOT).await.map(|()| vec![keys])
     }
 

@@ -13,7 +13,11 @@ use mainstay_drivers::{
     engine::{Exposure, Node, Service, Upstream},
     runtime::{FileSpec, InstanceSpec, Signal},
 };
-use mainstay_model::engine::{Parameter, ParameterKind};
+use mainstay_model::{
+    Error,
+    amount::{size, write_size},
+    engine::{Parameter, ParameterKind},
+};
 use std::{path::PathBuf, time::Duration};
 
 /// What the files of a node's own snapshot begin with.
@@ -24,10 +28,12 @@ pub(super) const BACKUP: &str = "backup";
 pub(super) const ROLE: &str = "role.flags";
 /// In the data directory of a primary that has no snapshot yet.
 pub(super) const NEW: &str = "new";
-/// `REPLTAKEOVER` does not count as administration.
-pub(super) const USER_COMMANDS: &str = "+@ALL -@ADMIN -REPLTAKEOVER +ROLE +LASTSAVE +SLOWLOG";
+/// Neither `REPLTAKEOVER` nor `CLIENT`, with its `PAUSE` and `KILL`, counts as administration. Rights cannot name subcommands.
+pub(super) const USER_COMMANDS: &str = "+@ALL -@ADMIN -REPLTAKEOVER -CLIENT +ROLE +LASTSAVE +SLOWLOG";
 const MINUTES: &str = "snapshot_minutes";
 const THREADS: &str = "--proactor_threads=";
+/// With a lower `maxmemory` for each thread, the server exits.
+const THREAD_BYTES: u64 = 256 << 20;
 
 pub(super) fn parameters() -> Vec<Parameter> {
     use ParameterKind::{Boolean, Integer, Size};
@@ -38,7 +44,7 @@ pub(super) fn parameters() -> Vec<Parameter> {
             "maxmemory",
             Size { min: 0, max: 1 << 46 },
             "0",
-            "Memory limit, at least 256MB for each processor. 0 lets the server choose.",
+            "Memory limit, at least 256MB for each thread; a new node has no more threads than fit. 0 lets the server choose.",
         ),
         parameter(
             MINUTES,
@@ -59,12 +65,29 @@ pub(super) async fn begin_empty(node: &Node) -> Result<()> {
     write_role(node, None).await
 }
 
-/// The number of threads never changes: each writes a file, and with fewer of them a file of an older snapshot would be loaded too.
+/// One for each processor, as far as `maxmemory` allows. The number never changes: each thread writes a file, and with fewer of
+/// them a file of an older snapshot would be loaded too.
+pub(super) fn threads(node: &Node) -> Result<u64> {
+    let limit = node.plan.settings.get("maxmemory").and_then(|value| size(value)).filter(|limit| *limit > 0);
+    let most = limit.map_or(u64::MAX, |limit| limit / THREAD_BYTES);
+    let processors = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
+    let threads = fixed_threads(node).unwrap_or(processors.min(most).max(1));
+    if threads <= most {
+        return Ok(threads);
+    }
+    let (name, least) = (&node.plan.name, write_size(threads * THREAD_BYTES));
+    let why = format!("maxmemory must be 0 or at least {least}: Dragonfly needs 256MB for each thread, and {name} has {threads}");
+    let e = Error::invalid("maxmemory", why);
+    Err(if threads > 1 { e.with_hint("for fewer threads, create a cluster with the lower limit and restore a backup into it") } else { e })
+}
+
+fn fixed_threads(node: &Node) -> Option<u64> {
+    std::fs::read_to_string(node.paths.data.join(ROLE)).ok()?.lines().find_map(|line| line.strip_prefix(THREADS)?.parse().ok())
+}
+
 pub(super) async fn write_role(node: &Node, upstream: Option<&Upstream>) -> Result<()> {
     let (path, user) = (node.paths.data.join(ROLE), node.installed.user.as_deref());
-    let before = std::fs::read_to_string(&path).unwrap_or_default();
-    let threads = before.lines().find_map(|line| line.strip_prefix(THREADS)?.parse().ok());
-    let threads = threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
+    let threads = fixed_threads(node).map_or_else(|| threads(node), Ok)?;
     let follows = upstream.map(|upstream| format!("--replicaof={}:{}\n", upstream.address, upstream.port)).unwrap_or_default();
     node.runtime.put_dir(user, &node.paths.data, 0o700).await?;
     node.runtime.put_files(user, vec![private_file(path, format!("{THREADS}{threads}\n{follows}"))]).await

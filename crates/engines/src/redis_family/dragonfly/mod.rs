@@ -15,12 +15,13 @@ use super::{
 use crate::{
     at_start,
     common::{data_lost, programs, remove_file, version_key, without_server},
+    migrating::said,
     staged::STILL,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Chunking, Configured, Engine, Failover, Info, Installed, Node, Service, Upstream},
+    engine::{AccountKeeper, Backups, Chunking, Configured, Engine, Exposure, Failover, Info, Installed, Node, Service, Upstream},
     progress::Progress,
     runtime::Runtime,
 };
@@ -34,7 +35,7 @@ use mainstay_model::{
 use redis::cmd;
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
-const NAME: &str = "dragonfly";
+pub(super) const NAME: &str = "dragonfly";
 
 pub(crate) struct Dragonfly;
 
@@ -48,7 +49,7 @@ impl Engine for Dragonfly {
             purpose: "Data in memory for clients of Redis, served by all processors of a machine.",
             default_port: 6379,
             modes: &[Mode::Single, Mode::PrimaryReplica],
-            install_hint: "install the package dragonfly, 1.30 or later, from dragonflydb.io",
+            install_hint: "install the package dragonfly, 1.37 or later, from dragonflydb.io",
             install_command: "sudo apt install dragonfly",
             chunking: Chunking::Fixed(1024 * 1024),
             url_scheme: "redis",
@@ -80,6 +81,9 @@ impl Engine for Dragonfly {
     async fn startable(&self, node: &Node) -> Result<Node> {
         let (data, summary) = (&node.paths.data, config::summary(node, config::SNAPSHOT));
         let role = std::fs::read_to_string(data.join(config::ROLE)).map_err(|_| data_lost(node, &data.join(config::ROLE)))?;
+        if node.exposure == Exposure::Served {
+            config::threads(node)?;
+        }
         match role.contains("--replicaof") || data.join(config::NEW).exists() || summary.is_file() {
             true => Ok(node.clone()),
             false => Err(data_lost(node, &summary)),
@@ -108,6 +112,7 @@ impl Engine for Dragonfly {
     }
 
     async fn configure(&self, node: &Node) -> Result<Configured> {
+        config::threads(node)?;
         at_start::configure(&config::parameters(), node).await
     }
 
@@ -156,10 +161,11 @@ async fn set_user(node: &Node, rules: Vec<&str>) -> Result<()> {
     admin(node).await?.ask("setting up its accounts", cmd("ACL").arg("SETUSER").arg(USER).arg(rules)).await
 }
 
-/// `dragonfly v1.34.1-ab12`, with colours where it has them.
+/// `dragonfly v1.37.1-ab12`, with colours where it has them. Before 1.37 a replica forgets its position when it loses its
+/// primary, and could not be promoted.
 fn version_in(said: &str) -> Option<String> {
     let digits = said.split('v').map(|rest| rest.chars().take_while(|c| c.is_ascii_digit() || *c == '.').collect::<String>());
-    digits.into_iter().find(|version| version.contains('.')).filter(|version| version_key(version) >= vec![1, 30])
+    digits.into_iter().find(|version| version.contains('.')).filter(|version| version_key(version) >= vec![1, 37])
 }
 
 /// With the section on snapshots, which is hidden otherwise.
@@ -181,6 +187,14 @@ async fn save(node: &Node, name: &str) -> Result<()> {
     }
 }
 
+/// Only `BGSAVE` sets `rdb_last_bgsave_status`, and the last error stays after a success. Times are whole seconds.
+fn failed_snapshot(info: &ServerInfo) -> Option<String> {
+    let failed = info.number::<u64>("last_failed_save").filter(|at| *at > 0)?;
+    let error = said(info.text("last_error").unwrap_or_default());
+    let sentence = format!("its last snapshot failed ({error}), so a restart would lose data; check the disk");
+    (failed >= info.number("last_success_save").unwrap_or(0)).then_some(sentence)
+}
+
 async fn look(node: &Node, now: Time) -> Result<Observed> {
     let mut session = admin(node).await?;
     let info = info(&mut session).await?;
@@ -190,7 +204,6 @@ async fn look(node: &Node, now: Time) -> Result<Observed> {
     }
     let position = failover::position(&mut session, &info).await?;
     let link_up = (info.role() == Some(NodeRole::Replica)).then(|| info.is("master_link_status", "up"));
-    let failed = || "its last snapshot failed, so a restart would lose data; check the disk".to_string();
     let (state, detail) = match link_up {
         Some(_) if position.is_none() => (EngineState::Starting, Some("receiving all data from the primary")),
         Some(false) => (EngineState::Ready, Some("disconnected; if the primary has restarted, this node may have newer data than it")),
@@ -201,7 +214,7 @@ async fn look(node: &Node, now: Time) -> Result<Observed> {
         position,
         link_up,
         detail: detail.map(Into::into),
-        trouble: info.is("rdb_last_bgsave_status", "err").then(|| format!("{}: {}", node.plan.name, failed())),
+        trouble: failed_snapshot(&info).map(|why| format!("{}: {why}", node.plan.name)),
         connections: info.number::<u64>("connected_clients").map(|n| n.saturating_sub(1)),
         replicas: info.replicas(),
         waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
@@ -213,7 +226,7 @@ async fn look(node: &Node, now: Time) -> Result<Observed> {
 mod tests {
     #[test]
     fn the_version_is_found_between_colours() {
-        let said = ["dragonfly \x1b[0;32mv1.34.1-ab12\x1b[m\nbuild time: 1", "dragonfly v1.29.0-ab", "dragonfly dev"];
-        assert_eq!(said.map(super::version_in), [Some("1.34.1".into()), None, None]);
+        let said = ["dragonfly \x1b[0;32mv1.37.1-ab12\x1b[m\nbuild time: 1", "dragonfly v1.36.0-ab", "dragonfly dev"];
+        assert_eq!(said.map(super::version_in), [Some("1.37.1".into()), None, None]);
     }
 }

@@ -1,100 +1,71 @@
 //! Copies all keys of a server, and then again each key that the server reports as changed.
-//!
-//! Reports come by `CLIENT TRACKING`, which needs no setting at the source. They do not say in which database a key is,
-//! and they leave out what consumer groups do, so streams are copied once more at the end.
 
-use super::login::{self, ANSWER};
+use super::{
+    login::{self, ANSWER},
+    tracking::Tracking,
+};
 use crate::redis_family::{
+    comparison::stream_state,
     connect::{Session, admin_within},
     info::Info,
+    values::{Key, Server},
 };
 use mainstay_drivers::{Result, engine::Node, migration::Source, progress::Progress};
-use mainstay_model::Error;
-use redis::{PushInfo, PushKind, Value, cmd, pipe};
+use redis::{cmd, pipe};
 use std::{
-    collections::{BTreeSet, HashSet},
-    convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     time::{Duration, Instant},
 };
 
 /// Keys at a time.
-const BATCH: usize = 100;
+pub(super) const BATCH: usize = 100;
 /// What is reported as missing while the first pass is not over: more than a cutover starts with.
 const FAR: u64 = 64 << 20;
-
-type Key = Vec<u8>;
-
-#[derive(Default)]
-struct Changes {
-    keys: HashSet<Key>,
-    /// A database was emptied.
-    is_flushed: bool,
-}
-
-impl Changes {
-    fn note(&mut self, report: PushInfo) {
-        match (report.kind, report.data.into_iter().next()) {
-            (PushKind::Invalidate, Some(Value::Array(keys))) => {
-                self.keys.extend(keys.into_iter().filter_map(|key| if let Value::BulkString(key) = key { Some(key) } else { None }));
-            }
-            (PushKind::Invalidate, _) => self.is_flushed = true,
-            _ => {}
-        }
-    }
-}
-
-fn locked(changes: &Mutex<Changes>) -> MutexGuard<'_, Changes> {
-    changes.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// A session at the source that hears of every change.
-pub(super) struct Tracking {
-    session: Session,
-    changes: Arc<Mutex<Changes>>,
-}
-
-impl Tracking {
-    pub async fn open(source: &Source) -> Result<Tracking> {
-        let changes = Arc::new(Mutex::default());
-        let heard = changes.clone();
-        let hear = move |report| {
-            locked(&heard).note(report);
-            Ok::<_, Infallible>(())
-        };
-        let mut session = login::listening(source, hear).await?;
-        session.ask::<()>("asking for changes", cmd("CLIENT").arg("TRACKING").arg("ON").arg("BCAST")).await?;
-        Ok(Tracking { session, changes })
-    }
-
-    /// All changes up to now. The server sends reports after the answers of the same moment, hence the second question.
-    async fn take(&mut self) -> Result<Changes> {
-        for _ in 0..2 {
-            self.session.ask::<()>("asking for changes", &cmd("PING")).await?;
-        }
-        Ok(std::mem::take(&mut *locked(&self.changes)))
-    }
-}
+/// The size of a dump from which it is remembered.
+const LARGE: usize = 16 << 10;
 
 pub(super) struct Copy {
-    from: Session,
-    to: Session,
-    tracking: Option<Tracking>,
+    pub from: Server,
+    pub to: Server,
+    pub tracking: Option<Tracking>,
+    /// What was copied since the content was compared; `None` if it never was.
+    pub unverified: Option<HashSet<Key>>,
+    /// Sizes of large dumps, by database and key.
+    pub large: HashMap<(u32, Key), usize>,
+    pub streams: BTreeMap<u32, HashSet<Key>>,
+    /// The selected one.
+    pub database: u32,
     /// The databases that the first pass has still to read, and where it is in the first of them.
     unread: BTreeSet<u32>,
     cursor: u64,
-    streams: HashSet<Key>,
 }
 
 impl Copy {
-    pub async fn following(source: &Source, node: &Node) -> Result<Copy> {
-        let tracking = Tracking::open(source).await?;
-        Copy::begin(login::session(source).await?, node, Some(tracking)).await
+    /// Changes nothing.
+    pub async fn between(from: Session, node: &Node) -> Result<Copy> {
+        let (from, to) = (Server::new(from).await?, Server::new(admin_within(node, ANSWER).await?).await?);
+        let (large, streams, unread) = Default::default();
+        Ok(Copy { from, to, tracking: None, unverified: None, large, streams, database: 0, unread, cursor: 0 })
     }
 
-    async fn begin(mut from: Session, node: &Node, tracking: Option<Tracking>) -> Result<Copy> {
-        let unread = databases(&mut from).await?;
-        Ok(Copy { from, to: empty(node).await?, tracking, unread, cursor: 0, streams: HashSet::new() })
+    pub async fn following(source: &Source, node: &Node) -> Result<Copy> {
+        let tracking = Some(Tracking::open(source).await?);
+        let mut copy = Copy { tracking, ..Copy::between(login::session(source).await?, node).await? };
+        copy.begin().await.map(|()| copy)
+    }
+
+    /// From a server that takes no writes.
+    pub async fn once(&mut self, progress: &Progress) -> Result<()> {
+        self.begin().await?;
+        self.catch_up(None, progress).await?;
+        self.copy_functions().await
+    }
+
+    async fn begin(&mut self) -> Result<()> {
+        flush(&mut self.to.session).await?;
+        (self.unverified, self.large, self.streams) = Default::default();
+        self.unread = databases(&mut self.from).await?;
+        Ok(())
     }
 
     /// Until the cluster has all that the source had a moment ago, or for so long. Returns about how many bytes it lacks.
@@ -103,12 +74,11 @@ impl Copy {
         loop {
             while let Some(&database) = self.unread.first() {
                 if at_most.is_some_and(|at_most| begun.elapsed() > at_most) {
-                    let (theirs, ours) = (memory(&self.from.info().await?), memory(&self.to.info().await?));
+                    let (theirs, ours) = (memory(&self.from.session.info().await?), memory(&self.to.session.info().await?));
                     return Ok(theirs.saturating_sub(ours).max(FAR));
                 }
                 self.select(database).await?;
-                let scan = cmd("SCAN").arg(self.cursor).arg("COUNT").arg(10 * BATCH).to_owned();
-                let (cursor, keys): (u64, Vec<Key>) = self.from.ask("listing the keys", &scan).await?;
+                let (cursor, keys) = scan(&mut self.from, self.cursor).await?;
                 progress.add(self.copy(&keys).await?);
                 self.cursor = cursor;
                 if cursor == 0 {
@@ -116,122 +86,106 @@ impl Copy {
                 }
             }
             let Some(tracking) = &mut self.tracking else { return Ok(0) };
-            let changes = tracking.take().await?;
-            if !changes.is_flushed {
+            let changes = tracking.changes(std::mem::take).await?;
+            if !changes.is_everything {
                 // As much again may have changed meanwhile, in as long a time as this took.
-                let (copying, keys) = (Instant::now(), changes.keys);
-                let bytes = self.copy_everywhere(keys).await?;
+                let copying = Instant::now();
+                let bytes = self.copy_everywhere(changes.keys.into_iter().collect()).await?;
                 return Ok(if copying.elapsed() < Duration::from_secs(1) { 0 } else { bytes.max(FAR) });
             }
-            flush(&mut self.to).await?;
-            self.unread = databases(&mut self.from).await?;
+            self.begin().await?;
         }
     }
 
-    /// For a source that takes no more writes.
-    pub async fn finish(&mut self) -> Result<()> {
-        self.catch_up(None, &Progress::default()).await?;
-        let streams = self.streams.clone();
-        self.copy_everywhere(streams).await?;
+    /// What changes without a report, from a source that takes no more writes. To copy a small stream again is faster than
+    /// to ask about its groups.
+    pub async fn copy_unreported(&mut self) -> Result<()> {
+        for (database, streams) in self.streams.clone() {
+            self.select(database).await?;
+            let mut changed = vec![];
+            for key in streams {
+                if self.large.contains_key(&(database, key.clone())) {
+                    let (from, to) = (&mut self.from.session, &mut self.to.session);
+                    let (theirs, ours) = tokio::try_join!(stream_state(from, &key), stream_state(to, &key))?;
+                    if theirs == ours {
+                        continue;
+                    }
+                }
+                changed.push(key);
+            }
+            self.copy(&changed).await?;
+            self.note_unverified(changed);
+        }
         self.copy_functions().await
     }
 
-    async fn copy_everywhere(&mut self, keys: HashSet<Key>) -> Result<u64> {
-        let (keys, mut bytes): (Vec<Key>, _) = (keys.into_iter().collect(), 0);
-        for database in &databases(&mut self.from).await? | &databases(&mut self.to).await? {
+    async fn copy_everywhere(&mut self, keys: Vec<Key>) -> Result<u64> {
+        let mut bytes = 0;
+        for database in self.databases().await? {
             self.select(database).await?;
             bytes += self.copy(&keys).await?;
         }
+        self.note_unverified(keys);
         Ok(bytes)
     }
 
-    async fn select(&mut self, database: u32) -> Result<()> {
-        for session in [&mut self.from, &mut self.to] {
-            session.ask::<()>(&format!("selecting database {database}"), cmd("SELECT").arg(database)).await?;
+    fn note_unverified(&mut self, keys: Vec<Key>) {
+        if let Some(unverified) = &mut self.unverified {
+            unverified.extend(keys);
         }
-        Ok(())
+    }
+
+    /// Those with keys on either side.
+    pub async fn databases(&mut self) -> Result<BTreeSet<u32>> {
+        Ok(&databases(&mut self.from).await? | &databases(&mut self.to).await?)
+    }
+
+    pub async fn select(&mut self, database: u32) -> Result<()> {
+        self.database = database;
+        tokio::try_join!(self.from.select(database), self.to.select(database)).map(drop)
     }
 
     /// These keys are in the cluster what they are at the source now: also gone. Returns the size of their values.
     async fn copy(&mut self, keys: &[Key]) -> Result<u64> {
         let mut bytes = 0;
         for batch in keys.chunks(BATCH) {
-            let (mut read, mut write) = (pipe(), pipe());
-            for key in batch {
-                read.cmd("TYPE").arg(key).cmd("PTTL").arg(key).cmd("DUMP").arg(key);
+            let values = self.from.read(batch).await?;
+            self.to.write(batch, &values).await?;
+            for (key, value) in batch.iter().zip(values) {
+                let (is_stream, size) = value.map_or((false, 0), |value| (value.kind == "stream", value.dump.len()));
+                let (streams, place) = (self.streams.entry(self.database).or_default(), (self.database, key.clone()));
+                let _ = if is_stream { streams.insert(key.clone()) } else { streams.remove(key) };
+                let _ = if size >= LARGE { self.large.insert(place, size) } else { self.large.remove(&place) };
+                bytes += size as u64;
             }
-            let found: Vec<(String, i64, Option<Vec<u8>>)> = self.from.ask_all("reading the keys", &read).await?;
-            for (key, (kind, left, value)) in batch.iter().zip(found) {
-                // For RESTORE, 0 means for ever.
-                let Some(value) = value.filter(|_| left == -1 || left > 0) else {
-                    write.cmd("UNLINK").arg(key).ignore();
-                    continue;
-                };
-                if kind == "stream" {
-                    self.streams.insert(key.clone());
-                }
-                bytes += value.len() as u64;
-                write.cmd("RESTORE").arg(key).arg(left.max(0)).arg(value).arg("REPLACE").ignore();
-            }
-            self.to.ask_all::<()>("writing the keys", &write).await?;
         }
         Ok(bytes)
     }
 
-    /// Servers before version 7 have none.
     async fn copy_functions(&mut self) -> Result<()> {
-        let info = self.from.info().await?;
-        if info.text("redis_version").is_some_and(|version| crate::common::version_key(version) < vec![7]) {
+        if !self.from.is_7_or_later {
             return Ok(());
         }
-        let all: Vec<u8> = self.from.ask("reading the functions", cmd("FUNCTION").arg("DUMP")).await?;
-        self.to.ask("writing the functions", cmd("FUNCTION").arg("RESTORE").arg(all).arg("FLUSH")).await
+        let all: Vec<u8> = self.from.session.ask("reading the functions", cmd("FUNCTION").arg("DUMP")).await?;
+        self.to.session.ask("writing the functions", cmd("FUNCTION").arg("RESTORE").arg(all).arg("FLUSH")).await
     }
 }
 
-/// From a server that takes no writes.
-pub(super) async fn once(from: Session, node: &Node, progress: &Progress) -> Result<()> {
-    let mut copy = Copy::begin(from, node, None).await?;
-    copy.catch_up(None, progress).await?;
-    copy.copy_functions().await?;
-    compare(&mut copy.from, &mut copy.to).await
-}
-
-/// Returns the session that emptied the cluster.
-pub(super) async fn empty(node: &Node) -> Result<Session> {
-    let mut session = admin_within(node, ANSWER).await?;
-    flush(&mut session).await?;
-    Ok(session)
+pub(super) async fn scan(server: &mut Server, cursor: u64) -> Result<(u64, Vec<Key>)> {
+    server.session.ask("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(10 * BATCH)).await
 }
 
 /// Evicted keys are counted from here on.
-async fn flush(session: &mut Session) -> Result<()> {
+pub(super) async fn flush(session: &mut Session) -> Result<()> {
     let mut all = pipe();
     all.cmd("FLUSHALL").arg("ASYNC").cmd("FUNCTION").arg("FLUSH").cmd("CONFIG").arg("RESETSTAT");
     session.ask_all("deleting the keys", &all).await
 }
 
-async fn databases(session: &mut Session) -> Result<BTreeSet<u32>> {
-    Ok(session.info().await?.keyspace().into_keys().collect())
+async fn databases(server: &mut Server) -> Result<BTreeSet<u32>> {
+    Ok(server.session.info().await?.keyspace().into_keys().collect())
 }
 
 pub(super) fn memory(info: &Info) -> u64 {
     info.number("used_memory").unwrap_or_default()
-}
-
-/// Keys that expire cannot be counted: each server removes them at a moment of its own.
-pub(super) async fn compare(from: &mut Session, to: &mut Session) -> Result<()> {
-    let (theirs, ours) = (from.info().await?, to.info().await?);
-    if ours.number::<u64>("evicted_keys").is_some_and(|evicted| evicted > 0) {
-        return Err(Error::conflict("no_room", "the keys do not fit into the memory of the cluster; raise its setting maxmemory"));
-    }
-    let (theirs, ours) = (theirs.keyspace(), ours.keyspace());
-    for database in theirs.keys().chain(ours.keys()) {
-        let [there, here] = [&theirs, &ours].map(|all| all.get(database).map_or(0, |n| n.keys.saturating_sub(n.expires)));
-        if there != here {
-            let found = format!("database {database} has {here} keys without an expiry, the source {there}");
-            return Err(Error::integrity(format!("the copy is not complete: {found}")));
-        }
-    }
-    Ok(())
 }

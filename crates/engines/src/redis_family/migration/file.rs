@@ -1,6 +1,10 @@
 //! A snapshot file is loaded by a server of its own, which nobody can reach, and copied from there like any source.
 
-use super::{copy, login::ANSWER};
+use super::{
+    copy::Copy,
+    login::ANSWER,
+    verify::{Pass, compare_counts},
+};
 use crate::{
     common::{give_to, remove_dir, remove_file},
     migrating::{said, unpacked, unreadable},
@@ -8,6 +12,8 @@ use crate::{
         Flavour,
         config::{DUMP, isolated_files, service},
         connect::{Session, admin_within},
+        key_counts::hashes_not_loaded,
+        keydb::lost_member_expiries,
         rdb::{Judge, NO_CHECKSUM},
     },
 };
@@ -17,28 +23,44 @@ use mainstay_drivers::{
     progress::Progress,
     runtime::{InstanceId, InstanceState},
 };
-use mainstay_model::Error;
+use mainstay_model::{Error, text::count};
 use std::{fs::File, io::Write, path::Path, time::Duration};
+
+const MAKE: &str = "make an RDB file from the server that has the data: redis-cli --rdb dump.rdb";
 
 fn reader(node: &Node) -> (Node, InstanceId) {
     let paths = Paths { data: node.paths.root.join("migration"), ..node.paths.clone() };
     (Node { paths, exposure: Exposure::Isolated, ..node.clone() }, InstanceId(format!("{}.migration", node.plan.id)))
 }
 
-pub(super) async fn load(flavour: &Flavour, node: &Node, dump: &Path, progress: &Progress) -> Result<()> {
+pub(super) async fn load(flavour: &Flavour, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
     remove(node).await?;
     let ((reader, instance), user) = (reader(node), node.installed.user.as_deref());
     node.runtime.put_dir(user, &reader.paths.data, 0o700).await?;
     let (from, to, told) = (dump.to_owned(), reader.paths.data.join(DUMP), progress.clone());
-    tokio::task::spawn_blocking(move || unpack(&from, &to, &told)).await.map_err(Error::internal)??;
+    let mut notes = tokio::task::spawn_blocking(move || unpack(&from, &to, &told)).await.map_err(Error::internal)??;
+    notes.extend(lost_member_expiries(reader.paths.data.join(DUMP)).await?);
     give_to(user, &reader.paths.data).await?;
     let service = service(flavour, &reader);
     node.runtime.put_files(user, service.files).await?;
     node.runtime.ensure(&instance, &service.spec).await?;
-    copy::once(loaded(&reader, &instance, progress).await?, node, progress).await
+    let (mut copy, mut pass) = (Copy::between(loaded(&reader, &instance, progress).await?, node).await?, Pass::default());
+    let (file, log) = (copy.from.session.info().await?, tokio::fs::read(&service.spec.log_file).await.unwrap_or_default());
+    let expired = file.number::<u64>("rdb_last_load_keys_expired").unwrap_or(0) + hashes_not_loaded(&String::from_utf8_lossy(&log));
+    notes.extend((expired > 0).then(|| format!("{} of the file had expired", count(expired, "key"))));
+    copy.once(progress).await?;
+    copy.compare_all(&mut pass, progress).await?;
+    let (file, cluster) = (copy.from.session.info().await?, copy.to.session.info().await?);
+    compare_counts(&file, &cluster, None)?;
+    if cluster.keys() == 0 && cluster.number::<u64>("number_of_functions").unwrap_or(0) == 0 {
+        let why = if expired > 0 { "all keys of the file have expired" } else { "the file has no keys" };
+        return Err(Error::invalid("file", format!("{why}, so nothing was loaded")).with_hint(MAKE));
+    }
+    Ok([notes, pass.notes()].concat())
 }
 
-fn unpack(dump: &Path, to: &Path, progress: &Progress) -> Result<()> {
+/// Returns what is doubtful about the file.
+fn unpack(dump: &Path, to: &Path, progress: &Progress) -> Result<Vec<String>> {
     let (mut from, mut to, mut judge) = (unpacked(dump)?, File::create_new(to)?, Judge::default());
     let mut buffer = vec![0; 1 << 20];
     loop {
@@ -50,10 +72,21 @@ fn unpack(dump: &Path, to: &Path, progress: &Progress) -> Result<()> {
         to.write_all(piece)?;
         progress.add(piece.len() as u64);
     }
-    match judge.verdict() {
-        Ok(_) | Err(NO_CHECKSUM) => Ok(()),
-        Err(why) => Err(Error::invalid("file", format!("the file is not a complete RDB file: {why}"))),
-    }
+    let note = match judge.verdict() {
+        Err(_) if judge.begins_log() => {
+            let why = "the file is an append-only file, and only RDB files are loaded; start a server with it";
+            return Err(Error::invalid("file", why).with_hint(MAKE));
+        }
+        Ok(_) if judge.begins_log() => {
+            "the file is the base of an append-only file, so it lacks the writes in the .incr.aof files beside it"
+        }
+        Err(NO_CHECKSUM) => "the file has no checksum, so damage within its values cannot be noticed",
+        Err(why) if !judge.ends_with_mark() => {
+            return Err(Error::invalid("file", format!("the file is not a complete RDB file: {why}")).with_hint(MAKE));
+        }
+        _ => return Ok(vec![]),
+    };
+    Ok(vec![note.into()])
 }
 
 /// Progress stands still if the server does, and the operation then ends the wait.
@@ -70,10 +103,12 @@ async fn loaded(reader: &Node, instance: &InstanceId, progress: &Progress) -> Re
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let log = reader.runtime.logs(instance, 3).await.unwrap_or_default();
+    let log = reader.runtime.logs(instance, 8).await.unwrap_or_default();
     let why: Vec<&str> = log.iter().filter_map(|line| Some(line.split_once(" # ")?.1)).collect();
     let sentence = format!("version {} cannot load this file: {}", reader.installed.version, said(&why.join("; ")));
-    Err(Error::invalid("file", sentence).with_hint("if a newer version wrote it, create a cluster with that version"))
+    Err(Error::invalid("file", sentence).with_hint(
+        "use the engine and version that wrote it: Valkey cannot read files of Redis 7.4 and later, nor Redis those of Valkey 9",
+    ))
 }
 
 /// Also what a crash has left.

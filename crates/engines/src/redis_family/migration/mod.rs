@@ -6,37 +6,64 @@
 mod check;
 mod copy;
 mod file;
+mod left_out;
 mod login;
+mod tracking;
+mod verify;
 
 use super::{
     RedisFamily,
-    connect::{Session, admin},
+    connect::{Session, admin, admin_within},
 };
 use crate::migrating::{cancellable, source_changed};
 use async_trait::async_trait;
 use copy::Copy;
+use left_out::left_out;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Arrived, Live, Migration, Source, Survey},
+    migration::{Arrived, Live, Migration, Source, Survey, Verified},
     progress::Progress,
 };
 use mainstay_model::Error;
 use redis::cmd;
+use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     path::Path,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
+use verify::{Pass, compare_counts, refuse_evictions};
 
 const DEMANDED: &str = "min-replicas-to-write";
 const TOO_MANY: &str = "100000";
 /// How long one question about the lag works on it.
 const ROUND: Duration = Duration::from_secs(15);
+/// With more keys changed since, a comparison is out of date.
+const MOST_UNVERIFIED: usize = 1_000_000;
 
 /// The copies that follow a source, by the name of their migration. After a restart of Mainstay, a copy begins anew.
 static FOLLOWING: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Option<Copy>>>>> = Mutex::new(BTreeMap::new());
+
+/// From the moment when the source stopped taking writes.
+#[derive(Default, Serialize, Deserialize)]
+struct Mark {
+    evicted: Option<u64>,
+    /// What the cutover could not compare.
+    notes: Vec<String>,
+}
+
+impl Mark {
+    async fn stop_writes(source: &mut Session) -> Result<Mark> {
+        demand(source, TOO_MANY).await?;
+        Ok(Mark { evicted: source.info().await?.number("evicted_keys"), notes: vec![] })
+    }
+
+    fn text(&self) -> Result<String> {
+        serde_json::to_string(self).map_err(Error::internal)
+    }
+}
 
 #[async_trait]
 impl Migration for RedisFamily {
@@ -45,7 +72,7 @@ impl Migration for RedisFamily {
     }
 
     async fn stop_writes(&self, _node: &Node, source: &Source) -> Result<String> {
-        demand(&mut login::session(source).await?, TOO_MANY).await.map(|()| String::new())
+        Mark::stop_writes(&mut login::session(source).await?).await?.text()
     }
 
     async fn allow_writes(&self, node: &Node, source: &Source, before: Option<&str>) -> Result<()> {
@@ -59,32 +86,42 @@ impl Migration for RedisFamily {
     }
 
     async fn copy(&self, node: &Node, source: &Source, progress: &Progress) -> Result<Vec<String>> {
-        let copying = async { copy::once(login::session(source).await?, node, progress).await };
-        cancellable(progress, "copying the keys", copying).await.map(|()| vec![])
+        let mut copy = Copy::between(login::session(source).await?, node).await?;
+        cancellable(progress, "copying the keys", copy.once(progress)).await?;
+        refuse_evictions(&copy.to.session.info().await?).map(|()| vec![])
     }
 
     async fn load(&self, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
         let loaded = cancellable(progress, "loading the dump", file::load(self.flavour, node, dump, progress)).await;
         file::remove(node).await?;
-        loaded.map(|()| vec![])
+        loaded
     }
 
-    async fn count(&self, _node: &Node) -> Result<Arrived> {
-        Ok(Arrived::default())
+    async fn count(&self, node: &Node) -> Result<Arrived> {
+        arrived(&mut admin(node).await?, vec![]).await
     }
 
     async fn empty(&self, node: &Node) -> Result<()> {
         file::remove(node).await?;
-        copy::empty(node).await.map(drop)
+        copy::flush(&mut admin_within(node, login::ANSWER).await?).await
     }
 
-    async fn compare(&self, node: &Node, source: &Source, _mark: &str, _quickly: bool) -> Result<Arrived> {
+    async fn compare(&self, node: &Node, source: &Source, mark: &str, quickly: bool) -> Result<Arrived> {
         let mut from = login::session(source).await?;
         if setting(&mut from, DEMANDED).await? != TOO_MANY {
             return Err(source_changed());
         }
-        copy::compare(&mut from, &mut admin(node).await?).await?;
-        Ok(Arrived::default())
+        // A migration that an older version began has no mark.
+        let Mark { evicted, mut notes } = serde_json::from_str(mark).unwrap_or_default();
+        let mut copy = Copy::between(from, node).await?;
+        if !quickly {
+            let mut pass = Pass::since(evicted);
+            copy.compare_all(&mut pass, &Progress::default()).await?;
+            notes = pass.notes();
+            notes.extend(left_out(&mut copy.from.session, &mut copy.to.session, &source.user).await?);
+        }
+        compare_counts(&copy.from.session.info().await?, &copy.to.session.info().await?, evicted)?;
+        arrived(&mut copy.to.session, notes).await
     }
 
     fn live(&self) -> Option<&dyn Live> {
@@ -100,22 +137,34 @@ impl Live for RedisFamily {
     }
 
     async fn lag(&self, node: &Node, source: &Source, name: &str) -> Result<u64> {
-        with_copy(node, source, name, async |copy| copy.catch_up(Some(ROUND), &Progress::default()).await).await
+        let catching_up = with_copy(node, source, name, async |copy| {
+            copy.unverified.take_if(|unverified| unverified.len() > MOST_UNVERIFIED);
+            copy.catch_up(Some(ROUND), &Progress::default()).await
+        });
+        catching_up.await
     }
 
-    async fn verify(
-        &self,
-        _node: &Node,
-        _source: &Source,
-        _name: &str,
-        _progress: &Progress,
-    ) -> Result<mainstay_drivers::migration::Verified> {
-        Ok(Default::default())
+    async fn verify(&self, node: &Node, source: &Source, name: &str, progress: &Progress) -> Result<Verified> {
+        let verifying = with_copy(node, source, name, async |copy| {
+            let mut notes = copy.verify(progress).await?;
+            notes.extend(left_out(&mut copy.from.session, &mut copy.to.session, &source.user).await?);
+            arrived(&mut copy.to.session, notes).await
+        });
+        Ok(Verified { arrived: verifying.await?, mark: String::new() })
     }
 
+    /// The copy itself knows what was compared.
     async fn hand_over(&self, node: &Node, source: &Source, name: &str, _verified: &str) -> Result<String> {
-        let mark = self.stop_writes(node, source).await?;
-        with_copy(node, source, name, async |copy| copy.finish().await).await.map(|()| mark)
+        let handing_over = with_copy(node, source, name, async |copy| {
+            let progress = Progress::default();
+            copy.catch_up(None, &progress).await?;
+            if copy.unverified.is_none() {
+                copy.verify(&progress).await?;
+            }
+            let mark = Mark::stop_writes(&mut copy.from.session).await?;
+            Mark { notes: copy.finish().await?, ..mark }.text()
+        });
+        handing_over.await
     }
 
     async fn detach(&self, _node: &Node, name: &str) -> Result<()> {
@@ -140,6 +189,10 @@ async fn with_copy<T>(node: &Node, source: &Source, name: &str, work: impl Async
     let done = work(&mut copy).await?;
     *place = Some(copy);
     Ok(done)
+}
+
+async fn arrived(cluster: &mut Session, notes: Vec<String>) -> Result<Arrived> {
+    Ok(Arrived { tables: 0, rows: Some(cluster.info().await?.keys()), notes })
 }
 
 async fn demand(session: &mut Session, replicas: &str) -> Result<()> {
