@@ -1,27 +1,23 @@
 //! What an isolated instance has, and one of its tables as a file.
 
 use super::{
-    OF_TABLES, find, full, listed,
-    rows::{Column, columns, select, unread, value},
+    OF_TABLES,
+    catalog::tables,
+    definition::{create_table, triggers},
+    find, full, listed,
+    rows::{BATCH, Column, columns, insert, select, unread, value, written},
     there,
 };
 use crate::{
     mysql_family::{
         accounts::USER,
         config::pair,
-        connect::{LONG, Session, ident, literal},
-        login_file::LoginFile,
-        mysql,
-        tools::{succeeded, tool},
+        connect::{Session, ident, literal},
     },
     tables::Table,
 };
 use futures::TryStreamExt;
-use mainstay_drivers::{
-    Result,
-    engine::Node,
-    runtime::{Exec, Streams},
-};
+use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::contents::{BackupContents, BackupItem, ExportFormat};
 use std::{borrow::Cow, fs::File};
 use tokio::io::{AsyncWriteExt, BufWriter};
@@ -52,26 +48,53 @@ pub(super) async fn export(source: &Node, name: &str, format: ExportFormat, outp
     let table = find(name, &all, database(source))?;
     match format {
         ExportFormat::Csv => rows(&mut session, table, output).await,
-        ExportFormat::Sql => statements(source, table, output).await,
+        ExportFormat::Sql => statements(&mut session, source, table, output).await,
     }
 }
 
-/// Without triggers: a file may be read where nobody knows who defined them.
-async fn statements(source: &Node, table: &Table<()>, output: File) -> Result<()> {
-    let login = LoginFile::write(source).await?;
-    let mut args = vec![login.argument()];
-    args.extend(["--single-transaction", "--hex-blob", "--skip-triggers", "--no-tablespaces"].map(String::from));
-    let program = if mysql::is_mysql(source) {
-        args.push("--set-gtid-purged=OFF".into());
-        "mysqldump"
-    } else {
-        "mariadb-dump"
-    };
-    // Names may begin like options.
-    args.extend(["--".into(), table.schema.clone(), table.name.clone()]);
-    let exec = Exec { timeout: LONG, ..tool(source, program, args)? };
-    let streams = Streams { input: None, output: Some(output) };
-    succeeded(program, source, source.runtime.exec_on(exec, streams).await?).map(drop)
+/// What a file begins and ends with.
+const FILE_SETTINGS: [&str; 2] = [
+    "SET NAMES utf8mb4;
+SET @old_sql_mode = @@sql_mode, @old_time_zone = @@time_zone, @old_foreign_key_checks = @@foreign_key_checks;
+SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', time_zone = '+00:00', foreign_key_checks = 0;\n",
+    "SET NAMES utf8mb4;
+SET sql_mode = @old_sql_mode, time_zone = @old_time_zone, foreign_key_checks = @old_foreign_key_checks;\n",
+];
+
+/// For the engine's client. Triggers belong to whoever loads the file.
+async fn statements(session: &mut Session, source: &Node, table: &Table<()>, output: File) -> Result<()> {
+    let (database, name, quoted) = (&table.schema, &table.name, ident(&table.name));
+    let mut output = BufWriter::with_capacity(1 << 16, tokio::fs::File::from_std(output));
+    let create = create_table(session, source, database, name).await?;
+    output.write_all(format!("{}DROP TABLE IF EXISTS {quoted};\n{create};\n", FILE_SETTINGS[0]).as_bytes()).await?;
+    let original = tables(session, database, Some(name)).await?.remove(name);
+    if original.as_ref().is_some_and(|table| table.is_versioned) {
+        output.write_all(b"-- Left out: the history of the table. These are its current rows.\n").await?;
+    }
+    if original.is_none_or(|table| table.has_rows()) {
+        let mut columns = columns(session, database, name).await?;
+        columns.retain(|column| !column.is_generated);
+        let (head, mut length) = (insert(&quoted, &columns), 0);
+        let mut rows = session.stream(select(columns.iter().map(Column::exact), &full(database, name))).map_err(unread)?;
+        while let Some(row) = rows.try_next().await.map_err(unread)? {
+            // Only texts have these. The client refuses a NUL, and drops a CR before a line end.
+            let row = written(&row, &columns).replace('\0', "\\0").replace('\r', "\\r").replace('\n', "\\n");
+            let before = match length {
+                0 => head.clone(),
+                _ if length + row.len() > BATCH / 2 => format!(";\n{head}"),
+                _ => ",".into(),
+            };
+            length = row.len() + if before == "," { length } else { 0 };
+            output.write_all(format!("{before}\n{row}").as_bytes()).await?;
+        }
+        output.write_all(if length > 0 { b";\n".as_slice() } else { b"" }).await?;
+    }
+    for trigger in triggers(session, database, name).await? {
+        let create = trigger.create(&ident(&trigger.name), &quoted);
+        output.write_all(format!("{};\nDELIMITER ;;\n{create}\n;;\nDELIMITER ;\n", trigger.settings).as_bytes()).await?;
+    }
+    output.write_all(FILE_SETTINGS[1].as_bytes()).await?;
+    Ok(output.flush().await?)
 }
 
 async fn rows(session: &mut Session, table: &Table<()>, output: File) -> Result<()> {

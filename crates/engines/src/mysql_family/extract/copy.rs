@@ -1,7 +1,12 @@
 //! From the isolated instance into the cluster: tables with their rows, then what connects them with others.
 
 use super::{
-    DOES_NOT_FIT, DOING, SETTINGS, database, find, full, here, listed, place, refused,
+    DOES_NOT_FIT, DOING, SETTINGS,
+    catalog::{Catalog, tables},
+    checksum::Checksum,
+    counters, database,
+    definition::{create_table, exact, refuse_inexact, triggers},
+    find, full, here, listed, place, refused,
     rows::{Writer, unread},
     there, unquoted,
 };
@@ -22,6 +27,9 @@ use tokio::time::sleep;
 /// How often a lock is waited for that a client has, and how long others may use the table in between.
 const LOCK_TRIES: usize = 10;
 const BETWEEN: Duration = Duration::from_secs(3);
+
+/// What is added to a copy when all tables have their rows, perhaps under another name.
+const LATER: [&str; 2] = ["foreign key", "trigger"];
 
 /// What a database has beside tables, and where it is listed.
 const OTHERS: [(&str, &str); 4] = [
@@ -60,7 +68,8 @@ pub(super) async fn copy(source: &Node, target: &Node, part: &Part, progress: &P
     let (mut rows, mut left_out) = (0, vec![]);
     for table in &tables {
         progress.say(&format!("copying the rows of {}", shown(&table.table)));
-        rows += copying.table(table).await?;
+        rows += copying.table(table, &mut left_out).await.map_err(|e| e.context(format!("table {}", shown(&table.table))))?;
+        left_out.extend(copying.definitions(table).await?);
     }
     progress.say("creating foreign keys and triggers");
     for table in &tables {
@@ -130,26 +139,50 @@ impl Copying<'_> {
         self.here.run(DOING, &format!("USE {database}")).await
     }
 
-    /// Rows that are counted on both sides.
-    async fn table(&mut self, table: &Named) -> Result<u64> {
-        let (from, to) = (full(&self.from, &table.table), full(&self.into, &table.copy));
-        let create = self.definition(table, &from).await?;
+    /// Returns the number of rows, which are the same on both sides.
+    async fn table(&mut self, table: &Named, left_out: &mut Vec<String>) -> Result<u64> {
+        let (name, to) = (table.table.as_str(), full(&self.into, &table.copy));
+        let gone = || Error::failed("backup_unreadable", "the table could not be read in the backup");
+        let original = tables(&mut self.there, &self.from, Some(name)).await?.remove(name).ok_or_else(gone)?;
+        let create = self.definition(table, &full(&self.from, name)).await?;
         self.here.try_rows(&create).await.map_err(|e| refused(self.target, &e))?;
-        let mut writer = Writer { unread, session: &mut self.here, target: self.target, table: to.clone() };
-        writer.copy(&mut self.there, &self.from, &table.table, self.progress).await?;
-        let (database, name) = (literal(&self.from), literal(&table.table));
-        let next = format!("SELECT AUTO_INCREMENT FROM information_schema.TABLES WHERE TABLE_SCHEMA = {database} AND TABLE_NAME = {name}");
-        let next = self.there.one(DOING, &next).await?;
-        if !next.is_empty() {
-            self.here.run(DOING, &format!("ALTER TABLE {to} AUTO_INCREMENT = {next}")).await?;
+        if let Some(columns) = exact(&mut self.there, self.target, &self.from, Some(name)).await?.get(name) {
+            refuse_inexact(name, columns, exact(&mut self.here, self.target, &self.into, Some(&table.copy)).await?.get(&table.copy))?;
         }
-        let wanted = self.there.one(DOING, &format!("SELECT COUNT(*) FROM {from}")).await?;
-        let copied = self.here.one(DOING, &format!("SELECT COUNT(*) FROM {to}")).await?;
-        if wanted != copied {
-            let name = shown(&table.table);
-            return Err(Error::integrity(format!("the backup has {wanted} rows of {name}, but {copied} were copied")));
+        if !original.has_rows() {
+            left_out.push(format!("the rows of {}: its engine {} shows those of other tables", shown(name), original.engine));
+            return Ok(0);
         }
-        copied.parse().map_err(Error::internal)
+        left_out.extend(original.is_versioned.then(|| format!("the history of {}: only its current rows are copied", shown(name))));
+        let mut writer = Writer { unread, session: &mut self.here, target: self.target, table: to };
+        writer.copy(&mut self.there, &self.from, name, self.progress).await?;
+        counters::raise(&mut self.here, &self.into, &table.copy, original.counter).await?;
+        let (theirs, ours) =
+            tokio::try_join!(Checksum::read(&mut self.there, &self.from, name), Checksum::read(&mut self.here, &self.into, &table.copy))?;
+        match theirs.difference(&ours, &mut self.there, &mut self.here).await? {
+            Some(how) => Err(Error::integrity(format!("the table in the backup {how}, so nothing was copied"))),
+            None => Ok(ours.rows),
+        }
+    }
+
+    /// What the copy lacks of the table in the backup, and of the one that it replaces. Foreign keys and triggers come later.
+    async fn definitions(&mut self, table: &Named) -> Result<Vec<String>> {
+        let name = table.table.as_str();
+        let mut original = Catalog::read(&mut self.there, self.target, &self.from, Some([name, name])).await?;
+        let mut left_out = vec![];
+        if self.part.replace {
+            let current = Catalog::read(&mut self.here, self.target, &self.into, Some([&table.place, name])).await?;
+            // An earlier copy has given those other names.
+            let is_renamed = |kind: &str| {
+                let [now, then] = [&current, &original].map(|all| all.0.keys().filter(|object| object.kind == kind).count());
+                LATER.contains(&kind) && now <= then
+            };
+            let lost = current.beyond(&original).filter(|object| !is_renamed(object.kind));
+            left_out.extend(lost.map(|object| format!("{object}: only the replaced table had it")));
+        }
+        original.0.retain(|object, _| !LATER.contains(&object.kind));
+        left_out.extend(original.lacking_in(&Catalog::read(&mut self.here, self.target, &self.into, Some([&table.copy, name])).await?));
+        Ok(left_out)
     }
 
     /// The statement that creates the copy. A table that is made like another one has all but its foreign keys, and names of
@@ -158,10 +191,9 @@ impl Copying<'_> {
         let like = full(&self.from, &table.copy);
         let drop = format!("DROP TABLE IF EXISTS {like}");
         self.there.run_all(DOING, &[drop.clone(), format!("CREATE TABLE {like} LIKE {from}")]).await?;
-        let created = self.there.rows(DOING, &format!("SHOW CREATE TABLE {like}")).await?;
+        let created = create_table(&mut self.there, self.target, &self.from, &table.copy).await?;
         self.there.run(DOING, &drop).await?;
-        let missing = || Error::failed("backup_unreadable", format!("the definition of {} could not be read", shown(&table.table)));
-        created.into_iter().flatten().nth(1).flatten().ok_or_else(missing)
+        Ok(created)
     }
 
     /// Those that refer to a copied table refer to its copy. The reply is what does not fit.
@@ -201,27 +233,17 @@ impl Copying<'_> {
 
     /// They belong to the cluster's user, whoever defined them.
     async fn triggers(&mut self, table: &Named) -> Result<Vec<String>> {
-        let of = |database: &str| format!("FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = {}", literal(database));
-        let taken = self.here.rows(DOING, &format!("SELECT TRIGGER_NAME {}", of(&self.into))).await?;
-        let taken: Vec<String> = taken.into_iter().flatten().flatten().collect();
-        let all = format!(
-            "SELECT TRIGGER_NAME, ACTION_TIMING, EVENT_MANIPULATION, SQL_MODE, ACTION_STATEMENT {} AND EVENT_OBJECT_TABLE = {}
-              ORDER BY ACTION_ORDER",
-            of(&self.from),
-            literal(&table.table)
-        );
+        let taken = format!("SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = {}", literal(&self.into));
+        let taken: Vec<String> = self.here.rows(DOING, &taken).await?.into_iter().flatten().flatten().collect();
         let mut left_out = vec![];
-        for row in self.there.rows(DOING, &all).await? {
-            let row: Vec<String> = row.into_iter().map(Option::unwrap_or_default).collect();
-            let [name, timing, event, mode, body] = row.as_slice() else { continue };
+        for trigger in triggers(&mut self.there, &self.from, &table.table).await? {
+            let name = &trigger.name;
             let free = if taken.contains(name) { other_name(name, &self.part.stage) } else { name.clone() };
-            let on = full(&self.into, &table.copy);
-            // Its code means what it meant.
-            self.here.run(DOING, &format!("SET SESSION sql_mode = {}", literal(mode))).await?;
-            let create = format!("CREATE TRIGGER {} {timing} {event} ON {on} FOR EACH ROW {body}", full(&self.into, &free));
+            self.here.run(DOING, &trigger.settings).await?;
+            let create = trigger.create(&full(&self.into, &free), &full(&self.into, &table.copy));
             left_out.extend(self.refused(&format!("trigger {name}"), &create).await?);
         }
-        self.here.run(DOING, SETTINGS).await?;
+        self.here.run_all(DOING, &[SETTINGS, "SET NAMES utf8mb4"].map(String::from)).await?;
         Ok(left_out)
     }
 

@@ -7,7 +7,12 @@
 //! others, and belongs to it afterwards, whoever defined it once.
 
 mod browse;
+pub(super) mod catalog;
+pub(super) mod checksum;
 mod copy;
+pub(super) mod counters;
+pub(super) mod definition;
+mod json;
 mod place;
 pub(super) mod rows;
 
@@ -35,12 +40,14 @@ use std::fs::File;
 const DOING: &str = "copying tables";
 
 /// Rows are read and written as they are: keys of 0, dates that do not exist, and times by one clock.
-pub(super) const SETTINGS: &str = "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', time_zone = '+00:00', lock_wait_timeout = 7, \
+const SETTINGS: &str = "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', time_zone = '+00:00', lock_wait_timeout = 7, \
                         wait_timeout = 31536000 /*M! , max_statement_time = 0 */ /*!80000 , max_execution_time = 0 */";
 
-/// The backup waits while the cluster writes. Its counters are read and not remembered.
-const OF_BACKUP: &str = "SET SESSION net_write_timeout = 86400, group_concat_max_len = 1048576 \
-                         /*!80000 , information_schema_stats_expiry = 0 */";
+/// A reader waits while the cluster writes. Counters are read and not remembered, and an `ENUM` may have 65535 members.
+const OF_READER: &str = "SET SESSION net_write_timeout = 86400, group_concat_max_len = 1048576, sql_select_limit = 18446744073709551615, \
+                         sql_big_selects = 1, sql_quote_show_create = 1 \
+                         /*M! , max_recursive_iterations = 65536, idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0 */ \
+                         /*!80003 , information_schema_stats_expiry = 0, cte_max_recursion_depth = 65536 */";
 
 /// The end of a query of users' tables. More conditions may follow.
 const OF_TABLES: &str = "FROM information_schema.TABLES WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')
@@ -78,13 +85,20 @@ impl Extract for MariaDb {
 
 /// In the cluster, as its user.
 pub(super) async fn here(target: &Node) -> Result<Session> {
-    Ok(connect::user(target, SETTINGS).await?.patient())
+    let mut session = connect::user(target, SETTINGS).await?.patient();
+    session.run(DOING, OF_READER).await?;
+    Ok(session)
+}
+
+/// Whatever is set for everybody, the session reads all values and definitions, and as any other such session does.
+pub(super) async fn prepare_reading(session: &mut Session) -> Result<()> {
+    session.run_all("preparing the session", &[SETTINGS.into(), OF_READER.into()]).await
 }
 
 /// In the backup.
 async fn there(source: &Node) -> Result<Session> {
     let mut session = admin(source).await?.patient();
-    session.run_all("preparing the backup", &[SETTINGS.into(), OF_BACKUP.into()]).await?;
+    prepare_reading(&mut session).await?;
     Ok(session)
 }
 

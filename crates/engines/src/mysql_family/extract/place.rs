@@ -6,7 +6,7 @@
 //! The names are the last that a copy writes. After a failover the new primary may lack the end of a copy, and then it lacks
 //! them too.
 
-use super::{DOING, OF_TABLES, database, full, here, unquoted};
+use super::{DOING, OF_TABLES, counters, database, full, here, unquoted};
 use crate::{
     mysql_family::{
         config::pair,
@@ -16,6 +16,7 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node, extract::Part};
 use mainstay_model::{Error, backup::Facts, error::shown};
+use std::time::Duration;
 
 const TABLE_EXISTS: u16 = 1050;
 const LONGEST_NAME: usize = 64;
@@ -137,7 +138,7 @@ pub(super) async fn publish(target: &Node, part: &Part) -> Result<()> {
     if list.is_published {
         return Ok(());
     }
-    let (names, mut renames) = (listed(&mut session, &list, stage).await?, vec![]);
+    let (names, mut renames, mut replaced) = (listed(&mut session, &list, stage).await?, vec![], None);
     if names.is_empty() {
         let why = format!("the copy in {} is not complete, as after a failover that lost its end; start it again", target.plan.name);
         return Err(Error::conflict("copy_incomplete", why));
@@ -146,15 +147,53 @@ pub(super) async fn publish(target: &Node, part: &Part) -> Result<()> {
         // A whole database is a new one.
         if part.name.is_some() && is_replaced(&mut session, &list.database, &place, part.replace).await? {
             renames.push((place.clone(), old_name(stage)));
+            replaced = Some([place.clone(), copy.clone()]);
         }
         renames.push((copy, place));
     }
     renames.push((list_name(stage, false), list_name(stage, true)));
-    session.try_rows(&renamed(&list.database, &renames)).await.map(drop).map_err(|e| match server_error(&e) {
+    swap(target, &mut session, &list.database, &renames, replaced).await
+}
+
+/// Renames the tables. `replaced` is a table that gives up its name, and the one that gets it and goes on with its counter.
+///
+/// No id may be given out between the two statements. MariaDB renames nothing under `LOCK TABLES`, so another session holds the lock
+/// until the renaming waits for it, ahead of all writers. With several primaries a lock holds back only the writers of one.
+async fn swap(
+    target: &Node,
+    session: &mut Session,
+    database: &str,
+    renames: &[(String, String)],
+    replaced: Option<[String; 2]>,
+) -> Result<()> {
+    let failed = |e: sqlx::Error| match server_error(&e) {
         Some((TABLE_EXISTS, said)) => Error::conflict("table_exists", format!("{}: {said}", target.plan.name)),
         Some((LOCK_WAIT_TIMEOUT, _)) => table_busy(),
-        _ => reading(&target.plan.name, "publishing the copy", &e),
-    })
+        _ => reading(&target.plan.name, "renaming the tables", &e),
+    };
+    let (statement, mut holder) = (renamed(database, renames), here(target).await?);
+    if let Some([current, successor]) = &replaced {
+        if target.plan.peers.is_none() && counters::read(&mut holder, database, current).await?.is_some() {
+            holder.try_rows(&format!("LOCK TABLES {} WRITE", full(database, current))).await.map_err(failed)?;
+        }
+        counters::raise(session, database, successor, counters::read(&mut holder, database, current).await?).await?;
+    }
+    let id = session.one(DOING, "SELECT CONNECTION_ID()").await?;
+    let unlock = async {
+        let waits = format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id} AND STATE LIKE 'Waiting for table%'");
+        for _ in 0..200 {
+            if holder.one(DOING, &waits).await? != "0" {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        holder.run(DOING, "UNLOCK TABLES").await?;
+        std::future::pending().await
+    };
+    tokio::select! {
+        renamed = session.try_rows(&statement) => renamed.map(drop).map_err(failed),
+        lost = unlock => lost,
+    }
 }
 
 /// Whether a table with that name has to make way. An error if it may not or cannot: keys that refer to it would go with it.
@@ -189,17 +228,18 @@ pub(super) async fn withdraw(target: &Node, part: &Part) -> Result<()> {
     let Some(list) = find(&mut session, stage).await? else { return Ok(()) };
     if list.is_published {
         let (there, old) = (names(&mut session, &list.database).await?, old_name(stage));
-        let mut renames = vec![];
+        let (mut renames, mut replaced) = (vec![], None);
         for (copy, place) in listed(&mut session, &list, stage).await? {
             if there.contains(&place) {
                 renames.push((place.clone(), copy));
             }
             if there.contains(&old) {
+                replaced = Some([place.clone(), old.clone()]);
                 renames.push((old.clone(), place));
             }
         }
         renames.push((list_name(stage, true), list_name(stage, false)));
-        session.run("removing the copy", &renamed(&list.database, &renames)).await?;
+        swap(target, &mut session, &list.database, &renames, replaced).await?;
     }
     clear(&mut session, &list, stage, list.is_created).await
 }

@@ -3,30 +3,39 @@
 //! The tools that dump tables round numbers of the type `FLOAT`, and write them for the name that a table has. So the rows
 //! are read and written here.
 
-use super::{DOING, full, refused};
-use crate::mysql_family::connect::{Session, ident, literal, words};
+use super::{DOES_NOT_FIT, DOING, SETTINGS, full, json, refused};
+use crate::{
+    migrating::said,
+    mysql_family::connect::{Session, ident, literal, words},
+};
 use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node, progress::Progress};
 use mainstay_model::Error;
 use sqlx::Row;
 use sqlx_mysql::MySqlRow;
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeSet};
 
 /// About how long a statement gets.
-const BATCH: usize = 1 << 20;
+pub(super) const BATCH: usize = 1 << 20;
+
+/// A value that does not fit is an error. Dates that do not exist, and rows from before a check, are copied as they are.
+const STRICT: &str = "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES' \
+                      /*M! , check_constraint_checks = 0 */";
 
 /// What names of types have in them whose values are not text, and of those whose values are places.
 const BYTES: [&str; 4] = ["blob", "binary", "bit", "vector"];
 const PLACES: [&str; 4] = ["point", "linestring", "polygon", "geom"];
 
 /// Character sets whose texts come back from UTF-8 as they were. Others have characters twice, or some that it lacks.
-const SAFE: &str = "'ascii', 'latin1', 'utf8', 'utf8mb3', 'utf8mb4'";
+const SAFE: &str = "'latin1', 'utf8', 'utf8mb3', 'utf8mb4'";
 
 pub(super) struct Column {
     pub name: String,
-    kind: String,
+    pub kind: String,
     /// The server computes its values.
-    is_generated: bool,
+    pub is_generated: bool,
+    /// Its values are not computed at each read, and are not the times of a row's version.
+    pub is_stored: bool,
     /// Its texts are copied as bytes.
     is_encoded: bool,
 }
@@ -40,11 +49,13 @@ impl Column {
         !self.is_encoded && ![BYTES, PLACES].iter().any(|parts| self.is_one_of(parts))
     }
 
-    /// To be written again. The server shows fewer digits of a `FLOAT` than it has.
-    fn exact(&self) -> String {
+    /// To be written again. The server shows fewer digits of a `FLOAT` than it has. Members of an `ENUM` go by their numbers,
+    /// as two may have the same name, and one the empty name of the value 0.
+    pub fn exact(&self) -> String {
         let name = ident(&self.name);
         match self.kind.as_str() {
             "float" => format!("CAST({name} AS DOUBLE)"),
+            "enum" | "set" => format!("CAST({name} AS UNSIGNED)"),
             // The library does not know the type of vectors.
             kind if self.is_encoded || kind == "vector" => format!("CAST({name} AS BINARY)"),
             _ => name,
@@ -55,7 +66,7 @@ impl Column {
         let name = ident(&self.name);
         match self.kind.as_str() {
             "bit" => format!("{name} + 0"),
-            "vector" => self.exact(),
+            "vector" | "float" => self.exact(),
             _ if self.is_one_of(&PLACES) => format!("ST_AsText({name})"),
             _ => name,
         }
@@ -63,6 +74,10 @@ impl Column {
 
     /// What people read of a value of `readable`. Of large bytes the server's own functions would make nothing at all.
     pub fn shown<'a>(&self, value: Option<&'a [u8]>) -> Option<Cow<'a, [u8]>> {
+        let float = value.filter(|_| self.kind == "float").and_then(|text| str::from_utf8(text).ok()?.parse::<f64>().ok());
+        if let Some(float) = float {
+            return Some((float as f32).to_string().into_bytes().into());
+        }
         let is_bytes = self.kind != "bit" && self.is_one_of(&BYTES);
         value.map(|bytes| if is_bytes { format!("0x{}", hex::encode_upper(bytes)).into_bytes().into() } else { bytes.into() })
     }
@@ -70,21 +85,23 @@ impl Column {
 
 pub(super) async fn columns(session: &mut Session, database: &str, table: &str) -> Result<Vec<Column>> {
     let all = format!(
-        "SELECT COLUMN_NAME, DATA_TYPE, COALESCE(GENERATION_EXPRESSION, '') <> '', COALESCE(CHARACTER_SET_NAME, 'ascii') NOT IN ({SAFE})
+        "SELECT COLUMN_NAME, DATA_TYPE, COALESCE(GENERATION_EXPRESSION, '') <> '', COALESCE(CHARACTER_SET_NAME, 'latin1') NOT IN ({SAFE}),
+                COALESCE(EXTRA, '') NOT LIKE '%VIRTUAL%' AND COALESCE(GENERATION_EXPRESSION, '') NOT IN ('ROW START', 'ROW END')
            FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} ORDER BY ORDINAL_POSITION",
         literal(database),
         literal(table)
     );
     let column = |row: Vec<Option<String>>| {
-        let [name, kind, generated, encoded] = <[Option<String>; 4]>::try_from(row).ok()?;
-        Some(Column { name: name?, kind: kind?.to_ascii_lowercase(), is_generated: generated? == "1", is_encoded: encoded? == "1" })
+        let [name, kind, flags @ ..] = <[Option<String>; 5]>::try_from(row).ok()?;
+        let [is_generated, is_encoded, is_stored] = flags.map(|flag| flag.as_deref() == Some("1"));
+        Some(Column { name: name?, kind: kind?.to_ascii_lowercase(), is_generated, is_stored, is_encoded })
     };
     Ok(session.rows("reading the columns", &all).await?.into_iter().filter_map(column).collect())
 }
 
 /// The library takes a first value of more than 16 MB for the end of the rows, so an empty one is before those of the columns.
 pub(super) fn select(columns: impl Iterator<Item = String>, table: &str) -> String {
-    format!("SELECT '', {} FROM {table}", columns.collect::<Vec<_>>().join(", "))
+    format!("SELECT ''{} FROM {table}", columns.map(|column| format!(", {column}")).collect::<String>())
 }
 
 /// The value of a column, counted from 0.
@@ -111,31 +128,34 @@ impl Writer<'_> {
     pub async fn copy(&mut self, from: &mut Session, database: &str, table: &str, progress: &Progress) -> Result<()> {
         let mut columns = columns(from, database, table).await?;
         columns.retain(|column| !column.is_generated);
-        let names = columns.iter().map(|column| ident(&column.name)).collect::<Vec<_>>().join(", ");
-        let head = format!("INSERT INTO {} ({names}) VALUES ", self.table);
+        let head = insert(&self.table, &columns);
+        self.session.run(DOING, STRICT).await?;
         let longest = self.session.one(DOING, "SELECT @@max_allowed_packet").await?.parse().unwrap_or(BATCH);
         let mut rows = from.stream(select(columns.iter().map(Column::exact), &full(database, table))).map_err(self.unread)?;
-        let mut statement = head.clone();
-        while let Some(row) = rows.try_next().await.map_err(self.unread)? {
-            let row = written(&row, &columns);
+        let (mut statement, mut empty_enums) = (head.clone(), 0);
+        while let Some(values) = rows.try_next().await.map_err(self.unread)? {
+            let row = written(&values, &columns);
             if statement.len() > head.len() {
                 // A large row is alone.
                 if statement.len() + row.len() > BATCH.min(longest / 2) {
-                    self.write(&statement, longest, progress).await?;
+                    self.write(&statement, std::mem::take(&mut empty_enums), longest, progress).await?;
                     statement.truncate(head.len());
                 } else {
                     statement.push_str(", ");
                 }
             }
             statement.push_str(&row);
+            empty_enums +=
+                columns.iter().enumerate().filter(|(at, column)| column.kind == "enum" && value(&values, *at) == Some(b"0")).count();
         }
         if statement.len() > head.len() {
-            self.write(&statement, longest, progress).await?;
+            self.write(&statement, empty_enums, longest, progress).await?;
         }
-        Ok(())
+        self.session.run(DOING, SETTINGS).await
     }
 
-    async fn write(&mut self, statement: &str, longest: usize, progress: &Progress) -> Result<()> {
+    /// The value 0 of an `ENUM` can be written only without strict mode, and gives one warning. Any other warning is an error.
+    async fn write(&mut self, statement: &str, empty_enums: usize, longest: usize, progress: &Progress) -> Result<()> {
         if progress.is_cancelled() {
             return Err(Error::conflict("cancelled", "copying the table was cancelled"));
         }
@@ -149,13 +169,39 @@ impl Writer<'_> {
             );
             return Err(Error::conflict("row_too_large", why));
         }
+        if empty_enums > 0 {
+            self.session.run(DOING, "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'").await?;
+        }
         self.session.try_rows(statement).await.map_err(|e| refused(self.target, &e))?;
+        if self.session.one(DOING, "SHOW COUNT(*) WARNINGS").await? != empty_enums.to_string() {
+            return Err(self.changed_value().await?);
+        }
+        if empty_enums > 0 {
+            self.session.run(DOING, STRICT).await?;
+        }
         progress.add(statement.len() as u64);
         Ok(())
     }
+
+    /// The server's warnings about the last statement, which name the columns.
+    async fn changed_value(&mut self) -> Result<Error> {
+        let mut warnings = BTreeSet::new();
+        for warning in self.session.rows(DOING, "SHOW WARNINGS").await?.into_iter().filter_map(|row| row.into_iter().nth(2)?) {
+            // The number of the row at the end means nothing outside the statement.
+            warnings.insert(warning.rsplit_once(" at row ").map_or(warning.as_str(), |(start, _)| start).to_string());
+        }
+        let warnings = said(&warnings.into_iter().collect::<Vec<_>>().join("; "));
+        let sentence = format!("{} would store other values than the original has: {warnings}", self.target.plan.name);
+        Ok(Error::failed(DOES_NOT_FIT, sentence))
+    }
 }
 
-fn written(row: &MySqlRow, columns: &[Column]) -> String {
+/// What comes before the rows.
+pub(super) fn insert(table: &str, columns: &[Column]) -> String {
+    format!("INSERT INTO {table} ({}) VALUES ", columns.iter().map(|column| ident(&column.name)).collect::<Vec<_>>().join(", "))
+}
+
+pub(super) fn written(row: &MySqlRow, columns: &[Column]) -> String {
     let values = columns.iter().enumerate().map(|(at, column)| in_statement(value(row, at), column));
     format!("({})", values.collect::<Vec<_>>().join(", "))
 }
@@ -163,6 +209,8 @@ fn written(row: &MySqlRow, columns: &[Column]) -> String {
 fn in_statement(value: Option<&[u8]>, column: &Column) -> String {
     let Some(bytes) = value else { return "NULL".into() };
     match std::str::from_utf8(bytes) {
+        Ok(number) if ["enum", "set"].contains(&column.kind.as_str()) && number.parse::<u64>().is_ok() => number.into(),
+        Ok(text) if column.kind == "json" => json::expression(text).unwrap_or_else(|| literal(text)),
         Ok(text) if text.is_empty() || column.is_text() => literal(text),
         _ => format!("0x{}", hex::encode(bytes)),
     }
@@ -173,12 +221,13 @@ mod tests {
     use super::*;
 
     fn column(kind: &str) -> Column {
-        Column { name: "a`b".into(), kind: kind.into(), is_generated: false, is_encoded: false }
+        Column { name: "a`b".into(), kind: kind.into(), is_generated: false, is_stored: true, is_encoded: false }
     }
 
     #[test]
     fn values_are_written_as_the_server_reads_them() {
-        let cases: [(&str, Option<&[u8]>, &str); 8] = [
+        let cases: [(&str, Option<&[u8]>, &str); 9] = [
+            ("enum", Some(b"2"), "2"),
             ("varchar", Some(b"it's \\"), r"'it''s \\'"),
             ("varchar", None, "NULL"),
             ("longblob", Some(b"A\0"), "0x4100"),
@@ -198,7 +247,8 @@ mod tests {
     #[test]
     fn columns_are_read_for_the_server_and_for_people() {
         let both = |kind| (column(kind).exact(), column(kind).readable());
-        assert_eq!(both("float"), ("CAST(`a``b` AS DOUBLE)".into(), "`a``b`".into()));
+        assert_eq!(both("float"), ("CAST(`a``b` AS DOUBLE)".into(), "CAST(`a``b` AS DOUBLE)".into()));
+        assert_eq!(column("float").shown(Some(b"1234.710693359375")).as_deref(), Some(&b"1234.7107"[..]));
         assert_eq!(both("bit").1, "`a``b` + 0");
         assert_eq!(both("vector"), ("CAST(`a``b` AS BINARY)".into(), "CAST(`a``b` AS BINARY)".into()));
         assert_eq!(both("multipoint").1, "ST_AsText(`a``b`)");

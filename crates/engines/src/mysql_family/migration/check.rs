@@ -1,6 +1,6 @@
 //! What is looked at before a migration. Each check says what to do about it.
 
-use super::{USERS, WAS_READ_ONLY, is_read_only, login};
+use super::{USERS, WAS_READ_ONLY, is_read_only, login, unlogged};
 use crate::{
     common::version_key,
     migrating::{WITHIN, no_login, only, room, said, silent},
@@ -59,6 +59,10 @@ async fn ask(node: &Node, source: &Source, survey: &mut Survey) -> Result<()> {
         let found = "the whole source server becomes read-only, with its other databases, but root and this user can still write";
         let fix = "make sure that no application uses this account, root, or another one with READ_ONLY ADMIN";
         survey.checks.push(MigrationCheck::warning("read-only", found, fix));
+    }
+    if unlogged::is_replica(&mut from).await? {
+        let fix = "stop the writes at its primary before the cutover, or migrate from the primary";
+        survey.checks.push(MigrationCheck::warning("replica", "the source is a replica, and its primary will not become read-only", fix));
     }
     survey.checks.extend(events(node, &mut from).await?);
     let versioned = names(&mut from, &format!("SELECT TABLE_NAME {of} AND TABLE_TYPE = 'SYSTEM VERSIONED' LIMIT 5")).await?;
@@ -154,6 +158,8 @@ async fn live(node: &Node, from: &mut Session, grants: &Grants, user: &str, othe
     let lacking = grants.lacking(rights, true);
     if !lacking.is_empty() {
         obstacles.push(("the user cannot read the binary log".into(), format!("run: GRANT {} ON *.* TO {user}", lacking.join(", "))));
+    } else if log != "off" {
+        obstacles.extend(unlogged::obstacles(from, &grants.database).await?);
     }
     if !others.is_empty() {
         obstacles

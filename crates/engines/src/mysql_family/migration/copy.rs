@@ -3,48 +3,104 @@
 
 use super::{
     dump::Dump,
-    live::{Place, end_of_log},
-    login, pipe, prepare,
+    live::Place,
+    login,
+    pipe::{self, Filter},
+    prepare, snapshot,
 };
 use crate::{
     migrating::{SOURCE, cancellable},
     mysql_family::{
         connect::{Session, ident, literal, reading},
-        extract::{SETTINGS, here, rows::Writer},
+        extract::{
+            catalog::{Catalog, tables},
+            definition::{Columns, corrected, exact, refuse_inexact},
+            here,
+            rows::Writer,
+        },
         mysql::is_mysql,
         tools::tool,
     },
 };
 use mainstay_drivers::{Result, engine::Node, migration::Source, progress::Progress};
-use mainstay_model::error::shown;
+use mainstay_model::{Error, error::shown};
+use std::{
+    collections::BTreeMap,
+    io::{self, Write},
+};
 
 const DOING: &str = "reading the rows";
-/// Tables of the other two engines have no rows of their own.
-const TABLES: &str = "SELECT TABLE_NAME FROM information_schema.TABLES
- WHERE TABLE_TYPE <> 'VIEW' AND ENGINE NOT IN ('MRG_MyISAM', 'FEDERATED') AND TABLE_SCHEMA =";
+const TRIES: usize = 3;
 
 /// Returns what was left out or changed, and `with_place` where the source's binary log was at the moment of the rows.
 pub(super) async fn copy(node: &Node, source: &Source, with_place: bool, progress: &Progress) -> Result<(Vec<String>, Option<Place>)> {
     let copying = async {
-        prepare(node).await?;
-        let mut notes = definitions(node, source, &["--skip-triggers", "--routines", "--events"], progress).await?;
-        let place = rows(node, source, with_place, progress).await?;
-        definitions(node, source, &["--triggers", "--no-create-db", "--no-create-info"], progress).await?;
-        if node.plan.accounts.user.database.as_ref() != Some(&source.database) {
-            notes.push(format!("the database keeps its name: connect to {}", shown(&source.database)));
+        for _ in 0..TRIES {
+            let before = catalog(node, source).await?;
+            match attempt(node, source, with_place.then_some(&before), progress).await {
+                Ok(Some(copied)) => return Ok(copied),
+                Err(e) if !with_place || !catalog(node, source).await.is_ok_and(|now| now != before) => return Err(e),
+                _ => progress.say("definitions at the source have changed; copying the database again"),
+            }
         }
-        if !is_mysql(node) {
-            let user = shown(&source.user);
-            notes.push(format!(
-                "root, {user} and other accounts with READ_ONLY ADMIN can still write to the old database; such writes are lost"
-            ));
-        }
-        Ok((notes, place))
+        let sentence = "definitions at the source changed during each copy; start again when they no longer change, or use --method once";
+        Err(Error::conflict("source_redefined", sentence))
     };
-    cancellable(progress, "copying the database", copying).await
+    let (mut notes, place) = cancellable(progress, "copying the database", copying).await?;
+    if node.plan.accounts.user.database.as_ref() != Some(&source.database) {
+        notes.push(format!("the database keeps its name: connect to {}", shown(&source.database)));
+    }
+    if !is_mysql(node) {
+        let user = shown(&source.user);
+        notes.push(format!(
+            "root, {user} and other accounts with READ_ONLY ADMIN can still write to the old database; such writes are lost"
+        ));
+    }
+    Ok((notes, place))
 }
 
-async fn definitions(node: &Node, source: &Source, which: &[&str], progress: &Progress) -> Result<Vec<String>> {
+async fn catalog(node: &Node, source: &Source) -> Result<Catalog> {
+    Catalog::read(&mut snapshot::reader(node, source).await?.patient(), node, &source.database, None).await
+}
+
+/// `before` are the definitions of a source that takes writes. `None` if those at the moment of the rows were others: the log from
+/// then on would not have the change.
+async fn attempt(
+    node: &Node,
+    source: &Source,
+    before: Option<&Catalog>,
+    progress: &Progress,
+) -> Result<Option<(Vec<String>, Option<Place>)>> {
+    prepare(node).await?;
+    let (database, mut from, mut to) = (&source.database, snapshot::reader(node, source).await?.patient(), here(node).await?);
+    if node.plan.accounts.user.database.as_ref() == Some(database) {
+        // It exists, so the tool's statement does not give it the source's character set.
+        let of = format!("SELECT DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {}", literal(database));
+        to.run(DOING, &format!("ALTER DATABASE {} COLLATE {}", ident(database), literal(&from.one(DOING, &of).await?))).await?;
+    }
+    let original = exact(&mut from, node, database, None).await?;
+    let mut notes = definitions(node, source, &["--skip-triggers", "--routines", "--events"], original.clone(), progress).await?;
+    let copied = exact(&mut to, node, database, None).await?;
+    original.iter().try_for_each(|(table, columns)| refuse_inexact(table, columns, copied.get(table)))?;
+    let place = snapshot::begin(node, &mut from, before.is_some()).await?;
+    if let Some(before) = before
+        && catalog(node, source).await? != *before
+    {
+        return Ok(None);
+    }
+    rows(node, database, &mut from, &mut to, progress).await?;
+    let later = definitions(node, source, &["--triggers", "--no-create-db", "--no-create-info"], BTreeMap::new(), progress).await?;
+    notes.extend(later.into_iter().filter(|note| !notes.contains(note)).collect::<Vec<_>>());
+    Ok(Some((notes, place)))
+}
+
+async fn definitions(
+    node: &Node,
+    source: &Source,
+    which: &[&str],
+    exact: BTreeMap<String, Columns>,
+    progress: &Progress,
+) -> Result<Vec<String>> {
     let (from, client) = (login::source_file(node, source).await?, login::cluster_user(node).await?);
     let (program, own) = match is_mysql(node) {
         true => ("mysqldump", &["--set-gtid-purged=OFF", "--column-statistics=0"][..]),
@@ -54,32 +110,45 @@ async fn definitions(node: &Node, source: &Source, which: &[&str], progress: &Pr
     let mut args = vec![from.argument()];
     args.extend(all.iter().chain(own).chain(which).map(ToString::to_string));
     args.extend(["--databases".into(), "--".into(), source.database.clone()]);
-    Ok(pipe::from_tool(node, tool(node, program, args)?, &client, Dump::new(is_mysql(node)), progress).await?.notes)
+    let tables = exact.into_iter().map(|(name, columns)| (format!("CREATE TABLE {} (\n", ident(&name)).into_bytes(), columns)).collect();
+    let filter = Definitions { dump: Dump::new(is_mysql(node)), tables, columns: Columns::new() };
+    Ok(pipe::from_tool(node, tool(node, program, args)?, &client, filter, progress).await?.dump.notes)
 }
 
-async fn rows(node: &Node, source: &Source, with_place: bool, progress: &Progress) -> Result<Option<Place>> {
-    let (mut from, mut to) = (login::session(node, source).await?, here(node).await?);
+/// The tool's statements, with the exact members and defaults of columns.
+struct Definitions {
+    dump: Dump,
+    /// Tables that are still to come, by their first lines.
+    tables: BTreeMap<Vec<u8>, Columns>,
+    /// Of the table whose lines these are.
+    columns: Columns,
+}
+
+impl Filter for Definitions {
+    fn line(&mut self, line: &[u8], to: &mut impl Write) -> io::Result<()> {
+        if !line.starts_with(b"  ") {
+            self.columns = self.tables.remove(line).unwrap_or_default();
+        }
+        self.dump.line(&corrected(line, &self.columns), to)
+    }
+
+    fn rest(&mut self, to: &mut impl Write) -> io::Result<()> {
+        self.dump.rest(to)
+    }
+
+    fn keeps_comments(&self) -> bool {
+        true
+    }
+}
+
+/// The cluster's tables are those of the snapshot; the source may have more by now.
+async fn rows(node: &Node, database: &str, from: &mut Session, to: &mut Session, progress: &Progress) -> Result<()> {
     to.run("preparing the copy", "SET SESSION foreign_key_checks = 0").await?;
-    let place = begin(node, &mut from, with_place).await?;
-    for name in from.rows(DOING, &format!("{TABLES} {}", literal(&source.database))).await?.into_iter().flatten().flatten() {
-        let table = format!("{}.{}", ident(&source.database), ident(&name));
-        let mut writer = Writer { session: &mut to, target: node, table, unread: |e| reading(SOURCE, DOING, &e) };
-        writer.copy(&mut from, &source.database, &name, progress).await.map_err(|e| e.context(format!("table {}", shown(&name))))?;
+    for (name, _) in tables(to, database, None).await?.iter().filter(|(_, table)| table.has_rows()) {
+        let table = format!("{}.{}", ident(database), ident(name));
+        let mut writer = Writer { session: &mut *to, target: node, table, unread: |e| reading(SOURCE, DOING, &e) };
+        writer.copy(from, database, name, progress).await.map_err(|e| e.context(format!("table {}", shown(name))))?;
+        snapshot::release_tables(from).await?;
     }
-    Ok(place)
-}
-
-/// From here on the session sees one moment. MySQL tells its place only while nobody can write, which is for three statements.
-async fn begin(node: &Node, from: &mut Session, with_place: bool) -> Result<Option<Place>> {
-    const BEGIN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
-    let patient = "SET SESSION net_write_timeout = 3600";
-    from.run_all(DOING, &[SETTINGS, patient, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ"].map(String::from)).await?;
-    if with_place && is_mysql(node) {
-        from.run_all(DOING, &["FLUSH TABLES WITH READ LOCK", BEGIN].map(String::from)).await?;
-        let place = end_of_log(from).await?;
-        return from.run(DOING, "UNLOCK TABLES").await.map(|()| place);
-    }
-    from.run(DOING, BEGIN).await?;
-    let said = from.rows(DOING, "SHOW STATUS WHERE Variable_name IN ('Binlog_snapshot_file', 'Binlog_snapshot_position')").await?;
-    Ok(Place::read(&said.into_iter().filter_map(|row| row.into_iter().nth(1)).collect::<Vec<_>>()))
+    Ok(())
 }

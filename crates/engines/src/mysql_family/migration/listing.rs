@@ -23,10 +23,13 @@ pub(super) async fn each_event(
 ) -> Result<()> {
     while !part.is_empty() {
         let listing = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT {EVENTS_AT_ONCE}", literal(file), part.start);
-        let begun = part.start;
-        for event in server.rows("reading its binary log", &listing).await? {
-            let [_, _, Some(kind), _, Some(end), Some(text)] = event.as_slice() else { continue };
-            part.start = end.parse().unwrap_or(0).max(part.start);
+        let (begun, events) = (part.start, server.rows("reading its binary log", &listing).await?);
+        let number = |event: &[Option<String>], column: usize| event.get(column)?.as_ref()?.parse::<u64>().ok().filter(|at| *at > 0);
+        for (index, event) in events.iter().enumerate() {
+            // Within a transaction, MariaDB tells only where events begin.
+            let Some(end) = events.get(index + 1).and_then(|next| number(next, 1)).or_else(|| number(event, 4)) else { break };
+            part.start = end.max(part.start);
+            let [_, _, Some(kind), _, _, Some(text)] = event.as_slice() else { continue };
             visit(Event { kind, end: part.start, text })?;
         }
         if part.start == begun {

@@ -6,15 +6,15 @@
 //! A change of a definition commits by itself, without such a note. For those, the cluster's own log tells what was applied.
 
 use super::{
-    allow_large_statements, copy,
+    allow_large_statements,
+    changes::{Changes, is_of_the_server},
+    copy,
     listing::{Event, each_event},
-    login,
-    pipe::{self, Filter, LONGEST, find},
-    unfollowed,
+    login, pipe, unfollowed, unlogged, verify,
 };
 use crate::mysql_family::{
     MariaDb,
-    connect::{Session, admin, ident, literal},
+    connect::{Rows, Session, admin, ident, literal},
     login_file::LoginFile,
     mysql::is_mysql,
     tools::tool,
@@ -23,14 +23,11 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    migration::{Live, Migration, Source},
+    migration::{Live, Migration, Source, Verified},
     progress::Progress,
 };
 use mainstay_model::{Error, Secret};
-use std::{
-    io::{self, Write},
-    time::Duration,
-};
+use std::time::Duration;
 
 /// The account, the database with the place, and the lock of whoever applies changes.
 const NAME: &str = "mainstay_migration";
@@ -48,12 +45,12 @@ const BEFORE_DEFINITIONS: u8 = 2;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Place {
     file: String,
-    at: u64,
+    pub at: u64,
 }
 
 impl Place {
     /// The name goes into statements and arguments.
-    fn new(file: &str, at: u64) -> Option<Place> {
+    pub fn new(file: &str, at: u64) -> Option<Place> {
         let is_plain = file.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b)) && !file.starts_with('-');
         (is_plain && !file.is_empty()).then(|| Place { file: file.into(), at })
     }
@@ -62,7 +59,12 @@ impl Place {
         Place::new(row.first()?.as_ref()?, row.get(1)?.as_ref()?.parse().ok()?)
     }
 
-    fn noted(&self) -> String {
+    /// The numbers in the names of logs get longer after 999999.
+    fn order(&self) -> (usize, &str, u64) {
+        (self.file.len(), &self.file, self.at)
+    }
+
+    pub fn noted(&self) -> String {
         self.noted_in(REACHED)
     }
 
@@ -74,8 +76,11 @@ impl Place {
 #[async_trait]
 impl Live for MariaDb {
     async fn follow(&self, node: &Node, source: &Source, _name: &str, _before: Option<&str>, progress: &Progress) -> Result<Vec<String>> {
+        if let Some((found, fix)) = unlogged::obstacles(&mut login::session(node, source).await?, &source.database).await?.pop() {
+            return Err(Error::conflict("source_unlogged", found).with_hint(format!("{fix}; or use --method once")));
+        }
         let (notes, place) = copy::copy(node, source, true, progress).await?;
-        let place = place.ok_or_else(|| Error::failed("source_unreadable", "the source does not tell the position of its binary log"))?;
+        let place = place.ok_or_else(no_place)?;
         let table = format!("CREATE TABLE {NAME}.place (id int PRIMARY KEY, file varchar(512), at bigint) ENGINE = InnoDB");
         admin(node).await?.run_all(DOING, &[format!("CREATE DATABASE {NAME}"), table, place.noted()]).await?;
         Ok(notes)
@@ -83,24 +88,18 @@ impl Live for MariaDb {
 
     async fn lag(&self, node: &Node, source: &Source, _name: &str) -> Result<u64> {
         let mut follower = Follower::open(node, source).await?;
-        follower.apply(ROUND_BYTES).await?;
-        Ok(follower.missing().await?.iter().map(|(from, to)| to - from.at).sum())
+        follower.apply(None, ROUND_BYTES).await?;
+        Ok(follower.missing(None).await?.iter().map(|(from, to)| to - from.at).sum())
     }
 
-    async fn verify(
-        &self,
-        _node: &Node,
-        _source: &Source,
-        _name: &str,
-        _progress: &Progress,
-    ) -> Result<mainstay_drivers::migration::Verified> {
-        Ok(Default::default())
+    async fn verify(&self, node: &Node, source: &Source, _name: &str, _progress: &Progress) -> Result<Verified> {
+        verify::verify(node, source).await
     }
 
-    async fn hand_over(&self, node: &Node, source: &Source, _name: &str, _verified: &str) -> Result<String> {
+    async fn hand_over(&self, node: &Node, source: &Source, _name: &str, verified: &str) -> Result<String> {
         let mut follower = Follower::open(node, source).await?;
         let mark = self.stop_writes(node, source).await?;
-        follower.apply(u64::MAX).await.map(|()| mark)
+        follower.apply(None, u64::MAX).await.map(|()| format!("{mark}\n{verified}"))
     }
 
     async fn detach(&self, node: &Node, _name: &str) -> Result<()> {
@@ -133,13 +132,21 @@ async fn alone(node: &Node) -> Result<Session> {
     Err(Error::unavailable("migration_busy", "earlier changes of the source are still being applied"))
 }
 
-pub(super) async fn end_of_log(from: &mut Session) -> Result<Option<Place>> {
+pub(super) fn no_place() -> Error {
+    Error::failed("source_unreadable", "the source does not tell the position of its binary log")
+}
+
+/// File, position, `binlog_do_db` and `binlog_ignore_db`.
+pub(super) async fn log_status(from: &mut Session) -> Result<Rows> {
     // The first is not known before MySQL 8.2, the second no longer from 8.4 on.
-    let rows = match from.rows(DOING, "SHOW BINARY LOG STATUS").await {
-        Ok(rows) => rows,
-        Err(_) => from.rows(DOING, "SHOW MASTER STATUS").await?,
-    };
-    Ok(rows.first().and_then(|row| Place::read(row)))
+    match from.rows(DOING, "SHOW BINARY LOG STATUS").await {
+        Err(_) => from.rows(DOING, "SHOW MASTER STATUS").await,
+        status => status,
+    }
+}
+
+pub(super) async fn end_of_log(from: &mut Session) -> Result<Option<Place>> {
+    Ok(log_status(from).await?.first().and_then(|row| Place::read(row)))
 }
 
 /// Replicas and backups of the log do not get these.
@@ -149,7 +156,7 @@ async fn unlogged(session: &mut Session, statements: &[String]) -> Result<()> {
     session.run(DOING, "SET SESSION sql_log_bin = 1").await
 }
 
-struct Follower<'a> {
+pub(super) struct Follower<'a> {
     node: &'a Node,
     source: &'a Source,
     from: Session,
@@ -157,8 +164,28 @@ struct Follower<'a> {
 }
 
 impl<'a> Follower<'a> {
-    async fn open(node: &'a Node, source: &'a Source) -> Result<Self> {
+    pub async fn open(node: &'a Node, source: &'a Source) -> Result<Self> {
         Ok(Follower { node, source, from: login::session(node, source).await?, to: alone(node).await? })
+    }
+
+    /// The source may have ended a session that was idle during a comparison.
+    pub async fn reconnect(&mut self) -> Result<()> {
+        self.from = login::session(self.node, self.source).await?;
+        Ok(())
+    }
+
+    pub async fn is_past(&mut self, place: &Place) -> Result<bool> {
+        self.note_definitions().await?;
+        Ok(self.note(REACHED).await?.is_some_and(|reached| reached.order() > place.order()))
+    }
+
+    pub async fn has_definitions_after(&mut self, place: &Place) -> Result<bool> {
+        for (begin, end) in parts(&mut self.from, Some(place.clone()), None).await?.unwrap_or_default() {
+            if !self.definitions(&begin, end).await?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     async fn note(&mut self, row: u8) -> Result<Option<Place>> {
@@ -167,10 +194,10 @@ impl<'a> Follower<'a> {
     }
 
     /// The parts of the source's logs that the cluster lacks: where each begins and ends.
-    async fn missing(&mut self) -> Result<Vec<(Place, u64)>> {
+    async fn missing(&mut self, until: Option<&Place>) -> Result<Vec<(Place, u64)>> {
         let reached = self.note(REACHED).await?;
         let gone = || Error::failed("source_log_gone", "the source has deleted binary logs that the cluster still needs");
-        let parts = parts_after(&mut self.from, reached).await?;
+        let parts = parts(&mut self.from, reached, until).await?;
         parts.ok_or_else(|| gone().with_hint("let it keep them for longer, and start the migration again"))
     }
 
@@ -179,7 +206,7 @@ impl<'a> Follower<'a> {
     async fn note_definitions(&mut self) -> Result<()> {
         let Some(before) = self.note(BEFORE_DEFINITIONS).await? else { return Ok(()) };
         let (database, mut unnoted) = (&self.source.database, 0);
-        for (begin, end) in parts_after(&mut self.to, Some(before)).await?.unwrap_or_default() {
+        for (begin, end) in parts(&mut self.to, Some(before), None).await?.unwrap_or_default() {
             let count = |event: Event| {
                 unnoted = if event.kind == "Table_map" { 0 } else { unnoted + usize::from(changes_definition(&event, database)) };
                 Ok(())
@@ -188,7 +215,7 @@ impl<'a> Follower<'a> {
         }
         if unnoted > 0 {
             let mut changes = vec![];
-            for (begin, end) in self.missing().await? {
+            for (begin, end) in self.missing(None).await? {
                 if changes.len() < unnoted {
                     changes.extend(self.definitions(&begin, end).await?);
                 }
@@ -211,10 +238,10 @@ impl<'a> Follower<'a> {
         Ok(ends)
     }
 
-    /// What the source has now, or whole logs of about so many bytes.
-    async fn apply(&mut self, mut bytes: u64) -> Result<()> {
+    /// What the source has now or `until` a place, or whole logs of about so many bytes.
+    pub async fn apply(&mut self, until: Option<&Place>, mut bytes: u64) -> Result<()> {
         self.note_definitions().await?;
-        let parts = self.missing().await?;
+        let parts = self.missing(until).await?;
         if parts.is_empty() {
             return Ok(());
         }
@@ -233,7 +260,7 @@ impl<'a> Follower<'a> {
             args.extend(own.iter().map(ToString::to_string));
             args.extend([format!("--start-position={}", begin.at), begin.file.clone()]);
             let after_head = if is_mysql(self.node) { "SET @@SESSION.GTID_NEXT = 'AUTOMATIC'/*!*/;\n" } else { "" };
-            let changes = Changes { place: begin.clone(), end, after_head, statement: vec![], is_in_rows: false };
+            let changes = Changes::new(begin.clone(), end, after_head);
             let applied = pipe::from_tool(self.node, tool(self.node, program, args)?, &client, changes, &Progress::default()).await;
             applied.map_err(|e| {
                 if e.is_transient() {
@@ -276,9 +303,9 @@ fn changes_definition(event: &Event, database: &str) -> bool {
     event.kind.starts_with("Query") && statement().is_some_and(|statement| !is_of_the_server(&statement.to_uppercase()))
 }
 
-/// The parts of a server's logs from `place` to their end. `None` if it no longer has all of them.
-async fn parts_after(server: &mut Session, place: Option<Place>) -> Result<Option<Vec<(Place, u64)>>> {
-    let end = end_of_log(server).await?;
+/// The parts of a server's logs from `place` to their end, or `until` another. `None` if it no longer has all of them.
+async fn parts(server: &mut Session, place: Option<Place>, until: Option<&Place>) -> Result<Option<Vec<(Place, u64)>>> {
+    let end = if until.is_some() { until.cloned() } else { end_of_log(server).await? };
     let logs: Vec<_> = server.rows(DOING, "SHOW BINARY LOGS").await?.iter().filter_map(|row| Place::read(row)).collect();
     Ok(place.zip(end).and_then(|(place, end)| between(&logs, &place, &end)))
 }
@@ -294,68 +321,6 @@ fn between(logs: &[Place], reached: &Place, end: &Place) -> Option<Vec<(Place, u
     // A log that is shorter than it was is another one.
     (!parts.is_empty() && parts.iter().all(|(from, to)| from.at <= *to))
         .then(|| parts.into_iter().filter(|(from, to)| from.at < *to).collect())
-}
-
-/// What the tool prints of a log. Statements are passed on whole or not at all: a part of one may be another statement.
-struct Changes {
-    /// Where the event that is being read ends.
-    place: Place,
-    /// Nothing after this is passed on. The tool's own `--stop-position` is not exact for the log of another server.
-    end: u64,
-    /// Follows the event that describes the log, after which MySQL expects to be told the id of each transaction.
-    after_head: &'static str,
-    statement: Vec<u8>,
-    /// Rows are passed on as they come, as they take effect only with their commit.
-    is_in_rows: bool,
-}
-
-const END: &[u8] = b"/*!*/;\n";
-
-impl Filter for Changes {
-    fn line(&mut self, line: &[u8], to: &mut impl Write) -> io::Result<()> {
-        let is_first = !self.is_in_rows && self.statement.is_empty();
-        if is_first && (line.starts_with(b"#") || line == b"\n") {
-            let said =
-                find(line, " end_log_pos ").and_then(|at| str::from_utf8(line[at + 13..].split(u8::is_ascii_whitespace).next()?).ok());
-            self.place.at = said.and_then(|at| at.parse().ok()).unwrap_or(0).max(self.place.at);
-            return Ok(());
-        }
-        if self.place.at > self.end {
-            return Ok(());
-        }
-        if self.is_in_rows || is_first && line.starts_with(b"BINLOG '") {
-            self.is_in_rows = !line.ends_with(END);
-            to.write_all(line)?;
-            return if self.is_in_rows { Ok(()) } else { to.write_all(std::mem::take(&mut self.after_head).as_bytes()) };
-        }
-        self.statement.extend_from_slice(line);
-        if self.statement.len() as u64 > LONGEST {
-            return Err(io::Error::other("a statement in the binary log is too long"));
-        }
-        if !line.ends_with(END) {
-            return Ok(());
-        }
-        let statement = std::mem::take(&mut self.statement);
-        let words = String::from_utf8_lossy(&statement[..statement.len().min(300)]).to_uppercase();
-        if words.starts_with("COMMIT") {
-            to.write_all(&[self.place.noted().as_bytes(), END].concat())?;
-        }
-        if is_of_the_server(&words) { Ok(()) } else { to.write_all(&statement) }
-    }
-}
-
-/// Ids of transactions, accounts, and that the source is made read-only.
-pub(super) fn is_of_the_server(statement: &str) -> bool {
-    let words: Vec<&str> = statement.split_whitespace().take(4).collect();
-    match words.as_slice() {
-        [version, "SET", name, ..] if version.starts_with("/*") => {
-            name.starts_with("@@SESSION.GTID_") || name.starts_with("@@SESSION.SERVER_ID")
-        }
-        ["GRANT" | "REVOKE" | "FLUSH", ..] | ["SET", "PASSWORD" | "DEFAULT", ..] => true,
-        [_, "USER" | "ROLE", ..] | ["CREATE", "OR", "REPLACE", "USER" | "ROLE"] => true,
-        ["ALTER", "DATABASE" | "SCHEMA", ..] => statement.contains("READ ONLY"),
-        _ => false,
-    }
 }
 
 #[cfg(test)]
@@ -377,24 +342,5 @@ mod tests {
             assert_eq!(missing(reached, end), None);
         }
         assert_eq!([Place::new("a'b", 1), Place::new("--x", 1), Place::new("", 1)], [None, None, None]);
-    }
-
-    #[test]
-    fn each_commit_notes_its_place_and_no_part_of_a_statement_passes() {
-        let log = "/*M!100001 SET @@session.gtid_seq_no=5*//*!*/;\nSTART TRANSACTION\n/*!*/;\n\nBINLOG '\nabc\n'/*!*/;\n\
-                   #261225 22:00:00 server id 1  end_log_pos 812 CRC32 0x1 \tXid = 9\nCOMMIT/*!*/;\n\
-                   create user a\n/*!*/;\nALTER DATABASE `a` READ ONLY = 1\n/*!*/;\nALTER TABLE t\n# why\nADD a int\n/*!*/;\nDROP TABLE t\n";
-        let later = "#261225 22:00:01 server id 1  end_log_pos 901 CRC32 0x1\nDROP TABLE t\n/*!*/;\n";
-        let (mut changes, mut out) =
-            (Changes { place: at("l.1", 4), end: 900, after_head: "", statement: vec![], is_in_rows: false }, vec![]);
-        log.split_inclusive('\n').for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
-        let noted = at("l.1", 812).noted();
-        let wanted = format!(
-            "START TRANSACTION\n/*!*/;\nBINLOG '\nabc\n'/*!*/;\n{noted}/*!*/;\nCOMMIT/*!*/;\nALTER TABLE t\n# why\nADD a int\n/*!*/;\n"
-        );
-        assert_eq!(String::from_utf8_lossy(&out), wanted);
-        changes.statement.clear();
-        later.split_inclusive('\n').for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
-        assert_eq!(String::from_utf8_lossy(&out), wanted);
     }
 }

@@ -2,7 +2,9 @@
 //!
 //! It is copied as of one moment: see [`copy`]. Later changes come from the source's binary log: see [`live`].
 
+mod changes;
 mod check;
+mod compare;
 mod copy;
 mod dump;
 mod import;
@@ -10,7 +12,11 @@ mod listing;
 mod live;
 mod login;
 mod pipe;
+mod server;
+mod snapshot;
 mod unfollowed;
+mod unlogged;
+mod verify;
 
 use super::{
     MariaDb,
@@ -20,8 +26,9 @@ use super::{
     mysql::{self, is_mysql},
     parameters::{chosen, rows_of},
 };
-use crate::migrating::{UNCOUNTED, differences, source_changed};
+use crate::migrating::source_changed;
 use async_trait::async_trait;
+use compare::{Content, Since};
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -29,11 +36,9 @@ use mainstay_drivers::{
     progress::Progress,
 };
 use mainstay_model::{Error, error::shown};
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{path::Path, time::Duration};
 
 const USERS: &str = "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
-/// Tables with more rows are not counted while applications wait.
-const QUICK_ROWS: u64 = 2_000_000;
 /// [`Survey::before`] of a source that was read-only already.
 const WAS_READ_ONLY: &str = "read-only";
 
@@ -92,25 +97,32 @@ impl Migration for MariaDb {
     }
 
     async fn compare(&self, node: &Node, source: &Source, mark_then: &str, quickly: bool) -> Result<Arrived> {
-        let (mut from, mut to) = (login::session(node, source).await?.patient(), admin(node).await?.patient());
-        let (database, there) = (&source.database, tables(&mut from, &source.database).await?);
-        let here = tables(&mut to, database).await?;
-        let is_counted = |name: &str| there.get(name).is_some_and(|rows| !quickly || *rows < QUICK_ROWS);
-        let [there, here] = [&there, &here].map(|all| all.keys().map(|name| (name.clone(), is_counted(name))).collect());
-        let (theirs, ours) = tokio::try_join!(rows(&mut from, database, there), rows(&mut to, database, here))?;
+        // A cutover adds the mark of its comparison.
+        let (mark_then, verified) = mark_then.split_once('\n').unwrap_or((mark_then, ""));
+        let compared = match quickly {
+            true => compare::quickly(node, source, &Since::read(verified)).await,
+            false => compare_all(node, source).await,
+        };
+        let mut from = login::session(node, source).await?;
         if !is_read_only(node, source, &mut from).await? || mark(node, source, &mut from).await? != mark_then {
             return Err(source_changed());
         }
-        if let Some(found) = differences(&theirs, &ours) {
-            return Err(Error::integrity(format!("the copy is not complete: {found}")));
-        }
+        let arrived = compared?;
         release(node).await?;
-        Ok(Arrived { tables: theirs.values().filter(|rows| **rows != UNCOUNTED).count() as u64, ..Arrived::default() })
+        Ok(arrived)
     }
 
     fn live(&self) -> Option<&dyn Live> {
         Some(self)
     }
+}
+
+/// For a source that takes no writes.
+async fn compare_all(node: &Node, source: &Source) -> Result<Arrived> {
+    let mut from = snapshot::reader(node, source).await?.patient();
+    snapshot::begin(node, &mut from, false).await?;
+    let (theirs, ours) = tokio::try_join!(Content::read(from, node, &source.database), Content::of_cluster(node, &source.database))?;
+    compare::fully(source, theirs, ours).await
 }
 
 /// MySQL can make one database read-only, for everybody and for good. MariaDB can do that only with the whole server, until
@@ -153,32 +165,6 @@ async fn mark(node: &Node, source: &Source, from: &mut Session) -> Result<String
     }
     let last = format!("SELECT MAX(UPDATE_TIME) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}", literal(&source.database));
     from.one("reading its position", &format!("SELECT IF(@@log_bin, @@gtid_binlog_pos, ({last}))")).await
-}
-
-/// With about how many rows each has.
-async fn tables(session: &mut Session, database: &str) -> Result<BTreeMap<String, u64>> {
-    let all = "SELECT TABLE_NAME, TABLE_ROWS FROM information_schema.TABLES WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')";
-    let found = session.rows("listing the tables", &format!("{all} AND TABLE_SCHEMA = {}", literal(database))).await?;
-    let one = |row: &Vec<Option<String>>| Some((row.first()?.clone()?, row.get(1)?.as_ref().and_then(|n| n.parse().ok()).unwrap_or(0)));
-    Ok(found.iter().filter_map(one).collect())
-}
-
-/// Each table comes with whether it is to be counted.
-async fn rows(session: &mut Session, database: &str, tables: Vec<(String, bool)>) -> Result<BTreeMap<String, i64>> {
-    let mut all = BTreeMap::new();
-    for some in tables.chunks(100) {
-        let count = |(name, is_counted): &(String, bool)| match is_counted {
-            false => UNCOUNTED.to_string(),
-            true => format!("(SELECT COUNT(*) FROM {}.{})", ident(database), ident(name)),
-        };
-        let found = session.rows("counting rows", &format!("SELECT {}", some.iter().map(count).collect::<Vec<_>>().join(", "))).await?;
-        let numbers = found.into_iter().flatten().map(|n| n.and_then(|n| n.parse().ok()));
-        for ((name, _), rows) in some.iter().zip(numbers.chain(std::iter::repeat(None))) {
-            let unread = || Error::failed("source_unreadable", format!("the rows of {} could not be counted", shown(name)));
-            all.insert(name.clone(), rows.ok_or_else(unread)?);
-        }
-    }
-    Ok(all)
 }
 
 /// The cluster is empty, and takes statements of any size until [`release`].

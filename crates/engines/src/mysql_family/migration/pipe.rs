@@ -38,11 +38,6 @@ pub(super) trait Filter: Send + 'static {
     fn keeps_comments(&self) -> bool {
         false
     }
-
-    /// An error if more had to come.
-    fn end(&self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 pub(super) fn find(text: &[u8], part: &str) -> Option<usize> {
@@ -98,8 +93,7 @@ fn pass(from: impl Read, filter: &mut impl Filter, to: impl Write, progress: &Pr
         line.clear();
     }
     filter.rest(&mut to)?;
-    to.flush()?;
-    filter.end()
+    to.flush()
 }
 
 /// Some clients print the statement, with its data, before the error.

@@ -1,7 +1,8 @@
 //! The tool that reads a binary log passes on a statement only if its session had selected the database. Any other that names
-//! one of its tables, such as `TRUNCATE shop.orders`, would be missed, so it ends the migration.
+//! one of its tables, such as `TRUNCATE shop.orders`, would be missed, so it ends the migration. So does a new view,
+//! trigger, routine or event: it names its definer, which the account that applies changes may not do.
 
-use super::{listing::Event, live::is_of_the_server};
+use super::{changes::is_of_the_server, listing::Event};
 use crate::{migrating::said, mysql_family::connect::ident};
 use mainstay_drivers::Result;
 use mainstay_model::Error;
@@ -11,12 +12,20 @@ const CHANGING: [&str; 5] = ["ALTER", "CREATE", "DROP", "RENAME", "TRUNCATE"];
 
 /// An error if this is such a statement.
 pub(super) fn refuse(event: &Event, database: &str) -> Result<()> {
-    if !event.kind.starts_with("Query") || !is_missed(event.text, database) {
-        return Ok(());
-    }
-    let sentence =
-        format!("the source ran a statement that cannot be followed, as its session had not selected the database: {}", said(event.text));
+    let why = match event.kind.starts_with("Query") {
+        true if is_missed(event.text, database) => "its session had not selected the database",
+        true if has_definer(event.text, database) => "it defines a view, trigger, routine or event",
+        _ => return Ok(()),
+    };
+    let sentence = format!("the source ran a statement that cannot be followed, as {why}: {}", said(event.text));
     Err(Error::failed("statement_missed", sentence).with_hint("start again, and change no definitions until the cutover"))
+}
+
+/// The server writes these statements anew for its log, with the definer among the first words.
+fn has_definer(text: &str, database: &str) -> bool {
+    let statement = text.strip_prefix(&format!("use {}; ", ident(database))).unwrap_or_default();
+    let is_before = |word: &&str| ["CREATE", "ALTER", "OR", "REPLACE"].contains(word) || word.starts_with("ALGORITHM=");
+    statement.split_whitespace().find(|word| !is_before(word)).is_some_and(|word| word.starts_with("DEFINER="))
 }
 
 /// `text` is the statement, after `use NAME; ` if its session had selected a database.
