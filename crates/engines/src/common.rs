@@ -41,7 +41,7 @@ pub(crate) fn newest_first(mut found: Vec<Installed>) -> Vec<Installed> {
     found
 }
 
-/// Every `program` in `usr/bin` or `usr/local/bin`, whose version `read` finds in what it prints with `args`.
+/// Every `program` in `usr/bin`, `usr/local/bin` or `opt/<program>/bin`, whose version `read` finds in what it prints with `args`.
 pub(crate) async fn programs(
     runtime: &dyn Runtime,
     extra: &[PathBuf],
@@ -49,7 +49,8 @@ pub(crate) async fn programs(
     read: fn(&str) -> Option<String>,
 ) -> Vec<Installed> {
     let (mut found, user) = (vec![], os_user(program).or_else(|| os_user("nobody")));
-    let places: Vec<_> = roots(extra).flat_map(|root| ["usr/bin", "usr/local/bin"].map(|place| root.join(place))).collect();
+    let own = format!("opt/{program}/bin");
+    let places: Vec<_> = roots(extra).flat_map(|root| ["usr/bin", "usr/local/bin", &own].map(|place| root.join(place))).collect();
     for bin_dir in places {
         if bin_dir.join(program).is_file() {
             let asked = runtime.exec(Exec { timeout: Duration::from_secs(10), ..tool(bin_dir.join(program), args, None) }).await;

@@ -25,6 +25,7 @@ use mainstay_model::{
 use reqwest::Method;
 use sha2::{Digest, Sha256};
 use std::{
+    collections::BTreeMap,
     io::Read,
     path::{Path, PathBuf},
     time::Duration,
@@ -32,6 +33,8 @@ use std::{
 
 const NAME: &str = "rke2";
 const DATA_DIR: &str = "data_dir";
+const BIN_DIR: &str = "bin_dir";
+const DEFAULT_URL: &str = "https://127.0.0.1:9345";
 const SNAPSHOT: &str = "snapshot.db";
 const TOKEN: &str = "token";
 
@@ -44,7 +47,7 @@ impl Elsewhere for Rke2 {
         title: "rke2",
         purpose: "Backups of a Kubernetes cluster whose rke2 server runs on this host.",
         default_port: 9345,
-        install_hint: "no package has it: install Mainstay on a server of the rke2 cluster, which has the program rke2 in /usr/local/bin",
+        install_hint: "no package has it: install Mainstay on a server of the rke2 cluster, which has rke2 in /usr/local/bin or /opt/rke2/bin",
         chunking: Chunking::Fixed(256 * 1024),
         url_scheme: "https",
         ..USUAL
@@ -62,7 +65,7 @@ impl Elsewhere for Rke2 {
     fn parameters(&self) -> Vec<Parameter> {
         vec![
             text_parameter(DATA_DIR, "/var/lib/rancher/rke2", "Data directory of the rke2 server."),
-            text_parameter(URL, "https://127.0.0.1:9345", "Address of the rke2 server on this host."),
+            text_parameter(URL, DEFAULT_URL, "Address of the rke2 server on this host."),
         ]
     }
 
@@ -78,7 +81,9 @@ impl Elsewhere for Rke2 {
         let said = self.run(node, &["--version".into()]).await?;
         facts.engine_version = version_in(&String::from_utf8_lossy(&said.stdout)).unwrap_or(facts.engine_version);
         facts.names.insert(DATA_DIR.into(), setting(&self.parameters(), node, DATA_DIR));
-        let snapshot = self.save(node, &staged.0).await?;
+        facts.names.insert(BIN_DIR.into(), arg(&node.installed.bin_dir));
+        let snapshot = staged.0.join(SNAPSHOT);
+        self.save(node, &snapshot).await?;
         let key = bootstrap_key(&String::from_utf8_lossy(&token));
         tokio::task::spawn_blocking(move || fits(&snapshot, &key)).await.map_err(Error::internal)??;
         let mut items = below(&staged.0)?;
@@ -104,29 +109,52 @@ impl Rke2 {
         if out.status == 0 { Ok(out) } else { Err(Error::failed("tool_failed", format!("rke2 {} failed: {}", args[0], last_words(&out)))) }
     }
 
-    /// Returns the file. rke2 lists every snapshot in Kubernetes until it is told to delete it.
-    async fn save(&self, node: &Node, to: &Path) -> Result<PathBuf> {
-        let (dir, snapshot) = (to.join("saved"), to.join(SNAPSHOT));
-        let data_dir = format!("--data-dir={}", setting(&self.parameters(), node, DATA_DIR));
-        let command = |verb: &str, more: &[&str]| {
-            let fixed =
-                ["etcd-snapshot", verb, &data_dir, &format!("--etcd-snapshot-dir={}", arg(&dir)), "--etcd-s3=false"].map(String::from);
-            fixed.into_iter().chain(more.iter().map(|word| word.to_string())).collect::<Vec<_>>()
-        };
-        node.runtime.put_dir(None, &dir, 0o700).await?;
-        self.run(node, &command("save", &["--name=mainstay", "--etcd-snapshot-compress=false"])).await?;
-        let saved = below(&dir)?.into_keys().filter_map(|name| name.to_str().map(String::from)).find(|name| name.starts_with("mainstay"));
-        let saved =
-            saved.ok_or_else(|| Error::failed("snapshot_failed", "rke2 reported a snapshot, but wrote none to the directory given"))?;
-        tokio::fs::hard_link(dir.join(&saved), &snapshot).await?;
-        if let Err(e) = self.run(node, &command("delete", &[&saved])).await {
-            tracing::warn!("rke2 still lists the snapshot {saved}, whose file is gone: {e}");
-        }
-        for made in [dir, to.join(".metadata")] {
-            crate::common::remove_dir(&made).await?;
-        }
-        Ok(snapshot)
+    async fn etcd_snapshot(&self, node: &Node, verb: &str, more: Vec<String>) -> Result<ExecOutput> {
+        let [data_dir, url] = [DATA_DIR, URL].map(|name| setting(&self.parameters(), node, name));
+        let fixed = ["etcd-snapshot", verb, &format!("--data-dir={data_dir}"), "--etcd-s3=false"].map(String::from);
+        // Older versions lack the flag, and need no address.
+        let server = Some(url.trim_end_matches('/')).filter(|url| *url != DEFAULT_URL).map(|url| format!("--etcd-server={url}"));
+        self.run(node, &fixed.into_iter().chain(server).chain(more).collect::<Vec<_>>()).await
     }
+
+    /// The snapshot goes through the server's own directory: told another one, the server unlists all snapshots that are not there.
+    async fn save(&self, node: &Node, to: &Path) -> Result<()> {
+        let ours = format!("mainstay-{}-", node.plan.id).replace('_', "-").to_lowercase();
+        let name = format!("{ours}{}", hex::encode(rand::random::<[u8; 4]>()));
+        let saved = self.etcd_snapshot(node, "save", vec![format!("--name={name}"), "--etcd-snapshot-compress=false".into()]).await;
+        let files = match self.etcd_snapshot(node, "ls", vec![]).await {
+            Ok(listed) => files_in(&String::from_utf8_lossy(&listed.stdout), &ours),
+            Err(e) => return saved.and(Err(e)),
+        };
+        let kept = async {
+            let missing = || Error::failed("snapshot_failed", "rke2 reported a snapshot, but does not list it; its log may say why");
+            let (_, file) = saved.and(files.iter().find(|(listed, _)| listed.starts_with(&name)).ok_or_else(missing))?;
+            if tokio::fs::hard_link(file, to).await.is_err() {
+                let reading = |e| Error::from(e).context(format!("copying {}", file.display()));
+                tokio::fs::copy(file, to).await.map_err(|e| reading(e).with_hint("url must be the address of the server on this host"))?;
+            }
+            Ok(())
+        };
+        let kept: Result<()> = kept.await;
+        // Also those of interrupted backups.
+        let names: Vec<_> = files.into_keys().collect();
+        if !names.is_empty()
+            && let Err(e) = self.etcd_snapshot(node, "delete", names).await
+        {
+            tracing::warn!("rke2 keeps the snapshot {name} until the next backup: {e}");
+        }
+        kept
+    }
+}
+
+/// The local snapshots whose names begin with `prefix`, from lines of `NAME file://DIR/NAME SIZE CREATED`.
+fn files_in(table: &str, prefix: &str) -> BTreeMap<String, PathBuf> {
+    let file = |line: &str| {
+        let (name, location) = line.split_once(" file://")?;
+        let name = Some(name.trim()).filter(|name| name.starts_with(prefix))?;
+        Some((name.to_string(), Path::new(location.rsplit_once(name)?.0).join(name)))
+    };
+    table.lines().filter_map(file).collect()
 }
 
 #[async_trait]
@@ -142,9 +170,10 @@ impl Attached for Rke2 {
     fn restore_steps(&self, facts: &Facts) -> Vec<RestoreStep> {
         let data = quoted(facts.names.get(DATA_DIR).map_or("", String::as_str));
         let (version, start) = (&facts.engine_version, "systemctl start rke2-server".to_string());
+        let bin_dir = quoted(facts.names.get(BIN_DIR).map_or("/usr/local/bin", String::as_str));
         let reset = format!(
-            "rke2 server --data-dir={data} --cluster-reset --cluster-reset-restore-path=\"$DIR/{SNAPSHOT}\" --token-file=\"$DIR/{TOKEN}\" \
-             --etcd-s3=false"
+            "PATH=\"$PATH\":{bin_dir} rke2 server --data-dir={data} --cluster-reset --cluster-reset-restore-path=\"$DIR/{SNAPSHOT}\" \
+             --token-file=\"$DIR/{TOKEN}\" --etcd-s3=false"
         );
         vec![
             check_files(),
@@ -204,6 +233,13 @@ fn fits(snapshot: &Path, key: &str) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn only_our_local_snapshots_are_taken_from_the_list() {
+        let table =
+            "Name Location Size Created\nours-1  file:///a b/ours-1 5 2025\nours-2 s3://b/ours-2 5 2025\nown-1   file:///a/own-1 5 2025";
+        assert_eq!(super::files_in(table, "ours-"), [("ours-1".to_string(), "/a b/ours-1".into())].into());
+    }
+
     #[test]
     fn only_the_password_of_a_token_counts() {
         for token in ["secret", "secret\n", "K10abc::server:secret\n"] {
