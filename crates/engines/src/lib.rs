@@ -26,11 +26,16 @@ mod staged;
 mod summed;
 mod tables;
 
-use mainstay_drivers::engine::Engine;
+use mainstay_drivers::{attached::OpenBucket, engine::Engine};
 use std::sync::Arc;
 
 /// Every engine, in the order people see them.
 pub fn all() -> Vec<Arc<dyn Engine>> {
+    with_buckets(|_, _, _| Err(mainstay_model::Error::internal("this process reads no buckets")))
+}
+
+/// The same for an agent, whose engines may have to read buckets.
+pub fn with_buckets(open_bucket: OpenBucket) -> Vec<Arc<dyn Engine>> {
     let others: Vec<Arc<dyn Engine>> = vec![
         Arc::new(mysql_family::MariaDb),
         Arc::new(mysql_family::mysql::MySql),
@@ -45,7 +50,7 @@ pub fn all() -> Vec<Arc<dyn Engine>> {
         Arc::new(keycloak::Keycloak),
         Arc::new(etcd::Etcd),
         Arc::new(attached::OnlyBackedUp(rke2::Rke2)),
-        Arc::new(attached::OnlyBackedUp(camunda::Camunda)),
+        Arc::new(attached::OnlyBackedUp(camunda::Camunda { open_bucket })),
     ];
     postgres::all().chain(others).collect()
 }

@@ -26,6 +26,7 @@ pub(crate) enum Item {
     Dir,
     File { path: PathBuf, size: u64 },
     Bytes(Vec<u8>),
+    Remote { open: Opener, size: u64 },
 }
 
 /// Everything below `root`, by its path there. Only the parents of `root` may be links.
@@ -76,6 +77,7 @@ impl Summed {
             let inner: Box<dyn Read + Send> = match item {
                 Item::File { path, .. } => Box::new(no_links(&path)?),
                 Item::Bytes(bytes) => Box::new(Cursor::new(bytes)),
+                Item::Remote { open, .. } => open()?,
                 Item::Dir => Box::new(io::empty()),
             };
             Ok(Box::new(Summing { inner, sum: Sha256::new(), name, sums }))
@@ -99,7 +101,7 @@ impl Summed {
 fn size(item: &Item) -> u64 {
     match item {
         Item::Dir => 0,
-        Item::File { size, .. } => *size,
+        Item::File { size, .. } | Item::Remote { size, .. } => *size,
         Item::Bytes(bytes) => bytes.len() as u64,
     }
 }

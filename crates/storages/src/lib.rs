@@ -21,6 +21,7 @@ mod source;
 
 pub use borg::Borg;
 pub use memory::MemoryStorages;
+pub use place::s3::open_bucket;
 pub use record::{NAME as RECORD_FILE, Record};
 
 use async_trait::async_trait;

@@ -4,12 +4,12 @@
 //! An attempt that is interrupted is never continued: the next one has a new number, and first deletes what Mainstay made before.
 
 use super::{
-    REPOSITORY, REPOSITORY_DIR, SEARCH_URL, STORE_DIR,
+    REPOSITORY, REPOSITORY_DIR, S3_CA, S3_REGION, S3_URL, SEARCH_URL, STORE_DIR,
     components::{Components, Search},
     exporting::Turn,
-    setting,
+    is_name, setting,
     steps::{ID, INDICES, PARTITIONS, SNAPSHOT_NAMES},
-    stores::{Listing, SNAPSHOTS, Stores, ZEEBE, listing},
+    stores::{Stores, has_partitions, has_shards, listing},
 };
 use crate::{
     attached::Captured,
@@ -17,10 +17,15 @@ use crate::{
     http::{each, text},
     staged::{STILL, facts_now},
 };
-use mainstay_drivers::{Result, attached::URL, engine::Node, progress::Progress};
-use mainstay_model::{Error, backup::Facts, error::shown};
+use mainstay_drivers::{
+    Result,
+    attached::{OpenBucket, URL},
+    engine::Node,
+    progress::Progress,
+};
+use mainstay_model::{Error, backup::Facts};
 use serde_json::Value;
-use std::{collections::BTreeSet, path::Path, time::Duration};
+use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// In the node's directory, followed by the number: a backup that may be in Camunda's stores.
@@ -36,28 +41,43 @@ struct Attempt<'a> {
     id: u64,
 }
 
-pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Captured> {
+/// What the components say of their completed parts.
+struct Made {
+    zeebe_id: u64,
+    zeebe: Value,
+    applications: Vec<Value>,
+    /// `None` if the cluster has none.
+    records: Option<Value>,
+}
+
+impl Made {
+    fn snapshots(&self) -> impl Iterator<Item = &Value> {
+        self.applications.iter().chain(&self.records)
+    }
+}
+
+pub(super) async fn capture(node: &Node, open_bucket: OpenBucket, progress: &Progress) -> Result<Captured> {
     let turn =
         Turn::take(node)?.ok_or_else(|| Error::unavailable("backup_running", "an earlier backup of this cluster is still ending"))?;
     turn.resume(node).await?;
-    let (components, stores) = (Components::find(node).await?, Stores::of(node)?);
+    let (components, stores) = (Components::find(node).await?, Stores::of(node, open_bucket, Duration::from_secs(60))?);
     progress.say("deleting the previous backup from Camunda's own stores");
     let id = next_id(node, &components).await?;
     let (attempt, mut facts) = (Attempt { components: &components, stores: &stores, progress, id }, facts_now(node));
-    let before = stores.listing().await.unwrap_or_default();
     let made = async { turn.pause(node).await.and(Ok(&attempt))?.back_up().await }.await;
     progress.say("resuming exporting");
     let resumed = turn.resume(node).await;
-    let ((zeebe, snapshots), ()) = (made?, resumed?);
+    let (made, ()) = (made?, resumed?);
 
-    let items = stores.items()?;
+    let items = stores.items(Some(made.zeebe_id)).await?;
     let listed = listing(&items);
-    has_all(&before, &listed, &snapshots)?;
-    describe(&mut facts, node, &attempt, &zeebe, &snapshots);
+    has_partitions(&listed, &made.zeebe)?;
+    made.snapshots().try_for_each(|snapshot| has_shards(&listed, snapshot))?;
+    describe(&mut facts, node, &components, &made)?;
     let finish = Box::new(move || {
         let _until_read = &turn;
         let changed = || Error::unavailable("stores_changed", "another program changed Camunda's backup stores while they were read");
-        if listing(&stores.items()?) == listed { Ok(()) } else { Err(changed()) }
+        if listing(&stores.items_now(Some(made.zeebe_id))?) == listed { Ok(()) } else { Err(changed()) }
     });
     Ok(Captured { items, facts, finish })
 }
@@ -79,27 +99,36 @@ async fn next_id(node: &Node, components: &Components) -> Result<u64> {
 }
 
 impl Attempt<'_> {
-    /// Returns Zeebe's report, and what the search server says of each snapshot.
-    async fn back_up(&self) -> Result<(Value, Vec<Value>)> {
-        let (Components { zeebe, applications, search }, id, mut names) = (self.components, self.id, vec![]);
+    async fn back_up(&self) -> Result<Made> {
+        let (Components { zeebe, applications, search }, id, mut snapshots) = (self.components, self.id, vec![]);
+        let failed = |title: &str, why: &str| Err(Error::failed("component_failed", format!("{title} {why}")));
         for application in applications {
             application.start(id).await?;
         }
         for application in applications {
             let report = self.until(application.title, |is_early| application.completed(id, is_early)).await?;
-            let before = names.len();
-            names.extend(each(&report["details"]).map(|part| text(&part["snapshotName"]).to_string()));
-            if names.len() == before || !names.iter().all(|name| is_name(name)) {
-                return Err(Error::failed("component_failed", format!("{} did not name its snapshots", application.title)));
+            let (before, names) = (snapshots.len(), each(&report["details"]).map(|part| text(&part["snapshotName"])).collect::<Vec<_>>());
+            if names.is_empty() || !names.iter().all(|name| is_name(name)) {
+                return failed(application.title, "did not name its snapshots");
+            }
+            for name in names {
+                snapshots.push(self.until(application.title, |_| search.completed(name)).await?);
+            }
+            // The search server calls a snapshot of nothing a success.
+            if indices_in(&snapshots[before..]).is_empty() {
+                return failed(application.title, "made snapshots without any index; check its index prefix");
             }
         }
         search.start(id).await?;
-        let mut snapshots = vec![];
-        for name in names.into_iter().chain([Search::records_name(id)]) {
-            snapshots.push(self.until("the exported records", |_| search.completed(&name)).await?);
+        let name = Search::records_name(id);
+        let records = self.until("the exported records", |_| search.completed(&name)).await?;
+        let zeebe_id = zeebe.start(id).await?;
+        let report = self.until(zeebe.title, |is_early| zeebe.completed(zeebe_id, is_early)).await?;
+        if each(&report["details"]).count() == 0 {
+            return failed(zeebe.title, "did not name the partitions of its backup");
         }
-        zeebe.start(id).await?;
-        Ok((self.until(zeebe.title, |is_early| zeebe.completed(id, is_early)).await?, snapshots))
+        let records = Some(records).filter(|records| each(&records["indices"]).count() > 0);
+        Ok(Made { zeebe_id, zeebe: report, applications: snapshots, records })
     }
 
     /// After a change of a partition's leader, a backup can stay in progress for ever. So it is given up when nothing is written.
@@ -110,7 +139,7 @@ impl Attempt<'_> {
                 return Err(Error::conflict("cancelled", "the backup was cancelled"));
             }
             if listed.is_none_or(|at| at.elapsed() > LIST_EVERY) {
-                let bytes = self.stores.listing().await.map_or(last, |all| all.values().sum());
+                let bytes = self.stores.items(None).await.map_or(last, |all| listing(&all).values().sum());
                 moved = if std::mem::replace(&mut last, bytes) == bytes { moved } else { Instant::now() };
                 listed = Some(Instant::now());
                 self.progress.say(&format!("exporting is soft-paused; backing up {what}, {} MiB so far", bytes >> 20));
@@ -129,38 +158,24 @@ impl Attempt<'_> {
     }
 }
 
-fn is_name(name: &str) -> bool {
-    name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+fn indices_in(snapshots: &[Value]) -> Vec<&str> {
+    snapshots.iter().flat_map(|snapshot| each(&snapshot["indices"]).map(text)).collect()
 }
 
-/// An error unless the directories are those that this backup was written to.
-fn has_all(before: &Listing, now: &Listing, snapshots: &[Value]) -> Result<()> {
-    let elsewhere =
-        |name: &str, what: String| Err(Error::failed("wrong_directory", format!("{name} does not have {what}; check that setting")));
-    if !now.keys().any(|path| path.starts_with(ZEEBE) && !before.contains_key(path)) {
-        return elsewhere(STORE_DIR, "the backup that Zeebe reported".into());
-    }
-    let is_there = |snapshot: &&Value| now.contains_key(&Path::new(SNAPSHOTS).join(format!("snap-{}.dat", text(&snapshot["uuid"]))));
-    match snapshots.iter().find(|snapshot| !is_there(snapshot)) {
-        Some(missing) => elsewhere(REPOSITORY_DIR, format!("the snapshot {}", shown(text(&missing["snapshot"])))),
-        None => Ok(()),
-    }
-}
-
-fn describe(facts: &mut Facts, node: &Node, attempt: &Attempt<'_>, zeebe: &Value, snapshots: &[Value]) {
-    let version = each(&zeebe["details"]).map(|partition| text(&partition["brokerVersion"])).find(|version| is_name(version));
+fn describe(facts: &mut Facts, node: &Node, components: &Components, made: &Made) -> Result<()> {
+    let version = each(&made.zeebe["details"]).map(|partition| text(&partition["brokerVersion"])).find(|version| is_name(version));
     facts.engine_version = version.map_or(facts.engine_version.clone(), Into::into);
-    let titles: Vec<_> = attempt.components.all().map(|component| component.title).collect();
-    facts.contents = Some(format!("{}, exported records", titles.join(", ")));
-    let names: Vec<_> = snapshots.iter().map(|snapshot| text(&snapshot["snapshot"])).collect();
-    let indices = snapshots.iter().flat_map(|snapshot| each(&snapshot["indices"]).map(text));
-    // Newer indices of the same applications have to go before a restore too.
-    let prefixes: BTreeSet<_> = indices.filter_map(|index| index.split(['-', '_']).next()).filter(|prefix| is_name(prefix)).collect();
-    facts.names.extend([URL, SEARCH_URL, REPOSITORY, REPOSITORY_DIR, STORE_DIR].map(|name| (name.into(), setting(node, name))));
+    let titles = components.all().map(|component| component.title).chain(made.records.as_ref().map(|_| "exported records"));
+    facts.contents = Some(titles.collect::<Vec<_>>().join(", "));
+    let names: Vec<_> = made.snapshots().map(|snapshot| text(&snapshot["snapshot"])).collect();
+    let patterns = components.search.selection.to_delete(&indices_in(&made.applications), &indices_in(made.records.as_slice()))?;
+    let settings = [URL, SEARCH_URL, REPOSITORY, REPOSITORY_DIR, STORE_DIR, S3_URL, S3_REGION, S3_CA];
+    facts.names.extend(settings.map(|name| (name.into(), setting(node, name))));
     facts.names.extend([
-        (ID.into(), attempt.id.to_string()),
-        (PARTITIONS.into(), each(&zeebe["details"]).count().to_string()),
+        (ID.into(), made.zeebe_id.to_string()),
+        (PARTITIONS.into(), each(&made.zeebe["details"]).count().to_string()),
         (SNAPSHOT_NAMES.into(), names.join(",")),
-        (INDICES.into(), prefixes.iter().map(|prefix| format!("{prefix}*")).collect::<Vec<_>>().join(",")),
+        (INDICES.into(), Vec::from_iter(patterns).join(",")),
     ]);
+    Ok(())
 }

@@ -1,6 +1,7 @@
-//! The parts of a cluster, and how each starts, reports and deletes its part of a backup. One number names all parts.
+//! The parts of a cluster, and how each starts, reports and deletes its part of a backup. One number names all parts, unless
+//! Zeebe numbers its backups itself.
 
-use super::{RECORDS, REPOSITORY, SEARCH_CA, SEARCH_URL, setting};
+use super::{NEEDS_SEARCH, REPOSITORY, SEARCH_CA, SEARCH_URL, indices::Selection, setting};
 use crate::http::{Api, At, basic, each, text};
 use mainstay_drivers::{Result, attached::URL, engine::Node};
 use mainstay_model::{Error, error::shown};
@@ -8,8 +9,10 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Up to 8.7, and in Optimize.
+/// Up to 8.7, and in applications that run by themselves.
 const BACKUPS: &str = "/actuator/backups";
+const RUNTIME: &str = "/actuator/backupRuntime";
+const HISTORY: &str = "/actuator/backupHistory";
 
 pub(super) struct Component {
     pub title: &'static str,
@@ -27,7 +30,9 @@ pub(super) struct Components {
 pub(super) struct Search {
     api: Api,
     repository: String,
-    records: String,
+    /// The repository's type and settings.
+    pub description: Value,
+    pub selection: Selection,
     is_opensearch: bool,
 }
 
@@ -39,27 +44,23 @@ pub(super) fn api(node: &Node, title: &str, url: &str) -> Api {
 impl Components {
     /// An error if a component is not set up for backups, or has data that no backup would have.
     pub async fn find(node: &Node) -> Result<Components> {
-        let (gateway, search) = (api(node, "Zeebe", URL), Search::find(node).await?);
-        let is_unified = gateway.answer(Method::GET, "/actuator/backupRuntime", None).await?.status != 404;
-        let zeebe = Component { title: "Zeebe", api: gateway.clone(), path: if is_unified { "/actuator/backupRuntime" } else { BACKUPS } };
-        let mut applications = Vec::from_iter(is_unified.then_some(Component {
-            title: "Operate and Tasklist",
-            api: gateway,
-            path: "/actuator/backupHistory",
-        }));
-        let indices = search.indices().await?;
+        let gateway = api(node, "Zeebe", URL);
+        let is_unified = gateway.answer(Method::GET, RUNTIME, None).await?.status != 404;
+        let has_history = is_unified && gateway.answer(Method::GET, HISTORY, None).await?.status != 404;
+        let zeebe = Component { title: "Zeebe", api: gateway.clone(), path: if is_unified { RUNTIME } else { BACKUPS } };
+        let mut applications =
+            Vec::from_iter(has_history.then_some(Component { title: "Operate and Tasklist", api: gateway, path: HISTORY }));
         for (title, url) in [("Operate", "operate_url"), ("Tasklist", "tasklist_url"), ("Optimize", "optimize_url")] {
-            let prefix = format!("{}-", title.to_lowercase());
-            match (is_unified && title != "Optimize", setting(node, url).is_empty()) {
-                (true, _) => {}
-                (false, false) => applications.push(Component { title, api: api(node, title, url), path: BACKUPS }),
-                (false, true) if indices.iter().any(|index| index.starts_with(&prefix)) => {
-                    let why = format!("is missing, but the search server has indices of {title}, which the backup would lack");
-                    return Err(Error::invalid(&format!("settings.{url}"), why));
-                }
-                (false, true) => {}
+            if (!has_history || title == "Optimize") && !setting(node, url).is_empty() {
+                applications.push(Component { title, api: api(node, title, url), path: BACKUPS });
             }
         }
+        if is_unified && applications.iter().all(|application| application.title == "Optimize") {
+            let why = format!("has no {HISTORY}; if Operate and Tasklist run by themselves, set operate_url and tasklist_url");
+            return Err(Error::invalid("settings.url", why).with_hint(NEEDS_SEARCH));
+        }
+        let search = Search::find(node).await?;
+        search.selection.check(&search.indices().await?, &applications.iter().map(|application| application.title).collect::<Vec<_>>())?;
         let found = Components { zeebe, applications, search };
         found.highest_id().await.map(|_| found)
     }
@@ -71,8 +72,7 @@ impl Components {
     pub async fn highest_id(&self) -> Result<u64> {
         let mut highest = 0;
         for component in self.all() {
-            let listed = component.api.ask("listing its backups", Method::GET, component.path, None).await?;
-            highest = each(&listed).filter_map(|backup| backup["backupId"].as_u64()).fold(highest, u64::max);
+            highest = each(&component.backups().await?).filter_map(|backup| backup["backupId"].as_u64()).fold(highest, u64::max);
         }
         Ok(highest)
     }
@@ -91,8 +91,21 @@ impl Components {
 }
 
 impl Component {
-    pub async fn start(&self, id: u64) -> Result<()> {
-        self.api.ask("starting its backup", Method::POST, self.path, Some(&json!({ "backupId": id }))).await.map(drop)
+    pub async fn backups(&self) -> Result<Value> {
+        let needs = |e: Error| if e.is_transient() { e } else { e.with_hint("it needs Camunda 8.2 or later, with backups set up") };
+        self.api.ask("listing its backups", Method::GET, self.path, None).await.map_err(needs)
+    }
+
+    /// Returns the number of the backup. With scheduled or continuous backups, Zeebe refuses any number but its own.
+    pub async fn start(&self, id: u64) -> Result<u64> {
+        let answer = self.api.answer(Method::POST, self.path, Some(&json!({ "backupId": id }))).await?;
+        if answer.status.is_success() {
+            return Ok(id);
+        }
+        let own =
+            if answer.status == 400 && self.path == RUNTIME { Some(self.api.answer(Method::POST, RUNTIME, None).await?) } else { None };
+        let own = own.filter(|own| own.status != 400).unwrap_or(answer);
+        own.body["backupId"].as_u64().filter(|_| own.status.is_success()).ok_or_else(|| self.api.refused("starting its backup", &own))
     }
 
     /// Its report, once it is complete.
@@ -130,11 +143,12 @@ impl Search {
         if about.refuses_login() {
             return Err(Error::invalid("user", format!("{} refuses the login; give it with --username and --password-file", api.name)));
         }
-        api.ask("looking for the snapshot repository", Method::GET, &format!("/_snapshot/{repository}"), None).await?;
+        let found = api.ask("looking for the snapshot repository", Method::GET, &format!("/_snapshot/{repository}"), None).await?;
         Ok(Search {
             api,
+            description: found[&repository].clone(),
             repository,
-            records: setting(node, RECORDS),
+            selection: Selection::of(node),
             is_opensearch: about.body["version"]["distribution"] == "opensearch",
         })
     }
@@ -153,7 +167,7 @@ impl Search {
     }
 
     pub async fn start(&self, id: u64) -> Result<()> {
-        let mut request = json!({ "indices": self.records, "include_global_state": false });
+        let mut request = json!({ "indices": self.selection.records(), "include_global_state": false });
         if !self.is_opensearch {
             request["feature_states"] = json!(["none"]);
         }

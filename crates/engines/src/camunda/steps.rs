@@ -1,7 +1,7 @@
 //! The restore, which a person does: only they can stop and start Camunda. The search server comes before Zeebe.
 
 use super::{
-    REPOSITORY, REPOSITORY_DIR, SEARCH_URL, STORE_DIR,
+    REPOSITORY, REPOSITORY_DIR, S3_CA, S3_REGION, S3_URL, SEARCH_URL, STORE_DIR, buckets,
     stores::{SNAPSHOTS, ZEEBE},
 };
 use crate::attached::{check_files, quoted};
@@ -12,10 +12,16 @@ use mainstay_model::backup::{Facts, RestoreStep};
 pub(super) const ID: &str = "backup_id";
 pub(super) const PARTITIONS: &str = "partitions";
 pub(super) const SNAPSHOT_NAMES: &str = "snapshots";
-pub(super) const INDICES: &str = "indices";
+pub(super) const INDICES: &str = "index_patterns";
+/// In its place in older backups: only the first word of the names.
+const FIRST_WORDS: &str = "indices";
+
+fn fact<'a>(facts: &'a Facts, key: &str) -> &'a str {
+    facts.names.get(key).map_or("", |value| value.trim_end_matches('/'))
+}
 
 pub(super) fn steps(facts: &Facts) -> Vec<RestoreStep> {
-    let name = |key: &str| facts.names.get(key).map_or("", |value| value.trim_end_matches('/'));
+    let name = |key: &str| fact(facts, key);
     let (version, partitions) = (&facts.engine_version, name(PARTITIONS));
     let prepare = RestoreStep::new(
         "Prepare the cluster, then stop Camunda",
@@ -28,8 +34,9 @@ pub(super) fn steps(facts: &Facts) -> Vec<RestoreStep> {
     );
     let brokers = RestoreStep::new(
         "Restore every broker",
-        "On each broker, move its data directory away, then run this in Camunda's directory. In a container, set ZEEBE_RESTORE=true and \
-         ZEEBE_RESTORE_FROM_BACKUP_ID for one start instead. Wait for \"Successfully restored broker from backup\".",
+        "On each broker, move its data directory away, then run this in Camunda's directory. In a container, set ZEEBE_RESTORE=true, \
+         ZEEBE_RESTORE_FROM_BACKUP_ID and, from Camunda 8.8 on, SPRING_PROFILES_ACTIVE=restore instead, and remove them after that one \
+         start. Wait for \"Successfully restored broker from backup\".",
         [format!("bin/restore --backupId={}", quoted(name(ID)))],
     );
     let start = RestoreStep::new(
@@ -39,42 +46,69 @@ pub(super) fn steps(facts: &Facts) -> Vec<RestoreStep> {
         [("-X POST ", "exporting/resume"), ("", "health")]
             .map(|(how, path)| format!("curl -sS {how}{}", quoted(&format!("{}/actuator/{path}", name(URL))))),
     );
-    [check_files(), prepare].into_iter().chain(search_steps(facts)).chain([brokers, start]).collect()
+    vec![check_files(), prepare, put_back(facts), delete_indices(facts), restore_snapshots(facts), brokers, start]
 }
 
-fn search_steps(facts: &Facts) -> [RestoreStep; 3] {
-    let name = |key: &str| facts.names.get(key).map_or("", |value| value.trim_end_matches('/'));
-    let (repository, store) = (quoted(name(REPOSITORY_DIR)), quoted(name(STORE_DIR)));
-    let curl = |method: &str, path: &str| format!("curl -sS --fail-with-body $LOGIN -X {method} \"$SEARCH\"{}", quoted(path));
-    let registered = format!("/_snapshot/{}", name(REPOSITORY));
-    let put_back = |from: &str, to: &str| {
-        format!(
-            "find {to}/ -mindepth 1 -delete && cp -r \"$DIR/{from}/.\" {to} && chmod -R --reference={to} {to}/ && chown -R --reference={to} {to}/"
-        )
+fn curl(method: &str, path: &str) -> String {
+    format!("curl -sS --fail-with-body $LOGIN -X {method} \"$SEARCH\"{}", quoted(path))
+}
+
+/// Of what the stores have now, only the repository's list of snapshots is deleted: the search server would take the newest one.
+fn put_back(facts: &Facts) -> RestoreStep {
+    let is_bucket = |store: &str| fact(facts, store).starts_with(buckets::SCHEME);
+    let options = [("--endpoint-url", S3_URL), ("--region", S3_REGION), ("--ca-bundle", S3_CA)];
+    let options = options.iter().filter(|(_, key)| !fact(facts, key).is_empty());
+    let aws: String = options.map(|(option, key)| format!(" {option} {}", quoted(fact(facts, key)))).collect();
+    let copy = |from: &str, store: &str| match quoted(&format!("{}/", fact(facts, store))) {
+        to if is_bucket(store) => format!("aws{aws} s3 cp --recursive --only-show-errors \"$DIR/{from}\" {to}"),
+        to => format!("cp -r \"$DIR/{from}/.\" {to} && chmod -R --reference={to} {to} && chown -R --reference={to} {to}"),
     };
-    let files = vec![
-        format!("SEARCH={} LOGIN=''", quoted(name(SEARCH_URL))),
+    let forget = match quoted(&format!("{}/", fact(facts, REPOSITORY_DIR))) {
+        at if is_bucket(REPOSITORY_DIR) => format!("aws{aws} s3 rm --recursive --only-show-errors {at} --exclude '*' --include 'index-*'"),
+        at => format!("find {at} -maxdepth 1 -name 'index-*' -delete"),
+    };
+    let registered = format!("/_snapshot/{}", fact(facts, REPOSITORY));
+    let commands = [
+        format!("SEARCH={} LOGIN=''", quoted(fact(facts, SEARCH_URL))),
         curl("GET", &registered) + " | sed 's/^{\"[^\"]*\"://; s/}$//; s/\"uuid\":\"[^\"]*\",//' > \"$DIR/repository.json\"",
         curl("DELETE", &registered),
-        put_back(SNAPSHOTS, &repository),
-        put_back(ZEEBE, &store),
+        forget,
+        copy(SNAPSHOTS, REPOSITORY_DIR),
+        copy(ZEEBE, STORE_DIR),
         curl("PUT", &registered) + " -H 'Content-Type: application/json' -d @\"$DIR/repository.json\"",
     ];
-    let list = curl("GET", &format!("/_cat/indices/{}?h=index", name(INDICES)));
-    let delete = format!("for index in $({list}); do {}\"$index\"; done", curl("DELETE", "/"));
-    let restore = name(SNAPSHOT_NAMES).split(',').map(|one| curl("POST", &format!("{registered}/{one}/_restore?wait_for_completion=true")));
-    [
-        RestoreStep::new(
-            "Put the files back into Camunda's stores",
-            "This deletes what both directories have now. For another cluster, change the address and the directories. If the search \
-             server needs a login, set LOGIN to curl's options for it, such as --netrc.",
-            files,
-        ),
-        RestoreStep::new(
-            "Delete Camunda's indices",
-            "All changes since the backup are lost. The first command lists the indices; check that they are all Camunda's.",
-            [list, delete],
-        ),
-        RestoreStep::new("Restore every snapshot", "Each answer must have \"failed\":0.", restore),
-    ]
+    let key = if is_bucket(STORE_DIR) || is_bucket(REPOSITORY_DIR) { " The AWS CLI needs a key that may write and delete." } else { "" };
+    let text = format!(
+        "The repository loses all snapshots that are newer than the backup. For another cluster, change the address and the stores. If \
+         the search server needs a login, set LOGIN to curl's options for it, such as --netrc.{key}"
+    );
+    RestoreStep::new("Put the files back into Camunda's stores", text, commands)
+}
+
+fn delete_indices(facts: &Facts) -> RestoreStep {
+    let (patterns, warning) = match facts.names.get(INDICES) {
+        Some(patterns) => (patterns.as_str(), ""),
+        None => (fact(facts, FIRST_WORDS), " For this older backup, the list may have indices of other installations on the same server."),
+    };
+    let plain = |c: char| match c {
+        '*' => ".*".into(),
+        _ if c.is_alphanumeric() || "-_".contains(c) => c.to_string(),
+        '.' | '+' | '(' | ')' | '{' | '}' | '$' => format!("[{c}]"),
+        _ => ".".into(),
+    };
+    let choices: Vec<String> = patterns.split(',').map(|pattern| pattern.chars().map(plain).collect()).collect();
+    let filter = quoted(&format!("$1 ~ /^({})$/ {{ print $1 }}", choices.join("|")));
+    let list = format!("{} | awk {filter} | tee \"$DIR/indices\"", curl("GET", "/_cat/indices?h=index"));
+    let delete = format!("for index in $(cat \"$DIR/indices\"); do {}\"$index\"; done", curl("DELETE", "/"));
+    let text = format!(
+        "All changes since the backup are lost. The first command lists the indices in $DIR/indices, and the second deletes them. In \
+         between, remove any line that is not this cluster's.{warning}"
+    );
+    RestoreStep::new("Delete Camunda's indices", text, [list, delete])
+}
+
+fn restore_snapshots(facts: &Facts) -> RestoreStep {
+    let restore = |name| curl("POST", &format!("/_snapshot/{}/{name}/_restore?wait_for_completion=true", fact(facts, REPOSITORY)));
+    let names = fact(facts, SNAPSHOT_NAMES).split(',').filter(|name| !name.is_empty());
+    RestoreStep::new("Restore every snapshot", "Each answer must have \"failed\":0.", names.map(restore))
 }

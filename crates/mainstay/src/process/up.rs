@@ -273,7 +273,7 @@ pub(super) async fn serve_agent_of(
     };
     let agent = Agent::open(mainstay_agent::Parts {
         data_dir: data_dir.into(),
-        engines: mainstay_engines::all(),
+        engines: mainstay_engines::with_buckets(mainstay_storages::open_bucket),
         runtime,
         storages,
         endpoint: Arc::new(Gateway(mainstay_gateway::Client::new(gateway::socket(data_dir)?))),

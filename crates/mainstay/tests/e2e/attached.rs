@@ -5,7 +5,7 @@ use crate::{
     clients::{curl, project, stubbed},
     support::{Mainstay, said},
 };
-use mainstay_testkit::until;
+use mainstay_testkit::{servers::Moto, until};
 use serde_json::{Value, json};
 use std::{
     io::{BufRead, BufReader},
@@ -53,7 +53,8 @@ fn follow_steps(m: &Mainstay, backup: &Value, dir: &Path, own: &str, without: &s
 fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
     let Some(etcd) = unpacked("etcd") else { return };
     let stub = stubbed("rke2", &["etcd", "etcdctl", "etcdutl"].map(|name| (name, etcd.join("usr/bin").join(name))));
-    let (data, bin, port) = (stub.path().join("data"), stub.path().join("usr/bin"), 9345);
+    let (data, bin, port) = (stub.path().join("data"), stub.path().join("opt/rke2/bin"), 9345);
+    std::fs::create_dir_all(stub.path().join("opt/rke2")).and_then(|()| std::fs::rename(stub.path().join("usr/bin"), &bin)).unwrap();
     let host = format!("127.250.{}.{}", std::process::id() / 250 % 250, std::process::id() % 250 + 1);
     let start = || {
         Server::start(Command::new(bin.join("rke2")).args([
@@ -72,7 +73,13 @@ fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
     let (dir, url) = (format!("data_dir={}", data.display()), format!("url=https://{host}:{port}"));
     assert_eq!(m.cli(&["cluster", "attach", "kube", "--engine", "rke2", "--set", &dir, "--set", &url])["status"], "running");
     m.cli(&["schedule", "pause", "kube"]);
+    // One snapshot of the server's own, and one that an interrupted backup has left.
+    let node = std::fs::read_dir(m.data().join("nodes")).unwrap().next().unwrap().unwrap().file_name();
+    let (snapshots, node) = (data.join("server/db/snapshots"), node.to_str().unwrap().replace('_', "-"));
+    std::fs::create_dir(&snapshots).unwrap();
+    ["mainstay-by-hand-1", &format!("mainstay-{node}-0-1")].iter().for_each(|name| std::fs::write(snapshots.join(name), "").unwrap());
     let backup = m.cli(&["backup", "create", "kube"]);
+    assert_eq!(std::fs::read_to_string(data.join("listed")).unwrap(), "mainstay-by-hand-1");
     let id = backup["id"].as_str().unwrap();
     assert_eq!((&backup["proof"], &backup["engine_version"]), (&json!("verified"), &json!("1.33.1+rke2r1")));
     for refused in [&["cluster", "stop", "kube", "--yes"][..], &["node", "add", "kube"], &["cluster", "credentials", "kube"]] {
@@ -87,8 +94,7 @@ fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
     drop(server);
     assert_eq!(m.cli(&["cluster", "show", "kube"])["status"], "unreachable");
     ["server/db", "server/token"].iter().for_each(|lost| std::fs::rename(data.join(lost), data.join(lost.replace('/', "-"))).unwrap());
-    let own = format!("PATH={}:$PATH; systemctl() {{ :; }}; kubectl() {{ :; }}", bin.display());
-    follow_steps(&m, &backup, stub.path(), &own, "Join the other servers again, one at a time");
+    follow_steps(&m, &backup, stub.path(), "systemctl() { :; }; kubectl() { :; }", "Join the other servers again, one at a time");
     let _server = start();
     assert!(keys(&["get", "/registry/pods/web"]).contains("kept"));
     m.cli(&["cluster", "delete", "kube", "--yes"]);
@@ -165,9 +171,21 @@ impl Camunda {
     /// In the broker and in every application.
     fn start_process(&self, name: &str) {
         std::fs::write(self.dir.path().join("state"), name).unwrap();
-        for index in ["operate-list-view", "optimize-process", &format!("zeebe-record_{name}")] {
+        self.export("", "zeebe-record", name);
+    }
+
+    fn export(&self, prefix: &str, records: &str, name: &str) {
+        let optimize = [format!("{prefix}optimize-process-definition_v6"), format!("{prefix}optimize-process-instance-{name}_v8")];
+        for index in optimize.into_iter().chain([format!("{prefix}operate-list-view-8.3.0_"), format!("{records}_{name}_8.8.3_2025-06-03")])
+        {
             assert!(curl(&self.search, "PUT", &format!("/{index}/_doc/{name}?refresh=true"), &["--json", "{}"]).is_some());
         }
+    }
+
+    /// The ids of all documents in these indices.
+    fn documents(&self, indices: &str) -> Vec<Value> {
+        let found = curl(&self.search, "GET", &format!("/{indices}/_search"), &[]).unwrap();
+        found["hits"]["hits"].as_array().unwrap().iter().map(|hit| hit["_id"].clone()).collect()
     }
 
     fn attach(&self, m: &Mainstay, more: &[&str]) -> crate::support::Said {
@@ -225,7 +243,7 @@ fn killed_at(m: &mut Mainstay, camunda: &Camunda, step: &str) {
         (&json!(false), &json!("completed"), &json!("verified")),
         "{backup}"
     );
-    assert_eq!(std::fs::read_dir(camunda.dir.path().join("store/contents")).unwrap().count(), 1, "{step}");
+    assert_eq!(std::fs::read_dir(camunda.dir.path().join("store/contents/1")).unwrap().count(), 1, "{step}");
 }
 
 #[test]
@@ -245,8 +263,7 @@ fn a_backup_of_camunda_is_whole_or_none_and_exporting_goes_on() {
     std::fs::remove_file(dir.join("state")).unwrap();
     std::fs::write(dir.join(".curlrc"), "user = backup:s3cret").unwrap();
     follow_steps(&m, &backup, dir, "", "");
-    let found = curl(&camunda.search, "GET", "/_search", &[]).unwrap();
-    assert_eq!(found["hits"]["hits"].as_array().unwrap().iter().map(|hit| &hit["_id"]).collect::<Vec<_>>(), ["first"; 3]);
+    assert_eq!(camunda.documents("*"), ["first"; 4]);
     assert_eq!(std::fs::read_to_string(dir.join("state")).unwrap(), "first");
 
     m.cli(&["backup", "delete", backup["id"].as_str().unwrap(), "--yes"]);
@@ -262,4 +279,91 @@ fn a_backup_of_camunda_is_whole_or_none_and_exporting_goes_on() {
     m.cli(&["cluster", "backup-policy", "flows", "--apply", "--yes"]);
     let kept = |status: &str| backups(&m).iter().filter(|backup| backup["status"] == status).count();
     assert_eq!((kept("completed"), kept("failed")), (3, 3));
+}
+
+/// Returns the settings with which it was attached.
+fn refuses_what_it_cannot_read(m: &Mainstay, camunda: &Camunda, s3_url: &str) -> Vec<String> {
+    let key = camunda.dir.path().join("key");
+    let mut settings: Vec<String> = vec![];
+    let mut refused = |why: &str, then: &[&str]| {
+        let said = camunda.attach(m, &settings.iter().map(String::as_str).collect::<Vec<_>>());
+        assert!(said.code != 0 && said.err.contains(why) && !said.err.contains(SECRET_KEY), "{why}: {}", said.err);
+        settings.extend(then.iter().flat_map(|setting| ["--set".to_string(), setting.to_string()]));
+    };
+    camunda.stub(json!({ "relational": true, "type": "gcs", "prefix": "acme-prod-" }));
+    refused("not a relational database", &[]);
+    camunda.stub(json!({ "relational": false }));
+    camunda.export("acme-prod-", "acme-zeebe", "first");
+    refused("acme-", &[&format!("optimize_url={}/optimize", camunda.url)]);
+    refused("set it to acme-zeebe_*", &["record_indices=acme-zeebe*"]);
+    camunda.export("acme-test-", "acme-zeebe-test", "theirs");
+    refused("matches both", &["other_indices=acme-test-*,acme-zeebe-test_*"]);
+    refused("of the type gcs", &["repository_dir=s3://camunda/other"]);
+    camunda.stub(json!({ "type": "s3", "s3": s3_url }));
+    refused("must be s3://camunda/repository", &["repository_dir=s3://camunda/repository/", "store_dir=gs://camunda/store"]);
+    refused("are not supported", &["store_dir=s3://camunda/store"]);
+    refused("is required for a store on S3", &[&format!("s3_url={}", camunda.url), &format!("s3_key_file={}", key.display())]);
+    std::fs::write(&key, format!("[default]\naws_access_key_id = AK\naws_secret_access_key = {SECRET_KEY}\n")).unwrap();
+    std::fs::set_permissions(&key, PermissionsExt::from_mode(0o644)).unwrap();
+    refused("chmod 600", &[]);
+    std::fs::set_permissions(&key, PermissionsExt::from_mode(0o600)).unwrap();
+    refused("rejected the access key", &[&format!("s3_url={s3_url}")]);
+    settings
+}
+
+const SECRET_KEY: &str = "the-secret-access-key";
+
+/// Its indices have prefixes, another installation shares its search server, and Zeebe makes scheduled backups of its own.
+#[test]
+fn camunda_is_backed_up_from_s3_and_restored_beside_another_installation() {
+    if !Command::new("aws").arg("--version").output().is_ok_and(|out| out.status.success()) {
+        return mainstay_testkit::missing("the AWS CLI is not installed");
+    }
+    let Some((moto, camunda)) = Moto::start().and_then(|moto| Some((moto, Camunda::start()?))) else { return };
+    let (m, dir) = (Mainstay::start(), camunda.dir.path());
+    moto.bucket("camunda", false);
+    moto.ask("PUT", "camunda/store/");
+    let settings = refuses_what_it_cannot_read(&m, &camunda, &format!("http://{}", moto.address));
+    let attach = |more: &[&str]| camunda.attach(&m, &settings.iter().map(String::as_str).chain(more.iter().copied()).collect::<Vec<_>>());
+    assert_eq!(attach(&[]).json()["status"], "running");
+    m.cli(&["schedule", "pause", "flows"]);
+    std::fs::write(dir.join("state"), "small").unwrap();
+    for (set, why) in [
+        (json!({ "lose": "manifests/2/" }), "does not have partition 2"),
+        (json!({ "lose": "repository/indices/" }), "lacks shards"),
+        (json!({ "lose": "^$", "prefix": "absent-" }), "without any index"),
+    ] {
+        camunda.stub(set);
+        let refused = m.say(&["backup", "create", "flows"]);
+        assert!(refused.err.contains(why), "{why}: {}", refused.err);
+    }
+    // More than one request reads.
+    let state: String = (0..1_300_000).map(|n| format!("{n}\n")).collect();
+    std::fs::write(dir.join("state"), &state).unwrap();
+    camunda.stub(json!({ "prefix": "acme-prod-", "scheduled": true }));
+    let backup = m.cli(&["backup", "create", "flows"]);
+    assert_eq!(
+        (&backup["proof"], &backup["contents"]),
+        (&json!("verified"), &json!("Operate and Tasklist, Optimize, Zeebe, exported records"))
+    );
+    assert!(attach(&["--set", "store_dir=s3://camunda/elsewhere"]).err.contains("does not have partition 1"));
+    let shown = [m.cli(&["restore", "steps", backup["id"].as_str().unwrap()]), m.cli(&["cluster", "show", "flows"])].map(|v| v.to_string());
+    assert!(shown[0].contains("SPRING_PROFILES_ACTIVE=restore") && !shown.concat().contains(SECRET_KEY));
+
+    // A later backup takes the place of this one in the repository, and Zeebe's store is lost.
+    camunda.export("acme-prod-", "acme-zeebe", "second");
+    camunda.export("acme-test-", "acme-zeebe-test", "later");
+    std::fs::write(dir.join("state"), "second").unwrap();
+    camunda.stub(json!({ "lose": format!("/{}/", camunda.stub(json!({}))["highest"]) }));
+    m.cli(&["cluster", "backup-policy", "flows", "--manual-limit", "off"]);
+    m.cli(&["backup", "create", "flows"]);
+    std::fs::remove_file(dir.join("state")).unwrap();
+    std::fs::write(dir.join(".curlrc"), "user = backup:s3cret").unwrap();
+    moto.ask("PUT", "camunda/repository/notes");
+    let own = "for name in ${!AWS_@}; do unset $name; done; export AWS_SHARED_CREDENTIALS_FILE=$PWD/key AWS_CONFIG_FILE=/dev/null \
+               AWS_EC2_METADATA_DISABLED=true";
+    follow_steps(&m, &backup, dir, own, "");
+    assert_eq!(camunda.documents("acme-prod-*,acme-zeebe_*"), ["first"; 4]);
+    assert_eq!(camunda.documents("acme-test-*,acme-zeebe-test_*").len(), 8);
+    assert!(std::fs::read_to_string(dir.join("state")).unwrap() == state && dir.join("repository/notes").exists());
 }

@@ -5,6 +5,7 @@
 //! back is held against its name. Where the server can, a name that is taken is refused by it
 //! (`If-None-Match`); where it cannot, it is asked first.
 
+mod bucket;
 mod client;
 mod doctor;
 mod lifecycle;
@@ -16,6 +17,7 @@ mod place;
 mod sign;
 mod xml;
 
+pub use bucket::open_bucket;
 pub use client::{Client, Limits};
 pub use multipart_journal::Notes;
 

@@ -1,0 +1,85 @@
+//! Stores on S3. The key is in a file on Mainstay's host, so that its secret is in no setting, backup or log.
+
+use super::{S3_CA, S3_KEY, S3_REGION, S3_URL, setting};
+use crate::summed::Item;
+use mainstay_drivers::{
+    Result,
+    attached::{Bucket, OpenBucket},
+    engine::Node,
+    storage::{PathStyle, S3Place},
+};
+use mainstay_model::{Error, Secret, error::shown};
+use std::{collections::BTreeMap, os::unix::fs::MetadataExt, path::PathBuf, sync::Arc, time::Duration};
+
+pub(super) const SCHEME: &str = "s3://";
+
+/// `location` is `BUCKET[/PATH]`, from the setting `name`.
+pub(super) fn open(node: &Node, name: &str, location: &str, open_bucket: OpenBucket, patience: Duration) -> Result<Arc<dyn Bucket>> {
+    let refuse = |name: &str, why: &str| Error::invalid(&format!("settings.{name}"), why.to_string());
+    let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
+    if !super::is_name(bucket) {
+        return Err(refuse(name, "must be s3://BUCKET or s3://BUCKET/PATH"));
+    }
+    let given = |name| Some(setting(node, name)).filter(|value| !value.is_empty());
+    let required =
+        |name| given(name).ok_or_else(|| refuse(name, "is required for a store on S3; `mainstay engine show camunda` explains it"));
+    let endpoint = required(S3_URL)?;
+    let (access_key, secret) = key_in_file(&required(S3_KEY)?).map_err(|why| refuse(S3_KEY, &why))?;
+    let ca = given(S3_CA).map(std::fs::read_to_string).transpose().map_err(|e| refuse(S3_CA, &format!("cannot be read: {e}")))?;
+    let (bucket, prefix) = (bucket.into(), prefix.trim_matches('/').into());
+    let place = S3Place { endpoint, bucket, prefix, s3_region: given(S3_REGION), path_style: PathStyle::Auto, access_key, ca };
+    open_bucket(&place, &secret, patience).map_err(|e| {
+        let name = if e.field.as_deref() == Some("ca") { S3_CA } else { S3_URL };
+        e.with_field(&format!("settings.{name}"))
+    })
+}
+
+/// Errors show neither the content nor the path, which may be a secret that was typed in its place.
+fn key_in_file(path: &str) -> Result<(String, Secret), String> {
+    let about = std::fs::metadata(path).ok().filter(|about| path.starts_with('/') && about.is_file() && about.len() < 1 << 16);
+    if about.ok_or("must be the full path of a small file on Mainstay's host")?.mode() & 0o007 != 0 {
+        return Err("is open to all users of the host; restrict it with chmod 600".into());
+    }
+    let form = "must have one key: a line aws_access_key_id = ID, a line aws_secret_access_key = SECRET, and no session token";
+    Ok(key_in(&std::fs::read_to_string(path).map_err(|e| format!("cannot be read: {e}"))?).ok_or(form)?)
+}
+
+/// In the format of AWS's credentials file.
+fn key_in(text: &str) -> Option<(String, Secret)> {
+    let values = |name: &str| {
+        let lines = text.lines().filter_map(|line| line.split_once('='));
+        lines.filter(|(key, _)| key.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value.trim()).collect::<Vec<_>>()
+    };
+    let is_word = |value: &str| !value.is_empty() && value.chars().all(|c| c.is_ascii_graphic());
+    match (&*values("aws_access_key_id"), &*values("aws_secret_access_key"), &*values("aws_session_token")) {
+        ([id], [secret], []) if is_word(id) && is_word(secret) => Some((id.to_string(), Secret::new(*secret))),
+        _ => None,
+    }
+}
+
+/// The objects as files, without their directories. Blocks.
+pub(super) fn items(bucket: &Arc<dyn Bucket>) -> Result<BTreeMap<PathBuf, Item>> {
+    let item = |(key, size): (String, u64)| {
+        if key.contains(['\n', '\0']) || key.split('/').any(|part| ["", ".", ".."].contains(&part)) {
+            return Err(Error::failed("unexpected_file", format!("the object {} cannot be a file; move it out of the store", shown(&key))));
+        }
+        let (path, bucket) = (PathBuf::from(&key), bucket.clone());
+        Ok((path, Item::Remote { open: Box::new(move || Ok(bucket.open(&key, size))), size }))
+    };
+    // Consoles make an empty object for each folder.
+    let is_folder = |(key, size): &(String, u64)| *size == 0 && (key.is_empty() || key.ends_with('/'));
+    bucket.list()?.into_iter().filter(|object| !is_folder(object)).map(item).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_key_file_has_exactly_one_lasting_key() {
+        let read = |text: &str| super::key_in(text).map(|(id, secret)| format!("{id} {}", secret.reveal()));
+        let good = "[default]\r\n# aws_access_key_id = old\r\naws_access_key_id = AK\r\nAWS_SECRET_ACCESS_KEY=a/b=\r\n";
+        assert_eq!(read(good).as_deref(), Some("AK a/b="));
+        for bad in ["", "secret", &good.replace("AK", ""), &good.repeat(2), &format!("{good}aws_session_token = x")] {
+            assert_eq!(read(bad), None, "{bad}");
+        }
+    }
+}
