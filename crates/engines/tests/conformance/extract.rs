@@ -306,7 +306,7 @@ async fn a_hypertable_comes_as_a_file_with_all_its_rows() {
         SELECT create_hypertable('readings', 'at');
         INSERT INTO readings SELECT '2026-01-01 UTC'::timestamptz + n * interval '1 hour', n FROM generate_series(1, 500) n";
     const HELD: &str = "SELECT count(*), md5(string_agg(r::text, ',' ORDER BY at)) FROM readings r";
-    on_newest(async |bed| {
+    everywhere(async |bed| {
         if bed.engine.info().name != "timescaledb" {
             return;
         }
