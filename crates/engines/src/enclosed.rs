@@ -8,7 +8,7 @@ use mainstay_drivers::{
 use mainstay_model::Error;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use sha2::{Digest, Sha256};
-use std::{net::IpAddr, os::fd::AsFd};
+use std::{net::IpAddr, os::fd::AsFd, path::Path};
 
 /// The node's own address. An isolated instance has one that no cluster gets, as it may share the network with the node.
 pub(crate) fn address(node: &Node) -> IpAddr {
@@ -18,11 +18,21 @@ pub(crate) fn address(node: &Node) -> IpAddr {
 
 /// The process of the isolated instance, which works in `paths.run`.
 pub(crate) async fn process(node: &Node) -> Result<u32> {
-    let (prefix, run) = (format!("{}.", node.plan.id), node.paths.run.canonicalize()?);
+    let prefix = format!("{}.", node.plan.id);
     let mut all = node.runtime.list().await?.into_iter().filter(|instance| instance.id.0.starts_with(&prefix));
-    let found =
-        all.find_map(|instance| instance.pid.filter(|pid| std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|at| at == run)));
+    let found = all.find_map(|instance| instance.pid.filter(|pid| works_in(*pid, &node.paths.run)));
     found.map(i32::unsigned_abs).ok_or_else(|| Error::unavailable(NO_SERVER, format!("{} does not accept connections", node.plan.name)))
+}
+
+/// Only root sees the directory of a program that has capabilities. Everybody sees its arguments, which name a file there.
+fn works_in(pid: i32, dir: &Path) -> bool {
+    match std::fs::read_link(format!("/proc/{pid}/cwd")) {
+        Ok(at) => dir.canonicalize().is_ok_and(|dir| dir == at),
+        Err(_) => std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|all| {
+            let is_there = |file: &str| Path::new(file).parent() == Some(dir);
+            String::from_utf8_lossy(&all).split('\0').any(|word| word.find('/').is_some_and(|at| is_there(&word[at..])))
+        }),
+    }
 }
 
 /// On a thread of its own, as that cannot come back.

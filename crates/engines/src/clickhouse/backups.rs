@@ -30,17 +30,21 @@ use std::{
 
 const DIR: &str = "backup";
 const ROWS: &str = "rows.";
+/// In the names of the facts. Backups without it have deleted rows in their counts.
+const WITHOUT_DELETED: &str = "rows_without_deleted";
 
 /// The tables of customers, without those that views have made for themselves.
 const TABLES: &str = "SELECT t.database, t.name, t.engine = 'MergeTree' AND position(t.engine_full, 'TTL') = 0, p.rows, p.parts, \
-    t.engine LIKE '%MergeTree' FROM system.tables AS t LEFT JOIN (SELECT database, table, sum(rows) AS rows, sum(cityHash64(name)) AS \
-    parts FROM system.parts WHERE active GROUP BY database, table) AS p ON p.database = t.database AND p.table = t.name \
+    t.engine LIKE '%MergeTree', extract(t.create_table_query, '^CREATE TABLE (.*?) [(]') FROM system.tables AS t LEFT JOIN (SELECT \
+    database, table, sum(rows) AS rows, sum(cityHash64(name)) AS parts FROM system.parts WHERE active GROUP BY database, table) AS p \
+    ON p.database = t.database AND p.table = t.name \
     WHERE lower(t.database) NOT IN ('system', 'information_schema') AND NOT t.is_temporary AND NOT startsWith(t.name, '.')";
+const VIEWS: &str = "SELECT create_table_query FROM system.tables WHERE engine = 'MaterializedView'";
 
 #[derive(PartialEq)]
 struct Table {
-    /// `None` where merges or time change the number.
-    rows: Option<u64>,
+    /// With deleted rows that no merge has dropped yet. `None` where merges, views or time change what a query finds.
+    stored_rows: Option<u64>,
     /// Changes with every write.
     parts: String,
     has_checksums: bool,
@@ -48,13 +52,43 @@ struct Table {
 
 /// By their quoted names.
 async fn tables(node: &Node) -> Result<BTreeMap<String, Table>> {
+    // A refreshable view writes as soon as it is restored, and other views may pass that on.
+    let views = rows(node, "listing views", VIEWS).await?.concat();
+    let any_refreshes = views.iter().any(|view| view.contains(" REFRESH "));
     let table = |row: Vec<String>| {
-        let [database, name, is_steady, rows, parts, has_checksums] = <[String; 6]>::try_from(row).ok()?;
-        let table = Table { rows: rows.parse().ok().filter(|_| is_steady == "1"), parts, has_checksums: has_checksums == "1" };
+        let [database, name, is_steady, rows, parts, has_checksums, as_in_sql] = <[String; 7]>::try_from(row).ok()?;
+        let is_refreshed = any_refreshes && views.iter().any(|view| view.contains(&format!(" TO {as_in_sql} ")));
+        let stored_rows = rows.parse().ok().filter(|_| is_steady == "1" && !is_refreshed);
+        let table = Table { stored_rows, parts, has_checksums: has_checksums == "1" };
         Some((format!("{}.{}", quoted('`', &database), quoted('`', &name)), table))
     };
     let all: Option<_> = rows(node, "counting rows", TABLES).await?.into_iter().map(table).collect();
     all.ok_or_else(|| Error::failed("engine_refused", format!("{} did not list its tables as expected", node.plan.name)))
+}
+
+async fn count_rows(node: &Node, table: &str) -> Result<u64> {
+    let found = rows(node, "counting rows", &format!("SELECT count() FROM {table}")).await?.concat().concat();
+    found.parse().map_err(|_| Error::failed("engine_refused", format!("{} did not count the rows of {}", node.plan.name, shown(table))))
+}
+
+async fn compare_rows(node: &Node, facts: &Facts) -> Result<Check> {
+    let (now, mut compared, mut differences) = (tables(node).await?, 0, vec![]);
+    for key in facts.estimates.keys() {
+        let name = key.trim_start_matches(ROWS);
+        match (now.get(name).map(|table| table.stored_rows), facts.exact.get(key)) {
+            (None, _) => differences.push(format!("{} is missing", shown(name))),
+            (Some(Some(stored)), Some(had)) => {
+                let has = if facts.names.contains_key(WITHOUT_DELETED) { count_rows(node, name).await? } else { stored };
+                compared += 1;
+                differences.extend((has != *had).then(|| format!("{} has {has} rows, but had {had}", shown(name))));
+            }
+            _ => {}
+        }
+    }
+    Ok(match differences.is_empty() {
+        true => Check::new("row_counts", true, format!("{} restored; rows compared in {compared}", count(now.len(), "table"))),
+        false => Check::new("row_counts", false, differences.join("; ")),
+    })
 }
 
 /// Runs a `BACKUP` or a `RESTORE` in the server's background, as long as something is written below `writes`.
@@ -81,7 +115,7 @@ impl Backups for ClickHouse {
     fn note(&self) -> Option<&'static str> {
         Some(
             "Tables of the MergeTree and Log families are backed up with their rows. Others, such as Join and Memory, come back empty. \
-             Detached partitions and tables are left out.",
+             Detached partitions and tables are left out. Refreshable views refresh when they are restored.",
         )
     }
 
@@ -96,10 +130,21 @@ impl Backups for ClickHouse {
             progress,
         )
         .await?;
-        for (name, table) in tables(node).await?.into_iter().filter(|(name, _)| before.contains_key(name)) {
-            facts.exact.extend(table.rows.filter(|_| before[&name] == table).map(|rows| (format!("{ROWS}{name}"), rows)));
-            facts.estimates.insert(format!("{ROWS}{name}"), table.rows.unwrap_or(0));
+        let mut counted = BTreeMap::new();
+        for (name, table) in &before {
+            // It may have been dropped since.
+            if table.stored_rows.is_some()
+                && let Ok(rows) = count_rows(node, name).await
+            {
+                counted.insert(name, rows);
+            }
         }
+        for (name, table) in tables(node).await?.into_iter().filter(|(name, _)| before.contains_key(name)) {
+            let rows = counted.get(&name).copied();
+            facts.exact.extend(rows.filter(|_| before[&name] == table).map(|rows| (format!("{ROWS}{name}"), rows)));
+            facts.estimates.insert(format!("{ROWS}{name}"), rows.unwrap_or(0));
+        }
+        facts.names.insert(WITHOUT_DELETED.into(), "true".into());
         staged.source(facts)
     }
 
@@ -114,17 +159,7 @@ impl Backups for ClickHouse {
         let (data, progress) = (&node.paths.data, Progress::default());
         let restore = format!("RESTORE ALL FROM File({})", quoted('\'', &arg(&data.join(DIR))));
         run(node, &restore, ", allow_different_database_def = 1", data, &progress).await?;
-        let now = tables(node).await?;
-        let differs = |key: &&String| {
-            let found = key.strip_prefix(ROWS).and_then(|name| now.get(name));
-            found.is_none_or(|table| facts.exact.get(*key).is_some_and(|had| table.rows != Some(*had)))
-        };
-        Ok(vec![match facts.estimates.keys().find(differs) {
-            Some(key) => Check::new("row_counts", false, format!("{} is missing or has another number of rows", shown(&key[ROWS.len()..]))),
-            None => {
-                Check::new("row_counts", true, format!("{} restored; rows compared in {}", count(now.len(), "table"), facts.exact.len()))
-            }
-        }])
+        Ok(vec![compare_rows(node, facts).await?])
     }
 
     async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {

@@ -2,7 +2,7 @@
 
 use crate::{
     at_start::{self, parameter},
-    common::{arg, private_file},
+    common::{arg, private_file, version_key},
     enclosed,
 };
 use mainstay_drivers::{
@@ -18,9 +18,10 @@ use std::{path::PathBuf, time::Duration};
 
 pub(super) const ADMIN: &str = "mainstay";
 pub(super) const USER: &str = "app";
-/// Nothing that reads files or other servers, and no functions, which a backup would lack.
+/// Nothing that reads files or other servers, and no functions, which a backup would lack. Dictionaries need no right to read other
+/// servers; `remote_url_allow_hosts` stops them.
 const GRANT: &str = "GRANT SHOW, SELECT, INSERT, ALTER, CREATE DATABASE, CREATE TABLE, CREATE VIEW, CREATE DICTIONARY, CREATE TEMPORARY \
-    TABLE, DROP, TRUNCATE, OPTIMIZE, dictGet ON *.*";
+    TABLE, DROP, TRUNCATE, OPTIMIZE, dictGet, SYSTEM RELOAD DICTIONARY, SYSTEM VIEWS";
 const FSYNC: &str = "fsync_after_insert";
 
 pub(super) fn parameters() -> Vec<Parameter> {
@@ -55,13 +56,21 @@ fn path(path: &std::path::Path) -> String {
 }
 
 pub(super) fn users(node: &Node, with_clients: bool) -> String {
-    let user = |name, password: &Secret, more: String| {
-        let login = tag("password_sha256_hex", hex::encode(Sha256::digest(password.reveal())));
-        tag(name, login + &tag("networks", tag("ip", "::/0")) + &tag("profile", "default") + &tag("quota", "default") + &more)
+    let user = |name, login: String, from: &str, grant: Option<&str>| {
+        let grants = grant.map_or(String::new(), |grant| tag("grants", tag("query", format!("{grant} ON *.*"))));
+        tag(name, login + &tag("networks", tag("ip", from)) + &tag("profile", "default") + &tag("quota", "default") + &grants)
     };
-    let (admin, accounts) = (user(ADMIN, &node.plan.accounts.admin, String::new()), &node.plan.accounts);
-    let client = if with_clients { user(USER, &accounts.user.password, tag("grants", tag("query", GRANT))) } else { String::new() };
-    tag("clickhouse", tag("profiles", tag("default", "")) + &tag("quotas", tag("default", "")) + &tag("users", admin + &client))
+    let login = |password: &Secret| tag("password_sha256_hex", hex::encode(Sha256::digest(password.reveal())));
+    // Before 25.1 `SHOW` has this right, and the unknown name would keep the server from starting.
+    let grant = if version_key(&node.installed.version) < vec![25, 1] { GRANT.into() } else { format!("{GRANT}, CHECK") };
+    let accounts = &node.plan.accounts;
+    let mut all = user(ADMIN, login(&accounts.admin), "::/0", None);
+    // A dictionary over a local table logs in as this user, from an address that no connection has.
+    all += &user("default", tag("no_password", ""), "0.0.0.0", Some("GRANT SELECT, dictGet"));
+    if with_clients {
+        all += &user(USER, login(&accounts.user.password), "::/0", Some(&grant));
+    }
+    tag("clickhouse", tag("profiles", tag("default", "")) + &tag("quotas", tag("default", "")) + &tag("users", all))
 }
 
 pub(super) fn service(node: &Node) -> Service {
@@ -76,9 +85,13 @@ pub(super) fn service(node: &Node) -> Service {
         tag("user_directories", tag("users_xml", tag("path", path(&users_path(node))))),
         tag("backups", tag("allowed_path", format!("{}/", path(&node.paths.root)))),
         tag("send_crash_reports", tag("enabled", false)),
+        // Empty: no host is allowed.
+        tag("remote_url_allow_hosts", ""),
     ];
+    // A merge drops deleted rows, which older backups have in their counts.
+    let merges = if node.exposure == Exposure::Isolated { tag("max_bytes_to_merge_at_max_space_in_pool", 0) } else { String::new() };
     settings.extend(at_start::wanted(&all, node).map(|(parameter, value)| match &*parameter.name {
-        FSYNC => tag("merge_tree", [FSYNC, "fsync_part_directory"].map(|name| tag(name, u8::from(value == "on"))).concat()),
+        FSYNC => tag("merge_tree", [FSYNC, "fsync_part_directory"].map(|name| tag(name, u8::from(value == "on"))).concat() + &merges),
         name => tag(name, at_start::plain(parameter, value)),
     }));
     let main = private_file(node.paths.run.join("server.xml"), tag("clickhouse", settings.concat()));

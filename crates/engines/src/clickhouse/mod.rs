@@ -51,7 +51,7 @@ impl Engine for ClickHouse {
     fn experimental(&self) -> Option<&'static str> {
         Some(
             "Its real server was never run. Backups and restores were tested with ClickHouse's in-process engine (chdb) behind a stub of \
-             its HTTP interface; the server's configuration and the rights of its user were not.",
+             its HTTP interface, as were the rights of its user; the server's configuration was not.",
         )
     }
 

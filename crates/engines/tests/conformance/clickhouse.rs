@@ -1,1 +1,140 @@
 //! Cases that only this engine has.
+
+use crate::bed::{Bed, is_ready, on_voting};
+use mainstay_drivers::{
+    engine::Node,
+    runtime::{InstanceId, StopMode},
+};
+use mainstay_model::{
+    Secret, Time,
+    backup::{Check, Facts},
+    credentials::Credentials,
+};
+use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
+
+async fn on_clickhouse(case: impl AsyncFn(&Bed)) {
+    on_voting(async |bed| {
+        if bed.engine.info().name == "clickhouse" {
+            case(bed).await;
+        }
+    })
+    .await;
+}
+
+async fn run_all(bed: &Bed, node: &Node, statements: &[&str]) {
+    let mut client = bed.client(node).await;
+    for statement in statements {
+        client.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
+    }
+}
+
+fn dictionary(name: &str, source: &str) -> String {
+    format!("CREATE DICTIONARY {name} (k UInt64, v String) PRIMARY KEY k SOURCE({source}) LAYOUT(FLAT()) LIFETIME(0)")
+}
+
+const TABLE: [&str; 3] = [
+    "CREATE DATABASE d",
+    "CREATE TABLE d.t (k UInt64, v String) ENGINE MergeTree ORDER BY k",
+    "INSERT INTO d.t SELECT number, 'a' FROM numbers(10)",
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_user_has_local_dictionaries_and_reads_no_other_server() {
+    on_clickhouse(async |bed| {
+        let (node, local) = (bed.primary("rights").await, dictionary("d.local", "CLICKHOUSE(DB 'd' TABLE 't')"));
+        let found = "SELECT throwIf(dictGet('d.local', 'v', 1) != 'a')";
+        run_all(bed, &node, &TABLE).await;
+        run_all(bed, &node, &[&local, found, "SYSTEM RELOAD DICTIONARY d.local", "CHECK TABLE d.t"]).await;
+        let view = "CREATE MATERIALIZED VIEW fresh REFRESH EVERY 1 YEAR ENGINE MergeTree ORDER BY k AS SELECT k FROM d.t";
+        run_all(bed, &node, &[view, "SYSTEM REFRESH VIEW fresh", "SYSTEM WAIT VIEW fresh"]).await;
+
+        let (url, mut client) = (format!("'http://{}:{}/'", node.plan.address, node.plan.port), bed.client(&node).await);
+        for statement in [
+            &*format!("SELECT * FROM url({url}, TSV, 'k String')"),
+            &format!("CREATE TABLE far (k String) ENGINE URL({url}, TSV)"),
+            "SELECT * FROM file('absent', TSV, 'k String')",
+            "SYSTEM RELOAD USERS",
+        ] {
+            let refused = client.run(statement).await.unwrap_err();
+            assert!(refused.contains("ACCESS_DENIED"), "{statement}: {refused}");
+        }
+        let far = dictionary("far", &format!("HTTP(URL {url} FORMAT 'TSV')"));
+        let refused = client.run(&far).await.and(client.run("SYSTEM RELOAD DICTIONARY far").await);
+        assert!(refused.unwrap_err().contains("UNACCEPTABLE_URL"));
+        let of_dictionaries = Credentials { user: "default".into(), password: Secret::new(""), database: None };
+        assert!(bed.probe.login(&node, &of_dictionaries).await.is_err());
+
+        let snapshot = bed.backup(&node).await.snapshot;
+        run_all(bed, &bed.restored("copy", &snapshot).await, &[found]).await;
+    })
+    .await;
+}
+
+/// The comparison of rows after a restore with other facts.
+async fn compared(bed: &Bed, node: &Node, snapshot: &str, label: &str, alter: impl Fn(&mut Facts)) -> Check {
+    let (beside, instance) = (bed.beside(node, label).await, InstanceId(format!("{}.{label}", node.plan.id)));
+    let mut facts = bed.fetch(&beside, snapshot).await.unwrap();
+    alter(&mut facts);
+    bed.backups().prepare(&beside, &facts).await.unwrap();
+    bed.launch(&beside, &instance, Some(0)).await;
+    bed.wait(&beside, &instance, is_ready).await;
+    let check = bed.backups().check(&beside, &facts).await.unwrap().remove(0);
+    bed.runtime.stop(&instance, StopMode::Kill).await.unwrap();
+    check
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_rows_and_refreshed_views_fail_no_restore() {
+    on_clickhouse(async |bed| {
+        const KEY: &str = "rows.`d`.`t`";
+        let node = bed.primary("deleted").await;
+        run_all(bed, &node, &TABLE).await;
+        let view = "CREATE MATERIALIZED VIEW fresh REFRESH EVERY 1 YEAR APPEND TO d.`a log` AS SELECT k FROM d.t";
+        let log = "CREATE TABLE d.`a log` (k UInt64) ENGINE MergeTree ORDER BY k";
+        run_all(bed, &node, &["DELETE FROM d.t WHERE k = 3", log, view, "SYSTEM WAIT VIEW fresh"]).await;
+        let stored = bed.backup(&node).await;
+        assert_eq!(stored.facts.exact, [(KEY.to_string(), 9)].into());
+        let copy = bed.restored("copy", &stored.snapshot).await;
+        run_all(bed, &copy, &["SELECT throwIf(count() != 9) FROM d.t"]).await;
+
+        let as_before = |facts: &mut Facts| {
+            facts.names.clear();
+            facts.exact = [(KEY.to_string(), 10), ("rows.`d`.`a log`".to_string(), 1)].into();
+        };
+        let older = compared(bed, &node, &stored.snapshot, "older", as_before).await;
+        assert!(older.ok && older.detail.ends_with("rows compared in 1"), "{older:?}");
+        let with_more = |facts: &mut Facts| {
+            facts.exact.insert(KEY.into(), 10);
+            facts.estimates.insert("rows.gone".into(), 0);
+        };
+        let wrong = compared(bed, &node, &stored.snapshot, "wrong", with_more).await;
+        assert_eq!(wrong, Check::new("row_counts", false, "`d`.`t` has 9 rows, but had 10; gone is missing"));
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_isolated_server_is_found_without_root() {
+    on_clickhouse(async |bed| {
+        let node = bed.node("hidden");
+        bed.prepare(&node).await;
+        let (beside, instance) = (bed.beside(&node, "restored").await, InstanceId(format!("{}.restored", node.plan.id)));
+        let (other, mut service) = (bed.beside(&node, "restore").await, bed.engine.service(&beside));
+        service.spec.offline = false;
+        bed.runtime.put_files(node.installed.user.as_deref(), service.files).await.unwrap();
+        let pid = bed.runtime.ensure(&instance, &service.spec).await.unwrap().pid.unwrap();
+        bed.wait(&beside, &instance, is_ready).await;
+        let engine = bed.engine.clone();
+        // Each thread has capabilities of its own.
+        let without_root = std::thread::spawn(move || {
+            let mut own = capabilities(None).unwrap();
+            own.effective.remove(CapabilitySet::SYS_PTRACE);
+            set_capabilities(None, own).unwrap();
+            assert!(std::fs::read_link(format!("/proc/{pid}/cwd")).is_err());
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            [beside, other].map(|node| is_ready(&runtime.block_on(engine.probe(&node, Time::from_micros(0)))))
+        });
+        assert_eq!(without_root.join().unwrap(), [true, false]);
+    })
+    .await;
+}
