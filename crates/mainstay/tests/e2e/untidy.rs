@@ -168,7 +168,15 @@ fn dump_import(mut w: World) {
         std::fs::write(&file, shop.dump(flags)).unwrap();
         let copy = w.create(&cluster);
         w.m.cli(&["migration", "start", &cluster, "--file", file.to_str().unwrap(), "--yes"]);
-        assert_same(&shop.content(), &copy);
+        let mut expected = shop.content();
+        // `--inserts` loses the sign of a zero, so here the measure is what `psql` makes of the file.
+        if flags.contains(&"--inserts") {
+            shop.run("CREATE DATABASE by_psql");
+            let by_psql = w.database("shop", Some("by_psql"));
+            by_psql.run(&std::fs::read_to_string(&file).unwrap());
+            expected = by_psql.content();
+        }
+        assert_same(&expected, &copy);
     }
 }
 

@@ -91,8 +91,9 @@ impl Database {
             lines.append(&mut rows);
             is_in_copy = is_postgres && line.ends_with(" FROM stdin;");
             if !line.is_empty() && !["--", "\\restrict ", "\\unrestrict "].iter().any(|start| line.starts_with(start)) {
-                lines
-                    .push(line.replace(&format!("DEFINER=`{}`@", self.login.user), "").replace(&format!("`{}`.", self.login.database), ""));
+                let line = line.replace(&format!("DEFINER=`{}`@", self.login.user), "").replace(&format!("`{}`.", self.login.database), "");
+                // MySQL repeats a column's character set once its collation was named, as every dump does.
+                lines.push(line.replace(" CHARACTER SET utf8mb4 COLLATE ", " COLLATE "));
             }
         }
         lines
