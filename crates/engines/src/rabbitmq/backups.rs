@@ -4,7 +4,7 @@ use super::{
     NAME, RabbitMq,
     api::{api, named, placed_queues, queues},
     config::NODE_DIR,
-    defaults, definitions,
+    definitions,
     member::{self, FIRST, Member},
     members::is_first_and_alone,
 };
@@ -60,11 +60,6 @@ fn facts(node: &Node, contents: &str) -> Facts {
     }
 }
 
-/// The restored cluster has the same default, unless its setting names another.
-async fn queue_type(node: &Node) -> Result<(PathBuf, Item)> {
-    Ok((defaults::FILE.into(), Item::Bytes(defaults::queue_type(node).await?.into())))
-}
-
 #[async_trait]
 impl StoppedBackups for RabbitMq {
     async fn capture(&self, node: &Node, _progress: &Progress) -> Result<Box<dyn Source>> {
@@ -79,7 +74,6 @@ impl StoppedBackups for RabbitMq {
         let (before, data) = (node.runtime.inspect(&served_instance(node)).await?, node.paths.data.clone());
         let mut items = tokio::task::spawn_blocking(move || summed::below(&data)).await.map_err(Error::internal)??;
         items.remove(Path::new(member::FILE));
-        items.extend([queue_type(node).await?]);
         let (facts, node, handle) = (facts(node, ALL), node.clone(), Handle::current());
         let finish = move || {
             let after = handle.block_on(node.runtime.inspect(&served_instance(&node)))?;
@@ -99,7 +93,7 @@ impl Backups for RabbitMq {
         let all = definitions::export(node).await?;
         facts.exact.extend(definitions::KINDS.map(|kind| (format!("definitions.{kind}"), each(&all[kind]).count() as u64)));
         let file = Item::Bytes(serde_json::to_vec_pretty(&all).map_err(Error::internal)?);
-        Ok(Box::new(Summed::new([(definitions::FILE.into(), file), queue_type(node).await?].into(), move || Ok(facts.clone()))))
+        Ok(Box::new(Summed::new([(definitions::FILE.into(), file)].into(), move || Ok(facts.clone()))))
     }
 
     fn note(&self) -> Option<&'static str> {

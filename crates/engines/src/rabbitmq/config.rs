@@ -2,7 +2,7 @@
 
 use super::{
     accounts,
-    defaults::{self, AUTO, CLASSIC, QUEUE_TYPE, QUORUM},
+    defaults::{self, CLASSIC, QUEUE_TYPE, QUORUM},
     member::{FIRST, FIRST_HOST, name_at},
 };
 use crate::{
@@ -46,9 +46,9 @@ pub(super) fn parameters() -> Vec<Parameter> {
         ),
         parameter(
             QUEUE_TYPE,
-            OneOf { values: [AUTO, CLASSIC, QUORUM].map(String::from).into() },
-            AUTO,
-            "Type of a durable queue whose client names none. auto is classic in a cluster that was created with one node, else quorum. \
+            OneOf { values: [QUORUM, CLASSIC].map(String::from).into() },
+            QUORUM,
+            "Type of a durable queue whose client names none. classic works with Celery and priorities, but has no replicas. \
              After a change to quorum, clients must name the type of the classic queues that exist.",
         ),
         parameter(

@@ -1,32 +1,19 @@
 //! What a queue is when its client does not say: its type, and no delivery limit.
-//!
-//! **The default type never changes by itself**, not when nodes are added and not in a restore: RabbitMQ refuses a client that declares
-//! its classic queue again once the default is `quorum`. So a file in the data directory says what `auto` stands for.
 
 use super::{
     RabbitMq,
     api::{api, get, put},
     definitions,
 };
-use crate::{
-    common::private_file,
-    http::{Api, each, text},
-};
+use crate::http::{Api, each, text};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, upkeep::Upkeep};
-use mainstay_model::Error;
 use serde_json::{Value, json};
-use std::io::ErrorKind;
 
 pub(super) const QUEUE_TYPE: &str = "default_queue_type";
-pub(super) const AUTO: &str = "auto";
 pub(super) const CLASSIC: &str = "classic";
 pub(super) const QUORUM: &str = "quorum";
-/// The setting by which `startable` passes on what `auto` stands for.
-pub(super) const AUTO_TYPE: &str = "auto_queue_type";
-/// In the data directory and in backups. Those of earlier versions have none, and their type is `quorum`.
-pub(super) const FILE: &str = "queue_type";
-/// The global parameter with what `auto` stands for, for nodes that join, and with the type that the virtual hosts were last given.
+/// The global parameter with the type that the virtual hosts were last given.
 const PARAMETER: &str = "mainstay-queue-type";
 
 /// An operator policy, which RabbitMQ combines with a user's policy and with a queue's arguments: the lowest limit holds.
@@ -49,32 +36,8 @@ fn known(name: &str) -> &'static str {
     if name == CLASSIC { CLASSIC } else { QUORUM }
 }
 
-pub(super) async fn auto_type(node: &Node) -> Result<&'static str> {
-    let path = node.paths.data.join(FILE);
-    match tokio::fs::read_to_string(&path).await {
-        Ok(name) => Ok(known(&name)),
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(QUORUM),
-        Err(e) => Err(Error::from(e).context(format!("reading {}", path.display()))),
-    }
-}
-
-pub(super) async fn write_auto_type(node: &Node, name: &str) -> Result<()> {
-    let user = node.installed.user.as_deref();
-    node.runtime.put_dir(user, &node.paths.data, 0o700).await?;
-    node.runtime.put_files(user, vec![private_file(node.paths.data.join(FILE), name)]).await
-}
-
-/// For a node that joins the cluster of `member`.
-pub(super) async fn adopt_auto_type(node: &Node, member: &Api) -> Result<()> {
-    write_auto_type(node, known(text(&recorded(member).await?["auto"]))).await
-}
-
-fn chosen(node: &Node) -> Option<&'static str> {
-    node.plan.settings.get(QUEUE_TYPE).filter(|name| *name != AUTO).map(|name| known(name))
-}
-
-pub(super) async fn queue_type(node: &Node) -> Result<&'static str> {
-    Ok(chosen(node).unwrap_or(auto_type(node).await?))
+fn queue_type(node: &Node) -> &'static str {
+    node.plan.settings.get(QUEUE_TYPE).map_or(QUORUM, |name| known(name))
 }
 
 async fn recorded(api: &Api) -> Result<Value> {
@@ -84,9 +47,8 @@ async fn recorded(api: &Api) -> Result<Value> {
 
 /// Lines of `rabbitmq.conf`.
 pub(super) fn configuration(node: &Node) -> [String; 3] {
-    let auto = known(node.plan.settings.get(AUTO_TYPE).map_or(QUORUM, String::as_str));
     [
-        format!("{QUEUE_TYPE} = {}", chosen(node).unwrap_or(auto)),
+        format!("{QUEUE_TYPE} = {}", queue_type(node)),
         // A client may declare its quorum queue again after the default has become `classic`.
         "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration = true".into(),
         format!("default_policies.operator.{POLICY}.delivery_limit = {DELIVERY_LIMIT}"),
@@ -95,7 +57,7 @@ pub(super) fn configuration(node: &Node) -> [String; 3] {
 
 /// For the virtual hosts that exist. The configuration reaches new ones only.
 pub(super) async fn apply(node: &Node) -> Result<()> {
-    let (api, wanted) = (api(node), queue_type(node).await?);
+    let (api, wanted) = (api(node), queue_type(node));
     let (hosts, before) = (get(&api, DOING, "vhosts?disable_stats=true").await?, recorded(&api).await?);
     let policies = get(&api, DOING, "operator-policies").await?;
     let has_policy =
@@ -117,7 +79,7 @@ pub(super) async fn apply(node: &Node) -> Result<()> {
     if !lacking.is_empty() || !outdated.is_empty() {
         definitions::add(node, DOING, &json!({ "vhosts": outdated, "parameters": lacking })).await?;
     }
-    let now = json!({ "auto": auto_type(node).await?, "applied": wanted });
+    let now = json!({ "applied": wanted });
     if now == before {
         return Ok(());
     }

@@ -3,7 +3,6 @@
 use super::{
     RabbitMq,
     api::{api, api_at, get, named, placed_queues, probe, put, tool},
-    defaults,
     member::{FIRST, Member},
 };
 use crate::http::{Api, each, text};
@@ -33,8 +32,7 @@ const CATCH_UP: Duration = Duration::from_secs(60);
 impl MultiPrimary for RabbitMq {
     fn notes(&self) -> &'static [&'static str] {
         &[
-            "A quorum queue confirms a message when a majority of the nodes has it on disk.",
-            "Durable queues are quorum queues in a cluster that was created with several nodes. In other clusters, set default_queue_type.",
+            "Durable queues are quorum queues by default: a message is confirmed when a majority of the nodes has it on disk.",
             "A classic, exclusive or auto-delete queue is on one node only. It is unavailable while that node is down, and lost with its data.",
             "Without a majority, no node accepts messages. Three nodes survive the crash of one, five nodes that of two.",
             "Backups of several nodes have definitions only, no messages.",
@@ -57,7 +55,6 @@ impl MultiPrimary for RabbitMq {
         let joins = own.names_at(node, member.address).into_iter().find(|name| all.get(name) == Some(&true));
         let joins = joins.ok_or_else(|| Error::unavailable("upstream", format!("{} is not running in the cluster", member.name)))?;
         let own = Member { joins: Some(joins.clone()), ..own };
-        defaults::adopt_auto_type(node, &api).await?;
         own.write(node).await?;
         // The member that this node was before its data was replaced must not get its vote back without that data.
         for name in own.names_at(node, node.plan.address).iter().filter(|name| all.contains_key(*name)) {

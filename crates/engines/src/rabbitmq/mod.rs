@@ -96,8 +96,6 @@ impl Engine for RabbitMq {
         if let Some(first) = Member::read(&node).await?.first {
             node.plan.settings.insert(config::FIRST_AT.into(), first.to_string());
         }
-        let auto = defaults::auto_type(&node).await?;
-        node.plan.settings.insert(defaults::AUTO_TYPE.into(), auto.into());
         Ok(node)
     }
 
@@ -107,11 +105,7 @@ impl Engine for RabbitMq {
 
     /// The server makes its files itself.
     async fn bootstrap(&self, node: &Node) -> Result<()> {
-        if Member::read(node).await.is_ok() {
-            return Ok(());
-        }
-        defaults::write_auto_type(node, if node.plan.peers.is_some() { defaults::QUORUM } else { defaults::CLASSIC }).await?;
-        Member::default().write(node).await
+        if Member::read(node).await.is_ok() { Ok(()) } else { Member::default().write(node).await }
     }
 
     async fn probe(&self, node: &Node, now: Time) -> Observed {

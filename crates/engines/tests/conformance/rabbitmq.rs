@@ -67,7 +67,9 @@ async fn queues_keep_their_messages_and_their_type_also_after_a_restore() {
         if bed.engine.info().name != "rabbitmq" {
             return;
         }
-        let node = bed.primary("source").await;
+        let mut node = bed.primary("source").await;
+        assert_eq!(type_of(&node, "first").await, "quorum");
+        restart_with(bed, &mut node, "classic").await;
         let mut client = Script::to("amqp", &node, "").await;
         client.must("declare celery default x-max-priority=10").await;
         client.must("publish celery task").await;
@@ -80,6 +82,8 @@ async fn queues_keep_their_messages_and_their_type_also_after_a_restore() {
 
         let mut copy = bed.restored("copy", &stored.snapshot).await;
         assert_limits(&copy).await;
+        // The control plane gives a new cluster the settings of its source.
+        restart_with(bed, &mut copy, "classic").await;
         assert_eq!([type_of(&copy, "plain").await, type_of(&copy, "new").await], ["classic", "classic"]);
         restart_with(bed, &mut copy, "quorum").await;
         assert_eq!(type_of(&copy, "newer").await, "quorum");
@@ -99,12 +103,11 @@ async fn a_cluster_of_an_earlier_version_loses_the_limit_and_keeps_its_type() {
             return;
         }
         let mut node = bed.primary("earlier").await;
-        std::fs::remove_file(node.paths.data.join("queue_type")).unwrap();
         for path in ["operator-policies/%2F/zz-no-delivery-limit", "global-parameters/mainstay-queue-type"] {
             manage(&node, Method::DELETE, path, Value::Null).await;
         }
         assert_eq!(deliveries(&mut Script::to("amqp", &node, "").await, "old", "").await, 21);
-        restart_with(bed, &mut node, "auto").await;
+        bed.restart(&node).await;
         assert_eq!(deliveries(&mut Script::to("amqp", &node, "").await, "old", "").await, OFTEN);
         assert_eq!(type_of(&node, "plain").await, "quorum");
         restart_with(bed, &mut node, "classic").await;

@@ -97,7 +97,7 @@ const SMALL: [(&str, &[(&str, &str)]); 5] = [
         &[
             ("channel_max", "10"),
             ("consumer_timeout", "2min"),
-            ("default_queue_type", "quorum"),
+            ("default_queue_type", "classic"),
             ("disk_free_limit.absolute", "500TB"),
             ("heartbeat", "30"),
             ("max_message_size", "1MB"),
