@@ -156,7 +156,9 @@ impl Copying<'_> {
         left_out.extend(original.is_versioned.then(|| format!("the history of {}: only its current rows are copied", shown(name))));
         let mut writer = Writer { unread, session: &mut self.here, target: self.target, table: to };
         writer.copy(&mut self.there, &self.from, name, self.progress).await?;
-        counters::raise(&mut self.here, &self.into, &table.copy, original.counter).await?;
+        // MySQL reports a counter that is too low until the table has been opened.
+        let counter = counters::read(&mut self.there, &self.from, name).await?;
+        counters::raise(&mut self.here, &self.into, &table.copy, counter).await?;
         let (theirs, ours) =
             tokio::try_join!(Checksum::read(&mut self.there, &self.from, name), Checksum::read(&mut self.here, &self.into, &table.copy))?;
         match theirs.difference(&ours, &mut self.there, &mut self.here).await? {

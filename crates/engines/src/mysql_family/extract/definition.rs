@@ -29,8 +29,8 @@ pub(in crate::mysql_family) async fn exact(
     database: &str,
     only: Option<&str>,
 ) -> Result<BTreeMap<String, Columns>> {
-    // MySQL prints such defaults in hexadecimal.
-    let in_default = if is_mysql(node) { "FALSE" } else { "COLUMN_DEFAULT LIKE '''%?%'''" };
+    // MySQL prints such defaults in hexadecimal. So do newer versions of MariaDB, but their copy may be compared with an older one.
+    let in_default = if is_mysql(node) { "FALSE" } else { "(COLUMN_DEFAULT LIKE '''%?%''' OR COLUMN_DEFAULT LIKE 'x''%')" };
     let doubtful = format!(
         "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, {in_default} FROM information_schema.COLUMNS
           WHERE {} AND DATA_TYPE IN ('enum', 'set', 'char', 'varchar', 'binary', 'varbinary') AND (COLUMN_TYPE LIKE '%?%' OR {in_default})

@@ -97,7 +97,9 @@ pub(super) async fn fully(source: &Source, mut theirs: Content, mut ours: Conten
     // MariaDB would write a commit to its log, because of the savepoint.
     there.run(DOING, "ROLLBACK").await?;
     here.run(DOING, "ROLLBACK").await?;
-    counters::raise_all(there, here, &source.database, [&theirs.tables, &ours.tables]).await?;
+    // MySQL reports a counter that is too low until the table has been opened, as it now has.
+    let opened = tables(there, &source.database, None).await?;
+    counters::raise_all(there, here, &source.database, [&opened, &ours.tables]).await?;
     let mut notes = definitions(&theirs.catalog, &ours.catalog);
     for (name, table) in &theirs.tables {
         notes.extend(table.is_versioned.then(|| format!("the history of {} was not copied, only its current rows", shown(name))));
