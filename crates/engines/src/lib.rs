@@ -7,7 +7,6 @@ mod attached;
 mod camunda;
 mod clickhouse;
 mod common;
-#[allow(dead_code)]
 mod dump_file;
 mod enclosed;
 mod etcd;

@@ -2,9 +2,8 @@
 
 use flate2::read::MultiGzDecoder;
 use mainstay_drivers::{Result, migration::Survey, progress::Progress};
-use mainstay_model::{Error, error::shown, migration::MigrationCheck};
+use mainstay_model::{Error, migration::MigrationCheck};
 use std::{
-    collections::BTreeMap,
     fs::File,
     io::{self, BufRead, BufReader, Read},
     path::Path,
@@ -16,9 +15,6 @@ pub(crate) const SOURCE: &str = "the source";
 
 /// For all questions of the checks to a source together.
 pub(crate) const WITHIN: Duration = Duration::from_secs(60);
-
-/// In place of a number of rows: the table is there.
-pub(crate) const UNCOUNTED: i64 = -1;
 
 pub(crate) const GZIP: [u8; 2] = [0x1f, 0x8b];
 
@@ -71,19 +67,6 @@ pub(crate) fn source_changed() -> Error {
     Error::conflict("source_changed", sentence)
 }
 
-/// The first tables whose numbers of rows differ.
-pub(crate) fn differences(theirs: &BTreeMap<String, i64>, ours: &BTreeMap<String, i64>) -> Option<String> {
-    let count = |rows: Option<&i64>| match rows {
-        None => "no table".to_string(),
-        Some(&UNCOUNTED) => "one".into(),
-        Some(n) => format!("{n} rows"),
-    };
-    let differing = theirs.iter().filter(|(name, rows)| ours.get(*name) != Some(*rows));
-    let told = differing.map(|(name, rows)| format!("{} has {}, the source {}", shown(name), count(ours.get(name)), count(Some(rows))));
-    let told: Vec<String> = told.take(5).collect();
-    (!told.is_empty()).then(|| told.join("; "))
-}
-
 /// The content of a dump, which may be compressed with gzip.
 pub(crate) fn unpacked(dump: &Path) -> Result<Box<dyn Read + Send>> {
     let mut file = BufReader::new(File::open(dump)?);
@@ -113,20 +96,6 @@ pub(crate) async fn cancellable<T>(progress: &Progress, doing: &str, work: impl 
 mod tests {
     use super::*;
     use mainstay_model::migration::CheckResult;
-
-    #[test]
-    fn a_table_that_lacks_rows_is_named() {
-        let rows = |n: i64| BTreeMap::from([("public.a".to_string(), 5), ("public.b".to_string(), n)]);
-        assert_eq!(differences(&rows(7), &rows(7)), None);
-        assert_eq!(differences(&rows(7), &rows(6)).as_deref(), Some("public.b has 6 rows, the source 7 rows"));
-        assert_eq!(
-            differences(&rows(7), &BTreeMap::from([("public.a".into(), 5)])).as_deref(),
-            Some("public.b has no table, the source 7 rows")
-        );
-        // One that is too large to be counted has to be there all the same.
-        assert_eq!(differences(&rows(UNCOUNTED), &rows(UNCOUNTED)), None);
-        assert!(differences(&rows(UNCOUNTED), &BTreeMap::from([("public.a".into(), 5)])).is_some());
-    }
 
     #[test]
     fn a_copy_needs_more_room_than_its_source() {

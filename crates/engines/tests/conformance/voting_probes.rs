@@ -85,11 +85,10 @@ pub const KAFKA: Probe = Probe {
     ..RABBITMQ
 };
 
-/// The stub that tests have checks no rights.
 pub const CLICKHOUSE: Probe = Probe {
     scheme: "clickhouse",
     allowed: &["CREATE DATABASE theirs", "DROP DATABASE theirs"],
-    forbidden: &[],
+    forbidden: &["SYSTEM RELOAD USERS"],
     questions: &[("SELECT count(), max(n) FROM numbers;", "3\t3"), ("SELECT NULL -- nothing", "")],
     no_questions: &["SELECT 1 FROM absent", "DROP TABLE numbers", ""],
     ..RABBITMQ
