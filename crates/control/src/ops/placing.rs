@@ -98,11 +98,13 @@ impl Placing {
         if let Some(own) = &cluster {
             taken.extend(claims.iter().filter(|(_, holder)| *holder != own).map(|(address, _)| address.clone()));
         }
+        // For a read-only endpoint that is added later, the port that the cluster listens on is taken like any other.
+        let may_reuse = self.read_write.is_some();
         let nodes = self.nodes.iter_mut().filter_map(|(node, a)| Some((Some(node.clone()), None, a.as_mut()?)));
         let endpoints = self.read_write.iter_mut().chain(&mut self.read_only).map(|a| (None, cluster.clone(), a));
         let all: Vec<(Option<NodeId>, Option<ClusterId>, &mut SocketAddress)> = nodes.chain(endpoints).collect();
         for (node, cluster, address) in all {
-            find_port(cx, address, node, cluster.clone(), &taken).await?;
+            find_port(cx, address, node, cluster.clone().filter(|_| may_reuse), &taken).await?;
             claims.extend(cluster.map(|cluster| (address.clone(), cluster)));
             taken.push(address.clone());
         }
