@@ -198,8 +198,11 @@ pub struct EtcdMember {
 pub struct HostFailover {
     /// Whether a replica would take over automatically.
     pub ready: bool,
-    /// When writes are acknowledged while automatic failover is active.
+    /// When writes are to be acknowledged.
     pub replication: mainstay_model::leader::Replication,
+    /// When they are acknowledged now: `async` while the primary waits for no replica. `null` if that is unknown.
+    #[serde(default)]
+    pub replication_in_force: Option<mainstay_model::leader::Replication>,
     /// What would happen, or why no replica would take over.
     pub sentence: String,
     /// All nodes except the primary.

@@ -88,7 +88,14 @@ fn host_failover(outlook: mainstay_control::plan::leader::Outlook) -> dto::HostF
     let nodes =
         outlook.nodes.into_iter().map(|(name, can_take_over, reason)| dto::FailoverCandidate { name, can_take_over, reason }).collect();
     let timeline = outlook.takeover.map(timeline);
-    dto::HostFailover { ready: outlook.is_ready, replication: outlook.replication, sentence: outlook.sentence, nodes, timeline }
+    dto::HostFailover {
+        ready: outlook.is_ready,
+        replication: outlook.replication,
+        replication_in_force: outlook.in_force,
+        sentence: outlook.sentence,
+        nodes,
+        timeline,
+    }
 }
 
 fn timeline(t: mainstay_control::plan::leader::Takeover) -> dto::FailoverTimeline {

@@ -7,6 +7,7 @@
 mod heirs;
 mod primary;
 mod takeover;
+mod unled;
 
 use mainstay_model::{
     NodeId,
@@ -47,6 +48,9 @@ const AGAIN: u64 = 500;
 const FRESH: u64 = 1500;
 /// When etcd answers again, the primary has so long to renew the key before that counts as stale: it may have been cut off too.
 const AFTER_OUTAGE: u64 = 2500;
+
+/// An agent that did nothing for so long was paused, as all others may have been.
+const PAUSED: u64 = 2000;
 
 /// What must survive a restart of the agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,23 +99,13 @@ pub enum Own {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
     /// Answered by [`Lead::wrote`]. One at a time.
-    Write {
-        revision: i64,
-        key: Key,
-    },
+    Write { revision: i64, key: Key },
     /// A yes is passed to [`Lead::promised`].
-    Promise {
-        to: NodeId,
-        epoch: u64,
-        round: u64,
-    },
+    Promise { to: NodeId, epoch: u64, round: u64 },
     /// An answer is passed to [`Lead::answered`].
-    Seal {
-        to: NodeId,
-        epoch: u64,
-        primary: NodeId,
-    },
-    Kill,
+    Seal { to: NodeId, epoch: u64, primary: NodeId },
+    /// Without `has_lost`, it is unknown whether another node has taken over.
+    Kill { has_lost: bool },
     /// Answered by [`Lead::worked`]. One at a time.
     Work(Work),
 }
@@ -154,6 +148,9 @@ pub struct Lead {
     timing: Timing,
     pub kept: Kept,
     started: u64,
+    /// When it last ran, and when it went on after its last pause.
+    ran_at: u64,
+    resumed_at: Option<u64>,
     seen: Option<Versioned>,
     seen_at: u64,
     etcd_at: Option<u64>,
@@ -178,6 +175,8 @@ impl Lead {
             timing,
             kept,
             started: now,
+            ran_at: now,
+            resumed_at: None,
             seen: None,
             seen_at: now,
             etcd_at: None,
@@ -211,12 +210,17 @@ impl Lead {
         if key.by != self.me || self.kept.led.is_some_and(|led| led > key.epoch) {
             return;
         }
-        if key.is_led() && self.kept.led != Some(key.epoch) {
-            (self.kept.led, self.kept.gave_up, self.primary) = (Some(key.epoch), false, primary::State::default());
+        let is_new_epoch = key.is_led() && self.kept.led != Some(key.epoch);
+        if is_new_epoch {
+            (self.kept.led, self.kept.gave_up) = (Some(key.epoch), false);
+            self.primary.reset();
         }
-        if key.is_led() {
+        if is_new_epoch || key.is_led() && self.primary.has_written() {
             // No write that was sent on an earlier revision can succeed any more.
             self.kept.heirs = key.heirs.clone();
+        } else if key.is_led() {
+            // After a restart, the value may be older than what this node wrote before.
+            self.kept.heirs.extend(key.heirs.iter().cloned());
         } else if key.paused && key.phase == Phase::Open {
             self.release();
         }
@@ -231,7 +235,7 @@ impl Lead {
 
     fn release(&mut self) {
         self.kept = Kept { waits: self.kept.waits, sealed: self.kept.sealed, ..Kept::default() };
-        self.primary = primary::State::default();
+        self.primary.reset();
     }
 
     /// etcd has answered a read.
@@ -242,8 +246,19 @@ impl Lead {
     }
 
     pub fn looked(&mut self, look: Look, now: u64) {
-        self.primary.note(&self.look, &look, &self.kept.heirs, now);
+        self.note_time(now);
+        self.note_look(&look, now);
         self.look = look;
+    }
+
+    /// The time of its own pause is held against no other node.
+    fn note_time(&mut self, now: u64) {
+        let pause = now.saturating_sub(self.ran_at);
+        if pause >= PAUSED {
+            self.resumed_at = Some(now);
+            self.primary.in_step.postpone(pause);
+        }
+        self.ran_at = now;
     }
 
     /// With the new revision, if the write is known to have succeeded.
@@ -273,19 +288,19 @@ impl Lead {
 
     pub fn step(&mut self, members: &Members, now: u64) -> Vec<Action> {
         let mut actions = vec![];
+        self.note_time(now);
         match self.kept.led {
             Some(epoch) => self.as_primary(epoch, members, now, &mut actions),
-            None => self.as_other(now, &mut actions),
+            None => self.as_other(members, now, &mut actions),
         }
         self.take_over(members, now, &mut actions);
         actions
     }
 
-    fn as_other(&mut self, now: u64, actions: &mut Vec<Action>) {
+    fn as_other(&mut self, members: &Members, now: u64, actions: &mut Vec<Action>) {
         let key = self.key().filter(|key| !key.paused);
         let work = match (self.look.engine, key) {
-            // Left from the time when it led.
-            (Engine::Primary, _) if self.kept.waits => Work::WaitFor(BTreeSet::new()),
+            (Engine::Primary, _) => return self.keep_mode(members, now, actions),
             (Engine::Replica { .. }, _) if self.kept.waits => return self.kept.waits = false,
             (Engine::Down, Some(_)) => Work::Start,
             (Engine::Replica { is_connected: false }, Some(key)) if key.phase == Phase::Open => Work::Follow(key.node.clone()),

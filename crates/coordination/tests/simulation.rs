@@ -48,6 +48,7 @@ struct Node {
     write: (u64, Option<u64>),
     rate: f64,
     stopped_until: u64,
+    restarted_at: u64,
     gate: u64,
     is_up: bool,
     is_fenced: bool,
@@ -70,6 +71,7 @@ struct World {
     now: u64,
     is_healed: bool,
     promotions: usize,
+    kills: usize,
 }
 
 impl World {
@@ -78,14 +80,15 @@ impl World {
         let member = |id: &NodeId| {
             (id.clone(), MemberNode { name: id.to_string(), host: HostId::new(), region: None, address: ([127, 0, 0, 1], 1).into() })
         };
-        let members = Members { cluster: ClusterId::new(), nodes: ids.iter().map(member).collect() };
         let replication = [Replication::Async, Replication::Sync, Replication::Sync, Replication::Strict][random.random_range(0..4)];
+        let members = Members { cluster: ClusterId::new(), nodes: ids.iter().map(member).collect(), replication };
         let node = |n: usize| Node {
             lead: Lead::new(ids[n].clone(), Kept::default(), timing(flaw), 0),
             life: 0,
             write: (0, None),
             rate: if flaw == Flaw::BrokenClock && n == 0 { 0.3 } else { [0.99, 1.01][random.random_range(0..2)] },
             stopped_until: 0,
+            restarted_at: 0,
             gate: u64::MAX,
             is_up: true,
             is_fenced: false,
@@ -108,6 +111,7 @@ impl World {
             now: 0,
             is_healed: false,
             promotions: 0,
+            kills: 0,
         }
     }
 
@@ -142,6 +146,12 @@ impl World {
                 let kept = if self.flaw == Flaw::ForgetsAtRestart { Kept::default() } else { self.nodes[n].lead.kept.clone() };
                 let (lead, node) = (Lead::new(self.ids[n].clone(), kept, timing(self.flaw), self.clock(n)), &mut self.nodes[n]);
                 (node.lead, node.life, node.write) = (lead, node.life + 1, (node.write.0 + 1, None));
+                node.restarted_at = self.now;
+            }
+            9 if self.random.random_bool(0.2) => {
+                let pause = self.random.random_range(2000..9000);
+                self.now += pause;
+                self.nodes.iter_mut().for_each(|node| node.stopped_until = node.stopped_until.max(self.now));
             }
             _ => {}
         }
@@ -202,7 +212,7 @@ impl World {
                 }
                 Action::Promise { to, epoch, round } => self.send(n, self.number(&to), Message::Promise(epoch, round)),
                 Action::Seal { to, epoch, primary } => self.send(n, self.number(&to), Message::Seal(epoch, primary)),
-                Action::Kill => self.nodes[n].is_up = false,
+                Action::Kill { .. } => (self.nodes[n].is_up, self.kills) = (false, self.kills + 1),
                 Action::Work(work) => self.send(n, n, Message::Done(self.nodes[n].life, work)),
             }
         }
@@ -269,6 +279,12 @@ impl World {
         if primaries.len() > 1 && self.flaw != Flaw::BrokenClock {
             return Err("two primaries".into());
         }
+        // A program on its host can use the node's own address, which has no gate. Only an agent that runs can prevent that.
+        let is_watched = |node: &Node| self.now > node.stopped_until.max(node.restarted_at) + Timing::default().stale;
+        let acknowledges = |node: &Node| node.is_up && node.follows.is_none() && node.waits_for.is_empty() && is_watched(node);
+        if self.flaw != Flaw::BrokenClock && (0..3).any(|n| acknowledges(&self.nodes[n]) && primaries.iter().any(|other| *other != n)) {
+            return Err("an old primary acknowledges at its own address".into());
+        }
         let mut is_served = false;
         for n in primaries {
             self.nodes[n].log.push(self.now * 4 + n as u64);
@@ -318,7 +334,7 @@ fn walk(seed: u64, flaw: Flaw) -> Result<usize, String> {
         world.tick()?;
     }
     (world.links, world.is_healed) = ([[true; 4]; 4], true);
-    world.nodes.iter_mut().for_each(|node| node.stopped_until = 0);
+    world.nodes.iter_mut().for_each(|node| node.stopped_until = node.stopped_until.min(world.now));
     for _ in 0..200 {
         // A `strict` primary whose replicas were all fenced, or have other data, rightly waits.
         let has_primary = |world: &World| (0..3).any(|n| world.nodes[n].follows.is_none() && world.is_reached(n));
@@ -339,6 +355,58 @@ fn walks() -> u64 {
 fn never_two_primaries_and_no_acknowledged_write_lost() {
     let promotions: usize = (0..walks()).map(|seed| walk(seed, Flaw::None).unwrap_or_else(|why| panic!("seed {seed}: {why}"))).sum();
     assert!(promotions as u64 > walks() / 4, "only {promotions} promotions");
+}
+
+/// A world without faults, in which the primary has its heirs.
+fn settled(seed: u64) -> World {
+    let mut world = World { is_healed: true, ..World::new(seed, Flaw::None) };
+    (0..50).for_each(|_| _ = world.tick().unwrap());
+    assert!(world.value.key.can_be_taken(), "seed {seed}");
+    world
+}
+
+#[test]
+fn a_pause_of_all_hosts_kills_nothing_and_promotes_nobody() {
+    for (seed, pause) in (0..200).zip([4_000, 6_000, 30_000].into_iter().cycle()) {
+        let mut world = settled(seed);
+        world.now += pause;
+        for tick in 0..150 {
+            // etcd elects a leader first, and the primary's host wakes last.
+            (0..3).for_each(|n| world.links[n][ETCD] = tick >= seed % 40);
+            world.nodes[0].stopped_until =
+                if tick < seed % 30 { world.now + 2 * TICK } else { world.nodes[0].stopped_until.min(world.now) };
+            world.tick().unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        }
+        assert_eq!((world.kills, world.promotions, world.is_reached(0)), (0, 0, true), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_primary_that_is_cut_off_is_killed_in_the_end() {
+    for seed in 0..20 {
+        let mut world = settled(seed);
+        (0..4).for_each(|other| (world.links[0][other], world.links[other][0]) = (false, false));
+        (0..360).for_each(|_| _ = world.tick().unwrap_or_else(|why| panic!("seed {seed}: {why}")));
+        assert_eq!((world.nodes[0].is_up, world.promotions), (false, 1), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_mode_holds_while_the_key_is_paused() {
+    for seed in 0..40 {
+        let mut world = settled(seed);
+        let mode = world.members.replication;
+        world.value = Versioned { revision: world.value.revision + 1, key: Key { paused: true, ..Key::led_by(&world.ids[0], 1, mode) } };
+        let waits = |world: &mut World, ticks| -> Vec<bool> {
+            (0..ticks).map(|_| world.tick().map(|_| !world.nodes[0].waits_for.is_empty()).unwrap()).collect()
+        };
+        assert_eq!(waits(&mut world, 100), [mode != Replication::Async; 100], "seed {seed}");
+        (world.links[0][1], world.links[0][2]) = (false, false);
+        let alone = waits(&mut world, 40);
+        assert_eq!((alone[15], alone[39]), (mode != Replication::Async, mode == Replication::Strict), "seed {seed}");
+        world.links = [[true; 4]; 4];
+        assert_eq!(waits(&mut world, 20)[19], mode != Replication::Async, "seed {seed}");
+    }
 }
 
 #[test]

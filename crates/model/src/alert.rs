@@ -69,6 +69,8 @@ pub enum AlertKind {
     CollationChanged,
     /// A background task of Mainstay crashed and was started again.
     TaskCrashed,
+    /// A primary acknowledges writes without a replica, although its replication is `sync` or `strict`.
+    SingleCopy,
 }
 
 impl AlertKind {
@@ -103,6 +105,7 @@ impl AlertKind {
             AlertKind::WritesBlocked => "writes_blocked",
             AlertKind::CollationChanged => "collation_changed",
             AlertKind::TaskCrashed => "task_crashed",
+            AlertKind::SingleCopy => "single_copy",
         }
     }
 

@@ -10,9 +10,10 @@ use std::{
 
 /// When a write is acknowledged: `async` (when the primary has it); `sync` (when a replica on another host has it too; without
 /// such a replica the primary continues alone after 3 seconds); `strict` (the same, but writes wait for a replica).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Replication {
+    #[default]
     Async,
     Sync,
     Strict,
@@ -126,6 +127,9 @@ pub struct Versioned {
 pub struct Members {
     pub cluster: ClusterId,
     pub nodes: BTreeMap<NodeId, MemberNode>,
+    /// The mode that the primary keeps while there is no key, or it is paused.
+    #[serde(default)]
+    pub replication: Replication,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -99,6 +99,9 @@ pub struct Observed {
     pub connections: Option<u64>,
     /// Replicas the primary sees connected, or the other primaries, by node name.
     pub replicas: Vec<String>,
+    /// Whether the primary acknowledges a write only when a replica has it. `None` for engines that cannot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waits_for_replica: Option<bool>,
     /// Its host does not know the node: its data was lost, or is still to be restored.
     #[serde(default)]
     pub missing: bool,
@@ -125,6 +128,9 @@ pub struct Observed {
     /// The last one, whatever came after it.
     #[serde(default)]
     pub crash: Option<Crash>,
+    /// The last time that failover killed it, since its agent started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kill: Option<Crash>,
 }
 
 impl Observed {
@@ -140,6 +146,7 @@ impl Observed {
             lag_seconds: None,
             connections: None,
             replicas: vec![],
+            waits_for_replica: None,
             missing: false,
             detail: Some(why.into()),
             blocked: None,
@@ -149,6 +156,7 @@ impl Observed {
             refused: None,
             crashes: None,
             crash: None,
+            kill: None,
         }
     }
 }

@@ -190,8 +190,9 @@ verbs! {
     /// With a new life of etcd, nodes that led and are not among `primaries` are fenced.
     SetCoordination { own: HostId, coordination: Coordination, primaries: Vec<NodeId>, login: Option<EtcdLogin> } -> Done;
     CheckEtcd {} -> EtcdHealth;
-    /// The nodes of this host among them take part in failover, and its endpoint goes by the cluster's key.
-    SetMembers { members: Members } -> Done;
+    /// The nodes of this host among them take part in failover, and its endpoint goes by the cluster's key. With `primary`, the
+    /// reply waits until that node, if it runs, keeps their mode of replication.
+    SetMembers { members: Members, primary: Option<NodeId> } -> Done;
     /// The agents decide who the primary is from now on, beginning with this node. The reply is the key as it is then.
     BeginLead { node: NodeId, replication: Replication } -> Option<Versioned> where on node;
     /// The control plane decides again, unless another node than this one has taken over. With `is_lost` the node is shut out as soon

@@ -6,6 +6,7 @@ use mainstay_gateway::boot_time;
 use mainstay_model::{
     Error, NodeId, Result,
     leader::{Gate, Key, Members, Sealed, Versioned},
+    node::Crash,
 };
 use mainstay_rpc::verbs::{Promise, Seal};
 use std::{sync::Arc, time::Duration};
@@ -42,12 +43,9 @@ impl Agent {
                 let look = silence.judge(look, asked_at, boot_time());
                 let pause = if look.engine == (Engine::Replica { is_connected: true }) { LOOK_SELDOM } else { LOOK_OFTEN };
                 local.tell(|lead, now| lead.looked(look, now));
-                let _ = timeout(pause, async {
-                    while epoch() == before {
-                        sleep(STEP_EVERY).await
-                    }
-                })
-                .await;
+                let _ =
+                    timeout(pause, async { while epoch() == before && timeout(STEP_EVERY, local.look_now.notified()).await.is_err() {} })
+                        .await;
             }
         };
         let step = async {
@@ -112,8 +110,15 @@ impl Agent {
                     local.tell(|lead, _| lead.answered(to, epoch, answer));
                 }
             }
-            Action::Kill => {
-                tracing::warn!("{name} is killed, as another node may have become the primary");
+            Action::Kill { has_lost } => {
+                let detail = match has_lost {
+                    true => "was killed, as it has lost the role of primary",
+                    false => "was killed, as its lease could not be renewed and another node may have become the primary",
+                };
+                tracing::warn!("{name} {detail}");
+                if self.runs(&local.id).await.unwrap_or(true) {
+                    lock(&self.leads.kills).insert(local.id.clone(), Crash { at: (self.parts.clock)(), detail: detail.into() });
+                }
                 let _ = self.kill(&local.id).await.inspect_err(|e| tracing::error!("{name} could not be killed: {e}"));
             }
             Action::Work(work) => {

@@ -9,6 +9,7 @@ use mainstay_drivers::endpoint::Endpoint;
 use mainstay_model::{
     ClusterId, HostId, NodeId, Result,
     leader::{Coordination, EtcdLogin, Gate, Members, Versioned},
+    node::Crash,
     route::ClusterRoute,
 };
 use serde::{Deserialize, Serialize};
@@ -45,6 +46,8 @@ pub(crate) struct Local {
     /// What is on the disk, and what the gateway has confirmed. Locked while they are brought up to date.
     pub applied: tokio::sync::Mutex<(Kept, Option<SetAt>)>,
     pub wake: tokio::sync::Notify,
+    /// Ends the pause between two looks.
+    pub look_now: tokio::sync::Notify,
     /// Locked while the position of the sealed node is read.
     pub sealing: tokio::sync::Mutex<()>,
 }
@@ -56,6 +59,8 @@ pub(crate) struct Leads {
     pub peers: Mutex<BTreeMap<HostId, mainstay_rpc::Agent>>,
     pub clusters: Mutex<BTreeMap<ClusterId, Shared>>,
     pub locals: Mutex<BTreeMap<NodeId, Arc<Local>>>,
+    /// The last one of each node.
+    pub kills: Mutex<BTreeMap<NodeId, Crash>>,
     /// Locked while a cluster's file is written and its route is applied.
     pub changing: tokio::sync::Mutex<()>,
     /// Locked while the setup changes, and while what was read by it is taken in.
@@ -73,8 +78,8 @@ impl Leads {
             }
         }
         let setup = Mutex::new(read_json(&dir.join("setup.json"))?.unwrap_or_default());
-        let (etcd, peers, locals, changing, changing_etcd) = Default::default();
-        Ok(Leads { dir, setup, etcd, peers, clusters: Mutex::new(clusters), locals, changing, changing_etcd })
+        let (etcd, peers, locals, kills, changing, changing_etcd) = Default::default();
+        Ok(Leads { dir, setup, etcd, peers, clusters: Mutex::new(clusters), locals, kills, changing, changing_etcd })
     }
 
     pub fn kept(&self, node: &NodeId) -> Result<Kept> {

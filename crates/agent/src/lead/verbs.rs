@@ -9,15 +9,17 @@ use mainstay_coordination::{Etcd, Kept, Lead, Work};
 use mainstay_gateway::boot_time;
 use mainstay_model::{
     ClusterId, Error, HostId, NodeId, Result,
-    leader::{Key, Phase, Sealed, Versioned},
+    leader::{Key, Members, Phase, Replication, Sealed, Versioned},
 };
 use mainstay_rpc::verbs::{
     BeginLead, CheckEtcd, Done, EtcdHealth, Leaders, NoteKey, PauseLead, Promise, Seal, SetCoordination, SetMembers,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::time::Instant;
 
 /// A primary renews its key all the time, so a change may have to be tried again.
 const TRIES: usize = 6;
+const MODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Agent {
     /// The other hosts of the installation, as far as this one was told.
@@ -72,7 +74,7 @@ impl Agent {
     }
 
     pub(crate) async fn set_members(&self, verb: SetMembers, _: &Act) -> Result<Done> {
-        let _changing = self.leads.changing.lock().await;
+        let changing = self.leads.changing.lock().await;
         let mut shared = Shared { members: verb.members, seen: None, route: None };
         if let Some(before) = self.leads.shared(&shared.members.cluster) {
             // A control plane with an old copy of its database may not know the nodes that the key names.
@@ -83,7 +85,34 @@ impl Agent {
             }
             (shared.seen, shared.route) = (before.seen, before.route);
         }
-        self.keep_shared(shared).await.map(|_| Done {})
+        let members = shared.members.clone();
+        self.keep_shared(shared).await?;
+        drop(changing);
+        match verb.primary.filter(|primary| members.nodes.contains_key(primary)) {
+            Some(primary) => self.wait_for_mode(&primary, &members).await,
+            None => Ok(Done {}),
+        }
+    }
+
+    /// Only `strict` promises that no write is acknowledged before.
+    async fn wait_for_mode(&self, primary: &NodeId, members: &Members) -> Result<Done> {
+        let deadline = Instant::now() + MODE_TIMEOUT;
+        self.leads.local(primary).inspect(|local| local.look_now.notify_one());
+        while self.runs(primary).await?
+            && !self.leads.local(primary).is_some_and(|local| lock(&local.lead).keeps_mode(members, boot_time()))
+        {
+            match Instant::now() >= deadline {
+                true if members.replication == Replication::Strict => {
+                    return Err(Error::unavailable(
+                        "mode_not_in_force",
+                        "the primary does not wait for a replica yet, so no client is let in",
+                    ));
+                }
+                true => break,
+                false => tokio::time::sleep(Duration::from_millis(20)).await,
+            }
+        }
+        Ok(Done {})
     }
 
     pub(crate) async fn leaders(&self, _: Leaders, _: &Act) -> Result<BTreeMap<ClusterId, Versioned>> {
@@ -155,7 +184,7 @@ impl Agent {
         // Until it is promoted, only its agent can make it the primary.
         let runs = self.runs(&verb.node).await?;
         let pause = |before: Option<&Key>| {
-            let key = before.cloned().unwrap_or_else(|| Key::led_by(&verb.node, 0, mainstay_model::leader::Replication::Async));
+            let key = before.cloned().unwrap_or_else(|| Key::led_by(&verb.node, 0, Replication::Async));
             let (epoch, phase) = if verb.is_lost { (key.epoch + 1, Phase::Vacant) } else { (key.epoch, Phase::Open) };
             (key.paused || key.by == verb.node && !(runs && key.phase == Phase::Held)).then(|| Key {
                 phase,
@@ -164,16 +193,8 @@ impl Agent {
             })
         };
         let value = self.change_key(&verb.cluster, pause).await?;
-        let Some(local) = self.leads.local(&verb.node).filter(|_| value.as_ref().is_some_and(|value| value.key.paused)) else {
-            return Ok(value);
-        };
-        self.apply(&local).await?;
-        // Replicas may be stopped now, so a running primary must not wait for them any more.
-        for _ in 0..100 {
-            if !lock(&local.lead).kept.waits || !self.runs(&verb.node).await? {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+        if let Some(local) = self.leads.local(&verb.node).filter(|_| value.as_ref().is_some_and(|value| value.key.paused)) {
+            self.apply(&local).await?;
         }
         Ok(value)
     }

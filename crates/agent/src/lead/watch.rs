@@ -100,8 +100,9 @@ impl Agent {
     fn new_local(&self, cluster: &ClusterId, node: &NodeId) -> Result<Arc<Local>> {
         let kept = self.leads.kept(node)?;
         let lead = Lead::new(node.clone(), kept.clone(), self.timing(), boot_time()).into();
-        let (wake, sealing) = Default::default();
-        let local = Arc::new(Local { id: node.clone(), cluster: cluster.clone(), lead, applied: (kept, None).into(), wake, sealing });
+        let (wake, look_now, sealing) = Default::default();
+        let local =
+            Arc::new(Local { id: node.clone(), cluster: cluster.clone(), lead, applied: (kept, None).into(), wake, look_now, sealing });
         lock(&self.leads.locals).insert(node.clone(), local.clone());
         Ok(local)
     }

@@ -2,6 +2,7 @@
 
 use crate::{
     agent::{Act, Agent},
+    backup::pipe::lock,
     host::files::blocking,
     node::{registry::served, volumes::DATA},
     text::clean,
@@ -63,7 +64,8 @@ impl Agent {
                 Observed { refused: record.refused, ..seen }
             }
         };
-        Ok(Observed { crashes: Some(instance.crashes), crash: instance.crash, ..seen })
+        let kill = lock(&self.leads.kills).get(&plan.id).cloned();
+        Ok(Observed { crashes: Some(instance.crashes), crash: instance.crash, kill, ..seen })
     }
 
     pub(crate) async fn unlogged_tables(&self, verb: UnloggedTables, _: &Act) -> Result<Vec<UnloggedTable>> {

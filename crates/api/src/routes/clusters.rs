@@ -183,7 +183,7 @@ async fn patch(
     let mut cluster = on_cluster::find(&s, &c, &id).await?;
     still(&headers, &[&on_cluster::tag(&cluster)])?;
     if let Some(replication) = b.replication {
-        mainstay_control::state::leaders::allow(&s.app, &cluster.engine, replication).await?;
+        mainstay_control::state::replication::allow(&s.app, &cluster, replication).await?;
     }
     // First, as it may refuse.
     if let Some(refresh) = &b.refresh {

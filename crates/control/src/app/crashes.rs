@@ -1,4 +1,4 @@
-//! The last crash of each node that was recorded.
+//! The last crash and the last kill of each node that was recorded.
 
 use mainstay_model::{NodeId, Time, node::Crash};
 use std::{
@@ -7,14 +7,14 @@ use std::{
 };
 
 #[derive(Default)]
-pub struct Crashes(Mutex<HashMap<NodeId, Time>>);
+pub struct Crashes(Mutex<HashMap<(NodeId, &'static str), Time>>);
 
 impl Crashes {
-    pub(crate) fn is_told(&self, node: &NodeId, crash: &Crash) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(node) == Some(&crash.at)
+    pub(crate) fn is_told(&self, node: &NodeId, action: &'static str, crash: &Crash) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&(node.clone(), action)) == Some(&crash.at)
     }
 
-    pub(crate) fn told(&self, node: &NodeId, crash: &Crash) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node.clone(), crash.at);
+    pub(crate) fn told(&self, node: &NodeId, action: &'static str, crash: &Crash) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert((node.clone(), action), crash.at);
     }
 }

@@ -17,6 +17,9 @@ pub struct Event {
     pub sentence: String,
 }
 
+/// The action in the audit log.
+pub const KILLED: &str = "engineKilled";
+
 /// The latest events, newest first. Child operations are left out.
 pub fn latest(operations: &[View], alerts: &[Alert], crashes: &[AuditEntry], most: usize) -> Vec<Event> {
     let is_part = |o: &View| operations.iter().any(|whole| o.parent.as_ref() == Some(&whole.id));
@@ -50,7 +53,8 @@ fn of_alert(a: &Alert) -> impl Iterator<Item = Event> {
 
 fn of_crash(entry: &AuditEntry) -> Event {
     let sentence = entry.detail["message"].as_str().unwrap_or("a node crashed and is running again").into();
-    Event { at: entry.at, noun: "node", kind: "crash".into(), status: "recovered".into(), seconds: None, sentence }
+    let (kind, status) = if entry.action == KILLED { ("kill", "killed") } else { ("crash", "recovered") };
+    Event { at: entry.at, noun: "node", kind: kind.into(), status: status.into(), seconds: None, sentence }
 }
 
 #[cfg(test)]

@@ -24,6 +24,12 @@ pub fn replication(cluster: &Cluster, can_wait: bool) -> Replication {
     cluster.setup.replication.filter(|_| can_wait).unwrap_or(if can_wait { Replication::Sync } else { Replication::Async })
 }
 
+/// Whether a write can have a second copy on another host, now or once all nodes are rebuilt.
+pub fn spans_hosts<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> bool {
+    let mut hosts = nodes.into_iter().map(|node| &node.host);
+    hosts.next().is_some_and(|first| hosts.any(|other| other != first))
+}
+
 /// Why the agents do not look after this cluster, if they do not.
 pub fn why_not(cluster: &Cluster, nodes: &[&Node], has_etcd: bool) -> Option<&'static str> {
     let primary = nodes.iter().find(|node| cluster.primary.as_ref() == Some(&node.id));
@@ -43,6 +49,8 @@ pub const NO_ETCD: &str = "it needs three hosts that have the package etcd-serve
 #[derive(Debug, Clone, PartialEq)]
 pub struct Outlook {
     pub replication: Replication,
+    /// What the primary does now, if that is known.
+    pub in_force: Option<Replication>,
     pub is_ready: bool,
     pub sentence: String,
     /// For each node but the primary: its name, whether it can take over, and why.
@@ -86,19 +94,25 @@ fn under_way(f: &Facts) -> Option<Takeover> {
 
 /// Why the cluster accepts no writes though its primary's host answers, and what to do.
 fn blockage(f: &Facts) -> Option<String> {
-    let key = f.key.filter(|key| !key.paused && key.phase == Phase::Open)?;
-    let (primary, _) = f.nodes.iter().find(|(node, answers)| node.id == key.by && *answers)?;
+    let key = f.key.filter(|key| !key.paused);
+    let id = match key {
+        Some(key) => (key.phase == Phase::Open).then_some(&key.by)?,
+        None => f.cluster.primary.as_ref().filter(|_| f.waits == Some(true))?,
+    };
+    let (primary, _) = f.nodes.iter().find(|(node, answers)| node.id == *id && *answers)?;
     let can_confirm = |(node, answers): &(&Node, bool)| {
         *answers && node.phase.is_none() && node.host != primary.host && !f.disconnected.contains(&node.id)
     };
     let name = &f.cluster.name;
-    if f.etcd_answers == Some(false) && f.nodes.iter().any(|(node, answers)| key.heirs.contains(&node.id) && !answers) {
+    if f.etcd_answers == Some(false)
+        && f.nodes.iter().any(|(node, answers)| key.is_some_and(|key| key.heirs.contains(&node.id)) && !answers)
+    {
         return Some(format!(
             "the primary of {name} was stopped, because it reaches neither etcd nor the hosts of all replicas. It starts by itself when one \
              of these hosts is back; if they are gone for good, remove them with `mainstay host remove --gone`"
         ));
     }
-    (key.replication == Replication::Strict && !f.nodes.iter().any(can_confirm)).then(|| {
+    (key.map_or(f.replication, |key| key.replication) == Replication::Strict && !f.nodes.iter().any(can_confirm)).then(|| {
         format!(
             "writes are waiting, because no replica on another host can confirm them; add one with `mainstay node add {name}`, or run \
              `mainstay cluster replication {name} sync`"
@@ -111,6 +125,8 @@ pub struct Facts<'a> {
     /// Each with whether its host answers.
     pub nodes: &'a [(&'a Node, bool)],
     pub replication: Replication,
+    /// Whether the primary waits for a replica, if that is known.
+    pub waits: Option<bool>,
     pub key: Option<&'a Key>,
     /// `None` without an etcd.
     pub etcd_answers: Option<bool>,
@@ -151,9 +167,6 @@ pub fn outlook(f: &Facts) -> Outlook {
         (node.name.clone(), why.is_none(), why.unwrap_or("it is connected to the primary and on another host").to_string())
     };
     let sentence = match (hindrance, f.replication) {
-        (Some(why), Replication::Sync | Replication::Strict) if f.key.is_none_or(|key| key.paused) => {
-            format!("no replica takes over by itself if the host of the primary is lost, and writes wait for none: {why}")
-        }
         (Some(why), _) => format!("no replica takes over by itself if the host of the primary is lost: {why}"),
         (None, Replication::Async) => "a replica takes over if the host of the primary is lost; the last writes may be lost".into(),
         (None, _) => "a replica takes over if the host of the primary is lost; no acknowledged write is lost".into(),
@@ -161,7 +174,12 @@ pub fn outlook(f: &Facts) -> Outlook {
     let nodes = f.nodes.iter().filter(|(node, _)| f.cluster.primary.as_ref() != Some(&node.id)).map(one).collect();
     let (blockage, takeover) = (blockage(f), under_way(f).or_else(|| f.last.cloned()));
     let (is_ready, is_blocked) = (hindrance.is_none() && blockage.is_none(), blockage.is_some());
-    Outlook { replication: f.replication, is_ready, sentence: blockage.unwrap_or(sentence), nodes, is_blocked, takeover }
+    let in_force = match (f.replication, f.waits) {
+        (Replication::Async, None) | (_, Some(false)) => Some(Replication::Async),
+        (Replication::Async, Some(true)) => Some(Replication::Sync),
+        (mode, waits) => waits.map(|_| mode),
+    };
+    Outlook { in_force, replication: f.replication, is_ready, sentence: blockage.unwrap_or(sentence), nodes, is_blocked, takeover }
 }
 
 pub fn lost(replaced: &Replaced) -> String {

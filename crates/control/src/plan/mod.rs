@@ -32,6 +32,7 @@ pub mod retention;
 pub mod schedule;
 pub mod scrub;
 pub mod settings;
+pub mod single_copy;
 pub mod sizes;
 pub mod status;
 pub mod storage;

@@ -3,7 +3,7 @@
 use crate::{
     Actor, App,
     plan::{
-        activity::{self, Event},
+        activity::{self, Event, KILLED},
         health::ClusterHealth,
     },
 };
@@ -25,34 +25,37 @@ const MOST: usize = 10;
 /// More than are returned, as child operations are left out.
 const OPERATIONS: usize = 50;
 
-/// Records each crash once, when the engine works again.
+/// Records each crash once, when the engine works again, and each kill.
 pub(crate) async fn note_crashes(app: &App, clusters: &[ClusterHealth]) -> Result<()> {
     for health in clusters {
         for node in &health.nodes {
-            let Some(crash) = &node.seen.crash else { continue };
-            if node.seen.state == EngineState::Ready && !app.crashes.is_told(&node.node.id, crash) {
-                note(app, &health.cluster, &node.node, crash).await?;
-                app.crashes.told(&node.node.id, crash);
+            let crash = node.seen.crash.as_ref().filter(|_| node.seen.state == EngineState::Ready);
+            for (action, end) in [(CRASHED, crash), (KILLED, node.seen.kill.as_ref())] {
+                if let Some(end) = end.filter(|end| !app.crashes.is_told(&node.node.id, action, end)) {
+                    note(app, &health.cluster, &node.node, action, end).await?;
+                    app.crashes.told(&node.node.id, action, end);
+                }
             }
         }
     }
     Ok(())
 }
 
-async fn note(app: &App, cluster: &Cluster, node: &Node, crash: &Crash) -> Result<()> {
+async fn note(app: &App, cluster: &Cluster, node: &Node, action: &str, crash: &Crash) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     // It may have been recorded before Mainstay was restarted.
-    let known = crashes(&mut tx, cluster).await?;
+    let known = entries(&mut tx, cluster, action).await?;
     if known.iter().any(|e| e.at == crash.at && e.detail["node"] == node.name.as_str()) {
         return Ok(());
     }
     let seconds = app.now().seconds_since(crash.at).max(1.0).ceil();
-    let message = format!("{} {}; running again within {seconds} s", node.name, crash.detail);
+    let outcome = if action == CRASHED { format!("; running again within {seconds} s") } else { String::new() };
+    let message = format!("{} {}{outcome}", node.name, crash.detail);
     let entry = AuditEntry {
         id: AuditId::new(),
         at: crash.at,
         actor: Actor::mainstay().name,
-        action: CRASHED.into(),
+        action: action.into(),
         project: Some(cluster.project.clone()),
         object_kind: "cluster".into(),
         object_id: Some(cluster.id.to_string()),
@@ -65,9 +68,9 @@ async fn note(app: &App, cluster: &Cluster, node: &Node, crash: &Crash) -> Resul
     store::commit(tx).await
 }
 
-async fn crashes(conn: &mut sqlx::AnyConnection, cluster: &Cluster) -> Result<Vec<AuditEntry>> {
+async fn entries(conn: &mut sqlx::AnyConnection, cluster: &Cluster, action: &str) -> Result<Vec<AuditEntry>> {
     let filter =
-        AuditFilter { action: Some(CRASHED.into()), object: Some(ObjectFilter::Id(cluster.id.to_string())), ..AuditFilter::default() };
+        AuditFilter { action: Some(action.into()), object: Some(ObjectFilter::Id(cluster.id.to_string())), ..AuditFilter::default() };
     let newest = Paging { limit: MOST as u32, cursor: None };
     Ok(store::audit::list(conn, &filter, &newest).await?.items)
 }
@@ -80,7 +83,8 @@ pub async fn latest(app: &App, cluster: &Cluster) -> Result<Vec<Event>> {
         let mut conn = app.store.read().await?;
         let filter = AlertFilter { cluster: Some(cluster.id.clone()), ..AlertFilter::default() };
         let newest = Paging { limit: MOST as u32, cursor: None };
-        (store::alerts::list(&mut conn, &filter, &newest).await?.items, crashes(&mut conn, cluster).await?)
+        let ends = [entries(&mut conn, cluster, CRASHED).await?, entries(&mut conn, cluster, KILLED).await?].concat();
+        (store::alerts::list(&mut conn, &filter, &newest).await?.items, ends)
     };
     Ok(activity::latest(&operations, &alerts, &crashes, MOST))
 }

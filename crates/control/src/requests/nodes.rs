@@ -151,6 +151,7 @@ pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Res
     } else if topology.is_primary(node) {
         return Err(Error::conflict("is_primary", format!("{} is the primary; promote another node first", node.name)));
     }
+    state::replication::allow_without(topology, node)?;
     Ok(node)
 }
 

@@ -8,7 +8,7 @@ use crate::{
     App,
     app::lock,
     plan::leader::{self, Facts, Outlook, Takeover},
-    state::{engines, topology::Topology},
+    state::topology::Topology,
 };
 use mainstay_model::{
     AuditId, ClusterId, Error, NodeId, Result, Time,
@@ -60,15 +60,6 @@ pub(crate) async fn replication(app: &App, cluster: &Cluster) -> Result<Replicat
     Ok(leader::replication(cluster, app.engine_can(&cluster.engine, "synchronous").await?))
 }
 
-/// An error unless the engine can do that.
-pub async fn allow(app: &App, engine: &str, wanted: Replication) -> Result<()> {
-    let engine = engines::get(app, engine).await?;
-    if wanted == Replication::Async || engine.capabilities.iter().any(|c| c == "synchronous") {
-        return Ok(());
-    }
-    Err(Error::invalid("replication", format!("{} has only async replication in Mainstay", engine.title)))
-}
-
 /// `None` on one machine.
 pub(crate) async fn outlook(app: &App, stored: &Stored, cluster: &Cluster, nodes: Vec<&Node>) -> Result<Option<Outlook>> {
     if app.agent.is_alone() || cluster.deleted_at.is_some() {
@@ -91,6 +82,7 @@ pub(crate) async fn outlook(app: &App, stored: &Stored, cluster: &Cluster, nodes
         broken: &broken,
         last: stored.takeovers.get(&cluster.id),
         replication: replication(app, cluster).await?,
+        waits: cluster.primary.as_ref().and_then(|id| app.observed(id).waits_for_replica),
         key: key.as_ref().map(|value| &value.key),
         etcd_answers: (!members.is_empty()).then(|| members.iter().any(|member| app.leaders.answers(member) == Some(true))),
     })))

@@ -20,6 +20,7 @@ pub mod pooling;
 pub mod probe;
 pub mod projects;
 pub mod recovery_keys;
+pub mod replication;
 pub mod repositories;
 pub mod restore_tests;
 pub mod routes;

@@ -3,7 +3,7 @@
 use crate::{
     App,
     app::{act, act_on, lock},
-    state::{leaders, topology::Topology},
+    state::{leaders, replication, topology::Topology},
 };
 use mainstay_model::{
     Error, NodeId, Result,
@@ -108,6 +108,9 @@ pub(crate) async fn lead(cx: &Cx<App>, topology: &Topology, lead: &Lead) -> Resu
     if !matches!(lead, Lead::Roles { without } if !without.iter().any(|node| topology.node(node).is_ok_and(serves))) {
         leaders::pause(&cx.world, topology, false).await?;
     }
+    if matches!(lead, Lead::Roles { .. } | Lead::PrimaryOnly) {
+        replication::apply(&cx.world, topology, true).await.or_else(unless_silent)?;
+    }
     let (route, engine) = (route(topology, lead, cx.generation, cx.world.options.hold_ms), &topology.cluster.engine);
     let others = cx.world.agent.others();
     let there = |host: &Host| (host.key(), SetRoute { route: on_host(route.clone(), host), engine: engine.clone() });
@@ -118,7 +121,11 @@ pub(crate) async fn lead(cx: &Cx<App>, topology: &Topology, lead: &Lead) -> Resu
     let here = act(cx, SetRoute { route: route.clone(), engine: engine.clone() });
     let (here, there) = tokio::join!(here, futures::future::try_join_all(all));
     cx.world.leaders.unsettle(&topology.cluster.id);
-    here.and(there).map(drop)
+    here.and(there)?;
+    if matches!(lead, Lead::HoldAndCut | Lead::Closed) {
+        replication::apply(&cx.world, topology, false).await.or_else(unless_silent)?;
+    }
+    Ok(())
 }
 
 /// A host that does not answer is told when it is back.

@@ -3,7 +3,7 @@
 use crate::{
     Actor, App,
     ops::{back_up::BackUp, extract::Extract, upgrade::rehearse::RehearseUpgrade},
-    plan::{certificate, collations, disk, health, usage},
+    plan::{certificate, collations, disk, health, single_copy, usage},
     requests::{activity, coordination, disks, thresholds::AllThresholds},
     state::{alerts, leaders, projects, topology::census},
 };
@@ -46,7 +46,7 @@ async fn check(app: &App) -> Result<()> {
         &disk::KINDS,
         &usage::KINDS,
         &[AlertKind::CertificateExpiring, AlertKind::HostUnreachable, AlertKind::EtcdUnwell, AlertKind::WritesBlocked],
-        &[AlertKind::CollationChanged],
+        &[AlertKind::CollationChanged, AlertKind::SingleCopy],
     ]
     .concat();
     alerts::settle(app, &kinds, &holding).await?;
@@ -81,6 +81,7 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
         all.extend(health::writes_blocked(cluster, why.as_ref(), (open, &mut pending, now)));
     }
     all.extend(without_lease.iter().filter_map(|health| health::writes_refused(health, (open, &mut pending, now))));
+    all.extend(clusters.iter().filter_map(|health| single_copy::condition(health, (open, &mut pending, now))));
     all.extend(usage::machine(&held, &machine, app.machine.now(now), open, &mut pending, now));
     all.extend(usage::lagging(&held, open, &mut pending, now));
     for known in app.agent.others() {

@@ -9,6 +9,7 @@ use crate::{
     state::{
         copies, hosts,
         leaders::{self, Stored},
+        replication,
         routes::{self, Lead},
         topology::{Topology, census},
     },
@@ -18,7 +19,7 @@ use mainstay_model::{
     ClusterId, Kind, NodeId, OptionalExtension, Result,
     cluster::{Cluster, Wanted},
     fleet::Host,
-    leader::{Key, MemberNode, Members, Phase},
+    leader::{Key, Members, Phase},
     node::{EngineState, Node, NodeRole},
     route::{ClusterRoute, RouteStatus},
 };
@@ -160,7 +161,10 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
         return Ok(false);
     };
     let lead = if cluster.wanted == Wanted::Running { Lead::Roles { without: outdated(app, &topology) } } else { Lead::Closed };
-    let (members, route) = (Arc::new(members(&topology, all)), Arc::new(routes::route(&topology, &lead, generation, app.options.hold_ms)));
+    let (members, route) = (
+        Arc::new(replication::members(app, &topology, all, cluster.wanted == Wanted::Running).await?),
+        Arc::new(routes::route(&topology, &lead, generation, app.options.hold_ms)),
+    );
     let are_told = join_all(told.iter().map(|host| tell(app, host, cluster, &members, &route))).await;
     let are_told = !are_told.into_iter().collect::<Result<Vec<bool>>>()?.contains(&false);
     if stored.to_back_up.contains(id) && serves(app, &topology) {
@@ -213,7 +217,7 @@ async fn tell(app: &App, host: &Host, cluster: &Cluster, members: &Arc<Members>,
     let agent = app.agent.on(key.as_ref());
     let is_new = lock(&app.leaders.told).get(&host.id).is_none_or(|told| told.members.get(id) != Some(members));
     if is_new {
-        agent.look(&SetMembers { members: Members::clone(members) }).await?;
+        agent.look(&SetMembers { members: Members::clone(members), primary: None }).await?;
     }
     if is_new || lock(&app.leaders.told).get(&host.id).is_none_or(|told| told.routes.get(id) != Some(&route)) {
         match agent.look(&SetRoute { route: routes::on_host(ClusterRoute::clone(&route.0), host), engine: cluster.engine.clone() }).await {
@@ -227,19 +231,6 @@ async fn tell(app: &App, host: &Host, cluster: &Cluster, members: &Arc<Members>,
         told.routes.insert(id.clone(), route);
     }
     Ok(true)
-}
-
-fn members(topology: &Topology, all: &[Host]) -> Members {
-    let member = |node: &Node| {
-        let (host, address) =
-            (all.iter().find(|host| host.key() == node.host)?, (node.address.host.parse::<std::net::IpAddr>().ok()?, node.address.port));
-        Some((
-            node.id.clone(),
-            MemberNode { name: node.name.clone(), host: host.id.clone(), region: host.region.clone(), address: address.into() },
-        ))
-    };
-    let nodes: BTreeMap<_, _> = topology.nodes.iter().filter(|node| node.phase.is_none()).filter_map(member).collect();
-    Members { cluster: topology.cluster.id.clone(), nodes }
 }
 
 async fn back_up(app: &App, cluster: &Cluster) -> Result<()> {

@@ -4,7 +4,7 @@
 //! the end of waiting, come into the key first and to the engine second. One that leaves, and the beginning of waiting, come to
 //! the engine first, and into the key only when a replica that stays has everything from before.
 
-use super::{Action, Engine, Lead, Look, Work};
+use super::{Action, Lead, Look, Work};
 use mainstay_model::{
     NodeId,
     leader::{Key, Members, Replication},
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// An heir stays one for so long after it was last in step.
 const LOST: u64 = 10_000;
 /// In `sync` mode the primary goes on alone after so long without any replica in step.
-const ALONE: u64 = 3_000;
+pub(super) const ALONE: u64 = 3_000;
 
 #[derive(Default)]
 pub(super) struct InStep {
@@ -24,7 +24,7 @@ pub(super) struct InStep {
 
 impl InStep {
     /// A replica is in step if it has what the primary had at the look before. For an heir it is enough to be getting on.
-    pub fn note(&mut self, before: &Look, look: &Look, heirs: &BTreeSet<NodeId>, now: u64) {
+    pub fn note(&mut self, before: &Look, look: &Look, heirs: &BTreeSet<NodeId>, serves: bool, now: u64) {
         let wanted = before.position.as_ref().map(|position| position.bytes);
         let is_in_step = |node: &NodeId, has: Option<u64>| {
             let gets_on = heirs.contains(node) && before.replicas.get(node).is_none_or(|had| has > *had);
@@ -32,23 +32,41 @@ impl InStep {
         };
         self.now = look.replicas.iter().filter(|(node, has)| is_in_step(node, **has)).map(|(node, _)| node.clone()).collect();
         // Nobody falls behind a primary that does not serve.
-        let counted = if look.engine == Engine::Primary { &self.now } else { heirs };
+        let counted = if serves { &self.now } else { heirs };
         self.last.extend(counted.iter().map(|node| (node.clone(), now)));
     }
 
-    fn within(&mut self, node: &NodeId, time: u64, now: u64) -> bool {
+    pub fn postpone(&mut self, by: u64) {
+        self.last.values_mut().for_each(|at| *at += by);
+    }
+
+    pub fn within(&mut self, node: &NodeId, time: u64, now: u64) -> bool {
         now < *self.last.entry(node.clone()).or_insert(now) + time
     }
 }
 
 impl Lead {
-    fn is_elsewhere(&self, node: &NodeId, members: &Members) -> bool {
-        members.nodes.get(node).zip(members.nodes.get(&self.me)).is_some_and(|(other, own)| other.host != own.host)
+    /// The nodes on other hosts.
+    pub(super) fn elsewhere(&self, members: &Members) -> BTreeSet<NodeId> {
+        let own = members.nodes.get(&self.me);
+        members.nodes.iter().filter(|(_, other)| own.is_some_and(|own| other.host != own.host)).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Never empty: no replica has this node's name.
+    pub(super) fn whoever_comes(&self, members: &Members) -> BTreeSet<NodeId> {
+        Some(self.elsewhere(members)).filter(|others| !others.is_empty()).unwrap_or_else(|| [self.me.clone()].into())
+    }
+
+    pub(super) fn tell_engine(&mut self, waited_for: BTreeSet<NodeId>, now: u64, actions: &mut Vec<Action>) {
+        self.kept.waits = true;
+        if self.work(Work::WaitFor(waited_for), now, actions) {
+            (self.primary.waits_for, self.primary.is_telling) = (None, true);
+        }
     }
 
     fn wanted_heirs(&mut self, key: &Key, members: &Members, now: u64) -> BTreeSet<NodeId> {
-        let elsewhere: Vec<&NodeId> = members.nodes.keys().filter(|node| self.is_elsewhere(node, members)).collect();
-        let is_elsewhere = |node: &NodeId| elsewhere.contains(&node);
+        let elsewhere = self.elsewhere(members);
+        let is_elsewhere = |node: &NodeId| elsewhere.contains(node);
         let in_step = &mut self.primary.in_step;
         let mut wanted: BTreeSet<NodeId> = in_step.now.iter().filter(|node| is_elsewhere(node)).cloned().collect();
         let is_alone = wanted.is_empty() && !key.heirs.iter().any(|heir| in_step.within(heir, ALONE, now));
@@ -72,11 +90,7 @@ impl Lead {
         let waited_for = match key.replication {
             Replication::Async => BTreeSet::new(),
             // With nobody to wait for yet, it waits for whoever comes.
-            Replication::Strict if heirs.is_empty() => {
-                let others: BTreeSet<NodeId> = members.nodes.keys().filter(|node| self.is_elsewhere(node, members)).cloned().collect();
-                // No replica has its own name.
-                if others.is_empty() { [self.me.clone()].into() } else { others }
-            }
+            Replication::Strict if heirs.is_empty() => self.whoever_comes(members),
             _ => heirs.clone(),
         };
         let told = self.primary.waits_for.clone().filter(|(told, _)| *told == waited_for);
@@ -91,10 +105,7 @@ impl Lead {
                 (key.heirs, key.confirmed) = (heirs, true);
             }
         } else if self.is_settled() && (self.kept.waits || !waited_for.is_empty()) {
-            self.kept.waits = true;
-            if self.work(Work::WaitFor(waited_for), now, actions) {
-                (self.primary.waits_for, self.primary.is_telling) = (None, true);
-            }
+            self.tell_engine(waited_for, now, actions);
         }
     }
 

@@ -7,6 +7,9 @@ use mainstay_model::{
 };
 use std::collections::BTreeSet;
 
+/// How long a primary without a lease lives if it cannot acknowledge a write anyway, as it waits for replicas that it does not reach.
+const UNKNOWN_TIMEOUT: u64 = 30_000;
+
 /// Of one epoch.
 #[derive(Default)]
 pub(super) struct State {
@@ -19,6 +22,8 @@ pub(super) struct State {
     renewed_at: Option<u64>,
     ill_since: Option<u64>,
     held_since: Option<u64>,
+    /// When it was first seen that the gate is closed.
+    closed_since: Option<u64>,
     /// Work that ends after another epoch has begun does not count for that one.
     pub is_promoting: bool,
     pub is_promoted: bool,
@@ -33,18 +38,51 @@ impl State {
         self.confirmed = self.confirmed.max(Some(sent));
     }
 
+    /// Whether any write has succeeded since the agent started.
+    pub fn has_written(&self) -> bool {
+        self.confirmed.is_some()
+    }
+
     /// Whether the last write is known to have succeeded.
     pub fn is_confirmed(&self) -> bool {
         self.confirmed.is_some() && self.confirmed >= self.renewed_at
     }
 
-    pub fn note(&mut self, before: &Look, look: &Look, heirs: &BTreeSet<NodeId>, now: u64) {
-        self.ill_since = matches!(look.engine, Engine::Down | Engine::Starting).then(|| self.ill_since.unwrap_or(now));
-        self.in_step.note(before, look, heirs, now);
+    /// Replicas stay in step when the key takes the decision or gives it back.
+    pub fn reset(&mut self) {
+        *self = State { in_step: std::mem::take(&mut self.in_step), ..State::default() };
     }
 }
 
 impl Lead {
+    pub(super) fn note_look(&mut self, look: &Look, now: u64) {
+        let (serves, state) = (look.engine == Engine::Primary && self.may_run(now), &mut self.primary);
+        state.ill_since = matches!(look.engine, Engine::Down | Engine::Starting).then(|| state.ill_since.unwrap_or(now));
+        if self.kept.led.is_none() && !matches!(look.engine, Engine::Primary | Engine::Unknown) {
+            // It may come back with other data, or as the primary of other replicas.
+            (state.in_step, state.waits_for) = (InStep::default(), None);
+        }
+        let waited_for = state.waits_for.as_ref().filter(|_| self.kept.led.is_none()).map(|(nodes, _)| nodes);
+        state.in_step.note(&self.look, look, waited_for.unwrap_or(&self.kept.heirs), serves, now);
+    }
+
+    /// The gate has closed already, so this is for who connects to the node's own address. While the lease may yet be renewed,
+    /// the engine lives as long as that cannot make it a second primary.
+    fn must_die(&mut self, epoch: u64, now: u64) -> bool {
+        let may_be_leased = self.own_gate() == Own::Unchanged && now < self.started + self.timing.lease;
+        let is_closed = !self.may_run(now) && !may_be_leased;
+        self.primary.closed_since = is_closed.then(|| self.primary.closed_since.unwrap_or(now));
+        let Some(closed) = self.primary.closed_since else { return false };
+        let waits = self.primary.waits_for.as_ref().is_some_and(|(nodes, _)| !nodes.is_empty());
+        let deadline = match self.resumed_at {
+            _ if waits && self.key().is_some_and(|key| key.confirmed) => closed + UNKNOWN_TIMEOUT,
+            // Heirs that were paused too begin their wait anew, and that is longer.
+            Some(resumed) => resumed.min(closed) + self.timing.lease,
+            None => closed,
+        };
+        self.has_lost(epoch) || now >= deadline
+    }
+
     pub(super) fn lease_end(&self) -> Option<u64> {
         self.primary.confirmed.max(self.primary.promised).map(|since| since + self.timing.lease)
     }
@@ -80,11 +118,9 @@ impl Lead {
     }
 
     pub(super) fn as_primary(&mut self, epoch: u64, members: &Members, now: u64, actions: &mut Vec<Action>) {
-        let may_be_leased = self.own_gate() == Own::Unchanged && now < self.started + self.timing.lease;
-        if !self.may_run(now) && !may_be_leased && self.look.engine != Engine::Down && now >= self.quiet_until {
-            // The gate has closed already. This is for who connects to the node's own address.
+        if self.must_die(epoch, now) && self.look.engine != Engine::Down && now >= self.quiet_until {
             self.quiet_until = now + AGAIN;
-            actions.push(Action::Kill);
+            actions.push(Action::Kill { has_lost: self.has_lost(epoch) });
         }
         if !self.may_run(now) && !self.kept.gave_up {
             // The time in which it must not run is not held against it: it has writes that its heirs may lack.

@@ -80,7 +80,7 @@ impl Lead {
     }
 
     fn may_claim(&self, key: &Key, now: u64) -> bool {
-        let is_stale = now >= (self.seen_at + self.timing.stale).max(self.etcd_since + AFTER_OUTAGE);
+        let is_stale = now >= (self.seen_at.max(self.resumed_at.unwrap_or(0)) + self.timing.stale).max(self.etcd_since + AFTER_OUTAGE);
         if key.by == self.me {
             return is_stale && !key.is_led();
         }

@@ -60,7 +60,8 @@ SELECT (SELECT count(*) FROM pg_stat_activity
          WHERE backend_type = 'client backend' AND usename NOT IN ('mainstay', 'mainstay_replication')) AS clients,
        (SELECT coalesce(array_agg(application_name ORDER BY application_name), '{}') FROM pg_stat_replication
          WHERE state IN ('streaming', 'catchup') AND application_name NOT IN ('pg_basebackup', 'mainstay_log')) AS replicas,
-       (SELECT string_agg(slot_name, ', ' ORDER BY slot_name) FROM pg_replication_slots WHERE wal_status = 'lost') AS lost";
+       (SELECT string_agg(slot_name, ', ' ORDER BY slot_name) FROM pg_replication_slots WHERE wal_status = 'lost') AS lost,
+       current_setting('synchronous_standby_names') <> '' AS waits";
 
 /// Where a running server stands.
 pub(super) struct Standing {
@@ -175,6 +176,7 @@ async fn observe(session: &Session, node: &Node, now: Time) -> Result<Observed, 
         position: standing.position(),
         connections: u64::try_from(who.get::<_, i64>("clients")).ok(),
         replicas: who.get("replicas"),
+        waits_for_replica: (!standing.recovering).then(|| who.get("waits")),
         detail: lost.map(|slots| format!("WAL that {slots} needed was deleted; rebuild these nodes")),
         waiting,
         ..Observed::unknown(now, "")

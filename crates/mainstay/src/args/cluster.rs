@@ -102,7 +102,7 @@ async   when the primary has the write; a lost host may cost the last writes
 sync    when a replica on another host has it too; without one, the primary continues alone after 3 seconds
 strict  the same, but without such a replica, writes wait
 
-The default is sync for engines that support it. It applies while automatic failover between hosts is active.
+The default is sync for engines that support it. A change takes a few seconds; `cluster show` has the mode in force.
 
 Example:
   mainstay cluster replication shop strict")]

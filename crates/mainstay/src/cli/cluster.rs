@@ -275,8 +275,7 @@ impl Show for Cluster {
         }
         let nodes: Vec<_> = self.endpoints.nodes.iter().map(|e| format!("{}:{}", e.host, e.port)).collect();
         fields.extend((!nodes.is_empty()).then(|| ("endpoints of the nodes", nodes.join(", "))));
-        fields
-            .extend(self.host_failover.iter().map(|f| ("host failure", format!("{} (replication: {})", f.sentence, word(&f.replication)))));
+        fields.extend(self.host_failover.iter().map(|f| ("host failure", format!("{} (replication: {})", f.sentence, replication(f)))));
         fields.extend(self.pooling.iter().map(|p| {
             let problem = p.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
             ("pooled", format!("{} ({} mode, pool size {}){problem}", p.endpoint.url, word(&p.mode), p.size))
@@ -293,5 +292,12 @@ impl Show for Cluster {
         let warnings: String = alerts.chain(self.warnings.iter().map(|w| format!("\nnote: {}", in_local_time(w)))).collect();
         let gap = if warnings.is_empty() { "" } else { "\n" };
         format!("{}{nodes}{gap}{warnings}", card(&fields))
+    }
+}
+
+fn replication(failover: &mainstay_api_types::HostFailover) -> String {
+    match failover.replication_in_force {
+        Some(now) if now == failover.replication => word(&now),
+        now => format!("{} is set, in force: {}", word(&failover.replication), now.map_or("unknown".into(), |now| word(&now))),
     }
 }

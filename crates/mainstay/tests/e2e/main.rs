@@ -38,6 +38,7 @@ mod plans;
 mod pooling;
 mod proof;
 mod recover;
+mod replication;
 mod schedules;
 mod servers;
 mod sessions;

@@ -4,7 +4,7 @@ import { asSentence } from '~/shared/lib/localTimes';
 import { lookOf, type Tone } from '~/shared/lib/statuses';
 import { duration } from '~/shared/lib/time';
 
-const tones: Record<string, Tone> = { open: 'warn', raised: 'idle', cleared: 'good', recovered: 'warn' };
+const tones: Record<string, Tone> = { open: 'warn', raised: 'idle', cleared: 'good', recovered: 'warn', killed: 'warn' };
 
 /** An event as a line: operations have their titles, everything else speaks for itself. */
 export function eventLine(e: ClusterEvent): { tone: Tone; text: string } {

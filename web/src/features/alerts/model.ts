@@ -24,6 +24,7 @@ const kinds: Record<string, string> = {
   writes_blocked: 'Writes blocked',
   collation_changed: 'Collation changed',
   task_crashed: 'Background task crashed',
+  single_copy: 'No second copy of writes',
   notifier_unwell: 'Notification channel unhealthy',
   control_plane_late: 'Mainstay’s own backup overdue',
 };

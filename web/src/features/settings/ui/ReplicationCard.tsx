@@ -18,20 +18,21 @@ export function ReplicationCard({ project, cluster: c }: { project: string; clus
   const admin = useMay('admin');
   const [draft, setDraft] = useState<Replication>();
   if (!c.host_failover || !engine || isMultiPrimary(c)) return null;
-  const { replication: saved, ready } = c.host_failover;
+  const { replication: saved, replication_in_force: inForce, ready } = c.host_failover;
   const chosen = draft ?? saved;
   const modes = replicationModes(engine.capabilities);
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Replication">
       <Stack gap="sm" align="flex-start">
         <h2 className={classes.title}>Replication</h2>
-        <Radio.Group label="Replication mode" description="Applies while failover between hosts is active. Otherwise replication is async." value={chosen} onChange={(mode) => setDraft(mode as Replication)}>
+        <Radio.Group label="Replication mode" description="Sync and strict need a replica on another host." value={chosen} onChange={(mode) => setDraft(mode as Replication)}>
           <Stack gap="xs" mt="xs">
             {modes.map((m) => (
               <Radio key={m.value} {...m} disabled={!admin || patch.isPending} />
             ))}
           </Stack>
         </Radio.Group>
+        {saved !== 'async' && inForce === 'async' ? <Sentence tone="warn">Writes do not wait for a replica right now.</Sentence> : null}
         {!ready && chosen !== 'async' ? <Sentence tone="warn">Failover between hosts is not ready. The Nodes tab shows why.</Sentence> : null}
         <ActError error={patch.error} />
         {modes.length > 1 ? (
