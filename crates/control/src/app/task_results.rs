@@ -1,8 +1,10 @@
 //! How the background tasks have done since Mainstay started.
 
-use crate::app::lock;
 use mainstay_model::Time;
-use std::{collections::BTreeMap, sync::Mutex};
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
 
 #[derive(Default)]
 pub struct TaskResults(Mutex<BTreeMap<&'static str, TaskResult>>);
@@ -16,16 +18,20 @@ pub struct TaskResult {
 }
 
 impl TaskResults {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, TaskResult>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub fn all(&self) -> BTreeMap<&'static str, TaskResult> {
-        lock(&self.0).clone()
+        self.lock().clone()
     }
 
     pub(crate) fn note_run(&self, task: &'static str, now: Time, succeeded: bool) {
-        lock(&self.0).entry(task).or_default().last_run = Some((now, succeeded));
+        self.lock().entry(task).or_default().last_run = Some((now, succeeded));
     }
 
     pub(crate) fn note_panic(&self, task: &'static str, now: Time) {
-        let mut all = lock(&self.0);
+        let mut all = self.lock();
         let result = all.entry(task).or_default();
         (result.panics, result.last_panic) = (result.panics + 1, Some(now));
     }
