@@ -99,6 +99,8 @@ fn in_words(kind: &ParameterKind, now: &Reported) -> String {
     let written = match kind {
         ParameterKind::Size { .. } => amount().map(write_size),
         ParameterKind::Duration { .. } => amount().map(write_duration),
+        // From version 18 on, `log_connections` is a list that also takes `on` and `off`.
+        ParameterKind::Boolean => now.setting.is_empty().then(|| "off".into()),
         _ => None,
     };
     written.unwrap_or_else(|| or_none(&now.setting))
