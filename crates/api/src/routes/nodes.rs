@@ -27,14 +27,14 @@ use mainstay_control::{
         remove_node,
         start_stop::restart_node,
     },
-    plan::{candidate::Loss, damage},
+    plan::{candidate::Loss, damage, leader::spans_hosts},
     requests::{
         impact,
         nodes::{self, Promotion},
     },
     state::{clusters::running, members, topology::Topology, unlogged},
 };
-use mainstay_model::{Error, Result, cluster::Cluster, node::Node};
+use mainstay_model::{Error, Result, cluster::Cluster, leader::Replication, node::Node};
 
 pub fn routes() -> Noun {
     let verb = |path, id, summary, need| Endpoint::new(Post, path, id, summary, need).operation().dry().guarded();
@@ -230,10 +230,17 @@ fn handed_over(cluster: &Cluster, node: &Node, lag: u64, keeps_sessions: bool) -
 fn forced(topology: &Topology, node: &Node, loss: &Loss) -> Result<Would<'static>> {
     let old = &topology.primary()?.name;
     let summary = format!("{} becomes the primary of {} without waiting for the old primary", node.name, topology.cluster.name);
+    let is_strict = topology.cluster.setup.replication == Some(Replication::Strict) && spans_hosts(&topology.nodes);
+    let waits = (is_strict && !spans_hosts(topology.replicas())).then(|| {
+        let name = &topology.cluster.name;
+        format!(
+            "replication is strict, so writes will wait for a replica on another host, or for `mainstay cluster replication {name} sync`"
+        )
+    });
     let unseen = loss.seconds.map(|s| s.round() as u64);
     Ok(Would::of::<forced::ForcePromote>(summary)
         .also(format!("{old} is stopped and fenced; `cluster resync` deletes its data and rebuilds it as a replica"))
-        .warning(vec![loss.sentence(&node.name)])
+        .warning(std::iter::once(loss.sentence(&node.name)).chain(waits).collect())
         // The primary may have taken writes since it was last seen.
         .number("bytes_lost", loss.bytes.filter(|bytes| *bytes > 0))
         .number("seconds_unseen", unseen))

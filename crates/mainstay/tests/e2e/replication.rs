@@ -75,6 +75,15 @@ fn the_mode_holds_without_failover_and_through_operations() {
     assert!(!write.is_finished(), "a write ended without any replica");
     b.plug(true);
     assert_eq!(write.join().unwrap(), 0);
+
+    until("a planned promotion", || m.say(&["node", "promote", "shop", "shop-2", "--yes"]).code == 0);
+    m.psql("shop", "insert into w values (4)");
+    b.cut_power();
+    let plan = m.cli(&["node", "promote", "shop", "shop-1", "--allow-data-loss", "--dry-run"]);
+    assert!(plan["warnings"].to_string().contains("replication is strict"), "{plan}");
+    m.cli(&["node", "promote", "shop", "shop-1", "--allow-data-loss", "--yes"]);
+    m.cli(&["cluster", "replication", "shop", "sync"]);
+    assert_eq!(m.psql("shop", "insert into w values (5); select count(*) from w where n >= 3"), "3");
 }
 
 #[test]
