@@ -31,11 +31,11 @@ impl Scripts for MariaDb {
         Ok(())
     }
 
-    /// The script can change other databases too, so those are deleted after it. There are no logins but the cluster's.
+    /// The script can change other databases too, so those that it does not select are deleted after it. There are no logins but the cluster's.
     async fn mask(&self, node: &Node, script: &str, keep: &[String]) -> Result<Vec<String>> {
         self.run(node, script).await?;
         let mut session = connect::admin(node).await?.patient();
-        let notes = drop_databases(node, &mut session, keep).await?;
+        let notes = drop_databases(node, &mut session, keep, &selected(script)).await?;
         match is_mysql(node) {
             true => drop_histograms(&mut session).await?,
             false => drop_history(&mut session).await?,
@@ -44,7 +44,22 @@ impl Scripts for MariaDb {
     }
 }
 
-async fn drop_databases(node: &Node, session: &mut Session, keep: &[String]) -> Result<Vec<String>> {
+/// The databases of its `USE` statements.
+fn selected(script: &str) -> Vec<String> {
+    let database = |statement: &str| {
+        let (word, name) = statement.trim().split_once(char::is_whitespace)?;
+        word.eq_ignore_ascii_case("use").then(|| name.trim().trim_matches('`').to_string())
+    };
+    let mut code = String::new();
+    for part in script.split("/*") {
+        code.push_str(if code.is_empty() { part } else { part.split_once("*/").map_or("", |(_, rest)| rest) });
+        code.push(' ');
+    }
+    let lines: Vec<&str> = code.lines().map(|line| line.split("--").flat_map(|code| code.split('#')).next().unwrap_or_default()).collect();
+    lines.join("\n").split(';').filter_map(database).collect()
+}
+
+async fn drop_databases(node: &Node, session: &mut Session, keep: &[String], selected: &[String]) -> Result<Vec<String>> {
     let doing = "deleting the other databases";
     let all = session.rows(doing, &format!("SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {OF_USERS}")).await?;
     let all: Vec<String> = all.into_iter().flatten().flatten().collect();
@@ -52,6 +67,10 @@ async fn drop_databases(node: &Node, session: &mut Session, keep: &[String]) -> 
     let mut notes: Vec<String> = unknown.map(|name| format!("the backup has no database {} to keep", shown(name))).collect();
     session.run(doing, "SET SESSION foreign_key_checks = 0").await?;
     for name in all.iter().filter(|name| node.plan.accounts.user.database.as_ref() != Some(name) && !keep.contains(name)) {
+        if selected.contains(name) {
+            notes.push(format!("database {} is kept, as the script selects it with USE", shown(name)));
+            continue;
+        }
         if is_mysql(node) {
             session.run(doing, &format!("ALTER DATABASE {} READ ONLY = 0", ident(name))).await?;
         }
@@ -89,4 +108,13 @@ async fn drop_history(session: &mut Session) -> Result<()> {
     );
     for_each(session, "deleting the history of rows", &versioned, |n| format!("DELETE HISTORY FROM {}.{}", n[0], n[1])).await?;
     session.run("deleting the statistics", "DELETE FROM mysql.column_stats").await
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_statements_select_a_database() {
+        let script = "-- use notes;\nuse Shop;\n/* USE old; */ UPDATE t SET a = 'use x'; # use y;\nUSE `Odd Name`;\nDELETE FROM crm.people";
+        assert_eq!(super::selected(script), ["Shop", "Odd Name"]);
+    }
 }
