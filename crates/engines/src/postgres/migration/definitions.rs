@@ -29,6 +29,9 @@ struct Table {
     /// Names of constraints, indexes and triggers, with the statement for those that do not come with another.
     #[serde(default)]
     parts: Vec<(String, Option<String>)>,
+    /// Whether row-level security is enabled, and forced.
+    #[serde(default)]
+    security: (bool, bool),
 }
 
 const PARTS: &str = "
@@ -61,6 +64,7 @@ fn question() -> String {
                            CASE WHEN attnotnull THEN ' NOT NULL' END)) ORDER BY attnum), '[]')
                   FROM pg_attribute LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
                  WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND NOT c.relispartition),
+    'security', json_build_array(c.relrowsecurity, c.relforcerowsecurity),
     'parts', (SELECT coalesce(json_agg(json_build_array(name, statement)), '[]') FROM ({PARTS}) p))), '{{}}') {OWN}),
 'enums', (SELECT coalesce(json_object_agg(t.oid::regtype, ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = t.oid ORDER BY enumsortorder)), '{{}}')
     FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace WHERE t.typtype = 'e' AND {OWN_SCHEMA}
@@ -131,8 +135,14 @@ fn table_changes(name: &str, table: &Table, here: &Table) -> Vec<String> {
         None => Some(format!("ALTER TABLE {name} ADD {} {}{};", new.0, new.1, new.2)),
         Some(old) if !is_same(&old.1, &new.1) => Some(format!("ALTER TABLE {name} ALTER {} TYPE {};", new.0, new.1)),
         Some(old) if is_required(&old.2) && !is_required(&new.2) => Some(format!("ALTER TABLE {name} ALTER {} DROP NOT NULL;", new.0)),
+        Some(old) if !is_required(&old.2) && is_required(&new.2) => Some(format!("ALTER TABLE {name} ALTER {} SET NOT NULL;", new.0)),
         Some(_) => None,
     }));
+    for (theirs, ours, [off, on]) in
+        [(table.security.0, here.security.0, ["DISABLE", "ENABLE"]), (table.security.1, here.security.1, ["NO FORCE", "FORCE"])]
+    {
+        all.extend((theirs != ours).then(|| format!("ALTER TABLE {name} {} ROW LEVEL SECURITY;", if theirs { on } else { off })));
+    }
     all.extend(table.parts.iter().filter(|new| here.parts.iter().all(|old| old.0 != new.0)).filter_map(|new| new.1.clone()));
     all
 }

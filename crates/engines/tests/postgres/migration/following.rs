@@ -60,6 +60,7 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
         CREATE TABLE parts_3 PARTITION OF parts FOR VALUES IN (3); INSERT INTO parts VALUES (3, 0); TRUNCATE parts_2;
         DROP TABLE parts_1; CREATE TABLE parts_1 AS SELECT 1 AS id, 77 AS v; ALTER TABLE parts ATTACH PARTITION parts_1 FOR VALUES IN (1);
         ALTER TYPE mood ADD VALUE 'sad' BEFORE 'glad'; CREATE SEQUENCE numbers; SELECT nextval('numbers');
+        ALTER TABLE indexed ALTER v SET NOT NULL, ENABLE ROW LEVEL SECURITY;
         CREATE VIEW later AS SELECT 1 AS n; ALTER TABLE plain ALTER v SET DEFAULT 5; ALTER DATABASE old SET timezone = 'Asia/Tokyo'";
     eventually("it caught up", async || answer(&new, "SELECT sum(v) FROM parts").await == "2").await;
     run(&old, meanwhile).await;
