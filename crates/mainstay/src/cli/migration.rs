@@ -68,20 +68,19 @@ async fn start(s: &Session, a: Start) -> Outcome {
     let (trust_source, method) = (a.access.trust_source, method(&a.access));
     let source = a.from.as_deref().map(|from| source(from, a.access)).transpose()?;
     match &a.file {
-        Some(file) if s.is_dry_run() => {
-            open(file).await?;
-            note("with --dry-run the dump is not uploaded");
-        }
+        Some(file) if s.is_dry_run() => drop(open(file).await?),
         Some(file) => upload(s, &a.cluster, file).await?,
         None => {}
     }
     let request = MigrationRequest { cluster: a.cluster, source, trust_source, method, cut_over: a.cutover };
-    let plan = checked(s, &request).await?;
+    let mut plan = checked(s, &request).await?;
     if s.is_dry_run() {
+        for check in plan.checks.iter_mut().filter(|check| check.name == "dump" && a.file.is_some()) {
+            (check.result, check.detail, check.fix) = (CheckResult::Warning, "not checked, as a dry run does not upload it".into(), None);
+        }
+        plan.possible = plan.checks.iter().all(|check| check.result != CheckResult::Stop);
         s.show(&plan)?;
-        // The dump was not uploaded, so its own check does not count.
-        let is_stopped = plan.checks.iter().any(|check| check.result == CheckResult::Stop && check.name != "dump");
-        return if is_stopped { Err(impossible()) } else { Ok(Exit::Done) };
+        return if plan.possible { Ok(Exit::Done) } else { Err(impossible()) };
     }
     note(plan.people());
     if !plan.possible {

@@ -28,7 +28,7 @@ const DOING: &str = "looking at what arrived";
 const CHANGED: [u16; 9] = [1048, 1263, 1264, 1265, 1266, 1292, 1299, 1366, 1406];
 
 /// The way out, by the server's number of an error.
-const ADVICE: [(&[u16], &str); 12] = [
+const ADVICE: [(&[u16], &str); 15] = [
     (&[1044, 1045, 1142, 1227], "a dump is loaded with the rights of the cluster's user; delete this statement from the dump"),
     (
         &[1049, 1146],
@@ -38,6 +38,9 @@ const ADVICE: [(&[u16], &str); 12] = [
     (&[1064], "if the dump is of another engine or version, change this statement to what the cluster's version knows"),
     (&[1067, 1292], "for zero dates, add SET sql_mode = ''; at the top of the dump"),
     (&[1075], "InnoDB needs an index that begins with the AUTO_INCREMENT column; add one to the table in the dump"),
+    (&[1100], "a table uses a sequence or another table that the dump does not lock; dump again with --skip-add-locks"),
+    (&[1305], "if the dump lacks its functions and procedures, dump again with --routines"),
+    (&[1906, 3105], "the dump has values for a generated column; dump again without --compact, with the tool of the source's version"),
     (&[1118], "change wide VARCHAR columns of this table to TEXT, or give it ROW_FORMAT=DYNAMIC"),
     (&[1115, 1273], "replace that name in the dump with one that this server has, such as utf8mb4_unicode_520_ci for a collation"),
     (&[1231], "this version does not know that value; remove it from the statement"),

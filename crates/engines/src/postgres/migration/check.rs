@@ -174,13 +174,14 @@ fn versions(source: u32, target: u32) -> MigrationCheck {
 fn tools(version: &str, has_source: bool) -> MigrationCheck {
     let key = version_key(version);
     let (major, minor) = (key.first().copied().unwrap_or_default(), key.get(1).copied().unwrap_or_default());
-    let safe = SAFE_TOOLS.iter().find(|(of, _)| *of == major).is_none_or(|(_, since)| minor >= *since);
+    let since = SAFE_TOOLS.iter().find(|(of, _)| *of == major).map_or(0, |(_, since)| *since);
+    let update = format!("update the packages to {major}.{since} or later");
     let found = format!("PostgreSQL's tools have version {version}");
     let risk = "a manipulated source could use known weaknesses of this version to run programs on this host";
-    match (safe, has_source) {
+    match (minor >= since, has_source) {
         (true, _) => MigrationCheck::ok("tools", found),
-        (_, true) => MigrationCheck::stop("tools", format!("{found}; {risk}"), "update the packages, or trust the source: --trust-source"),
-        (_, false) => MigrationCheck::warning("tools", format!("{found}; {risk}"), "update the packages, or load only dumps you trust"),
+        (_, true) => MigrationCheck::stop("tools", format!("{found}; {risk}"), &format!("{update}, or trust the source: --trust-source")),
+        (_, false) => MigrationCheck::warning("tools", format!("{found}; {risk}"), &format!("{update}, or load only dumps you trust")),
     }
 }
 

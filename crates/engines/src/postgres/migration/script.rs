@@ -299,6 +299,11 @@ impl Loader<'_> {
                     .into()
             }
             Some(&SqlState::UNDEFINED_TABLE) if self.is_first => "the dump has rows but no tables; create it without --data-only".into(),
+            Some(&SqlState::UNDEFINED_OBJECT | &SqlState::UNDEFINED_FUNCTION) => {
+                "a dump of single schemas or tables lacks the extensions and types that they use: dump the whole database, or add \
+                 --extension to pg_dump. If a newer PostgreSQL wrote it, load it into a cluster of that version"
+                    .into()
+            }
             _ => "correct the dump, or, if a newer PostgreSQL wrote it, load it into a cluster of that version".to_string(),
         };
         sql(&statement.heading())(e).with_hint(hint)

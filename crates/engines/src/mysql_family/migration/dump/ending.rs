@@ -115,5 +115,7 @@ fn cut(sign: &str) -> String {
 }
 
 pub(super) fn incomplete(sign: &str, end: &str) -> String {
-    format!("it is not complete: {sign}. Dump again; if you know that nothing is missing, add the line \"{end}\" at its end")
+    format!(
+        "it is not complete: {sign}. Dump or copy it again. Only a script that you wrote or shortened yourself may just lack the line \"{end}\" at its end"
+    )
 }
