@@ -139,8 +139,11 @@ async fn would_extract(s: &Shared, planned: Extraction) -> Answer {
     let name = state.part.rename.as_deref().unwrap_or(what);
     let summary = format!("{what} of backup {}, as of {recovery_point}, is copied to {}", state.backup, target.name);
     let loses = state.part.replace.then(|| format!("{name} in {} is replaced if it exists; its data is lost", target.name));
+    let unknown = rows
+        .is_none()
+        .then(|| format!("not checked: whether the backup has {what}, and whether it can be copied; that shows when the backup runs"));
     Would::of::<ops::extract::Extract>(summary)
-        .warning(loses.into_iter().collect())
+        .warning(loses.into_iter().chain(unknown).collect())
         .number("rows", rows)
         .number("seconds", seconds.map(|s| s.ceil() as u64))
         .locking(target.id.as_str())

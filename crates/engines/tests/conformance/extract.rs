@@ -256,6 +256,7 @@ async fn replaced_if_said(bed: &Bed, node: &Node, snapshot: &str) {
     }
     let opened = Opened::new(bed, node, snapshot, "beside").await;
     let needed = Part { replace: true, ..part("customers", "mainstay_g") };
+    assert_eq!(bed.engine.extract().unwrap().check(node, &Default::default(), &needed).await.unwrap_err().code, "table_needed");
     opened.copy(&needed).await.unwrap();
     assert_eq!(opened.place(&needed, Placing::Publish).await.unwrap_err().code, "table_needed");
     opened.place(&needed, Placing::Withdraw).await.unwrap();

@@ -302,6 +302,11 @@ async fn extracted_and_exported_tables_are_equal_and_no_id_is_given_twice() {
             return;
         }
         let (node, extract) = (untidy(bed, "shop").await, bed.engine.extract().unwrap());
+        let watched = "CREATE TABLE watched (n int); CREATE TABLE seen_by (n int);
+            CREATE TRIGGER plus BEFORE INSERT ON watched FOR EACH ROW SET NEW.n = NEW.n + 1;
+            CREATE TRIGGER times BEFORE INSERT ON watched FOR EACH ROW SET NEW.n = NEW.n * 10;
+            CREATE TRIGGER tell AFTER INSERT ON watched FOR EACH ROW INSERT INTO app.seen_by VALUES (NEW.n)";
+        sql(&node, watched).await;
         bed.restore_beside(&node, &bed.backup(&node).await.snapshot, "opened").await.unwrap();
         let (backup, instance) = (bed.beside(&node, "opened").await, InstanceId(format!("{}.opened", node.plan.id)));
         bed.launch(&backup, &instance, Some(0)).await;
@@ -313,7 +318,13 @@ async fn extracted_and_exported_tables_are_equal_and_no_id_is_given_twice() {
             copied.left_out
         };
         let whole = Part { database: None, name: None, rename: Some("copied".into()), replace: false, stage: "mainstay_a".into() };
-        assert_eq!(copy(whole.clone()).await, ["views: seen", "routines: sign_of"]);
+        let reaches_back = "trigger tell: it names the database app, so writes to the copy would reach that one";
+        assert_eq!(copy(whole.clone()).await, [reaches_back, "views: seen", "routines: sign_of"]);
+        let replacing = Part { name: Some("watched".into()), rename: None, replace: true, stage: "mainstay_c".into(), ..whole.clone() };
+        assert_eq!(copy(replacing).await, [""; 0]);
+        let names = "SELECT GROUP_CONCAT(TRIGGER_NAME ORDER BY TRIGGER_NAME) FROM information_schema.TRIGGERS
+            WHERE TRIGGER_SCHEMA = 'app' AND EVENT_OBJECT_TABLE = 'watched'";
+        assert_eq!(sql(&node, &format!("INSERT INTO watched VALUES (1); SELECT n, ({names}) FROM seen_by")).await, "20\tplus,tell,times");
         sql(&node, "CREATE DATABASE loaded").await;
         for table in ["votes", "kinds"] {
             let path = bed.dir.path().join("table.sql");

@@ -5,7 +5,7 @@ use super::{
     catalog::{Catalog, tables},
     checksum::Checksum,
     counters, database,
-    definition::{create_table, exact, refuse_inexact, triggers},
+    definition::{create_table, exact, names_database, other_name, refuse_inexact, triggers},
     find, full, here, listed, place, refused,
     rows::{Writer, unread},
     there, unquoted,
@@ -146,6 +146,13 @@ impl Copying<'_> {
         let original = tables(&mut self.there, &self.from, Some(name)).await?.remove(name).ok_or_else(gone)?;
         let create = self.definition(table, &full(&self.from, name)).await?;
         self.here.try_rows(&create).await.map_err(|e| refused(self.target, &e))?;
+        if self.into != self.from && names_database(&create, &self.from) {
+            left_out.push(format!(
+                "a sequence of its own for {}: new rows take their numbers from the one in {}",
+                shown(name),
+                shown(&self.from)
+            ));
+        }
         if let Some(columns) = exact(&mut self.there, self.target, &self.from, Some(name)).await?.get(name) {
             refuse_inexact(name, columns, exact(&mut self.here, self.target, &self.into, Some(&table.copy)).await?.get(&table.copy))?;
         }
@@ -240,6 +247,13 @@ impl Copying<'_> {
         let mut left_out = vec![];
         for trigger in triggers(&mut self.there, &self.from, &table.table).await? {
             let name = &trigger.name;
+            if self.into != self.from && names_database(&trigger.body, &self.from) {
+                left_out.push(format!(
+                    "trigger {name}: it names the database {}, so writes to the copy would reach that one",
+                    shown(&self.from)
+                ));
+                continue;
+            }
             let free = if taken.contains(name) { other_name(name, &self.part.stage) } else { name.clone() };
             self.here.run(DOING, &trigger.settings).await?;
             let create = trigger.create(&full(&self.into, &free), &full(&self.into, &table.copy));
@@ -292,21 +306,4 @@ fn all_keys(database: &str, table: &str) -> String {
         literal(database),
         literal(table)
     )
-}
-
-/// Names of triggers differ within a database.
-fn other_name(name: &str, stage: &str) -> String {
-    let short: String = name.chars().take(50).collect();
-    format!("{short}_{}", &stage[stage.len().saturating_sub(6)..])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_trigger_gets_another_name_of_a_length_that_is_allowed() {
-        assert_eq!(other_name("copied", "mainstay_nd_0123456789"), "copied_456789");
-        assert_eq!(other_name(&"ä".repeat(64), "mainstay_nd_0123456789").chars().count(), 57);
-    }
 }

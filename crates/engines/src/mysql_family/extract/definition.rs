@@ -136,13 +136,14 @@ pub(super) async fn create_table(session: &mut Session, node: &Node, database: &
 }
 
 /// A trigger without its definer and its table.
+#[derive(Clone)]
 pub(super) struct Trigger {
     pub name: String,
     /// The statement under which its code means what it meant.
     pub settings: String,
     /// Such as `BEFORE INSERT`.
     when: String,
-    body: String,
+    pub body: String,
 }
 
 impl Trigger {
@@ -150,6 +151,47 @@ impl Trigger {
     pub fn create(&self, name: &str, table: &str) -> String {
         format!("CREATE TRIGGER {name} {} ON {table} FOR EACH ROW{}", self.when, self.body)
     }
+}
+
+/// So many characters of a trigger's name are in its other name.
+const STEM: usize = 50;
+
+/// Names of triggers differ within a database, so that of a copy gets another one where its own is in use.
+pub(super) fn other_name(name: &str, stage: &str) -> String {
+    format!("{}_{}", name.chars().take(STEM).collect::<String>(), &stage[stage.len().saturating_sub(6)..])
+}
+
+/// Gives the triggers of a table their own names, once the table that had those is gone. Each exists under at least one name all
+/// the time, and writers wait while it has two.
+pub(super) async fn rename_triggers(session: &mut Session, database: &str, table: &str, stage: &str) -> Result<()> {
+    let suffix = other_name("", stage);
+    let own_name = |trigger: &Trigger| trigger.name.strip_suffix(&suffix).filter(|own| own.chars().count() < STEM).map(String::from);
+    let all = triggers(session, database, table).await?;
+    let in_use = format!("SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = {}", literal(database));
+    let in_use: Vec<String> = session.rows(DOING, &in_use).await?.into_iter().flatten().flatten().collect();
+    let mut statements = vec![];
+    for (trigger, own) in all.iter().filter_map(|trigger| Some((trigger, own_name(trigger)?))) {
+        if !in_use.contains(&own) {
+            let next = Trigger { body: format!(" FOLLOWS {}{}", ident(&trigger.name), trigger.body), ..trigger.clone() };
+            statements.extend([trigger.settings.clone(), next.create(&full(database, &own), &full(database, table))]);
+        } else if all.iter().all(|other| other.name != own) {
+            continue;
+        }
+        statements.push(format!("DROP TRIGGER {}", full(database, &trigger.name)));
+    }
+    if statements.is_empty() {
+        return Ok(());
+    }
+    let lock = [format!("USE {}", ident(database)), format!("LOCK TABLES {} WRITE", full(database, table))];
+    session.run_all("renaming the triggers", &[&lock[..], &statements, &["UNLOCK TABLES".into()]].concat()).await
+}
+
+/// Whether the code has the name of the database before a dot.
+pub(super) fn names_database(code: &str, database: &str) -> bool {
+    let is_of_a_name = |c: char| c.is_alphanumeric() || "_$.@".contains(c);
+    let plain = code.match_indices(&format!("{database}.")).any(|(at, _)| !code[..at].ends_with(is_of_a_name));
+    // In a trigger, those two are its rows.
+    code.contains(&format!("{}.", ident(database))) || plain && !["old", "new"].contains(&database)
 }
 
 /// In the order in which they run. `information_schema` has their code without escapes and emoji.
@@ -192,6 +234,19 @@ mod tests {
 
     fn columns() -> Columns {
         Columns::from([("a(`".into(), Exact { members: Some("x'01',x'02'".into()), default: Some("x'02'".into()) })])
+    }
+
+    #[test]
+    fn a_trigger_gets_another_name_of_a_length_that_is_allowed() {
+        assert_eq!(other_name("copied", "mainstay_nd_0123456789"), "copied_456789");
+        assert_eq!(other_name(&"ä".repeat(64), "mainstay_nd_0123456789").chars().count(), 57);
+    }
+
+    #[test]
+    fn a_database_is_named_only_by_its_whole_name() {
+        for (code, is_named) in [("INTO live.a", true), ("nextval(`live`.`s`)", true), ("INTO alive.a", false), ("SET live = 1", false)] {
+            assert_eq!(names_database(code, "live"), is_named, "{code}");
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! The names are the last that a copy writes. After a failover the new primary may lack the end of a copy, and then it lacks
 //! them too.
 
-use super::{DOING, OF_TABLES, counters, database, full, here, unquoted};
+use super::{DOING, OF_TABLES, counters, database, definition::rename_triggers, full, here, unquoted};
 use crate::{
     mysql_family::{
         config::pair,
@@ -47,6 +47,9 @@ pub(super) async fn check(target: &Node, facts: &Facts, part: &Part) -> Result<O
     let name = part.rename.as_deref().unwrap_or(name);
     if !part.replace && !kind(&mut session, schema, name).await?.is_empty() {
         return Err(table_exists(&format!("{schema}.{name}")));
+    }
+    if part.replace {
+        is_replaced(&mut session, schema, name, true).await?;
     }
     Ok(listed.map(|(_, rows)| rows))
 }
@@ -250,6 +253,13 @@ pub(super) async fn finish(target: &Node, part: &Part) -> Result<()> {
     let Some(list) = find(&mut session, &part.stage).await? else { return Ok(()) };
     if !list.is_published {
         publish(target, part).await?;
+    }
+    if part.replace {
+        session.run(DOING, &format!("DROP TABLE IF EXISTS {}", full(&list.database, &old_name(&part.stage)))).await?;
+        let published = List { is_published: true, database: list.database.clone(), ..list };
+        for (_, table) in listed(&mut session, &published, &part.stage).await? {
+            rename_triggers(&mut here(target).await?, &list.database, &table, &part.stage).await?;
+        }
     }
     clear(&mut session, &list, &part.stage, false).await
 }

@@ -66,14 +66,14 @@ pub(super) async fn copy(source: &Node, target: &Node, part: &Part, table: &str,
         left_out.extend(links::plan_attaching(&here, &owner, part, sides.place, &origin.parents).await?);
     }
     left_out.extend(origin.elsewhere.iter().map(|partition| format!("the schema of partition {partition}: it is now in {schema}")));
-    left_out.extend(connect_and_compare(&sides, part, origin.is_renamed).await?);
+    left_out.extend(connect_and_compare(&sides, part, origin.is_renamed, &origin.elsewhere).await?);
     let reasons: Vec<String> = BTreeSet::from_iter(reasons).into_iter().map(|reason| reason.replace(stage, &schema)).collect();
     left_out.extend((!reasons.is_empty()).then(|| format!("what the cluster refused for these reasons: {}", reasons.join("; "))));
     Ok(Copied { name: origin.name, rows, left_out })
 }
 
 /// A table that takes the place of another gets the publications of that one. The reply is all that the copy lacks of either.
-async fn connect_and_compare(sides: &Sides<'_>, part: &Part, is_renamed: bool) -> Result<Vec<String>> {
+async fn connect_and_compare(sides: &Sides<'_>, part: &Part, is_renamed: bool, moved: &[String]) -> Result<Vec<String>> {
     let Sides { there, here, original, copy, place: (schema, name) } = *sides;
     let current = if part.replace { existing(here, &qualified(schema, name)).await? } else { None };
     let mut left_out = match current {
@@ -89,7 +89,10 @@ async fn connect_and_compare(sides: &Sides<'_>, part: &Part, is_renamed: bool) -
     left_out.extend(catalogue::missing(&wanted, &got, ""));
     if let Some(current) = current {
         let known = got.union(&wanted).cloned().collect();
-        left_out.extend(catalogue::missing(&catalogue::of_table(here, current).await?, &known, ", which only the replaced table had"));
+        let mut replaced = catalogue::of_table(here, current).await?;
+        // Partitions that have moved to the table's schema are listed already, and not lost.
+        replaced.retain(|object| !object.split(' ').any(|word| moved.iter().any(|partition| word == partition)));
+        left_out.extend(catalogue::missing(&replaced, &known, ", which only the replaced table had"));
     }
     left_out.extend(links::shared_sequences(there, here, original).await?);
     left_out.extend(links::large_objects(there, original).await?);

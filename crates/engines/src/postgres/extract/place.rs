@@ -31,10 +31,27 @@ pub(super) async fn check(target: &Node, facts: &Facts, part: &Part, table: &str
     let listed = listed(facts, then, table);
     let (schema, name) = listed.map_or(table, |(full, _)| full).split_once('.').unwrap_or(("public", table));
     let place = format!("{schema}.{}", part.rename.as_deref().unwrap_or(name));
-    if !part.replace && tables(&session).await?.iter().any(|t| t.full() == place) {
-        return Err(table_exists(&place));
+    match tables(&session).await?.iter().find(|t| t.full() == place) {
+        Some(_) if !part.replace => return Err(table_exists(&place)),
+        Some(current) => seems_unneeded(&session, current.id, &place).await?,
+        None => {}
     }
     Ok(listed.map(|(_, rows)| rows))
+}
+
+/// As much of [`can_go`] as is known without locking the table.
+async fn seems_unneeded(session: &Session, table: u32, place: &str) -> Result<()> {
+    const NEEDED_BY: &str = "
+SELECT pg_describe_object('pg_class'::regclass, r.ev_class, 0) FROM pg_depend d JOIN pg_rewrite r ON r.oid = d.objid
+ WHERE d.classid = 'pg_rewrite'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = $1 AND r.ev_class <> $1 AND r.rulename = '_RETURN'
+UNION SELECT pg_describe_object('pg_constraint'::regclass, oid, 0) FROM pg_constraint WHERE confrelid = $1 AND conrelid <> $1 AND conparentid = 0
+   AND conrelid NOT IN (SELECT relid FROM pg_partition_tree($1::oid::regclass))";
+    if let Some(parent) = Parent::all_of(session, table).await?.first() {
+        return Err(table_needed(place, &parent.relation()));
+    }
+    let others = session.query(NEEDED_BY, &[&table]).await.map_err(sql("looking for what needs the table"))?;
+    let others: Vec<&str> = others.iter().map(|row| row.get(0)).collect();
+    if others.is_empty() { Ok(()) } else { Err(table_needed(place, &others.join(", "))) }
 }
 
 /// The table's full name and its rows, counted as `live_rows.<database>.<schema>.<table>`.
