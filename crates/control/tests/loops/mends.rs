@@ -236,7 +236,12 @@ async fn what_users_assert_is_asked_of_each_drill() {
     };
     let set = async |all: &[(&str, &str, &str)]| {
         let all = assertions::checked(s.app(), &s.cluster, &asserted(all)).await.unwrap();
-        assertions::set(s.app(), &s.cluster, &all).await.unwrap();
+        let saved = assertions::set(s.app(), &s.cluster, &all).await;
+        assert_eq!(saved.is_err(), all.iter().any(|one| one.query == "?"), "{saved:?}");
+        // Earlier versions saved an invalid one.
+        let mut tx = s.app().store.begin_write().await.unwrap();
+        mainstay_store::assertions::put(&mut tx, &s.cluster.id, &all).await.unwrap();
+        mainstay_store::commit(tx).await.unwrap();
         all
     };
     let drilled = async || {
