@@ -28,6 +28,8 @@ def main() -> int:
     shell = [path for path in sorted(files - exempt) if is_script(path, ".sh", rb"(ba|da)?sh")]
     typed = [path for path in python if "tests" not in path.parts and not path.name.startswith("test_")]
     mypy = ["--strict", "--scripts-are-modules", "--follow-imports=silent", "--no-error-summary", "--cache-dir=target/mypy"]
+    # The benchmarks' common module is exempt, and has no annotations.
+    mypy += ["--untyped-calls-exclude=common"]
     checks: dict[str, list[str | Path]] = {
         "ruff check": [TOOLS / "ruff", "check", "--quiet", *python],
         "ruff format (to apply it: .deps/linters/bin/ruff format FILE)": [TOOLS / "ruff", "format", "--quiet", "--diff", *python],

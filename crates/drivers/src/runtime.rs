@@ -50,7 +50,7 @@ pub struct InstanceSpec {
     /// In a network of its own that leads nowhere, as far as the system lets us (as root).
     #[serde(default)]
     pub offline: bool,
-    /// Last in line for the processor, and the first to go when memory runs out: nobody waits for it.
+    /// The first to go when memory runs out: nobody waits for it.
     #[serde(default)]
     pub background: bool,
     /// Files that start with the server's pid, and keep it from starting while that pid exists. Stale ones are removed first.
@@ -130,7 +130,7 @@ pub struct Exec {
     pub stdin: Vec<u8>,
     /// How long it may do nothing before it is killed. As long as it reads, writes or computes it is waited for.
     pub timeout: Duration,
-    /// As for instances: it comes last, with all it starts.
+    /// As for instances, with all it starts.
     pub background: bool,
 }
 

@@ -478,9 +478,6 @@ async fn what_is_offline_reaches_nobody_and_what_is_in_the_background_comes_last
     assert_eq!(seen.is_offline, rustix::process::geteuid().is_root());
     let of = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
     assert_eq!(of("oom_score_adj").trim(), "1000");
-    let stat = of("stat");
-    let nice = stat.rsplit(") ").next().and_then(|rest| rest.split(' ').nth(16)).expect("its nice value");
-    assert_eq!(nice, "19");
     runtime.stop(&id("c"), StopMode::Kill).await.expect("stop");
     let fresh = runtime.ensure(&id("d"), &place.spec("/usr/bin/sleep", &["1000"])).await.expect("start");
     assert!(!fresh.is_offline, "only the child leaves our network, never we");

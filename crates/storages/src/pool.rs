@@ -1,7 +1,7 @@
 //! Where blocking work runs. Few threads on purpose: a backup must not take the machine from the
 //! database it saves, and reading (drills, restores) must not wait behind writing.
 
-use mainstay_drivers::{background::come_last, progress::Progress};
+use mainstay_drivers::{background::leave_a_processor, progress::Progress};
 use mainstay_model::{Error, Result};
 use std::sync::{
     Arc,
@@ -37,7 +37,7 @@ impl Lane {
         if progress.is_quiet() { Lane::Quiet } else { Lane::Read }
     }
 
-    /// What it runs comes last in line.
+    /// What it runs is background work.
     pub fn is_last(self) -> bool {
         matches!(self, Lane::Write | Lane::Quiet)
     }
@@ -45,7 +45,7 @@ impl Lane {
 
 impl Default for Pool {
     fn default() -> Self {
-        // Made here, and not by the first backup: the library's threads would come last for restores too.
+        // Made here, and not by the first backup: the library's threads would leave a processor in restores too.
         let _ = rayon::ThreadPoolBuilder::new().build_global();
         Pool { reads: Arc::new(Semaphore::new(2)) }
     }
@@ -93,14 +93,14 @@ impl Pool {
     }
 }
 
-/// On a thread of its own that comes last in line, with all threads it starts: reading, compressing,
+/// On a thread of its own that leaves a processor free, with all threads it starts: reading, compressing,
 /// encrypting. The runtime's threads are used again for other work, and could not come back from there.
 async fn last<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let (tell, told) = oneshot::channel();
     let runtime = Handle::current();
     std::thread::Builder::new().name("backup".into()).spawn(move || {
         let _inside = runtime.enter();
-        come_last();
+        leave_a_processor();
         // Fails if the caller is gone.
         let _ = tell.send(work());
     })?;

@@ -1,9 +1,9 @@
-//! Who writes a backup comes last in line, with every thread and child there is in it; who restores one does not.
+//! Who writes a backup leaves a processor free, with every thread there is in it; who restores one does not.
 
 mod common;
 
 use common::{borg, *};
-use mainstay_drivers::{background::LAST, engine::Chunking, storage::*};
+use mainstay_drivers::{engine::Chunking, storage::*};
 use std::{
     collections::BTreeMap,
     fs, io,
@@ -12,31 +12,32 @@ use std::{
 
 const PAGES: Chunking = Chunking::Fixed(64 << 10);
 
-/// By id: the name and nice value of every thread of this process and of its children.
-fn nice_values() -> BTreeMap<u32, (String, i32)> {
+/// By id: the name of every thread of this process, and how many processors it may use.
+fn processors() -> BTreeMap<u32, (String, u32)> {
     let of = |task: &std::path::Path| {
         let stat = fs::read_to_string(task.join("stat")).ok()?;
-        let (head, rest) = stat.rsplit_once(") ")?;
+        let (head, _) = stat.rsplit_once(") ")?;
         let (id, name) = head.split_once(" (")?;
-        Some((id.parse().ok()?, (name.to_owned(), rest.split(' ').nth(16)?.parse().ok()?)))
+        let allowed = rustix::thread::sched_getaffinity(rustix::process::Pid::from_raw(id.parse().ok()?)).ok()?;
+        Some((id.parse().ok()?, (name.to_owned(), allowed.count())))
     };
     fs::read_dir("/proc/self/task").unwrap().flatten().filter_map(|t| of(&t.path())).collect()
 }
 
-fn mine() -> i32 {
-    rustix::process::getpriority_process(None).unwrap()
+fn mine() -> u32 {
+    rustix::thread::sched_getaffinity(None).unwrap().count()
 }
 
 /// What a reader in the middle of a backup sees.
 #[derive(Default, Clone)]
-struct Seen(Arc<Mutex<Vec<i32>>>, Arc<Mutex<BTreeMap<u32, (String, i32)>>>);
+struct Seen(Arc<Mutex<Vec<u32>>>, Arc<Mutex<BTreeMap<u32, (String, u32)>>>);
 
 struct Looking(Seen, io::Cursor<Vec<u8>>);
 
 impl io::Read for Looking {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         self.0.0.lock().unwrap().push(mine());
-        self.0.1.lock().unwrap().extend(nice_values());
+        self.0.1.lock().unwrap().extend(processors());
         self.1.read(buf)
     }
 }
@@ -48,7 +49,7 @@ fn looking(seen: &Seen) -> Box<dyn Source> {
     list([Step::Entry(Entry { path: "a".into(), mode: 0o600, mtime: mainstay_model::Time(0), kind })])
 }
 
-struct Listening(Arc<Mutex<Vec<i32>>>);
+struct Listening(Arc<Mutex<Vec<u32>>>);
 
 impl Sink for Listening {
     fn dir(&self, _: &SnapshotEntry) -> io::Result<()> {
@@ -64,26 +65,27 @@ impl Sink for Listening {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_comes_last_and_a_restore_does_not() {
+async fn a_backup_leaves_a_processor_and_a_restore_does_not() {
     let normal = mine();
+    let fewer = normal.saturating_sub(1).max(1);
     let place = local(PAGES).await;
-    let before: Vec<u32> = nice_values().into_keys().collect();
+    let before: Vec<u32> = processors().into_keys().collect();
     let seen = Seen::default();
     let stored = place.storage.put(&label(), looking(&seen), &quiet()).await.unwrap();
-    assert!(seen.0.lock().unwrap().iter().all(|nice| *nice == LAST), "the reader: {:?}", seen.0.lock().unwrap());
+    assert!(seen.0.lock().unwrap().iter().all(|count| *count == fewer), "the reader: {:?}", seen.0.lock().unwrap());
     let threads = seen.1.lock().unwrap().clone();
     let begun: Vec<_> = threads.iter().filter(|(id, (name, _))| !before.contains(id) && !name.starts_with("tokio")).collect();
-    assert!(begun.len() >= 3 && begun.iter().all(|(_, (_, nice))| *nice == LAST), "{begun:?}");
+    assert!(begun.len() >= 3 && begun.iter().all(|(_, (_, count))| *count == fewer), "{begun:?}");
 
     let restored = Arc::new(Mutex::new(vec![]));
     place.storage.get(&stored.snapshot, Arc::new(Listening(restored.clone())), &quiet()).await.unwrap();
     assert_eq!(*restored.lock().unwrap(), [normal]);
-    let left = nice_values();
-    assert!(left.values().all(|(name, nice)| *nice == normal || name.starts_with("backup")), "{left:?}");
+    let left = processors();
+    assert!(left.values().all(|(name, count)| *count == normal || name.starts_with("backup")), "{left:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn so_does_borg() {
+async fn borg_is_the_first_to_go_when_memory_runs_out() {
     if !borg::is_installed("borg") {
         return;
     }
@@ -93,8 +95,7 @@ async fn so_does_borg() {
     let (found, at) = (children.clone(), dir.path().to_str().unwrap().to_owned());
     let open: Opener = Box::new(move || {
         for (pid, line) in borg::processes_with(&at).into_iter().filter(|(_, line)| line.contains(" create ")) {
-            let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
-            found.lock().unwrap().push((line, stat.rsplit(") ").next().unwrap().split(' ').nth(16).unwrap().to_owned()));
+            found.lock().unwrap().push((line, fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).unwrap()));
         }
         Ok(Box::new(io::Cursor::new(vec![1; 1000])))
     });
@@ -102,5 +103,5 @@ async fn so_does_borg() {
     let source = list([Step::Entry(Entry { path: "a".into(), mode: 0o600, mtime: mainstay_model::Time(0), kind })]);
     storage.put(&label(), source, &quiet()).await.unwrap();
     let children = children.lock().unwrap();
-    assert!(!children.is_empty() && children.iter().all(|(_, nice)| nice == "19"), "{children:?}");
+    assert!(!children.is_empty() && children.iter().all(|(_, score)| score.trim() == "1000"), "{children:?}");
 }

@@ -1,7 +1,6 @@
 //! What `/proc` says: who lives, since when, and who belongs to whom.
 
 use super::{doing::Doing, record::Main};
-use mainstay_drivers::background::LAST;
 use mainstay_model::{Result, Time};
 use procfs::{FromRead, process::Stat};
 use std::{
@@ -49,21 +48,9 @@ pub(crate) fn is_offline(pid: i32) -> bool {
     network(&pid.to_string()).is_some_and(|its| network("self").is_some_and(|ours| ours != its))
 }
 
-/// Puts a process, and what it starts from now on, behind all others: in its own session nice values mean
-/// nothing to other sessions where the kernel groups by session, so the session is told as well. That
-/// something of it is not allowed here costs speed elsewhere, and is no reason not to run.
+/// The process, and what it starts from now on, is the first to be killed when memory runs out. Where that is not allowed, it runs anyway.
 pub(crate) fn put_behind(pid: i32) {
-    if !mainstay_drivers::background::has_low_priority() {
-        return;
-    }
-    if let Some(pid) = rustix::process::Pid::from_raw(pid) {
-        let _ = rustix::process::setpriority_process(Some(pid), LAST);
-    }
-    // A tenth of what other sessions have: with the very last place nothing would move on a busy machine, and
-    // what does not move is taken to hang.
-    for (file, value) in [("autogroup", "10"), ("oom_score_adj", "1000")] {
-        let _ = fs::write(format!("/proc/{pid}/{file}"), value);
-    }
+    let _ = fs::write(format!("/proc/{pid}/oom_score_adj"), "1000");
 }
 
 /// How often the kernel has killed for want of memory since it was started.

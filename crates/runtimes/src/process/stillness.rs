@@ -6,7 +6,7 @@
 use super::{doing::blocking, family::Family, held::Held, usage};
 use mainstay_drivers::runtime::{InstanceSpec, Signal};
 use mainstay_model::Result;
-use rustix::process::Signal as Sig;
+use rustix::process::{Pid, Signal as Sig, kill_process};
 use std::time::{Duration, Instant};
 
 /// A write to a working disk takes less than this.
@@ -23,11 +23,24 @@ pub(crate) async fn ask_to_end(held: &Held, family: &Family, spec: &InstanceSpec
     })?;
     tokio::select! {
         () = held.over() => Ok(()),
+        failed = keep_thawed(family, held.main.pid) => failed,
         still = stands_still(family, spec.grace, Work::Disk) => {
             let pid = held.main.pid;
             tracing::warn!(pid, "process {pid} was asked to stop, made no progress for {:?} and is being killed", spec.grace);
             still
         }
+    }
+}
+
+/// A process that is frozen, as a primary without a lease is, would never act on the signal.
+async fn keep_thawed(family: &Family, main: i32) -> Result<()> {
+    loop {
+        if super::procs::look(main).is_some_and(|stat| stat.state == 'T') {
+            let family = family.clone();
+            let members = blocking(move || Ok(family.near())).await?;
+            members.iter().filter_map(|stat| Pid::from_raw(stat.pid)).for_each(|pid| _ = kill_process(pid, Sig::CONT));
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
 

@@ -241,7 +241,7 @@ pub struct Call {
     pub args: Vec<String>,
     pub input: Input,
     pub timeout: Duration,
-    /// For a backup: it comes last in line.
+    /// For a backup: it is background work.
     pub background: bool,
 }
 
