@@ -74,8 +74,10 @@ pub struct Agent {
     pub(crate) disks: Looking,
     pub(crate) leads: Leads,
     pub(crate) findings: crate::node::upkeep::Findings,
+    pub(crate) answers: crate::node::slow::Answers,
     /// Nodes on other hosts whose addresses the gateway listens on.
     pub(crate) far_nodes: Mutex<Vec<FarNode>>,
+    pub(crate) calls: crate::host::calls::Calls,
     /// Not set on the first host itself.
     pub(crate) first_host: OnceLock<mainstay_rpc::Agent>,
 }
@@ -113,7 +115,9 @@ impl Agent {
             disks: Looking::default(),
             leads: Leads::open(own.join("lead"))?,
             findings: Default::default(),
+            answers: Default::default(),
             far_nodes: Mutex::default(),
+            calls: Default::default(),
             first_host: OnceLock::new(),
             parts,
         };

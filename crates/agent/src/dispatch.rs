@@ -24,6 +24,9 @@ fn reply<V: Verb>(done: Result<V::Reply>) -> Result<String> {
 impl Performer for Agent {
     async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String> {
         let act = Act { generation: call.generation, progress, out };
+        if call.verb != verbs::LocalStatus::NAME {
+            self.calls.note();
+        }
         let done = perform(self, &call, &act).await.map_err(|e| text::fit(e, &call.arguments));
         if let Err(e) = &done {
             let inside = e.inside.as_deref().unwrap_or_default();
@@ -78,6 +81,9 @@ table! {
     CheckEngine => check_engine,
     SetTunnels => set_tunnels,
     SetStandby => set_standby,
+    SetWatch => set_watch,
+    CoversFirstHost => covers_first_host,
+    LocalStatus => local_status,
     SetCertificate => set_certificate,
     PrepareNode => prepare_node,
     BootstrapNode => bootstrap_node,
@@ -175,6 +181,8 @@ table! {
     KeepLog => keep_log,
     StoreLog => store_log,
     ReleaseLog => release_log,
+    HoldLog => hold_log,
+    ResumeLog => resume_log,
     SendSpool => send_spool,
     ReceiveSpool => receive_spool,
     CheckMigration => check_migration,

@@ -17,7 +17,7 @@ mod text;
 mod wal;
 
 pub use agent::{Adopted, Agent, Parts};
-pub use backup::control_plane::{COPIES, DATABASE, INSTALLATION, KEY};
+pub use backup::control_plane::{CA, COPIES, DATABASE, INSTALLATION, KEY};
 pub use host::pooler::POOLER;
 pub use host::{
     endpoint::{Endpoint, Gateway, ensure_gateway},

@@ -362,7 +362,8 @@ pub struct Credentials {
     /// the same on all hosts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,
-    /// Connection URL that names all `addresses`, for clients that try one after the other.
+    /// Connection URL that names all `addresses`, for libpq and clients that read URLs as it does. Absent for engines whose clients
+    /// accept only one host in a URL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub all_hosts_url: Option<String>,
     /// What clients of this engine need besides the URL. Absent if the URL is enough.

@@ -35,6 +35,9 @@ pub struct Host {
     pub engines: BTreeMap<String, Vec<String>>,
     /// Version of Mainstay on the host. `null` if the host has not answered yet.
     pub version: Option<String>,
+    /// Version of the protocol between hosts that the host speaks. `null` if the host has not answered yet.
+    #[serde(default)]
+    pub protocol: Option<u32>,
     /// Number of nodes on the host, in all projects.
     pub node_count: u64,
     /// Nodes on the host, in the projects that you can see.
@@ -145,6 +148,31 @@ pub struct HostMove {
     pub operation: Operation,
 }
 
+/// How to replace a host.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReplaceHost {
+    /// Name or ID of the host that gets the nodes.
+    pub with: String,
+    /// Name of the host that is replaced, as confirmation.
+    #[serde(default)]
+    pub confirm: Option<String>,
+    /// Whether to give up the data of primaries on a host that does not answer. Default: `false`.
+    #[serde(default)]
+    pub gone: bool,
+}
+
+/// Result of starting to replace a host.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct HostReplacement {
+    /// What was started, one entry for each cluster.
+    pub moves: Vec<HostMove>,
+    /// What is left to do, one sentence for each cluster or node.
+    pub refused: Vec<String>,
+    /// Whether the old host was removed. A host that answers is only drained; remove it when the operations have succeeded.
+    pub removed: bool,
+}
+
 /// How to remove a host.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -182,6 +210,17 @@ pub struct Coordination {
     pub sentence: String,
     /// Members of etcd: three, none, or those of an external etcd.
     pub members: Vec<EtcdMember>,
+    /// How long the host of a primary may be silent before the primary stops serving and a replica takes over, in seconds.
+    #[serde(default)]
+    pub lease_seconds: f64,
+}
+
+/// Changes to failover between hosts. All hosts must answer. Databases keep running; for a few seconds there is no automatic failover.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChangeCoordination {
+    /// New lease in seconds, from 4.5 (the default) to 60. A longer lease tolerates longer stalls, and makes every failover slower.
+    pub lease_seconds: f64,
 }
 
 /// A member of etcd.

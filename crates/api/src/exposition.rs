@@ -12,12 +12,7 @@ use mainstay_control::requests::{
     clusters::{self, ClusterView},
     projects,
 };
-use mainstay_model::{
-    Error, Result,
-    cluster::ClusterStatus,
-    node::{EngineState, NodeRole},
-    project::Project,
-};
+use mainstay_model::{Error, Result, cluster::ClusterStatus, node::NodeRole, project::Project};
 use mainstay_operations::{Filter, Status};
 use mainstay_store::{self as store, Paging, alerts::AlertFilter};
 use prometheus_client::{
@@ -128,12 +123,7 @@ fn of_cluster(s: &Shared, own: &Labels, view: &ClusterView, families: &mut Famil
     for node in &view.nodes {
         let role = if node.role == NodeRole::Primary { "primary" } else { "replica" };
         let labels = [cluster.clone(), vec![("node", node.node.name.clone()), ("role", role.into())]].concat();
-        families.set(
-            "node_up",
-            "Whether the database server of the node accepts connections",
-            &labels,
-            f64::from(node.observed.state == EngineState::Ready),
-        );
+        families.set("node_up", "Whether the database server of the node accepts connections", &labels, f64::from(node.observed.serves()));
         for (series, value) in s.app.measures.newest(&node.node.id, s.app.now()) {
             let (name, value) = match series.strip_suffix("_percent") {
                 Some(part) => (format!("node_{part}_ratio"), value / 100.0),

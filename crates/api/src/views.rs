@@ -36,7 +36,7 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let pooling = pooling.map(|p| dto::Pooling {
         mode: p.mode,
         size: p.size,
-        endpoint: endpoint(&p.route.listen),
+        endpoint: endpoint(&v.shared_address.of(&p.route.listen)),
         problem: v.pooler_problem.clone(),
     });
     let warnings = warnings(&v, hosts);
@@ -57,8 +57,8 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         host_failover: v.host_failover.map(host_failover),
         pooling,
         endpoints: dto::Endpoints {
-            read_write: endpoint(&v.cluster.read_write),
-            read_only: v.cluster.read_only.as_ref().filter(|_| has_replica).map(endpoint),
+            read_write: endpoint(&v.shared_address.of(&v.cluster.read_write)),
+            read_only: v.cluster.read_only.as_ref().filter(|_| has_replica).map(|a| endpoint(&v.shared_address.of(a))),
             nodes: v.nodes.iter().filter_map(|n| v.cluster.setup.node_endpoints.get(&n.node.name)).map(endpoint).collect(),
         },
         attached: v.cluster.setup.attached,

@@ -18,7 +18,7 @@ pub mod write_queue;
 use crate::plan::{candidate::LastKnown, certificate, pending};
 use mainstay_drivers::notifier::Notifiers;
 use mainstay_model::{
-    ClusterId, Error, HostId, NodeId, ProjectId, Result, Secret, SessionId, Time, TokenId, UserId,
+    ClusterId, Error, HostId, NodeId, OperationId, ProjectId, Result, Secret, SessionId, Time, TokenId, UserId,
     node::Observed,
     role::Role,
     user::{Session, User},
@@ -64,12 +64,13 @@ pub struct Options {
     pub reread_interval_days: i64,
     /// How long after a failed copy the first retry starts.
     pub copy_again_seconds: i64,
-    /// The lease of primaries if it is not the default. Only the first start of etcd reads it.
+    /// The lease of primaries if it is not the default. Only the first start of etcd reads it; users have `coordination set`.
     pub lease_ms: Option<u64>,
     /// How much WAL may wait on its host while the storage does not respond. Beyond it, the oldest is deleted.
     pub log_spool_bytes: u64,
     /// Where endpoints listen instead of the loopback block, for clients on other machines.
     pub endpoint_address: Option<IpAddr>,
+    pub shared_address: mainstay_model::fleet::SharedAddress,
     /// A directory below the agent's data directory, for copies of Mainstay's own database on their way to a storage.
     /// Without it, Mainstay does not back itself up.
     pub control_plane_copies: Option<std::path::PathBuf>,
@@ -114,6 +115,7 @@ impl Default for Options {
             lease_ms: None,
             log_spool_bytes: 4 << 30,
             endpoint_address: None,
+            shared_address: Default::default(),
             own_addresses: vec![],
             certificate: None,
             ca_certificate: None,
@@ -175,9 +177,11 @@ pub struct App {
     pub(crate) poolers: Mutex<HashMap<ClusterId, Option<String>>>,
     /// Why a node of a cluster is not held to its plan.
     pub(crate) unlimited: Mutex<HashMap<ClusterId, String>>,
+    /// When stuck operations were last continued without a user.
+    pub(crate) resumed: Mutex<HashMap<OperationId, Time>>,
     pub crashes: crashes::Crashes,
     pub disks: disks::Disks,
-    pub machine: machine::Machine,
+    pub machines: machine::Machines,
     /// What nodes used in the last hour.
     pub measures: measures::Measures,
     /// Who writes to which storage, and who waits.
@@ -252,9 +256,10 @@ impl App {
             claims: tokio::sync::Mutex::default(),
             leaders: leaders::Leaders::default(),
             census: Default::default(),
+            resumed: Mutex::default(),
             crashes: crashes::Crashes::default(),
             disks: disks::Disks::default(),
-            machine: machine::Machine::default(),
+            machines: machine::Machines::default(),
             measures: measures::Measures::default(),
             write_queue: write_queue::WriteQueue::default(),
             terminals: terminals::Terminals::default(),

@@ -32,7 +32,7 @@ pub struct Timing {
 
 impl Timing {
     pub fn with_lease(lease: u64) -> Timing {
-        Timing { lease, stale: lease * 17 / 15, renew: 1000, failsafe: 1500, restart: 5000 }
+        Timing { lease, stale: lease * 17 / 15, renew: 1000, failsafe: 1500, restart: lease.max(5000) }
     }
 }
 
@@ -128,17 +128,28 @@ pub struct Silence {
     since: Option<u64>,
 }
 
+/// What is known of an engine that a look got no answer from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sign {
+    Nothing,
+    /// It uses the processor.
+    Busy,
+    /// It answers, though too late for a look.
+    Alive,
+}
+
 impl Silence {
     /// A look that took so long without a result got no answer.
     const UNANSWERED: u64 = 2_000;
-    const HANGS_AFTER: u64 = 5_000;
+    const BUSY_HANGS_AFTER: u64 = 60_000;
 
     /// An engine that hangs counts as one that is starting: it has the time of a restart to answer again.
-    pub fn judge(&mut self, look: Look, asked_at: u64, now: u64) -> Look {
-        let is_silent = look.engine == Engine::Unknown && now >= asked_at + Self::UNANSWERED;
+    pub fn judge(&mut self, look: Look, sign: Sign, timing: Timing, (asked_at, now): (u64, u64)) -> Look {
+        let is_silent = look.engine == Engine::Unknown && sign != Sign::Alive && now >= asked_at + Self::UNANSWERED;
         // Not from `asked_at`: one look that spans a pause of the whole machine says nothing of the engine.
         self.since = is_silent.then(|| self.since.unwrap_or_else(|| now - Self::UNANSWERED));
-        let hangs = self.since.is_some_and(|since| now >= since + Self::HANGS_AFTER);
+        let limit = if sign == Sign::Busy { Self::BUSY_HANGS_AFTER } else { timing.restart };
+        let hangs = self.since.is_some_and(|since| now >= since + limit);
         if hangs { Look { engine: Engine::Starting, ..look } } else { look }
     }
 }
@@ -338,17 +349,20 @@ mod tests {
     #[test]
     fn only_looks_without_any_answer_add_up_to_a_hang() {
         use Engine::{Primary, Starting, Unknown};
-        let rows: [(&[(Engine, u64)], Engine); 5] = [
-            (&[(Unknown, 2_500); 3], Starting),
-            (&[(Unknown, 2_500); 2], Unknown),
-            (&[(Unknown, 2_500), (Unknown, 2_500), (Primary, 2_400), (Unknown, 2_500)], Unknown),
-            (&[(Unknown, 100); 200], Unknown),
-            (&[(Unknown, 60_000)], Unknown),
+        let rows: [(&[(Engine, u64)], _, _); 8] = [
+            (&[(Unknown, 2_500); 3], Sign::Nothing, Starting),
+            (&[(Unknown, 2_500); 2], Sign::Nothing, Unknown),
+            (&[(Unknown, 2_500), (Unknown, 2_500), (Primary, 2_400), (Unknown, 2_500)], Sign::Nothing, Unknown),
+            (&[(Unknown, 100); 200], Sign::Nothing, Unknown),
+            (&[(Unknown, 60_000)], Sign::Nothing, Unknown),
+            (&[(Unknown, 3_000); 20], Sign::Busy, Unknown),
+            (&[(Unknown, 3_000); 21], Sign::Busy, Starting),
+            (&[(Unknown, 3_000); 200], Sign::Alive, Unknown),
         ];
-        for (looks, judged) in rows {
+        for (looks, sign, judged) in rows {
             let (mut silence, mut now, mut last) = (Silence::default(), 0, Unknown);
             for (engine, took) in looks {
-                last = silence.judge(Look { engine: *engine, ..Look::default() }, now, now + took).engine;
+                last = silence.judge(Look { engine: *engine, ..Look::default() }, sign, Timing::default(), (now, now + took)).engine;
                 now += took;
             }
             assert_eq!(last, judged, "{looks:?}");

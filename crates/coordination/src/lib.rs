@@ -7,4 +7,4 @@ mod etcd;
 mod lead;
 
 pub use etcd::Etcd;
-pub use lead::{Action, Engine, Kept, Lead, Look, Own, Silence, Timing, Work};
+pub use lead::{Action, Engine, Kept, Lead, Look, Own, Sign, Silence, Timing, Work};

@@ -35,6 +35,11 @@ pub trait Endpoint: Send + Sync {
     /// Applies the table of nodes on other hosts as a whole.
     async fn set_tunnels(&self, tunnels: &Tunnels) -> Result<TunnelProblems>;
 
+    /// Whether an older version has started it. An error if it does not answer.
+    async fn is_outdated(&self) -> Result<bool> {
+        Ok(false)
+    }
+
     /// In place of the gates that were set on behalf of this node.
     async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()>;
 

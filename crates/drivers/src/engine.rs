@@ -180,6 +180,9 @@ pub struct Node {
     pub runtime: Arc<dyn Runtime>,
 }
 
+/// A node that answers within this time is slow, not dead. The agent reports on it long before.
+pub const PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
 /// What the agent must start for a node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Service {
@@ -228,6 +231,11 @@ pub trait Engine: Send + Sync {
 
     /// What clients need besides the URL.
     fn login_note(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// What follows a URL that names several hosts, if the engine's usual clients accept such a URL.
+    fn multi_host_options(&self) -> Option<&'static str> {
         None
     }
 
@@ -325,7 +333,7 @@ pub trait Engine: Send + Sync {
         Ok(())
     }
 
-    /// Looks at the running instance. Never fails: what cannot be seen is unknown. Bounded to 3 s.
+    /// Looks at the running instance. Never fails: what cannot be seen is unknown. Ends within [`PROBE_TIMEOUT`].
     async fn probe(&self, node: &Node, now: Time) -> Observed;
 
     /// Brings the running instance's settings to `node.plan.settings` (already validated).

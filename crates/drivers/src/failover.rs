@@ -14,6 +14,10 @@ use std::{path::Path, time::Duration};
 #[async_trait]
 pub trait Failover: Send + Sync {
     async fn position(&self, node: &Node) -> Result<Position>;
+    /// What one transaction adds to a position, if the engine counts transactions and not bytes.
+    fn transaction_bytes(&self) -> Option<u64> {
+        None
+    }
     /// After this returns no write is acknowledged by `node` until `resume_writes`, a restart or
     /// `follow`. For PostgreSQL a fast stop, after which `position` reads the shutdown checkpoint;
     /// `stopped` says whether the process is gone now. Sessions of clients end here at the latest.

@@ -91,6 +91,17 @@ pub trait WalArchive: Send + Sync {
     /// What in `spool` holds anything of the log after `from` and up to `to`, oldest first.
     fn pieces(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<Piece>>;
 
+    /// The running replica keeps its log from this place on, for when it becomes the primary. Most engines keep it long enough anyway.
+    async fn retain(&self, _node: &Node, _from: u64) -> Result<()> {
+        Ok(())
+    }
+
+    /// Prepares the empty `spool`, so that the log of this new primary continues what was archived of an earlier one. Says why if that
+    /// is not possible; [`WalArchive::reach`] may also find that out later.
+    async fn resume(&self, _node: &Node, _spool: &Path, _after: &Archived) -> Result<Option<String>> {
+        Ok(Some("this engine cannot continue its archive from another node".into()))
+    }
+
     /// The running node holds no log for keeping any more. It need not be a primary.
     async fn release(&self, node: &Node) -> Result<()>;
 
@@ -103,6 +114,15 @@ pub trait WalArchive: Send + Sync {
 
     /// With the isolated instance running: replays, or waits until it has, and says where that stopped.
     async fn replayed(&self, node: &Node, until: Time) -> Result<Check>;
+}
+
+/// Where an archive ends.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Archived {
+    /// Its text is empty if an earlier version has stored the last part.
+    pub position: Position,
+    /// The name of the last piece.
+    pub last: String,
 }
 
 /// What takes the log over.

@@ -88,13 +88,14 @@ impl Authority {
     }
 
     /// The chain for [`Identity::install`](crate::Identity::install), and when it ends. No other certificate of this CA is
-    /// good for a client.
-    pub fn sign_host(&self, public_key: &str, address: IpAddr, roles: &[Role], now: Time) -> Result<(String, Time)> {
+    /// good for a client. `shared` are the names that clients use for the endpoints of all hosts.
+    pub fn sign_host(&self, public_key: &str, address: IpAddr, roles: &[Role], shared: &[String], now: Time) -> Result<(String, Time)> {
         let key = hex::decode(public_key).ok().filter(|key| key.len() == PUBLIC_KEY_BYTES);
         let key = PublicKey(key.ok_or_else(|| Error::invalid("public_key", "the host's public key is not readable"))?);
-        let names: Vec<String> = roles.iter().map(|role| role.name()).chain([address.to_string()]).collect();
+        let names: Vec<String> = roles.iter().map(|role| role.name()).chain([address.to_string()]).chain(shared.to_vec()).collect();
         let mut params = CertificateParams::new(names).map_err(Error::internal)?;
         params.distinguished_name.push(DnType::CommonName, "Mainstay host");
+        params.serial_number = Some(identity::serial_number(&key.0));
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
         let until = hold(&mut params, HOST_DAYS, now);

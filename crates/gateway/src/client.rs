@@ -67,7 +67,12 @@ impl Client {
 
     /// Whether the gateway serves.
     pub async fn ping(&self) -> Result<()> {
-        self.call(Call::Ping).await
+        self.is_outdated().await.map(drop)
+    }
+
+    /// Whether it is of an older version than this client.
+    pub async fn is_outdated(&self) -> Result<bool> {
+        Ok(self.call::<Option<u32>>(Call::Ping).await? < Some(wire::REVISION))
     }
 
     async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T> {

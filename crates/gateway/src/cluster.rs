@@ -15,6 +15,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{
     ClusterId, Error, Result,
+    cluster::SocketAddress,
     route::{ClusterRoute, RouteStatus, Target, Verifiers},
 };
 use std::{
@@ -41,7 +42,8 @@ pub(crate) struct Cluster {
     policy: watch::Sender<Arc<Policy>>,
     /// Policies that were replaced and may still be held.
     leaving: Mutex<Vec<CancellationToken>>,
-    endpoints: tokio::sync::Mutex<[Option<Endpoint>; Side::COUNT]>,
+    /// For each side, on its own address and on the floating one.
+    endpoints: tokio::sync::Mutex<[[Option<Endpoint>; 2]; Side::COUNT]>,
     problems: Mutex<[Option<String>; Side::COUNT]>,
     permits: Arc<Semaphore>,
     turns: [AtomicUsize; Side::COUNT],
@@ -142,7 +144,7 @@ impl Cluster {
         route.read_write.target = Target::Closed;
         (route.read_only, route.nodes) = (None, vec![]);
         self.publish(route, None);
-        for endpoint in self.endpoints.lock().await.iter_mut().filter_map(Option::take) {
+        for endpoint in self.endpoints.lock().await.iter_mut().flatten().filter_map(Option::take) {
             endpoint.close().await;
         }
     }
@@ -224,19 +226,24 @@ impl Cluster {
 
     /// Opens, moves and closes listeners until they are where the route says. What moves is
     /// closed first, so that two endpoints can swap addresses.
-    async fn listen(self: &Arc<Self>) {
-        let route = self.route();
-        let wanted: Vec<_> = Side::all().map(|side| (side, side.listen(&route).cloned())).collect();
+    pub(crate) async fn listen(self: &Arc<Self>) {
+        let (route, floating) = (self.route(), self.network.floating());
+        let floats = |own: &SocketAddress| {
+            let needs_own = own.host.parse().is_ok_and(|ip: IpAddr| !ip.is_loopback() && !ip.is_unspecified() && Some(ip) != floating);
+            floating.filter(|_| needs_own).map(|ip| SocketAddress { host: ip.to_string(), port: own.port })
+        };
+        let both = |side: Side| [(side, false, side.listen(&route).cloned()), (side, true, side.listen(&route).and_then(floats))];
+        let wanted: Vec<_> = Side::all().flat_map(both).collect();
         let mut endpoints = self.endpoints.lock().await;
-        for (side, listen) in &wanted {
-            if let Some(moved) = endpoints[side.slot()].take_if(|open| Some(&open.listen) != listen.as_ref()) {
+        for (side, is_floating, listen) in &wanted {
+            if let Some(moved) = endpoints[side.slot()][usize::from(*is_floating)].take_if(|open| Some(&open.listen) != listen.as_ref()) {
                 moved.close().await;
                 self.set_problem(*side, None);
             }
         }
-        for (side, listen) in wanted {
-            if let (None, Some(listen)) = (&endpoints[side.slot()], listen) {
-                endpoints[side.slot()] = Some(Endpoint::open(self, side, listen).await);
+        for (side, is_floating, listen) in wanted {
+            if let (slot @ None, Some(listen)) = (&mut endpoints[side.slot()][usize::from(is_floating)], listen) {
+                *slot = Some(Endpoint::open(self, side, listen).await);
             }
         }
     }

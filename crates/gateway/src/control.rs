@@ -136,12 +136,12 @@ async fn answer(call: Call, hub: &Hub) -> Result<Outcome> {
     match call {
         Call::Set(route) => ok(hub.set(*route).await?),
         Call::Remove(cluster) => ok(hub.remove(&cluster).await?),
-        Call::SetTunnels(table) => ok(hub.network.set(table).await?),
+        Call::SetTunnels(table) => ok(hub.set_tunnels(table).await?),
         Call::SetGates(node, gates) => ok(hub.network.gates.set(node, gates).await?),
         Call::PauseSessions { cluster, verifiers, within_ms } => ok(hub.pause_sessions(&cluster, verifiers, within_ms).await?),
         Call::MovedSessions(cluster) => ok(hub.moved_sessions(&cluster).await),
         Call::Status => ok(hub.status()),
-        Call::Ping => ok(()),
+        Call::Ping => ok(wire::REVISION),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::{cluster::Cluster, holder::holder_of, policy::Side};
 use mainstay_model::cluster::SocketAddress;
+use rustix::net::sockopt;
 use std::{
     io,
     net::{IpAddr, SocketAddr},
@@ -33,7 +34,7 @@ impl Endpoint {
     /// Returns when the address is open, or when the cluster's status says why it is not yet.
     pub(crate) async fn open(cluster: &Arc<Cluster>, side: Side, listen: SocketAddress) -> Self {
         let stop = CancellationToken::new();
-        let first = bind(&listen);
+        let first = bind(cluster, &listen);
         if let Err(error) = &first {
             report(cluster, side, &listen, error).await;
         }
@@ -60,11 +61,15 @@ impl Endpoint {
     }
 }
 
-fn bind(listen: &SocketAddress) -> io::Result<TcpListener> {
+fn bind(cluster: &Cluster, listen: &SocketAddress) -> io::Result<TcpListener> {
     let host: IpAddr = listen.host.parse().map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
     let socket = if host.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // Without it the sessions of a previous gateway keep the address for a minute.
     socket.set_reuseaddr(true)?;
+    if cluster.network.floating() == Some(host) {
+        // Another host may have the address now.
+        if host.is_ipv4() { sockopt::set_ip_freebind(&socket, true) } else { sockopt::set_ipv6_freebind(&socket, true) }?;
+    }
     socket.bind(SocketAddr::new(host, listen.port))?;
     socket.listen(BACKLOG)
 }
@@ -72,7 +77,7 @@ fn bind(listen: &SocketAddress) -> io::Result<TcpListener> {
 async fn retry(cluster: &Arc<Cluster>, side: Side, listen: &SocketAddress) -> TcpListener {
     for tries in 1.. {
         sleep(RETRY).await;
-        match bind(listen) {
+        match bind(cluster, listen) {
             Ok(listener) => {
                 cluster.set_problem(side, None);
                 tracing::info!("the endpoint {listen} is open now");

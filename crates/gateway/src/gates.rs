@@ -4,11 +4,18 @@
 //! when its time has come, whatever the agent does, and a gateway that is stopped or dead passes nothing. Only the addresses are
 //! saved: after a restart these gates are closed until the agent sets them again.
 
-use crate::{cluster::locked, saved::write_atomically};
+use crate::{
+    cluster::locked,
+    freeze::{Processes, listeners, signal_each, signal_trees},
+    saved::write_atomically,
+};
 use mainstay_model::{Error, NodeId, Result, leader::Gate};
-use rustix::time::{ClockId, clock_gettime};
+use rustix::{
+    process::Signal,
+    time::{ClockId, clock_gettime},
+};
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     future::poll_fn,
     net::SocketAddr,
     path::PathBuf,
@@ -17,9 +24,14 @@ use std::{
     task::Poll,
     time::Duration,
 };
-use tokio::sync::watch;
+use tokio::{sync::watch, task::spawn_blocking};
 
 const OPEN: u64 = u64::MAX;
+/// Milliseconds from the closing of a gate until its node is frozen. Another node takes over no sooner than 600 after it.
+const FREEZE_AFTER: u64 = 100;
+const FREEZE_CHECK: Duration = Duration::from_millis(100);
+/// After a restart, the agent has so many milliseconds to set the gates again.
+const SET_AGAIN_WITHIN: u64 = 2000;
 
 /// Milliseconds since the machine started, time in suspend included. The same for all its processes.
 pub fn boot_time() -> u64 {
@@ -32,6 +44,9 @@ pub(crate) struct Gates {
     /// By the node on whose behalf they were set.
     set: tokio::sync::Mutex<BTreeMap<NodeId, Vec<Gate>>>,
     until: Mutex<HashMap<SocketAddr, watch::Sender<u64>>>,
+    /// Nodes that may be frozen. Their processes are unknown if that was before a restart.
+    frozen: Mutex<BTreeMap<SocketAddr, Option<Processes>>>,
+    started: u64,
 }
 
 impl Gates {
@@ -43,7 +58,57 @@ impl Gates {
             None => BTreeMap::new(),
         };
         let until = set.values().flatten().map(|gate| (gate.address, watch::Sender::new(0))).collect();
-        Ok(Gates { file, set: set.into(), until: Mutex::new(until) })
+        let frozen = set.values().flatten().filter(|gate| gate.freezes).map(|gate| (gate.address, None)).collect();
+        Ok(Gates { file, set: set.into(), until: Mutex::new(until), frozen: Mutex::new(frozen), started: boot_time() })
+    }
+
+    /// Freezes nodes whose gates have closed, for as long as it is polled.
+    pub(crate) async fn keep_frozen(&self) {
+        tokio::time::sleep(Duration::from_millis((self.started + SET_AGAIN_WITHIN).saturating_sub(boot_time()))).await;
+        loop {
+            let due = self.due(&*self.set.lock().await);
+            if !due.is_empty() {
+                self.freeze(due).await;
+            }
+            tokio::time::sleep(FREEZE_CHECK).await;
+        }
+    }
+
+    fn due(&self, set: &BTreeMap<NodeId, Vec<Gate>>) -> BTreeSet<SocketAddr> {
+        let is_due = |gate: &&Gate| gate.freezes && boot_time() >= gate.until.saturating_add(FREEZE_AFTER);
+        let due = set.values().flatten().filter(is_due).map(|gate| gate.address);
+        due.filter(|address| locked(&self.frozen).get(address).is_none_or(Option::is_none)).collect()
+    }
+
+    /// The search does not hold up a renewal, and a node that is renewed meanwhile is left alone.
+    async fn freeze(&self, addresses: BTreeSet<SocketAddr>) {
+        let Ok(mut found) = spawn_blocking(move || listeners(&addresses)).await else { return };
+        let set = self.set.lock().await;
+        let due = self.due(&set);
+        found.retain(|address, _| due.contains(address));
+        found.keys().for_each(|address| tracing::warn!("the node at {address} is frozen until its lease is renewed"));
+        let stop = move || {
+            // All listeners first, as finding the descendants of each takes a while.
+            found.values().for_each(|roots| signal_each(roots, Signal::STOP));
+            found.into_iter().map(|(address, roots)| (address, Some(signal_trees(roots, Signal::STOP)))).collect::<Vec<_>>()
+        };
+        let frozen = spawn_blocking(stop).await.unwrap_or_default();
+        locked(&self.frozen).extend(frozen);
+    }
+
+    /// Lets the nodes go on that these gates do not keep frozen.
+    async fn thaw(&self, set: &BTreeMap<NodeId, Vec<Gate>>) {
+        let stays = |address: &SocketAddr| set.values().flatten().any(|g| g.freezes && g.address == *address && g.until <= boot_time());
+        let thawed: Vec<_> = locked(&self.frozen).extract_if(.., |address, _| !stays(address)).collect();
+        for (address, known) in thawed {
+            match known {
+                Some(processes) => signal_each(&processes, Signal::CONT),
+                None => drop(
+                    spawn_blocking(move || signal_trees(listeners(&[address].into()).into_values().flatten().collect(), Signal::CONT))
+                        .await,
+                ),
+            }
+        }
     }
 
     /// In place of those that were set for this node. Where several are for one address, the earliest counts.
@@ -52,11 +117,13 @@ impl Gates {
         let mut next = set.clone();
         let before = next.insert(node, gates.clone()).unwrap_or_default();
         next.retain(|_, gates| !gates.is_empty());
+        // Before the gate is forgotten on disk, or a crash would leave its node frozen.
+        self.thaw(&next).await;
         let closed = |gates: &Vec<Gate>| gates.iter().map(|gate| Gate { until: 0, ..*gate }).collect::<Vec<_>>();
         if let Some(file) = self.file.clone().filter(|_| closed(&before) != closed(&gates)) {
             let saved: BTreeMap<_, _> = next.iter().map(|(node, gates)| (node, closed(gates))).collect();
             let bytes = serde_json::to_vec(&saved).map_err(Error::internal)?;
-            tokio::task::spawn_blocking(move || write_atomically(&file, &bytes)).await.map_err(Error::internal)??;
+            spawn_blocking(move || write_atomically(&file, &bytes)).await.map_err(Error::internal)??;
         }
         *set = next;
         for address in before.iter().chain(&gates).map(|gate| gate.address) {

@@ -10,6 +10,7 @@ use crate::{
 use mainstay_drivers::engine::Engine;
 use mainstay_model::{
     ClusterId, Error, Result,
+    fleet::{TunnelProblems, Tunnels},
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
 use std::{
@@ -78,6 +79,20 @@ impl Hub {
         tracing::info!("{} is now controlled by generation {}", route.cluster, route.generation);
         cluster.apply(route).await;
         Ok(cluster)
+    }
+
+    /// Also moves the listeners on the floating address.
+    pub(crate) async fn set_tunnels(&self, table: Tunnels) -> Result<TunnelProblems> {
+        let before = self.network.floating();
+        let problems = self.network.set(table).await?;
+        if self.network.floating() != before {
+            let _no_changes = self.saved.lock().await;
+            let clusters: Vec<_> = locked(&self.clusters).values().cloned().collect();
+            for cluster in clusters {
+                cluster.listen().await;
+            }
+        }
+        Ok(problems)
     }
 
     /// Forgets a cluster and ends its sessions. One that is not known is forgotten already.

@@ -19,6 +19,7 @@ use rustls::{
 };
 use sha2::{Digest, Sha256};
 use std::{
+    collections::BTreeSet,
     io,
     net::SocketAddr,
     path::{Path, PathBuf},
@@ -101,6 +102,34 @@ impl Identity {
         Ok(write_atomically(&self.dir.join("chain.pem"), chain.as_bytes())?)
     }
 
+    /// Writes a revocation list of all certificates for these public keys, if there are any, and returns its file. It is for etcd,
+    /// which reads only the serial numbers, so the host's own key signs it.
+    pub fn revoke(&self, public_keys: &BTreeSet<String>) -> Result<Option<PathBuf>> {
+        if public_keys.is_empty() {
+            return Ok(None);
+        }
+        let since = rcgen::date_time_ymd(2020, 1, 1);
+        let revoked = |key: Vec<u8>| rcgen::RevokedCertParams {
+            serial_number: serial_number(&key),
+            revocation_time: since,
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = rcgen::CertificateRevocationListParams {
+            this_update: since,
+            next_update: rcgen::date_time_ymd(9999, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: public_keys.iter().filter_map(|key| hex::decode(key).ok()).map(revoked).collect(),
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+        let own = KeyPair::from_pem(&std::fs::read_to_string(self.dir.join("key.pem"))?).map_err(Error::internal)?;
+        let signed = list.signed_by(&rcgen::Issuer::new(rcgen::CertificateParams::default(), own)).map_err(Error::internal)?;
+        let file = self.dir.join("revoked.crl");
+        write_atomically(&file, signed.der())?;
+        Ok(Some(file))
+    }
+
     fn read(&self) -> io::Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>, Arc<RootCertStore>)> {
         let unreadable = |e| io::Error::other(format!("the certificate of this host in {} cannot be read: {e}", self.dir.display()));
         let chain: Vec<_> = CertificateDer::pem_file_iter(self.dir.join("chain.pem")).and_then(Iterator::collect).map_err(unreadable)?;
@@ -136,6 +165,13 @@ pub async fn connect_to_join(to: SocketAddr, fingerprint: &str) -> io::Result<cl
     let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(io::Error::other)?;
     let config = config.dangerous().with_custom_certificate_verifier(Arc::new(Pinned(fingerprint.into())));
     handshake(config.with_no_client_auth(), to, Role::ControlPlane).await
+}
+
+/// Of every certificate for this public key, also of those that earlier versions signed.
+pub(crate) fn serial_number(public_key: &[u8]) -> rcgen::SerialNumber {
+    let mut number = Sha256::digest(public_key)[..20].to_vec();
+    number[0] &= 0x7f;
+    number.into()
 }
 
 pub(crate) fn fingerprint(certificate: &CertificateDer<'_>) -> String {

@@ -42,6 +42,7 @@ mod cluster;
 mod control;
 mod endpoint;
 mod foreign;
+mod freeze;
 mod gates;
 mod holder;
 mod hub;
@@ -99,7 +100,8 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<()> {
     let hub = Arc::new(hub::Hub::new(saved, affordable(options.max_sessions), certificates.clone(), network.clone(), options.engines));
     hub.restore(routes).await;
     tracing::info!("the gateway is running; its control socket is {}", options.socket.display());
-    let serve = async { tokio::join!(control.serve(hub.clone()), certificates.follow(), network.keep_listening()) };
+    let serve =
+        async { tokio::join!(control.serve(hub.clone()), certificates.follow(), network.keep_listening(), network.gates.keep_frozen()) };
     shutdown.run_until_cancelled(serve).await;
     hub.close().await;
     network.close().await;

@@ -145,6 +145,10 @@ impl Network {
         }
     }
 
+    pub(crate) fn floating(&self) -> Option<std::net::IpAddr> {
+        self.table.borrow().floating
+    }
+
     pub(crate) fn far(&self, address: SocketAddr) -> Option<FarNode> {
         self.table.borrow().far.iter().find(|far| far.address == address).cloned()
     }

@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 pub(crate) const VERSION: u32 = 1;
+/// The answer to a ping. It grows when the gateway learns something that agents rely on; the first gateways answer `null`.
+pub(crate) const REVISION: u32 = 2;
 /// A full allow-list with long notes is about 1 MiB.
 pub(crate) const MAX_REQUEST_BYTES: u64 = 4 << 20;
 /// The statuses of some tens of thousands of clusters.

@@ -92,6 +92,7 @@ async fn run(args: Args) -> Outcome {
         Command::Openapi => output::write(&serde_json::to_string_pretty(&mainstay_api::openapi()).map_err(Error::internal)?)?,
         Command::Completions { shell } => cli::completions::run(shell)?,
         Command::Man { dir } => cli::man::run(&dir)?,
+        Command::Status if cli::agent_status::is_meant(&common) => return cli::agent_status::run(&common).await,
         verb => return ask(common, verb).await,
     }
     Ok(Exit::Done)
@@ -137,6 +138,7 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Con
         data_dir: a.data_dir.or(data_dir).unwrap_or_else(data_dir::default_path),
         listen: a.listen,
         endpoint_address: a.endpoint_address,
+        shared_address: mainstay_model::fleet::SharedAddress::new(a.endpoint_name.as_deref(), a.floating_address)?,
         host_address: a.host_address,
         etcd: process::external_etcd::read(&a.etcd)?,
         store_file: a.store_file,

@@ -71,6 +71,12 @@ pub enum AlertKind {
     TaskCrashed,
     /// A primary acknowledges writes without a replica, although its replication is `sync` or `strict`.
     SingleCopy,
+    /// A node serves clients, but answers Mainstay's status checks too late.
+    NodeSlow,
+    /// There are several hosts, and the backups of some clusters would be lost or would stop with the first one.
+    BackupsOnFirstHost,
+    /// Nodes run that belong to no cluster in Mainstay's own database.
+    UnknownNodes,
 }
 
 impl AlertKind {
@@ -106,6 +112,9 @@ impl AlertKind {
             AlertKind::CollationChanged => "collation_changed",
             AlertKind::TaskCrashed => "task_crashed",
             AlertKind::SingleCopy => "single_copy",
+            AlertKind::NodeSlow => "node_slow",
+            AlertKind::BackupsOnFirstHost => "backups_on_first_host",
+            AlertKind::UnknownNodes => "unknown_nodes",
         }
     }
 
@@ -160,6 +169,22 @@ impl Condition {
             object_name: cluster.name.to_string(),
             cluster: Some(cluster.id.clone()),
             cluster_name: Some(cluster.name.to_string()),
+            clusters: vec![],
+            sentence,
+        }
+    }
+
+    /// About something that belongs to no single cluster.
+    pub fn of_object(project: &ProjectId, kind: AlertKind, (object_kind, object, name): (&str, &str, &str), sentence: String) -> Condition {
+        let (object_kind, object, object_name) = (object_kind.into(), object.into(), name.into());
+        Condition {
+            project: project.clone(),
+            kind,
+            object_kind,
+            object,
+            object_name,
+            cluster: None,
+            cluster_name: None,
             clusters: vec![],
             sentence,
         }

@@ -1,6 +1,6 @@
 //! The hosts of an installation, and how their gateways reach each other's nodes.
 
-use crate::{ClusterId, Error, HostId, NodeId, Result, Secret, Time, error::shown};
+use crate::{ClusterId, Error, HostId, NodeId, Result, Secret, Time, cluster::SocketAddress, error::shown};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
@@ -11,6 +11,9 @@ use std::{
 pub const AGENT_PORT: u16 = 8421;
 /// Where gateways take connections for the nodes of their host.
 pub const TUNNEL_PORT: u16 = 8424;
+
+/// Where a host answers whether clients should be sent to it, in plain HTTP.
+pub const HEALTH_PORT: u16 = 8425;
 
 const MOST_LABELS: usize = 32;
 
@@ -107,6 +110,44 @@ pub struct Tunnels {
     pub listen: Option<SocketAddr>,
     pub far: Vec<FarNode>,
     pub near: Vec<NearNode>,
+    /// See [`SharedAddress::floating`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub floating: Option<IpAddr>,
+}
+
+/// How clients reach the endpoints without naming one host.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharedAddress {
+    /// A DNS name.
+    pub name: Option<String>,
+    /// Endpoints for other machines listen there too, on every host, whether or not it has the address now.
+    pub floating: Option<IpAddr>,
+}
+
+impl SharedAddress {
+    pub fn new(name: Option<&str>, floating: Option<IpAddr>) -> Result<SharedAddress> {
+        let name = name.map(|name| crate::host::parse("endpoint_name", name.trim())).transpose()?;
+        let name = name.map(|name| name.trim_end_matches('.').to_ascii_lowercase());
+        // The roles of hosts are names below `invalid`.
+        if let Some(name) = name.as_ref().filter(|name| name.rsplit('.').next() == Some("invalid")) {
+            return Err(Error::invalid(
+                "endpoint_name",
+                format!("{name} cannot be resolved; use a name of your DNS, such as db.example.com"),
+            ));
+        }
+        Ok(SharedAddress { name, floating: floating.map(|address| reachable("floating_address", address)).transpose()? })
+    }
+
+    /// What certificates must be valid for. The first one is for URLs.
+    pub fn names(&self) -> Vec<String> {
+        self.name.iter().cloned().chain(self.floating.map(|address| address.to_string())).collect()
+    }
+
+    /// The endpoint as clients should name it.
+    pub fn of(&self, endpoint: &SocketAddress) -> SocketAddress {
+        let host = self.names().into_iter().next().filter(|_| !endpoint.is_local());
+        SocketAddress { host: host.unwrap_or_else(|| endpoint.host.clone()), port: endpoint.port }
+    }
 }
 
 /// A node on another host.
@@ -183,6 +224,18 @@ mod tests {
         let text = token.reveal();
         assert_eq!(JoinToken::parse(&format!(" '{}\r\n{}'\n", &text[..40], &text[40..])), Ok(token));
         assert!([&text[..60], &text[4..], ""].into_iter().all(|bad| JoinToken::parse(bad).is_err()));
+    }
+
+    #[test]
+    fn a_shared_name_is_for_endpoints_that_other_machines_reach() {
+        let at = |host: &str| SocketAddress { host: host.into(), port: 5432 };
+        let floating = Some([10, 0, 0, 9].into());
+        let both = SharedAddress::new(Some(" DB.Example.com. "), floating).unwrap();
+        assert_eq!([both.of(&at("10.0.0.1")), both.of(&at("127.64.0.2"))], [at("db.example.com"), at("127.64.0.2")]);
+        assert_eq!(SharedAddress::new(None, floating).unwrap().of(&at("10.0.0.1")), at("10.0.0.9"));
+        for bad in ["control.mainstay.invalid", "Control.Mainstay.INVALID.", "*.example.com", "db:5432", ""] {
+            assert_eq!(SharedAddress::new(Some(bad), None).unwrap_err().field.as_deref(), Some("endpoint_name"), "{bad}");
+        }
     }
 
     #[test]

@@ -154,14 +154,18 @@ pub struct Coordination {
     /// The address of the first host, which changes when a standby takes over.
     #[serde(default)]
     pub first: Option<IpAddr>,
-    /// Replaces [`DEFAULT_LEASE_MS`]. It is chosen with the first life and never changes: a host that went by a shorter lease than the
-    /// primary's would take over too early.
+    /// Replaces [`DEFAULT_LEASE_MS`]. It changes only with a new life: a host that went by a shorter lease than the primary's
+    /// would take over too early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_ms: Option<u64>,
+    /// The public keys of hosts that were removed. etcd refuses their certificates.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub removed: BTreeSet<String>,
 }
 
 /// How long clients reach a primary after its last confirmed renewal.
 pub const DEFAULT_LEASE_MS: u64 = 4500;
+pub const LONGEST_LEASE_MS: u64 = 60_000;
 
 impl Coordination {
     pub fn lease_ms(&self) -> u64 {
@@ -203,4 +207,7 @@ pub enum Sealed {
 pub struct Gate {
     pub address: SocketAddr,
     pub until: u64,
+    /// The node runs on this host, and its processes are frozen while the gate is closed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub freezes: bool,
 }

@@ -32,6 +32,15 @@ pub struct Archive {
     /// Where its spool is. `None` is the first host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<crate::HostId>,
+    /// The primary whose log was last taken over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<crate::NodeId>,
+    /// Why the spool has to begin anew with the log of the primary, until that is done.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resuming: Option<String>,
+    /// The end of the part that was stored last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored: Option<crate::node::Position>,
     /// What the host of the primary has of the log, and the moment up to which that is all of it.
     pub reached: Option<Reached>,
     /// Why the last look did not get so far.

@@ -105,6 +105,9 @@ pub struct Observed {
     /// Its host does not know the node: its data was lost, or is still to be restored.
     #[serde(default)]
     pub missing: bool,
+    /// It answers, but too late for a probe. Its state is unknown then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub slow: bool,
     /// One sentence where something is not as it should be.
     pub detail: Option<String>,
     /// Why it answers but refuses writes, and what to do.
@@ -134,6 +137,11 @@ pub struct Observed {
 }
 
 impl Observed {
+    /// Whether it serves clients, if only slowly.
+    pub fn serves(&self) -> bool {
+        self.state == EngineState::Ready || self.slow
+    }
+
     pub fn unknown(at: Time, why: impl Into<String>) -> Self {
         Observed {
             at,
@@ -148,6 +156,7 @@ impl Observed {
             replicas: vec![],
             waits_for_replica: None,
             missing: false,
+            slow: false,
             detail: Some(why.into()),
             blocked: None,
             trouble: None,

@@ -23,6 +23,8 @@ pub enum NoticeKind {
     AlertRaised,
     AlertCleared,
     StorageUnwell,
+    /// Sent every minute while Mainstay runs, to channels that have only this event.
+    Heartbeat,
     /// Asked for with the test button; always sent.
     Test,
 }
@@ -62,6 +64,7 @@ impl NoticeKind {
             NoticeKind::AlertRaised => "alert_raised",
             NoticeKind::AlertCleared => "alert_cleared",
             NoticeKind::StorageUnwell => "storage_unwell",
+            NoticeKind::Heartbeat => "heartbeat",
             NoticeKind::Test => "test",
         }
     }
@@ -83,13 +86,20 @@ impl Events {
         if names.is_empty() {
             return Err(Error::invalid("events", format!("choose at least one event, or \"{ALL}\"")));
         }
+        if names.iter().any(|n| n == NoticeKind::Heartbeat.as_str()) {
+            let alone = || Error::invalid("events", "a channel for heartbeats gets no other events; add a second channel for those");
+            return (names.len() == 1).then(|| Events::Only([NoticeKind::Heartbeat].into())).ok_or_else(alone);
+        }
         if names.iter().any(|n| n == ALL) {
             return Ok(Events::All);
         }
         let kind = |name: &String| {
             NoticeKind::SWITCHES.into_iter().find(|k| k.as_str() == name).ok_or_else(|| {
                 let known: Vec<_> = NoticeKind::SWITCHES.iter().map(|k| k.as_str()).collect();
-                Error::invalid("events", format!("\"{}\" is not an event; available events: {ALL}, {}", shown(name), known.join(", ")))
+                Error::invalid(
+                    "events",
+                    format!("\"{}\" is not an event; available events: {ALL}, {}, heartbeat", shown(name), known.join(", ")),
+                )
             })
         };
         names.iter().map(kind).collect::<Result<_>>().map(Events::Only)
@@ -104,7 +114,7 @@ impl Events {
 
     pub fn wants(&self, kind: NoticeKind) -> bool {
         match self {
-            Events::All => true,
+            Events::All => kind != NoticeKind::Heartbeat,
             Events::Only(kinds) => kind == NoticeKind::Test || kinds.contains(&kind),
         }
     }
@@ -143,6 +153,13 @@ mod tests {
             assert_eq!(only.names(), [kind.as_str()]);
             assert_eq!(NoticeKind::SWITCHES.iter().filter(|k| only.wants(**k)).count(), 1);
         }
+    }
+
+    #[test]
+    fn heartbeats_go_only_to_channels_of_their_own() {
+        let parse = |names: &[&str]| Events::parse(&names.iter().map(ToString::to_string).collect::<Vec<_>>());
+        assert!(parse(&["heartbeat"]).unwrap().wants(NoticeKind::Heartbeat) && !Events::All.wants(NoticeKind::Heartbeat));
+        assert!(parse(&["all", "heartbeat"]).is_err() && parse(&["heartbeat", "failover"]).is_err());
     }
 
     #[test]

@@ -93,6 +93,15 @@ pub const READ_ONLY: &[&str] = &[
     UnloggedTables::NAME,
 ];
 
+/// The [`crate::PROTOCOL`] from which hosts perform this verb.
+pub fn since(verb: &str) -> u32 {
+    match verb {
+        CheckAssertions::NAME | CountDatabase::NAME | MaskBeside::NAME | Reindex::NAME | VerifySource::NAME => 2,
+        HoldLog::NAME | ResumeLog::NAME | SetWatch::NAME => 2,
+        _ => 1,
+    }
+}
+
 verbs! {
     // ---- the host ----
     /// What this agent is and has.
@@ -127,6 +136,12 @@ verbs! {
     SetCertificate { chain: String } -> Done;
     /// The host keeps this, or keeps nothing of that kind.
     SetStandby { standby: Option<Standby> } -> Done;
+    /// The host tells these channels when the first host is silent, or keeps nothing of that kind.
+    SetWatch { watch: Option<Watch> } -> Done;
+    /// From another host: whether this one hears the first host, or has sent the alert that it does not.
+    CoversFirstHost {} -> bool;
+    /// What this host knows without the control plane.
+    LocalStatus {} -> HostReport;
 
     // ---- a node's life ----
     /// Directories and identity file. Refuses a directory that belongs to another node.
@@ -322,6 +337,12 @@ verbs! {
     /// Nothing of the cluster's log is taken over any more and the spool is gone; those of `nodes` that
     /// run hold no log for it.
     ReleaseLog { cluster: ClusterId, nodes: Vec<NodePlan> } -> Done;
+    /// Those of the replicas that run hold their log from there on, for when one of them becomes the primary. The primary is on another
+    /// host, so nothing is taken over here.
+    HoldLog { cluster: ClusterId, replicas: Vec<NodePlan>, from: u64 } -> Done;
+    /// The spool of this line begins anew with the log of a new primary, after what was archived of an earlier one. The reply says why
+    /// that is not possible.
+    ResumeLog { plan: NodePlan, line: String, after: mainstay_drivers::wal_archive::Archived } -> Option<String> where on plan.id;
     /// Ends the taking over of the log here, and streams the spool of this line (chunks).
     SendSpool { cluster: ClusterId, line: String } -> Done;
     /// What `SendSpool` streamed (input) is the spool of this line here from now on.

@@ -1,5 +1,5 @@
 //! Backs up Mainstay's own database. The control plane writes a consistent copy to a directory. The agent stores it
-//! like any other backup, together with the installation's identity.
+//! like any other backup, together with the installation's identity and its CA.
 
 use crate::{
     agent::{Act, Agent},
@@ -18,6 +18,7 @@ use std::{
 /// Below the data directory, with a subdirectory for each copy.
 pub const COPIES: &str = "control-plane";
 /// The files of a copy, in the order of their paths.
+pub const CA: [&str; 2] = ["ca.key", "ca.pem"];
 pub const INSTALLATION: &str = "installation.json";
 pub const KEY: &str = "key";
 pub const DATABASE: &str = "mainstay.db";
@@ -46,7 +47,9 @@ impl Agent {
     fn control_plane(&self, verb: &StoreControlPlane) -> Result<Copy> {
         let copy = self.parts.data_dir.join(COPIES).join(verb.label.backup.as_str());
         let own = self.parts.data_dir.join("agent");
-        let files = vec![(INSTALLATION, own.join(INSTALLATION)), (KEY, copy.join(KEY)), (DATABASE, copy.join(DATABASE))];
+        let ca = CA.map(|name| (name, self.parts.data_dir.join("tls").join(name)));
+        let mut files = if ca.iter().all(|(_, file)| file.exists()) { ca.to_vec() } else { vec![] };
+        files.extend([(INSTALLATION, own.join(INSTALLATION)), (KEY, copy.join(KEY)), (DATABASE, copy.join(DATABASE))]);
         let expected = files.iter().map(|(_, path)| Ok(path.metadata()?.len())).sum::<std::io::Result<u64>>();
         let expected = expected.map_err(|e| Error::from(e).context("the copy of Mainstay's own database is not readable"))?;
         let mut facts = Facts { engine: "mainstay".into(), engine_version: self.parts.version.clone(), ..Facts::default() };

@@ -11,7 +11,7 @@
 
 use crate::backup::pipe::{Budget, CHUNK, Meter, Pipe, TICK, lock};
 use mainstay_drivers::{
-    background::come_last,
+    background::leave_a_processor,
     progress::Progress,
     storage::{Entry, EntryKind, Keep, Keeper, Opener, Source},
 };
@@ -60,7 +60,7 @@ impl FanOut {
         let (budget, progress) = (Budget::new(AHEAD_BYTES), progress.clone());
         let pump = Pump { source, lines: lines.clone(), keeping, everywhere, budget, progress, failure: told };
         let thread = thread::Builder::new().name("backup tee".into()).spawn(move || {
-            come_last();
+            leave_a_processor();
             pump.run();
         })?;
         Ok((FanOut { lines, thread, failure }, views))

@@ -72,6 +72,8 @@ impl Agent {
         let engines = futures::future::join_all(self.parts.engines.iter().map(|e| self.entry(e.as_ref()))).await;
         Ok(Description {
             version: self.parts.version.clone(),
+            protocol: mainstay_rpc::PROTOCOL,
+            old_gateway: self.old_gateway().await,
             host_name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
             host: self.parts.runtime.host(&self.parts.data_dir).await?,
             engines,
@@ -182,6 +184,8 @@ fn facts(engine: &dyn Engine) -> EngineFacts {
         url_scheme: info.url_scheme.into(),
         tls_url: info.tls_url.into(),
         login_note: engine.login_note().map(Into::into),
+        multi_host_options: engine.multi_host_options().map(Into::into),
+        transaction_bytes: engine.failover().and_then(|failover| failover.transaction_bytes()),
         download_extension: info.download_extension.into(),
         consistent: engine.consistency().is_some(),
         votes: engine.multi_primary().is_some_and(|members| members.begins_alone().is_none()),

@@ -49,6 +49,9 @@ impl Endpoint for Gateway {
     async fn set_tunnels(&self, tunnels: &Tunnels) -> Result<TunnelProblems> {
         self.0.set_tunnels(tunnels).await
     }
+    async fn is_outdated(&self) -> Result<bool> {
+        self.0.is_outdated().await
+    }
     async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()> {
         self.0.set_gates(node, gates).await
     }

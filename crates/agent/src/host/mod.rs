@@ -1,5 +1,6 @@
 //! The host: disks, memory, engines, ports.
 
+pub mod calls;
 pub mod description;
 pub mod directories;
 pub mod disks;
@@ -7,8 +8,11 @@ pub mod endpoint;
 pub mod engines;
 pub mod files;
 pub mod firewall;
+pub mod health;
 pub mod installation;
 pub mod machine;
 pub mod network;
 pub mod owner;
 pub mod pooler;
+pub mod report;
+pub mod watcher;

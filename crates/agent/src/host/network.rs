@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_gateway::{Foreign, Identity, Role};
-use mainstay_model::{Error, HostId, Result, fleet::TunnelProblems, leader::EtcdLogin};
+use mainstay_model::{Error, HostId, Kind, Result, fleet::TunnelProblems, leader::EtcdLogin};
 use mainstay_rpc::{
     Dial, Io,
     verbs::{Done, SetCertificate, SetStandby, SetTunnels},
@@ -62,21 +62,24 @@ impl Agent {
     }
 
     pub(crate) async fn set_tunnels(&self, verb: SetTunnels, _: &Act) -> Result<TunnelProblems> {
-        let problems = match self.parts.endpoint.set_tunnels(&verb.tunnels).await {
-            Err(e) if e.message.contains("unknown variant") => return Err(self.old_gateway().await?),
-            set => set?,
-        };
+        let set = self.parts.endpoint.set_tunnels(&verb.tunnels).await;
+        let needs_newer = set.as_ref().map_or_else(|e| e.kind == Kind::Malformed, |_| verb.tunnels.floating.is_some());
+        if needs_newer && let Some(pid) = self.old_gateway().await {
+            let sentence = format!(
+                "the gateway was started by an older version of Mainstay and cannot connect hosts or listen on a floating address; end it \
+                 with `kill {pid}`, which closes the open connections of clients. It starts again by itself"
+            );
+            return Err(Error::conflict("gateway_version", sentence));
+        }
+        let problems = set?;
         *lock(&self.far_nodes) = verb.tunnels.far.into_iter().filter(|far| !problems.contains_key(&far.address)).collect();
         Ok(problems)
     }
 
-    /// It is not replaced unasked, as clients are connected through it.
-    async fn old_gateway(&self) -> Result<Error> {
-        let pid = self.parts.runtime.inspect(&InstanceId("gateway".into())).await?.pid.unwrap_or_default();
-        let sentence = format!(
-            "the gateway was started by an older version of Mainstay and cannot connect hosts; end it with `kill {pid}`, which closes \
-             the open connections of clients. It starts again by itself"
-        );
-        Ok(Error::conflict("gateway_version", sentence))
+    /// The process ID of a gateway that an older version has started. It is not replaced unasked, as clients are connected through it.
+    pub(crate) async fn old_gateway(&self) -> Option<i32> {
+        let asked = tokio::time::timeout(Duration::from_secs(2), self.parts.endpoint.is_outdated()).await;
+        asked.ok()?.ok().filter(|is_outdated| *is_outdated)?;
+        self.parts.runtime.inspect(&InstanceId("gateway".into())).await.ok()?.pid
     }
 }

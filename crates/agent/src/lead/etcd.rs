@@ -1,7 +1,13 @@
 //! This host's member of etcd: a process like an engine, which outlives the agent. It speaks mutual TLS with the host's own
 //! certificate. Its data is never backed up, as an old key is worse than none.
 
-use crate::{agent::Agent, backup::pipe::lock, host::files::blocking, lead::state::Setup, node::volumes::remove_tree};
+use crate::{
+    agent::Agent,
+    backup::pipe::lock,
+    host::files::blocking,
+    lead::{state::Setup, urgent::PRIORITY},
+    node::volumes::remove_tree,
+};
 use mainstay_drivers::runtime::{InstanceId, InstanceSpec, InstanceState, Signal, StopMode};
 use mainstay_gateway::Identity;
 use mainstay_model::{
@@ -25,13 +31,24 @@ impl Agent {
             return self.end_etcd().await;
         }
         if self.parts.runtime.inspect(&id).await?.state != InstanceState::Running {
-            self.parts.runtime.ensure(&id, &self.etcd_spec(&setup)?).await?;
+            let (identity, removed) = (Identity::of(&self.parts.data_dir), setup.coordination.removed.clone());
+            let revoked = blocking(move || identity.revoke(&removed)).await?;
+            let pid = self.parts.runtime.ensure(&id, &self.etcd_spec(&setup, revoked)?).await?.pid;
+            if let Some(group) = pid.and_then(rustix::process::Pid::from_raw) {
+                // Without the right to do so it runs like other work.
+                let _ = rustix::process::setpriority_pgrp(Some(group), PRIORITY);
+            }
         }
         Ok(())
     }
 
+    /// Closes the connections that it has. [`Agent::keep_etcd`] starts it again.
+    pub(crate) async fn stop_etcd(&self) -> Result<()> {
+        self.parts.runtime.stop(&InstanceId(INSTANCE.into()), StopMode::Kill).await
+    }
+
     pub(crate) async fn end_etcd(&self) -> Result<()> {
-        self.parts.runtime.stop(&InstanceId(INSTANCE.into()), StopMode::Kill).await?;
+        self.stop_etcd().await?;
         let data = self.etcd_data();
         blocking(move || if data.exists() { remove_tree(&data) } else { Ok(()) }).await
     }
@@ -40,7 +57,7 @@ impl Agent {
         self.parts.data_dir.join("agent/etcd")
     }
 
-    fn etcd_spec(&self, Setup { own, coordination, .. }: &Setup) -> Result<InstanceSpec> {
+    fn etcd_spec(&self, Setup { own, coordination, .. }: &Setup, revoked: Option<PathBuf>) -> Result<InstanceSpec> {
         let url = |host, port| coordination.hosts.get(host).map(|ip| format!("https://{}", SocketAddr::new(*ip, port))).unwrap_or_default();
         let own = own.as_ref().ok_or_else(|| Error::internal("this host has no ID"))?;
         let all: Vec<String> = coordination.etcd.iter().map(|host| format!("{host}={}", url(host, ETCD_PEER_PORT))).collect();
@@ -57,6 +74,7 @@ impl Agent {
             args.extend([format!("--{side}cert-file={chain}"), format!("--{side}key-file={key}"), format!("--{side}trusted-ca-file={ca}")]);
             args.push(format!("--{side}client-cert-auth"));
         }
+        args.extend(revoked.iter().flat_map(|file| ["client", "peer"].map(|side| format!("--{side}-crl-file={}", file.display()))));
         let fixed = "--auto-compaction-mode=periodic --auto-compaction-retention=10m --pre-vote --logger=zap --log-level=error";
         args.extend(fixed.split(' ').map(String::from));
         Ok(InstanceSpec {

@@ -5,6 +5,7 @@ pub mod etcd;
 pub mod routes;
 pub mod runner;
 pub mod state;
+pub mod urgent;
 pub mod verbs;
 pub mod watch;
 pub mod work;

@@ -1,7 +1,11 @@
 //! Runs the state machine of one node: tells it what happens, and does what it says.
 
-use crate::{agent::Agent, backup::pipe::lock, lead::state::Local};
-use mainstay_coordination::{Action, Engine, Lead, Own, Silence};
+use crate::{
+    agent::Agent,
+    backup::pipe::lock,
+    lead::{state::Local, urgent::pass_on_panic},
+};
+use mainstay_coordination::{Action, Engine, Lead, Own, Sign, Silence};
 use mainstay_gateway::boot_time;
 use mainstay_model::{
     Error, NodeId, Result,
@@ -10,7 +14,11 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::{Promise, Seal};
 use std::{sync::Arc, time::Duration};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    runtime::Handle,
+    task::JoinSet,
+    time::{Instant, sleep, timeout},
+};
 
 const STEP_EVERY: Duration = Duration::from_millis(100);
 /// How often a primary is looked at, or anything that is not well; and a replica that is connected.
@@ -30,17 +38,17 @@ impl Local {
 impl Agent {
     /// Returns when the node is gone, or no member any more.
     pub(crate) async fn run_lead(self: &Arc<Self>, local: &Arc<Local>) {
-        let members = || self.leads.shared(&local.cluster).map(|shared| shared.members);
-        let stays = |members: &Members| members.nodes.contains_key(&local.id) || lock(&local.lead).kept.led.is_some();
-        let members = || members().filter(|members| stays(members) && self.registry.get(&local.id).is_ok());
         let look = async {
-            let (mut silence, mut watched) = (Silence::default(), None);
-            while let Some(members) = members() {
+            let (mut silence, mut watched, mut cpu_seconds) = (Silence::default(), None, None);
+            while let Some(members) = self.members_with(local) {
                 let epoch =
                     || self.leads.shared(&local.cluster).and_then(|shared| shared.seen).map(|seen| (seen.key.epoch, seen.key.phase));
-                let (before, asked_at) = (epoch(), boot_time());
+                let (before, asked_at, began) = (epoch(), boot_time(), Instant::now());
                 let look = self.look_for_lead(&local.id, &members, &mut watched).await.unwrap_or_default();
-                let look = silence.judge(look, asked_at, boot_time());
+                let ended_at = boot_time();
+                let sign =
+                    if look.engine == Engine::Unknown { self.sign_of(&local.id, began, &mut cpu_seconds).await } else { Sign::Alive };
+                let look = silence.judge(look, sign, self.timing(), (asked_at, ended_at));
                 let pause = if look.engine == (Engine::Replica { is_connected: true }) { LOOK_SELDOM } else { LOOK_OFTEN };
                 local.tell(|lead, now| lead.looked(look, now));
                 let _ =
@@ -48,17 +56,32 @@ impl Agent {
                         .await;
             }
         };
-        let step = async {
-            while let Some(members) = members() {
-                let actions = lock(&local.lead).step(&members, boot_time());
-                let applied = self.apply(local).await.inspect_err(|e| tracing::warn!(node = %local.id, "failover is held up: {e}"));
-                for action in actions {
-                    tokio::spawn(self.clone().perform_action(local.clone(), members.clone(), action, applied.is_ok()));
-                }
-                let _ = timeout(STEP_EVERY, local.wake.notified()).await;
+        let mut stepping = JoinSet::new();
+        stepping.spawn_on(self.clone().step(local.clone(), Handle::current()), &self.leads.urgent());
+        tokio::select! { () = look => {}, Some(ended) = stepping.join_next() => pass_on_panic(ended) }
+        stepping.shutdown().await;
+    }
+
+    fn members_with(&self, local: &Local) -> Option<Members> {
+        let stays = |members: &Members| members.nodes.contains_key(&local.id) || lock(&local.lead).kept.led.is_some();
+        self.leads
+            .shared(&local.cluster)
+            .map(|shared| shared.members)
+            .filter(|members| stays(members) && self.registry.get(&local.id).is_ok())
+    }
+
+    /// What touches the engine runs on `usual`, so that it delays no renewal and no process inherits this thread's priority.
+    async fn step(self: Arc<Self>, local: Arc<Local>, usual: Handle) {
+        while let Some(members) = self.members_with(&local) {
+            let actions = lock(&local.lead).step(&members, boot_time());
+            let applied = self.apply(&local).await.inspect_err(|e| tracing::warn!(node = %local.id, "failover is held up: {e}"));
+            for action in actions {
+                let runtime =
+                    if matches!(action, Action::Write { .. } | Action::Promise { .. }) { Handle::current() } else { usual.clone() };
+                runtime.spawn(self.clone().perform_action(local.clone(), members.clone(), action, applied.is_ok()));
             }
-        };
-        tokio::select! { () = look => {}, () = step => {} }
+            let _ = timeout(STEP_EVERY, local.wake.notified()).await;
+        }
     }
 
     /// Saves what must not be forgotten, then sets the gates.
@@ -71,14 +94,14 @@ impl Agent {
         // A gate is closed even if the disk is full; it is opened only after that was saved.
         let saved = if kept == applied.0 { Ok(()) } else { self.leads.save(local.id.as_str(), Some(kept.clone())).await };
         let plan = self.registry.get(&local.id)?.plan;
-        let gate = |until| Gate { address: (plan.address, plan.port).into(), until };
+        let gate = |until| Gate { address: (plan.address, plan.port).into(), until, freezes: true };
         let mut gates = match own {
             Own::Unchanged => return saved.map(|()| applied.0 = kept),
             Own::Open => vec![],
             Own::Until(end) => vec![gate(end)],
         };
         let other = kept.cut_off_from.iter().filter_map(|node| self.leads.shared(&local.cluster)?.members.nodes.remove(node));
-        gates.extend(other.map(|node| Gate { address: node.address, until: 0 }));
+        gates.extend(other.map(|node| Gate { address: node.address, until: 0, freezes: false }));
         let is_set = applied.1.as_ref().is_some_and(|(set, at)| *set == gates && (gates.is_empty() || boot_time() < at + GATES_AGAIN));
         if !is_set && (saved.is_ok() || own != Own::Open) {
             applied.1 = None;

@@ -18,6 +18,7 @@ use std::{
     path::PathBuf,
     sync::{Arc, Mutex},
 };
+use tokio::runtime::Handle;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Setup {
@@ -65,6 +66,10 @@ pub(crate) struct Leads {
     pub changing: tokio::sync::Mutex<()>,
     /// Locked while the setup changes, and while what was read by it is taken in.
     pub changing_etcd: tokio::sync::Mutex<()>,
+    /// See [`super::urgent`].
+    pub urgent: Mutex<Option<Handle>>,
+    /// When etcd last answered, by `boot_time`.
+    pub etcd_heard_at: Mutex<Option<u64>>,
 }
 
 impl Leads {
@@ -78,8 +83,12 @@ impl Leads {
             }
         }
         let setup = Mutex::new(read_json(&dir.join("setup.json"))?.unwrap_or_default());
-        let (etcd, peers, locals, kills, changing, changing_etcd) = Default::default();
-        Ok(Leads { dir, setup, etcd, peers, clusters: Mutex::new(clusters), locals, kills, changing, changing_etcd })
+        let (etcd, peers, locals, kills, changing, changing_etcd, urgent, etcd_heard_at) = Default::default();
+        Ok(Leads { dir, setup, etcd, peers, clusters: Mutex::new(clusters), locals, kills, changing, changing_etcd, urgent, etcd_heard_at })
+    }
+
+    pub fn urgent(&self) -> Handle {
+        lock(&self.urgent).clone().unwrap_or_else(Handle::current)
     }
 
     pub fn kept(&self, node: &NodeId) -> Result<Kept> {

@@ -36,13 +36,17 @@ impl Agent {
             return Err(Error::conflict("stale_generation", sentence));
         }
         setup.coordination.life = setup.coordination.life.max(before.coordination.life);
-        setup.coordination.lease_ms = setup.coordination.lease_ms.or(before.coordination.lease_ms);
+        if setup.coordination.life == before.coordination.life {
+            setup.coordination.lease_ms = setup.coordination.lease_ms.or(before.coordination.lease_ms);
+        }
         if setup != before {
             if setup.coordination.life > before.coordination.life {
                 // Every state machine of the new life has its lease, also one that is created before the setup is saved.
                 lock(&self.leads.setup).coordination.lease_ms = setup.coordination.lease_ms;
                 self.end_etcd().await?;
                 self.begin_life(&verb.primaries).await?;
+            } else if setup.coordination.removed != before.coordination.removed {
+                self.stop_etcd().await?;
             }
             self.leads.save("setup", Some(setup.clone())).await?;
             *lock(&self.leads.setup) = setup;

@@ -4,11 +4,14 @@ use crate::{
     agent::Agent,
     backup::pipe::lock,
     host::network::{dial, dial_foreign},
-    lead::state::{Local, Setup},
+    lead::{
+        state::{Local, Setup},
+        urgent::{Urgent, pass_on_panic},
+    },
 };
 use mainstay_coordination::{Etcd, Kept, Lead, Timing};
 use mainstay_gateway::boot_time;
-use mainstay_model::{ClusterId, NodeId, Result, fleet::AGENT_PORT, leader::ETCD_PORT};
+use mainstay_model::{ClusterId, HostId, NodeId, Result, fleet::AGENT_PORT, leader::ETCD_PORT};
 use std::{sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::sleep};
 
@@ -18,6 +21,8 @@ const KEEP_EVERY: Duration = Duration::from_secs(2);
 impl Agent {
     /// Never returns. On one machine there is nothing to do.
     pub async fn lead(self: Arc<Self>) {
+        let urgent = Urgent::start();
+        *lock(&self.leads.urgent) = Some(urgent.handle());
         self.connect_peers();
         let member = async {
             loop {
@@ -28,23 +33,35 @@ impl Agent {
                 sleep(KEEP_EVERY).await;
             }
         };
-        tokio::join!(self.read_keys(), self.run_leads(), member);
+        let reading = urgent.handle().spawn(self.clone().read_keys());
+        tokio::join!(async { pass_on_panic(reading.await) }, self.run_leads(), member, self.serve_health());
     }
 
-    /// By the setup as it is now.
+    /// A new connection, which is made when it is first used.
+    pub(crate) fn dial_peer(&self, host: &HostId) -> Option<mainstay_rpc::Agent> {
+        let address = *lock(&self.leads.setup).coordination.hosts.get(host)?;
+        Some(mainstay_rpc::Agent::dialing(
+            dial(&self.parts.data_dir, (address, AGENT_PORT).into(), Some(host)),
+            "its agent does not answer",
+        ))
+    }
+
+    /// By the setup as it is now. These connections carry only what failover needs.
     pub(crate) fn connect_peers(&self) {
+        let urgent = self.leads.urgent();
+        let _entered = urgent.enter();
         let Setup { own, coordination, login } = lock(&self.leads.setup).clone();
         let to = |host, port| Some(dial(&self.parts.data_dir, (*coordination.hosts.get(host)?, port).into(), Some(host)));
         let others = coordination.hosts.keys().filter(|host| Some(*host) != own.as_ref());
-        let peer = |host| Some((Clone::clone(host), mainstay_rpc::Agent::dialing(to(host, AGENT_PORT)?, "its agent does not answer")));
-        *lock(&self.leads.peers) = others.filter_map(peer).collect();
+        let peers = others.filter_map(|host| Some((host.clone(), self.dial_peer(host)?))).collect();
+        *lock(&self.leads.peers) = peers;
         let external = login.iter().flat_map(|login| coordination.external.iter().map(|to| dial_foreign(login, to)));
         let members: Vec<_> =
             coordination.etcd.iter().filter_map(|host| to(host, ETCD_PORT)).chain(external).map(mainstay_rpc::channel).collect();
         *lock(&self.leads.etcd) = (!members.is_empty()).then(|| Arc::new(Etcd::new(members, coordination.life, coordination.lease_ms())));
     }
 
-    async fn read_keys(&self) {
+    async fn read_keys(self: Arc<Self>) {
         // All keys are read again for another etcd, and for clusters and nodes that are new here.
         let (mut revision, mut read_for) = (0, (0, vec![], vec![]));
         loop {
@@ -58,6 +75,7 @@ impl Agent {
             if !self.leads.is_current(&etcd) {
                 continue;
             }
+            *lock(&self.leads.etcd_heard_at) = Some(boot_time());
             locals.iter().for_each(|local| lock(&local.lead).heard_etcd(boot_time()));
             let mut is_noted = true;
             for (cluster, value) in changed {
@@ -71,7 +89,6 @@ impl Agent {
     }
 
     async fn run_leads(self: &Arc<Self>) {
-        // Each in a task of its own, so that many nodes do not delay each other's renewals.
         let mut running = JoinSet::new();
         loop {
             let all: Vec<_> = lock(&self.leads.clusters).values().map(|shared| shared.members.clone()).collect();
@@ -84,10 +101,7 @@ impl Agent {
                 }
             }
             while let Some(ended) = running.try_join_next() {
-                // A node without its state machine must not go unnoticed.
-                if let Err(Ok(panic)) = ended.map_err(tokio::task::JoinError::try_into_panic) {
-                    std::panic::resume_unwind(panic);
-                }
+                pass_on_panic(ended);
             }
             sleep(READ_EVERY).await;
         }

@@ -4,7 +4,7 @@ use crate::{
     agent::{Act, Agent},
     node::registry::{Record, Wanted, served},
 };
-use mainstay_coordination::{Engine, Look, Work};
+use mainstay_coordination::{Engine, Look, Sign, Work};
 use mainstay_drivers::{engine::Upstream, progress::Progress, runtime::StopMode, synchronous::Watch};
 use mainstay_model::{
     Error, NodeId, Result,
@@ -23,6 +23,9 @@ const BRIEF: Duration = Duration::from_secs(3);
 
 /// A session that stays open does not show whether new ones are accepted.
 const LOG_IN_AGAIN: Duration = Duration::from_secs(3);
+
+/// Between two looks. An engine that waits for its disk or a lock uses less.
+const BUSY_CPU_SECONDS: f64 = 0.1;
 
 /// The session on a primary, and when it was opened.
 pub(crate) type Watched = Option<(Box<dyn Watch>, Instant)>;
@@ -44,7 +47,7 @@ impl Agent {
             let replicas = members.nodes.iter().filter_map(|(id, node)| Some((id.clone(), Some(*confirmed.get(&node.name)?)))).collect();
             Ok::<_, Error>(Look { engine: Engine::Primary, position: Some(position), replicas })
         };
-        if let Some((watch, opened)) = watched.take().filter(|(_, opened)| opened.elapsed() < LOG_IN_AGAIN) {
+        if let Some((watch, opened)) = watched.take_if(|(_, opened)| opened.elapsed() < LOG_IN_AGAIN) {
             match by_watch(watch.as_ref()).await {
                 Ok(look) => {
                     *watched = Some((watch, opened));
@@ -56,6 +59,11 @@ impl Agent {
             }
         }
         let seen = self.probe_one(&record.plan).await;
+        if let Some((watch, _)) = watched.as_ref().filter(|_| seen.slow) {
+            // Logins are slow, so the session stays.
+            return by_watch(watch.as_ref()).await;
+        }
+        watched.take_if(|_| seen.state != EngineState::Unknown);
         let engine = match (seen.state, seen.role) {
             (EngineState::Stopped | EngineState::Crashed, _) => Engine::Down,
             (EngineState::Starting, _) => Engine::Starting,
@@ -73,6 +81,18 @@ impl Agent {
         let is_connected = |node: &MemberNode| seen.replicas.contains(&node.name) || seen.replicas.contains(&node.address.to_string());
         let replicas = members.nodes.iter().filter(|(_, node)| is_connected(node)).map(|(id, _)| (id.clone(), None)).collect();
         Ok(Look { engine, position: seen.position, replicas })
+    }
+
+    /// `cpu_seconds` is what the engine had used at the last call.
+    pub(crate) async fn sign_of(&self, id: &NodeId, asked_at: Instant, cpu_seconds: &mut Option<f64>) -> Sign {
+        if self.answers.is_alive(id, asked_at) {
+            return Sign::Alive;
+        }
+        let used = brief(self.parts.runtime.usage(&served(id))).await.ok().map(|usage| usage.cpu_seconds);
+        match std::mem::replace(cpu_seconds, used).zip(used) {
+            Some((before, now)) if now - before >= BUSY_CPU_SECONDS => Sign::Busy,
+            _ => Sign::Nothing,
+        }
     }
 
     /// All that a replica has, once it has noticed that it is cut off and its position stands still.

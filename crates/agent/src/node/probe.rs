@@ -4,17 +4,20 @@ use crate::{
     agent::{Act, Agent},
     backup::pipe::lock,
     host::files::blocking,
-    node::{registry::served, volumes::DATA},
+    node::{membership, ready::LOOK, registry::served, volumes::DATA},
     text::clean,
 };
-use mainstay_drivers::{engine::NodePlan, runtime::InstanceState};
+use mainstay_drivers::{
+    engine::{Engine, Node, NodePlan},
+    runtime::InstanceState,
+};
 use mainstay_model::{
     NodeId, Result,
     backup::UnloggedTable,
     node::{EngineState, Observed},
 };
 use mainstay_rpc::verbs::{Measure, Measured, NodeLogs, NodeMeasured, NodeUsage, NodeUsageReply, Probe, UnloggedTables};
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 /// The time limit of a probe, even if the runtime hangs.
 const PROBE: Duration = Duration::from_secs(4);
@@ -57,7 +60,7 @@ impl Agent {
             InstanceState::Running => {
                 let node = self.node(plan).await?;
                 let engine = self.engine(&plan.engine)?;
-                let mut seen = self.look(engine.as_ref(), &node).await;
+                let mut seen = self.probe_served(engine, &node).await;
                 if seen.state == EngineState::Ready {
                     seen.changed_collations = self.findings.changed_collations(engine, &node, instance.pid).await;
                 }
@@ -66,6 +69,19 @@ impl Agent {
         };
         let kill = lock(&self.leads.kills).get(&plan.id).cloned();
         Ok(Observed { crashes: Some(instance.crashes), crash: instance.crash, kill, ..seen })
+    }
+
+    /// Probes a node that clients use.
+    pub(crate) async fn probe_served(&self, engine: &Arc<dyn Engine>, node: &Node) -> Observed {
+        let (now, engine, probed) = ((self.parts.clock)(), engine.clone(), node.clone());
+        let probe = async move { membership::probe(engine.as_ref(), &probed, now).await };
+        match self.answers.within_time(&node.plan.id, LOOK, probe).await {
+            Ok(seen) => Observed { detail: seen.detail.as_deref().map(clean), ..seen },
+            Err(Some(took)) => {
+                Observed { slow: true, ..Observed::unknown(now, format!("responds slowly: a status check took {} s", took.as_secs())) }
+            }
+            Err(None) => Observed::unknown(now, format!("did not answer within {} s", LOOK.as_secs())),
+        }
     }
 
     pub(crate) async fn unlogged_tables(&self, verb: UnloggedTables, _: &Act) -> Result<Vec<UnloggedTable>> {
@@ -91,7 +107,7 @@ impl Agent {
                 nodes.insert(node.to_string(), measured);
             }
         }
-        Ok(Measured { nodes, host: self.parts.runtime.host(&self.parts.data_dir).await.ok() })
+        Ok(Measured { nodes, protocol: mainstay_rpc::PROTOCOL, host: self.parts.runtime.host(&self.parts.data_dir).await.ok() })
     }
 
     async fn measure_one(&self, node: &NodeId) -> Result<NodeMeasured> {

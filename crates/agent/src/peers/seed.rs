@@ -58,7 +58,7 @@ impl Agent {
         progress: &Progress,
     ) -> Result<()> {
         let unknown = || Error::unavailable("agent_unreachable", format!("this host does not know the host of {} yet", upstream.name));
-        let peer = lock(&self.leads.peers).get(host).cloned().ok_or_else(unknown)?;
+        let peer = self.dial_peer(host).ok_or_else(unknown)?;
         progress.say(&format!("copying the data of {}", upstream.name));
         let verb = CopyNode { node: upstream.node.clone(), password: node.plan.accounts.replication.clone() };
         // The other host says why it ends only in its reply.

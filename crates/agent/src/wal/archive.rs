@@ -57,7 +57,7 @@ impl Agent {
         Ok(KeptLog { position: reach.position, at: reach.at, broken: reach.broken, spool_bytes: size(&spool)? })
     }
 
-    async fn running(&self, plan: &NodePlan, act: &Act) -> Result<Node> {
+    pub(crate) async fn running(&self, plan: &NodePlan, act: &Act) -> Result<Node> {
         refuse_past(&self.registry.get(&plan.id)?, act.generation)?;
         if !self.runs(&plan.id).await? {
             return Err(Error::unavailable("node_not_running", format!("{} is not running; its WAL is archived when it runs", plan.name)));
@@ -135,12 +135,16 @@ impl Agent {
     /// Ends the process if it receives WAL from this node.
     pub(crate) async fn end_keeper_of(&self, node: &NodeId, cluster: &ClusterId) -> Result<()> {
         if self.spools.get(cluster)?.is_some_and(|s| s.node == *node) {
-            self.parts.runtime.stop(&keeper(cluster), StopMode::Graceful).await?;
-            self.parts.runtime.remove(&keeper(cluster)).await?;
-            spool::clear(self.volumes.spools()?, cluster).await?;
-            self.spools.remove(cluster).await?;
+            self.end_spool(cluster).await?;
         }
         Ok(())
+    }
+
+    pub(crate) async fn end_spool(&self, cluster: &ClusterId) -> Result<()> {
+        self.parts.runtime.stop(&keeper(cluster), StopMode::Graceful).await?;
+        self.parts.runtime.remove(&keeper(cluster)).await?;
+        spool::clear(self.volumes.spools()?, cluster).await?;
+        self.spools.remove(cluster).await
     }
 
     /// Downloads the parts into `dir` of a restored directory, as `0`, `1`, ..., oldest first.

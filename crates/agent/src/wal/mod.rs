@@ -2,4 +2,5 @@
 
 pub mod archive;
 pub mod move_spool;
+pub mod resume;
 pub mod spool;

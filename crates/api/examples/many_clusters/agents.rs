@@ -96,7 +96,7 @@ impl Performer for Simulated {
             "Probe" => to_string(&BTreeMap::from_iter(call.read::<Probe>()?.plans.iter().map(|plan| (&plan.id, observed(&plan.name))))),
             "Measure" => {
                 let nodes = call.read::<Measure>()?.nodes.iter().map(|node| (node.to_string(), measured())).collect();
-                to_string(&Measured { nodes, host: Some(measured().host) })
+                to_string(&Measured { nodes, protocol: mainstay_rpc::PROTOCOL, host: Some(measured().host) })
             }
             "Describe" => {
                 let engine = json!({

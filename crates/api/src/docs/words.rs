@@ -14,8 +14,8 @@ const CHANNELS: [&str; 2] = ["email", "webhook"];
 
 /// Schema, field and words. For a list, the words are those of its items.
 fn rows() -> Vec<(&'static str, &'static str, Words)> {
-    let events = || [words(["all"]), words(NoticeKind::SWITCHES)].concat();
-    let told = [words(NoticeKind::SWITCHES), words([NoticeKind::Test])].concat();
+    let events = || [words(["all"]), words(NoticeKind::SWITCHES), words([NoticeKind::Heartbeat])].concat();
+    let told = [words(NoticeKind::SWITCHES), words([NoticeKind::Heartbeat, NoticeKind::Test])].concat();
     let mut operations: Vec<&str> = ops::registry().kinds().collect();
     operations.sort_unstable();
     vec![

@@ -335,10 +335,9 @@ async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
 
 async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
-    let clusters::Login { user, endpoint, url, tls_url, everywhere, note } = clusters::credentials(&s.app, &cluster).await?;
-    let (addresses, all_hosts_url) = everywhere.unzip();
+    let clusters::Login { user, endpoint, url, tls_url, addresses, all_hosts_url, note } = clusters::credentials(&s.app, &cluster).await?;
     let shown = dto::Credentials {
-        addresses: addresses.iter().flatten().map(ToString::to_string).collect(),
+        addresses: addresses.iter().map(ToString::to_string).collect(),
         all_hosts_url,
         user: user.user,
         password: user.password.reveal().into(),

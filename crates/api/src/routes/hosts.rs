@@ -19,9 +19,9 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     Actor,
-    requests::hosts::{self, Change, HostView, join},
+    requests::hosts::{self, Change, HostView, join, remove},
 };
-use mainstay_model::{Result, fleet::Host};
+use mainstay_model::{OperationId, Result, cluster::Cluster, fleet::Host, node::Node};
 
 pub fn routes() -> Noun {
     let change = |method, path, id, summary| Endpoint::new(method, path, id, summary, Need::Administrator);
@@ -37,6 +37,13 @@ pub fn routes() -> Noun {
         .route(Endpoint::new(Get, "/hosts/{id}", "showHost", "Show a host", VIEWER).reply::<dto::Host>(), show)
         .route(change(Patch, "/hosts/{id}", "changeHost", "Change a host").checked().body::<dto::ChangeHost>().reply::<dto::Host>(), update)
         .route(change(Post, "/hosts/{id}/drain", "drainHost", "Move all nodes off a host").checked().reply::<dto::HostDrain>(), drain)
+        .route(
+            change(Post, "/hosts/{id}/replace", "replaceHost", "Replace a host by another one")
+                .body::<dto::ReplaceHost>()
+                .reply::<dto::HostReplacement>()
+                .dry(),
+            replace,
+        )
         .route(
             change(Delete, "/hosts/{id}", "removeHost", "Remove a host").body::<dto::RemoveHost>().reply::<dto::HostRemoved>().dry(),
             remove,
@@ -58,6 +65,7 @@ fn view(HostView { host, status, status_reason, seen, nodes }: HostView, actor: 
         project: cluster.project.to_string(),
         role: cluster.role_of(&node.id),
     });
+    let protocol = seen.description.as_ref().map(|d| d.protocol);
     let (version, engines) = seen.description.map(|d| (d.version, d.engines)).unzip();
     dto::Host {
         id: host.id.to_string(),
@@ -73,6 +81,7 @@ fn view(HostView { host, status, status_reason, seen, nodes }: HostView, actor: 
         capacity,
         engines: engines.into_iter().flatten().filter(|engine| engine.available).map(|engine| (engine.name, engine.versions)).collect(),
         version,
+        protocol,
         node_count: nodes.len() as u64,
         nodes: shown.collect(),
         answered_at: seen.answered_at,
@@ -116,8 +125,38 @@ async fn update(
 }
 
 async fn drain(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+    Ok(Json(moves(&s, hosts::drain(&s.app, &c.actor, &find(&s, &c, &id).await?).await?).await?).into_response())
+}
+
+async fn replace(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+    Body(b): Body<dto::ReplaceHost>,
+) -> Answer {
+    let (old, new) = (find(&s, &c, &id).await?, hosts::resolve(&s.app, &b.with).await?);
+    if q.is_true("dry_run") {
+        let HostView { nodes, seen, .. } = remove::plan_replace(&s.app, &old, &new, b.gone).await?;
+        let one = |(cluster, node): &(Cluster, Node)| match seen.silent {
+            None => format!("{} moves to host {}", node.name, new.name),
+            Some(_) if cluster.primary.as_ref() == Some(&node.id) => {
+                format!("{}, the primary of {}, loses its data", node.name, cluster.name)
+            }
+            Some(_) => format!("{} loses its data and is rebuilt on host {}", node.name, new.name),
+        };
+        let removed = format!("host {} is removed, and its certificate is no longer accepted", old.name);
+        let (summary, numbers) = (nodes.iter().map(one).chain([removed]).collect(), Default::default());
+        return Ok(Json(dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings: vec![], numbers }).into_response());
+    }
+    let replaced = remove::replace(&s.app, &c.actor, (&old, &new), b.gone, b.confirm.as_deref()).await?;
+    let dto::HostDrain { moves, refused } = moves(&s, replaced.begun).await?;
+    Ok(Json(dto::HostReplacement { moves, refused, removed: replaced.is_removed }).into_response())
+}
+
+async fn moves(s: &Shared, all: Vec<(Cluster, Result<OperationId>)>) -> Result<dto::HostDrain> {
     let mut answer = dto::HostDrain { moves: vec![], refused: vec![] };
-    for (cluster, begun) in hosts::drain(&s.app, &c.actor, &find(&s, &c, &id).await?).await? {
+    for (cluster, begun) in all {
         match begun {
             Ok(operation) => {
                 let operation = views::operation(s.app.runner.get(&operation).await?);
@@ -126,7 +165,7 @@ async fn drain(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id
             Err(e) => answer.refused.push(format!("{}: {}", cluster.name, e.message)),
         }
     }
-    Ok(Json(answer).into_response())
+    Ok(answer)
 }
 
 async fn remove(
@@ -139,10 +178,10 @@ async fn remove(
     let host = find(&s, &c, &id).await?;
     if q.is_true("dry_run") {
         let summary = vec![format!("host {} is removed, and its certificate is no longer accepted", host.name)];
-        let warnings = hosts::plan_remove(&s.app, &host, b.gone).await?;
+        let warnings = remove::plan_remove(&s.app, &host, b.gone).await?;
         return Ok(
             Json(dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings, numbers: Default::default() }).into_response()
         );
     }
-    Ok(Json(dto::HostRemoved { lost: hosts::remove(&s.app, &host, b.gone, b.confirm.as_deref()).await? }).into_response())
+    Ok(Json(dto::HostRemoved { lost: remove::remove(&s.app, &host, b.gone, b.confirm.as_deref()).await? }).into_response())
 }

@@ -114,7 +114,10 @@ fn the_table_says_what_was_agreed() {
             Need::Role(Role::Owner),
             "deleteCluster undeleteCluster exportRecoveryKey exportRecoveryKit addRecoveryKey rotateRecoveryKey removeRecoveryKey inviteMember listInvitations withdrawInvitation setMemberRole removeMember lookForBackups recoverCluster checkMigration startMigration cutOverMigration uploadDump addStorage removeStorage addNotifier setNotifier removeNotifier listTokens createToken revokeToken",
         ),
-        (Need::Administrator, "createHostToken changeHost drainHost removeHost rebuildCoordination attachCluster"),
+        (
+            Need::Administrator,
+            "createHostToken changeHost drainHost replaceHost removeHost changeCoordination rebuildCoordination attachCluster",
+        ),
         (Need::Known, "showMe patchMe changePassword listSessions endSession endOtherSessions signOut listProjects showCaCertificate"),
         (Need::Open, "signIn lookAtLink acceptLink"),
         (Need::Administrator, "listUsers showUser patchUser deleteUser createPasswordLink createFirstLink createProject addMember"),

@@ -54,6 +54,8 @@ fn description() -> Description {
         url_scheme: "ledger".into(),
         tls_url: "ledgers://{}".into(),
         login_note: None,
+        multi_host_options: None,
+        transaction_bytes: None,
         download_extension: "tar.zst".into(),
         consistent: true,
         votes: false,
@@ -65,6 +67,8 @@ fn description() -> Description {
     };
     Description {
         version: "0".into(),
+        protocol: mainstay_rpc::PROTOCOL,
+        old_gateway: None,
         host_name: "here".into(),
         host: HostFacts {
             cpus: 1,

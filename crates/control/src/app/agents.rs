@@ -11,7 +11,7 @@ use mainstay_operations::Clock;
 use mainstay_rpc::{
     Agent, Chunks, Verb,
     verbs::{
-        Description,
+        Description, Watch,
         peers::{Rights, Ticket},
     },
 };
@@ -43,6 +43,8 @@ pub struct Known {
 #[derive(Debug, Clone, Default)]
 pub struct Seen {
     pub answered_at: Option<Time>,
+    /// When it first answered, or answered again.
+    pub back_at: Option<Time>,
     /// Why the last call got no answer.
     pub silent: Option<String>,
     /// Why its nodes may not reach those of other hosts.
@@ -51,8 +53,19 @@ pub struct Seen {
     pub endpoint_trouble: Option<String>,
     /// What it was last told of being a standby.
     pub standby: Option<bool>,
+    /// What it was last told of watching the first host.
+    pub watch: Option<Option<Watch>>,
+    /// Whether its certificate is known to have the names of the endpoints.
+    pub has_names: bool,
     pub facts: Option<HostFacts>,
     pub description: Option<Description>,
+}
+
+impl Seen {
+    /// `None` before the host has answered.
+    pub fn protocol(&self) -> Option<u32> {
+        self.description.as_ref().map(|description| description.protocol)
+    }
 }
 
 pub struct Agents {
@@ -147,6 +160,18 @@ impl Agents {
         }
     }
 
+    /// An error if the host is known to speak an older protocol.
+    pub(crate) fn require(&self, host: Option<&HostId>, protocol: u32) -> Result<()> {
+        let all = self.lock();
+        match host.and_then(|id| all.get(id)).filter(|known| known.seen.protocol().is_some_and(|theirs| theirs < protocol)) {
+            Some(Known { host, .. }) => {
+                let sentence = format!("host {} runs an older version of Mainstay, which cannot do this; upgrade it first", host.name);
+                Err(Error::conflict("host_outdated", sentence))
+            }
+            None => Ok(()),
+        }
+    }
+
     pub fn on<'a>(&'a self, host: Option<&'a HostId>) -> On<'a> {
         On { agents: self, host }
     }
@@ -201,6 +226,7 @@ impl On<'_> {
         if !mainstay_rpc::verbs::READ_ONLY.contains(&V::NAME) {
             mainstay_store::dry_run::before_effect().await;
         }
+        self.agents.require(self.host, mainstay_rpc::verbs::since(V::NAME))?;
         let mut lent = None;
         if let Some(host) = self.host {
             self.agents.lend(host, lent.insert(verb.clone()).repositories())?;

@@ -22,6 +22,12 @@ pub struct Stored {
     pub coordination: Coordination,
     /// etcd is to begin anew.
     pub is_rebuilding: bool,
+    /// The lease of the next life, if a user has chosen one.
+    pub next_lease_ms: Option<u64>,
+    /// The public keys of hosts that were removed, each with the end of its last certificate.
+    pub removed: BTreeMap<String, Time>,
+    /// Nodes whose host was removed. They count as nodes of the first host until they get data again.
+    pub homeless: BTreeSet<NodeId>,
     /// The primaries when this life began.
     pub primaries: Vec<NodeId>,
     /// Clusters whose key may not be paused.

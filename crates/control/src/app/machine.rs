@@ -1,10 +1,10 @@
-//! Processor and memory use of the whole machine, by all its processes.
+//! Processor and memory use of each host, by all its processes.
 
 use crate::plan::usage::Use;
 use mainstay_drivers::runtime::{HostFacts, ProcessorTime};
-use mainstay_model::Time;
+use mainstay_model::{HostId, Time};
 use std::{
-    collections::VecDeque,
+    collections::{HashMap, VecDeque},
     sync::{Mutex, PoisonError},
 };
 
@@ -14,19 +14,23 @@ const SPAN_SECONDS: f64 = 60.0;
 const OLD_SECONDS: f64 = 30.0;
 
 #[derive(Default)]
-pub struct Machine(Mutex<VecDeque<(Time, HostFacts)>>);
+pub struct Machines(Mutex<HashMap<Option<HostId>, Measurements>>);
 
-impl Machine {
-    pub(crate) fn note(&self, now: Time, host: Option<HostFacts>) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+type Measurements = VecDeque<(Time, HostFacts)>;
+
+impl Machines {
+    pub(crate) fn note(&self, key: Option<HostId>, now: Time, host: Option<HostFacts>) {
+        let mut hosts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = hosts.entry(key).or_default();
         all.extend(host.map(|host| (now, host)));
         while all.front().is_some_and(|(at, _)| !(0.0..=SPAN_SECONDS + OLD_SECONDS).contains(&now.seconds_since(*at))) {
             all.pop_front();
         }
     }
 
-    pub(crate) fn now(&self, now: Time) -> Use {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn now(&self, key: &Option<HostId>, now: Time) -> Use {
+        let hosts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(all) = hosts.get(key) else { return Use::default() };
         let Some((_, last)) = all.back().filter(|(at, _)| now.seconds_since(*at) <= OLD_SECONDS) else { return Use::default() };
         let before = all.iter().rev().find(|(at, _)| now.seconds_since(*at) >= SPAN_SECONDS).and_then(|(_, host)| host.processors);
         let total = last.memory_bytes;
@@ -63,16 +67,17 @@ mod tests {
 
     #[test]
     fn it_is_known_after_a_minute_and_no_longer_than_it_is_measured() {
-        let (machine, at) = (Machine::default(), |seconds| Time::from_micros(0).plus_seconds(seconds));
+        let (machine, at) = (Machines::default(), |seconds| Time::from_micros(0).plus_seconds(seconds));
         for i in 0..=20 {
             // Busy for three quarters of the time.
-            machine.note(at(i * 5), Some(host(30 * i as u64, 40 * i as u64, Some(55))));
-            let now = machine.now(at(i * 5));
+            machine.note(None, at(i * 5), Some(host(30 * i as u64, 40 * i as u64, Some(55))));
+            let now = machine.now(&None, at(i * 5));
             assert_eq!(now.memory.map(f64::round), Some(55.0));
             assert_eq!(now.processors, (i >= 12).then_some(75.0), "after {} s", i * 5);
         }
-        assert_eq!(machine.now(at(200)), Use::default());
-        machine.note(at(200), Some(host(0, 10, None)));
-        assert_eq!(machine.now(at(200)), Use::default(), "another boot, and the memory is unknown");
+        assert_eq!(machine.now(&Some(HostId::new()), at(100)), Use::default(), "another host");
+        assert_eq!(machine.now(&None, at(200)), Use::default());
+        machine.note(None, at(200), Some(host(0, 10, None)));
+        assert_eq!(machine.now(&None, at(200)), Use::default(), "another boot, and the memory is unknown");
     }
 }

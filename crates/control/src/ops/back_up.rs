@@ -145,7 +145,7 @@ async fn choose_source(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let seen = readable::wait_for_primary(cx, &topology).await?;
     let primary = topology.primary()?.clone();
     s.source = Some(primary.id.clone());
-    let may_replace = seen.state != EngineState::Ready && s.from == ReadFrom::Replica && s.barrier.is_none();
+    let may_replace = !seen.serves() && s.from == ReadFrom::Replica && s.barrier.is_none();
     if let Some(replica) = readable::best_replica(&cx.world, &topology).filter(|_| may_replace) {
         s.source = Some(replica);
         return Ok(());
@@ -183,7 +183,7 @@ async fn capture(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let turn = write_queue::take(cx, by_itself, s.barrier.as_ref().map(|p| p.id.as_str()), &missing).await?;
     let mut topology = Topology::load(&cx.world, &s.cluster).await?;
     probe::look(&cx.world, &topology).await?;
-    let is_up = s.source.as_ref().is_some_and(|source| cx.world.observed(source).state == EngineState::Ready);
+    let is_up = s.source.as_ref().is_some_and(|source| cx.world.observed(source).serves());
     if turn.waited || !is_up {
         // The node chosen before the wait may no longer be suitable.
         choose_source(cx, s).await?;

@@ -29,7 +29,7 @@ pub async fn wait_for_primary(cx: &Cx<App>, topology: &Topology) -> Result<Obser
     loop {
         probe::look(&cx.world, topology).await?;
         let seen = cx.world.observed(&primary.id);
-        if seen.state == EngineState::Ready || seen.missing || topology.cluster.wanted != Wanted::Running || cx.is_cancelled() {
+        if seen.serves() || seen.missing || topology.cluster.wanted != Wanted::Running || cx.is_cancelled() {
             return Ok(seen);
         }
         let sign = Some((seen.state, seen.detail.clone()));

@@ -26,7 +26,7 @@ use mainstay_model::{
     BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time,
     backup::{BackupKind, ReadFrom},
     cluster::{Cluster, ClusterStatus, Release, Wanted},
-    node::{EngineState, Node},
+    node::Node,
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{DropBeside, ReclaimNode, RestoreBeside, StopNode, SwapBack, SwapData};
@@ -106,7 +106,10 @@ impl Operation for RestoreInPlace {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match step {
             "safety_backup" => safety_backup(cx, s, &topology).await,
-            "restore" => restore(cx, s, &topology).await,
+            "restore" => {
+                crate::state::placement::place_anew(&cx.world, &topology, |_| true).await?;
+                restore(cx, s, &Topology::load(&cx.world, &s.cluster).await?).await
+            }
             GATHER | MEET => together::wait(cx, s.group.as_deref(), step).await,
             "hold" => {
                 s.away_from.get_or_insert(cx.world.now());
@@ -218,7 +221,7 @@ impl Operation for RestoreInPlace {
 /// Backs up the current data. If the database does not run, its data files are kept instead.
 async fn safety_backup(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
     probe::look(&cx.world, topology).await?;
-    if cx.world.observed(&s.node).state != EngineState::Ready {
+    if !cx.world.observed(&s.node).serves() {
         cx.progress(None, "the database cannot be read, so its data files are kept instead of a safety backup");
         return Ok(());
     }

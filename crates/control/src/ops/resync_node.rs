@@ -7,7 +7,7 @@ use crate::{
     state::{
         hosts,
         leaders::{self, Aside},
-        routes,
+        placement, routes,
         topology::Topology,
     },
 };
@@ -59,6 +59,7 @@ impl Operation for ResyncNode {
     async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             "drain" => {
+                placement::place_anew(&cx.world, &Topology::load(&cx.world, &s.cluster).await?, |node| node.id == s.node).await?;
                 members::may_stop(cx, &s.cluster, &s.node, StopFor::Resync).await?;
                 serving::lead_past_replica(cx, &s.cluster, &s.node).await
             }

@@ -79,6 +79,15 @@ pub struct Loss {
     /// Why the node had stopped applying changes. Then `bytes` is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apply_error: Option<String>,
+    /// What a transaction counts in `bytes`, if the engine counts transactions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transaction_bytes: Option<u64>,
+}
+
+/// A difference of two positions, in the unit that the engine counts.
+pub fn amount(bytes: u64, transaction_bytes: Option<u64>) -> String {
+    transaction_bytes
+        .map_or_else(|| format!("{bytes} bytes"), |each| mainstay_model::text::count(bytes.div_ceil(each.max(1)), "transaction"))
 }
 
 /// The primary's position when it was last known, and when that was.
@@ -106,6 +115,7 @@ pub fn may_force(node: &Node, candidate: &Observed, primary: Option<&LastKnown>,
         primary: primary.map(|(p, _)| p.text.clone()),
         node: here.map(|p| p.text.clone()),
         log_taken: false,
+        transaction_bytes: None,
         apply_error: candidate.apply_error.clone(),
     })
 }
@@ -161,7 +171,7 @@ impl Loss {
             (Some(0), true) => "No committed data was lost".into(),
             (Some(bytes), true) => format!("{bytes} bytes of its log could not be read and are lost"),
             (Some(0), false) => format!("No data loss is known, but writes {last} may be missing"),
-            (Some(bytes), false) => format!("{bytes} bytes are lost, and more writes {last} may be missing"),
+            (Some(bytes), false) => format!("{} are lost, and more writes {last} may be missing", amount(bytes, self.transaction_bytes)),
             (None, _) => "It is unknown how much data was lost".into(),
         }
     }
@@ -177,7 +187,8 @@ impl Loss {
         match (self.bytes, self.seconds) {
             (Some(0), Some(s)) => format!("the data loss is unknown: {node} has everything that the primary had ({here}) {}", since(s)),
             (Some(bytes), Some(s)) => {
-                format!("{bytes} bytes will be lost: {node} is at {here}, the primary was at {there} {}", since(s))
+                let amount = amount(bytes, self.transaction_bytes);
+                format!("{amount} will be lost: {node} is at {here}, the primary was at {there} {}", since(s))
             }
             (None, Some(s)) => format!(
                 "the data loss is unknown: {node} is at {here}, the primary was at {there} {}; these positions cannot be compared",
@@ -263,6 +274,8 @@ mod tests {
             "100 bytes will be lost: abc-2 is at 900, the primary was at 1000 when it was last seen, 40 seconds ago; later writes may be \
              lost"
         );
+        let counted = Loss { transaction_bytes: Some(25), ..some };
+        assert!(counted.sentence("abc-2").starts_with("4 transactions will be lost") && counted.outcome().starts_with("4 transactions"));
         assert!(said(Some(&known("h", 900))).sentence("abc-2").starts_with("the data loss is unknown: abc-2 has everything"));
         for unknown in [said(Some(&known("other", 1000))), said(None)] {
             assert!(unknown.bytes.is_none() && unknown.sentence("abc-2").starts_with("the data loss is unknown"));

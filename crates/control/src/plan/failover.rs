@@ -6,7 +6,7 @@
 use crate::plan::candidate::{LastKnown, best, may_force, stopped_applying};
 use mainstay_model::{
     Time,
-    node::{EngineState, Node, Observed},
+    node::{Node, Observed},
 };
 
 /// After this many failed starts, or this long without an answer, a replica takes over.
@@ -35,7 +35,7 @@ impl Outage {
     /// Adds the result of another probe.
     pub fn note(&mut self, seen: &Observed, now: Time) {
         let Some(crashes) = seen.crashes else { return };
-        if seen.state == EngineState::Ready || crashes < self.before {
+        if seen.serves() || crashes < self.before {
             *self = Outage::new(seen);
         } else if crashes > self.before {
             self.failed_starts = crashes - self.before - 1;
@@ -135,7 +135,7 @@ pub fn outcome(cluster: &str, old: &str, new: &str, lost: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use {mainstay_model::node::NodeRole, mainstay_model::node::Position};
+    use mainstay_model::node::{EngineState, NodeRole, Position};
 
     const MAX: u64 = 1000;
 

@@ -14,8 +14,8 @@ use mainstay_model::{
 };
 use mainstay_operations::View;
 
-/// The alerts that [`nodes_down`] and [`stuck`] decide about.
-pub const KINDS: [AlertKind; 2] = [AlertKind::NodeDown, AlertKind::OperationStuck];
+/// The alerts that [`nodes_down`], [`nodes_slow`] and [`stuck`] decide about.
+pub const KINDS: [AlertKind; 3] = [AlertKind::NodeDown, AlertKind::NodeSlow, AlertKind::OperationStuck];
 
 /// A node restarts by itself after a crash, which takes less than this.
 const DOWN_SECONDS: f64 = 30.0;
@@ -23,6 +23,9 @@ const DOWN_SECONDS: f64 = 30.0;
 const STARTING_SECONDS: f64 = 120.0;
 /// An operation may stop nodes for this long.
 const WORKED_ON_SECONDS: f64 = 300.0;
+
+/// From the last answer of a host.
+const SILENT_SECONDS: f64 = 15.0;
 
 /// A node with the result of its latest probe.
 pub struct NodeHealth {
@@ -53,20 +56,38 @@ pub fn nodes_down(clusters: &[ClusterHealth], open: &[Alert], pending: &mut Pend
     all
 }
 
+/// One alert for each node that keeps answering too late.
+pub fn nodes_slow(clusters: &[ClusterHealth], open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
+    let one = |(health, NodeHealth { node, seen, .. }): (&ClusterHealth, &NodeHealth)| {
+        let (kind, cluster, name) = (AlertKind::NodeSlow, &health.cluster.name, &node.name);
+        let raised = open.iter().find(|a| a.condition.is(kind, node.id.as_str())).map(|a| a.raised_at);
+        let delays = Delays { raise: STARTING_SECONDS, pause: 30.0, clear: 60.0 };
+        pending.lasts((kind, node.id.as_str()), Some(seen.slow), delays, raised, now)?;
+        let sentence = format!(
+            "node {name} of cluster {cluster} responds slowly, but it is running and serves clients. Check the load of its host, \
+             `mainstay node metrics {cluster}` and `mainstay node logs {cluster} {name}`"
+        );
+        let of_cluster = Condition::of_cluster(&health.cluster, kind, sentence);
+        Some(Condition { object_kind: "node".into(), object: node.id.to_string(), object_name: name.clone(), ..of_cluster })
+    };
+    clusters.iter().flat_map(|health| health.nodes.iter().map(move |node| (health, node))).filter_map(one).collect()
+}
+
 /// One alert for `project`, which is for what concerns the whole installation, and for each one with nodes on the host.
 pub fn host_unreachable(
     host: &Host,
-    is_silent: Option<bool>,
-    clusters: &[ClusterHealth],
+    (is_silent, answered_at): (Option<bool>, Option<Time>),
+    there: &[&Cluster],
     project: &ProjectId,
     (open, pending, now): (&[Alert], &mut Pending, Time),
 ) -> Vec<Condition> {
-    let there: Vec<&Cluster> = clusters.iter().filter(|c| c.nodes.iter().any(|n| n.node.host == host.key())).map(|c| &c.cluster).collect();
+    // A call that fails just after a pause of this machine says nothing of the other one.
+    let raise = if answered_at.is_some_and(|at| now.seconds_since(at) >= SILENT_SECONDS) { 3.0 } else { SILENT_SECONDS };
     let projects: std::collections::BTreeSet<&ProjectId> = there.iter().map(|c| &c.project).chain([project]).collect();
     let one = |project: &ProjectId| {
         let (kind, object) = (AlertKind::HostUnreachable, format!("{project}:{}", host.id));
         let raised = open.iter().find(|a| a.condition.is(kind, &object)).map(|a| a.raised_at);
-        pending.lasts((kind, &object), is_silent, Delays { raise: 15.0, pause: 10.0, clear: 10.0 }, raised, now)?;
+        pending.lasts((kind, &object), is_silent, Delays { raise, pause: 10.0, clear: 10.0 }, raised, now)?;
         Some(Condition {
             project: project.clone(),
             kind,
@@ -305,6 +326,18 @@ pub(super) mod tests {
             let sentence = "node shop-primary of cluster shop refuses writes: it is full";
             assert_eq!(raised, after.map(|seconds| (seconds, sentence.into())), "{wanted} {blocked:?} {is_probed}");
         }
+    }
+
+    #[test]
+    fn a_slow_primary_is_not_down_and_no_promotion_is_advised() {
+        let mut nodes = vec![node(NodeRole::Primary, None, EngineState::Unknown), node(NodeRole::Replica, None, EngineState::Ready)];
+        nodes[0].seen.slow = true;
+        let (health, mut pending) = ([ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false }], Pending::default());
+        let slow = (0..600).step_by(5).find_map(|seconds| Some((seconds, nodes_slow(&health, &[], &mut pending, at(seconds)).pop()?)));
+        let (after, alert) = slow.unwrap();
+        assert!(after == 120 && alert.sentence.contains("responds slowly") && !alert.sentence.contains("promot"), "{alert:?}");
+        let [health] = health;
+        assert_eq!(raised(health), None);
     }
 
     #[test]

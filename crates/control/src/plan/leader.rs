@@ -182,19 +182,19 @@ pub fn outlook(f: &Facts) -> Outlook {
     Outlook { in_force, replication: f.replication, is_ready, sentence: blockage.unwrap_or(sentence), nodes, is_blocked, takeover }
 }
 
-pub fn lost(replaced: &Replaced) -> String {
+pub fn lost(replaced: &Replaced, transaction_bytes: Option<u64>) -> String {
     match replaced.lost_bytes {
         None => "No acknowledged write was lost".into(),
         Some(0) => "No data loss is known, but writes after the old primary's last sign of life may be missing".into(),
         Some(bytes) => {
-            format!("About {bytes} bytes of changes are lost, and writes after the old primary's last sign of life may be missing")
+            let amount = super::candidate::amount(bytes, transaction_bytes);
+            format!("About {amount} were lost, and writes after the old primary's last sign of life may be missing")
         }
     }
 }
 
 /// The sentence after a takeover.
-pub fn outcome(cluster: &str, (old, replaced): (&str, &Replaced), new: &str) -> String {
-    let lost = lost(replaced);
+pub fn outcome(cluster: &str, old: &str, new: &str, lost: &str) -> String {
     format!(
         "{old} or its host failed; {new} is now the primary of {cluster}. {lost}. {old} is fenced. It becomes a replica when its host \
          answers and has room for a second copy; its data is kept aside for some days"

@@ -1,5 +1,5 @@
 //! Chooses hosts for new nodes: hosts that have none of the cluster's nodes, then regions that have none, then hosts with
-//! enough memory left, then the emptiest.
+//! enough memory left, then for a primary those with the fewest primaries, then the emptiest.
 
 use mainstay_model::{Error, HostId, Result, error::shown};
 
@@ -14,6 +14,7 @@ pub struct Room {
     pub unfit: Option<String>,
     /// Of all clusters.
     pub nodes: usize,
+    pub primaries: usize,
     /// How many more nodes of this size fit into its memory beside the plans of those it has.
     pub room_for: usize,
 }
@@ -78,7 +79,8 @@ fn best<'a>(rooms: &'a [Room], taken: &[&Room], before: usize) -> Result<&'a Roo
     let crowding = |room: &&Room| {
         let on = |some: &[&Room]| some.iter().filter(|other| other.key == room.key).count();
         let in_region = taken.iter().filter(|other| other.region == room.region).count();
-        (on(taken), in_region, on(&taken[before..]) >= room.room_for, room.nodes)
+        let primaries = if taken.is_empty() { room.primaries } else { 0 };
+        (on(taken), in_region, on(&taken[before..]) >= room.room_for, primaries, room.nodes)
     };
     rooms.iter().filter(|room| room.unfit.is_none()).min_by_key(crowding).ok_or_else(|| {
         let all: Vec<String> = rooms.iter().map(|room| format!("{}: {}", room.name, room.unfit.as_deref().unwrap_or_default())).collect();
@@ -110,7 +112,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// `name/region/nodes`; a `!` in front cannot take the node, a `-` has no memory left.
+    /// `name/region/nodes/primaries`; a `!` in front cannot take the node, a `-` has no memory left.
     fn rooms(text: &str) -> Vec<Room> {
         let room = |text: &str| {
             let parts: Vec<&str> = text.trim_start_matches(['!', '-']).split('/').collect();
@@ -120,6 +122,7 @@ mod tests {
                 region: parts.get(1).map(|region| region.to_string()),
                 unfit: text.starts_with('!').then(|| "it is drained".into()),
                 nodes: parts.get(2).map_or(0, |n| n.parse().unwrap()),
+                primaries: parts.get(3).map_or(0, |n| n.parse().unwrap()),
                 room_for: if text.starts_with('-') { 0 } else { 9 },
             }
         };
@@ -145,6 +148,8 @@ mod tests {
             ("a/eu b/eu c/us", 2, "a c"),
             ("a/eu/5 b/eu/1 c/us/9", 3, "b c a"),
             ("-a b/x/7", 1, "b"),
+            ("a/x/1/1 b/x/1/0 c/x/1/0", 3, "b a c"),
+            ("a/x/2/1 b/x/2/1 c/x/3/0", 3, "c a b"),
             ("a !b c", 2, "a c"),
             ("a !b", 2, "a a host b is not used: it is drained"),
             ("!a !b", 1, "no host can take the node (a: it is drained; b: it is drained)"),

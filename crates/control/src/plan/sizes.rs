@@ -47,6 +47,12 @@ pub fn lacks(plan: &SizePlan, host: &HostFacts) -> Option<String> {
     of("memory", plan.memory_bytes, host.memory_bytes).or_else(|| of("disk space", plan.storage_bytes, host.disk_total_bytes)).or_else(cpus)
 }
 
+/// Why no host can run a node of this plan.
+pub fn all_lack(plan: &SizePlan, first: &HostFacts, others: &[HostFacts]) -> Option<String> {
+    let why = lacks(plan, first).filter(|_| others.iter().all(|host| lacks(plan, host).is_some()))?;
+    Some(if others.is_empty() { why } else { format!("{why}, and no other host is large enough") })
+}
+
 /// A machine sold with 4 GB has less: the kernel and the file system keep a part for themselves.
 fn fits(wanted: u64, there: u64) -> bool {
     wanted / 8 * 7 <= there

@@ -28,6 +28,7 @@ pub fn node_status(node: &Node, role: NodeRole, wanted: Wanted, seen: &Observed,
         return (NodeStatus::Unknown, Some("no recent status".into()));
     }
     match seen.state {
+        EngineState::Unknown if seen.slow => (NodeStatus::Running, seen.detail.clone()),
         EngineState::Unknown => (NodeStatus::Unknown, seen.detail.clone()),
         EngineState::Crashed => (NodeStatus::Failed, seen.detail.clone().or(Some("the database process exited".into()))),
         EngineState::Stopped if wanted == Wanted::Stopped => (NodeStatus::Stopped, None),
@@ -75,7 +76,7 @@ pub fn cluster_status(cluster: &Cluster, nodes: &[(String, NodeRole, NodeStatus,
     match primary.2 {
         NodeStatus::Running => replicas(nodes),
         NodeStatus::Unknown => {
-            let connected = nodes.iter().find(|n| n.1 == NodeRole::Replica && n.2 == NodeStatus::Running);
+            let connected = nodes.iter().find(|n| n.1 == NodeRole::Replica && n.2 == NodeStatus::Running && n.3.is_none());
             let but = connected.map(|n| format!("; {} is still connected to it, so it may be running", n.0)).unwrap_or_default();
             (ClusterStatus::Unreachable, Some(format!("{} {}{but}", primary.0, why(&primary.3, "does not answer"))))
         }
@@ -212,6 +213,7 @@ mod tests {
             (Primary, seen(Crashed, Primary, None, None), NodeStatus::Failed),
             (Primary, seen(Stopped, Primary, None, None), NodeStatus::Stopped),
             (Primary, seen(Unknown, Primary, None, None), NodeStatus::Unknown),
+            (Primary, Observed { slow: true, ..seen(Unknown, Primary, None, None) }, NodeStatus::Running),
         ];
         for (role, seen, expected) in cases {
             assert_eq!(node_status(&node(), role, Wanted::Running, &seen, Time(0)).0, expected, "{role:?} {seen:?}");

@@ -50,6 +50,7 @@ pub struct ClusterView {
     pub status_reason: Option<String>,
     pub nodes: Vec<NodeView>,
     pub url_scheme: String,
+    pub shared_address: mainstay_model::fleet::SharedAddress,
     pub recoverability: Recoverability,
     /// To which moments it can be restored.
     pub log: pitr::View,
@@ -189,7 +190,8 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     let blocked = nodes.iter().find_map(|n| Some(format!("{} refuses writes: {}", n.node.name, n.observed.blocked.as_ref()?)));
     let trouble = nodes.iter().find_map(|n| n.observed.trouble.clone());
     let sorting = crate::plan::collations::changed(&cluster, &nodes.iter().map(|n| (&n.node, &n.observed)).collect::<Vec<_>>());
-    let problem = full_disk.or(blocked).or(trouble).or(sorting);
+    let slow = nodes.iter().filter(|n| n.observed.slow).find_map(|n| Some(format!("{} {}", n.node.name, n.observed.detail.as_ref()?)));
+    let problem = full_disk.or(blocked).or(trouble).or(slow).or(sorting);
     let (status, status_reason) = status::with_disk(status::cluster_status(&cluster, &rows), problem);
     let url_scheme = shared.url_schemes.get(&cluster.engine).cloned().unwrap_or_default();
     let log = pitr::view(app, &cluster).await?;
@@ -201,6 +203,7 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     notes.extend(notes::unscheduled(&cluster).filter(|_| !is_scheduled));
     notes.extend(crate::app::lock(&app.unlimited).get(&cluster.id).cloned());
     Ok(ClusterView {
+        shared_address: if cluster.setup.attached { Default::default() } else { app.options.shared_address.clone() },
         pooler_problem: crate::state::pooling::problem(app, &cluster.id),
         host_failover: leaders::outlook(app, &shared.leaders, &cluster, nodes.iter().map(|n| &n.node).collect()).await?,
         cluster,

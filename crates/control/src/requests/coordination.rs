@@ -5,13 +5,21 @@ use crate::{
     app::lock,
     state::{hosts, leaders},
 };
-use mainstay_model::{Error, Result, leader::Coordination};
+use mainstay_model::{
+    Error, Result,
+    leader::{Coordination, DEFAULT_LEASE_MS, LONGEST_LEASE_MS},
+};
+
+/// Hosts of an earlier protocol always go by the default lease.
+const KNOWS_LEASE: u32 = 2;
 
 pub struct View {
     pub is_available: bool,
     /// Whether users should do something about it.
     pub is_unwell: bool,
     pub sentence: String,
+    /// The one that was set last, also while it is being put in force.
+    pub lease_ms: u64,
     /// Names of hosts or addresses, and whether etcd answers there; `None` before it was checked.
     pub members: Vec<(String, Option<bool>)>,
 }
@@ -55,7 +63,8 @@ pub async fn show(app: &App) -> Result<View> {
         _ if is_available => format!("etcd does not answer on {}; if another member fails, failover stops; {mend}", silent.join(", ")),
         _ => format!("etcd has no majority, so no primary can be replaced or promoted. For each member that is down: {mend}"),
     };
-    Ok(View { is_available, is_unwell: stored.is_rebuilding || !silent.is_empty() || doubt.is_some(), sentence, members })
+    let lease_ms = stored.next_lease_ms.unwrap_or(stored.coordination.lease_ms());
+    Ok(View { lease_ms, is_available, is_unwell: stored.is_rebuilding || !silent.is_empty() || doubt.is_some(), sentence, members })
 }
 
 /// It is done in the background. Databases go on meanwhile.
@@ -63,9 +72,48 @@ pub async fn rebuild(app: &App) -> Result<()> {
     if !leaders::stored(app).await?.coordination.has_etcd() {
         return Err(Error::conflict("no_etcd", show(app).await?.sentence));
     }
+    require_all_hosts(app)?;
+    leaders::change(app, |stored| stored.is_rebuilding = true).await
+}
+
+/// All hosts must change to it together, so etcd is rebuilt.
+pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
+    let lease_ms = (seconds * 1000.0).round() as u64;
+    if !(DEFAULT_LEASE_MS..=LONGEST_LEASE_MS).contains(&lease_ms) {
+        return Err(Error::invalid("lease_seconds", "the lease must be between 4.5 and 60 seconds"));
+    }
+    let stored = leaders::stored(app).await?;
+    if stored.next_lease_ms.unwrap_or(stored.coordination.lease_ms()) == lease_ms {
+        return Ok(());
+    }
+    require_all_hosts(app)?;
+    for known in app.agent.others() {
+        hosts::look(app, &known).await;
+        app.agent.require(Some(&known.host.id), KNOWS_LEASE)?;
+    }
+    let set = |stored: &mut leaders::Stored| {
+        stored.next_lease_ms = Some(lease_ms);
+        stored.is_rebuilding |= stored.coordination.has_etcd();
+    };
+    leaders::change(app, set).await
+}
+
+/// An error if a host of this protocol would take over before the primary's lease has ended.
+pub(crate) async fn admit(app: &App, protocol: u32) -> Result<()> {
+    let stored = leaders::stored(app).await?;
+    if protocol < KNOWS_LEASE && [stored.next_lease_ms, stored.coordination.lease_ms].iter().flatten().any(|ms| *ms != DEFAULT_LEASE_MS) {
+        return Err(Error::conflict(
+            "host_outdated",
+            "this version of Mainstay is too old for the lease of the other hosts; upgrade it first",
+        ));
+    }
+    Ok(())
+}
+
+fn require_all_hosts(app: &App) -> Result<()> {
     for known in app.agent.others() {
         let hint = "etcd can only be rebuilt with all hosts; remove those that are gone for good";
         app.agent.agent(Some(&known.host.id)).map_err(|e| Error::conflict("host_unreachable", e.message).with_hint(hint))?;
     }
-    leaders::change(app, |stored| stored.is_rebuilding = true).await
+    Ok(())
 }

@@ -2,23 +2,24 @@
 
 pub mod first;
 pub mod join;
+pub mod remove;
 
 use crate::{
-    Actor, App, app,
+    Actor, App,
     app::agents::{Network, Seen},
     requests::nodes,
-    state::{hosts, tunnels},
+    state::hosts,
 };
 use futures::future::join_all;
 use mainstay_model::{
     Error, OperationId, Result,
-    cluster::{Cluster, Wanted},
+    cluster::Cluster,
     fleet::{self, Host, HostStatus},
     node::Node,
 };
-use mainstay_rpc::verbs::Measure;
+use mainstay_rpc::verbs::{Describe, Description, Measure};
 use mainstay_store as store;
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{cmp::Ordering, collections::BTreeMap, net::IpAddr, sync::Arc};
 
 /// A host as it looks now.
 #[derive(Debug, Clone)]
@@ -65,7 +66,12 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
     let seen = match app.agent.known(&host.id) {
         Some(known) => known.seen,
         None => match app.agent.look(&Measure { nodes: vec![] }).await {
-            Ok(now) => Seen { answered_at: Some(app.now()), facts: now.host, description: app.description().await.ok(), ..Seen::default() },
+            Ok(now) => Seen {
+                answered_at: Some(app.now()),
+                facts: now.host,
+                description: app.agent.look(&Describe {}).await.ok(),
+                ..Seen::default()
+            },
             Err(e) => Seen { silent: Some(e.message), ..Seen::default() },
         },
     };
@@ -79,8 +85,21 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
     let is_standby = host.standby && host.member.is_some() && app.options.for_standbys.is_some();
     let is_blind = is_standby && !store::lease::is_watched_by(&mut *app.store.read().await?, &host.id).await?;
     let blind = "it cannot take over as a standby until it reaches Mainstay's database; if this lasts, its log says why";
-    let status_reason = status_reason.or(is_blind.then(|| blind.into()));
+    let status_reason = status_reason.or(is_blind.then(|| blind.into())).or_else(|| other_version(seen.description.as_ref()?));
     Ok(HostView { nodes: nodes_on(app, &host).await?, host, status, status_reason, seen })
+}
+
+fn other_version(description: &Description) -> Option<String> {
+    match description.protocol.cmp(&mainstay_rpc::PROTOCOL) {
+        Ordering::Less => Some("it runs an older version of Mainstay than the first host; upgrade it".into()),
+        Ordering::Greater => Some("it runs a newer version of Mainstay than the first host; upgrade the first host".into()),
+        Ordering::Equal => description.old_gateway.map(|pid| {
+            format!(
+                "its gateway is still that of an older version; end it there with `kill {pid}` when the open connections of clients may be \
+                 closed. It starts again by itself"
+            )
+        }),
+    }
 }
 
 fn unreachable(host: &Host, why: &str) -> String {
@@ -141,60 +160,15 @@ pub async fn change(app: &App, host: &Host, change: Change) -> Result<Host> {
 
 /// The host gets no new nodes. For each cluster with nodes there: the operation that moves them, or why there is none.
 pub async fn drain(app: &App, by: &Actor, host: &Host) -> Result<Vec<(Cluster, Result<OperationId>)>> {
+    drain_to(app, by, host, None).await
+}
+
+async fn drain_to(app: &App, by: &Actor, host: &Host, to: Option<&str>) -> Result<Vec<(Cluster, Result<OperationId>)>> {
     change(app, host, Change { drained: Some(true), ..Change::default() }).await?;
     let mut begun = vec![];
     for there in nodes_on(app, host).await?.chunk_by(|a, b| a.0.id == b.0.id) {
         let (cluster, names) = (&there[0].0, there.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>());
-        begun.push((cluster.clone(), nodes::move_away(app, by, cluster, &names, None).await));
+        begun.push((cluster.clone(), nodes::move_away(app, by, cluster, &names, to).await));
     }
     Ok(begun)
-}
-
-/// What removing the host means for each of its nodes. An error if it cannot be removed.
-pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<String>> {
-    let name = &host.name;
-    if host.member.is_none() {
-        return Err(Error::conflict("first_host", format!("{name} runs Mainstay itself and cannot be removed")));
-    }
-    let HostView { nodes, seen, .. } = show(app, host.clone()).await?;
-    if !nodes.is_empty() && (seen.silent.is_none() || !is_gone) {
-        let names: Vec<&str> = nodes.iter().map(|(_, node)| node.name.as_str()).collect();
-        let way = match seen.silent {
-            None => format!("move them with `mainstay host drain {name}`"),
-            Some(_) => "it does not answer; if the machine and its data are gone for good, add --gone".into(),
-        };
-        return Err(Error::conflict("host_in_use", format!("host {name} has the nodes {}; {way}", names.join(", "))));
-    }
-    let lost = |(cluster, node): &(Cluster, Node)| match (&cluster.name, &node.name) {
-        (_, node) if cluster.wanted == Wanted::Deleted => format!("{node} loses its data"),
-        (of, name) if cluster.primary.as_ref() == Some(&node.id) => format!(
-            "{name}, the primary of {of}, loses its data; promote a replica with `mainstay node promote {of} NODE --allow-data-loss`, or \
-             restore a backup with `mainstay restore run BACKUP --to {of}`"
-        ),
-        (of, name) => format!("{name} loses its data; remove it with `mainstay node remove {of} {name}`, then add a node"),
-    };
-    Ok(nodes.iter().map(lost).collect())
-}
-
-/// Its certificate is good for nothing from now on. Nodes of a host that is gone become nodes without data on the first host,
-/// where they can be removed or restored.
-pub async fn remove(app: &App, host: &Host, is_gone: bool, confirm: Option<&str>) -> Result<Vec<String>> {
-    let lost = plan_remove(app, host, is_gone).await?;
-    app::confirmed(confirm, &host.name)?;
-    if host.standby {
-        // One that does not hear it cannot take over either: it has no row.
-        let _ = app.agent.on(Some(&host.id)).look(&mainstay_rpc::verbs::SetStandby { standby: None }).await;
-    }
-    let mut tx = app.store.begin_write().await?;
-    for node in store::nodes::all(&mut tx).await?.into_iter().filter(|node| node.host == host.key()) {
-        let is_deleted = store::clusters::get(&mut tx, &node.cluster).await?.deleted_at.is_some();
-        if lost.is_empty() && !is_deleted {
-            return Err(Error::conflict("host_in_use", format!("{} was just placed on host {}", node.name, host.name)));
-        }
-        store::nodes::update(&mut tx, &Node { host: None, ..node }).await?;
-    }
-    store::hosts::delete(&mut tx, &host.id).await?;
-    store::commit(tx).await?;
-    app.agent.forget(&host.id);
-    tunnels::update(app).await.map(|_| lost)
 }

@@ -52,6 +52,7 @@ pub struct NotifierView {
 /// A server that does not respond may be added, but not an address that is not allowed.
 pub async fn add(app: &App, project: &ProjectId, new: NewNotifier) -> Result<NotifierRow> {
     let name = Name::parse(&new.name)?;
+    check_events(new.channel.kind(), &new.events)?;
     let spec = NotifierSpec { name: new.name, channel: new.channel, secret: new.secret };
     let notifier = app.notifiers.open(&spec, own_addresses(app).await?)?;
     match notifier.check().await {
@@ -83,11 +84,18 @@ pub async fn add(app: &App, project: &ProjectId, new: NewNotifier) -> Result<Not
     Ok(row)
 }
 
+fn check_events(kind: &str, events: &Events) -> Result<()> {
+    match kind != "webhook" && events.wants(NoticeKind::Heartbeat) {
+        true => Err(Error::invalid("events", "a heartbeat is sent every minute, and only to a webhook")),
+        false => Ok(()),
+    }
+}
+
 fn sealed(spec: &NotifierSpec) -> Result<Secret> {
     serde_json::to_string(spec).map(Secret::new).map_err(Error::internal)
 }
 
-async fn spec(app: &App, id: &NotifierId) -> Result<NotifierSpec> {
+pub(crate) async fn spec(app: &App, id: &NotifierId) -> Result<NotifierSpec> {
     let text = store::notifiers::spec(&mut *app.store.read().await?, app.store.sealer(), id).await?;
     // Without the original error, as that would quote the secret.
     serde_json::from_str(text.reveal()).map_err(|_| Error::integrity(format!("the address of notification channel {id} is not readable")))
@@ -135,8 +143,18 @@ pub async fn list(app: &App, project: &ProjectId) -> Result<Vec<NotifierView>> {
     Ok(views)
 }
 
+/// Those of all projects that are enabled and want this.
+pub(crate) async fn wanting(app: &App, kind: NoticeKind) -> Result<Vec<NotifierRow>> {
+    let (mut conn, mut all) = (app.store.read().await?, vec![]);
+    for project in store::projects::list(&mut conn).await? {
+        all.extend(store::notifiers::list(&mut conn, &project.id).await?.into_iter().filter(|row| row.enabled && row.events.wants(kind)));
+    }
+    Ok(all)
+}
+
 /// The address cannot be changed, so that a secret is never sent to another server.
 pub async fn set(app: &App, row: &NotifierRow, changes: Changes) -> Result<NotifierRow> {
+    changes.events.iter().try_for_each(|events| check_events(&row.kind, events))?;
     let spec = match changes.secret {
         None => None,
         secret => Some(NotifierSpec { secret, ..spec(app, &row.id).await? }),

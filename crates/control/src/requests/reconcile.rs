@@ -63,6 +63,9 @@ pub async fn settle(opened: &Store, storages: &dyn Storages, origin: &Origin<'_>
         settled.clusters.push(cluster.name.to_string());
         release(&mut tx, cluster).await?;
     }
+    settled.hosts = store::hosts::all(&mut tx).await?.into_iter().filter(|host| host.member.is_some()).map(|host| host.name).collect();
+    // This host's member of etcd has lost its data, and primaries may have changed since the copy was made.
+    crate::state::leaders::change_in(&mut tx, |stored| stored.is_rebuilding |= stored.coordination.has_etcd()).await?;
     store::kv::put(&mut tx, "recovered_at", &now.to_string()).await?;
     store::commit(tx).await?;
     let seen = look_for_copies(opened, storages, origin.local, &mut settled).await?;

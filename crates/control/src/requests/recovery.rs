@@ -94,6 +94,7 @@ pub async fn recover(app: &App, by: &Actor, project: &ProjectId, request: Reques
     let storage = storage(app, project, request.from, repository.edition).await?;
     let project = projects::resolve(app, project.as_str()).await?;
     let deployment = clusters::Deployment {
+        hosts: vec![],
         name,
         engine: entry.name,
         version,

@@ -164,6 +164,7 @@ async fn prepare_new(app: &App, by: &Actor, project: &ProjectId, planned: Planne
     let project = projects::resolve(app, project.as_str()).await?;
     let (entry, version) = engines::choose_for_data(app, &planned.backup.engine, &planned.backup.engine_version, Mode::Single).await?;
     let deployment = state::clusters::Deployment {
+        hosts: vec![],
         name: ClusterName::parse(&planned.plan.target)?,
         engine: entry.name,
         version,

@@ -13,7 +13,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    OperationId, Result,
+    HostId, OperationId, Result,
     cluster::{Cluster, Wanted},
     engine::{Parameter, RecommendedSetting, WaitingSetting},
     size_plan::SizePlan,
@@ -56,7 +56,7 @@ pub async fn view(app: &App, cluster: &Cluster) -> Result<View> {
             in_force = shown.ok().and_then(Result::ok).unwrap_or_default();
         }
     }
-    let mut recommended = recommended(app, &cluster.engine, &cluster.version, cluster.setup.plan.as_ref(), 0).await?;
+    let mut recommended = recommended_for(app, cluster).await?;
     recommended.retain(|r| cluster.settings.get(&r.name) != Some(&r.value));
     Ok(View { parameters, in_force, waiting: waiting(app, cluster), recommended })
 }
@@ -66,22 +66,39 @@ pub fn waiting(app: &App, cluster: &Cluster) -> Vec<WaitingSetting> {
     cluster.primary.iter().flat_map(|primary| app.observed(primary).waiting).collect()
 }
 
-/// Recommendations for nodes of this plan, or without one for a machine with `more` nodes than it has now.
-pub async fn recommended(app: &App, engine: &str, version: &str, plan: Option<&SizePlan>, more: u32) -> Result<Vec<RecommendedSetting>> {
+/// Recommendations for nodes of this plan, or without one for the smallest of their hosts. With `are_new`, the nodes have no rows yet.
+pub async fn recommended(
+    app: &App,
+    (engine, version, plan): (&str, &str, Option<&SizePlan>),
+    hosts: &[Option<HostId>],
+    are_new: bool,
+) -> Result<Vec<RecommendedSetting>> {
+    let host = crate::state::hosts::smallest(app, hosts).await?;
     let there = {
         let mut conn = app.store.read().await?;
         let alive: BTreeSet<_> = store::clusters::all_alive(&mut conn).await?.into_iter().map(|c| c.id).collect();
-        store::nodes::all(&mut conn).await?.iter().filter(|n| alive.contains(&n.cluster)).count()
+        store::nodes::all(&mut conn).await?.iter().filter(|n| alive.contains(&n.cluster) && n.host == host).count()
     };
-    let nodes = u32::try_from(there).unwrap_or(u32::MAX).saturating_add(more);
-    app.agent.look(&RecommendSettings { engine: engine.into(), version: version.into(), nodes, plan: plan.cloned() }).await
+    let nodes = u32::try_from(there + hosts.iter().filter(|other| are_new && **other == host).count()).unwrap_or(u32::MAX);
+    app.agent
+        .on(host.as_ref())
+        .look(&RecommendSettings { engine: engine.into(), version: version.into(), nodes, plan: plan.cloned() })
+        .await
 }
 
-/// Warnings if the machine does not have the resources for these settings.
-pub async fn check(app: &App, engine: &str, version: &str, all: &Settings, changed: &Settings) -> Result<()> {
+async fn recommended_for(app: &App, cluster: &Cluster) -> Result<Vec<RecommendedSetting>> {
+    recommended(app, (&cluster.engine, &cluster.version, cluster.setup.plan.as_ref()), &hosts_of(app, cluster).await?, false).await
+}
+
+async fn hosts_of(app: &App, cluster: &Cluster) -> Result<Vec<Option<HostId>>> {
+    Ok(store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?.into_iter().map(|node| node.host).collect())
+}
+
+/// An error if the smallest of the hosts does not have the resources for these settings.
+pub async fn check(app: &App, (engine, version): (&str, &str), hosts: &[Option<HostId>], all: &Settings, changed: &Settings) -> Result<()> {
     let changed = changed.keys().cloned().collect();
     let verb = CheckSettings { engine: engine.into(), version: version.into(), settings: all.clone(), changed };
-    app.agent.look(&verb).await.map(drop)
+    app.agent.on(crate::state::hosts::smallest(app, hosts).await?.as_ref()).look(&verb).await.map(drop)
 }
 
 /// How the values without a unit are read.
@@ -97,7 +114,7 @@ pub async fn planned(app: &App, cluster: &Cluster, change: &Change) -> Result<co
     let mut changes = change.settings.clone();
     reasons.retain(|name, _| !changes.contains_key(name));
     if change.recommended {
-        for r in recommended(app, &cluster.engine, &cluster.version, cluster.setup.plan.as_ref(), 0).await? {
+        for r in recommended_for(app, cluster).await? {
             if let Entry::Vacant(free) = changes.entry(r.name) {
                 reasons.insert(free.key().clone(), r.reason);
                 free.insert(Some(r.value));
@@ -109,7 +126,7 @@ pub async fn planned(app: &App, cluster: &Cluster, change: &Change) -> Result<co
     let set = changes.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     let set = plan::settings::read(&engine, &set)?;
     settings.extend(set.clone());
-    check(app, &cluster.engine, &cluster.version, &settings, &set).await?;
+    check(app, (&cluster.engine, &cluster.version), &hosts_of(app, cluster).await?, &settings, &set).await?;
     let server_defaults = change.recommended.then_some(true);
     Ok(configure::State { settings, server_defaults, reasons: Some(reasons), ..configure::State::of(cluster) })
 }

@@ -21,6 +21,8 @@ pub(crate) fn title(kind: AlertKind) -> String {
         AlertKind::LogBehind => "WAL archiving behind".into(),
         AlertKind::NotifierUnwell => "notification channel unhealthy".into(),
         AlertKind::ControlPlaneLate => "backup of Mainstay's own database overdue".into(),
+        AlertKind::NodeSlow => "node responds slowly".into(),
+        AlertKind::BackupsOnFirstHost => "backups depend on the first host".into(),
         plain => plain.as_str().replace('_', " "),
     }
 }

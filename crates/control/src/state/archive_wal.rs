@@ -4,23 +4,27 @@ use crate::{
     App,
     app::lock,
     state::{
+        hosts,
         topology::Topology,
         wal_archive::{close, new_line},
     },
 };
 use futures::StreamExt;
-use mainstay_drivers::{engine::NodePlan, progress::Progress};
+use mainstay_drivers::{engine::NodePlan, progress::Progress, wal_archive::Archived};
 use mainstay_model::{
-    BackupId, ClusterId, HostId, Result, StorageId, Time,
+    BackupId, ClusterId, Error, HostId, Result, StorageId, Time,
     cluster::Cluster,
-    log::{Line, Part},
+    log::{Archive, Line, Part},
+    node::Position,
 };
-use mainstay_rpc::verbs::{KeepLog, KeptLog, ReceiveSpool, ReleaseLog, SendSpool, StoredLog};
+use mainstay_rpc::verbs::{HoldLog, KeepLog, KeptLog, ReceiveSpool, ReleaseLog, ResumeLog, SendSpool, StoredLog};
 use mainstay_store as store;
 
 /// A part is stored again with newer WAL added, until it has this many pieces or reaches a maximum age.
 const PIECES: u64 = 32;
 const GROW_SECONDS: i64 = 3600;
+/// A host that has just failed must not delay the archive.
+const HOLD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// Starts or continues archiving the WAL of the cluster's primary.
 pub(crate) async fn keep(app: &App, cluster: &Cluster) -> Result<(Line, KeptLog)> {
@@ -28,6 +32,104 @@ pub(crate) async fn keep(app: &App, cluster: &Cluster) -> Result<(Line, KeptLog)
     let _turn = turn.lock().await;
     let topology = Topology::load(app, &cluster.id).await?;
     follow_primary(app, &topology).await?;
+    resume_if_due(app, &topology).await?;
+    let (kept, ()) = tokio::join!(take_over(app, cluster, &topology), hold_on_replicas(app, &topology));
+    let ((line, kept), primary) = (kept?, &topology.primary()?.id);
+    let before = archive(app, &cluster.id).await?.node;
+    if before.as_ref() == Some(primary) {
+        return Ok((line, kept));
+    }
+    // The spool may have WAL of the old primary that the new one never got, and that was not archived either.
+    if let Some(why) = kept.broken.as_ref().filter(|_| before.is_some()) {
+        change(app, &cluster.id, |archive| archive.resuming = Some(why.clone())).await?;
+        resume_if_due(app, &topology).await?;
+        return take_over(app, cluster, &topology).await;
+    }
+    if kept.at.is_some() {
+        change(app, &cluster.id, |archive| archive.node = Some(primary.clone())).await?;
+    }
+    Ok((line, kept))
+}
+
+async fn archive(app: &App, cluster: &ClusterId) -> Result<Archive> {
+    Ok(store::log::archive(&mut *app.store.read().await?, cluster).await?.unwrap_or_default())
+}
+
+async fn change(app: &App, cluster: &ClusterId, change: impl FnOnce(&mut Archive)) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let mut archive = store::log::archive(&mut tx, cluster).await?.unwrap_or_default();
+    change(&mut archive);
+    store::log::put_archive(&mut tx, cluster, &archive).await?;
+    store::commit(tx).await
+}
+
+/// Replicas on other hosts hold what is not stored yet. Not for a storage that fails, as that could fill their disks.
+async fn hold_on_replicas(app: &App, topology: &Topology) {
+    let cluster = &topology.cluster;
+    let hold = async {
+        let primary = topology.primary()?;
+        let elsewhere = hosts::by_host(topology.replicas().filter(|node| node.host != primary.host && node.phase.is_none()));
+        if elsewhere.is_empty() {
+            return Ok(());
+        }
+        let (archive, parts) = (archive(app, &cluster.id).await?, store::log::parts(&mut *app.store.read().await?, &cluster.id).await?);
+        let works = |storage: &&StorageId| archive.places.get(*storage).is_none_or(|place| place.trouble.is_none());
+        let stored = |storage: &StorageId| of_line(&parts, archive.line.as_ref()).filter(|p| p.storage == *storage).map(|p| p.to).max();
+        let least = cluster.log.iter().flat_map(|keeping| &keeping.storages).filter(works).map(|s| stored(s).unwrap_or(0)).min();
+        let from = least.or(archive.reached.as_ref().map(|reached| reached.bytes)).unwrap_or(0);
+        let mut asked = vec![];
+        for (host, nodes) in elsewhere.into_iter().filter(|(host, _)| !app.agent.is_silent(host.as_ref())) {
+            let verb =
+                HoldLog { cluster: cluster.id.clone(), replicas: nodes.iter().map(|n| topology.plan(n)).collect::<Result<_>>()?, from };
+            asked.push(async move { app.agent.on(host.as_ref()).look(&verb).await.map(drop) });
+        }
+        futures::future::join_all(asked).await.into_iter().collect::<Result<()>>()
+    };
+    if let Ok(Err(e)) = tokio::time::timeout(HOLD_TIMEOUT, hold).await {
+        tracing::debug!(inside = e.inside, "a replica of {} does not hold WAL for the archive: {e}", cluster.name);
+    }
+}
+
+fn of_line<'a>(parts: &'a [Part], line: Option<&'a Line>) -> impl Iterator<Item = &'a Part> {
+    parts.iter().filter(move |part| line.is_some_and(|line| line.id == part.line))
+}
+
+/// Ends the line if the primary cannot continue it. After an error it is still due, as the spool may be half replaced.
+async fn resume_if_due(app: &App, topology: &Topology) -> Result<()> {
+    let Archive { line: Some(line), resuming: Some(cause), .. } = archive(app, &topology.cluster.id).await? else { return Ok(()) };
+    let (refusal, primary) = (resume(app, topology, &line).await?, topology.primary()?.id.clone());
+    let note = |archive: &mut Archive| {
+        (archive.node, archive.resuming) = (Some(primary), None);
+        // A part whose reply was lost may have WAL that the new primary lacks, so it is not asked for again.
+        archive.places.values_mut().for_each(|place| place.pending = None);
+        if let Some(why) = refusal {
+            tracing::warn!("the WAL archive of cluster {} has a gap: {cause}, and {why}", topology.cluster.name);
+            close(archive, app.now(), &format!("{cause}, and {why}"));
+        }
+    };
+    change(app, &topology.cluster.id, note).await
+}
+
+/// Begins the spool anew with the log of the new primary, after the last part that is stored. Says why if that is not possible.
+async fn resume(app: &App, topology: &Topology, line: &Line) -> Result<Option<String>> {
+    let cluster = &topology.cluster.id;
+    if app.storing_logs.has(cluster) {
+        return Err(Error::unavailable("still_storing", "the last WAL of the previous primary is still being stored"));
+    }
+    let parts = store::log::parts(&mut *app.store.read().await?, cluster).await?;
+    let Some(last) = of_line(&parts, Some(line)).max_by_key(|part| (part.to, &part.last)) else {
+        return Ok(Some("nothing was archived yet".into()));
+    };
+    let position = archive(app, cluster).await?.stored.filter(|stored| stored.bytes == last.to);
+    let position = position.unwrap_or_else(|| Position { history: last.history.clone(), text: String::new(), bytes: last.to });
+    let verb = ResumeLog { plan: topology.primary_plan()?, line: line.id.clone(), after: Archived { position, last: last.last.clone() } };
+    match app.agent.look(&verb).await {
+        Err(e) if e.code == "host_outdated" => Ok(Some(e.message)),
+        answer => answer,
+    }
+}
+
+async fn take_over(app: &App, cluster: &Cluster, topology: &Topology) -> Result<(Line, KeptLog)> {
     let primary = topology.primary()?.id.clone();
     let others = topology.replicas().map(|n| topology.plan(n)).collect::<Result<Vec<_>>>()?;
     let line = line(app, &cluster.id).await?;
@@ -41,25 +143,20 @@ pub(crate) async fn keep(app: &App, cluster: &Cluster) -> Result<(Line, KeptLog)
     Ok((line, app.agent.look(&verb).await?))
 }
 
-/// Brings the spool to the host of the primary. If the host that has it does not answer, the archive has a gap and goes on.
+/// Brings the spool to the host of the primary. If the host that has it does not answer, the new primary supplies what was not stored.
 async fn follow_primary(app: &App, topology: &Topology) -> Result<()> {
     let (cluster, to) = (&topology.cluster.id, &topology.primary()?.host);
-    let before = store::log::archive(&mut *app.store.read().await?, cluster).await?.unwrap_or_default();
+    let before = archive(app, cluster).await?;
     if before.host == *to {
         return Ok(());
     }
-    let moved = match &before.line {
+    // A line that has not reached anything has no spool worth moving.
+    let moved = match before.line.as_ref().filter(|_| before.reached.is_some()) {
         Some(line) => move_spool(app, before.host.as_ref(), to.as_ref(), topology.primary_plan()?, line).await?,
         None => Ok(()),
     };
-    let mut tx = app.store.begin_write().await?;
-    let mut archive = store::log::archive(&mut tx, cluster).await?.unwrap_or_default();
-    archive.host = to.clone();
-    if let Err(e) = moved {
-        close(&mut archive, app.now(), &format!("the primary is on another host now, and the latest WAL could not be fetched: {e}"));
-    }
-    store::log::put_archive(&mut tx, cluster, &archive).await?;
-    store::commit(tx).await?;
+    let lost = moved.err().map(|e| format!("the primary is on another host now, the latest WAL could not be fetched ({e})"));
+    change(app, cluster, |archive| (archive.host, archive.resuming) = (to.clone(), lost.or(archive.resuming.take()))).await?;
     let nodes = topology.replicas().map(|n| topology.plan(n)).collect::<Result<_>>()?;
     if let Err(e) = app.agent.on(before.host.as_ref()).look(&ReleaseLog { cluster: cluster.clone(), nodes }).await {
         tracing::warn!(inside = e.inside, "the WAL of {} stays on the host of its previous primary: {e}", topology.cluster.name);
@@ -87,12 +184,11 @@ async fn move_spool(app: &App, from: Option<&HostId>, to: Option<&HostId>, plan:
     }
 }
 
-/// No host takes over the cluster's WAL any more. One that does not answer is an error if it has the spool.
+/// No host that answers takes over the cluster's WAL any more. Nothing is released if the one with the spool does not answer.
 pub(crate) async fn release(app: &App, cluster: &ClusterId, nodes: Vec<NodePlan>) -> Result<()> {
-    let host = store::log::archive(&mut *app.store.read().await?, cluster).await?.and_then(|archive| archive.host);
-    let silent = host.filter(|host| app.agent.known(host).is_some() && app.agent.is_silent(Some(host)));
+    let silent = archive(app, cluster).await?.host.filter(|host| app.agent.known(host).is_some() && app.agent.is_silent(Some(host)));
     let verb = ReleaseLog { cluster: cluster.clone(), nodes };
-    for host in app.agent.answering().into_iter().chain(silent.map(Some)) {
+    for host in silent.map(Some).into_iter().chain(app.agent.answering()) {
         app.agent.on(host.as_ref()).look(&verb).await?;
     }
     lock(&app.archives).remove(cluster);

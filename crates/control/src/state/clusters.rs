@@ -18,6 +18,8 @@ pub const MAX_REPLICAS: u32 = 7;
 /// The cluster to create, as `--dry-run` shows it.
 #[derive(Debug, Clone)]
 pub struct Deployment {
+    /// Of its nodes, where that was planned already.
+    pub hosts: Vec<Option<mainstay_model::HostId>>,
     pub name: ClusterName,
     pub engine: String,
     pub version: String,

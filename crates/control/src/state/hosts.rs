@@ -79,8 +79,9 @@ pub(crate) fn by_host<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> BTreeMap
 /// Calls a host that joined, also one that did not answer before, and remembers the result.
 pub(crate) async fn look(app: &App, known: &Known) {
     let ask = async {
-        let facts = known.agent.look(&Measure { nodes: vec![] }).await?.host;
-        let is_back = known.seen.description.is_none() || known.seen.silent.is_some();
+        let Measured { host: facts, protocol, .. } = known.agent.look(&Measure { nodes: vec![] }).await?;
+        let is_back = known.seen.protocol() != Some(protocol) || known.seen.silent.is_some();
+        app.machines.note(known.host.key(), app.now(), facts.clone());
         Ok::<_, Error>((facts, if is_back { Some(known.agent.look(&Describe {}).await?) } else { None }))
     };
     let answer = match tokio::time::timeout(ANSWERS, ask).await {
@@ -89,11 +90,19 @@ pub(crate) async fn look(app: &App, known: &Known) {
     };
     app.agent.note(&known.host.id, |seen| match answer {
         Ok((facts, description)) => {
+            seen.back_at = seen.back_at.filter(|_| seen.silent.is_none()).or(Some(app.now()));
             (seen.answered_at, seen.silent, seen.facts) = (Some(app.now()), None, facts);
             seen.description = description.or(seen.description.take());
         }
-        Err(why) => (seen.silent, seen.facts, seen.standby) = (Some(why), None, None),
+        Err(why) => (seen.silent, seen.facts, seen.standby, seen.watch) = (Some(why), None, None, None),
     });
+}
+
+/// Of these hosts, the one with the least memory. Those that do not answer are left out.
+pub(crate) async fn smallest(app: &App, hosts: &[Option<HostId>]) -> Result<Option<HostId>> {
+    let first = app.description().await?.host.memory_bytes;
+    let memory = |host: &Option<HostId>| host.as_ref().map_or(Some(first), |id| Some(app.agent.known(id)?.seen.facts?.memory_bytes));
+    Ok(hosts.iter().filter_map(|host| Some((memory(host)?, host))).min().and_then(|(_, host)| host.clone()))
 }
 
 /// What these nodes use, and the first host. Nodes on other hosts that do not answer are left out.

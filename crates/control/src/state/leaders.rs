@@ -136,9 +136,11 @@ fn overtaken(cluster: &Cluster) -> Error {
 
 /// Records the takeovers that a key which is not paused tells of. The caller has the cluster's turn.
 pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
-    if store::clusters::get(&mut *app.store.read().await?, id).await?.primary.as_ref() == Some(&key.by) {
+    let before = store::clusters::get(&mut *app.store.read().await?, id).await?;
+    if before.primary.as_ref() == Some(&key.by) {
         return complete_timeline(app, id, key).await;
     }
+    let transaction_bytes = app.description().await?.facts.get(&before.engine).and_then(|facts| facts.transaction_bytes);
     let holder = app.runner.blocker(id.as_str(), Lock::Joining).await?;
     let mut tx = app.store.begin_write().await?;
     let mut cluster = store::clusters::get(&mut tx, id).await?;
@@ -149,10 +151,11 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
         if old.is_fenced() {
             continue;
         }
-        let outcome = leader::outcome(cluster.name.as_str(), (&old.name, replaced), &new.name);
+        let lost = leader::lost(replaced, transaction_bytes);
+        let outcome = leader::outcome(cluster.name.as_str(), &old.name, &new.name, &lost);
         let detail = serde_json::json!({ "sentence": outcome, "from": old.id, "to": new.id, "lost_bytes": replaced.lost_bytes });
         store::audit::append(&mut tx, &entry(app.now(), &cluster, detail)).await?;
-        let (from, to, lost) = (old.name.clone(), Some(new.name.clone()), Some(leader::lost(replaced)));
+        let (from, to, lost) = (old.name.clone(), Some(new.name.clone()), Some(lost));
         takeover = Some((id.clone(), Takeover { epoch: key.epoch, at: Some(app.now()), from, to, timeline: key.timeline, lost }));
         cluster.failover = Some(Failover { at: app.now(), from: old.id.clone(), outcome: Some(outcome) });
         store::nodes::update(&mut tx, &Node { phase: Some(NodeStatus::Fenced), ..old }).await?;

@@ -6,17 +6,13 @@ use crate::{
     state::{engines, probe, topology::Topology},
 };
 use mainstay_drivers::multi_primary::StopFor;
-use mainstay_model::{
-    ClusterId, Error, NodeId, Result,
-    cluster::Cluster,
-    node::{EngineState, Node},
-};
+use mainstay_model::{ClusterId, Error, NodeId, Result, cluster::Cluster, node::Node};
 use mainstay_operations::Tx;
 use mainstay_rpc::verbs::MayStop;
 use mainstay_store as store;
 
 pub fn serves(app: &App, node: &Node) -> bool {
-    node.phase.is_none() && app.observed(&node.id).state == EngineState::Ready
+    node.phase.is_none() && app.observed(&node.id).serves()
 }
 
 /// Whether the cluster has nodes that vote.

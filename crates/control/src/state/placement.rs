@@ -6,21 +6,65 @@ use crate::{
         placement::{self, Placement, Room, Wish},
         sizes,
     },
-    state::hosts,
+    state::{hosts, leaders, probe, topology::Topology, tunnels},
 };
 use futures::future::join_all;
-use mainstay_model::{HostId, Result, cluster::Cluster, fleet::Host, node::Node};
+use mainstay_model::{Error, HostId, NodeId, Result, cluster::Cluster, fleet::Host, node::Node};
 use mainstay_rpc::verbs::{CheckEngine, Measure};
 use mainstay_store as store;
+use std::collections::BTreeSet;
 
 /// Hosts for `count` more nodes of the cluster. `leaving` is a node that they replace: its host is not chosen.
 pub(crate) async fn choose(app: &App, cluster: &Cluster, count: usize, named: &[String], leaving: Option<&Node>) -> Result<Placement> {
-    let (census, nodes) = (super::topology::census(app).await?, store::nodes::all(&mut *app.store.read().await?).await?);
+    choose_without(app, cluster, count, named, leaving, &BTreeSet::new()).await
+}
+
+/// An error unless the host can take a node of the cluster.
+pub(crate) async fn check(app: &App, cluster: &Cluster, host: &Host) -> Result<()> {
+    let unfit = |why| Error::conflict("no_host", format!("host {} cannot take the nodes of {}: {why}", host.name, cluster.name));
+    room_for(app, host, cluster, 0).await.map(drop).map_err(unfit)
+}
+
+/// Finds hosts for those of the nodes whose host was removed. Call it before they get data.
+pub(crate) async fn place_anew(app: &App, topology: &Topology, wanted: impl Fn(&Node) -> bool) -> Result<()> {
+    let mut homeless = leaders::stored(app).await?.homeless.clone();
+    let nodes: Vec<&Node> = topology.primary_first().filter(|node| wanted(node) && homeless.contains(&node.id)).collect();
+    if !nodes.is_empty() {
+        probe::look(app, topology).await?;
+    }
+    for node in &nodes {
+        // One that got data where it is listed stays there.
+        let host = match app.observed(&node.id).missing {
+            true => choose_without(app, &topology.cluster, 1, &[], None, &homeless).await?.hosts.pop().flatten(),
+            false => node.host.clone(),
+        };
+        let mut tx = app.store.begin_write().await?;
+        let row = store::nodes::get(&mut tx, &node.id).await?;
+        store::nodes::update(&mut tx, &Node { host, ..row }).await?;
+        leaders::change_in(&mut tx, |stored| _ = stored.homeless.remove(&node.id)).await?;
+        store::commit(tx).await?;
+        homeless.remove(&node.id);
+    }
+    if nodes.is_empty() { Ok(()) } else { tunnels::connect(app, &topology.cluster.id).await }
+}
+
+async fn choose_without(
+    app: &App,
+    cluster: &Cluster,
+    count: usize,
+    named: &[String],
+    leaving: Option<&Node>,
+    homeless: &BTreeSet<NodeId>,
+) -> Result<Placement> {
+    let (census, mut nodes) = (super::topology::census(app).await?, store::nodes::all(&mut *app.store.read().await?).await?);
+    nodes.retain(|node| !homeless.contains(&node.id));
+    let is_primary = |node: &Node| census.get(&node.cluster).is_some_and(|of| of.is_primary(node) && !of.cluster.setup.attached);
     let memory = |node: &Node| Some(census.get(&node.cluster)?.cluster.setup.plan.as_ref()?.memory_bytes);
     let (all, mut asked) = (hosts::all(app).await?, vec![]);
     for host in &all {
         let there: Vec<&Node> = nodes.iter().filter(|n| n.host == host.key()).collect();
-        asked.push(room(app, host, cluster, there.len(), there.iter().filter_map(|n| memory(n)).sum()));
+        let counts = (there.len(), there.iter().filter(|n| is_primary(n)).count());
+        asked.push(room(app, host, cluster, counts, there.iter().filter_map(|n| memory(n)).sum()));
     }
     let mut rooms = join_all(asked).await;
     if let Some(node) = leaving {
@@ -32,11 +76,11 @@ pub(crate) async fn choose(app: &App, cluster: &Cluster, count: usize, named: &[
     placement::place(&rooms, &Wish { count, beside: &beside, named, together })
 }
 
-async fn room(app: &App, host: &Host, cluster: &Cluster, nodes: usize, planned_bytes: u64) -> Room {
+async fn room(app: &App, host: &Host, cluster: &Cluster, (nodes, primaries): (usize, usize), planned_bytes: u64) -> Room {
     // On one machine the request has checked all that.
     let fit = if app.agent.is_alone() { Ok(usize::MAX) } else { room_for(app, host, cluster, planned_bytes).await };
     let (key, name, region) = (host.key(), host.name.clone(), host.region.clone());
-    Room { key, name, region, nodes, room_for: fit.clone().unwrap_or_default(), unfit: fit.err() }
+    Room { key, name, region, nodes, primaries, room_for: fit.clone().unwrap_or_default(), unfit: fit.err() }
 }
 
 async fn room_for(app: &App, host: &Host, cluster: &Cluster, planned_bytes: u64) -> Result<usize, String> {

@@ -32,7 +32,8 @@ pub async fn offered(app: &App) -> Result<Offered> {
             (previous, Some(format!("{} is not used: {why}; the previous plans stay in use", plans_file::NAME)))
         }
     };
-    let sized = plans.into_iter().map(|plan| SizePlan { unavailable: sizes::lacks(&plan, &host), ..plan });
+    let others: Vec<_> = app.agent.others().into_iter().filter(|known| !known.host.drained).filter_map(|known| known.seen.facts).collect();
+    let sized = plans.into_iter().map(|plan| SizePlan { unavailable: sizes::all_lack(&plan, &host, &others), ..plan });
     Ok(Offered { plans: std::iter::once(sizes::machine(&host)).chain(sized).collect(), warning })
 }
 

@@ -45,7 +45,7 @@ pub(crate) async fn update(app: &App) -> Result<Vec<Trouble>> {
     confirmed.retain(|host, _| !app.agent.is_silent(host.as_ref()));
     let mut telling = vec![];
     for host in all.iter().filter(|host| !app.agent.is_silent(host.key().as_ref())) {
-        let tunnels = table(host, &all, &nodes);
+        let tunnels = Tunnels { floating: app.options.shared_address.floating, ..table(host, &all, &nodes) };
         if confirmed.get(&host.key()) != Some(&tunnels) {
             confirmed.remove(&host.key());
             telling.push(tell(app, host, SetTunnels { tunnels }));

@@ -64,7 +64,7 @@ pub(crate) async fn end_line(tx: &mut Tx, cluster: &ClusterId, now: Time, why: &
 }
 
 pub(crate) fn close(archive: &mut Archive, now: Time, why: &str) {
-    (archive.line, archive.reached) = (None, None);
+    (archive.line, archive.reached, archive.stored, archive.resuming) = (None, None, None, None);
     archive.base_asked_at = None;
     for place in archive.places.values_mut() {
         place.pending = None;

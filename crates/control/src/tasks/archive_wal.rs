@@ -19,6 +19,7 @@ use mainstay_model::{
     backup::{Backup, BackupStatus},
     cluster::{Cluster, ClusterStatus, Wanted},
     log::{Archive, Keeping, Line, Outdated, Part, Reached, Trouble},
+    node::Position,
 };
 use mainstay_operations::{Filter, Operation};
 use mainstay_rpc::verbs::{KeptLog, StoreLog};
@@ -94,8 +95,12 @@ async fn release(app: &App, cluster: &Cluster) -> Result<()> {
     if cluster.phase.is_some() {
         return Ok(());
     }
-    let nodes = Topology::load(app, &cluster.id).await?.plans()?;
-    forget(app, &cluster.id, nodes).await
+    let topology = Topology::load(app, &cluster.id).await?;
+    // A replica holds WAL until it is told, so the archive is not forgotten before.
+    if topology.nodes.iter().any(|node| app.agent.is_silent(node.host.as_ref())) {
+        return archive_wal::release(app, &cluster.id, topology.plans()?).await;
+    }
+    forget(app, &cluster.id, topology.plans()?).await
 }
 
 /// Stops archiving. The existing parts expire with their backups.
@@ -195,8 +200,9 @@ async fn store_one(app: &App, cluster: &Cluster, line: &Line, storage: &StorageI
     let stored = app.agent.on(host.as_ref()).look(&verb).await?;
     // Parts that could not be deleted are tried again with the next part.
     let (removed, stays) = stored.garbage.clone().map_or((vec![], None), |done| (removed, done.stays));
+    let end = stored.to.clone();
     let part = archive_wal::part(app, cluster, line, storage, &pending, stored);
-    record(app, cluster, &part, grows.filter(|g| g.from >= part.from), (&removed, stays.as_deref())).await
+    record(app, cluster, (&part, end), grows.filter(|g| g.from >= part.from), (&removed, stays.as_deref())).await
 }
 
 /// The part to store now: one whose reply was lost, or a new one.
@@ -225,7 +231,7 @@ async fn pending(app: &App, cluster: &ClusterId, storage: &StorageId, line: &Lin
 async fn record(
     app: &App,
     cluster: &Cluster,
-    part: &Part,
+    (part, end): (&Part, Position),
     replaced: Option<&Part>,
     (removed, stays): (&[Outdated], Option<&str>),
 ) -> Result<()> {
@@ -235,6 +241,9 @@ async fn record(
         store::left_behind::put(&mut tx, &undeletable::of_part(&gone, cluster.name.as_str(), why, app.now())).await?;
     }
     let mut archive = store::log::archive(&mut tx, &part.cluster).await?.unwrap_or_default();
+    if archive.line.as_ref().is_some_and(|line| line.id == part.line) && archive.stored.as_ref().is_none_or(|last| last.bytes < end.bytes) {
+        archive.stored = Some(end);
+    }
     let place = archive.places.entry(part.storage.clone()).or_default();
     place.garbage.retain(|g| !removed.contains(g));
     (place.pending, place.trouble) = (None, None);

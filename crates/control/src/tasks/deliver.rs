@@ -144,7 +144,7 @@ async fn note(app: &App, mut delivery: Delivery, sent: Result<String>) -> Result
     store::commit(tx).await
 }
 
-fn unwell(row: &NotifierRow) -> Condition {
+pub(super) fn unwell(row: &NotifierRow) -> Condition {
     let failing = row.failing.as_ref();
     let since = failing.map(|f| f.since.to_string()).unwrap_or_default();
     let why = failing.map(|f| f.error.clone()).unwrap_or_default();

@@ -57,7 +57,8 @@ async fn check(app: &App, host: &Host) {
 
 async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<()> {
     let hosts = all.iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
-    let coordination = Coordination { hosts, first: all.first().and_then(|first| first.address), ..stored.coordination.clone() };
+    let (first, removed) = (all.first().and_then(|first| first.address), stored.removed.keys().cloned().collect());
+    let coordination = Coordination { hosts, first, removed, ..stored.coordination.clone() };
     if lock(&app.leaders.told).get(&host.id).is_some_and(|told| told.coordination.as_ref() == Some(&coordination)) {
         return Ok(());
     }
@@ -91,12 +92,14 @@ async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Re
     let etcd = if external.is_empty() { etcd_members(able, &before.coordination.etcd) } else { vec![] };
     let hosts = all.iter().filter(|host| etcd.contains(&host.id)).filter_map(|host| Some((host.id.clone(), host.address?))).collect();
     let lease_ms = if before.coordination.life == 0 { app.options.lease_ms } else { before.coordination.lease_ms };
-    let coordination =
-        Coordination { life: app.now().micros().max(before.coordination.life + 1), etcd, external, hosts, first: None, lease_ms };
+    let life = app.now().micros().max(before.coordination.life + 1);
     let mut tx = app.store.begin_write().await?;
     let primaries = store::clusters::all_alive(&mut tx).await?.into_iter().filter_map(|cluster| cluster.primary).chain(unknown).collect();
-    let begin =
-        |stored: &mut Stored| *stored = Stored { coordination, primaries, is_rebuilding: false, led: Default::default(), ..stored.clone() };
+    let begin = |stored: &mut Stored| {
+        let lease_ms = stored.next_lease_ms.take().or(lease_ms);
+        let coordination = Coordination { life, etcd, external, hosts, lease_ms, ..Coordination::default() };
+        *stored = Stored { coordination, primaries, is_rebuilding: false, led: Default::default(), ..stored.clone() };
+    };
     leaders::change_in(&mut tx, begin).await?;
     store::commit(tx).await?;
     app.leaders.forget_keys();

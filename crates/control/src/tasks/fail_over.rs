@@ -64,10 +64,10 @@ pub async fn all(app: &App) -> Result<()> {
 fn in_doubt<'a>(app: &App, cluster: &'a Cluster) -> Option<&'a NodeId> {
     let primary = outages::serving(cluster)?;
     let last = app.observed(primary);
-    if last.state == EngineState::Ready {
+    if last.serves() {
         app.outages.note(primary, &last, app.now());
     }
-    (last.state != EngineState::Ready).then_some(primary)
+    (!last.serves()).then_some(primary)
 }
 
 async fn check_cluster(app: &App, cluster: &Cluster, primary: &NodeId) -> Result<Told> {
@@ -90,7 +90,7 @@ async fn check_cluster(app: &App, cluster: &Cluster, primary: &NodeId) -> Result
     }
     let facts = facts(app, &topology, app.outages.note(primary, &seen, app.now())).await?;
     match decide(&facts) {
-        Decision::Wait if seen.state == EngineState::Ready => Ok(Told::Nothing),
+        Decision::Wait if seen.serves() => Ok(Told::Nothing),
         Decision::Wait => Ok(Told::AsBefore),
         Decision::Promote(node) => promote(app, &topology, node).await.map(|()| Told::AsBefore),
         Decision::Tell(sentence) => Ok(Told::Lost(sentence)),
@@ -100,7 +100,7 @@ async fn check_cluster(app: &App, cluster: &Cluster, primary: &NodeId) -> Result
 /// All nodes are primaries, so clients are sent to another one at once. The operation also starts the one that failed.
 async fn send_past(app: &App, topology: &Topology, failed: &NodeId) -> Result<()> {
     let next = members::successor(app, topology, failed).filter(|next| members::serves(app, next));
-    let Some(next) = next.filter(|_| app.observed(failed).state != EngineState::Ready) else { return Ok(()) };
+    let Some(next) = next.filter(|_| !app.observed(failed).serves()) else { return Ok(()) };
     let cluster = &topology.cluster;
     let state = start::State { cluster: cluster.id.clone(), wanted_before: None };
     let submit = submit::submission::<start::StartCluster>(&state, Some(submit::subject(cluster)), Lock::Joining, &Actor::mainstay().name)?;

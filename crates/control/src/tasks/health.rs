@@ -5,7 +5,7 @@ use crate::{
     ops::{back_up::BackUp, extract::Extract, upgrade::rehearse::RehearseUpgrade},
     plan::{certificate, collations, disk, health, single_copy, usage},
     requests::{activity, coordination, disks, thresholds::AllThresholds},
-    state::{alerts, leaders, projects, topology::census},
+    state::{alerts, hosts, leaders, projects, topology::census},
 };
 use mainstay_model::{
     Kind, Result,
@@ -45,7 +45,7 @@ async fn check(app: &App) -> Result<()> {
         &health::KINDS[..],
         &disk::KINDS,
         &usage::KINDS,
-        &[AlertKind::CertificateExpiring, AlertKind::HostUnreachable, AlertKind::EtcdUnwell, AlertKind::WritesBlocked],
+        &[AlertKind::CertificateExpiring, AlertKind::EtcdUnwell, AlertKind::WritesBlocked],
         &[AlertKind::CollationChanged, AlertKind::SingleCopy],
     ]
     .concat();
@@ -59,7 +59,7 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
         let mut conn = app.store.read().await?;
         (AllThresholds::read(&mut conn).await?, projects::resolve(app, projects::DEFAULT).await?.id)
     };
-    let machine = app.description().await?.host_name;
+    let hosts = hosts::all(app).await?;
     let held: Vec<_> = clusters.iter().map(|c| (c, thresholds.holding(&c.cluster.project, Some(&c.cluster.id)))).collect();
     let etcd = if app.agent.is_alone() { None } else { Some(coordination::show(app).await?) };
     let (mut blocked, mut without_lease, stored) = (vec![], vec![], leaders::stored(app).await?);
@@ -82,12 +82,13 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
     }
     all.extend(without_lease.iter().filter_map(|health| health::writes_refused(health, (open, &mut pending, now))));
     all.extend(clusters.iter().filter_map(|health| single_copy::condition(health, (open, &mut pending, now))));
-    all.extend(usage::machine(&held, &machine, app.machine.now(now), open, &mut pending, now));
-    all.extend(usage::lagging(&held, open, &mut pending, now));
-    for known in app.agent.others() {
-        let is_silent = (known.seen.silent.is_some() || known.seen.answered_at.is_some()).then_some(known.seen.silent.is_some());
-        all.extend(health::host_unreachable(&known.host, is_silent, clusters, &project, (open, &mut pending, now)));
+    all.extend(health::nodes_slow(clusters, open, &mut pending, now));
+    for host in &hosts {
+        let key = host.key();
+        let there: Vec<_> = held.iter().filter(|(health, _)| health.nodes.iter().any(|n| n.node.host == key)).cloned().collect();
+        all.extend(usage::machine(&there, &host.name, app.machines.now(&key, now), open, &mut pending, now));
     }
+    all.extend(usage::lagging(&held, open, &mut pending, now));
     all.extend(etcd.and_then(|etcd| health::etcd_unwell(etcd.is_unwell, etcd.sentence, &project, (open, &mut pending, now))));
     pending.forget(now);
     let days = thresholds.holding(&project, None).value(Threshold::CertificateDays);

@@ -20,7 +20,7 @@ const RENEW_DAYS_LEFT: i64 = 60;
 pub async fn all(app: &App) -> Result<()> {
     let others = app.agent.others();
     join_all(others.iter().map(|known| keep(app, known))).await;
-    if others.is_empty() { Ok(()) } else { tunnels::update_if_changed(app).await }
+    if others.is_empty() && app.options.shared_address.floating.is_none() { Ok(()) } else { tunnels::update_if_changed(app).await }
 }
 
 async fn keep(app: &App, known: &Known) {
@@ -31,7 +31,7 @@ async fn keep(app: &App, known: &Known) {
     let kept = async {
         let host = store::hosts::get(&mut *app.store.read().await?, &known.host.id).await?;
         fence(app, &host).await?;
-        renew(app, &host).await?;
+        renew(app, &host, known.seen.has_names).await?;
         if known.seen.standby == Some(host.standby) { Ok(()) } else { seat(app, &host).await }
     };
     if let Err(e) = kept.await {
@@ -58,9 +58,14 @@ async fn seat(app: &App, host: &Host) -> Result<()> {
     Ok(())
 }
 
-async fn renew(app: &App, host: &Host) -> Result<()> {
-    let Some(member) = host.member.as_ref().filter(|m| m.certificate_until < app.now().plus_days(RENEW_DAYS_LEFT)) else { return Ok(()) };
+/// The names of the endpoints may have changed with each start.
+async fn renew(app: &App, host: &Host, has_names: bool) -> Result<()> {
+    let lacks_names = !has_names && !app.options.shared_address.names().is_empty();
+    let Some(member) = host.member.as_ref().filter(|m| lacks_names || m.certificate_until < app.now().plus_days(RENEW_DAYS_LEFT)) else {
+        return Ok(());
+    };
     let (chain, until) = app.agent.network()?.sign(host, &member.public_key)?;
     app.agent.on(Some(&host.id)).look(&SetCertificate { chain }).await?;
+    app.agent.note(&host.id, |seen| seen.has_names = true);
     hosts::change(app, &host.id, |host| host.member.iter_mut().for_each(|member| member.certificate_until = until)).await
 }

@@ -112,7 +112,7 @@ fn is_well(app: &App, topology: &Topology, route: Option<&RouteStatus>) -> bool 
 }
 
 fn all_run(app: &App, topology: &Topology) -> bool {
-    let runs = |seen: Observed| seen.trouble.is_none() && matches!(seen.state, EngineState::Ready | EngineState::Starting);
+    let runs = |seen: Observed| seen.trouble.is_none() && (seen.serves() || seen.state == EngineState::Starting);
     topology.nodes.iter().all(|n| n.is_fenced() || runs(app.observed(&n.id)))
 }
 
@@ -194,6 +194,10 @@ async fn leads_nowhere(app: &App, cluster: &Cluster, route: Option<&RouteStatus>
 
 /// Does nothing if an operation is working on the cluster.
 async fn start(app: &App, cluster: &Cluster) -> Result<()> {
+    // A start would abandon such an operation halfway.
+    if super::resume_stuck::resume(app, Some(&cluster.id)).await? {
+        return Ok(());
+    }
     match clusters::start(app, &Actor::mainstay(), cluster).await {
         Ok(id) => {
             tracing::info!("cluster {} is not running correctly: starting it ({id})", cluster.name);

@@ -21,9 +21,9 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 async fn measure(app: &App, nodes: Vec<&Node>) -> Result<()> {
-    let Measured { nodes: measured, host } = hosts::measure(app, nodes.clone()).await?;
+    let Measured { nodes: measured, host, .. } = hosts::measure(app, nodes.clone()).await?;
     let now = app.now();
-    app.machine.note(now, host);
+    app.machines.note(None, now, host);
     for Node { id: node, .. } in nodes {
         if let Some(found) = measured.get(node.as_str()) {
             let seen = app.observed(node);

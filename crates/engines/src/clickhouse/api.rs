@@ -55,7 +55,7 @@ pub(super) fn quoted(quote: char, text: &str) -> String {
 }
 
 pub(super) async fn probe(node: &Node, now: Time) -> Observed {
-    match rows_within(node, "asking for its status", "SELECT 1", Duration::from_millis(2500)).await {
+    match rows_within(node, "asking for its status", "SELECT 1", mainstay_drivers::engine::PROBE_TIMEOUT).await {
         Ok(_) => Observed {
             state: EngineState::Ready,
             role: Some(NodeRole::Primary),

@@ -131,6 +131,14 @@ impl WalArchive for Keycloak {
         POSTGRES.pieces(spool, from, to)
     }
 
+    async fn retain(&self, node: &Node, from: u64) -> Result<()> {
+        POSTGRES.retain(&database(node), from).await
+    }
+
+    async fn resume(&self, node: &Node, spool: &Path, after: &mainstay_drivers::wal_archive::Archived) -> Result<Option<String>> {
+        POSTGRES.resume(&database(node), spool, after).await
+    }
+
     async fn release(&self, node: &Node) -> Result<()> {
         POSTGRES.release(&database(node)).await
     }

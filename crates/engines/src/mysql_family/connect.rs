@@ -141,7 +141,9 @@ async fn own(whom: &str, login: MySqlConnectOptions, settings: &str) -> sqlx::Re
 }
 
 pub(super) async fn open(login: MySqlConnectOptions) -> sqlx::Result<Connection> {
-    let conn = timeout(CONNECT, login.connect()).await.unwrap_or_else(|_| Err(late("no answer to the login")))?;
+    // A server on this machine is reachable, so it can only be slow.
+    let limit = if login.get_socket().is_some() { mainstay_drivers::engine::PROBE_TIMEOUT } else { CONNECT };
+    let conn = timeout(limit, login.connect()).await.unwrap_or_else(|_| Err(late("no answer to the login")))?;
     Ok(Connection { conn: Some(conn), runtime: Handle::current() })
 }
 

@@ -24,6 +24,10 @@ pub(super) const STILL: Duration = Duration::from_secs(120);
 
 #[async_trait]
 impl Failover for MariaDb {
+    fn transaction_bytes(&self) -> Option<u64> {
+        Some(crate::mysql_family::gtid::TRANSACTION_BYTES)
+    }
+
     async fn position(&self, node: &Node) -> Result<Position> {
         position(node, &mut admin(node).await?).await
     }

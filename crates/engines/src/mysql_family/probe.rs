@@ -6,6 +6,7 @@ use super::{
     gtid, mysql, parameters, role,
 };
 use crate::common::served_instance;
+use mainstay_drivers::engine::PROBE_TIMEOUT;
 use mainstay_drivers::{
     engine::{Exposure, Node},
     runtime::InstanceState,
@@ -15,10 +16,6 @@ use mainstay_model::{
     engine::WaitingSetting,
     node::{EngineState, NodeRole, Observed},
 };
-use std::time::Duration;
-
-/// Below the three seconds a probe may take.
-const PATIENCE: Duration = Duration::from_millis(2500);
 
 const STANDING: &str = "
 SELECT @@gtid_binlog_pos AS written, @@gtid_slave_pos AS applied,
@@ -26,9 +23,9 @@ SELECT @@gtid_binlog_pos AS written, @@gtid_slave_pos AS applied,
          WHERE USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler')) AS clients";
 
 pub(super) async fn probe(node: &Node, now: Time) -> Observed {
-    match tokio::time::timeout(PATIENCE, look(node, now)).await {
+    match tokio::time::timeout(PROBE_TIMEOUT, look(node, now)).await {
         Ok(observed) => observed,
-        Err(_) => Observed::unknown(now, format!("the server did not answer within {PATIENCE:?}")),
+        Err(_) => Observed::unknown(now, format!("the server did not answer within {PROBE_TIMEOUT:?}")),
     }
 }
 

@@ -142,6 +142,11 @@ impl Engine for Postgres {
     }
 
     /// A `CancelRequest`: the process and its key are those of one server.
+    /// libpq would wait for minutes for a host that is switched off.
+    fn multi_host_options(&self) -> Option<&'static str> {
+        Some("?connect_timeout=3")
+    }
+
     fn told_to_all(&self) -> Option<u32> {
         Some(80_877_102)
     }

@@ -32,8 +32,7 @@ pub(super) async fn lead(node: &Node, session: &Session, spool: &Path) -> Result
     let Some(current) = current.and_then(|timeline| u32::try_from(timeline).ok()).filter(|current| *current > end.timeline) else {
         return Ok(());
     };
-    let history = tokio::fs::read_to_string(node.paths.data.join(format!("pg_wal/{current:08X}.history"))).await.unwrap_or_default();
-    let Some(next) = following(&history, current, &end) else { return Ok(()) };
+    let Some(next) = following(&history(node, current).await, current, &end) else { return Ok(()) };
     let path = |timeline: u32| spool.join(format!("{timeline:08X}{}{PARTIAL}", end.segment));
     let empty = FileSpec { path: path(next), content: vec![], mode: 0o600 };
     node.runtime.put_files(node.installed.user.as_deref(), vec![empty]).await?;
@@ -51,15 +50,25 @@ fn end_of(files: &[(String, u64)]) -> Option<End> {
     Some(End { timeline: u32::from_str_radix(&newest[..8], 16).ok()?, segment: format!("{id:08X}{number:08X}"), at })
 }
 
-/// The timeline after the one that ends just there. Lines are `1<tab>0/5000000<tab>why`.
-fn following(history: &str, current: u32, end: &End) -> Option<u32> {
-    let lines: Vec<(u32, u64)> = history
+/// Empty for the first timeline.
+pub(super) async fn history(node: &Node, timeline: u32) -> String {
+    tokio::fs::read_to_string(node.paths.data.join(format!("pg_wal/{timeline:08X}.history"))).await.unwrap_or_default()
+}
+
+/// The earlier timelines, and where each ends. Lines are `1<tab>0/5000000<tab>why`.
+pub(super) fn ends(history: &str) -> Vec<(u32, u64)> {
+    history
         .lines()
         .filter_map(|line| {
             let mut words = line.split_whitespace();
             Some((words.next()?.parse().ok()?, parse_lsn(words.next()?)?))
         })
-        .collect();
+        .collect()
+}
+
+/// The timeline after the one that ends just there.
+fn following(history: &str, current: u32, end: &End) -> Option<u32> {
+    let lines = ends(history);
     let own = lines.iter().position(|(timeline, until)| *timeline == end.timeline && *until == end.at)?;
     Some(lines.get(own + 1).map_or(current, |(next, _)| *next))
 }

@@ -7,6 +7,7 @@ use super::{
     tools::{parse_lsn, position},
 };
 use crate::common::served_instance;
+use mainstay_drivers::engine::PROBE_TIMEOUT;
 use mainstay_drivers::{
     engine::{Exposure, Node},
     runtime::InstanceState,
@@ -18,9 +19,6 @@ use mainstay_model::{
 };
 use std::time::Duration;
 use tokio_postgres::error::SqlState;
-
-/// Below the three seconds a probe may take.
-const PATIENCE: Duration = Duration::from_millis(2500);
 
 /// A replica that is behind is looked at again after this long, to tell a record in flight from lag.
 const SECOND_LOOK: Duration = Duration::from_millis(50);
@@ -119,9 +117,9 @@ impl Standing {
 }
 
 pub(super) async fn probe(node: &Node, now: Time) -> Observed {
-    match tokio::time::timeout(PATIENCE, look(node, now)).await {
+    match tokio::time::timeout(PROBE_TIMEOUT, look(node, now)).await {
         Ok(observed) => observed,
-        Err(_) => Observed::unknown(now, format!("PostgreSQL did not answer within {PATIENCE:?}")),
+        Err(_) => Observed::unknown(now, format!("PostgreSQL did not answer within {PROBE_TIMEOUT:?}")),
     }
 }
 

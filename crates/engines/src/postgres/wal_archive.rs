@@ -16,14 +16,14 @@ use super::{
     replicate::{drop_slot, ensure_slot},
     restore::recovered,
     short_segment,
-    tools::{SHORT, Tool, arg, environment, parse_lsn, position, remove_dir},
+    tools::{SHORT, Tool, arg, environment, lsn, parse_lsn, position, remove_dir},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
     runtime::{InstanceSpec, Signal},
-    wal_archive::{Keeper, PIECES, Piece, Reach, WalArchive},
+    wal_archive::{Archived, Keeper, PIECES, Piece, Reach, WalArchive},
 };
 use mainstay_model::{Error, Time, backup::Check};
 use std::{
@@ -103,6 +103,37 @@ impl WalArchive for Postgres {
         }
         pieces.sort_by(|a, b| (a.range, &a.name).cmp(&(b.range, &b.name)));
         Ok(pieces)
+    }
+
+    async fn retain(&self, node: &Node, from: u64) -> Result<()> {
+        const ADVANCE: &str = "SELECT pg_replication_slot_advance(slot_name, least($2::text::pg_lsn, pg_last_wal_replay_lsn()))::text
+            FROM pg_replication_slots WHERE slot_name = $1 AND NOT active AND pg_is_in_recovery()
+             AND restart_lsn < least($2::text::pg_lsn, pg_last_wal_replay_lsn())";
+        let session = admin(node).await?;
+        ensure_slot(&session, SLOT).await?;
+        session.execute(ADVANCE, &[&SLOT, &lsn(from)]).await.map(drop).map_err(sql("releasing WAL that was archived"))
+    }
+
+    /// With an empty spool, `pg_receivewal` begins with the segment in which the slot is.
+    async fn resume(&self, node: &Node, _spool: &Path, after: &Archived) -> Result<Option<String>> {
+        const HOLDS: &str = "SELECT EXISTS (SELECT FROM pg_replication_slots, pg_control_init()
+            WHERE slot_name = $1 AND wal_status <> 'lost' AND restart_lsn - (restart_lsn - '0/0') % bytes_per_wal_segment <= $2::text::pg_lsn)";
+        let session = admin(node).await?;
+        let standing = Standing::look(&session).await.map_err(sql("reading the WAL position"))?;
+        let Some(current) = standing.timeline.filter(|_| !standing.recovering) else {
+            return Err(Error::unavailable("position_unknown", format!("{} is not promoted yet", node.plan.name)));
+        };
+        let ends = next_timeline::ends(&next_timeline::history(node, current).await);
+        let continues = |(timeline, until): &(u32, u64)| {
+            position(&standing.system, *timeline, 0).history == after.position.history && *until >= after.position.bytes
+        };
+        if !ends.iter().any(continues) {
+            return Ok(Some("the new primary lacks WAL that was archived already".into()));
+        }
+        let holds: bool = session.query_one_scalar(HOLDS, &[&SLOT, &lsn(after.position.bytes)]).await.map_err(sql("looking for WAL"))?;
+        // What an earlier keeper said is no word about the next one.
+        node.runtime.put_files(node.installed.user.as_deref(), vec![private(log_file(node), String::new())]).await?;
+        Ok((!holds).then(|| "the new primary no longer has the WAL that follows the archive".into()))
     }
 
     async fn release(&self, node: &Node) -> Result<()> {
@@ -292,7 +323,7 @@ fn ended_at(line: &str) -> Option<Time> {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::tools::lsn, *};
+    use super::*;
 
     const SIZE: u64 = 16 << 20;
 

@@ -105,7 +105,7 @@ pub(super) async fn tool(node: &Node, name: &str, target: &str, args: &[&str]) -
 /// Asks nothing that the node would ask the others, one of which may hang.
 pub(super) async fn probe(node: &Node, now: Time) -> Observed {
     let starting = |why: &str| Observed { state: EngineState::Starting, ..Observed::unknown(now, why) };
-    let api = api(node).within(Duration::from_millis(2500));
+    let api = api(node).within(mainstay_drivers::engine::PROBE_TIMEOUT);
     let answer = match api.answer(Method::GET, "/api/health/checks/local-alarms", None).await {
         Ok(answer) => answer,
         Err(e) if e.code == NO_SERVER => return without_server(node, now).await,

@@ -11,6 +11,7 @@ use crate::{
     common::served_instance,
     migrating::{SOURCE, said},
 };
+use mainstay_drivers::engine::PROBE_TIMEOUT;
 use mainstay_drivers::{Result, engine::Node, runtime::InstanceState};
 use mainstay_model::{Error, Secret};
 use redis::{
@@ -23,7 +24,6 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
-const CONNECT: Duration = Duration::from_secs(1);
 const ANSWER: Duration = Duration::from_secs(15);
 
 /// Where a node is reached and as whom; no more than a backup's own threads need to know.
@@ -52,7 +52,7 @@ impl Access {
     /// `INFO` for threads that must not wait on the async side.
     pub fn info_blocking(&self) -> Result<Info> {
         let look = || {
-            let mut link = self.client()?.get_connection_with_timeout(CONNECT)?;
+            let mut link = self.client()?.get_connection_with_timeout(ANSWER)?;
             link.set_read_timeout(Some(ANSWER))?;
             redis::cmd("INFO").query::<String>(&mut link)
         };
@@ -72,7 +72,7 @@ pub(super) async fn admin(node: &Node) -> Result<Session> {
 
 /// One whose questions take as long as that.
 pub(super) async fn admin_within(node: &Node, answer: Duration) -> Result<Session> {
-    let link = link(node, CONNECT, answer).await.map_err(|e| reading(&node.plan.name, "logging in", &e))?;
+    let link = link(node, ANSWER, answer).await.map_err(|e| reading(&node.plan.name, "logging in", &e))?;
     Ok(Session { link, whom: node.plan.name.clone() })
 }
 
@@ -98,7 +98,7 @@ pub(super) async fn admin_if_running(node: &Node) -> Result<Option<Session>> {
 
 /// The caller limits the time: a server that answers slowly does not hang.
 pub(super) async fn try_admin(node: &Node) -> RedisResult<MultiplexedConnection> {
-    link(node, ANSWER, ANSWER).await
+    link(node, PROBE_TIMEOUT, PROBE_TIMEOUT).await
 }
 
 async fn link(node: &Node, login: Duration, answer: Duration) -> RedisResult<MultiplexedConnection> {

@@ -11,6 +11,7 @@ use super::{
     keydb, parameters, role,
 };
 use crate::common::served_instance;
+use mainstay_drivers::engine::PROBE_TIMEOUT;
 use mainstay_drivers::{
     engine::{Exposure, Node},
     runtime::InstanceState,
@@ -21,15 +22,11 @@ use mainstay_model::{
     node::{EngineState, NodeRole, Observed},
 };
 use redis::{ErrorKind, RedisError, aio::MultiplexedConnection};
-use std::time::Duration;
-
-/// Below the three seconds a probe may take.
-const PATIENCE: Duration = Duration::from_millis(2500);
 
 pub(super) async fn probe(node: &Node, now: Time) -> Observed {
-    match tokio::time::timeout(PATIENCE, look(node, now)).await {
+    match tokio::time::timeout(PROBE_TIMEOUT, look(node, now)).await {
         Ok(observed) => observed,
-        Err(_) => Observed::unknown(now, format!("the server did not answer within {PATIENCE:?}")),
+        Err(_) => Observed::unknown(now, format!("the server did not answer within {PROBE_TIMEOUT:?}")),
     }
 }
 

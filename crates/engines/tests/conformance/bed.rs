@@ -304,7 +304,9 @@ impl Bed {
     }
 
     pub async fn look(&self, node: &Node) -> Observed {
-        saw(self.engine.probe(node, Time::default()).await)
+        // As the agent does.
+        let seen = tokio::time::timeout(Duration::from_secs(3), self.engine.probe(node, Time::default())).await;
+        saw(seen.unwrap_or_else(|_| Observed::unknown(Time::default(), "no answer within 3 s")))
     }
 
     pub async fn stop(&self, node: &Node) {

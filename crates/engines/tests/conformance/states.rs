@@ -4,7 +4,7 @@ use crate::bed::*;
 use mainstay_drivers::engine::Node;
 use mainstay_model::node::{EngineState, NodeRole, Observed};
 use rustix::process::Signal;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_probe_tells_every_state_apart() {
@@ -58,23 +58,17 @@ async fn moves_on(bed: &Bed, node: &Node) {
     assert!(after.bytes >= before.bytes);
 }
 
-/// A process that hangs is not known to be anything.
+/// A process that hangs is not known to be anything, and a probe gets the answer of one that is only slow.
 async fn frozen(bed: &Bed, node: &Node) {
     bed.signal(node, Signal::STOP).await;
-    for _ in 0..2 {
-        let begun = Instant::now();
-        let seen = bed.look(node).await;
-        let took = begun.elapsed();
-        // Woken before anything can fail.
-        if seen.state != EngineState::Unknown || took > Duration::from_millis(3200) {
-            bed.signal(node, Signal::CONT).await;
-            panic!("a frozen server is {seen:?} after {took:?}");
-        }
-        assert_nothing_good(&seen, EngineState::Unknown);
-        assert!(seen.detail.is_some());
-    }
-    bed.signal(node, Signal::CONT).await;
-    bed.wait(node, &served(node), is_primary).await;
+    let wake = async {
+        let seen = [bed.look(node).await, bed.look(node).await];
+        bed.signal(node, Signal::CONT).await;
+        seen
+    };
+    let (late, meanwhile) = tokio::join!(bed.engine.probe(node, mainstay_model::Time::default()), wake);
+    meanwhile.iter().for_each(|seen| assert_nothing_good(seen, EngineState::Unknown));
+    assert!(is_primary(&late), "{late:?}");
 }
 
 /// The runtime brings a crashed server back; where it may not, that is told.

@@ -16,7 +16,7 @@ fn now() -> Time {
 
 fn host(dir: &Path, ca: &Authority, roles: &[Role], at: Time) -> Identity {
     let identity = Identity::of(dir);
-    identity.install(&ca.sign_host(&identity.public_key().unwrap(), [10, 0, 0, 2].into(), roles, at).unwrap().0).unwrap();
+    identity.install(&ca.sign_host(&identity.public_key().unwrap(), [10, 0, 0, 2].into(), roles, &[], at).unwrap().0).unwrap();
     identity
 }
 
@@ -35,7 +35,8 @@ async fn only_the_hosts_and_nodes_of_the_table() {
     let (ca, other_ca) = (Authority::open(&dir("ca"), now()).unwrap(), Authority::open(&dir("other-ca"), now()).unwrap());
     let (own, friend, gateway, at) = (HostId::new(), HostId::new(), addr(&fresh()), addr(&node.at));
     host(world.dir.path(), &ca, &[Role::Host(&own), Role::ControlPlane], now());
-    let table = Tunnels { listen: Some(gateway), far: vec![], near: vec![NearNode { address: at, from: vec![friend.clone()] }] };
+    let table =
+        Tunnels { listen: Some(gateway), far: vec![], near: vec![NearNode { address: at, from: vec![friend.clone()] }], floating: None };
     assert!(world.client.set_tunnels(&table).await.unwrap().is_empty());
 
     let good = host(&dir("good"), &ca, &[Role::Host(&friend)], now());
@@ -64,7 +65,7 @@ fn a_certificate_for_another_key_replaces_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (ca, id) = (Authority::open(&dir.path().join("ca"), now()).unwrap(), HostId::new());
     let (one, other) = (host(&dir.path().join("one"), &ca, &[Role::Host(&id)], now()), Identity::of(&dir.path().join("other")));
-    let foreign = ca.sign_host(&other.public_key().unwrap(), [10, 0, 0, 2].into(), &[Role::Host(&id)], now()).unwrap().0;
+    let foreign = ca.sign_host(&other.public_key().unwrap(), [10, 0, 0, 2].into(), &[Role::Host(&id)], &[], now()).unwrap().0;
     assert!(one.install(&foreign).is_err() && one.install("").is_err());
 }
 
@@ -74,7 +75,7 @@ async fn a_gate_closes_by_itself_and_stays_closed_through_a_restart() {
     world.client.set(&mainstay_model::route::ClusterRoute { hold_ms: 0, ..route(listen.clone(), led_to(&node)) }).await.unwrap();
     let mut session = tokio::net::TcpStream::connect(addr(&listen)).await.unwrap();
     greeting(&mut session).await.unwrap();
-    let gate = |ms: u64| [Gate { address: addr(&node.at), until: boot_time() + ms }];
+    let gate = |ms: u64| [Gate { address: addr(&node.at), until: boot_time() + ms, freezes: false }];
     world.client.set_gates(&id, &gate(60_000)).await.unwrap();
     assert!(echoes(&mut session, "leased").await);
     world.client.set_gates(&id, &gate(100)).await.unwrap();
@@ -87,4 +88,35 @@ async fn a_gate_closes_by_itself_and_stays_closed_through_a_restart() {
     assert!(reached(1, &listen).await.is_none(), "a gateway that was restarted does not know of any lease");
     world.client.set_gates(&id, &[]).await.unwrap();
     assert!(reached(1, &listen).await.is_some());
+}
+
+#[tokio::test]
+#[allow(clippy::disallowed_methods, reason = "a process stands for an engine")]
+async fn a_node_is_frozen_while_its_own_gate_is_closed() {
+    struct Engine(std::process::Child);
+    impl Drop for Engine {
+        fn drop(&mut self) {
+            let _ = (self.0.kill(), self.0.wait());
+        }
+    }
+    let (mut world, id, address) = (World::new().await, NodeId::new(), addr(&fresh()));
+    let listener = std::os::fd::OwnedFd::from(std::net::TcpListener::bind(address).unwrap());
+    let engine = Engine(std::process::Command::new("sleep").arg("600").stdin(listener).spawn().unwrap());
+    let is_frozen = || procfs::process::Process::new(engine.0.id().cast_signed()).unwrap().stat().unwrap().state == 'T';
+    let gate = |ms: u64, freezes| [Gate { address, until: boot_time() + ms, freezes }];
+
+    world.client.set_gates(&id, &gate(0, false)).await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_millis(2500)).await;
+    assert!(!is_frozen(), "a gate to another host's node freezes nothing");
+    world.client.set_gates(&id, &gate(100, true)).await.unwrap();
+    mainstay_testkit::eventually("it is frozen", async || is_frozen()).await;
+    world.client.set_gates(&id, &gate(60_000, true)).await.unwrap();
+    assert!(!is_frozen(), "its lease was renewed");
+
+    world.client.set_gates(&id, &gate(0, true)).await.unwrap();
+    mainstay_testkit::eventually("it is frozen again", async || is_frozen()).await;
+    world.stop().await;
+    world.start(100).await;
+    world.client.set_gates(&id, &[]).await.unwrap();
+    assert!(!is_frozen(), "a gateway that was restarted lets it go on");
 }

@@ -62,6 +62,22 @@ Example:
     /// Allow new nodes on a drained host again
     #[command(after_help = "Nodes that were moved away do not move back.\n\nExample:\n  mainstay host undrain db2")]
     Undrain(One),
+    /// Move all nodes of a host to another host, and remove the old host
+    #[command(after_help = "\
+Add the new host first; see `mainstay host token`. If the old host answers, its nodes are moved as by `host drain`.
+If it does not answer, it is removed, and its replicas are rebuilt on the new host.
+
+Example:
+  mainstay host replace db2 db4")]
+    Replace {
+        /// Name or ID of the host to remove
+        old: String,
+        /// Name or ID of the host that gets its nodes
+        new: String,
+        /// Go on although the old host does not answer and has primaries, and give up their data
+        #[arg(long)]
+        gone: bool,
+    },
     /// Remove a host; its certificate is no longer accepted
     #[command(after_help = "\
 Drain the host first. Afterwards, stop Mainstay on that machine.
@@ -159,6 +175,18 @@ pub enum CoordinationVerb {
         after_help = "Mainstay starts etcd as soon as three hosts have the package etcd-server.\n\nExample:\n  mainstay coordination show"
     )]
     Show,
+    /// Change how long a primary's host may be silent before a replica takes over
+    #[command(after_help = "\
+A longer lease tolerates longer stalls and restarts of a host, and makes every failover slower by as much.
+All hosts must answer. Databases keep running; for a few seconds there is no automatic failover.
+
+Example:
+  mainstay coordination set --lease 15s")]
+    Set {
+        /// From 4.5s (the default) to 60s
+        #[arg(long, value_name = "TIME", value_parser = lease)]
+        lease: f64,
+    },
     /// Start etcd anew, if a member has lost its data or does not start
     #[command(after_help = "\
 All hosts must answer. Databases keep running; for a few seconds there is no automatic failover.
@@ -166,4 +194,10 @@ All hosts must answer. Databases keep running; for a few seconds there is no aut
 Example:
   mainstay coordination rebuild")]
     Rebuild,
+}
+
+/// Seconds.
+fn lease(text: &str) -> Result<f64, String> {
+    let seconds = text.trim().trim_end_matches('s').trim_end().parse().or_else(|_| super::duration(text).map(|time| time.as_secs_f64()));
+    seconds.ok().filter(|seconds: &f64| seconds.is_finite()).ok_or_else(|| "expected seconds, such as 15 or 7.5s".into())
 }

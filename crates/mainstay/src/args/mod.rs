@@ -80,7 +80,7 @@ pub enum Command {
     /// Run a demo on this machine: create, back up, damage and restore clusters
     Demo(process::Demo),
     /// Show clusters, active alerts and running operations
-    #[command(after_help = "Example:\n  mainstay status")]
+    #[command(after_help = "On a host that runs only an agent, it shows what that host knows by itself.\n\nExample:\n  mainstay status")]
     Status,
     /// Show the available database engines
     Engine(nouns::Engine),

@@ -22,6 +22,8 @@ Events:
   storage_unwell    a backup storage failed its check
   restore_done, promotion_done, resync_done, upgrade_done, migration_done, failover
   alert_raised, alert_cleared
+  heartbeat         a request every minute, for a monitoring service that warns when the requests stop;
+                    only for a webhook without other events, and not a part of all
 
 A webhook receives a POST request with a JSON body and these headers:
   Mainstay-Event      the event

@@ -48,6 +48,16 @@ pub struct Up {
     /// `mainstay cluster move-endpoint` moves the endpoint of an existing cluster to this address.
     #[arg(long, value_name = "IP")]
     pub endpoint_address: Option<IpAddr>,
+    /// DNS name for the endpoints of all hosts, such as db.example.com; it is used in all URLs and certificates
+    ///
+    /// Point it at the floating address or at a load balancer.
+    #[arg(long, value_name = "NAME", requires = "endpoint_address")]
+    pub endpoint_name: Option<String>,
+    /// IP address that moves between the hosts, for example with keepalived; the endpoints of all hosts listen on it too
+    ///
+    /// Each host answers on http://HOST:8425/ whether it should have the address.
+    #[arg(long, value_name = "IP", requires = "endpoint_address")]
+    pub floating_address: Option<IpAddr>,
     /// IP address at which other machines reach this one, to add them as hosts; it is remembered
     ///
     /// Hosts talk to each other on the ports 8421 and 8424, with mutual TLS. See `mainstay host token`.

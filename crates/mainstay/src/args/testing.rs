@@ -16,7 +16,7 @@ pub struct TestFlags {
     /// Period of a background task, such as archive_wal=3s; may be repeated
     #[arg(long, hide = true, value_name = "NAME=TIME", value_parser = task_period)]
     task_period: Vec<(String, Duration)>,
-    /// Processor and disk priority of backups and restore tests on this host
+    /// Whether backups and restore tests on this host leave one processor free
     #[arg(long, hide = true, value_enum, default_value_t = Priority::Low)]
     backup_priority: Priority,
 }

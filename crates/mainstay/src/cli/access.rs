@@ -115,7 +115,8 @@ impl Show for Credentials {
             &rows
                 .into_iter()
                 .chain(tls_url)
-                .chain(self.all_hosts_url.iter().map(|url| ("url with all hosts", url.clone())))
+                .chain((!self.addresses.is_empty()).then(|| ("address on each host", self.addresses.join(", "))))
+                .chain(self.all_hosts_url.iter().map(|url| ("libpq url with all hosts", url.clone())))
                 .chain(self.note.iter().map(|note| ("note", note.clone())))
                 .collect::<Vec<_>>(),
         )

@@ -6,11 +6,15 @@ use crate::{
     output::{Show, grid, or_dash, yes_no},
     session::{Ask, Session, nothing},
 };
-use mainstay_api_types::{Cluster, Coordination, FailoverTimeline, HostFailover};
+use mainstay_api_types::{ChangeCoordination, Cluster, Coordination, FailoverTimeline, HostFailover};
 
 pub async fn run(s: &Session, verb: CoordinationVerb) -> Outcome {
     let shown: Option<Coordination> = match verb {
         CoordinationVerb::Show => Some(s.get("/coordination").await?),
+        CoordinationVerb::Set { lease } => {
+            s.at_once(Ask::patch("/coordination", &ChangeCoordination { lease_seconds: lease }), &format!("set the lease to {lease} s"))
+                .await?
+        }
         CoordinationVerb::Rebuild => s.unchecked(Ask::post("/coordination/rebuild", &nothing()), "start etcd anew").await?,
     };
     shown.map_or(Ok(()), |shown| s.show(&shown)).map(|()| Exit::Done)
@@ -41,6 +45,7 @@ fn timeline(t: &FailoverTimeline) -> String {
 impl Show for Coordination {
     fn people(&self) -> String {
         let members = grid(&["etcd on host", "answers"], self.members.iter().map(|m| vec![m.host.clone(), or_dash(m.answers, yes_no)]));
-        if self.members.is_empty() { self.sentence.clone() } else { format!("{}\n\n{members}", self.sentence) }
+        let head = format!("{}\nlease of a primary: {} s", self.sentence, self.lease_seconds);
+        if self.members.is_empty() { head } else { format!("{head}\n\n{members}") }
     }
 }

@@ -8,7 +8,8 @@ use crate::{
     session::{Ask, Session, nothing},
 };
 use mainstay_api_types::{
-    ChangeHost, CreateHostToken, Host, HostDrain, HostMove, HostRemoved, HostToken, OperationStatus, Plan, RemoveHost,
+    ChangeHost, CreateHostToken, Host, HostDrain, HostMove, HostRemoved, HostReplacement, HostToken, OperationStatus, Plan, RemoveHost,
+    ReplaceHost,
 };
 use mainstay_client::segment;
 use mainstay_model::text::count;
@@ -40,6 +41,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         }
         Verb::Drain(one) => drain(s, &one.host).await?,
         Verb::Undrain(one) => change(s, &one.host, ChangeHost { drained: Some(false), ..ChangeHost::default() }).await?,
+        Verb::Replace { old, new, gone } => replace(s, &old, new, gone).await?,
         Verb::Remove { one, gone } => remove(s, &one.host, gone).await?,
     }
     Ok(Exit::Done)
@@ -67,16 +69,51 @@ async fn drain(s: &Session, host: &str) -> Outcome<()> {
     if s.common.no_wait {
         s.show(&begun)?;
     } else {
-        for HostMove { project, operation } in std::mem::take(&mut begun.moves) {
-            s.remember(&operation.id);
-            let ended = follow::to_the_end(&s.client.clone().in_project(Some(project)), operation).await?;
-            begun.refused.extend((ended.status != OperationStatus::Succeeded).then(|| Failure::of_operation(&ended).message));
-        }
+        begun.refused.extend(failures(s, begun.moves).await?);
         s.show(&s.get::<Host>(path(&host.id)).await?)?;
     }
     match begun.refused.is_empty() {
         true => Ok(()),
         false => Err(Failure::new(Exit::Failed, format!("nodes are left on host {}: {}", host.name, begun.refused.join(". ")))),
+    }
+}
+
+/// Follows the operations to their ends. Returns why some did not succeed.
+async fn failures(s: &Session, moves: Vec<HostMove>) -> Outcome<Vec<String>> {
+    let mut all = vec![];
+    for HostMove { project, operation } in moves {
+        s.remember(&operation.id);
+        let ended = follow::to_the_end(&s.client.clone().in_project(Some(project)), operation).await?;
+        all.extend((ended.status != OperationStatus::Succeeded).then(|| Failure::of_operation(&ended).message));
+    }
+    Ok(all)
+}
+
+async fn replace(s: &Session, old: &str, new: String, gone: bool) -> Outcome<()> {
+    let Host { id, name, .. } = s.get(path(old)).await?;
+    let ask = Ask::post(format!("{}/replace", path(&id)), &ReplaceHost { with: new.clone(), confirm: Some(name.clone()), gone });
+    if s.is_dry_run() {
+        return s.show(&s.send::<Plan>(&ask, true).await?);
+    }
+    s.confirm(&ask, &name).await?;
+    let HostReplacement { moves, mut refused, mut removed } = s.send(&ask, false).await?;
+    if s.common.no_wait {
+        s.show(&HostDrain { moves, refused: refused.clone() })?;
+    } else {
+        refused.extend(failures(s, moves).await?);
+        if !removed && refused.is_empty() {
+            s.send::<HostRemoved>(&Ask::delete(path(&id), &RemoveHost { confirm: Some(name.clone()), gone: false }), false).await?;
+            removed = true;
+        }
+        s.show(&s.get::<Host>(path(&new)).await?)?;
+    }
+    note(match removed {
+        true => format!("host {name} removed; if that machine still runs, stop Mainstay there with `mainstay down --engines`"),
+        false => format!("host {name} is drained; when it has no nodes, run `mainstay host remove {name}`"),
+    });
+    match refused.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::new(Exit::Failed, format!("not all nodes run on host {new}: {}", refused.join(". ")))),
     }
 }
 
@@ -145,7 +182,7 @@ impl Show for Host {
             ("disk used", disk),
             ("engines", listed(self.engines.iter().map(|(name, versions)| format!("{name} {}", versions.join("/"))).collect())),
             ("nodes", listed(self.nodes.iter().map(|node| format!("{} ({})", node.name, word(&node.role))).collect())),
-            ("Mainstay", or_dash(self.version.clone(), |version| version)),
+            ("Mainstay", or_dash(self.version.clone().zip(self.protocol), |(version, protocol)| format!("{version}, protocol {protocol}"))),
             ("last answer", or_dash(self.answered_at, local)),
         ])
     }

@@ -1,6 +1,7 @@
 //! The verbs, one file a noun: what is asked of the server, and how its answers are shown.
 
 mod access;
+pub mod agent_status;
 mod alert;
 mod assertions;
 mod attached;

@@ -249,7 +249,9 @@ async fn control_plane(common: &Common, from: StorageSpec, backup: Option<&str>,
     if common.server.is_some() {
         return Err(Failure::usage("--control-plane restores Mainstay itself on this machine; use --data-dir instead of --server"));
     }
-    let back = Back::from(recover::rebuild(&from, key, backup, &data_dir_of(common)).await?);
+    let rebuilt = recover::rebuild(&from, key, backup, &data_dir_of(common)).await?;
+    let (hosts, has_ca) = (rebuilt.settled.hosts.join(", "), rebuilt.has_ca);
+    let back = Back::from(rebuilt);
     output::show(&back, common.output.unwrap_or_default())?;
     for name in &back.unseen {
         note(format!("could not check storage {name}"));
@@ -260,6 +262,17 @@ async fn control_plane(common: &Common, from: StorageSpec, backup: Option<&str>,
         ));
     }
     note(format!("next: mainstay up --data-dir {}", back.data_dir.display()));
+    if !hosts.is_empty() {
+        note("add --host-address and --endpoint-address if this machine has another address, and all other flags that Mainstay had");
+        note(match has_ca {
+            true => format!("the hosts {hosts} are taken back when they answer; their databases keep running"),
+            false => format!(
+                "this backup has no CA, so the hosts {hosts} do not trust this one: run `mainstay host token` for each, and the printed \
+                 command there. They keep their names and nodes"
+            ),
+        });
+        note("then, for each cluster that had a replica on the lost machine: mainstay cluster resync NAME");
+    }
     note("then, for each cluster whose data is lost: mainstay restore run BACKUP --to NAME");
     Ok(Exit::Done)
 }

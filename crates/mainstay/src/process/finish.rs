@@ -35,6 +35,8 @@ struct Started {
     program: PathBuf,
     env: BTreeMap<String, String>,
     endpoint_address: Option<IpAddr>,
+    #[serde(default)]
+    shared_address: mainstay_model::fleet::SharedAddress,
     log_spool_bytes: u64,
     engine_user: Option<String>,
     engine_dirs: Vec<PathBuf>,
@@ -51,6 +53,7 @@ pub fn note(config: &up::Config, data_dir: &Path) -> Result<()> {
         program: std::env::current_exe()?,
         env: PLACES.iter().filter_map(|name| Some((name.to_string(), std::env::var(name).ok()?))).collect(),
         endpoint_address: config.endpoint_address,
+        shared_address: config.shared_address.clone(),
         log_spool_bytes: config.log_spool_bytes,
         engine_user: config.engine_user.clone(),
         engine_dirs: config.engine_dirs.clone(),
@@ -69,6 +72,7 @@ pub async fn run(data_dir: &Path) -> Result<()> {
     let started = started(&data_dir)?;
     let config = up::Config {
         endpoint_address: started.endpoint_address,
+        shared_address: started.shared_address,
         log_spool_bytes: started.log_spool_bytes,
         engine_user: started.engine_user,
         copy_again_after: started.copy_again_after,

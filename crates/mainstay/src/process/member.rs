@@ -51,7 +51,14 @@ pub async fn join(asked: Join, data_dir: &Path) -> Result<()> {
     let identity = Identity::of(&data_dir);
     let name = asked.name.unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned());
     let has_nodes = std::fs::read_dir(data_dir.join("agent/nodes")).is_ok_and(|mut nodes| nodes.next().is_some());
-    let verb = peers::Join { secret: token.secret, public_key: identity.public_key()?, name, address, has_nodes };
+    let verb = peers::Join {
+        secret: token.secret,
+        public_key: identity.public_key()?,
+        name,
+        address,
+        has_nodes,
+        protocol: mainstay_rpc::PROTOCOL,
+    };
     let joined = mainstay_rpc::Agent::dialing(dial, "the connection was lost; run this command again").look(&verb).await?;
     identity.install(&joined.chain)?;
     // It may be of another installation. A standby gets it again.
@@ -135,6 +142,8 @@ pub(super) async fn run(
     let lock = data_dir::Lock::take(&data_dir)?;
     let damaged = |_| Error::integrity(format!("{} is damaged; join again", file(&data_dir).display()));
     let Membership { name, address, first_host, .. } = serde_json::from_slice(&std::fs::read(file(&data_dir))?).map_err(damaged)?;
+    // The package's empty installation may have left it.
+    let _ = std::fs::remove_file(data_dir.join("server.json"));
     let listener = network::listen(address, "if this machine has another address now, join again").await?;
     let [chain, key, _] = Identity::of(&data_dir).files();
     TlsNotes { names: vec![], given: Some((chain, key)), clients: tls::of_clients() }.write(&tls::authority_dir(&data_dir))?;
@@ -151,6 +160,7 @@ pub(super) async fn run(
     let served = tokio::select! {
         served = network::serve(listener, &data_dir, admit) => served,
         lost = lock.lost(&data_dir) => Err(lost),
+        never = serving.agent.watch_first_host(Arc::new(mainstay_notifiers::OpenNotifiers)) => match never {},
         () = shutdown.cancelled() => Ok(()),
     };
     serving.end().await;

@@ -37,8 +37,8 @@ const TO_JOIN: Duration = Duration::from_secs(30);
 const LISTEN_AGAIN: Duration = Duration::from_secs(15);
 const RENEW_EVERY: Duration = Duration::from_secs(86_400);
 
-/// The data directory.
-pub struct Hosts(pub PathBuf);
+/// The data directory, and the names that clients use for the endpoints of all hosts.
+pub struct Hosts(pub PathBuf, pub Vec<String>);
 
 impl Hosts {
     fn authority(&self) -> Result<Authority> {
@@ -47,8 +47,9 @@ impl Hosts {
 
     fn sign_own(&self, first: &HostId, address: IpAddr) -> Result<()> {
         let identity = Identity::of(&self.0);
-        identity
-            .install(&self.authority()?.sign_host(&identity.public_key()?, address, &[Role::ControlPlane, Role::Host(first)], up::now())?.0)
+        identity.install(
+            &self.authority()?.sign_host(&identity.public_key()?, address, &[Role::ControlPlane, Role::Host(first)], &[], up::now())?.0,
+        )
     }
 }
 
@@ -63,7 +64,13 @@ impl Network for Hosts {
     }
 
     fn sign(&self, host: &Host, public_key: &str) -> Result<(String, Time)> {
-        self.authority()?.sign_host(public_key, host.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), &[Role::Host(&host.id)], up::now())
+        self.authority()?.sign_host(
+            public_key,
+            host.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+            &[Role::Host(&host.id)],
+            &self.1,
+            up::now(),
+        )
     }
 }
 
@@ -110,7 +117,7 @@ where
 pub async fn open(app: &Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: &Path, shutdown: &CancellationToken) -> Result<()> {
     let first = mainstay_control::state::hosts::first(app).await?;
     let Some(address) = first.address else { return Ok(()) };
-    let hosts = Hosts(data_dir.into());
+    let hosts = Hosts(data_dir.into(), vec![]);
     let renew = move || {
         if let Err(e) = hosts.sign_own(&first.id, address) {
             tracing::error!(inside = e.inside, "the certificate of this host could not be renewed: {e}");

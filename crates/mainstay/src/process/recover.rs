@@ -5,7 +5,7 @@
 //! last: a data directory either has no control plane or a whole one, whenever this is interrupted.
 
 use super::{data_dir, orphans, up};
-use mainstay_agent::{DATABASE, INSTALLATION, KEY, recovery};
+use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY, recovery};
 use mainstay_control::requests::reconcile::{self, Origin, found::Settled};
 use mainstay_drivers::{
     progress::Progress,
@@ -51,6 +51,8 @@ pub struct Rebuilt {
     pub data_dir: PathBuf,
     pub backup: FoundBackup,
     pub settled: Settled,
+    /// Backups of earlier versions do not have it.
+    pub has_ca: bool,
 }
 
 /// Brings the control plane back into a data directory that has none.
@@ -68,8 +70,9 @@ pub async fn rebuild(spec: &StorageSpec, key: &Secret, backup: Option<&str>, dir
     let open = storages.open(&recovery::reference(&there, &repository.project, &repository.cluster, key), false).await?;
     open.get(&backup.snapshot, Arc::new(Files { dir: staging.clone() }), &Progress::default()).await?;
     let settled = settle(storages, spec, backup, &staging, &dir).await?;
+    let has_ca = publish_ca(&staging, &super::tls::authority_dir(&dir))?;
     publish(&staging, &dir)?;
-    Ok(Rebuilt { data_dir: dir, backup: backup.clone(), settled })
+    Ok(Rebuilt { data_dir: dir, backup: backup.clone(), settled, has_ca })
 }
 
 /// The newest copy of the one control plane there is; with several in the place one has to be named.
@@ -149,6 +152,23 @@ async fn settle(storages: &dyn Storages, spec: &StorageSpec, backup: &FoundBacku
     settled
 }
 
+/// Other hosts and clients trust only this CA. One that an empty installation has made here is kept beside it. Returns whether there
+/// is a CA now that they may know.
+fn publish_ca(staging: &Path, tls: &Path) -> Result<bool> {
+    if !CA.iter().all(|name| staging.join(name).exists()) {
+        return Ok(CA.iter().all(|name| tls.join(name).exists()));
+    }
+    data_dir::private(tls)?;
+    for name in CA {
+        let (recovered, file) = (std::fs::read(staging.join(name))?, tls.join(name));
+        if std::fs::read(&file).is_ok_and(|there| there != recovered) {
+            std::fs::rename(&file, tls.join(format!("{name}.before-recovery")))?;
+        }
+        data_dir::write_secret(&file, &recovered)?;
+    }
+    Ok(true)
+}
+
 /// The database last: with it the control plane is there.
 fn publish(staging: &Path, dir: &Path) -> Result<()> {
     let agent = dir.join("agent");
@@ -201,7 +221,7 @@ impl Sink for Files {
         Err(foreign(entry))
     }
     fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let known = [INSTALLATION, KEY, DATABASE].into_iter().find(|name| entry.path == Path::new(name));
+        let known = [INSTALLATION, KEY, DATABASE].into_iter().chain(CA).find(|name| entry.path == Path::new(name));
         let path = self.dir.join(known.ok_or_else(|| foreign(entry))?);
         Ok(Box::new(Writing(OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?)))
     }

@@ -36,6 +36,8 @@ pub struct Shared {
     listen: SocketAddr,
     public_url: Option<String>,
     has_endpoint_address: bool,
+    #[serde(default)]
+    shared_address: mainstay_model::fleet::SharedAddress,
     log_spool_bytes: u64,
     copy_again_after: u32,
     storage_roots: Vec<PathBuf>,
@@ -108,6 +110,7 @@ impl Seat {
             listen,
             public_url,
             has_endpoint_address,
+            shared_address: config.shared_address.clone(),
             log_spool_bytes,
             copy_again_after,
             storage_roots,
@@ -140,10 +143,11 @@ impl Seat {
         data_dir::private(&tls::authority_dir(data_dir))?;
         ca_files(data_dir).iter().zip(&shared.ca).try_for_each(|(file, pem)| data_dir::write_secret(file, pem.reveal().as_bytes()))?;
         let is_same = shared.listen.ip().is_loopback() || shared.listen.ip().is_unspecified();
-        let Shared { public_url, log_spool_bytes, copy_again_after, storage_roots, etcd, .. } = shared;
+        let Shared { shared_address, public_url, log_spool_bytes, copy_again_after, storage_roots, etcd, .. } = shared;
         Ok(up::Config {
             listen: if is_same { shared.listen } else { (address, shared.listen.port()).into() },
             endpoint_address: shared.has_endpoint_address.then_some(address),
+            shared_address,
             public_url,
             log_spool_bytes,
             copy_again_after,

@@ -106,6 +106,7 @@ fn names(config: &Config, host_name: &str) -> Vec<String> {
     let is_name = |host: &&str| !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'.');
     let host_name = Some(host_name).filter(is_name).map(String::from);
     let mut names: Vec<String> = public.into_iter().chain(address.map(|a| a.to_string())).chain(host_name).collect();
+    names.extend(config.shared_address.names());
     names.extend(["localhost".into(), Ipv4Addr::LOCALHOST.to_string(), Ipv6Addr::LOCALHOST.to_string()]);
     names
 }

@@ -34,6 +34,7 @@ pub struct Config {
     pub data_dir: PathBuf,
     pub listen: SocketAddr,
     pub endpoint_address: Option<IpAddr>,
+    pub shared_address: fleet::SharedAddress,
     /// Where other hosts reach this one. It is remembered.
     pub host_address: Option<IpAddr>,
     /// The members of the user's own etcd, and the login there.
@@ -61,6 +62,7 @@ impl Config {
             data_dir,
             listen: (Ipv4Addr::LOCALHOST, 0).into(),
             endpoint_address: None,
+            shared_address: Default::default(),
             host_address: None,
             etcd: None,
             store_file: None,
@@ -359,6 +361,7 @@ pub(super) async fn open_app(
         certificate,
         ca_certificate: std::fs::read_to_string(Authority::certificate_file(&tls::authority_dir(data_dir))).ok(),
         endpoint_address: config.endpoint_address,
+        shared_address: config.shared_address.clone(),
         log_spool_bytes: config.log_spool_bytes,
         own_addresses: vec![listen],
         default_storage: local_storage(&seat.and_then(Seat::elsewhere).map_or(data_dir.into(), |(dir, _)| dir)),
@@ -375,7 +378,7 @@ pub(super) async fn open_app(
     let notifiers = Arc::new(mainstay_notifiers::OpenNotifiers);
     let parts = Parts { store, agent, clock: Arc::new(SystemClock), options, runner_options: RunnerOptions::default(), notifiers };
     let app = App::open(parts).await?;
-    hosts::open(&app, Arc::new(network::Hosts(data_dir.into())), config.host_address).await?;
+    hosts::open(&app, Arc::new(network::Hosts(data_dir.into(), config.shared_address.names())), config.host_address).await?;
     Ok(app)
 }
 

@@ -2,15 +2,16 @@
 
 use mainstay_drivers::{
     engine::{Chunking, NodePlan},
+    notifier::NotifierSpec,
     runtime::{HostFacts, Usage},
     storage::{RepositoryRef, Stored},
 };
 use mainstay_model::{
-    BackupId, NodeId, Time,
+    BackupId, HostId, NodeId, ProjectId, Time,
     assertion::Assertion,
     backup::{Check, Facts},
     engine::EngineEntry,
-    node::Position,
+    node::{Observed, Position},
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
@@ -111,6 +112,11 @@ pub struct Done {}
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Description {
     pub version: String,
+    #[serde(default = "first_protocol")]
+    pub protocol: u32,
+    /// The process ID of a gateway that an older version has started.
+    #[serde(default)]
+    pub old_gateway: Option<i32>,
     pub host_name: String,
     pub host: HostFacts,
     pub engines: Vec<EngineEntry>,
@@ -120,6 +126,59 @@ pub struct Description {
     pub storage_kinds: Vec<String>,
     /// By engine name, for every engine in the list, available or not.
     pub facts: BTreeMap<String, EngineFacts>,
+}
+
+/// Of hosts that do not name theirs.
+pub(super) fn first_protocol() -> u32 {
+    1
+}
+
+/// What a host needs to send the alert that the first host is silent.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Watch {
+    /// The names of the first host and of this one.
+    pub first: String,
+    pub own: String,
+    /// The other host that watches, and whether that one sends first.
+    pub partner: Option<(HostId, bool)>,
+    pub channels: Vec<WatchChannel>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct WatchChannel {
+    pub project: ProjectId,
+    pub spec: NotifierSpec,
+    pub wants_resolved: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct HostReport {
+    /// For how long the control plane has not called, at most since the agent started.
+    pub first_host_silent_seconds: u32,
+    /// `None` without an etcd.
+    pub etcd_answers: Option<bool>,
+    pub nodes: Vec<ReportedNode>,
+    pub primaries: Vec<ReportedPrimary>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ReportedNode {
+    pub name: String,
+    pub cluster: String,
+    pub is_fenced: bool,
+    pub seen: Observed,
+}
+
+/// The primary of a cluster with automatic failover, as etcd last named it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ReportedPrimary {
+    pub name: String,
+    /// Of its host.
+    pub address: Option<IpAddr>,
+    /// False during a failover.
+    pub is_open: bool,
+    /// The primaries that it has replaced, as far as the control plane has not dealt with them.
+    pub replaced: Vec<String>,
 }
 
 /// What the control plane needs to know of an engine and users do not see.
@@ -132,6 +191,12 @@ pub struct EngineFacts {
     pub tls_url: String,
     #[serde(default)]
     pub login_note: Option<String>,
+    /// What follows a URL with several hosts, if the engine's clients accept one.
+    #[serde(default)]
+    pub multi_host_options: Option<String>,
+    /// What a transaction counts in positions, if the engine counts those and not bytes.
+    #[serde(default)]
+    pub transaction_bytes: Option<u64>,
     pub download_extension: String,
     /// Whether its point can be decided together with others'.
     pub consistent: bool,
@@ -204,6 +269,8 @@ pub struct Given {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Measured {
+    #[serde(default = "first_protocol")]
+    pub protocol: u32,
     pub nodes: BTreeMap<String, NodeMeasured>,
     /// The machine, with the file system of the agent's own data.
     #[serde(default)]

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 verbs! {
     /// The caller becomes a host. With the key of a host that is known, it stays that one.
-    Join { secret: Secret, public_key: String, name: String, address: IpAddr, has_nodes: bool } -> Joined;
+    Join { secret: Secret, public_key: String, name: String, address: IpAddr, has_nodes: bool, #[serde(default = "super::first_protocol")] protocol: u32 } -> Joined;
     /// Work in the repository that the ticket stands for. Input and chunks are the frames of the agent's `relay`.
     UseRepository { ticket: Secret, work: RepositoryWork } -> Done;
     /// A capture on another host takes part in a group's barrier, for as long as its input is open.
@@ -16,7 +16,7 @@ verbs! {
 }
 
 /// What hosts may ask of each other, the first one or not.
-pub const OF_EVERY_HOST: [&str; 3] = [super::Promise::NAME, super::Seal::NAME, super::CopyNode::NAME];
+pub const OF_EVERY_HOST: [&str; 4] = [super::Promise::NAME, super::Seal::NAME, super::CopyNode::NAME, super::CoversFirstHost::NAME];
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Joined {

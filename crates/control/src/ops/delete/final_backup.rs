@@ -47,7 +47,7 @@ pub(super) async fn make(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> 
 fn may_make(app: &App, topology: &Topology) -> Result<()> {
     let primary = topology.primary()?;
     let seen = app.observed(&primary.id);
-    if matches!(seen.state, EngineState::Ready | EngineState::Starting) {
+    if seen.serves() || seen.state == EngineState::Starting {
         return Ok(());
     }
     let why = seen.detail.unwrap_or_else(|| "its database does not run".into());

@@ -162,7 +162,9 @@ pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<
 async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss> {
     probe::look(app, topology).await?;
     let candidate = topology.node(node)?;
-    candidate::may_force(candidate, &app.observed(node), app.last_position(&topology.primary()?.id).as_ref(), app.now())
+    let loss = candidate::may_force(candidate, &app.observed(node), app.last_position(&topology.primary()?.id).as_ref(), app.now())?;
+    let transaction_bytes = app.description().await?.facts.get(&topology.cluster.engine).and_then(|facts| facts.transaction_bytes);
+    Ok(Loss { transaction_bytes, ..loss })
 }
 
 async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -174,7 +176,7 @@ async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
     };
     s.emptied = damage::emptied(&unlogged::unlogged(&cx.world, &topology).await);
     let old = cx.world.observed(&s.old).state;
-    if s.automatic && old == EngineState::Ready {
+    if s.automatic && cx.world.observed(&s.old).serves() {
         return Err(Error::conflict("primary_back", "the old primary answers again, so no other node is promoted"));
     }
     s.ran = !s.automatic && !matches!(old, EngineState::Stopped | EngineState::Crashed);

@@ -65,8 +65,17 @@ pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<
 }
 
 async fn new_rows(app: &App, project: &Project, name: ClusterName, entry: &EngineEntry, version: String) -> Result<Topology> {
-    let deployment =
-        Deployment { name, engine: entry.name.clone(), version, mode: Mode::Single, replicas: 0, port: 0, plan: None, warnings: vec![] };
+    let deployment = Deployment {
+        name,
+        engine: entry.name.clone(),
+        version,
+        mode: Mode::Single,
+        replicas: 0,
+        port: 0,
+        plan: None,
+        hosts: vec![],
+        warnings: vec![],
+    };
     let mut cluster = clusters::cluster_row(app, project, &deployment);
     (cluster.setup.attached, cluster.auto_failover) = (true, false);
     let mut nodes = clusters::node_rows(app, &mut cluster, 1, &[]).await?;

@@ -76,14 +76,16 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
     }
     new.locale.as_deref().map(locale::parse).transpose()?;
     let set = plan::settings::read(&entry, &new.settings)?;
-    requests::settings::check(app, &entry.name, &version, &set, &set).await?;
     if store::clusters::by_name(&mut *app.store.read().await?, &project.id, name.as_str()).await.is_ok() {
         return Err(Error::conflict("name_taken", format!("project {} already has a cluster named {name}", project.name)));
     }
     let plan = plans::choose(app, new.plan.as_deref()).await?;
     let experimental = entry.experimental_note();
-    let mut deployment = Deployment { name, engine: entry.name, version, mode, replicas, port: entry.default_port, plan, warnings: vec![] };
-    let Placement { mut warnings, .. } = hosts(app, project, &deployment, new).await?;
+    let mut deployment =
+        Deployment { name, engine: entry.name, version, mode, replicas, port: entry.default_port, plan, hosts: vec![], warnings: vec![] };
+    let Placement { mut warnings, hosts, .. } = hosts(app, project, &deployment, new).await?;
+    requests::settings::check(app, (&deployment.engine, &deployment.version), &hosts, &set, &set).await?;
+    deployment.hosts = hosts;
     if app.agent.is_alone() {
         let host = app.description().await?.host;
         warnings.extend(deployment.plan.as_ref().and_then(|p| sizes::together(p, replicas + 1, &host)));
@@ -159,8 +161,8 @@ pub async fn plan_backups(app: &App, project: &Project, deployment: &Deployment,
 
 /// What suits the plan or the machine, for settings of a new cluster that were not chosen.
 pub async fn for_new(app: &App, deployment: &Deployment, new: &NewCluster) -> Result<Vec<RecommendedSetting>> {
-    let Deployment { engine, version, plan, replicas, .. } = deployment;
-    let mut all = requests::settings::recommended(app, engine, version, plan.as_ref(), replicas + 1).await?;
+    let Deployment { engine, version, plan, hosts, .. } = deployment;
+    let mut all = requests::settings::recommended(app, (engine, version, plan.as_ref()), hosts, true).await?;
     all.retain(|r| !new.settings.contains_key(&r.name));
     Ok(all)
 }

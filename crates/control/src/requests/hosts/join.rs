@@ -2,7 +2,7 @@
 
 use crate::{
     App, app,
-    state::{hosts, projects, tunnels},
+    state::{hosts, leaders, projects, tunnels},
 };
 use mainstay_model::{
     AuditId, Error, HostId, Result, Secret, Time,
@@ -80,6 +80,7 @@ pub(super) fn refuse_taken(all: &[Host], name: &str, own: Option<&HostId>) -> Re
 
 /// A refused request does not use the token up.
 pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
+    crate::requests::coordination::admit(app, asked.protocol).await?;
     let (first, project) = (hosts::first(app).await?, projects::resolve(app, projects::DEFAULT).await?.id);
     let mut tx = app.store.begin_write().await?;
     let mut tokens = tokens(&mut tx, app.now()).await?;
@@ -90,6 +91,7 @@ pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
     let others = store::hosts::all(&mut tx).await?.into_iter().filter(|host| host.id != first.id);
     let mut host = row(app, &asked, token, &others.chain([first.clone()]).collect::<Vec<_>>())?;
     let (chain, certificate_until) = app.agent.network()?.sign(&host, &asked.public_key)?;
+    leaders::change_in(&mut tx, |stored| _ = stored.removed.remove(&asked.public_key)).await?;
     host.member = Some(Member { public_key: asked.public_key, certificate_until });
     store::hosts::put(&mut tx, &host).await?;
     store::audit::append(&mut tx, &AuditEntry { project: Some(project), ..entry(app.now(), &host, &token.by, from) }).await?;

@@ -16,6 +16,8 @@ use std::{
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settled {
     pub clusters: Vec<String>,
+    /// The names of the other hosts.
+    pub hosts: Vec<String>,
     pub interrupted_operations: u64,
     /// Copies of backups that are missing.
     pub lost_copies: u64,

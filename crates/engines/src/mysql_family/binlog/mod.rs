@@ -21,7 +21,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node, NodePlan},
-    wal_archive::{Keeper, Piece, Reach, WalArchive},
+    wal_archive::{Archived, Keeper, Piece, Reach, WalArchive},
 };
 use mainstay_model::{Error, Time, backup::Check, node::Position};
 use spool::{Format, Source, Span, Taken};
@@ -72,6 +72,10 @@ impl WalArchive for MariaDb {
         Ok(pieces)
     }
 
+    async fn resume(&self, node: &Node, spool: &Path, after: &Archived) -> Result<Option<String>> {
+        spool::resume(spool, &node.plan.id, after).map(|()| None)
+    }
+
     /// The server deletes its logs by itself.
     async fn release(&self, _node: &Node) -> Result<()> {
         Ok(())
@@ -96,7 +100,7 @@ impl Format for MariaDb {
 
 /// How far the spool has the log of the cluster's primaries.
 pub(super) fn reached(spool: &Path) -> Result<Option<Position>> {
-    Ok(spool::list(spool)?.pop().map(|log| log.last))
+    Ok(spool::list(spool)?.pop().or(spool::archived(spool)?).map(|log| log.last))
 }
 
 pub(super) fn other_history(position: Position) -> Reach {

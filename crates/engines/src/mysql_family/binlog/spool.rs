@@ -3,7 +3,7 @@
 
 use super::walk::START;
 use crate::mysql_family::gtid::TRANSACTION_BYTES;
-use mainstay_drivers::Result;
+use mainstay_drivers::{Result, wal_archive::Archived};
 use mainstay_model::{Error, NodeId, node::Position};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -13,6 +13,8 @@ use std::{
 };
 
 const LIST: &str = "list.json";
+/// In a spool that continues an archive: the last log of that, without its file.
+const ARCHIVED: &str = "archived.json";
 /// A look takes over about as much, so that it ends.
 const AT_ONCE: u64 = 1 << 30;
 
@@ -81,22 +83,35 @@ pub(super) enum Taken {
 
 /// Those that are still there, oldest first.
 pub(super) fn list(spool: &Path) -> Result<Vec<Log>> {
-    let text = match std::fs::read(spool.join(LIST)) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(vec![]),
-        read => read?,
-    };
-    let logs: Vec<Log> = serde_json::from_slice(&text).map_err(Error::internal)?;
-    Ok(logs.into_iter().filter(|log| spool.join(log.name()).is_file()).collect())
+    Ok(read(spool, LIST)?.into_iter().filter(|log| spool.join(log.name()).is_file()).collect())
+}
+
+pub(super) fn archived(spool: &Path) -> Result<Option<Log>> {
+    Ok(read(spool, ARCHIVED)?.pop())
+}
+
+/// Logs are numbered on from the archive's last one, as a replay takes them in that order.
+pub(super) fn resume(spool: &Path, node: &NodeId, Archived { position, last }: &Archived) -> Result<()> {
+    let number = last.rsplit('.').next().and_then(|number| number.parse().ok());
+    let number = number.ok_or_else(|| Error::integrity(format!("the archive ends with {last}, which is no binary log")))?;
+    write(spool, ARCHIVED, &[Log { number, node: node.clone(), file: String::new(), from: 0, last: position.clone(), bytes: 0 }])
+}
+
+fn read(spool: &Path, file: &str) -> Result<Vec<Log>> {
+    match std::fs::read(spool.join(file)) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(vec![]),
+        read => serde_json::from_slice(&read?).map_err(Error::internal),
+    }
 }
 
 /// Takes over what is new in the node's logs, which lie in `data` and are in order.
 pub(super) fn take_over(spool: &Path, node: &NodeId, data: &Path, sources: &[Source], format: &impl Format) -> Result<Taken> {
-    let mut logs = list(spool)?;
+    let (mut logs, archived) = (list(spool)?, archived(spool)?);
     let is_cut = |log: &Log| sources.iter().any(|source| log.node == *node && log.file == source.file && log.bytes > source.bytes);
     if logs.last().is_some_and(is_cut) {
         return Ok(Taken::Cut);
     }
-    let Some(first) = go_on(logs.last(), node, data, sources, format)? else { return Ok(Taken::Gone) };
+    let Some(first) = go_on(logs.last().or(archived.as_ref()), node, data, sources, format)? else { return Ok(Taken::Gone) };
     let (mut taken, mut is_all) = (0, true);
     for source in &sources[first..] {
         if taken >= AT_ONCE {
@@ -105,7 +120,7 @@ pub(super) fn take_over(spool: &Path, node: &NodeId, data: &Path, sources: &[Sou
         }
         let known = logs.pop_if(|log| log.is_of(node, source));
         taken += source.bytes - known.as_ref().map_or(0, |log| log.bytes);
-        let number = known.as_ref().map_or_else(|| logs.last().map_or(1, |log| log.number + 1), |log| log.number);
+        let number = known.as_ref().map_or_else(|| logs.last().or(archived.as_ref()).map_or(1, |log| log.number + 1), |log| log.number);
         let begun = known.as_ref().map_or(0, |log| log.bytes);
         append(&data.join(&source.file), &spool.join(name(number)), begun, source.bytes)?;
         let (from, last) = span(&spool.join(name(number)), source, known, format)?;
@@ -114,7 +129,7 @@ pub(super) fn take_over(spool: &Path, node: &NodeId, data: &Path, sources: &[Sou
         }
         logs.push(Log { number, node: node.clone(), file: source.file.clone(), from, last, bytes: source.bytes });
     }
-    write(spool, &logs)?;
+    write(spool, LIST, &logs)?;
     let last = logs.last().ok_or_else(|| Error::internal("a server without a binary log"))?;
     Ok(Taken::Up { to: last.last.clone(), is_all })
 }
@@ -159,12 +174,12 @@ fn append(source: &Path, copy: &Path, from: u64, to: u64) -> Result<()> {
     Ok(copy.sync_data()?)
 }
 
-fn write(spool: &Path, logs: &[Log]) -> Result<()> {
+fn write(spool: &Path, name: &str, logs: &[Log]) -> Result<()> {
     let fresh = spool.join("list.new");
     let mut file = File::create(&fresh)?;
     file.write_all(&serde_json::to_vec(logs).map_err(Error::internal)?)?;
     file.sync_data()?;
-    Ok(std::fs::rename(&fresh, spool.join(LIST))?)
+    Ok(std::fs::rename(&fresh, spool.join(name))?)
 }
 
 #[cfg(test)]

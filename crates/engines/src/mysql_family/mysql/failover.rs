@@ -29,6 +29,10 @@ pub(super) const HELD: &str = "SELECT @@server_uuid AS server, @@GLOBAL.gtid_exe
 
 #[async_trait]
 impl Failover for MySql {
+    fn transaction_bytes(&self) -> Option<u64> {
+        Some(crate::mysql_family::gtid::TRANSACTION_BYTES)
+    }
+
     async fn position(&self, node: &Node) -> Result<Position> {
         position(&mut admin(node).await?).await
     }

@@ -31,12 +31,13 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::Node,
-    wal_archive::{Keeper, Piece, Reach, WalArchive},
+    wal_archive::{Archived, Keeper, Piece, Reach, WalArchive},
 };
 use mainstay_model::{Error, Time, backup::Check};
 use std::path::{Path, PathBuf};
 
-/// The sets of transactions that primaries have in no log, one on each line, beside the logs.
+/// Files beside the logs whose names begin so have the sets of transactions that primaries have in no log, one on each line. Each
+/// primary has its own, as a spool may begin anew with another one.
 const UNLOGGED: &str = "unlogged";
 
 #[async_trait]
@@ -60,18 +61,26 @@ impl WalArchive for MySql {
         }
         let logs = Logs::of(&mut session).await?;
         let unlogged = unlogged(node, &mut session, &logs).await?;
-        note(spool, &unlogged)?;
+        // The common file is the one that earlier versions read.
+        [format!("{UNLOGGED}-{}", node.plan.id), UNLOGGED.into()].iter().try_for_each(|name| note(spool, name, &unlogged))?;
         binlog::take_over(node, spool, logs, Unlogged(transactions(&unlogged))).await
     }
 
     fn pieces(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<Piece>> {
         let mut pieces = MariaDb.pieces(spool, from, to)?;
-        let path = spool.join(UNLOGGED);
-        if let Ok(metadata) = std::fs::metadata(&path) {
-            let size = metadata.len();
-            pieces.push(Piece { name: UNLOGGED.into(), path, completed: None, range: None, valid: size, size });
+        for name in unlogged_files(spool) {
+            let path = spool.join(&name);
+            let size = std::fs::metadata(&path)?.len();
+            pieces.push(Piece { name, path, completed: None, range: None, valid: size, size });
         }
         Ok(pieces)
+    }
+
+    async fn resume(&self, node: &Node, spool: &Path, after: &Archived) -> Result<Option<String>> {
+        match after.position.text.is_empty() {
+            true => Ok(Some("the last transaction of the archive is unknown".into())),
+            false => MariaDb.resume(node, spool, after).await,
+        }
     }
 
     async fn release(&self, node: &Node) -> Result<()> {
@@ -110,8 +119,8 @@ async fn unlogged(node: &Node, session: &mut Session, logs: &Logs) -> Result<Str
 }
 
 /// Those of earlier primaries stay, as their logs do. A reader finds the old file or the new one.
-fn note(spool: &Path, unlogged: &str) -> Result<()> {
-    let (path, fresh) = (spool.join(UNLOGGED), spool.join("unlogged.new"));
+fn note(spool: &Path, name: &str, unlogged: &str) -> Result<()> {
+    let (path, fresh) = (spool.join(name), spool.join("unlogged.new"));
     let known = std::fs::read_to_string(&path).unwrap_or_default();
     if unlogged.is_empty() || known.lines().any(|set| set == unlogged) {
         return Ok(());
@@ -120,8 +129,14 @@ fn note(spool: &Path, unlogged: &str) -> Result<()> {
     Ok(std::fs::rename(&fresh, &path)?)
 }
 
+fn unlogged_files(dir: &Path) -> Vec<String> {
+    let names = std::fs::read_dir(dir).into_iter().flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    names.filter(|name| name.starts_with(UNLOGGED) && !name.ends_with(".new")).collect()
+}
+
 fn noted(dir: &Path) -> String {
-    std::fs::read_to_string(dir.join(UNLOGGED)).unwrap_or_default().lines().collect::<Vec<_>>().join(",")
+    let texts: Vec<String> = unlogged_files(dir).iter().filter_map(|name| std::fs::read_to_string(dir.join(name)).ok()).collect();
+    texts.iter().flat_map(|text| text.lines()).collect::<Vec<_>>().join(",")
 }
 
 /// How many transactions are in no log of the server.
@@ -270,9 +285,11 @@ mod tests {
         let spool = tempfile::tempdir().unwrap();
         assert_eq!(noted(spool.path()), "");
         for set in ["", "a:1-5,b:1", "", "a:1-9", "a:1-5,b:1"] {
-            note(spool.path(), set).unwrap();
+            note(spool.path(), "unlogged-a", set).unwrap();
         }
         assert_eq!(noted(spool.path()), "a:1-5,b:1,a:1-9");
+        note(spool.path(), UNLOGGED, "c:1").unwrap();
+        assert!(noted(spool.path()).contains("c:1") && noted(spool.path()).contains("a:1-9"));
     }
 
     #[test]

@@ -103,7 +103,7 @@ impl Engine for Dragonfly {
     }
 
     async fn probe(&self, node: &Node, now: Time) -> Observed {
-        match tokio::time::timeout(Duration::from_millis(2500), look(node, now)).await {
+        match tokio::time::timeout(mainstay_drivers::engine::PROBE_TIMEOUT, look(node, now)).await {
             Ok(Ok(seen)) => seen,
             Ok(Err(e)) if e.code == "engine_unreachable" => without_server(node, now).await,
             Ok(Err(e)) => Observed::unknown(now, e.message),

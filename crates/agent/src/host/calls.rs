@@ -1,0 +1,38 @@
+//! For how long the control plane has not called this agent.
+
+use crate::backup::pipe::lock;
+use std::sync::Mutex;
+
+#[derive(Default)]
+pub(crate) struct Calls(Mutex<Heard>);
+
+#[derive(Default, Clone, Copy)]
+pub(crate) struct Heard {
+    /// Counted one by one, so that a pause of this machine adds nothing.
+    pub silent_seconds: u32,
+    /// Whether the control plane has called since the agent started.
+    pub was_called: bool,
+    /// Whether a notification channel has accepted the alert about this silence.
+    pub is_reported: bool,
+}
+
+impl Calls {
+    pub fn note(&self) {
+        *lock(&self.0) = Heard { silent_seconds: 0, was_called: true, is_reported: false };
+    }
+
+    pub fn note_reported(&self) {
+        lock(&self.0).is_reported = true;
+    }
+
+    pub fn heard(&self) -> Heard {
+        *lock(&self.0)
+    }
+
+    /// Call it once a second.
+    pub fn tick(&self) -> Heard {
+        let mut heard = lock(&self.0);
+        heard.silent_seconds = heard.silent_seconds.saturating_add(1);
+        *heard
+    }
+}

@@ -1,0 +1,142 @@
+//! Sends the alert that the first host is silent, as that host cannot. Two hosts do this, and the second only if the first does not.
+
+use crate::{
+    agent::{Act, Agent},
+    backup::pipe::lock,
+    host::{
+        calls::Heard,
+        files::{blocking, read_json, remove_file, write_json},
+    },
+};
+use mainstay_drivers::notifier::Notifiers;
+use mainstay_model::{
+    Error, Kind, NoticeId, Result, Time,
+    notice::{Notice, NoticeKind},
+};
+use mainstay_rpc::verbs::{CoversFirstHost, Done, SetWatch, Watch, WatchChannel};
+use std::{convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+/// Longer than a restart of Mainstay or the takeover by a standby.
+const SILENT_SECONDS: u32 = 20;
+/// How much longer the second host waits.
+const SECOND_WAITS_SECONDS: u32 = 10;
+const PARTNER_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_AFTER: Duration = Duration::from_secs(30);
+const TRIES: u32 = 120;
+const SEALED_AS: &str = "watch";
+
+impl Agent {
+    fn watch_file(&self) -> PathBuf {
+        self.parts.data_dir.join("agent/watch.json")
+    }
+
+    /// It exists while the alert is open.
+    fn alert_file(&self) -> PathBuf {
+        self.parts.data_dir.join("agent/first-host-silent.json")
+    }
+
+    pub(crate) async fn set_watch(&self, verb: SetWatch, _: &Act) -> Result<Done> {
+        let seal = |watch| self.parts.sealer.seal(SEALED_AS, SEALED_AS, &serde_json::to_vec(&watch).map_err(Error::internal)?);
+        let (file, sealed) = (self.watch_file(), verb.watch.map(seal).transpose()?);
+        blocking(move || sealed.map_or_else(|| remove_file(&file), |sealed| write_json(&file, &sealed))).await.map(|()| Done {})
+    }
+
+    fn watch(&self) -> Result<Option<Watch>> {
+        let Some(sealed) = read_json::<String>(&self.watch_file())? else { return Ok(None) };
+        // Without the original error, as that would quote a secret.
+        serde_json::from_slice(&self.parts.sealer.open(SEALED_AS, SEALED_AS, &sealed)?).map_err(|_| Error::integrity("it is not readable"))
+    }
+
+    pub(crate) async fn covers_first_host(&self, _: CoversFirstHost, _: &Act) -> Result<bool> {
+        let heard = self.calls.heard();
+        Ok(heard.was_called && heard.silent_seconds < SILENT_SECONDS / 2 || heard.is_reported)
+    }
+
+    /// For a host that joined.
+    pub async fn watch_first_host(&self, notifiers: Arc<dyn Notifiers>) -> Infallible {
+        // Messages that still wait are dropped when newer ones replace them.
+        let (mut sending, mut is_open) = (JoinSet::new(), self.alert_file().exists());
+        loop {
+            sleep(Duration::from_secs(1)).await;
+            while let Some(sent) = sending.try_join_next() {
+                if is_open && sent.unwrap_or(false) {
+                    self.calls.note_reported();
+                }
+            }
+            let heard = self.calls.tick();
+            let is_back = heard.was_called && heard.silent_seconds < SILENT_SECONDS;
+            if if is_open { !is_back } else { heard.silent_seconds < SILENT_SECONDS } {
+                continue;
+            }
+            let watch = self.watch().inspect_err(|e| tracing::warn!("no alert about the first host can be sent: {e}")).ok().flatten();
+            if !is_open && !self.is_due(watch.as_ref(), heard).await {
+                continue;
+            }
+            is_open = !is_open;
+            let (file, clock) = (self.alert_file(), self.parts.clock);
+            // On a full disk the alert is still sent.
+            let _ = blocking(move || if is_open { write_json(&file, &clock()) } else { remove_file(&file) }).await;
+            let wanted = watch.iter().flat_map(|watch| watch.channels.iter().map(move |channel| (watch, channel)));
+            let wanted = wanted.filter(|(_, channel)| is_open || channel.wants_resolved);
+            sending = wanted.map(|(watch, to)| send(notifiers.clone(), to.clone(), notice(watch, to, is_open, clock()), clock)).collect();
+        }
+    }
+
+    async fn is_due(&self, watch: Option<&Watch>, heard: Heard) -> bool {
+        let Some(watch) = watch else { return false };
+        // A host that was removed while it was away is no longer called, and the first host refuses it.
+        if let Some(first) = self.first_host.get()
+            && timeout(PARTNER_TIMEOUT, first.look(&CoversFirstHost {})).await.is_ok_and(|r| r.is_err_and(|e| e.kind == Kind::Forbidden))
+        {
+            let file = self.watch_file();
+            let _ = blocking(move || remove_file(&file)).await;
+            return false;
+        }
+        let Some((partner, sends_first)) = &watch.partner else { return true };
+        if *sends_first && heard.silent_seconds < SILENT_SECONDS + SECOND_WAITS_SECONDS {
+            return false;
+        }
+        let Some(partner) = lock(&self.leads.peers).get(partner).cloned() else { return true };
+        !matches!(timeout(PARTNER_TIMEOUT, partner.look(&CoversFirstHost {})).await, Ok(Ok(true)))
+    }
+}
+
+fn notice(Watch { first, own, .. }: &Watch, channel: &WatchChannel, is_open: bool, at: Time) -> Notice {
+    let (kind, title, text) = match is_open {
+        true => (
+            NoticeKind::AlertRaised,
+            format!("{first}: first host unreachable"),
+            format!(
+                "host {own} has not heard from Mainstay on the first host, {first}, for {SILENT_SECONDS} seconds. If that host is down, there \
+                 are no backups, no WAL archiving and no other alerts until it is back. Clusters with automatic failover go on; `mainstay \
+                 status` on host {own} shows their primaries. Start Mainstay on {first}, or if the machine is lost, run `mainstay recover \
+                 --control-plane` on a new one"
+            ),
+        ),
+        false => (
+            NoticeKind::AlertCleared,
+            format!("{first}: first host unreachable (resolved)"),
+            format!("Resolved: host {own} hears from Mainstay again"),
+        ),
+    };
+    let (project, object_kind, object) = (channel.project.clone(), "host".into(), first.clone());
+    Notice { id: NoticeId::new(), project, kind, at, cluster: None, object_kind, object, good: !is_open, title, text }
+}
+
+/// Whether the channel accepted it.
+async fn send(notifiers: Arc<dyn Notifiers>, channel: WatchChannel, notice: Notice, clock: fn() -> Time) -> bool {
+    for _ in 0..TRIES {
+        let sent = async { notifiers.open(&channel.spec, vec![])?.send(&notice, clock()).await };
+        let Err(e) = sent.await else { return true };
+        tracing::warn!(inside = e.inside, "notification channel {} did not accept \"{}\": {e}", channel.spec.name, notice.title);
+        if !e.is_transient() {
+            break;
+        }
+        sleep(RETRY_AFTER).await;
+    }
+    false
+}

@@ -1,0 +1,95 @@
+//! Tells a node that responds slowly from one that hangs. A probe that runs out of time goes on in the background, and its late
+//! answer counts for the next ones.
+
+use crate::backup::pipe::lock;
+use mainstay_drivers::engine::PROBE_TIMEOUT;
+use mainstay_model::{
+    NodeId,
+    node::{EngineState, Observed},
+};
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tokio::time::{Instant, timeout};
+
+/// A late answer counts for so long, and for twice the time that it took.
+const LATE_COUNTS_FOR: Duration = Duration::from_secs(10);
+
+#[derive(Default, Clone)]
+pub(crate) struct Answers(Arc<Mutex<HashMap<NodeId, Answered>>>);
+
+#[derive(Default, Clone, Copy)]
+struct Answered {
+    last: Option<Instant>,
+    /// When the last late answer came, and how long it took.
+    late: Option<(Instant, Duration)>,
+    /// Only one probe is waited for, as each holds a connection.
+    is_awaited: bool,
+}
+
+impl Answered {
+    fn late_by(self) -> Option<Duration> {
+        self.late.filter(|(at, took)| at.elapsed() < LATE_COUNTS_FOR + 2 * *took).map(|(_, took)| took)
+    }
+}
+
+impl Answers {
+    fn change<T>(&self, node: &NodeId, change: impl FnOnce(&mut Answered) -> T) -> T {
+        change(lock(&self.0).entry(node.clone()).or_default())
+    }
+
+    /// Whether the node has answered since then, or is known to respond slowly.
+    pub fn is_alive(&self, node: &NodeId, since: Instant) -> bool {
+        self.change(node, |answered| answered.last >= Some(since) || answered.late_by().is_some())
+    }
+
+    /// The result of `probe` if it comes within `limit`. Otherwise how long the node takes to answer, if that is known.
+    pub async fn within_time(
+        &self,
+        node: &NodeId,
+        limit: Duration,
+        probe: impl Future<Output = Observed> + Send + 'static,
+    ) -> Result<Observed, Option<Duration>> {
+        let (began, mut probe) = (Instant::now(), Box::pin(probe));
+        if let Ok(seen) = timeout(limit, &mut probe).await {
+            self.change(node, |answered| answered.last = (seen.state == EngineState::Ready).then(Instant::now));
+            return Ok(seen);
+        }
+        if !self.change(node, |answered| std::mem::replace(&mut answered.is_awaited, true)) {
+            let (answers, node) = (self.clone(), node.clone());
+            tokio::spawn(async move {
+                let is_ready = timeout(PROBE_TIMEOUT, probe).await.is_ok_and(|seen| seen.state == EngineState::Ready);
+                let late = is_ready.then(|| (Instant::now(), began.elapsed()));
+                answers.change(&node, |answered| (answered.late, answered.is_awaited) = (late, false));
+            });
+        }
+        Err(self.change(node, |answered| answered.late_by()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::Time;
+    use tokio::time::sleep;
+
+    async fn answer_after(ms: u64) -> Observed {
+        sleep(Duration::from_millis(ms)).await;
+        Observed { state: EngineState::Ready, ..Observed::unknown(Time(0), "") }
+    }
+
+    #[tokio::test]
+    async fn a_node_is_slow_only_while_late_answers_keep_coming() {
+        let (answers, node, limit) = (Answers::default(), NodeId::new(), Duration::from_millis(50));
+        assert_eq!(answers.within_time(&node, limit, answer_after(400)).await, Err(None));
+        assert!(!answers.is_alive(&node, Instant::now()));
+        mainstay_testkit::eventually("the late answer comes", async || answers.is_alive(&node, Instant::now())).await;
+        let took = answers.within_time(&node, limit, std::future::pending()).await.unwrap_err();
+        assert!(took >= Some(Duration::from_millis(400)), "{took:?}");
+
+        answers.change(&node, |answered| answered.late = Some((Instant::now() - 2 * LATE_COUNTS_FOR, Duration::from_secs(4))));
+        assert_eq!(answers.within_time(&node, limit, std::future::pending()).await, Err(None), "it hangs");
+    }
+}

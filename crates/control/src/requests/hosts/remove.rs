@@ -1,0 +1,142 @@
+//! Removes a host, or replaces it by another one.
+
+use super::{HostView, drain_to, show};
+use crate::{
+    Actor, App, app,
+    requests::nodes,
+    state::{leaders, placement, tunnels},
+};
+use mainstay_model::{
+    Error, OperationId, Result,
+    cluster::{Cluster, Wanted},
+    fleet::Host,
+    node::Node,
+};
+use mainstay_store as store;
+
+/// No certificate of a host lasts longer.
+const CERTIFICATE_DAYS: i64 = 91;
+
+/// What removing the host means for each of its nodes. An error if it cannot be removed.
+pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<String>> {
+    let name = &host.name;
+    refuse_first(host)?;
+    let HostView { nodes, seen, .. } = show(app, host.clone()).await?;
+    if !nodes.is_empty() && (seen.silent.is_none() || !is_gone) {
+        let names: Vec<&str> = nodes.iter().map(|(_, node)| node.name.as_str()).collect();
+        let way = match seen.silent {
+            None => format!("move them with `mainstay host drain {name}`"),
+            Some(_) => "it does not answer; if the machine and its data are gone for good, add --gone".into(),
+        };
+        return Err(Error::conflict("host_in_use", format!("host {name} has the nodes {}; {way}", names.join(", "))));
+    }
+    Ok(nodes.iter().map(what_is_lost).collect())
+}
+
+fn refuse_first(host: &Host) -> Result<()> {
+    match host.member {
+        None => Err(Error::conflict("first_host", format!("{} runs Mainstay itself and cannot be removed", host.name))),
+        Some(_) => Ok(()),
+    }
+}
+
+fn what_is_lost((cluster, node): &(Cluster, Node)) -> String {
+    match (&cluster.name, &node.name) {
+        (_, node) if cluster.wanted == Wanted::Deleted => format!("{node} loses its data"),
+        (of, name) if cluster.primary.as_ref() == Some(&node.id) => format!(
+            "{name}, the primary of {of}, loses its data; promote a replica with `mainstay node promote {of} NODE --allow-data-loss`, or \
+             restore a backup with `mainstay restore run BACKUP --to {of}`"
+        ),
+        (of, name) => format!("{name} loses its data; rebuild it on another host with `mainstay cluster resync {of}`"),
+    }
+}
+
+/// Its certificate is good for nothing from now on. Nodes of a host that is gone are placed anew when they get data again.
+pub async fn remove(app: &App, host: &Host, is_gone: bool, confirm: Option<&str>) -> Result<Vec<String>> {
+    let lost = plan_remove(app, host, is_gone).await?;
+    app::confirmed(confirm, &host.name)?;
+    forget(app, host, !lost.is_empty(), None).await.map(|()| lost)
+}
+
+/// Its nodes become nodes without data on `heir`, or else on the first host.
+async fn forget(app: &App, host: &Host, may_have_nodes: bool, heir: Option<&Host>) -> Result<()> {
+    // It has the logins of notification channels, and would report the first host as silent.
+    let _ = app.agent.on(Some(&host.id)).look(&mainstay_rpc::verbs::SetWatch { watch: None }).await;
+    if host.standby {
+        // One that does not hear it cannot take over either: it has no row.
+        let _ = app.agent.on(Some(&host.id)).look(&mainstay_rpc::verbs::SetStandby { standby: None }).await;
+    }
+    let (mut tx, mut homeless) = (app.store.begin_write().await?, vec![]);
+    for node in store::nodes::all(&mut tx).await?.into_iter().filter(|node| node.host == host.key()) {
+        let is_deleted = store::clusters::get(&mut tx, &node.cluster).await?.deleted_at.is_some();
+        if !may_have_nodes && !is_deleted {
+            return Err(Error::conflict("host_in_use", format!("{} was just placed on host {}", node.name, host.name)));
+        }
+        homeless.extend((heir.is_none() && !is_deleted).then(|| node.id.clone()));
+        store::nodes::update(&mut tx, &Node { host: heir.and_then(Host::key), ..node }).await?;
+    }
+    let note = |stored: &mut leaders::Stored| {
+        stored.homeless.extend(homeless);
+        stored.removed.retain(|_, until| *until > app.now());
+        stored.removed.extend(host.member.iter().map(|member| (member.public_key.clone(), app.now().plus_days(CERTIFICATE_DAYS))));
+    };
+    leaders::change_in(&mut tx, note).await?;
+    store::hosts::delete(&mut tx, &host.id).await?;
+    store::commit(tx).await?;
+    app.agent.forget(&host.id);
+    tunnels::update(app).await.map(drop)
+}
+
+/// What replacing a host has begun.
+pub struct Replacement {
+    /// For each cluster with nodes there: the operation that fills those of the new host, or what is left to do.
+    pub begun: Vec<(Cluster, Result<OperationId>)>,
+    /// A host that answers stays until its nodes have moved.
+    pub is_removed: bool,
+}
+
+/// The old host as it looks now. An error if it cannot be replaced by the new one.
+pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> Result<HostView> {
+    refuse_first(old)?;
+    if old.id == new.id {
+        return Err(Error::invalid(
+            "with",
+            format!("host {} cannot replace itself; add the new host with `mainstay host token`", old.name),
+        ));
+    }
+    let view = show(app, old.clone()).await?;
+    for (cluster, node) in view.nodes.iter().filter(|(cluster, _)| cluster.wanted != Wanted::Deleted) {
+        if view.seen.silent.is_some() && !is_gone && cluster.primary.as_ref() == Some(&node.id) {
+            let (of, name) = (&cluster.name, &node.name);
+            let why = format!(
+                "host {} does not answer, and {name} there is the primary of {of}; promote a replica with `mainstay node promote {of} NODE \
+                 --allow-data-loss`, or add --gone to give up its data and restore a backup afterwards",
+                old.name
+            );
+            return Err(Error::conflict("host_in_use", why));
+        }
+        placement::check(app, cluster, new).await?;
+    }
+    Ok(view)
+}
+
+pub async fn replace(app: &App, by: &Actor, (old, new): (&Host, &Host), is_gone: bool, confirm: Option<&str>) -> Result<Replacement> {
+    let HostView { nodes, seen, .. } = plan_replace(app, old, new, is_gone).await?;
+    app::confirmed(confirm, &old.name)?;
+    if seen.silent.is_none() {
+        return Ok(Replacement { begun: drain_to(app, by, old, Some(&new.name)).await?, is_removed: false });
+    }
+    forget(app, old, true, Some(new)).await?;
+    let mut begun = vec![];
+    for there in nodes.chunk_by(|a, b| a.0.id == b.0.id).filter(|there| there[0].0.wanted != Wanted::Deleted) {
+        let (cluster, names) = (&there[0].0, there.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>());
+        let rebuilt = match there.iter().find(|(_, node)| cluster.primary.as_ref() == Some(&node.id)) {
+            Some(primary) => Err(Error::conflict("no_data", what_is_lost(primary))),
+            None => nodes::resync(app, by, cluster, &names, Some(cluster.name.as_str()))
+                .await
+                .map_err(|e| Error { message: format!("{}; then run `mainstay cluster resync {}`", e.message, cluster.name), ..e }),
+        };
+        begun.push((cluster.clone(), rebuilt));
+    }
+    Ok(Replacement { begun, is_removed: true })
+}
