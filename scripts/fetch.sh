@@ -25,6 +25,7 @@ fetch() {
   kafka) kafka 4.4.0 ;;
   keycloak) keycloak 26.7.3 ;;
   clickhouse) chdb 26.11.1 ;;
+  released) released 23d561c ;;
   linters) python linter-requirements.txt ;;
   moto) python moto-requirements.txt ;;
   *) say "unknown program" >&2; exit 2 ;;
@@ -81,6 +82,17 @@ chdb() {
   library "chdb-core==$1" "$work/chdb"
   finish "$work/chdb"
   install -Dm755 "$here/../tests/stubs/clickhouse" "$dir/usr/bin/clickhouse"
+}
+
+# Mainstay itself as it was released, without its dashboard. It needs a clone with that commit.
+released() {
+  begin usr/lib/mainstay git cargo
+  mkdir -p "$work/mainstay"
+  git -C "$here/.." archive "$1" | tar -x -C "$work"
+  say "building Mainstay of $1"
+  (cd "$work" && CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 cargo build -q --locked --target-dir "${CARGO_TARGET_DIR:-target}" -p mainstay)
+  (cd "$work" && cp "${CARGO_TARGET_DIR:-target}/debug/mainstay" mainstay)
+  finish "$work/mainstay"
 }
 
 # Ends the script if DIR has the path $1 already, or one of the other programs is missing.

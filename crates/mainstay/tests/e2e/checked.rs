@@ -3,7 +3,7 @@
 use crate::{
     fleet::{FIRST, Fleet},
     soak::unpacked_dir,
-    support::Mainstay,
+    support::{BIN, Mainstay},
 };
 use mainstay_checker::{Engine, Load, Login, Place, Promise, Report, Verdict, Violation, judge, read};
 use mainstay_testkit::until;
@@ -19,11 +19,22 @@ pub const TAKES_AT_MOST: Duration = Duration::from_secs(60);
 
 /// A cluster of each engine, named after it, with its primary on `b`.
 pub fn open(engines: &[&str], disk_of_b: Option<std::path::PathBuf>) -> Option<Fleet> {
+    open_with(BIN, engines, &[], disk_of_b)
+}
+
+pub fn open_with(program: &str, engines: &[&str], for_up: &[&str], disk_of_b: Option<std::path::PathBuf>) -> Option<Fleet> {
     let unpacked = ["etcd"].iter().chain(engines).filter(|name| **name != "postgres").map(|name| unpacked_dir(name));
     let flags: Vec<String> = unpacked.map(|dir| Some(format!("--engine-dir={}", dir?.display()))).collect::<Option<_>>()?;
-    let fleet = Fleet::with_b_in(&Vec::from_iter(flags.iter().map(String::as_str)), &["--endpoint-address", FIRST], disk_of_b)?;
+    let fleet = Fleet::of_program(
+        program,
+        &Vec::from_iter(flags.iter().map(String::as_str)),
+        &[&["--endpoint-address", FIRST], for_up].concat(),
+        disk_of_b,
+    )?;
     for engine in engines {
-        fleet.m.cli(&["cluster", "create", engine, "--engine", engine, "--replicas", "2", "--host", "b,c,a"]);
+        // The recommended redo log grows with the machine, and every failover keeps one aside.
+        let small: &[&str] = if *engine == "mariadb" { &["--set", "innodb_log_file_size=32MB"] } else { &[] };
+        fleet.m.cli(&[&["cluster", "create", engine, "--engine", engine, "--replicas", "2", "--host", "b,c,a"], small].concat());
     }
     Some(fleet)
 }

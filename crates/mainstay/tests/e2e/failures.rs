@@ -74,7 +74,7 @@ const FAILURES: &[Failure] = &[
         run.fleet.b.start(&run.fleet.m);
         run.stays();
     }),
-    (AGENT_STOPPED, Some(false), |run| run.stopped(&run.fleet.b.pids("agent run"), Run::taken_over)),
+    ("the agent is stopped", Some(false), |run| run.stopped(&run.fleet.b.pids("agent run"), Run::taken_over)),
     (PAUSED, Some(false), |run| {
         run.stopped(&run.fleet.b.pids(""), |run| {
             run.taken_over();
@@ -190,8 +190,7 @@ const FAILURES: &[Failure] = &[
     }),
 ];
 
-/// In these, a program on the old primary's host that connects to the node's own address can write to it for a while.
-const AGENT_STOPPED: &str = "the agent is stopped";
+/// After this, a program on the old primary's host that connects to the node's own address can write to it for a moment.
 const PAUSED: &str = "the machine is paused";
 
 /// All nodes serve, and the primary is on `b`.
@@ -214,14 +213,14 @@ pub fn begin<'a>(fleet: &'a mut Fleet, clusters: &[&'static str], fault: &str, i
 #[test]
 #[ignore = "a round takes a quarter of an hour; make soak runs it"]
 fn every_failure_keeps_the_promise() {
-    let Some(disk) = mainstay_testkit::Disk::mount("ext4", 3000) else { return };
+    let Some(disk) = mainstay_testkit::Disk::mount("ext4", 5000) else { return };
     std::fs::set_permissions(disk.path().parent().unwrap(), std::os::unix::fs::PermissionsExt::from_mode(0o711)).unwrap();
     let Some(mut fleet) = open(&CLUSTERS, Some(disk.path())) else { return };
     let (rounds, wanted) = (std::env::var("MAINSTAY_ROUNDS").map_or(1, |n| n.parse().unwrap()), std::env::var("MAINSTAY_FAILURES"));
     let is_wanted = |(name, ..): &&Failure| wanted.as_ref().map_or(true, |wanted| wanted.split(',').any(|part| name.contains(part)));
     let mut wrong = vec![];
     for (name, stays, make) in (0..rounds).flat_map(|_| FAILURES.iter().filter(is_wanted)) {
-        let mut run = begin(&mut fleet, &CLUSTERS, name, |cluster, name| cluster == "postgres" || ![AGENT_STOPPED, PAUSED].contains(&name));
+        let mut run = begin(&mut fleet, &CLUSTERS, name, |cluster, name| cluster == "postgres" || name != PAUSED);
         make(&mut run);
         for checked in &run.all {
             checked.primary();

@@ -3,7 +3,7 @@
 //! The namespaces have no names: they end with their processes. Each host's Mainstay has a session of its own, as a service has:
 //! Linux shares the processors among sessions, and every engine is one.
 
-use crate::support::{BIN, Mainstay, Said, said, test_flags};
+use crate::support::{BIN, Mainstay, Said, said, test_flags_of};
 use mainstay_testkit::until;
 use rustix::{
     process::{Pid, Signal, kill_process},
@@ -73,6 +73,7 @@ impl Drop for Namespace {
 pub struct Machine {
     pub name: &'static str,
     pub data: PathBuf,
+    pub program: String,
     flags: Vec<String>,
     namespace: Namespace,
     agent: Option<Child>,
@@ -80,7 +81,7 @@ pub struct Machine {
 
 impl Machine {
     pub fn join(&self, token: &str) -> Said {
-        let mut command = self.namespace.command(BIN);
+        let mut command = self.namespace.command(&self.program);
         command.args(["agent", "join", "--server", FIRST, "--token", token, "--name", self.name, "--data-dir"]).arg(&self.data);
         said(command.output().unwrap())
     }
@@ -92,7 +93,12 @@ impl Machine {
     pub fn start_with(&mut self, m: &Mainstay, environment: &[(&str, &str)]) {
         let log = File::options().create(true).append(true).open(self.data.with_extension("log")).unwrap();
         let mut command = self.namespace.command("setsid");
-        command.args([BIN, "agent", "run", "--data-dir"]).arg(&self.data).args(&self.flags).stdout(log.try_clone().unwrap()).stderr(log);
+        command
+            .args([&self.program, "agent", "run", "--data-dir"])
+            .arg(&self.data)
+            .args(&self.flags)
+            .stdout(log.try_clone().unwrap())
+            .stderr(log);
         self.agent = Some(command.envs(environment.iter().copied()).spawn().unwrap());
         until("the host answers", || self.shown(m)["status"] != "unreachable");
     }
@@ -191,6 +197,8 @@ pub struct Fleet {
     pub b: Machine,
     pub c: Machine,
     pub m: Mainstay,
+    /// For agents.
+    flags: Vec<String>,
     entered: Entered,
 }
 
@@ -206,11 +214,16 @@ impl Fleet {
     }
 
     pub fn with(flags: &[&str], for_up: &[&str]) -> Option<Fleet> {
-        Fleet::with_b_in(flags, for_up, None)
+        Fleet::of_program(BIN, flags, for_up, None)
+    }
+
+    /// One more host in `eu`, at `10.77.0.n`. Drop it before the fleet.
+    pub fn add(&self, name: &'static str, n: u8) -> Machine {
+        machine(&self.m, &self.entered.1, (name, n, "eu"), &self.flags, None)
     }
 
     /// The data directory of `b` is below `disk`, if there is one.
-    pub fn with_b_in(flags: &[&str], for_up: &[&str], disk: Option<PathBuf>) -> Option<Fleet> {
+    pub fn of_program(program: &str, flags: &[&str], for_up: &[&str], disk: Option<PathBuf>) -> Option<Fleet> {
         let first = Namespace::new(disk.as_deref()).filter(|first| first.ip("link add br0 type bridge"));
         let Some(first) = first else {
             mainstay_testkit::skipped("several hosts: network namespaces need root, iproute2 and a kernel with bridges");
@@ -219,27 +232,33 @@ impl Fleet {
         assert!(first.ip(&format!("address add {FIRST}/24 dev br0")) && first.ip("link set br0 up"));
         let entered = Entered(File::open("/proc/thread-self/ns/net").unwrap(), first);
         move_into_link_name_space(File::open(entered.1.path()).unwrap().as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-        let m = Mainstay::start_through(&["nsenter", &entered.1.mounts(), "setsid"], &[&["--host-address", FIRST], flags, for_up].concat());
+        let m = Mainstay::start_through(
+            &["nsenter", &entered.1.mounts(), "setsid"],
+            program,
+            &[&["--host-address", FIRST], flags, for_up].concat(),
+        );
         m.cli(&["host", "set", m.cli(&["host", "list"])[0]["id"].as_str().unwrap(), "--name", "a", "--region", "eu"]);
-        let [b, c] = [("b", 2, "eu"), ("c", 3, "us")].map(|(name, n, region)| {
-            let namespace = Namespace::new(disk.as_deref()).unwrap();
-            assert!(entered.1.ip(&format!("link add to-{name} type veth peer name eth0 netns {}", namespace.0.id())));
-            assert!(entered.1.ip(&format!("link set to-{name} master br0 up")));
-            assert!(namespace.ip(&format!("address add 10.77.0.{n}/24 dev eth0")) && namespace.ip("link set eth0 up"));
-            let flags = test_flags().iter().chain(flags).map(ToString::to_string).collect();
-            let mut machine =
-                Machine { name, data: disk.as_ref().filter(|_| name == "b").unwrap_or(&m.dir).join(name), flags, namespace, agent: None };
-            let joined = machine.join(&token(&m, region));
-            assert_eq!(joined.code, 0, "{}", joined.err);
-            machine.start(&m);
-            machine
-        });
+        let flags: Vec<String> = test_flags_of(program).iter().chain(flags).map(ToString::to_string).collect();
+        let [b, c] = [("b", 2, "eu"), ("c", 3, "us")].map(|place| machine(&m, &entered.1, place, &flags, disk.as_deref()));
         let all = [(&entered.1, m.data()), (&b.namespace, b.data.clone()), (&c.namespace, c.data.clone())];
         for (namespace, own) in &all {
             all.iter().filter(|(_, data)| data != own).for_each(|(_, data)| namespace.hide(data));
         }
-        Some(Fleet { b, c, m, entered })
+        Some(Fleet { b, c, m, flags, entered })
     }
+}
+
+fn machine(m: &Mainstay, first: &Namespace, (name, n, region): (&'static str, u8, &str), flags: &[String], disk: Option<&Path>) -> Machine {
+    let namespace = Namespace::new(disk).unwrap();
+    assert!(first.ip(&format!("link add to-{name} type veth peer name eth0 netns {}", namespace.0.id())));
+    assert!(first.ip(&format!("link set to-{name} master br0 up")));
+    assert!(namespace.ip(&format!("address add 10.77.0.{n}/24 dev eth0")) && namespace.ip("link set eth0 up"));
+    let data = disk.filter(|_| name == "b").unwrap_or(&m.dir).join(name);
+    let mut machine = Machine { name, data, program: m.program.clone(), flags: flags.into(), namespace, agent: None };
+    let joined = machine.join(&token(m, region));
+    assert_eq!(joined.code, 0, "{}", joined.err);
+    machine.start(m);
+    machine
 }
 
 pub fn token(m: &Mainstay, region: &str) -> String {

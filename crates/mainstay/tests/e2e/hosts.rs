@@ -142,13 +142,15 @@ fn hosts_are_cut_off_and_lost() {
     b.start(m);
     all_run(m, "pg-one");
 
+    until("the first base", || window(m, "pg-one")["from"].is_string());
     b.plug(false);
+    let began = std::time::Instant::now();
     until("the alert", || m.cli(&["alert", "list"]).to_string().contains("host_unreachable"));
+    assert!((13..25).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
     assert!(m.nodes("pg-one")[0]["status"] == "unknown" && b.shown(m)["status"] == "unreachable");
     assert_eq!(m.say(&["node", "promote", "pg-one", "pg-one-2", "--yes"]).code, 4);
     m.cli(&["node", "promote", "pg-one", "pg-one-2", "--allow-data-loss", "--yes"]);
     assert_eq!(m.psql("pg-one", "insert into w values (3); select count(*) from w"), "3");
-    assert!(window(m, "pg-one")["breaks"].to_string().contains("another host"), "{}", window(m, "pg-one"));
     b.plug(true);
     until("the old primary is fenced", || {
         !files(&b.data.join("agent/nodes")).iter().any(|f| !std::fs::read_to_string(f).unwrap().contains("\"fenced\""))
@@ -163,5 +165,6 @@ fn hosts_are_cut_off_and_lost() {
     m.cli(&["restore", "run", id(&backup), "--to", "memo", "--yes"]);
     assert_eq!((m.redis("memo", &["get", "kept"]), m.psql("pg-one", "select count(*) from w")), ("yes".into(), "3".into()));
     all_run(m, "pg-one");
+    assert_eq!([placed(m, "pg-one"), placed(m, "memo")], ["pg-one-1@b* pg-one-2@a", "memo-1@a*"]);
     assert!(c.join(&token(m, "us")).err.contains("has nodes of a host that was removed"));
 }

@@ -41,7 +41,8 @@ impl Request {
 }
 
 /// Answers 204 and keeps what it got, or says nothing at all.
-struct Receiver {
+pub struct Receiver {
+    address: &'static str,
     port: u16,
     got: Arc<Mutex<Vec<Request>>>,
     stop: Arc<AtomicBool>,
@@ -50,7 +51,11 @@ struct Receiver {
 
 impl Receiver {
     fn start(port: u16, hangs: bool) -> Receiver {
-        let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        Receiver::at("127.0.0.1", port, hangs)
+    }
+
+    pub fn at(address: &'static str, port: u16, hangs: bool) -> Receiver {
+        let listener = TcpListener::bind((address, port)).unwrap();
         let port = listener.local_addr().unwrap().port();
         let (got, stop) = (Arc::new(Mutex::new(vec![])), Arc::new(AtomicBool::new(false)));
         let (kept, stopped) = (got.clone(), stop.clone());
@@ -67,11 +72,16 @@ impl Receiver {
                 }
             }
         });
-        Receiver { port, got, stop, thread: Some(thread) }
+        Receiver { address, port, got, stop, thread: Some(thread) }
     }
 
-    fn url(&self) -> String {
-        format!("http://127.0.0.1:{}/hooks/1", self.port)
+    pub fn url(&self) -> String {
+        format!("http://{}:{}/hooks/1", self.address, self.port)
+    }
+
+    /// How many messages have this text.
+    pub fn count(&self, text: &str) -> usize {
+        self.got.lock().unwrap().iter().filter(|request| String::from_utf8_lossy(&request.body).contains(text)).count()
     }
 
     /// Waits until `count` messages of the event have come, and returns their delivery ids.
@@ -88,7 +98,7 @@ impl Receiver {
 impl Drop for Receiver {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        let _ = TcpStream::connect(("127.0.0.1", self.port));
+        let _ = TcpStream::connect((self.address, self.port));
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }

@@ -37,7 +37,7 @@ impl Kept {
 }
 
 /// Has the control plane copy itself, and looks that it is said where.
-fn copied(m: &Mainstay) {
+pub fn copied(m: &Mainstay) {
     let all = m.cli(&["backup", "control-plane", "--now"]);
     let second = all.as_array().unwrap().iter().find(|s| s["storage"] == "second").unwrap_or_else(|| panic!("{all}"));
     assert!(second["last_at"].is_string() && second["error"].is_null() && second["late"] == false, "{second}");

@@ -86,6 +86,56 @@ fn the_mode_holds_without_failover_and_through_operations() {
     assert_eq!(m.psql("shop", "insert into w values (5); select count(*) from w where n >= 3"), "3");
 }
 
+/// Eight processes for each processor. Each has a session of its own, so that it gets as much as an agent or an engine.
+struct Busy(Vec<std::process::Child>);
+
+impl Busy {
+    fn start() -> Busy {
+        let one = |_| std::process::Command::new("setsid").args(["sha256sum", "/dev/zero"]).spawn().unwrap();
+        Busy((0..8 * std::thread::available_parallelism().unwrap().get()).map(one).collect())
+    }
+}
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        self.0.iter_mut().for_each(|child| drop((child.kill(), child.wait())));
+    }
+}
+
+#[test]
+fn a_primary_that_responds_slowly_stays_and_is_backed_up() {
+    let Some(fleet) = open(&["postgres"], None) else { return };
+    let Fleet { m, b, .. } = &fleet;
+    is_ready(m, "postgres", 2);
+    let mut session = m.credentials("postgres").session();
+    assert!(session.ask("create table w(n int); select 1").is_some());
+    let postmaster = b.pids("bin/postgres");
+    let is_done = std::sync::atomic::AtomicBool::new(false);
+    let check = || {
+        let shown = || m.cli(&["cluster", "show", "postgres"]);
+        until("it is shown", || saw(shown())["status_reason"].as_str().is_some_and(|why| why.contains("postgres-1 responds slowly")));
+        sleep(lease() * 3);
+        assert_eq!(session.ask("insert into w values (1) returning n").as_deref(), Some("1"));
+        assert_eq!(m.cli(&["backup", "create", "postgres"])["status"], "completed");
+    };
+    let checked = std::thread::scope(|scope| {
+        // Open sessions go on, and each login takes up to five seconds.
+        scope.spawn(|| {
+            while !is_done.load(std::sync::atomic::Ordering::Relaxed) {
+                signal(&postmaster, Signal::STOP);
+                sleep(Duration::from_secs(5));
+                signal(&postmaster, Signal::CONT);
+                sleep(Duration::from_millis(100));
+            }
+        });
+        let checked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(check));
+        is_done.store(true, std::sync::atomic::Ordering::Relaxed);
+        checked
+    });
+    assert!(checked.is_ok());
+    assert!(placed(m, "postgres").contains("postgres-1@b*") && !alerts(m).contains("promote"), "{}", alerts(m));
+}
+
 #[test]
 fn a_pause_of_all_hosts_ends_no_primary_and_a_kill_is_recorded() {
     let Some(mut fleet) = open(&["postgres", "valkey"], None) else { return };
@@ -107,6 +157,11 @@ fn a_pause_of_all_hosts_ends_no_primary_and_a_kill_is_recorded() {
         settle();
         assert_eq!(checked.each_ref().map(Checked::primary), before, "after {pause:?}");
     }
+    let busy = Busy::start();
+    sleep(Duration::from_secs(if mainstay_testkit::soaks() { 600 } else { 15 }));
+    drop(busy);
+    settle();
+    assert_eq!(checked.each_ref().map(Checked::primary), before, "on a busy machine");
     assert_eq!(m.psql("postgres", "select count(*) from cache"), "1000");
     assert!(!kills().contains("was killed"), "{}", kills());
     for checked in checked {

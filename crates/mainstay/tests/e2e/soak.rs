@@ -114,6 +114,22 @@ impl Database {
         said.out.trim().to_string()
     }
 
+    /// When a new client first gets an answer. One begins four times a second, as each may wait for a host that is lost.
+    fn first_answer(&self) -> std::time::Instant {
+        let (flag, mut clients) = (if self.client.is_some() { "-e" } else { "-c" }, vec![]);
+        let began = std::time::Instant::now();
+        while !clients.iter_mut().any(|client: &mut std::process::Child| client.try_wait().unwrap().is_some_and(|end| end.success())) {
+            assert!(began.elapsed() < crate::checked::TAKES_AT_MOST, "no replica takes over");
+            clients.push(
+                self.command().args([flag, "select 1"]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap(),
+            );
+            std::thread::sleep(Duration::from_millis(250));
+        }
+        let answered = std::time::Instant::now();
+        clients.iter_mut().for_each(|client| drop((client.kill(), client.wait())));
+        answered
+    }
+
     fn rows(&self) -> String {
         self.ask("select concat(n, '|', micros) from canary order by n")
     }
@@ -161,6 +177,46 @@ pub fn over_and_over(m: &Mainstay, engine: &str, client: Option<PathBuf>) {
     let present: HashSet<u64> = of("shop").rows().lines().map(|l| l.split('|').next().unwrap().parse().unwrap()).collect();
     none_lost(&acked, &present);
     assert_eq!(m.say(&["node", "promote", "shop", &last, "--yes"]).code, 4, "it is the primary already");
+    moments_come_back(m, &of, &written, (before, after));
+}
+
+/// The archive of `shop`, whose primary is on `b`, goes on without a gap when that host is lost for good.
+pub fn archive_outlives_host(fleet: &mut crate::fleet::Fleet, engine: &str, client: Option<PathBuf>) {
+    let crate::fleet::Fleet { m, b, .. } = fleet;
+    m.cli(&["cluster", "create", "shop", "--engine", engine, "--replicas", "2", "--host", "b,c,a"]);
+    let of = |cluster: &str| Database { login: m.credentials(cluster), client: client.clone() };
+    of("shop").ask("create table canary(n bigint primary key, micros bigint not null)");
+    m.cli(&["cluster", "pitr", "on", "shop"]);
+    until("the first base", || window(m, "shop")["from"].is_string());
+    crate::checked::is_ready(m, "shop", 2);
+    let canary = of("shop").canary();
+    reaches(m, "shop", canary.moment());
+    if client.is_none() {
+        // The replicas would recycle these segments if they did not hold them.
+        of("shop").ask("create table bulk as select g, repeat(md5(g::text), 8) t from generate_series(1, 200000) g");
+    }
+    std::thread::sleep(Duration::from_secs(1));
+    let before = whole_second(canary.moment());
+    std::thread::sleep(Duration::from_secs(1));
+    let shop = of("shop");
+    // The cable first, so that the end of its processes tells nobody anything.
+    b.plug(false);
+    let lost_at = std::time::Instant::now();
+    b.cut_power();
+    let took = shop.first_answer() - lost_at;
+    // Past the capture, as this is a figure of the manual.
+    let _ =
+        std::io::Write::write_all(&mut std::io::stderr(), format!("{engine}: the lost host was replaced after {took:.1?}\n").as_bytes());
+    assert!(!soaks() || took < Duration::from_secs(8), "{took:?}");
+    std::thread::sleep(Duration::from_secs(2));
+    let after = whole_second(canary.moment());
+    let mut written = canary.end();
+    if client.is_some() {
+        // Its replication is asynchronous.
+        let kept = of("shop").rows();
+        let kept: HashSet<u64> = kept.lines().map(|l| l.split('|').next().unwrap().parse().unwrap()).collect();
+        written.retain(|(n, at)| *at <= before || kept.contains(n));
+    }
     moments_come_back(m, &of, &written, (before, after));
 }
 

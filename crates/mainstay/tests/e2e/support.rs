@@ -25,6 +25,11 @@ pub fn test_flags() -> &'static [&'static str] {
     &["--disable-task=schedule,self_backup,scrub,refresh", "--task-period=archive_wal=3s", "--backup-priority=normal", "--lease-ms=9000"]
 }
 
+/// A released version has none.
+pub fn test_flags_of(program: &str) -> &'static [&'static str] {
+    if program == BIN { test_flags() } else { &[] }
+}
+
 /// The lease that [`test_flags`] results in.
 pub fn lease() -> Duration {
     let chosen = test_flags().iter().find_map(|flag| flag.strip_prefix("--lease-ms=")?.parse().ok());
@@ -36,6 +41,8 @@ pub struct Mainstay {
     pub url: String,
     /// What `up` is told beside where it is.
     pub flags: Vec<String>,
+    /// What runs `up`. The command line is always [`BIN`].
+    pub program: String,
     /// The command that starts `up`, if any.
     through: Vec<String>,
     up: Option<Child>,
@@ -75,23 +82,24 @@ impl Mainstay {
         Self::begin(&std::env::temp_dir(), flags)
     }
 
-    pub fn start_through(through: &[&str], flags: &[&str]) -> Self {
-        Self::begin_through(&std::env::temp_dir(), through, flags)
+    pub fn start_through(through: &[&str], program: &str, flags: &[&str]) -> Self {
+        Self::begin_through(&std::env::temp_dir(), through, program, flags)
     }
 
     fn begin(parent: &Path, flags: &[&str]) -> Self {
-        Self::begin_through(parent, &[], flags)
+        Self::begin_through(parent, &[], BIN, flags)
     }
 
-    fn begin_through(parent: &Path, through: &[&str], flags: &[&str]) -> Self {
+    fn begin_through(parent: &Path, through: &[&str], program: &str, flags: &[&str]) -> Self {
         static COUNT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
         let n = COUNT.fetch_add(1, Ordering::Relaxed);
         let dir = parent.join(format!("mainstay-e2e-{}-{n}", std::process::id()));
         let _ = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir).unwrap();
         let port = mainstay_testkit::reserve_port([127, 0, 0, 1]);
-        let [flags, through] = [&[test_flags(), flags].concat(), through].map(|words| words.iter().map(ToString::to_string).collect());
-        let mut m = Mainstay { dir, url: format!("http://127.0.0.1:{port}"), flags, through, up: None };
+        let [flags, through] =
+            [&[test_flags_of(program), flags].concat(), through].map(|words| words.iter().map(ToString::to_string).collect());
+        let mut m = Mainstay { dir, url: format!("http://127.0.0.1:{port}"), flags, program: program.into(), through, up: None };
         m.up();
         m
     }
@@ -103,7 +111,7 @@ impl Mainstay {
     pub fn spawn(&mut self) {
         let log = std::fs::File::options().create(true).append(true).open(self.dir.join("up.log")).unwrap();
         let listen = self.url.strip_prefix("http://").unwrap();
-        let mut words = self.through.iter().map(String::as_str).chain([BIN]);
+        let mut words = self.through.iter().map(String::as_str).chain([self.program.as_str()]);
         let mut command = Command::new(words.next().unwrap());
         command.args(words).args(["up", "--data-dir"]).arg(self.data()).args(["--listen", listen]).args(&self.flags);
         let child = command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();

@@ -3,7 +3,7 @@
 use crate::{
     checked::{Checked, is_ready, open, signal},
     fleet::{FIRST, Fleet, placed},
-    soak::{promote_with, unpacked_dir},
+    soak::{archive_outlives_host, promote_with, unpacked_dir},
     support::{Mainstay, files, lease},
 };
 use mainstay_testkit::until;
@@ -59,7 +59,7 @@ fn postgres_loses_nothing_whichever_host_fails() {
 
 #[test]
 fn the_primary_stays_through_the_loss_of_etcd_but_not_of_its_agent() {
-    let Some((mut fleet, checked)) = begin("valkey", false) else { return };
+    let Some((mut fleet, checked)) = begin("valkey", true) else { return };
     let Fleet { m, b, c, .. } = &mut fleet;
     let (before, majority) = (checked.primary(), [b.pids("bin/etcd"), c.pids("bin/etcd")].concat());
     signal(&majority, Signal::STOP);
@@ -74,6 +74,8 @@ fn the_primary_stays_through_the_loss_of_etcd_but_not_of_its_agent() {
 
     let agent = b.pids("agent run");
     checked.see_takeover("the primary's agent is stopped", || signal(&agent, Signal::STOP));
+    // The client on the old primary's own address has time to write to it.
+    sleep(Duration::from_secs(3));
     signal(&agent, Signal::CONT);
     mend(m, "valkey-1", &b.data);
     checked.pass();
@@ -167,4 +169,28 @@ fn an_external_etcd_takes_the_place_of_the_managed_one() {
     is_ready(&fleet.m, "valkey", 2);
     assert_eq!(fleet.c.pids("bin/etcd"), []);
     survives_a_power_cut("valkey", (fleet, checked));
+}
+
+#[test]
+fn the_second_before_the_loss_of_a_host_is_restored_for_postgres() {
+    let Some(mut fleet) = open(&[], None) else { return };
+    archive_outlives_host(&mut fleet, "postgres", None);
+}
+
+fn archive_of_mysql_family(engine: &str) {
+    let (Some(etcd), Some(dir)) = (unpacked_dir("etcd"), unpacked_dir(engine)) else { return };
+    let flags = [&etcd, &dir].map(|dir| format!("--engine-dir={}", dir.display()));
+    let Some(mut fleet) = Fleet::with(&[&flags[0], &flags[1]], &["--endpoint-address", FIRST]) else { return };
+    archive_outlives_host(&mut fleet, engine, Some(dir.join("usr/bin").join(engine)));
+}
+
+#[test]
+fn the_second_before_the_loss_of_a_host_is_restored_for_mariadb() {
+    archive_of_mysql_family("mariadb");
+}
+
+#[test]
+#[ignore = "soak"]
+fn the_second_before_the_loss_of_a_host_is_restored_for_mysql() {
+    archive_of_mysql_family("mysql");
 }
