@@ -35,10 +35,13 @@ it('shows hosts, adds one, drains one and removes one that is gone', async () =>
     return route.fulfill({ status: 201, json: { command: 'mainstay agent join --token t', expires_at: new Date(Date.now() + 3_600_000).toISOString() } });
   });
   const members = [first.name, 'b', 'c'].map((host) => ({ host, answers: host !== 'c' }));
-  let etcd = { available: true, sentence: 'etcd does not answer on c', members };
-  await page.route('**/api/v1/coordination?*', (route) => route.fulfill({ json: etcd }));
+  let etcd = { available: true, sentence: 'etcd does not answer on c', members, lease_seconds: 4.5 };
+  await page.route('**/api/v1/coordination?*', (route) => {
+    if (route.request().method() === 'PATCH') etcd = { ...etcd, ...route.request().postDataJSON() };
+    return route.fulfill({ json: etcd });
+  });
   await page.route('**/api/v1/coordination/rebuild?*', (route) => {
-    etcd = { available: false, sentence: 'etcd is being rebuilt', members };
+    etcd = { available: false, sentence: 'etcd is being rebuilt', members, lease_seconds: 4.5 };
     return route.fulfill({ json: etcd });
   });
   await add.dialog.getByRole('textbox', { name: 'Region' }).fill('eu-west');
@@ -55,6 +58,13 @@ it('shows hosts, adds one, drains one and removes one that is gone', async () =>
   await new Asking(page, 'Rebuild etcd').confirm('Rebuild etcd');
   await page.getByText('etcd is being rebuilt.').waitFor();
 
+  await page.getByRole('button', { name: 'Change lease…' }).click();
+  const lease = new Asking(page, 'Change lease');
+  await lease.dialog.getByRole('textbox', { name: 'Lease in seconds' }).fill('12');
+  await lease.confirm('Change lease');
+  await page.getByText('is silent for 12 seconds').waitFor();
+  await page.screenshot({ path: join(SHOTS, 'hosts-lease.png'), fullPage: true });
+
   const moves = [{ project: first.nodes[0]?.project, operation: { id: 'op_1', kind: 'move_node', cluster: 'kept' } }];
   await page.route('**/api/v1/hosts/host_b/drain?*', (route) => route.fulfill({ json: { moves, refused: ['sessions: no host can take the node'] } }));
   await choose('b', 'Drain…');
@@ -63,6 +73,22 @@ it('shows hosts, adds one, drains one and removes one that is gone', async () =>
   expect(await drain.dialog.getByRole('link', { name: 'Move node, kept' }).getAttribute('href')).toContain('/p/default/operations?op=op_1');
   await drain.dialog.getByText('sessions: no host can take the node').waitFor();
   await drain.confirm('Done');
+
+  await page.route('**/api/v1/hosts/host_c/replace?*', (route) => {
+    if (route.request().url().includes('dry_run')) return route.fulfill({ json: { summary: ['kept-1 loses its data and is rebuilt on host b'], steps: [], warnings: [] } });
+    sent.push(route.request().postDataJSON());
+    return route.fulfill({ json: { moves, refused: [], removed: true } });
+  });
+  await choose('c', 'Replace…');
+  const replace = new Asking(page, 'Replace c');
+  await replace.dialog.getByRole('combobox', { name: 'New host' }).click();
+  await page.getByRole('option', { name: /^b/ }).click();
+  await replace.dialog.getByText('is rebuilt on host b').waitFor();
+  await replace.type('c');
+  await page.screenshot({ path: join(SHOTS, 'hosts-replace.png') });
+  await replace.button('Replace host').click();
+  await replace.dialog.getByText('Host c is removed.').waitFor();
+  await replace.confirm('Done');
 
   const lost = ['kept-1 loses its data'];
   await page.route('**/api/v1/hosts/host_c?*', (route) => {
@@ -80,7 +106,7 @@ it('shows hosts, adds one, drains one and removes one that is gone', async () =>
   await remove.button('Remove host').click();
   await new Asking(page, 'Removed c').confirm('Done');
   expect(await card('c').count()).toBe(0);
-  expect(sent).toEqual([{ region: 'eu-west' }, { gone: true, confirm: 'c' }]);
+  expect(sent).toEqual([{ region: 'eu-west' }, { with: 'b', confirm: 'c' }, { gone: true, confirm: 'c' }]);
   await world.close(page);
 });
 

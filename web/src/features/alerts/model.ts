@@ -25,6 +25,9 @@ const kinds: Record<string, string> = {
   collation_changed: 'Collation changed',
   task_crashed: 'Background task crashed',
   single_copy: 'No second copy of writes',
+  node_slow: 'Node responds slowly',
+  backups_on_first_host: 'Backups depend on the first host',
+  unknown_nodes: 'Unknown nodes',
   notifier_unwell: 'Notification channel unhealthy',
   control_plane_late: 'Mainstay’s own backup overdue',
 };
@@ -53,7 +56,11 @@ export const events: readonly { value: string; label: string }[] = [
   { value: 'storage_unwell', label: 'Storage unhealthy' },
 ];
 
+/** A channel with this event has no other. */
+export const HEARTBEAT = 'heartbeat';
+
 export function eventsText(chosen: readonly string[]): string {
+  if (chosen.includes(HEARTBEAT)) return 'A heartbeat every minute';
   if (chosen.includes('all')) return 'All events, including future types';
   if (chosen.length === 0) return 'No events';
   return chosen.map((e) => events.find((known) => known.value === e)?.label ?? alertKind(e)).join(', ');

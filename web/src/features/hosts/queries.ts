@@ -78,3 +78,28 @@ export function useRebuildCoordination(project: string) {
     onSuccess: (state) => client.setQueryData(coordinationQuery(project).queryKey, state),
   });
 }
+
+export function useSetLease(project: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: (seconds: number) => ask(api.PATCH('/api/v1/coordination', { params: { query: { project } }, body: { lease_seconds: seconds } })),
+    onSuccess: (state) => client.setQueryData(coordinationQuery(project).queryKey, state),
+  });
+}
+
+export const replacePlanQuery = (project: string, id: string, heir: string) =>
+  queryOptions({
+    queryKey: keys.plan(project, NOUN, id, 'replace', { heir }),
+    queryFn: async () => (await ask(api.POST('/api/v1/hosts/{id}/replace', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: { with: heir } }))) as unknown as Plan,
+    gcTime: 0,
+    staleTime: 0,
+    retry: false,
+  });
+
+export function useReplaceHost(project: string, { id, name }: Host) {
+  return useMutation({
+    mutationFn: ({ key, heir }: { key: string; heir: string }) =>
+      ask(api.POST('/api/v1/hosts/{id}/replace', { params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } }, body: { with: heir, confirm: name } })),
+    onSuccess: useReload(project),
+  });
+}

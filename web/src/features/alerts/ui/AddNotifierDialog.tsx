@@ -73,7 +73,7 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
             <PasswordInput label="Password" description="Stored encrypted" value={draft.password} onChange={(e) => change({ password: e.currentTarget.value })} error={faultOf('password')} autoComplete="off" visibilityToggleButtonProps={show} />
           </>
         )}
-        <EventsField value={draft.events} onChange={(events) => change({ events })} />
+        <EventsField value={draft.events} webhook={draft.kind === 'webhook'} onChange={(events) => change({ events })} />
       </Stack>
     </ConfirmDialog>
   );

@@ -10,7 +10,7 @@ export function EventsDialog({ project, notifier: n, onClose }: { project: strin
   const save = () => patch.mutate({ events: chosen.length > 0 ? (chosen as Notifier['events']) : ['all'] }, { onSuccess: onClose });
   return (
     <ConfirmDialog opened onClose={onClose} title={`Events sent to ${n.name}`} action="Apply" busy={patch.isPending} error={patch.error} focus="action" onConfirm={save}>
-      <EventsField value={chosen} onChange={setChosen} />
+      <EventsField value={chosen} webhook={n.kind === 'webhook'} onChange={setChosen} />
     </ConfirmDialog>
   );
 }

@@ -94,8 +94,13 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
               <CopyField value={login.all_hosts_url} what="the URL with all hosts" />
             </div>
             <Text size="xs" c="dimmed">
-              For clients that try one host after the other.
+              For psql, psycopg and other clients that use libpq. They try one host after the other.
             </Text>
+          </div>
+        ) : login?.addresses?.length ? (
+          <div className={classes.endpoint}>
+            <span>On each host</span>
+            <CopyField value={login.addresses.join('\n')} what="the address on each host" multiline />
           </div>
         ) : null}
         {login?.tls_url ? (

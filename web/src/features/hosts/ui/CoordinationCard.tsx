@@ -1,5 +1,5 @@
 import { useState } from 'react';
-import { Card, Group, Stack } from '@mantine/core';
+import { Card, Group, NumberInput, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { asSentence } from '~/shared/lib/localTimes';
@@ -9,14 +9,14 @@ import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { coordinationTone, memberLook } from '../coordination';
-import { coordinationQuery, useRebuildCoordination } from '../queries';
+import { coordinationQuery, useRebuildCoordination, useSetLease } from '../queries';
 import classes from './Hosts.module.css';
 
 /** The etcd that failover between hosts needs. */
 export function CoordinationCard({ project }: { project: string }) {
   const { data, error, refetch } = useQuery(coordinationQuery(project));
   const { administrator } = useStanding();
-  const [asking, setAsking] = useState(false);
+  const [asking, setAsking] = useState<'rebuild' | 'lease'>();
   if (error) return <ErrorCard error={error} things="the state of etcd" retry={() => void refetch()} />;
   if (!data) return null;
   return (
@@ -25,7 +25,7 @@ export function CoordinationCard({ project }: { project: string }) {
         <Group gap="sm">
           <h2 className={classes.title}>Coordination (etcd)</h2>
           {administrator && data.members.length > 0 ? (
-            <ActButton variant="default" size="compact-md" onClick={() => setAsking(true)}>
+            <ActButton variant="default" size="compact-md" onClick={() => setAsking('rebuild')}>
               Rebuild etcd…
             </ActButton>
           ) : null}
@@ -40,8 +40,19 @@ export function CoordinationCard({ project }: { project: string }) {
             </Sentence>
           );
         })}
+        {data.members.length > 0 ? (
+          <Group gap="sm">
+            <Sentence tone="idle">Lease: a replica takes over when the host of a primary is silent for {data.lease_seconds} seconds.</Sentence>
+            {administrator ? (
+              <ActButton variant="default" size="compact-md" onClick={() => setAsking('lease')}>
+                Change lease…
+              </ActButton>
+            ) : null}
+          </Group>
+        ) : null}
       </Stack>
-      {asking ? <RebuildDialog project={project} onClose={() => setAsking(false)} /> : null}
+      {asking === 'rebuild' ? <RebuildDialog project={project} onClose={() => setAsking(undefined)} /> : null}
+      {asking === 'lease' ? <LeaseDialog project={project} current={data.lease_seconds} onClose={() => setAsking(undefined)} /> : null}
     </Card>
   );
 }
@@ -53,6 +64,17 @@ function RebuildDialog({ project, onClose }: { project: string; onClose: () => v
     <ConfirmDialog opened onClose={onClose} title="Rebuild etcd" action="Rebuild etcd" busy={act.isPending} error={act.error} onConfirm={() => act.mutate(key, { onSuccess: onClose })}>
       <p style={{ margin: 0 }}>Mainstay creates a new etcd on three hosts. All hosts must answer. Databases keep running and keep their data.</p>
       <Sentence tone="warn">No cluster fails over between hosts until the rebuild is done.</Sentence>
+    </ConfirmDialog>
+  );
+}
+
+function LeaseDialog({ project, current, onClose }: { project: string; current?: number; onClose: () => void }) {
+  const [seconds, setSeconds] = useState<number | string>(current ?? '');
+  const act = useSetLease(project);
+  return (
+    <ConfirmDialog opened onClose={onClose} title="Change lease" action="Change lease" busy={act.isPending} error={act.error} onConfirm={() => act.mutate(Number(seconds), { onSuccess: onClose })}>
+      <NumberInput label="Lease in seconds" description="From 4.5 to 60. A longer lease tolerates longer stalls of a host, and makes every failover slower." min={4.5} max={60} value={seconds} onChange={setSeconds} />
+      <Sentence tone="warn">All hosts must answer. Databases keep running; for a few seconds no cluster fails over between hosts.</Sentence>
     </ConfirmDialog>
   );
 }

@@ -21,13 +21,7 @@ export function DrainHostDialog({ project, host: h, onClose }: { project: string
         <p style={{ margin: 0 }}>
           Host {h.name} gets no new nodes.{moves.length > 0 ? ` ${count(moves.length, 'operation')} started:` : ''}
         </p>
-        {moves.length > 0 ? (
-          <ul className={classes.list}>
-            {moves.map((move) => (
-              <Move key={move.operation.id} move={move} />
-            ))}
-          </ul>
-        ) : null}
+        <Moves moves={moves} />
         {refused.map((why) => (
           <Sentence key={why} tone="warn" banner>
             {asSentence(`Not moved: ${why}`)}
@@ -45,6 +39,17 @@ export function DrainHostDialog({ project, host: h, onClose }: { project: string
       </p>
       {primaries.length > 0 ? <Sentence tone="warn">Open connections are closed when a primary moves: {primaries.join(', ')}.</Sentence> : null}
     </ConfirmDialog>
+  );
+}
+
+export function Moves({ moves }: { moves: readonly HostMove[] }) {
+  if (moves.length === 0) return null;
+  return (
+    <ul className={classes.list}>
+      {moves.map((move) => (
+        <Move key={move.operation.id} move={move} />
+      ))}
+    </ul>
   );
 }
 

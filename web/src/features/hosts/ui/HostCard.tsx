@@ -17,7 +17,7 @@ import { useChangeHost } from '../queries';
 import { useProjectName } from './useProjectName';
 import classes from './Hosts.module.css';
 
-export type HostAsk = 'edit' | 'drain' | 'remove';
+export type HostAsk = 'edit' | 'drain' | 'replace' | 'remove';
 
 const UNMEASURED = 'No current measurement';
 
@@ -28,6 +28,7 @@ export function HostCard({ project, host: h, hosts, onAsk }: { project: string; 
     { label: 'Edit…', onClick: () => onAsk('edit') },
     { label: 'Drain…', blocked: drainBlocked(h, hosts), onClick: () => onAsk('drain') },
     ...(h.drained ? [{ label: 'Allow new nodes', onClick: () => change.mutate({ drained: false }) }] : []),
+    { label: 'Replace…', blocked: h.first ? removeBlocked(h) : undefined, onClick: () => onAsk('replace') },
     { label: 'Remove…', danger: true, divided: true, blocked: removeBlocked(h), onClick: () => onAsk('remove') },
   ];
   const engines = Object.entries(h.engines).map(([name, versions]) => <div key={name}>{`${engineTitle(name)} ${versions.join(', ')}`}</div>);

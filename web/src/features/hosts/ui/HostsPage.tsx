@@ -19,6 +19,7 @@ import { DrainHostDialog } from './DrainHostDialog';
 import { EditHostDialog } from './EditHostDialog';
 import { HostCard, type HostAsk } from './HostCard';
 import { RemoveHostDialog } from './RemoveHostDialog';
+import { ReplaceHostDialog } from './ReplaceHostDialog';
 import classes from './Hosts.module.css';
 
 /** Which machines are there, and what runs on them? */
@@ -60,6 +61,7 @@ export function HostsPage() {
       {adding && hosts ? <AddHostDialog project={project} hosts={hosts} onClose={() => setAdding(false)} /> : null}
       {dialog && asked.what === 'edit' ? <EditHostDialog {...dialog} /> : null}
       {dialog && asked.what === 'drain' ? <DrainHostDialog {...dialog} /> : null}
+      {dialog && asked.what === 'replace' ? <ReplaceHostDialog {...dialog} /> : null}
       {dialog && asked.what === 'remove' ? <RemoveHostDialog {...dialog} /> : null}
     </>
   );
