@@ -8,7 +8,11 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("checksums", &[] as &[_]),
         ("model", &[]),
         ("drivers", &["model"]),
-        ("engines", &["checksums", "drivers", "model"]),
+        ("engines/support", &["drivers", "model"]),
+        ("engines/postgres", &["checksums", "drivers", "engine-support", "model"]),
+        ("engines/mysql", &["checksums", "drivers", "engine-support", "model"]),
+        ("engines/redis", &["checksums", "drivers", "engine-support", "model"]),
+        ("engines", &["checksums", "drivers", "engine-support", "model", "mysql", "postgres", "redis"]),
         ("runtimes", &["drivers", "model"]),
         ("storages", &["drivers", "model"]),
         ("notifiers", &["drivers", "model"]),
@@ -51,8 +55,8 @@ pub fn check(root: &Path) -> Vec<String> {
     let allowed = allowed();
     let mut faults = Vec::new();
     let Ok(entries) = std::fs::read_dir(root.join("crates")) else { return vec!["crates/ cannot be read".into()] };
-    for entry in entries.flatten() {
-        let name = entry.file_name().to_string_lossy().into_owned();
+    for entry in entries.chain(std::fs::read_dir(root.join("crates/engines")).into_iter().flatten()).flatten() {
+        let name = entry.path().strip_prefix(root.join("crates")).unwrap_or(Path::new("")).to_string_lossy().into_owned();
         let Ok(manifest) = std::fs::read_to_string(entry.path().join("Cargo.toml")) else { continue };
         match allowed.get(name.as_str()) {
             None => faults.push(format!("crates/{name}: a crate without arrows; name them in xtask/src/arrows.rs")),

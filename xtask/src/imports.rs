@@ -4,7 +4,8 @@ use crate::source::File;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Crates without an import cycle.
-const ROOMS: &[&str] = &["control", "agent", "api"];
+const ROOMS: &[&str] =
+    &["control", "agent", "api", "drivers", "engines", "engines/support", "engines/postgres", "engines/mysql", "engines/redis"];
 /// Each may use those before it.
 const LAYERS: &[&str] = &["plan", "app", "state", "ops", "requests", "start", "tasks"];
 

@@ -40,6 +40,8 @@ const RULES: &[Rule] = &[
         home: &["operations/src/clock.rs", "storages", "runtimes", "engines", "gateway/src/saved.rs", "store/src/schema.rs", "testkit"],
         why: "time is an argument",
     },
+    Rule { word: ".code == \"", home: &[], why: "compare it with an ErrorCode" },
+    Rule { word: ".code != \"", home: &[], why: "compare it with an ErrorCode" },
     Rule { word: "todo!(", home: &[], why: "no stub is left" },
     Rule { word: "unimplemented!(", home: &[], why: "no stub is left" },
 ];

@@ -14,7 +14,10 @@ impl File {
         self.path.split('/').next().unwrap_or_default()
     }
     pub fn is_test(&self) -> bool {
-        self.path.contains("/tests/") || self.path.contains("/benches/") || self.path.contains("/examples/")
+        self.path.contains("/tests/")
+            || self.path.ends_with("/tests.rs")
+            || self.path.contains("/benches/")
+            || self.path.contains("/examples/")
     }
     /// Code without comment lines and trailing comments.
     pub fn code(&self) -> impl Iterator<Item = (usize, &str)> {

@@ -95,6 +95,7 @@ table! {
     ResumeNode => resume_node,
     LimitNode => limit_node,
     StopNode => stop_node,
+    TakeOwnUser => take_own_user,
     FenceNode => fence_node,
     ReleaseFence => release_fence,
     RemoveNode => remove_node,
@@ -208,7 +209,7 @@ mod tests {
 
     #[test]
     fn every_verb_of_the_contract_is_performed() {
-        let (mut performed, mut all) = (PERFORMED.to_vec(), verbs::ALL.to_vec());
+        let (mut performed, mut all) = (PERFORMED.to_vec(), verbs::all());
         performed.sort_unstable();
         all.sort_unstable();
         assert_eq!(performed, all);

@@ -92,7 +92,7 @@ mod tests {
             serde_json::json!({"plan": {"accounts": accounts}, "repository": {"keys": keys, "storage": {"secret": "storage-secret"}}})
                 .to_string();
         let said = "user-secret admin-secret link-secret own-secret recovery-secret storage-secret";
-        let shown = fit(Error::failed("x", said).with_inside(said), &arguments);
+        let shown = fit(Error::failed("x".into(), said).with_inside(said), &arguments);
         assert!(!shown.message.contains("secret") && !shown.inside.unwrap().contains("secret"), "{}", shown.message);
     }
 }

@@ -2,7 +2,7 @@
 
 use mainstay_model::{
     Time,
-    node::{NodeRole, NodeStatus},
+    node::{NodeRole, NodeStatus, PositionUnit},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -30,8 +30,14 @@ pub struct Node {
     pub address: String,
     /// TCP port that the database server listens on.
     pub port: u16,
-    /// Replication lag in bytes. `null` if unknown.
+    /// Replication lag in bytes; where `lag_unit` is another, a measure that grows with the lag. `null` if unknown.
     pub lag_bytes: Option<u64>,
+    /// Replication lag in `lag_unit`. `null` if unknown.
+    #[serde(default)]
+    pub lag: Option<u64>,
+    /// What the engine counts.
+    #[serde(default)]
+    pub lag_unit: PositionUnit,
     /// Replication lag in seconds. `null` if unknown.
     pub lag_seconds: Option<f64>,
     /// Current position in the engine's log: an LSN or a replication offset. `null` if unknown.

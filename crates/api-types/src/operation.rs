@@ -21,6 +21,9 @@ pub struct Operation {
     pub percent: u8,
     /// What the operation is doing, in one sentence.
     pub sentence: String,
+    /// Only while a live migration waits for its cutover.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cutover: Option<mainstay_model::migration::Cutover>,
     /// Who started the operation: `user:NAME`, `token:NAME`, or `system` for Mainstay itself.
     pub requested_by: String,
     /// When the operation was requested.

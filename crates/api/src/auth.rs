@@ -7,7 +7,7 @@ use mainstay_control::{
     requests::{people, tokens},
     state::projects,
 };
-use mainstay_model::{ClusterId, Error, Kind, Result, project::Project, role::Role};
+use mainstay_model::{ClusterId, Error, ErrorCode, Kind, Result, project::Project, role::Role};
 use std::{
     net::IpAddr,
     sync::{Arc, OnceLock},
@@ -56,7 +56,7 @@ impl Visitor {
     /// The signed-in user. Fails for an API token.
     pub fn person(&self) -> Answer<&app::Person> {
         let why = "an API token has no profile, password or sessions; sign in as a user";
-        Ok(self.known()?.person.as_deref().ok_or_else(|| Error::conflict("no_profile", why))?)
+        Ok(self.known()?.person.as_deref().ok_or_else(|| Error::conflict(ErrorCode::NoProfile, why))?)
     }
 
     pub fn on(&self, kind: &'static str, id: &str, name: &str) {
@@ -98,16 +98,16 @@ pub async fn authenticated(shared: &Shared, method: &Method, headers: &HeaderMap
 
 pub fn too_many(wait: u64) -> Error {
     let why = format!("too many failed attempts; try again in {wait} s");
-    Error::new(Kind::TooMany, "too_many_failures", why).with_retry_after(wait)
+    Error::new(Kind::TooMany, ErrorCode::TooManyFailures, why).with_retry_after(wait)
 }
 
 pub fn too_many_openings(wait: u64) -> Error {
     let why = format!("too many consoles opened; try again in {wait} s");
-    Error::new(Kind::TooMany, "too_many_terminals", why).with_retry_after(wait)
+    Error::new(Kind::TooMany, ErrorCode::TooManyTerminals, why).with_retry_after(wait)
 }
 
 fn unknown() -> Error {
-    Error::new(Kind::Unauthenticated, "unauthenticated", "sign in, or send an API token as `Authorization: Bearer …`")
+    Error::new(Kind::Unauthenticated, ErrorCode::Unauthenticated, "sign in, or send an API token as `Authorization: Bearer …`")
 }
 
 /// A token takes precedence over a cookie, which browsers send automatically.
@@ -130,12 +130,12 @@ async fn actor(shared: &Shared, method: &Method, headers: &HeaderMap, peer: IpAd
 pub fn no_forgery(method: &Method, headers: &HeaderMap) -> Result<()> {
     if is_handshake(headers) {
         let why = "opening a console with a session requires the header Origin";
-        return if headers.contains_key(header::ORIGIN) { Ok(()) } else { Err(Error::forbidden(why).with_code("csrf")) };
+        return if headers.contains_key(header::ORIGIN) { Ok(()) } else { Err(Error::forbidden(why).with_code(ErrorCode::Csrf)) };
     }
     if matches!(*method, Method::GET | Method::HEAD) || headers.contains_key(cookies::CSRF) {
         return Ok(());
     }
-    Err(Error::forbidden(format!("a change with a session requires the header {}", cookies::CSRF)).with_code("csrf"))
+    Err(Error::forbidden(format!("a change with a session requires the header {}", cookies::CSRF)).with_code(ErrorCode::Csrf))
 }
 
 /// The project of a request. A project that the caller cannot access is reported as not found.
@@ -157,7 +157,7 @@ async fn of_person(app: &App, person: &app::Person) -> Result<String> {
     }
     let first = person.memberships.first().map(|(project, _)| project.to_string());
     first.ok_or_else(|| {
-        Error::forbidden("you are not a member of any project; ask a project owner for an invitation").with_code("no_project")
+        Error::forbidden("you are not a member of any project; ask a project owner for an invitation").with_code(ErrorCode::NoProject)
     })
 }
 

@@ -6,7 +6,7 @@ use axum::{
     extract::{FromRequest, FromRequestParts, Request},
     http::{HeaderMap, Uri, header, request::Parts},
 };
-use mainstay_model::{Error, Kind, Result, Time, moment};
+use mainstay_model::{Error, ErrorCode, Kind, Result, Time, moment};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -47,11 +47,12 @@ fn is_json(headers: &HeaderMap) -> Result<()> {
     if kind.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case("application/json") {
         return Ok(());
     }
-    Err(Error::new(Kind::Invalid, "unsupported_media_type", "send the request body as application/json"))
+    Err(Error::new(Kind::Invalid, ErrorCode::UnsupportedMediaType, "send the request body as application/json"))
 }
 
 pub async fn read(content: Body) -> Result<Bytes> {
-    let too_large = |e| Error::new(Kind::TooLarge, "too_large", format!("the request body is larger than {MAX_BODY} bytes")).with_inside(e);
+    let too_large =
+        |e| Error::new(Kind::TooLarge, ErrorCode::TooLarge, format!("the request body is larger than {MAX_BODY} bytes")).with_inside(e);
     to_bytes(content, MAX_BODY).await.map_err(too_large)
 }
 
@@ -115,7 +116,7 @@ fn explain(path: &str, message: &str) -> Error {
 
 fn unknown(field: &str, known: &str) -> Error {
     let field = mainstay_model::error::shown(field);
-    Error::invalid(&field, format!("unknown field \"{field}\": {known}")).with_code("unknown_field")
+    Error::invalid(&field, format!("unknown field \"{field}\": {known}")).with_code(ErrorCode::UnknownField)
 }
 
 /// Full path of a field. Some errors are reported for the field, some for the object that contains it.
@@ -162,7 +163,7 @@ impl Query {
             if !endpoint.takes(name) {
                 let known: Vec<&str> = std::iter::once("project").chain(endpoint.query.iter().map(|(n, _)| *n)).collect();
                 let why = format!("unknown parameter \"{shown}\"; allowed are {}", known.join(", "));
-                return Err(Error::invalid(&shown, why).with_code("unknown_parameter"));
+                return Err(Error::invalid(&shown, why).with_code(ErrorCode::UnknownParameter));
             }
             if self.0[..i].iter().any(|(other, _)| other == name) {
                 return Err(Error::invalid(&shown, "this parameter is given twice"));
@@ -189,7 +190,7 @@ impl Query {
 
     pub fn time(&self, name: &str, now: Time) -> Result<Option<Time>> {
         let read = |text: &str| moment::parse(text, now, None).map(|at| at.timestamp().into());
-        self.get(name).map(read).transpose().map_err(|e| e.with_field(name).with_code("invalid_field"))
+        self.get(name).map(read).transpose().map_err(|e| e.with_field(name).with_code(ErrorCode::InvalidField))
     }
 
     /// An enum value, in the same form as in JSON.

@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use flate2::{Compression, write::GzEncoder};
-use mainstay_model::{Error, Kind};
+use mainstay_model::{Error, ErrorCode, Kind};
 use rust_embed::{EmbeddedFile, RustEmbed};
 use std::{
     collections::HashMap,
@@ -70,7 +70,7 @@ fn says(asked: &HeaderMap, name: header::HeaderName, what: &str) -> bool {
 }
 
 fn missing() -> Response {
-    Fault(Error::new(Kind::NotFound, "no_such_route", "this route does not exist; see /api/docs")).into_response()
+    Fault(Error::new(Kind::NotFound, ErrorCode::NoSuchRoute, "this route does not exist; see /api/docs")).into_response()
 }
 
 fn served(name: &str, file: &EmbeddedFile, asked: &HeaderMap) -> Response {

@@ -9,7 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mainstay_api_types::Plan;
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorCode, Kind, Result};
 use mainstay_store::dry_run::until_effect;
 
 pub(crate) async fn answer<F>(endpoint: &Endpoint, mut parts: Parts, body: Bytes, handler: impl Fn(Request) -> F) -> Result<Response>
@@ -26,7 +26,7 @@ where
     let others = parts.uri.query().unwrap_or_default().split('&').filter(|pair| !is_dry_run(pair));
     parts.uri = format!("{}?{}", parts.uri.path(), others.collect::<Vec<_>>().join("&")).parse().map_err(Error::internal)?;
     let real = until_effect(handler(Request::from_parts(parts, Body::from(body)))).await;
-    let is_refusal = |e: &Error| e.kind != Kind::PreconditionRequired && !(endpoint.has_plan && e.code == "operation_in_progress");
+    let is_refusal = |e: &Error| e.kind != Kind::PreconditionRequired && !(endpoint.has_plan && e.code == ErrorCode::OperationInProgress);
     // A plan has its own warning about another operation, which may be over when the request comes.
     Ok(real.filter(|response| problem::fault(response).is_some_and(is_refusal)).unwrap_or(plan))
 }

@@ -23,7 +23,7 @@ use axum::{
 };
 use futures::FutureExt;
 use mainstay_control::{Actor, requests::projects};
-use mainstay_model::{AuditEntry, Error, Kind, OperationId, Result};
+use mainstay_model::{AuditEntry, Error, ErrorCode, Kind, OperationId, Result};
 use std::{
     collections::HashMap,
     net::{IpAddr, Ipv4Addr},
@@ -67,7 +67,7 @@ pub fn router(shared: Shared) -> Router {
         .route("/readyz", get(ready))
         .merge(dashboard::router())
         .method_not_allowed_fallback(async || {
-            problem::Fault(Error::new(Kind::Invalid, "method_not_allowed", "this route does not support the method; see /api/docs"))
+            problem::Fault(Error::new(Kind::Invalid, ErrorCode::MethodNotAllowed, "this route does not support the method; see /api/docs"))
         })
         .layer(from_fn_with_state(shared.clone(), outermost))
         .with_state(shared)
@@ -77,7 +77,7 @@ pub fn router(shared: Shared) -> Router {
 async fn ready(State(shared): State<Shared>) -> problem::Answer<&'static str> {
     if !shared.app.runner.has_recovered() {
         let why = "operations of the previous process are being resumed; try again in a moment";
-        return Err(Error::unavailable("recovering", why).into());
+        return Err(Error::unavailable(ErrorCode::Recovering, why).into());
     }
     projects::list(&shared.app).await?;
     shared.app.agent.look(&mainstay_rpc::verbs::RouteStatuses {}).await?;

@@ -5,7 +5,7 @@
 //! pages of another origin.
 
 use axum::http::{HeaderMap, Method, Uri, header, uri::Authority};
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorCode, Kind, Result};
 use std::net::{IpAddr, SocketAddr};
 
 #[derive(Debug, Default)]
@@ -69,14 +69,14 @@ impl Hosts {
         let host = text(header::HOST.as_str()).or(absolute).unwrap_or_default();
         if !self.is_ours(host) || absolute.is_some_and(|a| !self.is_ours(a)) {
             let why = "this server does not accept the host name of the request; allow it with `up --public-url`";
-            return Err(Error::new(Kind::Invalid, "wrong_host", why));
+            return Err(Error::new(Kind::Invalid, ErrorCode::WrongHost, why));
         }
         // A WebSocket can change data, although its handshake is a GET.
         let safe = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS) && !is_handshake(headers);
         let foreign = text("origin").is_some_and(|o| !self.is_own_origin(o, host));
         let cross = text("sec-fetch-site").is_some_and(|s| s != "same-origin" && s != "none");
         if !safe && (foreign || cross) {
-            return Err(Error::forbidden("changes requested by a page of another site are refused").with_code("csrf"));
+            return Err(Error::forbidden("changes requested by a page of another site are refused").with_code(ErrorCode::Csrf));
         }
         Ok(())
     }

@@ -6,8 +6,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mainstay_control::{Actor, App};
-use mainstay_model::{Error, Result};
-use mainstay_store::{self as store, idempotency::Begin};
+use mainstay_model::{Error, ErrorCode, Result};
+use mainstay_store as store;
+use mainstay_store::idempotency::Begin;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -64,12 +65,12 @@ impl Key {
                 Ok(Some(replay(status, kept)))
             }
             Begin::InProgress => Err(Error::conflict(
-                "idempotency_in_progress",
+                ErrorCode::IdempotencyInProgress,
                 "a request with this key is still running; send it again later to get its response",
             )),
             Begin::Mismatch => {
                 let why = "this key was used for another request; use a new key";
-                Err(Error::invalid("Idempotency-Key", why).with_code("idempotency_mismatch"))
+                Err(Error::invalid("Idempotency-Key", why).with_code(ErrorCode::IdempotencyMismatch))
             }
         }
     }

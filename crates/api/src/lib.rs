@@ -39,7 +39,7 @@ use axum::{
     serve::{IncomingStream, Listener},
 };
 use mainstay_control::App;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -122,7 +122,7 @@ where
     let late = shutdown.clone();
     let served = axum::serve(listener, service).with_graceful_shutdown(async move { shutdown.cancelled().await });
     tokio::select! {
-        served = async { served.await } => served.map_err(|e| Error::failed("serve", format!("the API stopped serving: {e}"))),
+        served = async { served.await } => served.map_err(|e| Error::failed(ErrorCode::Serve, format!("the API stopped serving: {e}"))),
         () = async { late.cancelled().await; tokio::time::sleep(LINGER).await } => Ok(()),
     }
 }

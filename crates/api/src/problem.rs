@@ -6,7 +6,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mainstay_api_types::Problem;
-use mainstay_model::{Error, Kind};
+use mainstay_model::{Error, ErrorCode, Kind};
 
 pub fn fault(response: &Response) -> Option<&Error> {
     response.extensions().get::<Carried>().map(|c| &c.0)
@@ -25,10 +25,10 @@ impl From<Error> for Fault {
 pub type Answer<T = Response> = std::result::Result<T, Fault>;
 
 pub fn status(error: &Error) -> StatusCode {
-    match (error.kind, error.code.as_str()) {
-        (_, "wrong_host") => StatusCode::MISDIRECTED_REQUEST,
-        (_, "method_not_allowed") => StatusCode::METHOD_NOT_ALLOWED,
-        (_, "unsupported_media_type") => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+    match (error.kind, &error.code) {
+        (_, ErrorCode::WrongHost) => StatusCode::MISDIRECTED_REQUEST,
+        (_, ErrorCode::MethodNotAllowed) => StatusCode::METHOD_NOT_ALLOWED,
+        (_, ErrorCode::UnsupportedMediaType) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
         (kind, _) => of_kind(kind),
     }
 }
@@ -78,14 +78,14 @@ fn refused_by_framework(status: StatusCode) -> Error {
 fn answer(error: &Error, request_id: &str) -> Response {
     let status = status(error);
     if status.is_server_error() {
-        tracing::error!(request_id, code = error.code, inside = error.inside, "a request failed: {error}");
+        tracing::error!(request_id, code = error.code.as_str(), inside = error.inside, "a request failed: {error}");
     }
     let problem = Problem {
         r#type: format!("about:blank#{}", error.code),
         title: status.canonical_reason().unwrap_or("Error").into(),
         status: status.as_u16(),
         detail: plain(&error.message),
-        code: error.code.clone(),
+        code: error.code.to_string(),
         request_id: request_id.into(),
         field: error.field.as_deref().map(plain),
         operation: error.operation.clone(),

@@ -11,7 +11,7 @@ use mainstay_control::{
     requests::{people, terminals::Terminal},
 };
 use mainstay_model::{
-    AuditEntry, AuditId, AuditResult, Error, Role,
+    AuditEntry, AuditId, AuditResult, Error, ErrorCode, Role,
     cluster::Cluster,
     console::{ConsoleAsked, ConsoleEnded, ConsoleSaid, STATEMENT_SECONDS},
 };
@@ -58,7 +58,7 @@ pub async fn hold(mut held: Held, mut socket: WebSocket) {
     let shutdown = held.shutdown.clone();
     let ended = tokio::select! {
         ended = serve(&mut held, &mut socket, &mut counted) => ended,
-        () = shutdown.cancelled() => ConsoleEnded::new("server_stops", "Mainstay is stopping; the databases keep running"),
+        () = shutdown.cancelled() => ConsoleEnded::new(ErrorCode::ServerStops, "Mainstay is stopping; the databases keep running"),
     };
     let Held { app, caller, cluster, peer, terminal, .. } = held;
     let entry = entry(&app, &caller, &cluster, peer, &terminal.opened.node, begun.elapsed(), counted.statements, &ended);
@@ -67,10 +67,10 @@ pub async fn hold(mut held: Held, mut socket: WebSocket) {
     if let Err(e) = audit::append(&app, &entry).await {
         tracing::error!("the end of a terminal could not be written to the audit: {e}");
     }
-    let code = if ended.code == "server_stops" { 1001 } else { 1000 };
+    let code = if ended.code == ErrorCode::ServerStops { 1001 } else { 1000 };
     let last = async {
         send(&mut socket, &ConsoleSaid::Ended(ended.clone())).await?;
-        let frame = CloseFrame { code, reason: ended.code.clone().into() };
+        let frame = CloseFrame { code, reason: ended.code.as_str().into() };
         socket.send(Message::Close(Some(frame))).await.map_err(|_| gone())
     };
     let _ = timeout(Duration::from_secs(2), last).await;
@@ -109,7 +109,7 @@ fn entry(
 }
 
 fn gone() -> ConsoleEnded {
-    ConsoleEnded::new("closed", "ended")
+    ConsoleEnded::new(ErrorCode::Closed, "ended")
 }
 
 /// Rate limit for lines.
@@ -158,7 +158,7 @@ async fn serve(held: &mut Held, socket: &mut WebSocket, counted: &mut Counted) -
                     sent
                 }
                 Ok(None) => Err(gone()),
-                Err(e) => Err(ConsoleEnded::new("node_gone", e.message)),
+                Err(e) => Err(ConsoleEnded::new(ErrorCode::NodeGone, e.message)),
             },
             message = socket.recv() => {
                 heard = Instant::now();
@@ -172,7 +172,7 @@ async fn serve(held: &mut Held, socket: &mut WebSocket, counted: &mut Counted) -
             },
             _ = pings.tick() => match heard.elapsed() < SILENCE {
                 true => timeout(PATIENCE, socket.send(Message::Ping(Default::default()))).await.map(drop).map_err(|_| gone()),
-                false => Err(ConsoleEnded::new("failed", "the client stopped responding")),
+                false => Err(ConsoleEnded::new(ErrorCode::Failed, "the client stopped responding")),
             },
         };
         if let Err(ended) = step {
@@ -182,7 +182,7 @@ async fn serve(held: &mut Held, socket: &mut WebSocket, counted: &mut Counted) -
 }
 
 fn not_allowed() -> ConsoleEnded {
-    ConsoleEnded::new("not_allowed", "the session, API token or role that the console was opened with has ended")
+    ConsoleEnded::new(ErrorCode::NotAllowed, "the session, API token or role that the console was opened with has ended")
 }
 
 async fn may(held: &mut Held) -> Result<bool, Error> {
@@ -194,11 +194,11 @@ async fn send(socket: &mut WebSocket, said: &ConsoleSaid) -> Result<(), ConsoleE
 }
 
 async fn send_within(socket: &mut WebSocket, said: &ConsoleSaid, patience: Duration) -> Result<(), ConsoleEnded> {
-    let text = serde_json::to_string(said).map_err(|_| ConsoleEnded::new("failed", "a response could not be written"))?;
+    let text = serde_json::to_string(said).map_err(|_| ConsoleEnded::new(ErrorCode::Failed, "a response could not be written"))?;
     match timeout(patience, socket.send(Message::Text(text.into()))).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => Err(gone()),
-        Err(_) => Err(ConsoleEnded::new("failed", "the client stopped reading")),
+        Err(_) => Err(ConsoleEnded::new(ErrorCode::Failed, "the client stopped reading")),
     }
 }
 
@@ -217,7 +217,11 @@ async fn told(
         Some(Ok(Message::Close(_))) | None => return Err(gone()),
         Some(Err(e)) => {
             let large = e.to_string().to_lowercase().contains("too long") || e.to_string().to_lowercase().contains("capacity");
-            return Err(if large { ConsoleEnded::new("too_large", "a message was larger than the limit for statements") } else { gone() });
+            return Err(if large {
+                ConsoleEnded::new(ErrorCode::TooLarge, "a message was larger than the limit for statements")
+            } else {
+                gone()
+            });
         }
     };
     let Ok(asked) = serde_json::from_str::<ConsoleAsked>(&text) else {
@@ -244,7 +248,7 @@ async fn told(
             match held.terminal.line.tell(text).await {
                 Ok(()) => Ok(()),
                 // The end of the console is reported separately.
-                Err(e) if e.code == "console_ended" => Ok(()),
+                Err(e) if e.code == ErrorCode::ConsoleEnded => Ok(()),
                 Err(e) => send(socket, &ConsoleSaid::refused(e.message)).await,
             }
         }

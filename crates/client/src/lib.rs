@@ -14,7 +14,7 @@ pub use terminal::Terminal;
 use bytes::Bytes;
 use futures::Stream;
 use mainstay_api_types::{List, Operation};
-use mainstay_model::{Error, Result, error::shown};
+use mainstay_model::{Error, ErrorCode, Result, error::shown};
 use reqwest::{Method, RequestBuilder, Response};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
@@ -160,7 +160,7 @@ impl Client {
         let response = problem::check(self.request(Method::GET, path, with).send().await.map_err(unreachable)?).await?;
         let size = response.content_length();
         let name = response.headers().get("content-disposition").and_then(|v| v.to_str().ok()).map(String::from);
-        let cut = |e| Error::unavailable("download_cut", "the download was interrupted before its end").with_inside(e);
+        let cut = |e| Error::unavailable(ErrorCode::DownloadCut, "the download was interrupted before its end").with_inside(e);
         Ok((Box::pin(response.bytes_stream().map_err(cut)), size, name))
     }
 
@@ -183,7 +183,7 @@ impl Client {
              before you repeat it, check `mainstay operation list` and `mainstay audit list`",
             self.server
         );
-        Error::unavailable("server_unreachable", why).with_inside(e.without_url())
+        Error::unavailable(ErrorCode::ServerUnreachable, why).with_inside(e.without_url())
     }
 
     fn request(&self, method: Method, path: &str, with: &With) -> RequestBuilder {
@@ -218,9 +218,9 @@ fn unreachable(e: reqwest::Error) -> Error {
         let why = format!(
             "{place} is not trusted: {why}; compare the fingerprint of its CA with the one that `mainstay up` printed, then use --server-ca"
         );
-        return Error::unavailable("server_not_trusted", why);
+        return Error::unavailable(ErrorCode::ServerNotTrusted, why);
     }
-    Error::unavailable("server_unreachable", format!("no answer from {place}; is `mainstay up` running there?"))
+    Error::unavailable(ErrorCode::ServerUnreachable, format!("no answer from {place}; is `mainstay up` running there?"))
         .with_inside(e.without_url())
 }
 

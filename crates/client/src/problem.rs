@@ -1,7 +1,7 @@
 //! Problem documents back into errors: the reverse of the server's one table.
 
 use mainstay_api_types::Problem;
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorCode, Kind, Result};
 use reqwest::Response;
 
 pub async fn check(response: Response) -> Result<Response> {
@@ -15,12 +15,15 @@ pub async fn check(response: Response) -> Result<Response> {
 
 fn error(status: u16, body: &[u8]) -> Error {
     match serde_json::from_slice::<Problem>(body) {
-        Ok(p) => {
-            Error { field: p.field, operation: p.operation, choices: p.choices, ..Error::new(kind(status, &p.code), &p.code, p.detail) }
-        }
+        Ok(p) => Error {
+            field: p.field,
+            operation: p.operation,
+            choices: p.choices,
+            ..Error::new(kind(status, &p.code), p.code.as_str().into(), p.detail)
+        },
         Err(_) => Error::new(
             kind(status, ""),
-            "unexpected_answer",
+            ErrorCode::UnexpectedAnswer,
             format!("the server answered {status} without a reason; is it a Mainstay server?"),
         ),
     }

@@ -3,7 +3,7 @@
 use crate::{Client, With, problem, unreachable};
 use futures::{SinkExt, StreamExt};
 use mainstay_api_types::{ConsoleAsked, ConsoleSaid};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use reqwest::{Method, Upgraded, Version};
 use std::time::Duration;
 use tokio_tungstenite::{
@@ -46,12 +46,12 @@ impl Client {
 }
 
 fn strange() -> Error {
-    Error::unavailable("unexpected_answer", "the server did not open a console; is it a Mainstay server?")
+    Error::unavailable(ErrorCode::UnexpectedAnswer, "the server did not open a console; is it a Mainstay server?")
 }
 
 fn cut() -> Error {
     Error::unavailable(
-        "server_unreachable",
+        ErrorCode::ServerUnreachable,
         "the connection to Mainstay was lost; the database keeps running, and an open transaction was rolled back",
     )
 }

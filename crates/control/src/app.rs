@@ -18,7 +18,7 @@ pub mod write_queue;
 use crate::plan::{candidate::LastKnown, certificate, pending};
 use mainstay_drivers::notifier::Notifiers;
 use mainstay_model::{
-    ClusterId, Error, HostId, NodeId, OperationId, ProjectId, Result, Secret, SessionId, Time, TokenId, UserId,
+    ClusterId, Error, ErrorCode, HostId, NodeId, OperationId, ProjectId, Result, Secret, SessionId, Time, TokenId, UserId,
     node::Observed,
     role::Role,
     user::{Session, User},
@@ -359,7 +359,7 @@ pub(crate) fn confirmed(typed: Option<&str>, name: &str) -> Result<()> {
     if typed == Some(name) || mainstay_store::dry_run::is_active() {
         return Ok(());
     }
-    Err(Error::invalid("confirm", format!("type the name \"{name}\" to confirm")).with_code("confirmation_mismatch"))
+    Err(Error::invalid("confirm", format!("type the name \"{name}\" to confirm")).with_code(ErrorCode::ConfirmationMismatch))
 }
 
 /// The user behind a request.

@@ -4,7 +4,7 @@
 //! The messages are those of etcd's `rpc.proto`, with only the fields that are used.
 
 use mainstay_model::{
-    ClusterId, Error, Result,
+    ClusterId, Error, ErrorCode, Result,
     leader::{Key, Versioned},
 };
 use std::{
@@ -16,7 +16,6 @@ use tonic_prost::ProstCodec;
 
 /// The timeout of a call with the default lease. It grows with the lease.
 const TIMEOUT_MS: u64 = 700;
-const SET_BACK: &str = "it has older data than it had";
 
 pub struct Etcd {
     members: Vec<Channel>,
@@ -45,7 +44,7 @@ impl Etcd {
         let found: Found = self.call("/etcdserverpb.KV/Range", range).await?;
         let now = found.header.map_or(0, |header| header.revision);
         if now < self.highest.fetch_max(now, Ordering::Relaxed).max(revision) {
-            return Err(silent(SET_BACK));
+            return Err(set_back());
         }
         Ok((now, found.pairs.into_iter().filter_map(read).collect()))
     }
@@ -69,7 +68,7 @@ impl Etcd {
     pub async fn health(&self, member: usize) -> Result<()> {
         let (had, range) = (self.highest.load(Ordering::Relaxed), Range { key: self.folder.clone().into(), ..Range::default() });
         let found: Found = self.ask(member, "/etcdserverpb.KV/Range", range).await?;
-        if found.header.is_some_and(|header| header.revision >= had) { Ok(()) } else { Err(silent(SET_BACK)) }
+        if found.header.is_some_and(|header| header.revision >= had) { Ok(()) } else { Err(set_back()) }
     }
 
     /// Why this member, which answers, cannot be relied on.
@@ -107,9 +106,13 @@ fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     error.source().map_or_else(|| error.to_string(), innermost)
 }
 
+fn set_back() -> Error {
+    silent("it has older data than it had").with_code(ErrorCode::EtcdSetBack)
+}
+
 fn silent(why: impl std::fmt::Display) -> Error {
     let sentence = "etcd does not answer, so the primary cannot be changed; see `mainstay coordination show`";
-    Error::unavailable("etcd_unreachable", sentence).with_inside(why)
+    Error::unavailable(ErrorCode::EtcdUnreachable, sentence).with_inside(why)
 }
 
 fn failure(status: tonic::Status) -> Error {

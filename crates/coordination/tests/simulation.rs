@@ -170,7 +170,7 @@ impl World {
     }
 
     fn position(&self, n: usize) -> Position {
-        Position { history: "one".into(), text: String::new(), bytes: self.nodes[n].log.len() as u64 }
+        Position::in_bytes("one", String::new(), self.nodes[n].log.len() as u64)
     }
 
     fn look(&self, n: usize) -> Look {

@@ -2,13 +2,13 @@
 
 use crate::{
     Result,
-    engine::Node,
     gate::Gate,
+    node::Node,
     progress::Progress,
     storage::{Known, Source},
 };
 use async_trait::async_trait;
-use mainstay_model::{backup::Facts, engine::Extension};
+use mainstay_model::{ClusterName, ErrorCode, backup::Facts, credentials::Credentials, engine::Extension};
 use std::{sync::Arc, time::Duration};
 
 /// What can be added to an engine, in the cluster's own database of a running primary.
@@ -42,7 +42,7 @@ pub trait AssertionQueries: Send + Sync {
 }
 
 /// What a question is about is not there: no such table, say, or a value of another kind.
-pub const NOT_THERE: &str = "not_there";
+pub const NOT_THERE: ErrorCode = ErrorCode::NotThere;
 
 /// A longer answer is refused: assertions are about a value, not about all the data.
 pub const ANSWER_BYTES: usize = 64 << 10;
@@ -83,4 +83,17 @@ pub trait Held: Send {
     async fn confirm(&mut self) -> Result<()>;
     /// Writers go on.
     async fn release(self: Box<Self>) -> Result<()>;
+}
+
+/// The accounts of a cluster.
+#[async_trait]
+pub trait AccountKeeper: Send + Sync {
+    /// The user and database a new cluster of that name gets.
+    fn credentials_for(&self, cluster: &ClusterName, password: mainstay_model::Secret) -> Credentials;
+    /// Makes the plan's accounts exist with these passwords and privileges, on a running primary
+    /// (and on replicas for engines that do not replicate accounts). Existing sessions stay.
+    async fn ensure(&self, node: &Node) -> Result<()>;
+    /// Ends the sessions of all clients of the running node, and refuses new ones until [`Self::ensure`] or the next
+    /// start. Mainstay and the cluster's other nodes are no clients.
+    async fn refuse_clients(&self, node: &Node) -> Result<()>;
 }

@@ -1,10 +1,10 @@
 //! Clusters that run without Mainstay, which only backs them up. Such a cluster has one node without a process and no endpoint. Its
 //! settings say where it is, with its main address in [`URL`]; its user is the login that Mainstay was given, if any.
 //!
-//! [`Engine::bootstrap`](crate::engine::Engine::bootstrap) prepares the node's directory for the engine's own notes, and
+//! Its engine is a source of backups without a [`Server`](crate::engine::Server). The node's directory has the engine's own notes, and
 //! [`Engine::started`](crate::engine::Engine::started) undoes what an interrupted backup left.
 
-use crate::{Result, engine::Node, place::S3Place};
+use crate::{Result, node::Node, place::S3Place};
 use async_trait::async_trait;
 use mainstay_model::{
     Secret,

@@ -2,7 +2,7 @@
 
 use crate::{
     Result,
-    engine::{Node, Upstream},
+    node::{Node, Target, Upstream},
     progress::Progress,
     storage::Source,
 };
@@ -21,6 +21,12 @@ pub trait Backups: Send + Sync {
     /// What people must know before they rely on a backup, where one does not have all data. Whole sentences.
     fn note(&self) -> Option<&'static str> {
         None
+    }
+
+    /// What becomes of data in a cluster with these names and settings, where that is known before any of it moves.
+    /// An error where they cannot be restored there.
+    fn check_restore_target(&self, _facts: &Facts, _target: &Target<'_>) -> Result<Vec<String>> {
+        Ok(vec![])
     }
 
     fn while_stopped(&self) -> Option<&dyn StoppedBackups> {
@@ -75,7 +81,7 @@ pub trait Backups: Send + Sync {
 /// For engines whose own way to copy a primary works only on its host. A replica elsewhere begins with a capture.
 #[async_trait]
 pub trait Seeds: Send + Sync {
-    /// After [`Backups::prepare`] of a capture of `upstream` in `paths.data`: what is left of [`Engine::join`](crate::engine::Engine::join).
+    /// After [`Backups::prepare`] of a capture of `upstream` in `paths.data`: what is left of [`Replicas::join`](crate::engine::Replicas::join).
     async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()>;
 }
 

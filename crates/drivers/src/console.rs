@@ -5,7 +5,7 @@
 //! can do; beyond it an engine refuses what would take the node out of Mainstay's hands, and names the
 //! verb that does it instead. That is a courtesy and no border: the border is the user's rights.
 
-use crate::{Result, engine::Node};
+use crate::{Result, node::Node};
 use async_trait::async_trait;
 use mainstay_model::console::{ConsoleOpened, ConsolePrompt, ConsoleSaid, Language};
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! The copy arrives under a name of its own and gets its final name in one step, so that nobody sees half of it. What
 //! it replaces is kept until the whole is certain.
 
-use crate::{Result, engine::Node, progress::Progress};
+use crate::{Result, node::Node, progress::Progress};
 use async_trait::async_trait;
 use mainstay_model::{
     backup::Facts,

@@ -2,10 +2,10 @@
 
 use crate::{
     Result,
-    engine::{Node, Upstream},
+    node::{Node, Upstream},
 };
 use async_trait::async_trait;
-use mainstay_model::node::Position;
+use mainstay_model::{backup::UnloggedTable, node::Position};
 use serde::{Deserialize, Serialize};
 use std::{path::Path, time::Duration};
 
@@ -14,10 +14,6 @@ use std::{path::Path, time::Duration};
 #[async_trait]
 pub trait Failover: Send + Sync {
     async fn position(&self, node: &Node) -> Result<Position>;
-    /// What one transaction adds to a position, if the engine counts transactions and not bytes.
-    fn transaction_bytes(&self) -> Option<u64> {
-        None
-    }
     /// After this returns no write is acknowledged by `node` until `resume_writes`, a restart or
     /// `follow`. For PostgreSQL a fast stop, after which `position` reads the shutdown checkpoint;
     /// `stopped` says whether the process is gone now. Sessions of clients end here at the latest.
@@ -38,6 +34,12 @@ pub trait Failover: Send + Sync {
     /// such log, or the log is of another history. Taken already is done.
     async fn take_log(&self, _node: &Node, _lost: &Path) -> Result<Option<LogTaken>> {
         Ok(None)
+    }
+
+    /// Tables of the running primary `node` that live on this node alone: whoever takes its place, and whatever
+    /// is restored, has them empty.
+    async fn unlogged(&self, _node: &Node) -> Result<Vec<UnloggedTable>> {
+        Ok(vec![])
     }
 }
 

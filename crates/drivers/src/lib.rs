@@ -1,9 +1,9 @@
 //! The contracts between Mainstay and the outside: engines, runtimes, storages, notifiers, endpoint. Traits and
 //! their plain data, how work for them gives way to others ([`background`]), and which addresses they may connect to
-//! ([`outgoing`]), nothing else; implementations live in `engines`, `runtimes`, `storages` and `notifiers`.
+//! ([`outgoing`]) and which [`files`] they may open, nothing else; implementations live in `engines`, `runtimes`, `storages` and `notifiers`.
 //!
 //! Every verb is `ensure`-shaped: a second call with the same arguments finds its work done and
-//! changes nothing. What only some implementations can do is an accessor to a narrow trait, and
+//! changes nothing. What only some implementations can do is a narrow trait in `Abilities`, and
 //! its presence is the capability.
 
 mod abilities;
@@ -16,9 +16,13 @@ pub mod endpoint;
 pub mod engine;
 pub mod extract;
 mod failover;
+pub mod files;
+mod found;
 pub mod gate;
+mod info;
 pub mod migration;
 pub mod multi_primary;
+mod node;
 pub mod notifier;
 pub mod outgoing;
 mod place;
@@ -26,7 +30,9 @@ pub mod pooler;
 pub mod progress;
 pub mod runtime;
 pub mod script;
+mod server;
 pub mod sessions;
+mod settings;
 pub mod storage;
 pub mod synchronous;
 pub mod tested;

@@ -3,7 +3,7 @@
 //! The target is the empty database of a running primary, whose clients are kept away. The engine copies with its own
 //! tools; whoever calls decides about the order, and turns back by calling the opposite.
 
-use crate::{Result, engine::Node, progress::Progress};
+use crate::{Result, node::Node, progress::Progress};
 use async_trait::async_trait;
 use mainstay_model::{
     Secret,

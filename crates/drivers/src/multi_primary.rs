@@ -2,12 +2,12 @@
 //!
 //! One node begins such a cluster with the data that it has, and the others join it. A node that starts again looks for the
 //! others by itself. After all were down there are two ways back. Either one node has to begin anew, the one with the newest
-//! data ([`BeginsAlone`]). Or the nodes **vote**: their data names the members, none serves before a majority of those runs,
+//! data ([`Bootstrap`]). Or the nodes **vote**: their data names the members, none serves before a majority of those runs,
 //! and they find the newest data themselves.
 
 use crate::{
     Result,
-    engine::{Node, Service, Upstream},
+    node::{Node, Service, Upstream},
     progress::Progress,
 };
 use async_trait::async_trait;
@@ -20,7 +20,7 @@ pub trait MultiPrimary: Send + Sync {
     fn notes(&self) -> &'static [&'static str];
 
     /// `None` where the nodes vote.
-    fn begins_alone(&self) -> Option<&dyn BeginsAlone>;
+    fn bootstrap(&self) -> Option<&dyn Bootstrap>;
 
     /// Makes `paths.data` (empty or absent) ready to start beside the others, of which `member` runs. Half done is done
     /// again from the start.
@@ -49,7 +49,7 @@ pub trait MultiPrimary: Send + Sync {
 }
 
 #[async_trait]
-pub trait BeginsAlone: Send + Sync {
+pub trait Bootstrap: Send + Sync {
     /// [`Engine::service`](crate::engine::Engine::service) of the node that begins the cluster: it looks for no others. Its
     /// process is not started again by itself, or it would begin a second cluster.
     fn first_service(&self, node: &Node) -> Service;

@@ -4,7 +4,7 @@
 //! hand out credentials, and Mainstay's own ports are not. A name is resolved once, and the checked address is the one
 //! that is used: a second lookup could have another result.
 
-use mainstay_model::{Error, Result, error::shown};
+use mainstay_model::{Error, ErrorCode, Result, error::shown};
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     time::Duration,
@@ -33,7 +33,8 @@ impl Outgoing {
     /// The addresses of a host, all of which may be connected to.
     pub async fn resolve(&self, field: &str, host: &str, port: u16) -> Result<Vec<SocketAddr>> {
         let found = tokio::time::timeout(RESOLVE, tokio::net::lookup_host((host, port))).await;
-        let unknown = |why: String| Error::unavailable("host_unknown", format!("the address of {} was not found: {why}", shown(host)));
+        let unknown =
+            |why: String| Error::unavailable(ErrorCode::HostUnknown, format!("the address of {} was not found: {why}", shown(host)));
         let addresses: Vec<SocketAddr> = match found {
             Ok(Ok(addresses)) => addresses.collect(),
             Ok(Err(e)) => return Err(unknown(e.to_string())),
@@ -59,7 +60,7 @@ impl Outgoing {
             return Ok(());
         };
         let message = format!("connections to {} are not allowed: {why}; use another address", SocketAddr::new(ip, address.port()));
-        Err(Error::invalid(field, message).with_code("address_blocked"))
+        Err(Error::invalid(field, message).with_code(ErrorCode::AddressBlocked))
     }
 }
 

@@ -3,7 +3,7 @@
 
 use crate::{
     Result,
-    engine::Node,
+    node::Node,
     runtime::{FileSpec, InstanceSpec},
 };
 use async_trait::async_trait;

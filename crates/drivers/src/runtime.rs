@@ -6,9 +6,14 @@
 
 use crate::Result;
 use async_trait::async_trait;
-use mainstay_model::{Time, node::Crash};
+use mainstay_model::{ErrorCode, Time, node::Crash};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, fs::File, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 use tokio::sync::broadcast;
 
 /// Names one instance: a node's id, or a node's id and a purpose (`nd_….check`).
@@ -56,6 +61,25 @@ pub struct InstanceSpec {
     /// Files that start with the server's pid, and keep it from starting while that pid exists. Stale ones are removed first.
     #[serde(default)]
     pub lock_files: Vec<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sandbox: Option<Sandbox>,
+}
+
+impl InstanceSpec {
+    /// In a sandbox, it may use this directory too.
+    pub fn with_access(mut self, dir: &Path) -> Self {
+        self.sandbox.iter_mut().for_each(|sandbox| sandbox.writable.push(dir.into()));
+        self
+    }
+}
+
+/// What a process that runs as Mainstay's own user may do with files, where the kernel can enforce it: read all but `hidden`, and change
+/// only what is below `writable`. `readable` and `writable` may be below `hidden`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sandbox {
+    pub hidden: Vec<PathBuf>,
+    pub readable: Vec<PathBuf>,
+    pub writable: Vec<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,6 +156,25 @@ pub struct Exec {
     pub timeout: Duration,
     /// As for instances, with all it starts.
     pub background: bool,
+    pub sandbox: Option<Sandbox>,
+}
+
+impl Exec {
+    /// A short run as Mainstay's own user, with an empty environment.
+    pub fn new(program: PathBuf, args: impl IntoIterator<Item: ToString>) -> Exec {
+        let (args, timeout) = (args.into_iter().map(|arg| arg.to_string()).collect(), Duration::from_secs(10));
+        Exec {
+            program,
+            args,
+            env: BTreeMap::new(),
+            working_dir: "/".into(),
+            user: None,
+            stdin: vec![],
+            timeout,
+            background: false,
+            sandbox: None,
+        }
+    }
 }
 
 /// Open files, or ends of pipes, in the place of a tool's standard input and output.
@@ -210,7 +253,7 @@ pub trait Runtime: Send + Sync {
     /// Holds all processes of the instance to these limits, also after it starts again, until a reboot. An error says why that cannot
     /// be done here.
     async fn limit(&self, _id: &InstanceId, _limits: Limits) -> Result<()> {
-        Err(crate::Error::conflict("no_limits", format!("the runtime {} has no limits", self.name())))
+        Err(crate::Error::conflict(ErrorCode::NoLimits, format!("the runtime {} has no limits", self.name())))
     }
 
     /// Stops it and forgets its record. Data is not the runtime's to remove.

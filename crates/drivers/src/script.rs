@@ -1,6 +1,6 @@
 //! Scripts that change restored data before anybody can connect to it.
 
-use crate::{Result, engine::Node};
+use crate::{Result, node::Node};
 use async_trait::async_trait;
 
 #[async_trait]

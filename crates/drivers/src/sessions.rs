@@ -4,7 +4,7 @@
 //! at which nothing is under way, lets the follower leave the old primary, and later lets it arrive at the new one. No
 //! statement of the client is ever sent twice, and whatever goes wrong ends the session.
 
-use crate::{Result, engine::Node};
+use crate::{Result, node::Node};
 use async_trait::async_trait;
 use mainstay_model::route::Verifiers;
 use tokio::io::{AsyncRead, AsyncWrite};

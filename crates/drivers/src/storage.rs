@@ -3,14 +3,14 @@
 //! A snapshot exists when its record is published, which happens last, after everything it refers
 //! to was written, read back and checked. Before that no reader sees anything of it.
 
-use crate::{Result, engine::Chunking, progress::Progress};
+use crate::{Result, info::Chunking, progress::Progress};
 pub use crate::{
     edition::{Spot, directory_name, first, parse_directory},
     place::{BorgPlace, PathStyle, Place, S3Place, SNAPSHOT, SftpPlace},
 };
 use async_trait::async_trait;
 use mainstay_model::{
-    BackupId, ClusterId, Error, Kind, ProjectId, Secret, StorageId, Time,
+    BackupId, ClusterId, Error, ErrorCode, Kind, ProjectId, Secret, StorageId, Time,
     backup::{Check, Facts},
     limits::Limits,
 };
@@ -50,14 +50,14 @@ pub struct StorageSpec {
 }
 
 /// The code of an error: the place is there, and none of what it is known to hold.
-pub const STORAGE_EMPTY: &str = "storage_empty";
+pub const STORAGE_EMPTY: ErrorCode = ErrorCode::StorageEmpty;
 
 /// Whether the place lets nobody delete here, until somebody there changes that: an append-only
 /// repository, an access key without that right, a lock. What was to go is given up and stays; nothing
 /// that is only tidied up by it fails because of that. A login that is refused altogether is no such case.
 pub fn refuses_deletion(e: &Error) -> bool {
-    matches!(e.code.as_str(), "append_only" | "object_locked" | "repository_in_use" | STORAGE_EMPTY)
-        || e.kind == Kind::Forbidden && e.code == "forbidden"
+    matches!(e.code, ErrorCode::AppendOnly | ErrorCode::ObjectLocked | ErrorCode::RepositoryInUse | STORAGE_EMPTY)
+        || e.kind == Kind::Forbidden && e.code == ErrorCode::Forbidden
 }
 
 /// What the secret of an SFTP storage begins with where it is a password and no private key.
@@ -254,7 +254,7 @@ pub struct FoundRepository {
     pub backups: Vec<FoundBackup>,
     /// The parts of its log, where they were asked for.
     #[serde(default)]
-    pub log: Vec<crate::wal_archive::FoundLog>,
+    pub log: Vec<crate::found::FoundLog>,
     /// Why there is no more to say of it.
     pub error: Option<String>,
 }
@@ -285,7 +285,7 @@ pub struct FoundBackup {
     pub error: Option<String>,
     /// What a restore test has shown, as the storage remembers it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tested: Option<crate::tested::Tested>,
+    pub tested: Option<crate::found::Tested>,
 }
 
 /// What `put` did.
@@ -484,7 +484,7 @@ pub trait Storages: Send + Sync {
     /// found out by opening them.
     async fn discover(&self, spec: &StorageSpec) -> Result<Vec<Spot>> {
         let kind = spec.place.kind();
-        Err(Error::conflict("not_listable", format!("the content of storages of kind {kind} cannot be listed here")))
+        Err(Error::conflict(ErrorCode::NotListable, format!("the content of storages of kind {kind} cannot be listed here")))
     }
     /// Opens the repository. `create` makes a missing one (with all its keys); without it a missing
     /// one is `NotFound`.

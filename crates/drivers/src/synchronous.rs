@@ -2,7 +2,7 @@
 
 use crate::{
     Result,
-    engine::{Node, Upstream},
+    node::{Node, Upstream},
 };
 use async_trait::async_trait;
 use mainstay_model::node::Position;

@@ -4,12 +4,12 @@
 //! It is a small snapshot of a kind of its own beside the backups. The newest one counts; older ones
 //! may still lie there, where the place lets nobody delete.
 
+pub use crate::found::Tested;
 use crate::{
     Result,
     storage::{Entry, EntryKind, Keep, Snapshot, Source, Storage},
 };
 use mainstay_model::{BackupId, ClusterId, Error, Time, backup::Facts};
-use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     io::{Cursor, Read},
@@ -17,17 +17,6 @@ use std::{
 
 /// The kind of these snapshots. They are no backups.
 pub const TESTS: &str = "restore_tests";
-
-/// What is known of one backup beyond what it says of itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", tag = "result", content = "reason")]
-pub enum Tested {
-    Passed,
-    /// It does not restore, or not to what it should be.
-    Damaged(String),
-    /// It is much smaller than the one before it, or shares content with a damaged one, and was not tested since.
-    Doubtful(String),
-}
 
 pub type Tests = BTreeMap<BackupId, Tested>;
 

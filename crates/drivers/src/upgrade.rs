@@ -1,6 +1,6 @@
 //! Upgrades of an engine to a newer version.
 
-use crate::{Result, engine::Node, progress::Progress};
+use crate::{Result, node::Node, progress::Progress};
 use async_trait::async_trait;
 use mainstay_model::backup::Check;
 use serde::{Deserialize, Serialize};

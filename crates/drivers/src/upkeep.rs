@@ -1,6 +1,6 @@
 //! What can become wrong about a server without anybody changing it.
 
-use crate::{Result, engine::Node, progress::Progress};
+use crate::{Result, node::Node, progress::Progress};
 use async_trait::async_trait;
 
 #[async_trait]

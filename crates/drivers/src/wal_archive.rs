@@ -5,9 +5,10 @@
 //! that does, stores the pieces, and brings them back. A place in the log is a number that only
 //! grows within one history, whatever the engine counts: bytes, or files and bytes in them.
 
+pub use crate::found::FoundLog;
 use crate::{
     Result,
-    engine::Node,
+    node::Node,
     runtime::{FileSpec, InstanceSpec},
     storage::{Described, LOG, Snapshot, Storage},
 };
@@ -27,23 +28,6 @@ pub const FIRST: &str = "first";
 pub const LAST: &str = "last";
 pub const LINE: &str = "line";
 pub const COUNT: &str = "pieces";
-
-/// A part of a log, as its snapshot describes itself to somebody who knows nothing else of it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct FoundLog {
-    pub snapshot: String,
-    pub part: BackupId,
-    pub line: BackupId,
-    pub history: String,
-    pub from: u64,
-    pub to: u64,
-    pub until: Time,
-    pub stored_at: Time,
-    pub first: String,
-    pub last: String,
-    pub pieces: u64,
-    pub bytes: u64,
-}
 
 impl FoundLog {
     /// `None` where it does not say what a part has to say, or says two different things.
@@ -175,7 +159,7 @@ mod tests {
             description: String::new(),
             created_at: Time(7),
         };
-        let stop = Position { history: "sys/1".into(), text: "0/30".into(), bytes: 48 };
+        let stop = Position::in_bytes("sys/1", "0/30", 48);
         let names = [(FROM, "16"), (UNTIL, "2026-11-30T10:00:00Z"), (FIRST, "a"), (LAST, "b"), (LINE, line.as_str())];
         let facts = Facts {
             history: stop.history.clone(),

@@ -1,27 +1,25 @@
 //! What all engines have in common whose clusters run without Mainstay: no process, no restore, and a backup of plain files that
 //! has the steps of its restore in it.
 
-use crate::summed::{Item, SUMS, Summed};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     attached::Attached,
-    engine::{Backups, Chunking, Configured, Engine, Info, Installed, Node, Service},
+    engine::{Abilities, Backups, Configured, Engine, Info, Installed, Node, Settings},
     progress::Progress,
-    runtime::{InstanceSpec, Runtime, Signal},
+    runtime::Runtime,
     storage::Source,
 };
+use mainstay_engine_support::summed::{Item, SUMS, Summed};
 use mainstay_model::{
-    Error, Time,
+    Error, ErrorCode, Time,
     backup::{Check, Facts, RestoreStep},
-    cluster::Mode,
-    engine::{EngineCategory, Parameter},
+    engine::Parameter,
     node::{EngineState, NodeRole, Observed},
 };
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 const STEPS: &str = "restore-steps.txt";
@@ -34,7 +32,7 @@ pub(crate) struct Captured {
 }
 
 #[async_trait]
-pub(crate) trait Elsewhere: Attached {
+pub(crate) trait BackupSource: Attached {
     const INFO: Info;
     const TESTED: &'static str;
     /// What a backup lacks.
@@ -51,31 +49,23 @@ pub(crate) trait Elsewhere: Attached {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Captured>;
 }
 
-/// For [`Elsewhere::INFO`].
-pub(crate) const USUAL: Info = Info {
-    name: "",
-    title: "",
-    category: EngineCategory::Infrastructure,
-    purpose: "",
-    default_port: 0,
-    modes: &[Mode::Single],
-    install_hint: "",
-    install_command: "",
-    chunking: Chunking::ContentDefined,
-    url_scheme: "http",
-    tls_url: "",
-    download_extension: "tar.zst",
-};
-
 /// What the plan says, or the default.
 pub(crate) fn setting(all: &[Parameter], node: &Node, name: &str) -> String {
-    crate::at_start::wanted(all, node).find(|(parameter, _)| parameter.name == name).map(|(_, value)| value.clone()).unwrap_or_default()
+    mainstay_engine_support::at_start::wanted(all, node)
+        .find(|(parameter, _)| parameter.name == name)
+        .map(|(_, value)| value.clone())
+        .unwrap_or_default()
 }
 
 pub(crate) fn text_parameter(name: &str, default: &str, description: &str) -> Parameter {
     Parameter {
         needs_restart: false,
-        ..crate::at_start::parameter(name, mainstay_model::engine::ParameterKind::Text { form: None }, default, description)
+        ..mainstay_engine_support::at_start::parameter(
+            name,
+            mainstay_model::engine::ParameterKind::Text { form: None },
+            default,
+            description,
+        )
     }
 }
 
@@ -92,54 +82,16 @@ pub(crate) fn check_files() -> RestoreStep {
     )
 }
 
-pub(crate) struct OnlyBackedUp<E>(pub E);
+pub(super) struct AttachedEngine<E>(pub E);
 
 #[async_trait]
-impl<E: Elsewhere> Engine for OnlyBackedUp<E> {
+impl<E: BackupSource> Engine for AttachedEngine<E> {
     fn info(&self) -> Info {
-        E::INFO
-    }
-
-    fn experimental(&self) -> Option<&'static str> {
-        Some(E::TESTED)
+        Info { experimental: Some(E::TESTED), ..E::INFO }
     }
 
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
         self.0.discover(runtime, extra).await
-    }
-
-    fn parameters(&self, _version: &str) -> Vec<Parameter> {
-        self.0.parameters()
-    }
-
-    async fn startable(&self, _node: &Node) -> Result<Node> {
-        Err(self.not_run())
-    }
-
-    /// Not reached, as no node is startable.
-    fn service(&self, node: &Node) -> Service {
-        let spec = InstanceSpec {
-            program: "/bin/false".into(),
-            args: vec![],
-            env: BTreeMap::new(),
-            working_dir: node.paths.root.clone(),
-            user: None,
-            log_file: node.paths.log.join("none.log"),
-            stop_signal: Signal::Kill,
-            grace: Duration::ZERO,
-            restarts: 0,
-            offline: true,
-            background: false,
-            lock_files: vec![],
-        };
-        Service { files: vec![], spec, ready_within: Duration::ZERO }
-    }
-
-    /// An empty directory would count as lost data.
-    async fn bootstrap(&self, node: &Node) -> Result<()> {
-        let note = crate::common::private_file(node.paths.data.join("attached"), "");
-        node.runtime.put_dir(node.installed.user.as_deref(), &node.paths.data, 0o700).await?;
-        node.runtime.put_files(node.installed.user.as_deref(), vec![note]).await
     }
 
     async fn probe(&self, node: &Node, now: Time) -> Observed {
@@ -151,6 +103,21 @@ impl<E: Elsewhere> Engine for OnlyBackedUp<E> {
         }
     }
 
+    async fn started(&self, node: &Node) -> Result<()> {
+        self.0.mend(node).await
+    }
+
+    fn abilities(&self) -> Abilities<'_> {
+        Abilities { backups: Some(self), attached: Some(&self.0), ..Abilities::default() }
+    }
+}
+
+#[async_trait]
+impl<E: BackupSource> Settings for AttachedEngine<E> {
+    fn parameters(&self, _version: &str) -> Vec<Parameter> {
+        self.0.parameters()
+    }
+
     async fn configure(&self, _node: &Node) -> Result<Configured> {
         Ok(Configured::Unchanged)
     }
@@ -159,27 +126,17 @@ impl<E: Elsewhere> Engine for OnlyBackedUp<E> {
         let all = self.0.parameters();
         Ok(all.iter().map(|parameter| (parameter.name.clone(), setting(&all, node, &parameter.name))).collect())
     }
-
-    async fn started(&self, node: &Node) -> Result<()> {
-        self.0.mend(node).await
-    }
-
-    fn backups(&self) -> Option<&dyn Backups> {
-        Some(self)
-    }
-    fn attached(&self) -> Option<&dyn Attached> {
-        Some(&self.0)
-    }
 }
 
-impl<E: Elsewhere> OnlyBackedUp<E> {
+impl<E: BackupSource> AttachedEngine<E> {
     fn not_run(&self) -> Error {
-        Error::conflict("attached", format!("Mainstay does not run {}; `mainstay restore steps` leads through a restore", E::INFO.title))
+        let sentence = format!("Mainstay does not run {}; `mainstay restore steps` leads through a restore", E::INFO.title);
+        Error::conflict(ErrorCode::Attached, sentence)
     }
 }
 
 #[async_trait]
-impl<E: Elsewhere> Backups for OnlyBackedUp<E> {
+impl<E: BackupSource> Backups for AttachedEngine<E> {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
         let Captured { mut items, facts, mut finish } = self.0.capture(node, progress).await?;
         let text =

@@ -1,20 +1,16 @@
 //! For engines that are managed through JSON over HTTP.
 
-use crate::enclosed::in_network_of;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
     outgoing::{Outgoing, host_and_port},
 };
-use mainstay_model::Error;
+use mainstay_engine_support::netns::in_network_of;
+use mainstay_model::{Error, ErrorCode};
 use reqwest::{Certificate, Client, Identity, Method, Response, StatusCode, header::AUTHORIZATION, redirect::Policy};
 use serde_json::Value;
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
-/// The code of an error if no server listens.
-pub(crate) const NO_SERVER: &str = "no_server";
-/// The code of an error if the server listens and does not answer.
-pub(crate) const SILENT: &str = "engine_silent";
 const SILENCE: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
@@ -121,19 +117,22 @@ impl Api {
     pub fn refused(&self, doing: &str, answer: &Answer) -> Error {
         let sentence = format!("{} refused while Mainstay was {doing}: {}", self.name, answer.reason());
         match answer.status {
-            StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => Error::unavailable("engine_busy", sentence),
-            _ => Error::failed("engine_refused", sentence),
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => Error::unavailable(ErrorCode::EngineBusy, sentence),
+            _ => Error::failed(ErrorCode::EngineRefused, sentence),
         }
     }
 
     pub fn broken(&self, e: &reqwest::Error) -> Error {
         match () {
-            () if e.is_timeout() => Error::unavailable(SILENT, format!("{} did not answer within {:?}", self.name, self.silence)),
-            () if format!("{e:?}").contains("InvalidCertificate") => {
-                Error::failed("certificate_refused", format!("the certificate of {} is not trusted, or is for another name", self.name))
+            () if e.is_timeout() => {
+                Error::unavailable(ErrorCode::EngineSilent, format!("{} did not answer within {:?}", self.name, self.silence))
             }
-            () if e.is_connect() => Error::unavailable(NO_SERVER, format!("{} does not accept connections", self.name)),
-            () => Error::unavailable(NO_SERVER, format!("{} closed the connection before it had answered", self.name)),
+            () if format!("{e:?}").contains("InvalidCertificate") => Error::failed(
+                ErrorCode::CertificateRefused,
+                format!("the certificate of {} is not trusted, or is for another name", self.name),
+            ),
+            () if e.is_connect() => Error::unavailable(ErrorCode::NoServer, format!("{} does not accept connections", self.name)),
+            () => Error::unavailable(ErrorCode::NoServer, format!("{} closed the connection before it had answered", self.name)),
         }
     }
 }

@@ -1,29 +1,19 @@
 //! The engines Mainstay knows. [`all`] is THE LIST: forms, help texts, tables in the documentation
 //! and the conformance tests walk it, and no other crate names an engine. A new engine is one file
-//! or folder here and one line there.
+//! or folder here and one line there. The three large families, and what all engines share, are crates in the folders beside `src`.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests own their files"))]
 
-mod at_start;
 mod attached;
 mod camunda;
 mod clickhouse;
-mod common;
-mod dump_file;
-mod enclosed;
 mod etcd;
 mod http;
 mod kafka;
 mod keycloak;
-mod migrating;
-mod mysql_family;
 mod opensearch;
-mod postgres;
 mod rabbitmq;
-mod redis_family;
 mod rke2;
 mod signed;
-mod staged;
-mod summed;
-mod tables;
 
 use mainstay_drivers::{attached::OpenBucket, engine::Engine};
 use std::sync::Arc;
@@ -36,22 +26,22 @@ pub fn all() -> Vec<Arc<dyn Engine>> {
 /// The same for an agent, whose engines may have to read buckets.
 pub fn with_buckets(open_bucket: OpenBucket) -> Vec<Arc<dyn Engine>> {
     let others: Vec<Arc<dyn Engine>> = vec![
-        Arc::new(mysql_family::MariaDb),
-        Arc::new(mysql_family::mysql::MySql),
-        Arc::new(redis_family::RedisFamily::REDIS),
-        Arc::new(redis_family::RedisFamily::VALKEY),
-        Arc::new(redis_family::RedisFamily::KEYDB),
-        Arc::new(redis_family::dragonfly::Dragonfly),
+        Arc::new(mainstay_mysql::MariaDb),
+        Arc::new(mainstay_mysql::MySql),
+        Arc::new(mainstay_redis::RedisFamily::REDIS),
+        Arc::new(mainstay_redis::RedisFamily::VALKEY),
+        Arc::new(mainstay_redis::RedisFamily::KEYDB),
+        Arc::new(mainstay_redis::Dragonfly),
         Arc::new(clickhouse::ClickHouse),
         Arc::new(opensearch::OpenSearch),
         Arc::new(rabbitmq::RabbitMq),
         Arc::new(kafka::Kafka),
         Arc::new(keycloak::Keycloak),
         Arc::new(etcd::Etcd),
-        Arc::new(attached::OnlyBackedUp(rke2::Rke2)),
-        Arc::new(attached::OnlyBackedUp(camunda::Camunda { open_bucket })),
+        Arc::new(attached::AttachedEngine(rke2::Rke2)),
+        Arc::new(attached::AttachedEngine(camunda::Camunda { open_bucket })),
     ];
-    postgres::all().chain(others).collect()
+    mainstay_postgres::all().chain(others).collect()
 }
 
 /// The engine of that name.

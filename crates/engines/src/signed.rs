@@ -1,9 +1,9 @@
 //! Tokens and certificates that all nodes of a cluster can make and check, as their keys are derived from its secret.
 
-use crate::common::derived;
 use aws_lc_rs::hmac;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use mainstay_drivers::engine::Node;
+use mainstay_engine_support::derived;
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use serde_json::Value;
 

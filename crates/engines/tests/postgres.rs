@@ -1,4 +1,5 @@
 //! PostgreSQL's engine against the real server: deploy, replicate, hand over, back up, restore.
+#![allow(clippy::disallowed_methods, reason = "tests own their files")]
 
 #[path = "postgres/dumps.rs"]
 mod dumps;
@@ -62,7 +63,7 @@ impl Bed {
     async fn node(&self, cluster: &str, number: u32) -> Node {
         let (address, port) = free_port();
         let name = ClusterName::parse(cluster).unwrap();
-        let keeper = self.engine.accounts().unwrap();
+        let keeper = self.engine.abilities().accounts.unwrap();
         let plan = NodePlan {
             id: NodeId::new(),
             name: format!("{cluster}-{number}"),
@@ -90,11 +91,18 @@ impl Bed {
         for dir in [&root, &paths.run, &paths.log, &paths.sockets] {
             self.runtime.put_dir(self.installed.user.as_deref(), dir, 0o700).await.unwrap();
         }
-        Node { plan, paths, installed: self.installed.clone(), exposure: Exposure::Served, runtime: self.runtime.clone() }
+        Node {
+            plan,
+            paths,
+            installed: self.installed.clone(),
+            exposure: Exposure::Served,
+            runtime: self.runtime.clone(),
+            isolation: Default::default(),
+        }
     }
 
     async fn start(&self, node: &Node) {
-        let service = self.engine.service(node);
+        let service = self.engine.server().unwrap().service(node);
         self.runtime.put_files(node.installed.user.as_deref(), service.files.clone()).await.unwrap();
         self.runtime.ensure(&instance(node), &service.spec).await.unwrap();
         eventually("the node is ready", async || {
@@ -118,15 +126,15 @@ impl Bed {
 
     async fn primary(&self, cluster: &str) -> Node {
         let node = self.node(cluster, 1).await;
-        self.engine.bootstrap(&node).await.unwrap();
+        self.engine.server().unwrap().bootstrap(&node).await.unwrap();
         self.start(&node).await;
-        self.engine.accounts().unwrap().ensure(&node).await.unwrap();
+        self.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
         node
     }
 
     async fn replica(&self, of: &Node, number: u32) -> Node {
         let node = self.node(of.plan.cluster_name.as_str(), number).await;
-        self.engine.join(&node, &upstream(of), &Progress::default()).await.unwrap();
+        self.engine.replicas().unwrap().join(&node, &upstream(of), &Progress::default()).await.unwrap();
         self.start(&node).await;
         node
     }
@@ -144,7 +152,7 @@ fn store(mut source: Box<dyn Source>, into: &Path, engine: &dyn Engine) -> mains
         let entry = entry?;
         assert!(entry.path > last, "{} comes after {}", entry.path.display(), last.display());
         last = entry.path.clone();
-        let target = engine.backups().unwrap().restored_path(&entry.path).map(|p| into.join(p));
+        let target = engine.abilities().backups.unwrap().restored_path(&entry.path).map(|p| into.join(p));
         match (entry.kind, target) {
             (EntryKind::Dir, target) => std::fs::create_dir_all(target.unwrap_or(into.to_owned())).unwrap(),
             (EntryKind::Symlink { .. }, _) => panic!("a link"),
@@ -202,8 +210,8 @@ async fn a_new_primary_serves_its_user_and_nobody_else() {
     let node = bed.primary("pg-one").await;
     eprintln!("deployed in {:?}", begun.elapsed());
     // A second call of each finds its work done.
-    bed.engine.bootstrap(&node).await.unwrap();
-    bed.engine.accounts().unwrap().ensure(&node).await.unwrap();
+    bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
+    bed.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
 
     let user = client(&node).await;
     for sql in ["CREATE TABLE t (n int)", "CREATE ROLE app LOGIN PASSWORD 'x'", "CREATE DATABASE other"] {
@@ -265,7 +273,7 @@ async fn settings_are_taken_over_or_wait_for_a_restart() {
 async fn a_planned_hand_over_loses_nothing_and_everybody_follows() {
     let bed = Bed::new().await;
     let begun = Instant::now();
-    let (old, failover) = (bed.primary("hand-over").await, bed.engine.failover().unwrap());
+    let (old, failover) = (bed.primary("hand-over").await, bed.engine.abilities().failover.unwrap());
     let new = bed.replica(&old, 2).await;
     eprintln!("primary and replica in {:?}", begun.elapsed());
     let other = bed.replica(&old, 3).await;
@@ -319,9 +327,9 @@ async fn rotate_and_leave(bed: &Bed, primary: &Node, stays: &Node, leaves: &Node
         node.plan.accounts.replication = Secret::new("another");
         node.plan.accounts.user.password = Secret::new("new-one");
     }
-    bed.engine.accounts().unwrap().ensure(&primary).await.unwrap();
+    bed.engine.abilities().accounts.unwrap().ensure(&primary).await.unwrap();
     eventually("the new password came with the log", || async { login(&stays, "hand_over", "new-one", "hand_over").await.is_ok() }).await;
-    bed.engine.accounts().unwrap().ensure(&stays).await.unwrap();
+    bed.engine.abilities().accounts.unwrap().ensure(&stays).await.unwrap();
     before.query_one("SELECT 1", &[]).await.expect("open sessions stay");
     bed.stop(&stays).await;
     bed.start(&stays).await;
@@ -329,7 +337,7 @@ async fn rotate_and_leave(bed: &Bed, primary: &Node, stays: &Node, leaves: &Node
 
     bed.stop(leaves).await;
     for _ in 0..2 {
-        bed.engine.leave(&primary, &upstream(leaves)).await.unwrap();
+        bed.engine.replicas().unwrap().leave(&primary, &upstream(leaves)).await.unwrap();
     }
     let slots = "SELECT string_agg(slot_name, ',') FROM pg_replication_slots";
     assert_eq!(admin(&primary).await.query_one(slots, &[]).await.unwrap().get::<_, &str>(0), "hand_over_1");
@@ -369,7 +377,7 @@ async fn back_up_and_restore(bed: &Bed, primary: &Node, from: &Node, target: &st
     while count(primary, "b").await == acknowledged {}
     client(primary).await.batch_execute("ANALYZE a").await.unwrap();
 
-    let (backups, begun) = (bed.engine.backups().unwrap(), Instant::now());
+    let (backups, begun) = (bed.engine.abilities().backups.unwrap(), Instant::now());
     let mut node = bed.node(target, 1).await;
     let source = backups.capture(from, &Progress::default()).await.unwrap();
     assert!(source.expected_bytes().unwrap() > 1 << 20);
@@ -440,7 +448,7 @@ async fn a_backup_from_a_replica_comes_back_too() {
 async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
     let bed = Bed::new().await;
     let node = filled(&bed).await;
-    let backups = bed.engine.backups().unwrap();
+    let backups = bed.engine.abilities().backups.unwrap();
     let slots = async || admin(&node).await.query_one("SELECT count(*) FROM pg_replication_slots", &[]).await.unwrap().get::<_, i64>(0);
 
     let mut given_up = backups.capture(&node, &Progress::default()).await.unwrap();
@@ -476,7 +484,7 @@ async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
     let e = bed.store(source, &bed.dir.path().join("lost")).await.unwrap_err();
     assert_eq!(e.code, "engine_lost");
     assert!(matches!(bed.probe(&node).await.state, EngineState::Crashed));
-    assert_eq!(bed.engine.failover().unwrap().position(&node).await.unwrap_err().code, "not_clean");
+    assert_eq!(bed.engine.abilities().failover.unwrap().position(&node).await.unwrap_err().code, "not_clean");
     assert!(backups.capture(&node, &Progress::default()).await.is_err());
 }
 
@@ -486,7 +494,7 @@ async fn damage_is_found_before_a_restored_server_serves() {
     let node = filled(&bed).await;
     client(&node).await.batch_execute("INSERT INTO a SELECT n, repeat('y', 100) FROM generate_series(-5000, -1) n").await.unwrap();
     client(&node).await.batch_execute("CREATE DATABASE taken").await.unwrap();
-    let backups = bed.engine.backups().unwrap();
+    let backups = bed.engine.abilities().backups.unwrap();
     let mut target = bed.node("target", 1).await;
     target.exposure = Exposure::Isolated;
     let facts = bed.store(backups.capture(&node, &Progress::default()).await.unwrap(), &target.paths.data).await.unwrap();

@@ -2,6 +2,7 @@
 //!
 //! Every test runs for each member of the family that this machine has, also in the folders named
 //! by `MAINSTAY_ENGINE_DIRS` and in `.deps/valkey`.
+#![allow(clippy::disallowed_methods, reason = "tests own their files")]
 
 #[path = "redis_family/experimental.rs"]
 mod experimental;
@@ -88,7 +89,7 @@ impl Bed {
             peers: None,
             endpoint: None,
             accounts: Accounts {
-                user: self.engine.accounts().unwrap().credentials_for(&name, Secret::new(USER_PASSWORD)),
+                user: self.engine.abilities().accounts.unwrap().credentials_for(&name, Secret::new(USER_PASSWORD)),
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl \"secret\\"),
             },
@@ -103,11 +104,18 @@ impl Bed {
                 std::os::unix::fs::chown(dir, Some(uid), Some(gid)).unwrap();
             }
         }
-        Node { plan, paths, installed: self.installed.clone(), exposure: Exposure::Served, runtime: self.runtime.clone() }
+        Node {
+            plan,
+            paths,
+            installed: self.installed.clone(),
+            exposure: Exposure::Served,
+            runtime: self.runtime.clone(),
+            isolation: Default::default(),
+        }
     }
 
     async fn launch(&self, node: &Node) -> Service {
-        let service = self.engine.service(node);
+        let service = self.engine.server().unwrap().service(node);
         self.runtime.put_files(node.installed.user.as_deref(), service.files.clone()).await.unwrap();
         self.runtime.ensure(&instance(node), &service.spec).await.unwrap();
         service
@@ -135,25 +143,25 @@ impl Bed {
 
     async fn primary(&self, cluster: &str) -> Node {
         let node = self.node(cluster, 1);
-        self.engine.bootstrap(&node).await.unwrap();
+        self.engine.server().unwrap().bootstrap(&node).await.unwrap();
         self.start(&node).await;
-        self.engine.accounts().unwrap().ensure(&node).await.unwrap();
+        self.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
         node
     }
 
     async fn replica(&self, of: &Node, number: u32) -> Node {
         let node = self.node(of.plan.cluster_name.as_str(), number);
-        self.engine.join(&node, &upstream(of), &Progress::default()).await.unwrap();
+        self.engine.replicas().unwrap().join(&node, &upstream(of), &Progress::default()).await.unwrap();
         self.start(&node).await;
         node
     }
 
     fn failover(&self) -> &dyn Failover {
-        self.engine.failover().unwrap()
+        self.engine.abilities().failover.unwrap()
     }
 
     fn backups(&self) -> &dyn Backups {
-        self.engine.backups().unwrap()
+        self.engine.abilities().backups.unwrap()
     }
 
     /// Captures as a storage does and lays the file out as an agent does.
@@ -277,7 +285,7 @@ async fn a_primary_and_a_replica_are_there_at_once() {
         let alone = bed.probe(&replica).await;
         assert_eq!((alone.state, bed.probe(&primary).await.state), (EngineState::Ready, EngineState::Stopped));
         assert!(alone.detail.unwrap().contains("disconnected from the primary"));
-        bed.engine.bootstrap(&primary).await.unwrap();
+        bed.engine.server().unwrap().bootstrap(&primary).await.unwrap();
         bed.start(&primary).await;
         assert_eq!(run::<String>(&primary, "GET greeting").await, "hello", "a second bootstrap changes nothing");
     }
@@ -314,7 +322,7 @@ async fn users_own_the_data_and_not_the_server() {
         let mut peer = login(&node, "mainstay-replication", node.plan.accounts.replication.reveal()).await.unwrap();
         assert!(try_run::<()>(&mut peer, "GET k").await.is_err() && try_run::<()>(&mut peer, "ACL LIST").await.is_err());
 
-        let service = bed.engine.service(&node);
+        let service = bed.engine.server().unwrap().service(&node);
         for file in &service.files {
             assert_eq!(std::fs::metadata(&file.path).unwrap().permissions().mode() & 0o777, 0o600, "{}", file.path.display());
             let text = String::from_utf8_lossy(&file.content).into_owned();
@@ -336,7 +344,7 @@ async fn new_passwords_leave_sessions_alone_and_outlive_a_crash() {
         let mut primary = bed.primary("rotate").await;
         let mut replica = bed.replica(&primary, 2).await;
         let (mut old, old_password) = (client(&primary).await, USER_PASSWORD);
-        let keeper = bed.engine.accounts().unwrap();
+        let keeper = bed.engine.abilities().accounts.unwrap();
         for node in [&mut primary, &mut replica] {
             node.plan.accounts.user.password = Secret::new("new-password");
             node.plan.accounts.replication = Secret::new("new-replication");
@@ -349,7 +357,7 @@ async fn new_passwords_leave_sessions_alone_and_outlive_a_crash() {
         for node in [&primary, &replica] {
             // The runtime brings a crashed server back without asking the engine for its files.
             bed.runtime.kill(&instance(node)).await;
-            bed.runtime.ensure(&instance(node), &bed.engine.service(node).spec).await.unwrap();
+            bed.runtime.ensure(&instance(node), &bed.engine.server().unwrap().service(node).spec).await.unwrap();
         }
         eventually("both are back and in step", || async { bed.probe(&replica).await.link_up == Some(true) }).await;
         for node in [&primary, &replica] {
@@ -557,7 +565,7 @@ async fn damaged_files_never_reach_service() {
         // A file beside a log of other data, and a file without a log: neither is served.
         let mut node = bed.node("stale", 1);
         node.exposure = Exposure::Isolated;
-        bed.engine.bootstrap(&node).await.unwrap();
+        bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
         let log = node.paths.data.join("appendonlydir");
         std::fs::write(log.join("appendonly.aof.manifest"), "file appendonly.aof.1.base.rdb seq 1 type b\n").unwrap();
         std::fs::copy(good.join("dump.rdb"), node.paths.data.join("dump.rdb")).unwrap();
@@ -662,7 +670,7 @@ async fn a_hand_over_under_writes_loses_nothing_and_copies_nothing_anew() {
 
         roles_outlive_restarts(&bed, &new, &old).await;
         assert_eq!(run::<u64>(&new, "GET second").await, 2);
-        bed.engine.leave(&new, &upstream(&old)).await.unwrap();
+        bed.engine.replicas().unwrap().leave(&new, &upstream(&old)).await.unwrap();
     }
 }
 

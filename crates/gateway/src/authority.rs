@@ -6,7 +6,7 @@ use crate::{
     identity::{self, Role},
     saved::{private_parent, write_atomically},
 };
-use mainstay_model::{Error, Result, Time};
+use mainstay_model::{Error, ErrorCode, Result, Time};
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, pem::PemObject};
 use sha2::{Digest, Sha256};
@@ -70,7 +70,7 @@ impl Authority {
                 key.display(),
                 cert.display()
             );
-            return Err(Error::failed("ca_key_missing", why));
+            return Err(Error::failed(ErrorCode::CaKeyMissing, why));
         }
         let pair = read_key(&key)?;
         let certificate = CertificateDer::from_pem_file(&cert).map_err(|e| unreadable(&cert, e))?;

@@ -9,7 +9,7 @@ use crate::{
     cluster::locked,
     saved::{private_parent, write_atomically},
 };
-use mainstay_model::{Error, Result, Time, route::ClientTls, text};
+use mainstay_model::{Error, ErrorCode, Result, Time, route::ClientTls, text};
 use rustls::{
     ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
@@ -125,7 +125,7 @@ impl Certificates {
         match (&now.given, &now.authority) {
             (Some(given), authority) if authority.is_none() || given.fits(&wanted) => Ok(given.config.clone()),
             (_, Some(authority)) => self.signed(address, authority, &now.notes.names),
-            _ => Err(Error::unavailable("no_certificate", "there is no certificate; see what this log says of the CA")),
+            _ => Err(Error::unavailable(ErrorCode::NoCertificate, "there is no certificate; see what this log says of the CA")),
         }
     }
 

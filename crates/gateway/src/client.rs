@@ -2,7 +2,7 @@
 
 use crate::wire::{self, Call, MAX_REPLY_BYTES, Outcome};
 use mainstay_model::{
-    ClusterId, Error, NodeId, Result,
+    ClusterId, Error, ErrorCode, NodeId, Result,
     fleet::{TunnelProblems, Tunnels},
     leader::Gate,
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
@@ -80,12 +80,12 @@ impl Client {
         let value = timeout(CALL_LIMIT, self.exchange(call))
             .await
             .map_err(|_| Error::timed_out(format!("the gateway at {at} does not answer; check its log")))??;
-        serde_json::from_value(value).map_err(|e| Error::failed("gateway_version", format!("the gateway at {at} answered {e}")))
+        serde_json::from_value(value).map_err(|e| Error::failed(ErrorCode::GatewayVersion, format!("the gateway at {at} answered {e}")))
     }
 
     async fn exchange(&self, call: Call) -> Result<serde_json::Value> {
         let unreachable = |why: &dyn std::fmt::Display| {
-            Error::unavailable("gateway_down", format!("the gateway at {} cannot be reached: {why}", self.socket.display()))
+            Error::unavailable(ErrorCode::GatewayDown, format!("the gateway at {} cannot be reached: {why}", self.socket.display()))
         };
         let (from, mut to) = UnixStream::connect(&self.socket).await.map_err(|e| unreachable(&e))?.into_split();
         wire::send(&mut to, call).await.map_err(|e| unreachable(&e))?;

@@ -14,7 +14,7 @@ use mainstay_drivers::{
     sessions::{Follower, Followers},
 };
 use mainstay_model::{
-    ClusterId, Error, Result,
+    ClusterId, Error, ErrorCode, Result,
     cluster::SocketAddress,
     route::{ClusterRoute, RouteStatus, Target, Verifiers},
 };
@@ -150,7 +150,7 @@ impl Cluster {
     }
 
     pub(crate) fn follower(&self, protocol: &str) -> Option<Box<dyn Follower>> {
-        let of_engine = || Some(self.engines.iter().find(|engine| engine.info().name == protocol)?.sessions()?.followers());
+        let of_engine = || Some(self.engines.iter().find(|engine| engine.info().name == protocol)?.abilities().sessions?.followers());
         self.followers.get_or_init(of_engine).as_ref().map(|follower| follower())
     }
 
@@ -172,7 +172,7 @@ impl Cluster {
         let route = self.route();
         if route.read_write.target != Target::Hold || route.protocol.is_none() {
             return Err(Error::conflict(
-                "not_pausable",
+                ErrorCode::NotPausable,
                 format!("the sessions of {} are not followed, or new ones are not held", route.cluster),
             ));
         }

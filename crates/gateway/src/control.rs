@@ -5,7 +5,7 @@ use crate::{
     saved::private_parent,
     wire::{self, Call, MAX_REQUEST_BYTES, Outcome},
 };
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;
 use std::{
@@ -101,7 +101,7 @@ fn lock_beside(path: &Path) -> Result<File> {
 }
 
 fn taken(path: &Path, by: &str) -> Error {
-    Error::conflict("gateway_running", format!("{by} is already running as the gateway at {}; stop it first", path.display()))
+    Error::conflict(ErrorCode::GatewayRunning, format!("{by} is already running as the gateway at {}; stop it first", path.display()))
 }
 
 fn unusable(path: &Path, e: std::io::Error) -> Error {

@@ -9,7 +9,7 @@ use crate::{
 };
 use mainstay_drivers::engine::Engine;
 use mainstay_model::{
-    ClusterId, Error, Result,
+    ClusterId, Error, ErrorCode, Result,
     fleet::{TunnelProblems, Tunnels},
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
@@ -73,7 +73,7 @@ impl Hub {
         }
         if route.generation < now.generation {
             let text = format!("generation {} of {} is older than {}, which is active", route.generation, now.cluster, now.generation);
-            return Err(Error::conflict("stale_generation", text));
+            return Err(Error::conflict(ErrorCode::StaleGeneration, text));
         }
         saved.put(&route).await?;
         tracing::info!("{} is now controlled by generation {}", route.cluster, route.generation);

@@ -4,7 +4,7 @@
 //! upgrades. So every line carries a version, and unknown fields are passed over.
 
 use mainstay_model::{
-    ClusterId, Error, NodeId, Result,
+    ClusterId, Error, ErrorCode, NodeId, Result,
     fleet::Tunnels,
     leader::Gate,
     route::{ClusterRoute, Verifiers},
@@ -68,7 +68,7 @@ pub(crate) async fn receive<T: DeserializeOwned>(from: &mut (impl AsyncBufRead +
     let message: Message<serde_json::Value> = serde_json::from_slice(&line).map_err(unreadable)?;
     if message.version != VERSION {
         let text = format!("this side uses version {VERSION} of the gateway's protocol, the other side {}", message.version);
-        return Err(Error::failed("gateway_version", text + "; restart the gateway with the newer version"));
+        return Err(Error::failed(ErrorCode::GatewayVersion, text + "; restart the gateway with the newer version"));
     }
     serde_json::from_value(message.body).map(Some).map_err(unreadable)
 }

@@ -5,7 +5,7 @@
 //! the server of that file and to no other.
 
 use crate::{args::Common, process::data_dir};
-use mainstay_model::{Error, Result, Secret, text};
+use mainstay_model::{Error, ErrorCode, Result, Secret, text};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 
@@ -80,7 +80,7 @@ fn plain(server: &str) -> &str {
 fn unknown() -> Error {
     let why = "no server found: start one on this machine with `mainstay up`, or use --server or MAINSTAY_SERVER; \
                for a server that was started with --data-dir, use the same --data-dir here";
-    Error::invalid("server", why).with_code("no_server")
+    Error::invalid("server", why).with_code(ErrorCode::NoServer)
 }
 
 /// What `up` left on this machine. One that belongs to another user is none of ours.

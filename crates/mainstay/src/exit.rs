@@ -1,7 +1,7 @@
 //! Exit codes, and which error has which: here and nowhere else.
 
 use mainstay_api_types::{Operation, OperationStatus};
-use mainstay_model::{Error, Kind, error::shown, text::operation_title};
+use mainstay_model::{Error, ErrorCode, Kind, error::shown, text::operation_title};
 
 /// What scripts branch on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,9 +34,9 @@ pub type Outcome<T = Exit> = Result<T, Failure>;
 
 impl Exit {
     pub fn of(error: &Error) -> Exit {
-        match (error.kind, error.code.as_str()) {
+        match (error.kind, &error.code) {
             // Something answered, but it was not Mainstay: a proxy whose Mainstay is away.
-            (Kind::Unavailable, "server_unreachable" | "unexpected_answer") | (_, "no_server") => Exit::Unreachable,
+            (Kind::Unavailable, ErrorCode::ServerUnreachable | ErrorCode::UnexpectedAnswer) | (_, ErrorCode::NoServer) => Exit::Unreachable,
             (kind, _) => Exit::of_kind(kind),
         }
     }
@@ -111,6 +111,7 @@ impl From<Error> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use mainstay_model::ErrorCode;
 
     /// The published table, each kind once.
     #[test]
@@ -135,16 +136,16 @@ mod tests {
         ];
         assert_eq!(table.len(), Kind::ALL.len());
         for (kind, code) in table {
-            assert_eq!(Exit::of(&Error::new(kind, "x", "x")) as u8, code, "{kind:?}");
+            assert_eq!(Exit::of(&Error::new(kind, "x".into(), "x")) as u8, code, "{kind:?}");
         }
-        assert_eq!(Exit::of(&Error::unavailable("server_unreachable", "x")) as u8, 7);
+        assert_eq!(Exit::of(&Error::unavailable(ErrorCode::ServerUnreachable, "x")) as u8, 7);
     }
 
     #[test]
     fn messages_name_the_field_and_the_holder() {
         let f = Failure::from(Error::invalid("replicas", "0 to 7"));
         assert_eq!(f, Failure::usage("replicas: 0 to 7"));
-        let f = Failure::from(Error::conflict("busy", "another operation runs").with_operation("op_1"));
+        let f = Failure::from(Error::conflict("busy".into(), "another operation runs").with_operation("op_1"));
         assert!(f.exit == Exit::Conflict && f.message.ends_with("watch op_1"), "{}", f.message);
     }
 }

@@ -4,7 +4,7 @@
 //! what was typed is what is enforced. Each entry is about one family: `::/0` lets no IPv4 address in. IPv4 addresses
 //! that are written as IPv6 ones (`::ffff:192.0.2.7`) count as IPv4.
 
-use crate::{Error, Result, error::shown};
+use crate::{Error, ErrorCode, Result, error::shown};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr};
@@ -26,7 +26,7 @@ pub struct AllowEntry {
 impl AllowEntry {
     /// `index` names the entry in the error.
     pub fn parse(text: &str, note: &str, index: usize) -> Result<Self> {
-        let bad = |why: String| Error::invalid(&format!("allow_list[{index}]"), why).with_code("invalid_cidr");
+        let bad = |why: String| Error::invalid(&format!("allow_list[{index}]"), why).with_code(ErrorCode::InvalidCidr);
         let cidr =
             network(text).ok_or_else(|| bad(format!("\"{}\" is not a valid IP address or network (example: 10.0.0.0/8)", shown(text))))?;
         if cidr.trunc() != cidr {

@@ -76,16 +76,28 @@ pub struct Check {
     pub optional: bool,
     /// What was found.
     pub detail: String,
+    /// Name of the storage whose copy was checked. Only for `verify`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<String>,
 }
 
 impl Check {
+    pub fn of_storage(self, name: &str) -> Self {
+        Check { storage: Some(name.into()), ..self }
+    }
+
+    /// Earlier versions stored it only as the beginning of `detail`.
+    pub fn storage_name(&self) -> Option<&str> {
+        self.storage.as_deref().or_else(|| Some(self.detail.split_once(": ")?.0))
+    }
+
     pub fn new(name: &str, ok: bool, detail: impl Into<String>) -> Self {
-        Check { name: name.into(), ok, optional: false, detail: detail.into() }
+        Check { name: name.into(), ok, optional: false, detail: detail.into(), storage: None }
     }
 
     /// A check that could not run, or that does not apply here. It is not a failure.
     pub fn absent(name: &str, detail: impl Into<String>) -> Self {
-        Check { name: name.into(), ok: false, optional: true, detail: detail.into() }
+        Check { name: name.into(), ok: false, optional: true, detail: detail.into(), storage: None }
     }
 
     pub fn failed(&self) -> bool {

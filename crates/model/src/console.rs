@@ -3,6 +3,7 @@
 //! Every statement ends with exactly one `done` or `error`, and every line with one `prompt`, so that scripts can
 //! follow. Values are sent as exact text, with the type that the engine reports.
 
+use crate::ErrorCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -213,14 +214,15 @@ pub struct ConsolePrompt {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConsoleEnded {
     /// `closed`, `idle`, `not_allowed`, `node_gone`, `server_stops`, `too_large` or `failed`.
-    pub code: String,
+    #[schema(value_type = String)]
+    pub code: ErrorCode,
     /// The reason, as text.
     pub reason: String,
 }
 
 impl ConsoleEnded {
-    pub fn new(code: &str, reason: impl Into<String>) -> Self {
-        ConsoleEnded { code: code.into(), reason: reason.into() }
+    pub fn new(code: ErrorCode, reason: impl Into<String>) -> Self {
+        ConsoleEnded { code, reason: reason.into() }
     }
 }
 

@@ -24,6 +24,15 @@ pub struct EngineEntry {
     pub name: String,
     /// Display name of the engine.
     pub title: String,
+    /// The engine whose client programs and libraries connect to this one, such as `postgres` for TimescaleDB. `null` for attached clusters.
+    #[serde(default)]
+    pub client_family: Option<String>,
+    /// The name of the user in every cluster. `null` if the user is named after the cluster.
+    #[serde(default)]
+    pub fixed_user: Option<String>,
+    /// What the download of a backup is, such as `one .rdb file`.
+    #[serde(default)]
+    pub download: String,
     /// What the engine is mainly used for.
     #[serde(default)]
     pub category: EngineCategory,

@@ -2,6 +2,7 @@
 //!
 //! A [`Kind`] is all that HTTP statuses and exit codes are derived from, each in one place.
 
+use crate::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 /// What sort of thing went wrong. The list is short on purpose: a new kind needs an HTTP status
@@ -63,12 +64,12 @@ impl Kind {
 }
 
 /// An error with an outside message (`message`, safe to show) and an inside one (`inside`, for
-/// the log only). `code` is a stable snake_case word scripts may match on.
+/// the log only). `code` is what programs match on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
     pub kind: Kind,
-    pub code: String,
+    pub code: ErrorCode,
     pub message: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inside: Option<String>,
@@ -103,59 +104,50 @@ impl<T> OptionalExtension<T> for Result<T> {
 }
 
 impl Error {
-    pub fn new(kind: Kind, code: &str, message: impl Into<String>) -> Self {
-        Error {
-            kind,
-            code: code.into(),
-            message: message.into(),
-            inside: None,
-            field: None,
-            operation: None,
-            retry_after: None,
-            choices: vec![],
-        }
+    pub fn new(kind: Kind, code: ErrorCode, message: impl Into<String>) -> Self {
+        Error { kind, code, message: message.into(), inside: None, field: None, operation: None, retry_after: None, choices: vec![] }
     }
     pub fn invalid(field: &str, message: impl Into<String>) -> Self {
-        Error { field: Some(field.into()), ..Error::new(Kind::Invalid, "invalid_field", message) }
+        Error { field: Some(field.into()), ..Error::new(Kind::Invalid, ErrorCode::InvalidField, message) }
     }
     pub fn malformed(message: impl Into<String>) -> Self {
-        Error::new(Kind::Malformed, "malformed", message)
+        Error::new(Kind::Malformed, ErrorCode::Malformed, message)
     }
     /// `noun` is what was looked for ("cluster"), `name` what the caller called it.
     pub fn not_found(noun: &str, name: &str) -> Self {
-        Error::new(Kind::NotFound, "not_found", format!("{noun} \"{}\" not found", shown(name)))
+        Error::new(Kind::NotFound, ErrorCode::NotFound, format!("{noun} \"{}\" not found", shown(name)))
     }
     /// The same for what has no name: `verb` lists the ids.
     pub fn no_such_id(noun: &str, id: &str, verb: &str) -> Self {
         Error::not_found(noun, id).with_hint(format!("`mainstay {verb}` shows the IDs"))
     }
-    pub fn conflict(code: &str, message: impl Into<String>) -> Self {
+    pub fn conflict(code: ErrorCode, message: impl Into<String>) -> Self {
         Error::new(Kind::Conflict, code, message)
     }
     pub fn forbidden(message: impl Into<String>) -> Self {
-        Error::new(Kind::Forbidden, "forbidden", message)
+        Error::new(Kind::Forbidden, ErrorCode::Forbidden, message)
     }
-    pub fn unavailable(code: &str, message: impl Into<String>) -> Self {
+    pub fn unavailable(code: ErrorCode, message: impl Into<String>) -> Self {
         Error::new(Kind::Unavailable, code, message)
     }
     pub fn integrity(message: impl Into<String>) -> Self {
-        Error::new(Kind::Integrity, "integrity", message)
+        Error::new(Kind::Integrity, ErrorCode::Integrity, message)
     }
-    pub fn failed(code: &str, message: impl Into<String>) -> Self {
+    pub fn failed(code: ErrorCode, message: impl Into<String>) -> Self {
         Error::new(Kind::Failed, code, message)
     }
     pub fn timed_out(message: impl Into<String>) -> Self {
-        Error::new(Kind::TimedOut, "timed_out", message)
+        Error::new(Kind::TimedOut, ErrorCode::TimedOut, message)
     }
     /// A bug or an impossible state: the caller sees a plain sentence, the log sees `inside`.
     pub fn internal(inside: impl std::fmt::Display) -> Self {
         Error {
             inside: Some(inside.to_string()),
-            ..Error::new(Kind::Internal, "internal", "internal error; see Mainstay's log for details")
+            ..Error::new(Kind::Internal, ErrorCode::Internal, "internal error; see Mainstay's log for details")
         }
     }
-    pub fn with_code(mut self, code: &str) -> Self {
-        self.code = code.into();
+    pub fn with_code(mut self, code: ErrorCode) -> Self {
+        self.code = code;
         self
     }
     pub fn with_field(mut self, field: &str) -> Self {
@@ -193,9 +185,9 @@ impl From<std::io::Error> for Error {
     fn from(e: std::io::Error) -> Self {
         match e.kind() {
             std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
-                Error::new(Kind::NoSpace, "no_space", "no space left on the disk").with_inside(e)
+                Error::new(Kind::NoSpace, ErrorCode::NoSpace, "no space left on the disk").with_inside(e)
             }
-            _ => Error::failed("io", format!("I/O error: {e}")),
+            _ => Error::failed(ErrorCode::Io, format!("I/O error: {e}")),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! The system's resolver takes `0x7f.1`, `2130706433` and `0177.0.0.1` for addresses. Here they are nothing, so that
 //! what is judged is what is connected to.
 
-use crate::{Error, Result, error::shown};
+use crate::{Error, ErrorCode, Result, error::shown};
 use std::net::IpAddr;
 
 /// Longest name the DNS has.
@@ -13,7 +13,7 @@ const LONGEST: usize = 253;
 pub fn parse(field: &str, text: &str) -> Result<String> {
     let bad = || {
         let why = format!("\"{}\" is not a valid host; examples: db.example.com, 192.0.2.7, 2001:db8::7", shown(text));
-        Error::invalid(field, why).with_code("invalid_host")
+        Error::invalid(field, why).with_code(ErrorCode::InvalidHost)
     };
     let bare = text.strip_prefix('[').map_or(Some(text), |inner| inner.strip_suffix(']').filter(|inner| inner.contains(':')));
     let bare = bare.ok_or_else(bad)?;

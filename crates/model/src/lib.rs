@@ -1,7 +1,7 @@
 //! The nouns of Mainstay: plain data, no I/O, no async, time always an argument.
 //!
 //! Everything here is serialisable, and what a user can see keeps the field names of the REST
-//! contract. Words mean what `docs/glossary.md` says they mean.
+//! contract. Words mean what `docs/reference/glossary.md` says they mean.
 
 pub mod alert;
 pub mod allow_list;
@@ -16,6 +16,7 @@ pub mod credentials;
 pub mod drill;
 pub mod engine;
 pub mod error;
+mod error_code;
 pub mod fleet;
 pub mod group;
 pub mod host;
@@ -50,6 +51,7 @@ pub mod user;
 pub use allow_list::AllowEntry;
 pub use audit::{AuditEntry, AuditResult};
 pub use error::{Error, Kind, OptionalExtension, Result};
+pub use error_code::ErrorCode;
 pub use ids::*;
 pub use name::{ClusterName, Name};
 pub use project::Project;

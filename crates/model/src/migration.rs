@@ -67,16 +67,19 @@ pub fn obstacles(checks: &[MigrationCheck]) -> Option<String> {
     (!told.is_empty()).then(|| told.join("; "))
 }
 
-const REFUSED: &str = "the cutover at ";
-
-/// How the progress of a migration begins after a cutover that failed.
-pub fn cutover_failed(at: Time, why: &str) -> String {
-    format!("{REFUSED}{at} failed: {why}")
+/// The state of a live migration that waits for its cutover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct Cutover {
+    /// Whether the cluster follows the source, and waits for somebody to ask for the cutover.
+    pub is_offered: bool,
+    /// When the last cutover failed. `null` if none did.
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub failed_at: Option<Time>,
 }
 
-/// The time in such a sentence, which tells one cutover from another.
-pub fn failed_cutover(sentence: &str) -> Option<&str> {
-    Some(sentence.strip_prefix(REFUSED)?.split_once(" failed: ")?.0)
+/// How the progress of a migration begins after a cutover that failed. Released programs read it.
+pub fn cutover_failed(at: Time, why: &str) -> String {
+    format!("the cutover at {at} failed: {why}")
 }
 
 #[cfg(test)]

@@ -4,7 +4,11 @@
 //! Ambiguous input is refused: a day without a time, a date whose day and month could be swapped, and a time that
 //! occurred twice because the clock was put back.
 
-use crate::{Error, Result, Time, error::shown, timing::Weekday, timing::clock};
+use crate::{
+    Error, ErrorCode, Result, Time,
+    error::shown,
+    timing::{Weekday, clock},
+};
 use jiff::{
     Span, Timestamp, Zoned,
     civil::{Date, DateTime},
@@ -15,7 +19,7 @@ use jiff::{
 const FORMS: &str = "use a form like 2026-11-30 14:05, yesterday 14:05 or 5 minutes ago";
 
 fn refused(why: String) -> Error {
-    Error::invalid("time", why).with_code("invalid_time")
+    Error::invalid("time", why).with_code(ErrorCode::InvalidTime)
 }
 
 /// `here` is the user's time zone. If it is unknown, the text must contain one. The result has the time zone that was

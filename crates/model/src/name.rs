@@ -1,7 +1,7 @@
 //! Names people choose. A name that parsed is safe as a file name, a label and an SQL identifier
 //! after `-` became `_`; the check is here and nowhere else.
 
-use crate::{Error, Result, error::shown};
+use crate::{Error, ErrorCode, Result, error::shown};
 use serde::{Deserialize, Serialize};
 
 /// What every name looks like.
@@ -22,7 +22,7 @@ fn check(field: &str, s: &str) -> Result<()> {
             shown(s)
         ),
     )
-    .with_code("invalid_name"))
+    .with_code(ErrorCode::InvalidName))
 }
 
 macro_rules! name {

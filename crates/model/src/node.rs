@@ -58,16 +58,67 @@ impl Node {
 
 /// A place in an engine's history. `history` tells histories apart (system identifier and
 /// timeline, replication id); positions of different histories do not compare.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Position {
     pub history: String,
     /// As the engine writes it: an LSN, an offset.
     pub text: String,
-    /// The same as a number of bytes, so that lag can be computed.
+    /// The same as a number, so that lag can be computed. A transaction counts as 1024.
     pub bytes: u64,
+    /// What the engine counts. Absent for bytes.
+    #[serde(default, skip_serializing_if = "PositionUnit::is_bytes")]
+    pub unit: PositionUnit,
+}
+
+/// What the positions of an engine count.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PositionUnit {
+    #[default]
+    Bytes,
+    Transactions,
+    Changes,
+}
+
+/// What a transaction adds to [`Position::bytes`], so that limits in bytes apply to every engine.
+pub const TRANSACTION_BYTES: u64 = 1024;
+
+impl PositionUnit {
+    pub fn is_bytes(&self) -> bool {
+        *self == PositionUnit::Bytes
+    }
+
+    /// A difference of two positions in this unit.
+    pub fn count(self, bytes: u64) -> u64 {
+        if self == PositionUnit::Transactions { bytes.div_ceil(TRANSACTION_BYTES) } else { bytes }
+    }
+
+    /// The same for people: `64 transactions`.
+    pub fn amount(self, bytes: u64) -> String {
+        match self {
+            PositionUnit::Bytes => format!("{bytes} bytes"),
+            PositionUnit::Transactions => crate::text::count(self.count(bytes), "transaction"),
+            PositionUnit::Changes => crate::text::count(bytes, "change"),
+        }
+    }
+}
+
+/// Positions that earlier versions stored have no unit.
+impl PartialEq for Position {
+    fn eq(&self, other: &Position) -> bool {
+        (&self.history, &self.text, self.bytes) == (&other.history, &other.text, other.bytes)
+    }
 }
 
 impl Position {
+    pub fn in_bytes(history: impl Into<String>, text: impl Into<String>, bytes: u64) -> Position {
+        Position { history: history.into(), text: text.into(), bytes, unit: PositionUnit::Bytes }
+    }
+
+    pub fn in_transactions(history: String, text: String, count: u64) -> Position {
+        Position { history, text, bytes: count * TRANSACTION_BYTES, unit: PositionUnit::Transactions }
+    }
+
     /// Bytes that `self` is behind `other`, or `None` where the histories differ.
     pub fn behind(&self, other: &Position) -> Option<u64> {
         (self.history == other.history).then(|| other.bytes.saturating_sub(self.bytes))
@@ -137,6 +188,10 @@ pub struct Observed {
 }
 
 impl Observed {
+    pub fn lag_unit(&self) -> PositionUnit {
+        self.position.as_ref().map(|position| position.unit).unwrap_or_default()
+    }
+
     /// Whether it serves clients, if only slowly.
     pub fn serves(&self) -> bool {
         self.state == EngineState::Ready || self.slow

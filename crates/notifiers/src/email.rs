@@ -21,7 +21,7 @@ use mainstay_drivers::{
     notifier::{Email, Notifier},
     outgoing::Outgoing,
 };
-use mainstay_model::{Error, Result, Secret, Time, error::shown, host, notice::Notice, text::with_times};
+use mainstay_model::{Error, ErrorCode, Result, Secret, Time, error::shown, host, notice::Notice, text::with_times};
 use std::{
     net::SocketAddr,
     time::{Duration, UNIX_EPOCH},
@@ -113,7 +113,7 @@ impl EmailNotifier {
         });
         match connected.await {
             Ok(Ok(address)) => self.transport(address),
-            Ok(Err(why)) => Err(Error::unavailable("smtp_unreachable", format!("{} cannot be reached: {why}", self.target()))),
+            Ok(Err(why)) => Err(Error::unavailable(ErrorCode::SmtpUnreachable, format!("{} cannot be reached: {why}", self.target()))),
             Err(_) => Err(self.slow()),
         }
     }
@@ -140,7 +140,7 @@ impl EmailNotifier {
         let about = notice.cluster.as_ref().map(|c| format!("Cluster: {c}\r\n")).unwrap_or_default();
         let text = with_times(&notice.text, Time::in_utc).replace("\r\n", "\n").replace('\n', "\r\n");
         let body = format!("{text}\r\n\r\n{about}{}: {}\r\nTime: {}\r\n", capital(&notice.object_kind), notice.object, notice.at.in_utc());
-        builder.body(body).map_err(|e| Error::failed("mail_not_made", format!("could not create the message: {e}")))
+        builder.body(body).map_err(|e| Error::failed(ErrorCode::MailNotMade, format!("could not create the message: {e}")))
     }
 
     async fn within<T>(&self, work: impl Future<Output = std::result::Result<T, SmtpError>>) -> Result<T> {
@@ -159,15 +159,15 @@ impl EmailNotifier {
         let why = shown(&why.to_string());
         let target = self.target();
         match e.status() {
-            Some(code) if e.is_permanent() => Error::failed("mail_refused", format!("{target} refused the message: {code} {why}")),
-            Some(code) => Error::unavailable("mail_put_off", format!("{target} temporarily refused the message: {code} {why}")),
+            Some(code) if e.is_permanent() => Error::failed(ErrorCode::MailRefused, format!("{target} refused the message: {code} {why}")),
+            Some(code) => Error::unavailable(ErrorCode::MailPutOff, format!("{target} temporarily refused the message: {code} {why}")),
             None if e.is_timeout() => self.slow(),
             None if e.is_tls() => Error::failed(
-                "smtp_tls",
+                ErrorCode::SmtpTls,
                 format!("the TLS connection to {target} failed: {why}; to trust another CA certificate, use --ca-file"),
             ),
-            None if e.is_client() => Error::failed("smtp_refused", format!("{target} does not support a required feature: {why}")),
-            None => Error::unavailable("smtp_unreachable", format!("the connection to {target} was lost: {why}")),
+            None if e.is_client() => Error::failed(ErrorCode::SmtpRefused, format!("{target} does not support a required feature: {why}")),
+            None => Error::unavailable(ErrorCode::SmtpUnreachable, format!("the connection to {target} was lost: {why}")),
         }
     }
 }
@@ -219,7 +219,7 @@ impl Notifier for EmailNotifier {
         let transport = self.reachable().await?;
         match self.within(transport.test_connection()).await? {
             true => Ok(()),
-            false => Err(Error::unavailable("smtp_unreachable", format!("{} closed the connection", self.target()))),
+            false => Err(Error::unavailable(ErrorCode::SmtpUnreachable, format!("{} closed the connection", self.target()))),
         }
     }
 

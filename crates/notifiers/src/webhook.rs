@@ -11,7 +11,7 @@ use mainstay_drivers::{
     notifier::{Notifier, Webhook},
     outgoing::Outgoing,
 };
-use mainstay_model::{Error, Result, Secret, Time, host, notice::Notice, text::with_times};
+use mainstay_model::{Error, ErrorCode, Result, Secret, Time, host, notice::Notice, text::with_times};
 use reqwest::{Certificate, Client, ClientBuilder, Url, redirect::Policy};
 use serde::Serialize;
 use std::net::{IpAddr, SocketAddr};
@@ -130,7 +130,7 @@ impl Notifier for WebhookNotifier {
         let connect = tokio::time::timeout(TIMEOUT, tokio::net::TcpStream::connect(addresses.as_slice()));
         match connect.await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(e)) => Err(Error::unavailable("webhook_unreachable", format!("{} does not answer: {e}", self.target()))),
+            Ok(Err(e)) => Err(Error::unavailable(ErrorCode::WebhookUnreachable, format!("{} does not answer: {e}", self.target()))),
             Err(_) => Err(slow(&self.target())),
         }
     }
@@ -164,11 +164,11 @@ impl Notifier for WebhookNotifier {
 }
 
 fn judged(target: &str, code: u16, said: &str) -> Result<String> {
-    let refused = |why: &str| Err(Error::failed("webhook_refused", format!("{target} answered {said}{why}")));
+    let refused = |why: &str| Err(Error::failed(ErrorCode::WebhookRefused, format!("{target} answered {said}{why}")));
     match code {
         200..=299 => Ok(said.into()),
         300..=399 => refused("; redirects are not followed, so use the address of the redirect"),
-        408 | 425 | 429 | 500..=599 => Err(Error::unavailable("webhook_failed", format!("{target} answered {said}"))),
+        408 | 425 | 429 | 500..=599 => Err(Error::unavailable(ErrorCode::WebhookFailed, format!("{target} answered {said}"))),
         _ => refused(""),
     }
 }
@@ -187,7 +187,7 @@ fn broken(target: &str, e: reqwest::Error) -> Error {
         why = inner;
     }
     let why = why.to_string();
-    Error::unavailable("webhook_unreachable", format!("{target} cannot be reached: {why}")).with_inside(e.without_url())
+    Error::unavailable(ErrorCode::WebhookUnreachable, format!("{target} cannot be reached: {why}")).with_inside(e.without_url())
 }
 
 #[cfg(test)]

@@ -16,12 +16,12 @@ use crate::{
     view::{Status, StepStatus, View},
 };
 use futures::{FutureExt, future::BoxFuture};
-use mainstay_model::{Error, OperationId, Result, text::operation_title};
+use mainstay_model::{Error, ErrorCode, OperationId, Result, text::operation_title};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// The code of an operation's error that a person gave up.
-const ABANDONED: &str = "abandoned";
+const ABANDONED: ErrorCode = ErrorCode::Abandoned;
 
 impl<W: Send + Sync + 'static> Runner<W> {
     /// Asks for the operation to be undone. A second time it changes nothing.
@@ -81,7 +81,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
         let entry = fitting(&r, self.entry(&r.kind))?;
         let at = if r.ending.is_some() { to_undo(&r, entry.steps()) } else { to_do(&r) };
         let nothing =
-            || Error::conflict("nothing_to_skip", format!("{} ({}) has no steps left to skip; retry or abandon it", r.kind, r.id));
+            || Error::conflict(ErrorCode::NothingToSkip, format!("{} ({}) has no steps left to skip; retry or abandon it", r.kind, r.id));
         let at = at.ok_or_else(nothing)?;
         let step = &mut r.steps[at];
         (step.status, step.finished_at) = (StepStatus::Skipped, Some(self.now()));
@@ -160,7 +160,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
                     operation_title(&child.kind),
                     child.id
                 );
-                return Err(Error::conflict("child_active", why).with_operation(child.id.as_str()));
+                return Err(Error::conflict(ErrorCode::ChildActive, why).with_operation(child.id.as_str()));
             }
             self.abandon_in(tx, &child.id, by).await?;
         }
@@ -194,7 +194,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
     }
 
     fn bare_cx(&self, record: &Record) -> Result<Cx<W>> {
-        let world = self.world().ok_or_else(|| Error::unavailable("stopping", "Mainstay is starting or stopping; try again"))?;
+        let world = self.world().ok_or_else(|| Error::unavailable(ErrorCode::Stopping, "Mainstay is starting or stopping; try again"))?;
         Ok(Cx {
             world,
             operation: record.id.clone(),
@@ -241,7 +241,7 @@ async fn has_its_lock(tx: &mut crate::Tx, record: &Record) -> Result<()> {
 /// For a parent that is stuck, or about to be, with a child that no longer is.
 pub(crate) fn rejoin(r: &mut Record, child: &Record) {
     if r.ending.is_none() && child.error.as_ref().is_some_and(|e| e.code == ABANDONED) {
-        let why = Error::failed("child_abandoned", format!("{} ({}) was abandoned", child.kind, child.id));
+        let why = Error::failed(ErrorCode::ChildAbandoned, format!("{} ({}) was abandoned", child.kind, child.id));
         if r.past_return {
             r.sentence = format!("stuck: {why}; {}", ways_out(&r.id));
             r.stuck_error = Some(why);
@@ -275,17 +275,19 @@ fn stuck(r: Record) -> Result<Record> {
         return Ok(r);
     }
     let why = format!("{} ({}) is {}, and only a stuck operation can be retried, skipped or abandoned", r.kind, r.id, r.status.as_str());
-    Err(Error::conflict("not_stuck", why))
+    Err(Error::conflict(ErrorCode::NotStuck, why))
 }
 
 fn cancellable(r: &Record) -> Result<()> {
     let name = format!("{} ({})", r.kind, r.id);
     let refuse = |code, why| Err(Error::conflict(code, why));
     match r.status {
-        s if s.is_final() => refuse("already_finished", format!("{name} has already finished: it {}", past(s))),
-        Status::Stuck => refuse("stuck", format!("{name} is stuck; {}", ways_out(&r.id))),
-        _ if r.ending == Some(Ending::Failed) => refuse("already_unwinding", format!("{name} failed and is already being rolled back")),
-        _ if r.past_return => refuse("past_no_return", format!("{name} can no longer be cancelled or rolled back")),
+        s if s.is_final() => refuse(ErrorCode::AlreadyFinished, format!("{name} has already finished: it {}", past(s))),
+        Status::Stuck => refuse(ErrorCode::Stuck, format!("{name} is stuck; {}", ways_out(&r.id))),
+        _ if r.ending == Some(Ending::Failed) => {
+            refuse(ErrorCode::AlreadyUnwinding, format!("{name} failed and is already being rolled back"))
+        }
+        _ if r.past_return => refuse(ErrorCode::PastNoReturn, format!("{name} can no longer be cancelled or rolled back")),
         _ => Ok(()),
     }
 }

@@ -8,7 +8,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use futures::StreamExt;
-use mainstay_model::{Error, OperationId, Result, text::operation_title};
+use mainstay_model::{Error, ErrorCode, OperationId, Result, text::operation_title};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +24,10 @@ pub(crate) struct StepHandle<W> {
 
 #[async_trait]
 impl<W: Send + Sync + 'static> Handle for StepHandle<W> {
+    fn set_facts(&self, facts: serde_json::Value) {
+        self.progress.set_facts(facts);
+    }
+
     fn progress(&self, part: Option<f64>, sentence: &str) {
         self.progress.say(part, sentence);
         self.runner.publish(&self.operation);
@@ -58,7 +62,7 @@ impl<W: Send + Sync + 'static> Handle for StepHandle<W> {
             self.progress(None, &format!("waiting for {} ({})", operation_title(&other.kind), other.id));
             tokio::select! {
                 () = tokio::time::sleep(self.runner.options().poll) => {}
-                () = self.cancel.cancelled() => return Err(Error::conflict("cancelled", "cancelled")),
+                () = self.cancel.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
             }
         }
         Ok(())
@@ -105,7 +109,7 @@ impl<W: Send + Sync + 'static> StepHandle<W> {
 
 /// Why a parent turns back with its child: one without an error of its own was cancelled.
 pub(crate) fn child_failed(kind: &str, id: &OperationId, error: Option<Error>) -> Error {
-    let cancelled = || Error::conflict("child_cancelled", format!("{} ({id}) was cancelled", operation_title(kind)));
+    let cancelled = || Error::conflict(ErrorCode::ChildCancelled, format!("{} ({id}) was cancelled", operation_title(kind)));
     error.map_or_else(cancelled, |e| e.context(operation_title(kind)))
 }
 
@@ -115,7 +119,7 @@ pub(crate) fn said_by(child: &View) -> String {
 }
 
 /// The code of an operation's error that waits for a choice about a part of it.
-pub(crate) const CHILD_STUCK: &str = "child_stuck";
+pub(crate) const CHILD_STUCK: ErrorCode = ErrorCode::ChildStuck;
 
 pub(crate) fn child_stuck(child: &View) -> Error {
     let step = child.step.as_ref().map(|s| format!(" at {s}")).unwrap_or_default();

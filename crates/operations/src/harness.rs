@@ -16,7 +16,7 @@ use crate::{
     view::{Status, StepStatus, View},
 };
 use async_trait::async_trait;
-use mainstay_model::{Error, OperationId, Result};
+use mainstay_model::{Error, ErrorCode, OperationId, Result};
 use places::Place;
 use std::{
     sync::{
@@ -159,7 +159,7 @@ pub async fn undo_fails<S: Scenario>(scenario: &S, reference: &Reference) -> Res
 }
 
 fn failure() -> Error {
-    Error::failed("injected", "the fault harness let it fail")
+    Error::failed(ErrorCode::Injected, "the fault harness let it fail")
 }
 
 fn fails(p: &Point, kind: &str, step: &str, undo: bool, when: When) -> Verdict {
@@ -237,7 +237,7 @@ pub async fn undisturbed<S: Scenario>(scenario: &S) -> Result<Reference> {
 }
 
 fn mismatch(kind: &str, place: &str, what: impl std::fmt::Display) -> Error {
-    Error::failed("harness", format!("{kind}, {place}: {what}"))
+    Error::failed(ErrorCode::Harness, format!("{kind}, {place}: {what}"))
 }
 
 type Rule = Box<dyn Fn(&Point, usize) -> Verdict + Send + Sync>;

@@ -6,7 +6,7 @@
 
 use crate::{lock::Lock, record::Record, schema, view::Filter};
 use async_trait::async_trait;
-use mainstay_model::{Error, Kind, OperationId, Result, Time};
+use mainstay_model::{Error, ErrorCode, Kind, OperationId, Result, Time};
 use sqlx::{Any, AnyConnection, Row, Transaction, error::ErrorKind};
 use std::sync::Arc;
 
@@ -59,17 +59,17 @@ fn sqlite_trouble(primary: u32) -> Trouble {
 }
 
 /// The code of [`Trouble::Again`] as an [`Error`].
-pub(crate) const BUSY: &str = "store_busy";
+pub(crate) const BUSY: ErrorCode = ErrorCode::StoreBusy;
 
 pub(crate) fn store_error(e: sqlx::Error) -> Error {
     match trouble(&e) {
         Trouble::Again => Error::unavailable(BUSY, "Mainstay's database is busy; try again").with_inside(e),
         Trouble::NoSpace => {
-            Error::new(Kind::NoSpace, "no_space", "no disk space left for Mainstay's database; free some space and try again")
+            Error::new(Kind::NoSpace, ErrorCode::NoSpace, "no disk space left for Mainstay's database; free some space and try again")
                 .with_inside(e)
         }
         Trouble::Broken if !matches!(e, sqlx::Error::Database(_) | sqlx::Error::ColumnDecode { .. } | sqlx::Error::ColumnNotFound(_)) => {
-            Error::unavailable("store_unavailable", "Mainstay's database does not answer; check that it is running and reachable")
+            Error::unavailable(ErrorCode::StoreUnavailable, "Mainstay's database does not answer; check that it is running and reachable")
                 .with_inside(e)
         }
         _ => Error::internal(e),

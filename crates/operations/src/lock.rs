@@ -11,7 +11,7 @@
 //! is abandoned for the next operation that wants its lock, such as the one that mends the trouble.
 
 use crate::{record::Record, run::ways_out, view::Status};
-use mainstay_model::{Error, text::operation_title};
+use mainstay_model::{Error, ErrorCode, text::operation_title};
 
 /// What an operation is about: the project it belongs to and the cluster it may lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,5 +59,5 @@ pub(crate) fn held_by(holder: &Record) -> Error {
         _ => ("is running", &*cancel),
     };
     let message = format!("{cluster} is locked by {} ({}), which {state}; {mend}", operation_title(&holder.kind), holder.id);
-    Error::conflict("operation_in_progress", message).with_operation(holder.id.as_str())
+    Error::conflict(ErrorCode::OperationInProgress, message).with_operation(holder.id.as_str())
 }

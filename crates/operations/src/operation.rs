@@ -178,6 +178,24 @@ pub fn unknown_step(kind: &str, step: &str) -> Error {
     Error::internal(format!("operation {kind} has no step {step}"))
 }
 
+/// The steps of an operation as an enum, so that a `match` on them is complete. The journal has their names.
+#[macro_export]
+macro_rules! steps {
+    (enum $name:ident { $($variant:ident = $step:expr,)+ }) => {
+        #[derive(Clone, Copy)]
+        enum $name { $($variant),+ }
+
+        impl $name {
+            const ALL: &[$crate::Step] = &[$($step),+];
+
+            fn named(step: &str) -> ::mainstay_model::Result<$name> {
+                let found = Self::ALL.iter().zip([$($name::$variant),+]).find(|(known, _)| known.name == step);
+                found.map(|(_, variant)| variant).ok_or_else(|| $crate::unknown_step(module_path!(), step))
+            }
+        }
+    };
+}
+
 /// What a step is given besides its state.
 pub struct Cx<W> {
     pub world: Arc<W>,
@@ -206,6 +224,10 @@ impl<W> Cx<W> {
     /// a step that says something is not stalled. Cheap to call often.
     pub fn progress(&self, part: Option<f64>, sentence: &str) {
         self.handle.progress(part, sentence);
+    }
+    /// What programs need to know of the running step, so that they do not read its sentence. Set it before that.
+    pub fn set_facts(&self, facts: impl Serialize) {
+        self.handle.set_facts(serde_json::to_value(facts).unwrap_or_default());
     }
     /// Becomes true when the operation was cancelled and can still be undone.
     pub fn is_cancelled(&self) -> bool {
@@ -247,6 +269,7 @@ impl Drop for Aside {
 #[async_trait]
 pub(crate) trait Handle: Send + Sync {
     fn progress(&self, part: Option<f64>, sentence: &str);
+    fn set_facts(&self, facts: serde_json::Value);
     fn is_cancelled(&self) -> bool;
     fn set_aside(&self, aside: bool);
     async fn cancelled(&self);

@@ -3,6 +3,7 @@
 //! Kept in memory and shown at once; the journal gets it now and then, so that a runner elsewhere,
 //! or this one after a restart, shows about the same.
 
+use serde_json::Value;
 use std::{
     sync::{
         Mutex, MutexGuard,
@@ -18,6 +19,7 @@ struct Inner {
     total: usize,
     part: f64,
     sentence: String,
+    facts: Value,
     /// Something was said that the journal does not have yet.
     fresh: bool,
     said: Instant,
@@ -49,7 +51,7 @@ impl Inner {
 impl Default for Progress {
     fn default() -> Self {
         let (step, sentence) = (String::new(), String::new());
-        let inner = Inner { step, done: 0, total: 0, part: 0.0, sentence, fresh: false, said: Instant::now() };
+        let inner = Inner { step, done: 0, total: 0, part: 0.0, sentence, facts: Value::Null, fresh: false, said: Instant::now() };
         Progress { inner: Mutex::new(inner), child_failed: AtomicBool::new(false), child_stuck: AtomicBool::new(false) }
     }
 }
@@ -61,7 +63,16 @@ impl Progress {
 
     pub fn begin(&self, step: &str, done: usize, total: usize, sentence: &str) {
         let mut inner = self.inner();
-        *inner = Inner { step: step.into(), done, total, part: 0.0, sentence: sentence.into(), fresh: false, said: Instant::now() };
+        *inner = Inner {
+            step: step.into(),
+            done,
+            total,
+            part: 0.0,
+            sentence: sentence.into(),
+            facts: Value::Null,
+            fresh: false,
+            said: Instant::now(),
+        };
         self.forget_children();
     }
 
@@ -75,6 +86,14 @@ impl Progress {
         inner.sentence.push_str(sentence);
         inner.fresh = true;
         inner.said = Instant::now();
+    }
+
+    pub fn set_facts(&self, facts: Value) {
+        self.inner().facts = facts;
+    }
+
+    pub fn facts(&self) -> Value {
+        self.inner().facts.clone()
     }
 
     /// The same step is tried once more.

@@ -101,6 +101,7 @@ impl Record {
             step: self.step(),
             percent: self.percent,
             sentence: self.sentence.clone(),
+            facts: serde_json::Value::Null,
             requested_by: self.requested_by.clone(),
             created_at: self.created_at,
             finished_at: self.finished_at,

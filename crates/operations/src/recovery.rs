@@ -13,7 +13,7 @@ use crate::{
     runner::{Local, NotCommitted, Paused, Runner, Stop, WRITES, collision, lock},
     view::Status,
 };
-use mainstay_model::{Error, OperationId, Result};
+use mainstay_model::{Error, ErrorCode, OperationId, Result};
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -113,7 +113,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
             Err(e) => return self.stuck_unread(&mut record, e).await,
         };
         // Nothing is run without a world: the process is starting or ending.
-        let world = self.world().ok_or_else(|| Error::unavailable("stopping", "there is no world to run operations in"))?;
+        let world = self.world().ok_or_else(|| Error::unavailable(ErrorCode::Stopping, "there is no world to run operations in"))?;
         Run { runner: self.clone(), entry, world, record, progress, cancel, settled: false }.drive().await
     }
 
@@ -257,7 +257,7 @@ fn adoption(record: &Record) -> Point {
 pub(crate) fn fitting<W>(record: &Record, entry: Option<Arc<dyn Erased<W>>>) -> Result<Arc<dyn Erased<W>>> {
     let unfit = |why: String| {
         let mend = "start the Mainstay version that started it and let it finish there, or abandon it";
-        Error::failed("unknown_operation", format!("{why}; {mend}"))
+        Error::failed(ErrorCode::UnknownOperation, format!("{why}; {mend}"))
     };
     let Some(entry) = entry else { return Err(unfit(format!("this Mainstay version does not know the operation {}", record.kind))) };
     if entry.version() != record.version {

@@ -8,7 +8,7 @@ use crate::{
     progress::Progress,
     view::{Filter, Page, View},
 };
-use mainstay_model::{Error, OperationId, Result, Time};
+use mainstay_model::{Error, ErrorCode, OperationId, Result, Time};
 use sqlx::{Any, Transaction};
 use std::{
     collections::HashMap,
@@ -110,7 +110,7 @@ impl Stop {
 
 fn fatal(e: sqlx::Error) -> Error {
     let why = "the disk of Mainstay's database failed, so no more changes are accepted; check the disk, then restart Mainstay";
-    Error::failed("store_failed", why).with_inside(e)
+    Error::failed(ErrorCode::StoreFailed, why).with_inside(e)
 }
 
 /// How a commit did not happen.
@@ -260,11 +260,13 @@ impl<W: Send + Sync + 'static> Runner<W> {
 
     /// The view with what the running step said last.
     fn live(&self, mut view: View) -> View {
-        let seen = lock(&self.inner.local).get(&view.id).filter(|l| l.is_claimed).map(|l| l.progress.seen());
-        if let Some(seen) = seen.filter(|s| view.status.is_active() && !s.step.is_empty() && view.status != crate::Status::Stuck) {
+        let seen = lock(&self.inner.local).get(&view.id).filter(|l| l.is_claimed).map(|l| (l.progress.seen(), l.progress.facts()));
+        if let Some((seen, facts)) =
+            seen.filter(|(s, _)| view.status.is_active() && !s.step.is_empty() && view.status != crate::Status::Stuck)
+        {
             view.step = Some(seen.step);
             view.percent = seen.percent;
-            view.sentence = seen.sentence;
+            (view.sentence, view.facts) = (seen.sentence, facts);
         }
         view
     }
@@ -348,7 +350,7 @@ impl<W: Send + Sync + 'static> Runner<W> {
             Trouble::Constraint => NotCommitted::Refused(store_error(e)),
             _ => NotCommitted::Stop(Stop::of(e)),
         })?;
-        let lost = || Error::unavailable("reply_lost", "Mainstay's database did not confirm the change");
+        let lost = || Error::unavailable(ErrorCode::ReplyLost, "Mainstay's database did not confirm the change");
         match (before, self.verdict(Point { when: When::AfterCommit, ..point }).await) {
             (Verdict::LoseReply, _) | (_, Verdict::LoseReply) => stop(lost()),
             (_, Verdict::Fail(e)) => stop(e),
@@ -375,8 +377,12 @@ impl<W: Send + Sync + 'static> Runner<W> {
     ) -> Result<T> {
         for _ in 0..WRITES {
             if self.inner.dead.is_cancelled() {
-                let stopped =
-                    || Error::unavailable("store_failed", "operations have stopped because Mainstay's database failed; restart Mainstay");
+                let stopped = || {
+                    Error::unavailable(
+                        ErrorCode::StoreFailed,
+                        "operations have stopped because Mainstay's database failed; restart Mainstay",
+                    )
+                };
                 return Err(lock(&self.inner.fatal).clone().unwrap_or_else(stopped));
             }
             let mut tx = self.inner.journal.begin().await?;

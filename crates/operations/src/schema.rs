@@ -8,7 +8,7 @@
 //! that no code path, and no second control plane, can get around it.
 
 use crate::journal::{Database, store_error};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use sqlx::Row;
 
 /// Statements of each version. What was released is never edited, only added to.
@@ -94,7 +94,7 @@ fn refuse_newer(found: i64) -> Result<()> {
         return Ok(());
     }
     Err(Error::failed(
-        "store_too_new",
+        ErrorCode::StoreTooNew,
         format!(
             "Mainstay's database has operations of version {found}, but this Mainstay supports only versions up to {VERSION}: it was \
              written by a newer Mainstay; start the newer version, or restore the copy of the database made before the upgrade"

@@ -12,7 +12,7 @@ use crate::{
     view::Status,
 };
 use futures::FutureExt;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use serde_json::Value;
 use sqlx::Transaction;
 use std::{
@@ -74,7 +74,7 @@ impl<W: Send + Sync + 'static> Run<W> {
         }
         match self.verdict(spot, When::AfterEffectBeforeRecord).await {
             Verdict::Fail(e) => return Ok(Outcome::Failed(e)),
-            Verdict::LoseReply => return Ok(Outcome::Failed(Error::unavailable("reply_lost", "the reply was lost"))),
+            Verdict::LoseReply => return Ok(Outcome::Failed(Error::unavailable(ErrorCode::ReplyLost, "the reply was lost"))),
             Verdict::Go | Verdict::Crash => {}
         }
         let passed = self.passed(at, spot.undo);
@@ -116,7 +116,7 @@ impl<W: Send + Sync + 'static> Run<W> {
             Err(Dropped::Lost) => return Err(Stop::Lost),
             Err(Dropped::Stalled) => self.stalled(&step),
             Err(Dropped::Cancelled) => {
-                Error::conflict("cancelled", format!("{} was interrupted because the operation was cancelled", step.name))
+                Error::conflict(ErrorCode::Cancelled, format!("{} was interrupted because the operation was cancelled", step.name))
             }
         };
         self.write_surely(spot, Work::Renew, |_| {}).await?;

@@ -85,6 +85,8 @@ pub struct View {
     pub step: Option<String>,
     pub percent: u8,
     pub sentence: String,
+    /// What the running step has set with [`Cx::set_facts`](crate::Cx::set_facts).
+    pub facts: serde_json::Value,
     pub requested_by: String,
     pub created_at: Time,
     pub finished_at: Option<Time>,

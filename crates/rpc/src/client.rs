@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, future::BoxFuture, stream};
 use hyper_util::rt::TokioIo;
 use mainstay_drivers::progress::{Progress, Snapshot};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use std::{path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 use tokio::{net::UnixStream, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -79,7 +79,7 @@ impl Agent {
                     Some(Kind::Chunk(_)) | None => {}
                 }
             }
-            Err(Error::unavailable("agent_reply_lost", "the agent's reply was lost; you can safely try again"))
+            Err(Error::unavailable(ErrorCode::AgentReplyLost, "the agent's reply was lost; you can safely try again"))
         })
     }
 
@@ -102,7 +102,7 @@ impl Agent {
         let next = |(mut events, progress, silent): (tonic::Streaming<Event>, Progress, Arc<str>)| async move {
             loop {
                 let Some(event) = events.message().await.map_err(|e| lost(&silent, &e))? else {
-                    return Err(Error::unavailable("agent_reply_lost", "the agent stopped sending before the end"));
+                    return Err(Error::unavailable(ErrorCode::AgentReplyLost, "the agent stopped sending before the end"));
                 };
                 match event.kind {
                     Some(Kind::Chunk(bytes)) => return Ok(Some((Bytes::from(bytes), (events, progress, silent)))),
@@ -157,5 +157,5 @@ fn read<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
 /// Transport trouble says nothing about whether the effect happened.
 fn lost(silent: &str, why: &(dyn std::error::Error + 'static)) -> Error {
     let first = std::iter::successors(Some(why), |e| e.source()).last().unwrap_or(why);
-    Error::unavailable("agent_unreachable", silent).with_inside(first)
+    Error::unavailable(ErrorCode::AgentUnreachable, silent).with_inside(first)
 }

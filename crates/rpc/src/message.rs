@@ -1,5 +1,5 @@
 //! What goes over the wire: gRPC with one method. The arguments and replies are the JSON of the typed verbs in
-//! `verbs.rs`; around them is what proxies, logs and fencing read without knowing the verb.
+//! `verbs/`; around them is what proxies, logs and fencing read without knowing the verb.
 //!
 //! Written by hand: a compiler for a description of these few fields took longer to build than the rest of this crate.
 

@@ -8,7 +8,7 @@ use crate::{
 use async_trait::async_trait;
 use futures::{Stream, StreamExt};
 use mainstay_drivers::progress::Progress;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use std::{
     convert::Infallible,
     path::Path,
@@ -78,7 +78,7 @@ impl Out {
     }
     pub async fn chunk(&self, bytes: Vec<u8>) -> Result<()> {
         let event = Event { kind: Some(Kind::Chunk(bytes)) };
-        self.0.send(Ok(event)).await.map_err(|_| Error::unavailable("reader_gone", "the client closed the connection"))
+        self.0.send(Ok(event)).await.map_err(|_| Error::unavailable(ErrorCode::ReaderGone, "the client closed the connection"))
     }
     /// Returns when the reader is gone.
     pub async fn gone(&self) {
@@ -86,7 +86,7 @@ impl Out {
     }
     pub fn blocking_chunk(&self, bytes: Vec<u8>) -> Result<()> {
         let event = Event { kind: Some(Kind::Chunk(bytes)) };
-        self.0.blocking_send(Ok(event)).map_err(|_| Error::unavailable("reader_gone", "the client closed the connection"))
+        self.0.blocking_send(Ok(event)).map_err(|_| Error::unavailable(ErrorCode::ReaderGone, "the client closed the connection"))
     }
 }
 
@@ -226,7 +226,7 @@ pub async fn serve(socket: &Path, performer: Arc<dyn Performer>, shutdown: impl 
         UnixListenerStream::new(listener).map(move |io| Ok::<_, std::io::Error>(Connection(Box::new(io?), performer.clone())));
     tokio::select! {
         served = Server::builder().add_service(Service::default()).serve_with_incoming(connections) => {
-            served.map_err(|e| Error::failed("agent_socket", format!("the agent's socket {} failed: {e}", socket.display())))
+            served.map_err(|e| Error::failed(ErrorCode::AgentSocket, format!("the agent's socket {} failed: {e}", socket.display())))
         }
         () = shutdown => Ok(()),
     }

@@ -21,6 +21,7 @@ pub mod orphans;
 mod owner;
 mod procs;
 mod record;
+mod sandbox;
 mod slot;
 mod spawn;
 mod stillness;
@@ -31,7 +32,7 @@ use async_trait::async_trait;
 use doing::{Doing, blocking};
 use instances::Core;
 use mainstay_drivers::runtime::*;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use record::{Phase, Records};
 use std::{
     path::{Path, PathBuf},
@@ -190,5 +191,5 @@ impl Runtime for ProcessRuntime {
 }
 
 fn not_running(id: &InstanceId) -> Error {
-    Error::conflict("not_running", format!("{id} is not running; start it first"))
+    Error::conflict(ErrorCode::NotRunning, format!("{id} is not running; start it first"))
 }

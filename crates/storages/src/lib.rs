@@ -28,7 +28,7 @@ use async_trait::async_trait;
 use mainstay_drivers::storage::{
     Place, RepositoryRef, S3Place, STORAGE_EMPTY, SftpPlace, Spot, Storage, StorageReport, StorageSpec, Storages, directory_name,
 };
-use mainstay_model::{Error, Kind, Result, StorageId, backup::Check};
+use mainstay_model::{Error, ErrorCode, Kind, Result, StorageId, backup::Check};
 use place::{
     Local, Objects, S3, Sftp, check, local,
     s3::{self, Limits},
@@ -166,7 +166,7 @@ impl OpenStorages {
         elsewhere.map_or(Ok(()), |(_, host)| {
             let why =
                 format!("storage {} is on host {host}, which is not the first host now; use a storage that all hosts reach", spec.name);
-            Err(Error::unavailable("storage_elsewhere", why))
+            Err(Error::unavailable(ErrorCode::StorageElsewhere, why))
         })
     }
 

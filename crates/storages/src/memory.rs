@@ -15,7 +15,7 @@ use mainstay_drivers::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, ProjectId, Result, Secret, StorageId, Time,
+    ClusterId, Error, ErrorCode, ProjectId, Result, Secret, StorageId, Time,
     backup::{Check, Facts},
 };
 use sha2::{Digest, Sha256};
@@ -85,7 +85,7 @@ impl Storages for MemoryStorages {
         if let Some(found) = all.get(&address(repository)) {
             return match lock(&found.state).keys.contains(&repository.keys.own) {
                 true => Ok(found.clone()),
-                false => Err(Error::forbidden("the repository cannot be opened with this key").with_code("wrong_key")),
+                false => Err(Error::forbidden("the repository cannot be opened with this key").with_code(ErrorCode::WrongKey)),
             };
         }
         if !create {
@@ -154,7 +154,7 @@ fn read(label: &SnapshotLabel, mut source: Box<dyn Source>, base: Option<Kept>, 
 
 /// What is kept, from the base, with what is new between.
 fn woven(base: Option<&Kept>, path: &Path, keep: &Keep, fresh: &[u8], size: u64) -> Result<Vec<u8>> {
-    let lost = || Error::failed("base_lost", format!("{} is missing in the previous backup", path.display()));
+    let lost = || Error::failed(ErrorCode::BaseLost, format!("{} is missing in the previous backup", path.display()));
     let (_, old, _) = base.and_then(|b| b.entries.iter().find(|(e, ..)| e.path == path)).ok_or_else(lost)?;
     let (mut out, mut fresh) = (old.to_vec(), fresh);
     let changed = if let Keep::Except(changed) = keep { &changed[..] } else { &[] };
@@ -201,7 +201,7 @@ impl Storage for Memory {
             return Ok(stored);
         }
         let (label, progress) = (label.clone(), progress.clone());
-        let lost = |e: Error| Error::failed("base_lost", e.message);
+        let lost = |e: Error| Error::failed(ErrorCode::BaseLost, e.message);
         let base = source.base().map(|id| self.find(id)).transpose().map_err(lost)?;
         let kept = tokio::task::spawn_blocking(move || read(&label, source, base, &progress)).await.map_err(Error::internal)??;
         let stored = kept.stored.clone();
@@ -300,7 +300,7 @@ impl Keys for Memory {
     async fn try_key(&self, key: &Secret) -> Result<()> {
         match lock(&self.state).keys.contains(key) {
             true => Ok(()),
-            false => Err(Error::forbidden("the repository cannot be opened with this key").with_code("wrong_key")),
+            false => Err(Error::forbidden("the repository cannot be opened with this key").with_code(ErrorCode::WrongKey)),
         }
     }
 }

@@ -1,11 +1,12 @@
 //! What every storage demands of a [`Source`], whatever library lies underneath: sane paths in
 //! order, every byte counted, every error remembered, everything read to its end.
 
+use crate::record;
 use mainstay_drivers::{
     progress::Progress,
     storage::{Entry, EntryKind, Keep, SnapshotLabel},
 };
-use mainstay_model::{Error, Result, backup::Check, text::count};
+use mainstay_model::{Error, ErrorCode, Result, backup::Check, text::count};
 use std::{
     io::{self, Read},
     path::{Component, Path, PathBuf},
@@ -15,8 +16,6 @@ use std::{
     },
     time::Duration,
 };
-
-use crate::record;
 
 /// Everything the reading of one source amounts to, shared by all who read it.
 pub struct Tally {
@@ -39,7 +38,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// How a cancelled piece of work ends.
 pub fn cancelled() -> Error {
-    Error::failed("cancelled", "cancelled before it finished; no backup was stored")
+    Error::failed(ErrorCode::Cancelled, "cancelled before it finished; no backup was stored")
 }
 
 impl Tally {
@@ -182,7 +181,7 @@ impl Pending {
 }
 
 fn unreadable(doing: &str, path: &Path, e: &io::Error) -> Error {
-    Error::failed("source_unreadable", format!("{doing} {} for the backup: {e}", path.display())).with_inside(format!("{e:?}"))
+    Error::failed(ErrorCode::SourceUnreadable, format!("{doing} {} for the backup: {e}", path.display())).with_inside(format!("{e:?}"))
 }
 
 /// A reader that counts. The field order matters: the reader is gone before its ticket is given
@@ -248,7 +247,7 @@ impl Drop for Counted {
     fn drop(&mut self) {
         let tally = &self.ticket.0;
         if !self.ended && !tally.is_over() {
-            tally.fail(Error::failed("source_unread", format!("{} was closed before it was read completely", self.path.display())));
+            tally.fail(Error::failed(ErrorCode::SourceUnread, format!("{} was closed before it was read completely", self.path.display())));
         }
     }
 }
@@ -282,8 +281,9 @@ impl Order {
 
     pub fn admit(&mut self, entry: &Entry) -> Result<()> {
         let path = &entry.path;
-        let refuse =
-            |why: &str| Err(Error::failed("source_invalid", format!("the source has an invalid entry \"{}\": {why}", path.display())));
+        let refuse = |why: &str| {
+            Err(Error::failed(ErrorCode::SourceInvalid, format!("the source has an invalid entry \"{}\": {why}", path.display())))
+        };
         if let Err(why) = plain(path) {
             return refuse(why);
         }

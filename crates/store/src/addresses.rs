@@ -1,7 +1,7 @@
 //! Which host numbers of the installation's loopback blocks are given out, and to whom.
 
 use crate::error::error;
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorCode, Kind, Result};
 use sqlx::{AnyConnection, Row};
 
 /// 256 blocks of 254 addresses.
@@ -19,7 +19,7 @@ pub async fn take(conn: &mut AnyConnection, owner: &str, first_host_number: i64)
     let free: i64 = sqlx::query_scalar(FREE).bind(first_host_number.max(1)).fetch_one(&mut *conn).await.map_err(error)?;
     if free > LAST {
         let message = format!("all {LAST} addresses of this installation are in use; delete clusters or nodes that you no longer need");
-        return Err(Error::new(Kind::NoSpace, "no_address", message));
+        return Err(Error::new(Kind::NoSpace, ErrorCode::NoAddress, message));
     }
     let insert = sqlx::query("INSERT INTO addresses (owner, host_number) VALUES ($1, $2)").bind(owner).bind(free);
     insert.execute(conn).await.map_err(error)?;

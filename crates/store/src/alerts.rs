@@ -7,7 +7,7 @@ use crate::{
     select::Select,
 };
 use mainstay_model::{
-    AlertId, ClusterId, Error, ProjectId, Result, Time,
+    AlertId, ClusterId, Error, ErrorCode, ProjectId, Result, Time,
     alert::{Alert, AlertKind},
 };
 use sqlx::AnyConnection;
@@ -38,7 +38,7 @@ pub async fn insert(conn: &mut AnyConnection, alert: &Alert) -> Result<()> {
         .execute(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, "already_raised", || format!("the alert {} of {} is already active", c.kind.as_str(), c.object_name)))
+        .map_err(|e| taken(e, ErrorCode::AlreadyRaised, || format!("the alert {} of {} is already active", c.kind.as_str(), c.object_name)))
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &AlertId) -> Result<Alert> {

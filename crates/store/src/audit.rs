@@ -7,7 +7,7 @@
 
 use crate::{Page, Paging, doc, error::error, select::Select};
 use aws_lc_rs::digest::{Context, SHA256};
-use mainstay_model::{AuditEntry, AuditResult, ClusterId, Error, ProjectId, Result, Time};
+use mainstay_model::{AuditEntry, AuditResult, ClusterId, Error, ErrorCode, ProjectId, Result, Time};
 use sqlx::{AnyConnection, Row, any::AnyRow};
 
 const LIST: &str = "audit";
@@ -202,5 +202,5 @@ fn columns_of(entry: &AuditEntry) -> Columns {
 }
 
 fn broken(seq: i64, how: &str) -> Error {
-    Error::integrity(format!("entry {seq} of the audit log {how}")).with_code("audit_broken")
+    Error::integrity(format!("entry {seq} of the audit log {how}")).with_code(ErrorCode::AuditBroken)
 }

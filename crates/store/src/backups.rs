@@ -7,7 +7,7 @@ use crate::{
     select::Select,
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, ProjectId, Result, ScheduleId, StorageId, Time,
+    BackupId, ClusterId, Error, ErrorCode, ProjectId, Result, ScheduleId, StorageId, Time,
     backup::{Backup, BackupKind, BackupStatus},
 };
 use sqlx::{AnyConnection, Row, any::AnyRow};
@@ -42,7 +42,7 @@ pub async fn insert(conn: &mut AnyConnection, backup: &Backup) -> Result<()> {
         .bind(schedule(backup))
         .execute(&mut *conn)
         .await
-        .map_err(|e| taken(e, "already_exists", || format!("a backup {} already exists", backup.id)))?;
+        .map_err(|e| taken(e, ErrorCode::AlreadyExists, || format!("a backup {} already exists", backup.id)))?;
     insert_copies(conn, backup).await
 }
 
@@ -62,7 +62,9 @@ async fn insert_copies(conn: &mut AnyConnection, backup: &Backup) -> Result<()> 
             .bind(doc::word(&copy.status)?)
             .execute(&mut *conn)
             .await
-            .map_err(|e| taken(e, "copy_exists", || format!("backup {} has two copies in storage {}", backup.id, copy.storage_name)))?;
+            .map_err(|e| {
+                taken(e, ErrorCode::CopyExists, || format!("backup {} has two copies in storage {}", backup.id, copy.storage_name))
+            })?;
     }
     Ok(())
 }

@@ -6,13 +6,13 @@ use crate::{
     error::{error, taken},
     select::Select,
 };
-use mainstay_model::{ClusterId, Error, ProjectId, Result, cluster::Cluster};
+use mainstay_model::{ClusterId, Error, ErrorCode, ProjectId, Result, cluster::Cluster};
 use sqlx::AnyConnection;
 
 const LIST: &str = "clusters";
 
 fn name_taken(e: sqlx::Error, cluster: &Cluster) -> Error {
-    taken(e, "name_taken", || format!("this project already has a cluster \"{}\"; choose another name", cluster.name))
+    taken(e, ErrorCode::NameTaken, || format!("this project already has a cluster \"{}\"; choose another name", cluster.name))
 }
 
 pub async fn insert(conn: &mut AnyConnection, cluster: &Cluster) -> Result<()> {

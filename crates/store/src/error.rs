@@ -5,7 +5,7 @@
 //! one has the code `store_failed`: after a failed fsync nobody knows what is on disk, so the process
 //! must stop rather than try again.
 
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorCode, Kind, Result};
 use sqlx::{Any, Transaction, error::DatabaseError};
 
 /// What a failed query means to us.
@@ -16,9 +16,9 @@ pub fn error(e: sqlx::Error) -> Error {
         sqlx::Error::Tls(_) => {
             unavailable("no TLS connection to Mainstay's database; check its certificate and the sslmode in its URL").with_inside(&e)
         }
-        sqlx::Error::PoolTimedOut => Error::unavailable("store_busy", "Mainstay's database is busy; try again").with_inside(&e),
+        sqlx::Error::PoolTimedOut => Error::unavailable(ErrorCode::StoreBusy, "Mainstay's database is busy; try again").with_inside(&e),
         sqlx::Error::PoolClosed => unavailable("Mainstay is stopping"),
-        sqlx::Error::Configuration(_) => Error::failed("store_url", format!("the URL of Mainstay's database does not work: {e}")),
+        sqlx::Error::Configuration(_) => Error::failed(ErrorCode::StoreUrl, format!("the URL of Mainstay's database does not work: {e}")),
         _ => Error::internal(format!("store: {e}")),
     }
 }
@@ -31,7 +31,7 @@ pub async fn commit(tx: Transaction<'static, Any>) -> Result<()> {
 }
 
 /// As [`error`], but a value that is taken already becomes a conflict with `code` and `message`.
-pub(crate) fn taken(e: sqlx::Error, code: &str, message: impl FnOnce() -> String) -> Error {
+pub(crate) fn taken(e: sqlx::Error, code: ErrorCode, message: impl FnOnce() -> String) -> Error {
     match e.as_database_error() {
         Some(d) if d.is_unique_violation() => Error::conflict(code, message()).with_inside(d),
         _ => error(e),
@@ -40,20 +40,20 @@ pub(crate) fn taken(e: sqlx::Error, code: &str, message: impl FnOnce() -> String
 
 /// Whether the whole transaction may simply be run again.
 pub(crate) fn is_rerun(e: &Error) -> bool {
-    e.code == "store_busy"
+    e.code == ErrorCode::StoreBusy
 }
 
 fn unavailable(message: &str) -> Error {
-    Error::unavailable("store_unavailable", message)
+    Error::unavailable(ErrorCode::StoreUnavailable, message)
 }
 
 fn database(d: &dyn DatabaseError) -> Error {
     if d.is_unique_violation() {
-        return Error::conflict("already_exists", "it already exists").with_inside(d);
+        return Error::conflict(ErrorCode::AlreadyExists, "it already exists").with_inside(d);
     }
     if d.is_foreign_key_violation() {
         let message = "this change refers to an object that no longer exists, or that is still in use";
-        return Error::conflict("reference", message).with_inside(d);
+        return Error::conflict(ErrorCode::Reference, message).with_inside(d);
     }
     let code = d.code().unwrap_or_default();
     let known = match code.parse::<i32>() {
@@ -70,12 +70,12 @@ fn sqlite(code: i32) -> Option<Error> {
     Some(match (code, code & 0xff) {
         // The shared-memory file cannot grow: what a full disk looks like to the first reader.
         (IOERR_SHMSIZE, _) | (_, FULL) => no_space(),
-        (_, 5 | 6) => Error::unavailable("store_busy", "Mainstay's database is locked by another process; try again"),
-        (_, 8) => Error::failed("store_read_only", "Mainstay's database is read-only; check its file and device"),
+        (_, 5 | 6) => Error::unavailable(ErrorCode::StoreBusy, "Mainstay's database is locked by another process; try again"),
+        (_, 8) => Error::failed(ErrorCode::StoreReadOnly, "Mainstay's database is read-only; check its file and device"),
         (_, 10) => device(),
         (_, 11 | 26) => Error::integrity("the file of Mainstay's database is damaged; restore it from a backup of Mainstay"),
         (_, 14) => Error::failed(
-            "store_open",
+            ErrorCode::StoreOpen,
             "the file of Mainstay's database cannot be opened; check that it exists and that Mainstay can access its directory",
         ),
         _ => return None,
@@ -86,27 +86,27 @@ fn sqlite(code: i32) -> Option<Error> {
 fn postgres(code: &str) -> Option<Error> {
     Some(match (code, code.get(..2).unwrap_or_default()) {
         ("53100", _) => no_space(),
-        ("40001" | "40P01", _) => Error::unavailable("store_busy", "another request changed the same object; try again"),
-        ("55P03", _) => Error::unavailable("store_busy", "Mainstay's database is locked by another process; try again"),
-        ("25006", _) => Error::unavailable("store_read_only", "Mainstay's database is read-only; check that it is not a replica"),
+        ("40001" | "40P01", _) => Error::unavailable(ErrorCode::StoreBusy, "another request changed the same object; try again"),
+        ("55P03", _) => Error::unavailable(ErrorCode::StoreBusy, "Mainstay's database is locked by another process; try again"),
+        ("25006", _) => Error::unavailable(ErrorCode::StoreReadOnly, "Mainstay's database is read-only; check that it is not a replica"),
         ("58030", _) => device(),
         ("22021", _) => Error::malformed("the text contains a NUL character, which is not allowed"),
         ("XX001" | "XX002", _) => {
             Error::integrity("PostgreSQL reports damaged data in Mainstay's database; restore it from a backup of Mainstay")
         }
-        ("3D000", _) => Error::failed("store_open", "Mainstay's database does not exist in PostgreSQL; create it first"),
-        (_, "28") => Error::failed("store_open", "PostgreSQL rejected the user or password of Mainstay's database"),
+        ("3D000", _) => Error::failed(ErrorCode::StoreOpen, "Mainstay's database does not exist in PostgreSQL; create it first"),
+        (_, "28") => Error::failed(ErrorCode::StoreOpen, "PostgreSQL rejected the user or password of Mainstay's database"),
         (_, "08" | "57" | "53") => unavailable("the PostgreSQL server of Mainstay's database does not answer"),
         _ => return None,
     })
 }
 
 fn no_space() -> Error {
-    Error::new(Kind::NoSpace, "no_space", "no disk space left for Mainstay's database; free some space, and Mainstay continues")
+    Error::new(Kind::NoSpace, ErrorCode::NoSpace, "no disk space left for Mainstay's database; free some space, and Mainstay continues")
 }
 
 fn device() -> Error {
-    Error::failed("store_failed", "the disk of Mainstay's database reported errors; check the disk, then restart Mainstay")
+    Error::failed(ErrorCode::StoreFailed, "the disk of Mainstay's database reported errors; check the disk, then restart Mainstay")
 }
 
 #[cfg(test)]

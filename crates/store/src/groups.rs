@@ -6,7 +6,7 @@ use crate::{
     select::Select,
 };
 use mainstay_model::{
-    Error, GroupBackupId, GroupId, ProjectId, Result,
+    Error, ErrorCode, GroupBackupId, GroupId, ProjectId, Result,
     group::{Group, GroupBackup},
 };
 use sqlx::AnyConnection;
@@ -22,7 +22,7 @@ pub async fn insert(conn: &mut AnyConnection, group: &Group) -> Result<()> {
         .execute(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, "name_taken", || format!("this project already has a group \"{}\"", group.name)))
+        .map_err(|e| taken(e, ErrorCode::NameTaken, || format!("this project already has a group \"{}\"", group.name)))
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &GroupId) -> Result<Group> {
@@ -64,7 +64,7 @@ pub async fn insert_backup(conn: &mut AnyConnection, backup: &GroupBackup) -> Re
         .execute(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, "already_exists", || format!("a group backup {} already exists", backup.id)))
+        .map_err(|e| taken(e, ErrorCode::AlreadyExists, || format!("a group backup {} already exists", backup.id)))
 }
 
 pub async fn backup(conn: &mut AnyConnection, id: &GroupBackupId) -> Result<GroupBackup> {

@@ -4,11 +4,11 @@ use crate::{
     doc,
     error::{error, taken},
 };
-use mainstay_model::{ClusterId, Error, NodeId, Result, node::Node};
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, node::Node};
 use sqlx::AnyConnection;
 
 fn number_taken(e: sqlx::Error, node: &Node) -> Error {
-    taken(e, "number_taken", || format!("a node {} already exists; node numbers are never reused", node.name))
+    taken(e, ErrorCode::NumberTaken, || format!("a node {} already exists; node numbers are never reused", node.name))
 }
 
 pub async fn insert(conn: &mut AnyConnection, node: &Node) -> Result<()> {

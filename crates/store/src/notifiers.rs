@@ -6,7 +6,7 @@ use crate::{
     error::{error, taken},
     secrets,
 };
-use mainstay_model::{Error, Name, NotifierId, ProjectId, Result, Secret, Time, notice::Events};
+use mainstay_model::{Error, ErrorCode, Name, NotifierId, ProjectId, Result, Secret, Time, notice::Events};
 use serde::{Deserialize, Serialize};
 use sqlx::AnyConnection;
 
@@ -41,7 +41,7 @@ pub struct Failing {
 }
 
 fn name_taken(e: sqlx::Error, row: &NotifierRow) -> Error {
-    taken(e, "name_taken", || format!("this project already has a notification channel \"{}\"", row.name))
+    taken(e, ErrorCode::NameTaken, || format!("this project already has a notification channel \"{}\"", row.name))
 }
 
 /// `spec` is kept sealed.

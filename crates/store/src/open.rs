@@ -7,8 +7,12 @@
 //! go on beside a write and see what was committed before.
 
 use crate::{Sealer, error, error::is_rerun, schema, secrets, sqlite};
-use mainstay_model::{Error, Result, Secret};
-use sqlx::{Any, AnyConnection, AnyPool, Connection, Transaction, any::AnyConnectOptions, pool::PoolConnection, pool::PoolOptions};
+use mainstay_model::{Error, ErrorCode, Result, Secret};
+use sqlx::{
+    Any, AnyConnection, AnyPool, Connection, Transaction,
+    any::AnyConnectOptions,
+    pool::{PoolConnection, PoolOptions},
+};
 use std::{path::Path, pin::Pin, str::FromStr, sync::Arc, time::Duration};
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
@@ -25,7 +29,7 @@ impl Kind {
             Some("sqlite") => Ok(Kind::Sqlite),
             Some("postgres" | "postgresql") => Ok(Kind::Postgres),
             // The URL itself is not shown: it may hold a password.
-            _ => Err(Error::failed("store_url", "the URL of Mainstay's database must start with sqlite: or postgres:")),
+            _ => Err(Error::failed(ErrorCode::StoreUrl, "the URL of Mainstay's database must start with sqlite: or postgres:")),
         }
     }
 }
@@ -114,7 +118,7 @@ impl Store {
         if let Some(term) = self.0.term.get()
             && crate::lease::beat(&mut tx).await?.term() != *term
         {
-            return Err(Error::unavailable("not_leading", "another control plane has taken over"));
+            return Err(Error::unavailable(ErrorCode::NotLeading, "another control plane has taken over"));
         }
         Ok(tx)
     }
@@ -161,7 +165,7 @@ impl Store {
     pub async fn copy_to(&self, target: &Path) -> Result<()> {
         if self.0.kind == Kind::Postgres {
             let why = "a database in PostgreSQL is copied row by row";
-            return Err(Error::conflict("store_not_copied", why));
+            return Err(Error::conflict(ErrorCode::StoreNotCopied, why));
         }
         let mut conn = self.0.writer.acquire().await.map_err(error)?;
         sqlite::copy_to(&mut conn, target).await
@@ -197,7 +201,7 @@ impl std::fmt::Debug for Store {
 
 fn wrong_key() -> Error {
     Error::integrity("the key file does not match Mainstay's database; restore the original one (`key` in the data directory)")
-        .with_code("wrong_key")
+        .with_code(ErrorCode::WrongKey)
 }
 
 fn options(url: &str) -> Result<AnyConnectOptions> {
@@ -221,7 +225,7 @@ pub(crate) fn single(url: &str) -> Result<AnyPool> {
         Kind::Postgres => {
             Ok(pool(Kind::Postgres, false).max_connections(1).acquire_timeout(Duration::from_millis(1500)).connect_lazy_with(options(url)?))
         }
-        Kind::Sqlite => Err(Error::failed("store_url", "only a database in PostgreSQL can have several control planes")),
+        Kind::Sqlite => Err(Error::failed(ErrorCode::StoreUrl, "only a database in PostgreSQL can have several control planes")),
     }
 }
 

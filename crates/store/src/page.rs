@@ -5,7 +5,7 @@
 //! another list is refused.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use serde::{Serialize, de::DeserializeOwned};
 
 pub const MAX_LIMIT: u32 = 500;
@@ -68,7 +68,7 @@ fn encode<K: Serialize>(list: &str, key: &K) -> String {
 }
 
 fn decode<K: DeserializeOwned>(list: &str, cursor: &str) -> Result<K> {
-    let bad = || Error::malformed("the cursor does not belong to this list; start without a cursor").with_code("invalid_cursor");
+    let bad = || Error::malformed("the cursor does not belong to this list; start without a cursor").with_code(ErrorCode::InvalidCursor);
     let bytes = URL_SAFE_NO_PAD.decode(cursor).map_err(|_| bad())?;
     let (name, key): (String, K) = serde_json::from_slice(&bytes).map_err(|_| bad())?;
     if name == list { Ok(key) } else { Err(bad()) }

@@ -4,7 +4,7 @@ use crate::{
     doc,
     error::{error, taken},
 };
-use mainstay_model::{Error, Name, Project, ProjectId, Result, Time, project::DEFAULT};
+use mainstay_model::{Error, ErrorCode, Name, Project, ProjectId, Result, Time, project::DEFAULT};
 use sqlx::AnyConnection;
 
 pub async fn insert(conn: &mut AnyConnection, project: &Project) -> Result<()> {
@@ -15,7 +15,7 @@ pub async fn insert(conn: &mut AnyConnection, project: &Project) -> Result<()> {
         .execute(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, "name_taken", || format!("a project \"{}\" already exists", project.name)))
+        .map_err(|e| taken(e, ErrorCode::NameTaken, || format!("a project \"{}\" already exists", project.name)))
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &ProjectId) -> Result<Project> {

@@ -6,7 +6,7 @@ use crate::{
     select::Select,
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, NodeId, ProjectId, RestoreId, Result, Time,
+    BackupId, ClusterId, Error, ErrorCode, NodeId, ProjectId, RestoreId, Result, Time,
     restore::{Restore, RestoreStatus},
 };
 use sqlx::AnyConnection;
@@ -41,7 +41,7 @@ pub async fn insert(conn: &mut AnyConnection, restore: &Restore) -> Result<()> {
         .execute(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, "already_exists", || format!("a restore {} already exists", restore.id)))
+        .map_err(|e| taken(e, ErrorCode::AlreadyExists, || format!("a restore {} already exists", restore.id)))
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &RestoreId) -> Result<Restore> {

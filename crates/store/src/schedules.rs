@@ -13,7 +13,7 @@ use crate::{
     select::Select,
 };
 use mainstay_model::{
-    ClusterId, Error, GroupId, ProjectId, Result, ScheduleId, StorageId, Time,
+    ClusterId, Error, ErrorCode, GroupId, ProjectId, Result, ScheduleId, StorageId, Time,
     schedule::{RunStatus, Schedule, ScheduleRun},
 };
 use sqlx::{AnyConnection, Row};
@@ -35,7 +35,7 @@ pub async fn insert(conn: &mut AnyConnection, schedule: &Schedule) -> Result<()>
         .execute(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, "name_taken", || format!("{} already has a schedule \"{}\"", schedule.owner, schedule.name)))
+        .map_err(|e| taken(e, ErrorCode::NameTaken, || format!("{} already has a schedule \"{}\"", schedule.owner, schedule.name)))
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &ScheduleId) -> Result<Schedule> {

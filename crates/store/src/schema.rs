@@ -5,7 +5,7 @@
 //! there is no way back in the store itself, one in a file is copied before it is changed.
 
 use crate::{Kind, changes, error::error, sqlite};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use sqlx::{AnyConnection, AnyPool, Connection};
 
 struct Migration {
@@ -112,7 +112,7 @@ fn refuse_newer(present: i64, newest: i64) -> Result<()> {
         "Mainstay's database has schema version {present}, but this Mainstay supports only versions up to {newest}: start the newer \
          Mainstay, or restore the copy of the database made before the upgrade; nothing was changed"
     );
-    Err(Error::failed("schema_too_new", message))
+    Err(Error::failed(ErrorCode::SchemaTooNew, message))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! What only a store in a file needs: its path, its permissions, its copy.
 
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use sqlx::{AnyConnection, sqlite::SqliteConnectOptions};
 use std::{
     fmt::Write,
@@ -34,7 +34,7 @@ pub(crate) fn path(url: &str) -> Result<PathBuf> {
         return Ok(path.to_path_buf());
     }
     let message = format!("Mainstay's database must be a file with an absolute path (sqlite:///var/lib/...), not {}", path.display());
-    Err(Error::failed("store_url", message))
+    Err(Error::failed(ErrorCode::StoreUrl, message))
 }
 
 /// Creates the file if it is missing, readable by its owner only. SQLite gives its journal files

@@ -5,7 +5,7 @@ use crate::{
     doc,
     error::{error, taken},
 };
-use mainstay_model::{Error, Name, ProjectId, Result, StorageId, Time, backup::LastCheck, limits::Limits};
+use mainstay_model::{Error, ErrorCode, Name, ProjectId, Result, StorageId, Time, backup::LastCheck, limits::Limits};
 use serde::{Deserialize, Serialize};
 use sqlx::AnyConnection;
 
@@ -37,7 +37,7 @@ fn first() -> u32 {
 }
 
 fn name_taken(e: sqlx::Error, storage: &StorageRow) -> Error {
-    taken(e, "name_taken", || format!("this project already has a storage \"{}\"", storage.name))
+    taken(e, ErrorCode::NameTaken, || format!("this project already has a storage \"{}\"", storage.name))
 }
 
 pub async fn insert(conn: &mut AnyConnection, storage: &StorageRow) -> Result<()> {

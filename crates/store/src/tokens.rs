@@ -1,7 +1,7 @@
 //! API tokens, by the hash of what the caller shows.
 
 use crate::error::{error, taken};
-use mainstay_model::{Error, ProjectId, Result, Time, TokenId, UserId, role::Role};
+use mainstay_model::{Error, ErrorCode, ProjectId, Result, Time, TokenId, UserId, role::Role};
 use sqlx::{AnyConnection, Row, any::AnyRow};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub async fn insert(conn: &mut AnyConnection, token: &TokenRow) -> Result<()> {
         .execute(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, "already_exists", || format!("a token {} already exists", token.id)))
+        .map_err(|e| taken(e, ErrorCode::AlreadyExists, || format!("a token {} already exists", token.id)))
 }
 
 /// Whatever its state; see [`TokenRow::is_valid`].

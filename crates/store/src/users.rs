@@ -5,7 +5,7 @@ use crate::{
     error::{error, taken},
 };
 use mainstay_model::{
-    Error, Result, UserId,
+    Error, ErrorCode, Result, UserId,
     user::{User, key},
 };
 use sqlx::{AnyConnection, Row};
@@ -22,7 +22,7 @@ pub async fn insert(conn: &mut AnyConnection, user: &User, password: &str) -> Re
         .execute(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, "user_taken", || "this user name or e-mail address is already in use".into()))
+        .map_err(|e| taken(e, ErrorCode::UserTaken, || "this user name or e-mail address is already in use".into()))
 }
 
 /// All but the password.
@@ -30,7 +30,7 @@ pub async fn update(conn: &mut AnyConnection, user: &User) -> Result<()> {
     let sql = "UPDATE users SET name_key = $2, email_key = $3, doc = $4 WHERE id = $1";
     let update = sqlx::query(sql).bind(user.id.as_str()).bind(key(&user.name)).bind(key(&user.email)).bind(doc::write(user)?);
     let done = update.execute(conn).await;
-    let done = done.map_err(|e| taken(e, "user_taken", || "this user name or e-mail address is already in use".into()))?;
+    let done = done.map_err(|e| taken(e, ErrorCode::UserTaken, || "this user name or e-mail address is already in use".into()))?;
     one(done.rows_affected(), &user.id)
 }
 

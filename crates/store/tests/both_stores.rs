@@ -4,8 +4,8 @@ mod support;
 
 use futures::future::BoxFuture;
 use mainstay_model::{
-    AlertId, AuditResult, BackupId, ClusterId, Error, Kind as ErrorKind, LinkId, NodeId, NoticeId, NotifierId, ProjectId, Secret,
-    SessionId, StorageId, TokenId, UserId,
+    AlertId, AuditResult, BackupId, ClusterId, Error, ErrorCode, Kind as ErrorKind, LinkId, NodeId, NoticeId, NotifierId, ProjectId,
+    Secret, SessionId, StorageId, TokenId, UserId,
     alert::{Alert, AlertKind, Condition},
     backup::{Backup, BackupKind, BackupStatus, Deleting, Drill, Proof, ReadFrom},
     cluster::{Bin, Cluster},
@@ -1036,13 +1036,13 @@ async fn a_conflict_is_run_again(p: Place) {
         let attempt = busy;
         Box::pin(async move {
             kv::put(conn, &format!("attempt-{attempt}"), "").await?;
-            if attempt < 3 { Err(Error::unavailable("store_busy", "again")) } else { Ok(attempt) }
+            if attempt < 3 { Err(Error::unavailable(ErrorCode::StoreBusy, "again")) } else { Ok(attempt) }
         })
     });
     assert_eq!(done.await, Ok(3));
     let done = p.store.write(|_| {
         refused += 1;
-        Box::pin(async { Err::<(), _>(Error::conflict("held", "no")) })
+        Box::pin(async { Err::<(), _>(Error::conflict("held".into(), "no")) })
     });
     conflict(done.await, "held");
     assert_eq!(refused, 1, "what would not help is not tried again");

@@ -4,7 +4,7 @@ use crate::{Faults, lock};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, endpoint::Endpoint};
 use mainstay_model::{
-    ClusterId, Error,
+    ClusterId, Error, ErrorCode,
     fleet::{TunnelProblems, Tunnels},
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
@@ -64,7 +64,7 @@ impl Endpoint for FakeEndpoint {
             let mut routes = lock(&self.routes);
             match routes.get(&route.cluster) {
                 Some(now) if now.generation > route.generation => {
-                    return Err(Error::conflict("stale_generation", "a newer route is in force"));
+                    return Err(Error::conflict(ErrorCode::StaleGeneration, "a newer route is in force"));
                 }
                 _ => routes.insert(route.cluster.clone(), route.clone()),
             };

@@ -25,45 +25,37 @@ mod upkeep;
 pub mod voters;
 mod wal_archive;
 
-pub use database::Database;
-use hold::HELD;
-pub(crate) use members::GROUP;
-#[cfg(feature = "world")]
-pub(crate) use members::MEMBER;
-use shelves::settings_file;
-
 use crate::{FakeRuntime, Faults, fake_runtime, lock};
 use async_trait::async_trait;
+pub use database::Database;
 use database::{append_to_log, log_length, position_of, write_db, write_log};
-pub(crate) use database::{read_db, read_log};
+use hold::HELD;
 use mainstay_drivers::{
     Result,
-    attached::Attached,
-    console::Console,
     engine::{
-        AccountKeeper, AssertionQueries, Backups, Chunking, Configured, Consistency, Engine, Exposure, Extensions, Failover, Incremental,
-        Info, Installed, Node, Service, Upstream,
+        Abilities, AssertionQueries, Chunking, Configured, Engine, Exposure, Info, Installed, Node, Replicas, Service, Settings, Upstream,
     },
-    extract::Extract,
-    multi_primary::MultiPrimary,
     progress::Progress,
     runtime::{InstanceId, InstanceSpec, Runtime, Signal},
-    script::Scripts,
-    upgrade::Upgrades,
-    wal_archive::WalArchive,
 };
 use mainstay_model::{
-    Error, NodeId, Time,
+    Error, ErrorCode, NodeId, Time,
     cluster::Mode,
     engine::{EngineCategory, Parameter},
     node::{EngineState, NodeRole, Observed},
 };
+pub(crate) use members::GROUP;
+#[cfg(feature = "world")]
+pub(crate) use members::MEMBER;
+use shelves::settings_file;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
     time::Duration,
 };
+
+pub(crate) use database::{read_db, read_log};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Style {
@@ -157,7 +149,7 @@ impl FakeEngine {
         let db = read_db(&server.data)?;
         self.replicate()?;
         if db.upstream.is_some() || server.paused || server.is_member && !self.belongs(&server.id) {
-            return Err(Error::conflict("read_only", format!("{node} takes no writes")));
+            return Err(Error::conflict("read_only".into(), format!("{node} takes no writes")));
         }
         append_to_log(&server.data, row)?;
         self.replicate()
@@ -178,7 +170,10 @@ impl FakeEngine {
 
     fn serving(&self, node: &NodeId) -> Result<Server> {
         let id = InstanceId(node.to_string());
-        self.servers().into_iter().find(|s| s.id == id).ok_or_else(|| Error::unavailable("connect", format!("{node}: connection refused")))
+        self.servers()
+            .into_iter()
+            .find(|s| s.id == id)
+            .ok_or_else(|| Error::unavailable("connect".into(), format!("{node}: connection refused")))
     }
 
     fn servers(&self) -> Vec<Server> {
@@ -276,7 +271,7 @@ impl FakeEngine {
     fn change_upstream(&self, upstream: &Upstream, change: impl FnOnce(&mut Database)) -> Result<()> {
         match self.listening(upstream) {
             Some(source) => self.change(&source.data, change),
-            None => Err(Error::unavailable("upstream", format!("{} does not answer", upstream.name))),
+            None => Err(Error::unavailable(ErrorCode::Upstream, format!("{} does not answer", upstream.name))),
         }
     }
 }
@@ -308,6 +303,7 @@ impl Engine for FakeEngine {
             url_scheme: self.name(),
             tls_url: "tls://{}",
             download_extension: if pausing { "log" } else { "tar.zst" },
+            ..Info::DEFAULT
         }
     }
 
@@ -319,90 +315,46 @@ impl Engine for FakeEngine {
         VERSIONS.map(one).into()
     }
 
-    fn parameters(&self, _: &str) -> Vec<Parameter> {
-        if self.is_attached() { attached::parameters() } else { shelves::parameters() }
-    }
-
-    fn service(&self, node: &Node) -> Service {
-        let mut args = vec!["--data".into(), node.paths.data.to_string_lossy().into_owned()];
-        match node.exposure {
-            Exposure::Served => args.extend(["--listen".into(), listen(node.plan.address, node.plan.port)]),
-            Exposure::Isolated => args.push("--isolated".into()),
-        }
-        if node.plan.peers.is_some() && node.exposure == Exposure::Served {
-            args.extend([GROUP.into(), node.plan.cluster.to_string()]);
-        }
-        args.extend(shelves::arguments(node));
-        let spec = InstanceSpec {
-            program: self.program(),
-            args,
-            env: BTreeMap::new(),
-            working_dir: node.paths.root.clone(),
-            user: node.installed.user.clone(),
-            log_file: node.paths.log.join("fake.log"),
-            stop_signal: Signal::Term,
-            grace: Duration::from_secs(5),
-            restarts: 3,
-            offline: node.exposure == Exposure::Isolated,
-            background: false,
-            lock_files: vec![],
-        };
-        Service { files: vec![settings_file(node)], spec, ready_within: Duration::from_secs(5) }
-    }
-
-    async fn bootstrap(&self, node: &Node) -> Result<()> {
-        self.faults.before("engine.bootstrap").await?;
-        if node.paths.data.join("db.json").exists() {
-            return Ok(());
-        }
-        write_log(&node.paths.data, &[])?;
-        self.faults.before("engine.bootstrap.half").await?;
-        let db = Database {
-            history: node.plan.id.to_string(),
-            timeline: 1,
-            accounts: [("admin".to_string(), node.plan.accounts.admin.reveal().to_string())].into(),
-            name: node.plan.accounts.user.database.clone(),
-            ..Database::default()
-        };
-        write_db(&node.paths.data, &db)?;
-        self.faults.after("engine.bootstrap")
-    }
-
-    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
-        self.faults.before("engine.join").await?;
-        let filled = std::fs::read_dir(&node.paths.data).is_ok_and(|mut d| d.next().is_some());
-        if filled {
-            return Err(Error::internal("join was given a directory that is not empty"));
-        }
-        std::fs::create_dir_all(&node.paths.data)?;
-        self.change_upstream(upstream, |db| {
-            db.slots.insert(node.plan.name.clone());
-        })?;
-        let source = self.listening(upstream).ok_or_else(|| Error::unavailable("upstream", "it went away"))?;
-        write_log(&node.paths.data, &read_log(&source.data))?;
-        self.faults.before("engine.join.half").await?;
-        if progress.is_cancelled() {
-            return Err(Error::conflict("cancelled", "the copy was cancelled"));
-        }
-        let mut db = Database { upstream: Some(upstream.clone()), slots: BTreeSet::new(), ..read_db(&source.data)? };
-        db.accounts = accounts_of(node);
-        write_db(&node.paths.data, &db)?;
-        self.faults.after("engine.join")
-    }
-
-    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
-        self.faults.before("engine.leave").await?;
-        self.change(&node.paths.data, |db| {
-            db.slots.remove(&leaving.name);
-        })?;
-        self.faults.after("engine.leave")
-    }
-
     async fn probe(&self, node: &Node, now: Time) -> Observed {
         if let Err(e) = self.faults.before("engine.probe").await {
             return Observed::unknown(now, e.message);
         }
         self.observe(node, now).unwrap_or_else(|e| Observed::unknown(now, e.message))
+    }
+
+    async fn started(&self, _: &Node) -> Result<()> {
+        self.faults.before("engine.started").await
+    }
+
+    fn abilities(&self) -> Abilities<'_> {
+        Abilities {
+            server: Some(self),
+            replicas: Some(self),
+            failover: Some(self),
+            backups: Some(self),
+            accounts: (!self.is_attached()).then_some(self),
+            incremental: Some(self),
+            consistency: Some(self),
+            assertion_queries: Some(self),
+            wal_archive: (self.style == Style::Halting).then_some(self),
+            console: Some(self),
+            extensions: Some(self),
+            extract: Some(self),
+            upgrades: Some(self),
+            upkeep: Some(self),
+            scripts: Some(self),
+            migration: Some(self),
+            attached: self.is_attached().then_some(self),
+            multi_primary: (self.style == Style::Pausing).then_some(self),
+            ..Abilities::default()
+        }
+    }
+}
+
+#[async_trait]
+impl Settings for FakeEngine {
+    fn parameters(&self, _: &str) -> Vec<Parameter> {
+        if self.is_attached() { attached::parameters() } else { shelves::parameters() }
     }
 
     async fn configure(&self, node: &Node) -> Result<Configured> {
@@ -426,58 +378,87 @@ impl Engine for FakeEngine {
     async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
         Ok(self.in_force(node))
     }
+}
 
-    async fn started(&self, _: &Node) -> Result<()> {
-        self.faults.before("engine.started").await
+#[async_trait]
+impl mainstay_drivers::engine::Server for FakeEngine {
+    fn service(&self, node: &Node) -> Service {
+        let mut args = vec!["--data".into(), node.paths.data.to_string_lossy().into_owned()];
+        match node.exposure {
+            Exposure::Served => args.extend(["--listen".into(), listen(node.plan.address, node.plan.port)]),
+            Exposure::Isolated => args.push("--isolated".into()),
+        }
+        if node.plan.peers.is_some() && node.exposure == Exposure::Served {
+            args.extend([GROUP.into(), node.plan.cluster.to_string()]);
+        }
+        args.extend(shelves::arguments(node));
+        let spec = InstanceSpec {
+            program: self.program(),
+            args,
+            env: BTreeMap::new(),
+            working_dir: node.paths.root.clone(),
+            user: node.installed.user.clone(),
+            log_file: node.paths.log.join("fake.log"),
+            stop_signal: Signal::Term,
+            grace: Duration::from_secs(5),
+            restarts: 3,
+            offline: node.exposure == Exposure::Isolated,
+            background: false,
+            lock_files: vec![],
+            sandbox: None,
+        };
+        Service { files: vec![settings_file(node)], spec, ready_within: Duration::from_secs(5) }
     }
 
-    fn failover(&self) -> Option<&dyn Failover> {
-        Some(self)
+    async fn bootstrap(&self, node: &Node) -> Result<()> {
+        self.faults.before("engine.bootstrap").await?;
+        if node.paths.data.join("db.json").exists() {
+            return Ok(());
+        }
+        write_log(&node.paths.data, &[])?;
+        self.faults.before("engine.bootstrap.half").await?;
+        let db = Database {
+            history: node.plan.id.to_string(),
+            timeline: 1,
+            accounts: [("admin".to_string(), node.plan.accounts.admin.reveal().to_string())].into(),
+            name: node.plan.accounts.user.database.clone(),
+            ..Database::default()
+        };
+        write_db(&node.paths.data, &db)?;
+        self.faults.after("engine.bootstrap")
     }
-    fn backups(&self) -> Option<&dyn Backups> {
-        Some(self)
+}
+
+#[async_trait]
+impl Replicas for FakeEngine {
+    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+        self.faults.before("engine.join").await?;
+        let filled = std::fs::read_dir(&node.paths.data).is_ok_and(|mut d| d.next().is_some());
+        if filled {
+            return Err(Error::internal("join was given a directory that is not empty"));
+        }
+        std::fs::create_dir_all(&node.paths.data)?;
+        self.change_upstream(upstream, |db| {
+            db.slots.insert(node.plan.name.clone());
+        })?;
+        let source = self.listening(upstream).ok_or_else(|| Error::unavailable(ErrorCode::Upstream, "it went away"))?;
+        write_log(&node.paths.data, &read_log(&source.data))?;
+        self.faults.before("engine.join.half").await?;
+        if progress.is_cancelled() {
+            return Err(Error::conflict(ErrorCode::Cancelled, "the copy was cancelled"));
+        }
+        let mut db = Database { upstream: Some(upstream.clone()), slots: BTreeSet::new(), ..read_db(&source.data)? };
+        db.accounts = accounts_of(node);
+        write_db(&node.paths.data, &db)?;
+        self.faults.after("engine.join")
     }
-    fn accounts(&self) -> Option<&dyn AccountKeeper> {
-        (!self.is_attached()).then_some(self as &dyn AccountKeeper)
-    }
-    fn incremental(&self) -> Option<&dyn Incremental> {
-        Some(self)
-    }
-    fn consistency(&self) -> Option<&dyn Consistency> {
-        Some(self)
-    }
-    fn wal_archive(&self) -> Option<&dyn WalArchive> {
-        (self.style == Style::Halting).then_some(self as &dyn WalArchive)
-    }
-    fn assertion_queries(&self) -> Option<&dyn AssertionQueries> {
-        Some(self)
-    }
-    fn console(&self) -> Option<&dyn Console> {
-        Some(self)
-    }
-    fn extensions(&self) -> Option<&dyn Extensions> {
-        Some(self)
-    }
-    fn extract(&self) -> Option<&dyn Extract> {
-        Some(self)
-    }
-    fn upgrades(&self) -> Option<&dyn Upgrades> {
-        Some(self)
-    }
-    fn upkeep(&self) -> Option<&dyn mainstay_drivers::upkeep::Upkeep> {
-        Some(self)
-    }
-    fn scripts(&self) -> Option<&dyn Scripts> {
-        Some(self)
-    }
-    fn migration(&self) -> Option<&dyn mainstay_drivers::migration::Migration> {
-        Some(self)
-    }
-    fn attached(&self) -> Option<&dyn Attached> {
-        self.is_attached().then_some(self as &dyn Attached)
-    }
-    fn multi_primary(&self) -> Option<&dyn MultiPrimary> {
-        (self.style == Style::Pausing).then_some(self as &dyn MultiPrimary)
+
+    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+        self.faults.before("engine.leave").await?;
+        self.change(&node.paths.data, |db| {
+            db.slots.remove(&leaving.name);
+        })?;
+        self.faults.after("engine.leave")
     }
 }
 
@@ -489,11 +470,11 @@ impl AssertionQueries for FakeEngine {
 
     async fn ask(&self, node: &Node, question: &str, _: Duration) -> Result<String> {
         self.faults.before("engine.ask").await?;
-        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect", "connection refused"))?;
+        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         let rows = read_log(&server.data);
         match question {
             "count" => Ok(rows.len().to_string()),
-            "?" => Err(Error::failed("engine_refused", "what is that?")),
+            "?" => Err(Error::failed(ErrorCode::EngineRefused, "what is that?")),
             begin => Ok(rows.into_iter().filter(|r| r.starts_with(begin)).collect::<Vec<_>>().join("\n")),
         }
     }

@@ -4,7 +4,7 @@
 use crate::lock;
 use async_trait::async_trait;
 use mainstay_drivers::notifier::{Channel, Notifier, NotifierSpec, Notifiers};
-use mainstay_model::{Error, Result, Time, notice::Notice};
+use mainstay_model::{Error, ErrorCode, Result, Time, notice::Notice};
 use std::{
     net::SocketAddr,
     sync::{Arc, Mutex},
@@ -73,7 +73,7 @@ impl Notifier for Fake {
     async fn send(&self, notice: &Notice, _: Time) -> Result<String> {
         match self.does.as_str() {
             "hangs" => std::future::pending().await,
-            "refuses" => Err(Error::failed("refused", "it does not want that")),
+            "refuses" => Err(Error::failed(ErrorCode::Refused, "it does not want that")),
             _ => self.hear(notice).await,
         }
     }
@@ -83,7 +83,7 @@ impl Fake {
     async fn hear(&self, notice: &Notice) -> Result<String> {
         let mood = *lock(&self.mood);
         if mood == Mood::Away {
-            return Err(Error::unavailable("away", "nobody answers"));
+            return Err(Error::unavailable("away".into(), "nobody answers"));
         }
         lock(&self.sent).push((self.name.clone(), notice.clone()));
         if mood == Mood::Mute {

@@ -13,7 +13,7 @@ use mainstay_drivers::{
         Streams, Usage,
     },
 };
-use mainstay_model::{Error, Time, node::Crash};
+use mainstay_model::{Error, ErrorCode, Time, node::Crash};
 use std::{
     collections::BTreeMap,
     io::Write,
@@ -230,7 +230,7 @@ impl Runtime for FakeRuntime {
         self.faults.before("runtime.reload").await?;
         match self.instance(id).state {
             InstanceState::Running => Ok(()),
-            _ => Err(Error::conflict("not_running", format!("{id} does not run"))),
+            _ => Err(Error::conflict(ErrorCode::NotRunning, format!("{id} does not run"))),
         }
     }
 

@@ -17,7 +17,7 @@ use mainstay_drivers::{
     },
 };
 use mainstay_model::{
-    Error, ProjectId, Secret, Time,
+    Error, ErrorCode, ProjectId, Secret, Time,
     backup::{Check, Facts},
 };
 use sha2::{Digest, Sha256};
@@ -134,7 +134,7 @@ impl Storages for FakeStorages {
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport> {
         self.faults.before("storage.check").await?;
         if self.faults.is_on(&format!("storage.gone.{}", spec.name)) {
-            return Err(Error::unavailable("storage_gone", format!("storage {} does not answer", spec.name)));
+            return Err(Error::unavailable("storage_gone".into(), format!("storage {} does not answer", spec.name)));
         }
         let mut rows = vec![Check::new("writable", true, format!("{} takes files", spec.name))];
         if self.faults.is_on(&format!("storage.locks.{}", spec.name)) {
@@ -168,7 +168,7 @@ impl Storages for FakeStorages {
         self.faults.before("storage.open").await?;
         let name = repository.storage.name.clone();
         if self.faults.is_on(&format!("storage.gone.{name}")) {
-            return Err(Error::unavailable("storage_gone", format!("storage {name} does not answer")));
+            return Err(Error::unavailable("storage_gone".into(), format!("storage {name} does not answer")));
         }
         let mut all = lock(&self.repositories);
         let address = address(repository);
@@ -181,7 +181,7 @@ impl Storages for FakeStorages {
         }
         let found = Arc::clone(&all[&address]);
         if !lock(&found.keys).contains(&repository.keys.own) {
-            return Err(Error::forbidden("the key does not open the repository").with_code("wrong_key"));
+            return Err(Error::forbidden("the key does not open the repository").with_code(ErrorCode::WrongKey));
         }
         Ok(Arc::new(FakeStorage { faults: self.faults.clone(), name, looked: AtomicU64::new(0), repository: found }))
     }
@@ -196,7 +196,7 @@ impl Storages for FakeStorages {
 
 fn append_only(faults: &Faults, name: &str) -> Result<()> {
     match faults.is_on(&format!("storage.append_only.{name}")) {
-        true => Err(Error::conflict("append_only", format!("storage {name} is append-only: nothing can be deleted from it"))),
+        true => Err(Error::conflict(ErrorCode::AppendOnly, format!("storage {name} is append-only: nothing can be deleted from it"))),
         false => Ok(()),
     }
 }
@@ -222,7 +222,7 @@ fn read(
         let entry = entry?;
         pace()?;
         if progress.is_cancelled() {
-            return Err(Error::conflict("cancelled", "the backup was cancelled"));
+            return Err(Error::conflict(ErrorCode::Cancelled, "the backup was cancelled"));
         }
         let mut bytes = vec![];
         let kind = match entry.kind {
@@ -231,7 +231,7 @@ fn read(
             EntryKind::File { open, keep: Keep::Whole, .. } => {
                 open()?.read_to_end(&mut bytes)?;
                 assert!(bytes.is_empty(), "what is kept was read all the same");
-                let lost = || Error::failed("base_lost", format!("{} is gone", entry.path.display()));
+                let lost = || Error::failed(ErrorCode::BaseLost, format!("{} is gone", entry.path.display()));
                 let old = base.and_then(|b| b.entries.iter().find(|p| p.entry.path == entry.path)).ok_or_else(lost)?;
                 bytes = old.bytes.to_vec();
                 SnapshotEntryKind::File { size: bytes.len() as u64 }
@@ -275,7 +275,7 @@ impl FakeStorage {
                 std::thread::sleep(Duration::from_millis(2));
             }
             match faults.is_on(&format!("storage.breaks.{name}")) {
-                true => Err(Error::failed("storage_broken", format!("storage {name} broke"))),
+                true => Err(Error::failed("storage_broken".into(), format!("storage {name} broke"))),
                 false => Ok(()),
             }
         }
@@ -319,7 +319,7 @@ impl Storage for FakeStorage {
             return Ok(there);
         }
         let (reading, label, pace) = (progress.clone(), label.clone(), self.pace(progress));
-        let lost = |e: Error| Error::failed("base_lost", e.message);
+        let lost = |e: Error| Error::failed(ErrorCode::BaseLost, e.message);
         let base = source.base().map(|id| self.find(id)).transpose().map_err(lost)?;
         let (entries, facts) = on_a_thread(move || read(source, base.as_ref(), &reading, pace)).await?;
         let data_bytes = entries.iter().map(|p| p.bytes.len() as u64).sum();
@@ -401,7 +401,7 @@ impl Storage for FakeStorage {
         self.faults.before("storage.delete").await?;
         append_only(&self.faults, &self.name)?;
         if lock(&self.repository.snapshots).iter().any(|(id, k)| snapshots.contains(id) && k.locked.is_some_and(|t| t > now())) {
-            return Err(Error::forbidden("it is locked").with_code("object_locked"));
+            return Err(Error::forbidden("it is locked").with_code(ErrorCode::ObjectLocked));
         }
         lock(&self.repository.snapshots).retain(|id, _| !snapshots.contains(id));
         self.faults.after("storage.delete")

@@ -6,7 +6,7 @@ use crate::{
     fake_engine::{attached::ATTACHED, voters::VOTES},
     lock,
 };
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, Mutex},
@@ -38,7 +38,7 @@ impl Faults {
 
     /// The next visitor does its work, and its caller does not hear of it.
     pub fn lose_reply(&self, point: &str) {
-        let lost = Error::unavailable("reply_lost", format!("the reply of {point} was lost"));
+        let lost = Error::unavailable(ErrorCode::ReplyLost, format!("the reply of {point} was lost"));
         lock(&self.0).after.entry(point.into()).or_default().push_back(lost);
     }
 

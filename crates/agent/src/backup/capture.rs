@@ -18,7 +18,7 @@ use mainstay_drivers::{
     engine::{Backups, NodePlan},
     storage::{Known, RepositoryRef, Source, Storage, StorageReport, StorageUsage, Stored, refuses_deletion},
 };
-use mainstay_model::{Error, Result, backup::Facts, node::Observed};
+use mainstay_model::{Error, ErrorCode, Result, backup::Facts, node::Observed};
 use mainstay_rpc::verbs::{
     Capture, CheckStorage, CopySnapshot, DeleteSnapshots, Deleted, Done, EnsureKeys, LagLimits, LimitStorage, ListSnapshots, LockSnapshot,
     Locked, ManualCommands, RemoveRepository, RepositoryUsage, SnapshotFacts, Verified, VerifySnapshot,
@@ -73,7 +73,7 @@ impl Agent {
     /// Reads the data into all storages, with reference to an earlier backup if possible. If that one turns out to be
     /// damaged, all data is read.
     async fn read(&self, verb: &Capture, copies: &mut Copies, act: &Act) -> Result<()> {
-        let lists = self.engine(&verb.plan.engine)?.incremental().map(|i| i.lists());
+        let lists = self.engine(&verb.plan.engine)?.abilities().incremental.map(|i| i.lists());
         let known = match (&verb.base, lists) {
             (Some(on), Some(lists)) => copies.known(on, lists).await.map(Arc::new),
             _ => None,
@@ -138,10 +138,10 @@ impl Agent {
                 return stopped.capture(&node, &act.progress).await;
             }
             let sentence = format!("{} is not running; start it to make a backup", verb.plan.name);
-            return Err(Error::unavailable("node_not_running", sentence));
+            return Err(Error::unavailable(ErrorCode::NodeNotRunning, sentence));
         }
         let engine = self.engine(&verb.plan.engine)?;
-        let known = known.and_then(|known| Some((engine.incremental()?, known)));
+        let known = known.and_then(|known| Some((engine.abilities().incremental?, known)));
         let Some(barrier) = &verb.barrier else {
             return match known {
                 Some((able, known)) => able.capture_on(&node, known, None, &act.progress).await,
@@ -215,7 +215,10 @@ impl Agent {
 
     pub(crate) fn backups(&self, engine: &str) -> Result<&dyn Backups> {
         let engine = self.engine(engine)?;
-        engine.backups().ok_or_else(|| Error::conflict("no_backups", format!("{} does not support backups", engine.info().title)))
+        engine
+            .abilities()
+            .backups
+            .ok_or_else(|| Error::conflict(ErrorCode::NoBackups, format!("{} does not support backups", engine.info().title)))
     }
 }
 

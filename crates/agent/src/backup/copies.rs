@@ -20,7 +20,7 @@ use mainstay_drivers::{
     progress::{Progress, Snapshot},
     storage::{Base, Known, RepositoryRef, SnapshotLabel, Source, Storage, Storages, Stored},
 };
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use mainstay_rpc::verbs::BuildOn;
 use std::{
     sync::Arc,
@@ -75,7 +75,7 @@ async fn until_cancelled(progress: &Progress) {
 
 /// The result of `ask`, or an error after `patience`.
 pub(crate) async fn within<T>(patience: Duration, ask: impl Future<Output = Result<T>>) -> Result<T> {
-    let silent = || Error::unavailable("storage_silent", format!("the storage did not answer within {} s", patience.as_secs()));
+    let silent = || Error::unavailable(ErrorCode::StorageSilent, format!("the storage did not answer within {} s", patience.as_secs()));
     tokio::time::timeout(patience, ask).await.unwrap_or_else(|_| Err(silent()))
 }
 
@@ -112,7 +112,7 @@ pub(crate) async fn moving<T>(progress: &Progress, work: impl Future<Output = Re
         () = stuck => {
             let minutes = STUCK.as_secs() / 60;
             let sentence = format!("no data was written to the storage for {minutes} minutes; check the storage and the database");
-            Err(Error::unavailable("storage_stuck", sentence))
+            Err(Error::unavailable(ErrorCode::StorageStuck, sentence))
         }
     }
 }
@@ -132,7 +132,7 @@ struct One {
 }
 
 /// Errors that are about the earlier backup only: the backup works if all data is read.
-const OF_THE_BASE: [&str; 2] = ["base_lost", "base_differs"];
+const OF_THE_BASE: [ErrorCode; 2] = [ErrorCode::BaseLost, ErrorCode::BaseDiffers];
 
 impl One {
     async fn find(storages: &dyn Storages, repository: &RepositoryRef, label: &SnapshotLabel, progress: &Progress) -> One {
@@ -259,12 +259,12 @@ impl Copies {
                 vec![put_alone(name, &**only, label, source, base, progress, self.patience).await]
             }
             all => match one_pass(all, label, source, bases, progress, self.patience).await {
-                Err(e) if OF_THE_BASE.contains(&e.code.as_ref()) => storages.iter().map(|_| Err(e.clone())).collect(),
+                Err(e) if OF_THE_BASE.contains(&e.code) => storages.iter().map(|_| Err(e.clone())).collect(),
                 other => other?,
             },
         };
         for (one, result) in open.into_iter().zip(results) {
-            let spoiled = one.base.take().is_some() && result.as_ref().is_err_and(|e| OF_THE_BASE.contains(&e.code.as_ref()));
+            let spoiled = one.base.take().is_some() && result.as_ref().is_err_and(|e| OF_THE_BASE.contains(&e.code));
             one.result = (!spoiled).then_some(result);
         }
         // A call that was given up may still have completed a copy, and that is of another point in time.
@@ -275,7 +275,7 @@ impl Copies {
     pub fn results(self) -> Vec<Result<Stored>> {
         let missing = || {
             Err(Error::unavailable(
-                "base_lost",
+                ErrorCode::BaseLost,
                 "the previous backup, which this one needs, was deleted in the meantime; start the backup again",
             ))
         };
@@ -314,7 +314,7 @@ async fn put_alone(
                 "storage {name} accepted no data for {} s and was skipped; check it with `storage check {name}`, or choose another one",
                 patience.as_secs()
             );
-            Err(Error::failed("storage_stalled", sentence))
+            Err(Error::failed(ErrorCode::StorageStalled, sentence))
         }
     }
 }
@@ -363,7 +363,7 @@ async fn put(
             // Adds what the storage is waiting for, for example another process that uses it.
             let waits = Some(own.look().sentence).filter(|s| s.starts_with("waiting")).map(|s| format!(": it is {s}")).unwrap_or_default();
             let sentence = format!("storage {name} accepted no data for {} s and was skipped{waits}", patience.as_secs());
-            Err(Error::failed("storage_stalled", sentence))
+            Err(Error::failed(ErrorCode::StorageStalled, sentence))
         }
     };
     // Frees the memory that it holds, for the other storages.

@@ -191,7 +191,7 @@ impl Archive {
     }
 
     fn restored(&self, captured: &Path) -> Option<PathBuf> {
-        self.engine.backups()?.restored_path(captured).filter(|p| !p.as_os_str().is_empty())
+        self.engine.abilities().backups?.restored_path(captured).filter(|p| !p.as_os_str().is_empty())
     }
 
     fn begin(&self, tar: &mut Tar, entry: &SnapshotEntry, kind: tar::EntryType, size: u64) -> io::Result<()> {

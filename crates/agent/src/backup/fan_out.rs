@@ -15,7 +15,7 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{Entry, EntryKind, Keep, Keeper, Opener, Source},
 };
-use mainstay_model::{Error, Result, backup::Facts};
+use mainstay_model::{Error, ErrorCode, Result, backup::Facts};
 use std::{
     collections::VecDeque,
     io::{self, Read},
@@ -185,7 +185,7 @@ impl Line {
 
 /// The error if no storage needs the rest.
 fn given_up() -> Error {
-    Error::failed("cancelled", "cancelled before it finished; no backup was stored")
+    Error::failed(ErrorCode::Cancelled, "cancelled before it finished; no backup was stored")
 }
 
 /// The source for one storage.
@@ -341,7 +341,7 @@ impl Pump {
         self.going_on()?;
         match may_vanish && e.kind() == io::ErrorKind::NotFound {
             true => Ok(()),
-            false => Err(Error::failed("source_unreadable", format!("reading {} for the backup: {e}", path.display()))),
+            false => Err(Error::failed(ErrorCode::SourceUnreadable, format!("reading {} for the backup: {e}", path.display()))),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! The estimate is deliberately low. A storage that turns out to be too small refuses a write, but one that is skipped
 //! by mistake has no backup.
 
-use mainstay_model::{Error, Kind};
+use mainstay_model::{Error, ErrorCode, Kind};
 
 /// Free space that is always needed: for the repository's own files, and for other writers.
 const FLOOR: u64 = 64 << 20;
@@ -24,7 +24,7 @@ pub(crate) fn full(storage: &str, free: u64, needed: u64) -> Error {
         free >> 20,
         mib(needed)
     );
-    Error::new(Kind::NoSpace, "no_room", sentence)
+    Error::new(Kind::NoSpace, ErrorCode::NoRoom, sentence)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use mainstay_drivers::{
     progress::{Progress, Snapshot},
     storage::{Entry, Keeper, Source},
 };
-use mainstay_model::{Error, Result, backup::Facts};
+use mainstay_model::{Error, ErrorCode, Result, backup::Facts};
 use mainstay_rpc::verbs::GroupBarrier;
 use std::{
     collections::HashMap,
@@ -40,7 +40,7 @@ pub(crate) struct WritersOf(pub Arc<dyn Engine>, pub Node);
 #[async_trait]
 impl Writers for WritersOf {
     fn waits_for_transactions(&self) -> bool {
-        self.0.consistency().is_some_and(|able| able.waits_for_transactions())
+        self.0.abilities().consistency.is_some_and(|able| able.waits_for_transactions())
     }
 
     async fn hold(&self, at_most: Duration) -> Result<Box<dyn Held>> {
@@ -160,7 +160,7 @@ impl Barrier {
         self.open()?;
         if tokio::time::timeout(at_most, self.finished.notified()).await.is_err() {
             let sentence = format!("the group backup was not ready within {at_most:?}, the maximum time for which writes are paused");
-            return Err(Error::unavailable("hold_too_short", sentence));
+            return Err(Error::unavailable(ErrorCode::HoldTooShort, sentence));
         }
         if let Phase::Bad(e) = self.state().phase.clone() {
             return Err(e);
@@ -186,7 +186,7 @@ impl Barrier {
 /// An error if the engine does not support group backups.
 pub(crate) fn able(engine: &dyn Engine) -> Result<&dyn mainstay_drivers::engine::Consistency> {
     let title = engine.info().title;
-    engine.consistency().ok_or_else(|| Error::conflict("no_group", format!("{title} does not support group backups")))
+    engine.abilities().consistency.ok_or_else(|| Error::conflict(ErrorCode::NoGroup, format!("{title} does not support group backups")))
 }
 
 /// One capture of a group.
@@ -214,7 +214,7 @@ impl Member {
                     return Err(self.incomplete());
                 }
                 _ if self.progress.is_cancelled() => {
-                    return Err(Error::conflict("cancelled", "it was cancelled before all members of the group were ready"));
+                    return Err(Error::conflict(ErrorCode::Cancelled, "it was cancelled before all members of the group were ready"));
                 }
                 _ => {}
             }
@@ -241,7 +241,7 @@ impl Member {
     fn incomplete(&self) -> Error {
         let GroupBarrier { members, gather_ms, .. } = &self.shared.plan;
         let sentence = format!("not all {members} members of the group started their backup within {} s", gather_ms / 1000);
-        Error::failed("group_incomplete", sentence)
+        Error::failed(ErrorCode::GroupIncomplete, sentence)
     }
 }
 
@@ -280,7 +280,7 @@ impl Drop for Member {
     fn drop(&mut self) {
         let sentence = "the backup of another member of the group failed, so the group backup failed too; see the backup of that member \
                         for the reason";
-        self.shared.fail(Error::unavailable("group_broken", sentence));
+        self.shared.fail(Error::unavailable(ErrorCode::GroupBroken, sentence));
     }
 }
 

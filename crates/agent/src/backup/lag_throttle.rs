@@ -12,7 +12,7 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{Entry, EntryKind, Keeper, Opener, Source},
 };
-use mainstay_model::{Error, Result, backup::Facts, node::Observed};
+use mainstay_model::{Error, ErrorCode, Result, backup::Facts, node::Observed};
 use mainstay_rpc::verbs::LagLimits;
 use std::{
     io::{self, Read},
@@ -84,7 +84,7 @@ impl LagRule {
         match waited >= self.limits.wait_seconds {
             true => {
                 let sentence = format!("{behind}, even after the backup was paused for {waited} s");
-                Decision::GiveUp(Error::unavailable("source_behind", sentence))
+                Decision::GiveUp(Error::unavailable(ErrorCode::SourceBehind, sentence))
             }
             // Rounded to half minutes: each new message counts as progress.
             false => Decision::Pause(format!("paused: {behind} (for {} s)", waited / 30 * 30)),

@@ -9,7 +9,7 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{Entry, EntryKind, FileSink, Keep, Sink, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Storage, Stored},
 };
-use mainstay_model::{BackupId, Error, Result, backup::Facts};
+use mainstay_model::{BackupId, Error, ErrorCode, Result, backup::Facts};
 use std::{
     collections::HashMap,
     io,
@@ -257,7 +257,7 @@ impl Source for Given {
         loop {
             match &*outcome {
                 Some(given) => return given.clone().map(|()| self.facts.clone()),
-                None if self.relay.progress.is_cancelled() => return Err(Error::conflict("cancelled", "the copy was cancelled")),
+                None if self.relay.progress.is_cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "the copy was cancelled")),
                 None => outcome = self.relay.ended.wait_timeout(outcome, TICK).unwrap_or_else(PoisonError::into_inner).0,
             }
         }
@@ -273,10 +273,10 @@ pub(crate) struct Unread;
 
 impl Source for Unread {
     fn next(&mut self) -> Option<Result<Entry>> {
-        Some(Err(Error::conflict("snapshot_gone", "the snapshot was deleted while it was read")))
+        Some(Err(Error::conflict(ErrorCode::SnapshotGone, "the snapshot was deleted while it was read")))
     }
     fn finish(&mut self) -> Result<Facts> {
-        Err(Error::conflict("snapshot_gone", "the snapshot was deleted while it was read"))
+        Err(Error::conflict(ErrorCode::SnapshotGone, "the snapshot was deleted while it was read"))
     }
     fn expected_bytes(&self) -> Option<u64> {
         None

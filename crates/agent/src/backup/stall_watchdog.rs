@@ -7,7 +7,7 @@
 
 use crate::backup::pipe::lock;
 use mainstay_drivers::storage::{Entry, EntryKind, Keeper, Opener, Source};
-use mainstay_model::{Error, Result, backup::Facts};
+use mainstay_model::{Error, ErrorCode, Result, backup::Facts};
 use std::{
     io::{self, Read},
     sync::{Arc, Mutex},
@@ -93,7 +93,7 @@ pub(crate) struct Watched {
 impl Source for Watched {
     fn next(&mut self) -> Option<Result<Entry>> {
         if self.watchdog.is_closed() {
-            return Some(Err(Error::failed("cancelled", "cancelled before it finished; no backup was stored")));
+            return Some(Err(Error::failed(ErrorCode::Cancelled, "cancelled before it finished; no backup was stored")));
         }
         self.watchdog.note(|state| state.asking += 1);
         let entry = self.source.next();
@@ -112,7 +112,7 @@ impl Source for Watched {
     fn finish(&mut self) -> Result<Facts> {
         self.watchdog.note(|state| state.ended = true);
         if self.watchdog.is_closed() {
-            return Err(Error::failed("cancelled", "cancelled before it finished; no backup was stored"));
+            return Err(Error::failed(ErrorCode::Cancelled, "cancelled before it finished; no backup was stored"));
         }
         self.source.finish()
     }

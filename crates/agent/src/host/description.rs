@@ -7,7 +7,7 @@ use crate::{
     text,
 };
 use mainstay_drivers::engine::{Engine, Installed, Target};
-use mainstay_model::{Error, Result, Secret, engine::EngineEntry};
+use mainstay_model::{ClusterName, Error, ErrorCode, Result, Secret, engine::EngineEntry};
 use mainstay_rpc::verbs::{
     AccountNames, ActedLast, CheckEngine, CheckTarget, Describe, Description, Done, EngineFacts, FindPort, FoundPort, LastActs,
     NameAccounts,
@@ -54,14 +54,15 @@ impl Agent {
                 return Ok(chosen);
             }
         }
-        let successor = self.installed_of(engine, Duration::MAX).await.into_iter().find(|i| engine.serves_data_of(version, &i.version));
+        let successor =
+            self.installed_of(engine, Duration::MAX).await.into_iter().find(|i| engine.info().serves_data_of(version, &i.version));
         if let Some(chosen) = successor {
             return Ok(Installed { user: self.parts.engine_user.clone().or(chosen.user), ..chosen });
         }
         let info = engine.info();
         let sentence =
             format!("{} {} is not installed on this host; {}", info.title, mainstay_model::error::shown(version), info.install_hint);
-        Err(Error::conflict("engine_not_installed", sentence))
+        Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence))
     }
 
     pub(crate) async fn check_engine(&self, verb: CheckEngine, _: &Act) -> Result<Done> {
@@ -87,40 +88,44 @@ impl Agent {
     async fn entry(&self, engine: &dyn Engine) -> EngineEntry {
         let (info, installed) = (engine.info(), self.installed_of(engine, LISTED_FOR).await);
         let can = [
-            ("failover", engine.failover().is_some()),
-            ("synchronous", engine.synchronous().is_some()),
-            ("sessions", engine.sessions().is_some()),
-            ("pooling", engine.pooler().is_some()),
-            ("backups", engine.backups().is_some()),
-            ("stopped_backups", engine.backups().is_some_and(|backups| backups.while_stopped().is_some())),
-            ("accounts", engine.accounts().is_some()),
-            ("point_in_time", engine.wal_archive().is_some()),
-            ("terminal", engine.console().is_some()),
-            ("extract", engine.extract().is_some()),
-            ("locale", engine.sorts_by_locale()),
-            ("scripts", engine.scripts().is_some()),
-            ("migration", engine.migration().is_some()),
-            ("attached", engine.attached().is_some()),
+            ("failover", engine.abilities().failover.is_some()),
+            ("synchronous", engine.abilities().synchronous.is_some()),
+            ("sessions", engine.abilities().sessions.is_some()),
+            ("pooling", engine.abilities().pooler.is_some()),
+            ("backups", engine.abilities().backups.is_some()),
+            ("stopped_backups", engine.abilities().backups.is_some_and(|backups| backups.while_stopped().is_some())),
+            ("accounts", engine.abilities().accounts.is_some()),
+            ("point_in_time", engine.abilities().wal_archive.is_some()),
+            ("terminal", engine.abilities().console.is_some()),
+            ("extract", engine.abilities().extract.is_some()),
+            ("locale", info.sorts_by_locale),
+            ("scripts", engine.abilities().scripts.is_some()),
+            ("migration", engine.abilities().migration.is_some()),
+            ("attached", engine.abilities().attached.is_some()),
         ];
         EngineEntry {
-            other_parameters: engine.other_parameters().map(Into::into),
+            other_parameters: info.other_parameters.map(Into::into),
             name: info.name.into(),
             title: info.title.into(),
+            client_family: Some(info.client_family.into()).filter(|family: &String| !family.is_empty()),
+            fixed_user: fixed_user(engine),
+            download: info.download.into(),
             category: info.category,
             purpose: info.purpose.into(),
-            experimental: engine.experimental().map(Into::into),
+            experimental: info.experimental.map(Into::into),
             available: !installed.is_empty(),
             install_hint: info.install_hint.into(),
             install_command: info.install_command.into(),
             modes: info.modes.to_vec(),
             multi_primary_notes: engine
-                .multi_primary()
+                .abilities()
+                .multi_primary
                 .map_or(&[][..], |members| members.notes())
                 .iter()
                 .copied()
                 .map(String::from)
                 .collect(),
-            backup_note: engine.backups().and_then(|backups| backups.note()).map(Into::into),
+            backup_note: engine.abilities().backups.and_then(|backups| backups.note()).map(Into::into),
             capabilities: can.into_iter().filter(|(_, can)| *can).map(|(name, _)| name.to_string()).collect(),
             default_port: info.default_port,
             parameters: engine.parameters(installed.first().map_or("", |i| &i.version)),
@@ -130,7 +135,7 @@ impl Agent {
 
     /// An engine without user accounts uses the cluster's name.
     pub(crate) async fn name_accounts(&self, verb: NameAccounts, _: &Act) -> Result<AccountNames> {
-        let Some(accounts) = self.engine(&verb.engine)?.accounts() else {
+        let Some(accounts) = self.engine(&verb.engine)?.abilities().accounts else {
             return Ok(AccountNames { user: verb.cluster.identifier(), database: None });
         };
         let named = accounts.credentials_for(&verb.cluster, Secret::new(""));
@@ -139,7 +144,10 @@ impl Agent {
 
     pub(crate) async fn check_target(&self, verb: CheckTarget, _: &Act) -> Result<Vec<String>> {
         let target = Target { user: &verb.names.user, database: verb.names.database.as_deref(), settings: &verb.settings };
-        self.engine(&verb.facts.engine)?.suits(&verb.facts, &target)
+        self.engine(&verb.facts.engine)?
+            .abilities()
+            .backups
+            .map_or(Ok(vec![]), |backups| backups.check_restore_target(&verb.facts, &target))
     }
 
     pub(crate) async fn find_port(&self, verb: FindPort, _: &Act) -> Result<FoundPort> {
@@ -177,23 +185,29 @@ impl Agent {
     }
 }
 
+/// The user of every cluster, unless it is named after the cluster.
+fn fixed_user(engine: &dyn Engine) -> Option<String> {
+    let cluster = ClusterName::parse("any-cluster").ok()?;
+    Some(engine.abilities().accounts?.credentials_for(&cluster, Secret::new("")).user).filter(|user| *user != cluster.identifier())
+}
+
 fn facts(engine: &dyn Engine) -> EngineFacts {
     let info = engine.info();
     EngineFacts {
         chunking: info.chunking,
         url_scheme: info.url_scheme.into(),
         tls_url: info.tls_url.into(),
-        login_note: engine.login_note().map(Into::into),
-        multi_host_options: engine.multi_host_options().map(Into::into),
-        transaction_bytes: engine.failover().and_then(|failover| failover.transaction_bytes()),
+        login_note: info.login_note.map(Into::into),
+        multi_host_options: info.multi_host_options.map(Into::into),
+        position_unit: info.position_unit,
         download_extension: info.download_extension.into(),
-        consistent: engine.consistency().is_some(),
-        votes: engine.multi_primary().is_some_and(|members| members.begins_alone().is_none()),
-        questions: engine.assertion_queries().map(|q| q.form().to_string()),
-        clients: engine.clients(),
-        pinned: engine.is_pinned(),
-        reads_backups_of: engine.reads_backups_of().iter().map(|name| name.to_string()).collect(),
-        keeps: engine.attached().and_then(|attached| attached.keeps()),
+        consistent: engine.abilities().consistency.is_some(),
+        votes: engine.abilities().multi_primary.is_some_and(|members| members.bootstrap().is_none()),
+        questions: engine.abilities().assertion_queries.map(|q| q.form().to_string()),
+        clients: info.clients,
+        pinned: info.is_pinned,
+        reads_backups_of: info.reads_backups_of.iter().map(|name| name.to_string()).collect(),
+        keeps: engine.abilities().attached.and_then(|attached| attached.keeps()),
     }
 }
 
@@ -219,14 +233,14 @@ fn find_port(address: IpAddr, wished: u16) -> Result<FoundPort> {
     }
     let by = holder.map(|h| format!(" ({wished} by {h})")).unwrap_or_default();
     let last = wished.saturating_add(PORTS_TRIED);
-    Err(Error::conflict("port_in_use", format!("every port from {wished} to {last} at {address} is in use{by}; choose another one")))
+    Err(Error::conflict(ErrorCode::PortInUse, format!("every port from {wished} to {last} at {address} is in use{by}; choose another one")))
 }
 
 fn unusable(address: IpAddr, port: u16, e: &std::io::Error) -> Error {
     match e.kind() {
         ErrorKind::AddrNotAvailable => Error::invalid("address", format!("{address} is not an address of this host")),
         ErrorKind::PermissionDenied => Error::invalid("port", format!("only root can open port {port}; choose a port above 1023")),
-        _ => Error::failed("port", format!("{address} port {port} cannot be opened: {e}")),
+        _ => Error::failed(ErrorCode::Port, format!("{address} port {port} cannot be opened: {e}")),
     }
 }
 

@@ -4,7 +4,7 @@ use crate::{
     agent::{Act, Agent},
     host::files::blocking,
 };
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use mainstay_rpc::verbs::{AdmitDirectory, Done};
 use std::path::{Path, PathBuf};
 
@@ -20,7 +20,7 @@ impl Agent {
 
 fn admit(asked: &AdmitDirectory, data_dir: &Path) -> Result<()> {
     let (path, shown) = (real(&asked.path), asked.path.display());
-    let refuse = |why: String| Err(Error::invalid("path", why).with_code("path_not_allowed"));
+    let refuse = |why: String| Err(Error::invalid("path", why).with_code(ErrorCode::PathNotAllowed));
     let own = real(data_dir);
     if overlap(&path, &own) && !below(&path, &own.join(STORAGES)) {
         return refuse(format!("{shown} contains Mainstay's own files or is inside their directory; choose a separate folder for backups"));
@@ -78,7 +78,7 @@ mod tests {
                 roots: roots.iter().map(|r| at(r)).collect(),
                 taken: taken.iter().map(|t| at(t)).collect(),
             };
-            admit(&asked, &at("data")).err().map(|e| e.code)
+            admit(&asked, &at("data")).err().map(|e| e.code.to_string())
         };
         // Without roots, as for an administrator, every directory except Mainstay's own is allowed.
         for good in ["elsewhere/new", "disk/link/x", "data/storages/second"] {

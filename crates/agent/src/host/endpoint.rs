@@ -5,10 +5,13 @@ use crate::{
     host::files::blocking,
 };
 use async_trait::async_trait;
-use mainstay_drivers::runtime::{InstanceId, InstanceSpec, InstanceState, Runtime, Signal};
+use mainstay_drivers::{
+    engine::WireProtocol,
+    runtime::{InstanceId, InstanceSpec, InstanceState, Runtime, Signal},
+};
 use mainstay_gateway::Client;
 use mainstay_model::{
-    ClusterId, NodeId, Result,
+    ClusterId, ErrorCode, NodeId, Result,
     fleet::{TunnelProblems, Tunnels},
     leader::Gate,
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
@@ -62,17 +65,17 @@ impl Endpoint for Gateway {
 
 impl Agent {
     pub(crate) async fn set_route(&self, verb: SetRoute, _: &Act) -> Result<RouteStatus> {
-        self.guard_ports(&verb.route, &verb.engine).await;
+        self.guard_ports(&verb.route).await;
         let engine = self.engine(&verb.engine).ok();
-        let told_to_all = engine.and_then(|engine| engine.told_to_all());
-        let refusal = engine.map(|engine| engine.refusal(NOT_ALLOWED)).unwrap_or_default();
-        let protocol = engine.and_then(|engine| engine.sessions()).map(|_| verb.engine.clone());
+        let wire = engine.map_or(WireProtocol::PLAIN, |engine| engine.info().wire);
+        let (told_to_all, refusal) = (wire.cancel_request_code, (wire.refusal)(NOT_ALLOWED));
+        let protocol = engine.and_then(|engine| engine.abilities().sessions).map(|_| verb.engine.clone());
         let unpooled = verb.route.pooled.is_none().then(|| verb.route.cluster.clone());
         let first_node = verb.route.nodes.first().map(|node| node.listen.clone());
         let status = self.lead_by(ClusterRoute { told_to_all, refusal, protocol, ..verb.route }).await?;
         if first_node.is_some_and(|listen| !status.listens.contains(&listen)) {
             let sentence = "the gateway is of an older version and has no endpoints for single nodes; end it: it starts again by itself";
-            return Err(mainstay_model::Error::conflict("old_gateway", sentence));
+            return Err(mainstay_model::Error::conflict(ErrorCode::OldGateway, sentence));
         }
         if let Some(cluster) = unpooled {
             self.remove_pooler(&cluster).await?;
@@ -81,7 +84,7 @@ impl Agent {
     }
 
     pub(crate) async fn session_verifiers(&self, verb: SessionVerifiers, _: &Act) -> Result<Option<Verifiers>> {
-        let Some(sessions) = self.engine(&verb.plan.engine)?.sessions() else { return Ok(None) };
+        let Some(sessions) = self.engine(&verb.plan.engine)?.abilities().sessions else { return Ok(None) };
         sessions.verifiers(&self.node(&verb.plan).await?).await.map(Some)
     }
 
@@ -127,6 +130,7 @@ pub async fn ensure_gateway(runtime: &dyn Runtime, exe: PathBuf, data_dir: &Path
         offline: false,
         background: false,
         lock_files: vec![],
+        sandbox: None,
     };
     runtime.ensure(&id, &spec).await.map(drop)
 }

@@ -9,31 +9,38 @@ use crate::{
         files::read_json,
         installation::Installation,
         owner::{Owner, is_root},
+        users,
     },
 };
 use mainstay_drivers::runtime::{Exec, ExecOutput, Runtime};
-use mainstay_model::{AllowEntry, ClusterId, Error, Result, route::ClusterRoute};
+use mainstay_model::{AllowEntry, ClusterId, Error, ErrorCode, Result, route::ClusterRoute};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     fmt::Write,
     net::{IpAddr, Ipv4Addr},
+    os::unix::fs::MetadataExt,
     path::Path,
-    time::Duration,
 };
 
 const PROGRAMS: [&str; 3] = ["/usr/sbin/nft", "/sbin/nft", "/usr/bin/nft"];
 
 impl Agent {
     /// If this is not possible, the endpoint still checks the allow list.
-    pub(crate) async fn guard_ports(&self, route: &ClusterRoute, engine: &str) {
+    pub(crate) async fn guard_ports(&self, route: &ClusterRoute) {
         let guarded = async {
             let table = table(&self.installation, &route.cluster);
-            let script = if route.allow_list.is_empty() { removal(&table) } else { self.rules(&table, route, engine).await? };
+            let script = if route.allow_list.is_empty() { removal(&table) } else { self.rules(&table, route).await? };
             apply(&*self.parts.runtime, script).await
         };
         if let Err(e) = guarded.await {
             tracing::warn!(cluster = %route.cluster, "the firewall rules for the nodes' own ports could not be set: {e}");
         }
+    }
+
+    /// For a user that the rules did not know yet. Without an allow list there is no table, and nothing to do.
+    pub(crate) async fn allow_user(&self, cluster: &ClusterId, user: &Owner) {
+        let rule = format!("insert rule inet {} node meta skuid {} accept\n", table(&self.installation, cluster), user.uid());
+        let _ = apply(&*self.parts.runtime, rule).await;
     }
 
     pub(crate) async fn free_ports(&self, cluster: &ClusterId) {
@@ -42,21 +49,17 @@ impl Agent {
         }
     }
 
-    async fn rules(&self, table: &str, route: &ClusterRoute, engine: &str) -> Result<String> {
+    async fn rules(&self, table: &str, route: &ClusterRoute) -> Result<String> {
         let (mut ports, mut users) = (vec![], BTreeSet::new());
         for plan in self.registry.all().into_iter().map(|r| r.plan).filter(|plan| plan.cluster == route.cluster) {
-            // Replicas connect to their primary as the engine's OS user.
-            let installed = self.installed(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
-            users.extend(Owner::of(installed.user.as_deref())?.map(|owner| owner.uid()));
+            // Replicas connect to their primary as the node's OS user.
+            users.extend(Owner::of(self.node(&plan).await?.installed.user.as_deref())?.map(|owner| owner.uid()));
             ports.push((plan.address, plan.port));
         }
         let far: Vec<_> = lock(&self.far_nodes).iter().filter(|far| far.cluster == route.cluster).map(|far| far.address).collect();
-        if !far.is_empty() || route.pooled.is_some() {
-            // For the pooler, and for a replica that is added here later.
-            for installed in self.installed_of(self.engine(engine)?.as_ref(), Duration::MAX).await {
-                users.extend(Owner::of(self.parts.engine_user.as_deref().or(installed.user.as_deref()))?.map(|owner| owner.uid()));
-            }
-        }
+        users.extend(users::ALL.iter().filter_map(|runs| self.own_user(&route.cluster, *runs)).map(|owner| owner.uid()));
+        users.extend(Owner::of(self.parts.engine_user.as_deref())?.map(|owner| owner.uid()));
+        users.extend(self.pooler_dir(&route.cluster).metadata().ok().map(|dir| dir.uid()).filter(|uid| *uid != 0));
         ports.extend(far.iter().map(|address| (address.ip(), address.port())));
         let inner = route.pooled.iter().flat_map(|pooled| [&pooled.pooler, &pooled.back]);
         ports.extend(inner.filter_map(|at| Some((at.host.parse::<IpAddr>().ok()?, at.port))));
@@ -109,7 +112,7 @@ fn rules(table: &str, ports: &[(IpAddr, u16)], users: &BTreeSet<u32>, allowed: &
 
 async fn apply(runtime: &dyn Runtime, script: String) -> Result<()> {
     match nft(runtime, vec!["-f".into(), "-".into()], script).await? {
-        Some(out) if out.status != 0 => Err(Error::failed("nft", format!("nft: {}", out.stderr.trim()))),
+        Some(out) if out.status != 0 => Err(Error::failed(ErrorCode::Nft, format!("nft: {}", out.stderr.trim()))),
         _ => Ok(()),
     }
 }
@@ -118,16 +121,7 @@ async fn apply(runtime: &dyn Runtime, script: String) -> Result<()> {
 async fn nft(runtime: &dyn Runtime, args: Vec<String>, input: String) -> Result<Option<ExecOutput>> {
     let program = PROGRAMS.iter().map(Path::new).find(|path| path.exists());
     let Some(program) = program.filter(|_| is_root()) else { return Ok(None) };
-    let exec = Exec {
-        program: program.into(),
-        args,
-        env: BTreeMap::new(),
-        working_dir: "/".into(),
-        user: None,
-        stdin: input.into_bytes(),
-        timeout: Duration::from_secs(10),
-        background: false,
-    };
+    let exec = Exec { stdin: input.into_bytes(), ..Exec::new(program.into(), args) };
     runtime.exec(exec).await.map(Some)
 }
 

@@ -5,7 +5,7 @@
 use crate::{agent::Agent, backup::pipe::lock};
 use futures::{StreamExt, stream::FuturesUnordered};
 use mainstay_gateway::boot_time;
-use mainstay_model::fleet::HEALTH_PORT;
+use mainstay_model::{ErrorCode, fleet::HEALTH_PORT};
 use mainstay_rpc::verbs::CoversFirstHost;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use tokio::{
@@ -66,8 +66,9 @@ impl Agent {
         }
         // Without a majority of etcd, hosts that reach each other still serve. A refusal is an answer too.
         let peers: Vec<_> = lock(&self.leads.peers).values().cloned().collect();
-        let ask =
-            |peer: mainstay_rpc::Agent| async move { !peer.look(&CoversFirstHost {}).await.is_err_and(|e| e.code == "agent_unreachable") };
+        let ask = |peer: mainstay_rpc::Agent| async move {
+            !peer.look(&CoversFirstHost {}).await.is_err_and(|e| e.code == ErrorCode::AgentUnreachable)
+        };
         let answers = peers.into_iter().map(ask).collect::<FuturesUnordered<_>>().any(std::future::ready);
         if timeout(TIMEOUT, answers).await == Ok(true) { Ok(()) } else { Err("this host reaches no other host") }
     }

@@ -1,7 +1,7 @@
 //! The identity of this installation: its ID and its block of loopback addresses.
 
 use crate::host::files::{read_json, write_json};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use serde::{Deserialize, Serialize};
 use std::{
     net::{Ipv4Addr, TcpListener},
@@ -38,7 +38,7 @@ fn draw_block() -> Result<Ipv4Addr> {
             return Ok(Ipv4Addr::new(127, a, b, 0));
         }
     }
-    Err(Error::failed("no_loopback_block", "no free loopback address block from 127.64.0.0 to 127.127.255.0 was found on this host"))
+    Err(Error::failed(ErrorCode::NoLoopbackBlock, "no free loopback address block from 127.64.0.0 to 127.127.255.0 was found on this host"))
 }
 
 /// Blocks below 127/8 with listening sockets, from the kernel's table.

@@ -5,7 +5,7 @@ use mainstay_drivers::{
     engine::{Need, Resource, Share},
     runtime::HostFacts,
 };
-use mainstay_model::{Error, Result, amount::about, engine::RecommendedSetting, size_plan::SizePlan};
+use mainstay_model::{Error, ErrorCode, Result, amount::about, engine::RecommendedSetting, size_plan::SizePlan};
 use mainstay_rpc::verbs::{CheckSettings, Done, RecommendSettings, ShowSettings};
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ fn fits(need: &Need, host: &HostFacts, settings: &BTreeMap<String, String>) -> R
         about(most),
     );
     let first = need.settings.iter().find(|name| settings.contains_key(**name)).copied().unwrap_or_default();
-    Err(Error::invalid(&format!("settings.{first}"), sentence).with_code("machine_too_small"))
+    Err(Error::invalid(&format!("settings.{first}"), sentence).with_code(ErrorCode::MachineTooSmall))
 }
 
 #[cfg(test)]

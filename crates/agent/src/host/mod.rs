@@ -15,4 +15,5 @@ pub mod network;
 pub mod owner;
 pub mod pooler;
 pub mod report;
+pub(crate) mod users;
 pub mod watcher;

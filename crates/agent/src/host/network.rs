@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_gateway::{Foreign, Identity, Role};
-use mainstay_model::{Error, HostId, Kind, Result, fleet::TunnelProblems, leader::EtcdLogin};
+use mainstay_model::{Error, ErrorCode, HostId, Kind, Result, fleet::TunnelProblems, leader::EtcdLogin};
 use mainstay_rpc::{
     Dial, Io,
     verbs::{Done, SetCertificate, SetStandby, SetTunnels},
@@ -69,7 +69,7 @@ impl Agent {
                 "the gateway was started by an older version of Mainstay and cannot connect hosts or listen on a floating address; end it \
                  with `kill {pid}`, which closes the open connections of clients. It starts again by itself"
             );
-            return Err(Error::conflict("gateway_version", sentence));
+            return Err(Error::conflict(ErrorCode::GatewayVersion, sentence));
         }
         let problems = set?;
         *lock(&self.far_nodes) = verb.tunnels.far.into_iter().filter(|far| !problems.contains_key(&far.address)).collect();

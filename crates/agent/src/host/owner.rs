@@ -1,7 +1,9 @@
-//! The OS user that owns a node's files. With root rights, engines run as their package's user and own their files.
+//! The OS user that owns a node's files. With root rights, engines run as a [user of their own](super::users) and own their files.
 //! Otherwise everything belongs to Mainstay's own user.
 
-use mainstay_model::{Error, Result};
+use mainstay_drivers::files;
+use mainstay_model::{Error, ErrorCode, Result};
+use nix::unistd::User;
 use rustix::fs::{Gid, Uid};
 use std::{os::unix::fs::MetadataExt, path::Path};
 
@@ -20,17 +22,28 @@ impl Owner {
     /// The user `name` if this process may change the owner of files, else `None`.
     pub fn of(name: Option<&str>) -> Result<Option<Owner>> {
         let Some(name) = name.filter(|_| is_root()) else { return Ok(None) };
-        let users = std::fs::read_to_string("/etc/passwd").map_err(|e| Error::from(e).context("/etc/passwd"))?;
-        users.lines().find_map(|line| Owner::parse(line, name)).map(Some).ok_or_else(|| missing(name))
+        Owner::find(name).map(Some).ok_or_else(|| missing(name))
     }
 
-    fn parse(line: &str, name: &str) -> Option<Owner> {
-        let mut fields = line.split(':');
-        if fields.next()? != name {
-            return None;
+    pub fn find(name: &str) -> Option<Owner> {
+        User::from_name(name).ok()?.map(|user| Owner { name: user.name, uid: user.uid.as_raw(), gid: user.gid.as_raw() })
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// For a directory whose parent no engine can change.
+    pub fn owns(&self, dir: &Path) -> bool {
+        dir.symlink_metadata().is_ok_and(|found| found.uid() == self.uid)
+    }
+
+    /// Gives this user a directory with its content, unless the directory itself is that user's. Can be repeated.
+    pub fn take(&self, dir: &Path) -> Result<()> {
+        if self.owns(dir) || !files::exists(dir) {
+            return Ok(());
         }
-        let mut ids = fields.skip(1).map(str::parse::<u32>);
-        Some(Owner { name: name.into(), uid: ids.next()?.ok()?, gid: ids.next()?.ok()? })
+        files::chown_all(dir, self.uid, self.gid).map_err(|e| Error::from(e).context(dir.display()))
     }
 
     pub fn uid(&self) -> u32 {
@@ -70,7 +83,7 @@ impl Owner {
             dir.display(),
             quoted(dir)
         );
-        Error::new(mainstay_model::Kind::Forbidden, "unreachable_directory", sentence)
+        Error::new(mainstay_model::Kind::Forbidden, ErrorCode::UnreachableDirectory, sentence)
     }
 }
 
@@ -93,13 +106,6 @@ fn quoted(path: &Path) -> String {
 mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt;
-
-    #[test]
-    fn a_user_is_read_from_its_line() {
-        let line = "postgres:x:105:113:PostgreSQL administrator,,,:/var/lib/postgresql:/bin/bash";
-        assert_eq!(Owner::parse(line, "postgres"), Some(Owner { name: "postgres".into(), uid: 105, gid: 113 }));
-        assert_eq!(Owner::parse(line, "post"), None);
-    }
 
     #[test]
     fn a_shut_parent_is_named_with_the_command_that_opens_it() {

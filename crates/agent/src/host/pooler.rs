@@ -3,15 +3,18 @@
 
 use crate::{
     agent::{Act, Agent},
-    host::files::{blocking, own_dir},
+    host::{
+        files::{blocking, own_dir},
+        users::Runs,
+    },
     node::volumes::remove_tree,
 };
 use mainstay_drivers::{
     pooler::Pooler,
     progress::Progress,
-    runtime::{InstanceId, InstanceState},
+    runtime::{InstanceId, InstanceSpec, InstanceState},
 };
-use mainstay_model::{ClusterId, Error, Result, Secret, cluster::SocketAddress};
+use mainstay_model::{ClusterId, Error, ErrorCode, Result, Secret, cluster::SocketAddress};
 use mainstay_rpc::verbs::{CheckPooler, Done, KeepPooler, PoolerUsers};
 use std::{path::PathBuf, time::Duration};
 use tokio::{net::TcpStream, time::sleep};
@@ -28,11 +31,12 @@ impl Agent {
     fn pooler(&self, engine: &str) -> Result<&dyn Pooler> {
         let engine = self.engine(engine)?;
         engine
-            .pooler()
-            .ok_or_else(|| Error::conflict("no_pooler", format!("{} has no connection pooling in Mainstay", engine.info().title)))
+            .abilities()
+            .pooler
+            .ok_or_else(|| Error::conflict(ErrorCode::NoPooler, format!("{} has no connection pooling in Mainstay", engine.info().title)))
     }
 
-    fn pooler_dir(&self, cluster: &ClusterId) -> PathBuf {
+    pub(crate) fn pooler_dir(&self, cluster: &ClusterId) -> PathBuf {
         self.parts.data_dir.join("poolers").join(cluster.as_str())
     }
 
@@ -50,30 +54,45 @@ impl Agent {
         let status = self.parts.endpoint.statuses().await?.remove(verb.cluster.as_str());
         if !status.is_some_and(|status| status.listens.contains(&verb.pooling.route.back)) {
             let sentence = "the gateway has no pooled port yet; if this lasts after an upgrade of Mainstay, end the gateway: it starts again by itself";
-            return Err(Error::conflict("no_pooled_route", sentence));
+            return Err(Error::conflict(ErrorCode::NoPooledRoute, sentence));
         }
         let pooler = self.pooler(&verb.engine)?;
-        let user = self.installed(self.engine(&verb.engine)?.as_ref(), &verb.version).await?.user;
+        let shared = self.installed(self.engine(&verb.engine)?.as_ref(), &verb.version).await?.user;
         let (program, mut files) = (pooler.program(&self.parts.engine_dirs)?, pooler.files(&dir, &verb.pooling, verb.users.as_ref()));
         let all = self.parts.data_dir.join("poolers");
         let files = blocking(move || {
-            files.retain(|file| std::fs::read(&file.path).ok().as_ref() != Some(&file.content));
+            files.retain(|file| mainstay_drivers::files::read(&file.path).ok().as_ref() != Some(&file.content));
             own_dir(&all, 0o711).map(|()| files)
         });
         let (changed, runs) = (files.await?, runtime.inspect(&id).await?.state == InstanceState::Running);
         if runs && changed.is_empty() {
             return Ok(Done {});
         }
+        let user = self.pooler_user(&verb.cluster, shared, runs).await?;
         runtime.put_dir(user.as_deref(), &dir, 0o700).await?;
         runtime.put_files(user.as_deref(), changed).await?;
         if runs {
             return runtime.reload(&id).await.map(|()| Done {});
         }
-        runtime.ensure(&id, &pooler.spec(program, &dir, user, self.parts.data_dir.join(format!("agent/{id}.log")))).await?;
+        let spec = pooler.spec(program, &dir, user, self.parts.data_dir.join(format!("agent/{id}.log")));
+        runtime.ensure(&id, &InstanceSpec { sandbox: self.sandbox(), ..spec }.with_access(&dir)).await?;
         match listens(&verb.pooling.route.pooler).await {
             true => Ok(Done {}),
-            false => Err(Error::failed("pooler_down", format!("the pooler does not start: {}", runtime.logs(&id, 1).await?.concat()))),
+            false => {
+                Err(Error::failed(ErrorCode::PoolerDown, format!("the pooler does not start: {}", runtime.logs(&id, 1).await?.concat())))
+            }
         }
+    }
+
+    /// One that an earlier version started keeps the package's user until it starts again.
+    async fn pooler_user(&self, cluster: &ClusterId, shared: Option<String>, runs: bool) -> Result<Option<String>> {
+        let dir = self.pooler_dir(cluster);
+        let Some(shared) = self.replaceable(shared.as_deref()).filter(|shared| !(runs && shared.owns(&dir))) else { return Ok(shared) };
+        let created = self.create_user(cluster, Runs::Pooler).await;
+        let owner =
+            created.inspect_err(|e| tracing::warn!("the pooler of {cluster} runs as the user {}: {e}", shared.name())).unwrap_or(shared);
+        self.allow_user(cluster, &owner).await;
+        blocking(move || owner.take(&dir).map(|()| Some(owner.name().into()))).await
     }
 
     pub(crate) async fn remove_pooler(&self, cluster: &ClusterId) -> Result<()> {
@@ -84,7 +103,9 @@ impl Agent {
         let _held = self.locks.hold(id.0.clone(), &Progress::default()).await?;
         self.parts.runtime.remove(&id).await?;
         let log = self.parts.data_dir.join(format!("agent/{id}.log"));
-        blocking(move || crate::host::files::remove_file(&log).and_then(|()| if dir.exists() { remove_tree(&dir) } else { Ok(()) })).await
+        blocking(move || crate::host::files::remove_file(&log).and_then(|()| if dir.exists() { remove_tree(&dir) } else { Ok(()) }))
+            .await?;
+        self.delete_users(cluster, &[Runs::Pooler]).await
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
 use mainstay_drivers::runtime::{InstanceId, InstanceSpec, InstanceState, Signal, StopMode};
 use mainstay_gateway::Identity;
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     leader::{ETCD_PEER_PORT, ETCD_PORT},
 };
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
@@ -80,7 +80,7 @@ impl Agent {
         Ok(InstanceSpec {
             program: self
                 .etcd_program()
-                .ok_or_else(|| Error::conflict("no_etcd", "etcd is not installed; install the package etcd-server"))?,
+                .ok_or_else(|| Error::conflict(ErrorCode::NoEtcd, "etcd is not installed; install the package etcd-server"))?,
             args,
             env: Default::default(),
             working_dir: self.parts.data_dir.clone(),
@@ -92,6 +92,7 @@ impl Agent {
             offline: false,
             background: false,
             lock_files: vec![],
+            sandbox: None,
         })
     }
 }

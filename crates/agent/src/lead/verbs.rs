@@ -8,7 +8,7 @@ use crate::{
 use mainstay_coordination::{Etcd, Kept, Lead, Work};
 use mainstay_gateway::boot_time;
 use mainstay_model::{
-    ClusterId, Error, HostId, NodeId, Result,
+    ClusterId, Error, ErrorCode, HostId, NodeId, Result,
     leader::{Key, Members, Phase, Replication, Sealed, Versioned},
 };
 use mainstay_rpc::verbs::{
@@ -33,7 +33,7 @@ impl Agent {
             (lock(&self.leads.setup).clone(), Setup { own: Some(verb.own), coordination: verb.coordination, login: verb.login });
         if setup.coordination.life < before.coordination.life && setup.coordination.has_etcd() {
             let sentence = "etcd was rebuilt after the time that Mainstay's own database is from; run `mainstay coordination rebuild`";
-            return Err(Error::conflict("stale_generation", sentence));
+            return Err(Error::conflict(ErrorCode::StaleGeneration, sentence));
         }
         setup.coordination.life = setup.coordination.life.max(before.coordination.life);
         if setup.coordination.life == before.coordination.life {
@@ -108,7 +108,7 @@ impl Agent {
             match Instant::now() >= deadline {
                 true if members.replication == Replication::Strict => {
                     return Err(Error::unavailable(
-                        "mode_not_in_force",
+                        ErrorCode::ModeNotInForce,
                         "the primary does not wait for a replica yet, so no client is let in",
                     ));
                 }
@@ -129,14 +129,17 @@ impl Agent {
 
     pub(crate) async fn check_etcd(&self, _: CheckEtcd, _: &Act) -> Result<EtcdHealth> {
         let (names, etcd) = (lock(&self.leads.setup).coordination.members(), lock(&self.leads.etcd).clone());
-        let mut health = EtcdHealth { is_installed: self.etcd_program().is_some(), members: BTreeMap::new(), silence: None, doubt: None };
+        let mut health = EtcdHealth { is_installed: self.etcd_program().is_some(), ..EtcdHealth::default() };
         if let Some(etcd) = &etcd {
             let ask = |member| async move { Ok::<_, Error>((etcd.health(member).await?, etcd.doubt(member).await).1) };
             for (name, answer) in names.iter().zip(futures::future::join_all((0..names.len()).map(ask)).await) {
                 health.members.insert(name.clone(), answer.is_ok());
                 match answer {
                     Ok(doubt) => health.doubt = health.doubt.or(doubt),
-                    Err(e) => health.silence = health.silence.or(e.inside),
+                    Err(e) => {
+                        (health.is_set_back, health.silence) =
+                            (health.is_set_back || e.code == ErrorCode::EtcdSetBack, health.silence.or(e.inside))
+                    }
                 }
             }
         }
@@ -144,7 +147,9 @@ impl Agent {
     }
 
     fn etcd(&self) -> Result<Arc<Etcd>> {
-        lock(&self.leads.etcd).clone().ok_or_else(|| Error::unavailable("etcd_unreachable", "etcd is being rebuilt; try again in a moment"))
+        lock(&self.leads.etcd)
+            .clone()
+            .ok_or_else(|| Error::unavailable(ErrorCode::EtcdUnreachable, "etcd is being rebuilt; try again in a moment"))
     }
 
     /// Replaces the key by what `change` makes of it, unless that is `None`. Returns the key as it is then.
@@ -156,7 +161,7 @@ impl Agent {
             let revision = etcd.replace(cluster, before.map_or(0, |before| before.revision), &key).await?;
             revision
                 .map(|revision| Some(Versioned { revision, key }))
-                .ok_or_else(|| Error::unavailable("key_changed", "the primary is changing"))
+                .ok_or_else(|| Error::unavailable(ErrorCode::KeyChanged, "the primary is changing"))
         };
         let mut done = attempt().await;
         for _ in 1..TRIES {
@@ -178,7 +183,7 @@ impl Agent {
             }
         }
         let local = self.leads.local(&verb.node).filter(|_| self.registry.get(&verb.node).is_ok_and(|record| !record.fenced));
-        let local = local.ok_or_else(|| Error::unavailable("no_member", "the primary takes no part in failover yet"))?;
+        let local = local.ok_or_else(|| Error::unavailable(ErrorCode::NoMember, "the primary takes no part in failover yet"))?;
         let first = |before: Option<&Key>| Key::led_by(&verb.node, before.map_or(0, |key| key.epoch) + 1, verb.replication);
         self.change_key(&local.cluster, |before| before.is_none_or(|key| key.paused).then(|| first(before))).await
     }

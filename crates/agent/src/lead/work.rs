@@ -7,7 +7,7 @@ use crate::{
 use mainstay_coordination::{Engine, Look, Sign, Work};
 use mainstay_drivers::{engine::Upstream, progress::Progress, runtime::StopMode, synchronous::Watch};
 use mainstay_model::{
-    Error, NodeId, Result,
+    Error, ErrorCode, NodeId, Result,
     leader::{MemberNode, Members},
     node::{EngineState, NodeRole, Position},
 };
@@ -74,7 +74,7 @@ impl Agent {
             }
             _ => Engine::Unknown,
         };
-        if let Some(able) = self.engine(&record.plan.engine)?.synchronous().filter(|_| engine == Engine::Primary) {
+        if let Some(able) = self.engine(&record.plan.engine)?.abilities().synchronous.filter(|_| engine == Engine::Primary) {
             let watch = brief(able.watch(&self.node(&record.plan).await?)).await?;
             return by_watch(watched.insert((watch, Instant::now())).0.as_ref()).await;
         }
@@ -109,7 +109,7 @@ impl Agent {
                 let before = if_cut_off().await;
                 tokio::time::sleep(Duration::from_millis(40)).await;
                 let Some(before) = before else { continue };
-                let now = match engine.synchronous() {
+                let now = match engine.abilities().synchronous {
                     Some(able) => able.received(&self.node(&record.plan).await?).await.ok(),
                     None => if_cut_off().await,
                 };
@@ -147,9 +147,9 @@ impl Agent {
             }
             Work::WaitFor(nodes) => {
                 let replicas = some(&|other| nodes.contains(other));
-                let Some(able) = self.engine(&plan.engine)?.synchronous() else { return Ok(0) };
+                let Some(able) = self.engine(&plan.engine)?.abilities().synchronous else { return Ok(0) };
                 if replicas.len() != nodes.len() {
-                    return Err(Error::conflict("unknown_node", "a replica that is to confirm writes is no node of the cluster"));
+                    return Err(Error::conflict(ErrorCode::UnknownNode, "a replica that is to confirm writes is no node of the cluster"));
                 }
                 return Ok(able.wait_for_one_of(&self.node(&plan).await?, &replicas).await?.bytes);
             }

@@ -1,8 +1,12 @@
 //! Clusters that run without Mainstay. Their one node has no process.
 
 use crate::agent::{Act, Agent};
-use mainstay_drivers::{attached::Attached, engine::NodePlan};
-use mainstay_model::{Error, Result, backup::RestoreStep};
+use mainstay_drivers::{
+    attached::Attached,
+    engine::{Node, NodePlan},
+    runtime::FileSpec,
+};
+use mainstay_model::{Error, ErrorCode, Result, backup::RestoreStep};
 use mainstay_rpc::verbs::{Done, ExamineAttached, RestoreSteps};
 
 impl Agent {
@@ -13,7 +17,7 @@ impl Agent {
     fn attached(&self, engine: &str) -> Result<&dyn Attached> {
         let engine = self.engine(engine)?;
         let sentence = || format!("Mainstay restores {} itself; use `mainstay restore run`", engine.info().title);
-        engine.attached().ok_or_else(|| Error::conflict("not_attached", sentence()))
+        engine.abilities().attached.ok_or_else(|| Error::conflict(ErrorCode::NotAttached, sentence()))
     }
 
     pub(crate) async fn examine_attached(&self, verb: ExamineAttached, _: &Act) -> Result<Done> {
@@ -30,4 +34,9 @@ impl Agent {
             tracing::warn!("{} is removed, although an interrupted backup of it could not be ended: {e}", plan.cluster_name);
         }
     }
+}
+
+/// An empty directory would count as lost data.
+pub(crate) async fn prepare_notes(node: &Node) -> Result<()> {
+    node.put_files(vec![FileSpec { path: node.paths.data.join("attached"), content: vec![], mode: 0o600 }]).await
 }

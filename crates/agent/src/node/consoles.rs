@@ -7,7 +7,7 @@ pub(crate) mod session;
 mod tests;
 
 use mainstay_drivers::console::Interrupter;
-use mainstay_model::{Error, Kind, NodeId, Result};
+use mainstay_model::{Error, ErrorCode, Kind, NodeId, Result};
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicU64},
@@ -47,7 +47,7 @@ impl Consoles {
     }
 
     pub(crate) fn get(&self, id: &str) -> Result<Open> {
-        let gone = || Error::new(Kind::NotFound, "console_ended", "the terminal was closed");
+        let gone = || Error::new(Kind::NotFound, ErrorCode::ConsoleEnded, "the terminal was closed");
         self.all().get(id).cloned().ok_or_else(gone)
     }
 
@@ -56,12 +56,12 @@ impl Consoles {
         if all.len() >= MOST {
             return Err(Error::new(
                 Kind::TooMany,
-                "too_many_terminals",
+                ErrorCode::TooManyTerminals,
                 format!("{MOST} terminals are open on this host, the maximum; close one first"),
             ));
         }
         if all.contains_key(id) {
-            return Err(Error::conflict("console_exists", "a terminal with this id is already open"));
+            return Err(Error::conflict(ErrorCode::ConsoleExists, "a terminal with this id is already open"));
         }
         all.insert(id.into(), open);
         Ok(Listed { consoles: self, id: id.into() })

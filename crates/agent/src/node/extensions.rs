@@ -5,14 +5,14 @@ use crate::{
     node::lifecycle::Entry,
 };
 use mainstay_drivers::engine::Extensions;
-use mainstay_model::{Error, Result, engine::Extension};
+use mainstay_model::{Error, ErrorCode, Result, engine::Extension};
 use mainstay_rpc::verbs::{Done, ListExtensions, SetExtension};
 
 impl Agent {
     fn extensions(&self, engine: &str) -> Result<&dyn Extensions> {
         let engine = self.engine(engine)?;
-        let none = || Error::conflict("no_extensions", format!("{} does not support extensions", engine.info().title));
-        engine.extensions().ok_or_else(none)
+        let none = || Error::conflict(ErrorCode::NoExtensions, format!("{} does not support extensions", engine.info().title));
+        engine.abilities().extensions.ok_or_else(none)
     }
 
     pub(crate) async fn list_extensions(&self, verb: ListExtensions, _: &Act) -> Result<Vec<Extension>> {

@@ -3,8 +3,9 @@
 
 use crate::{
     agent::{Act, Agent},
-    host::{files, owner::Owner},
+    host::{files, owner::Owner, users::Runs},
     node::{
+        attached::prepare_notes,
         heartbeat::going_on,
         locks::Held,
         membership::Start,
@@ -14,16 +15,16 @@ use crate::{
     },
 };
 use mainstay_drivers::{
-    engine::{Configured, Exposure, Node, NodePlan, Service},
+    engine::{Configured, Exposure, Installed, Node, NodePlan, Service},
     runtime::{Instance, InstanceId, InstanceState, StopMode},
 };
 use mainstay_model::{
-    Error, NodeId, Result,
+    Error, ErrorCode, NodeId, Result,
     node::{NodeRole, Observed},
 };
 use mainstay_rpc::verbs::{
     BootstrapNode, ConfigureNode, Done, EnsureAccounts, FenceNode, JoinNode, LeaveNode, PrepareNode, ReclaimNode, RefuseClients,
-    ReleaseFence, RemoveNode, ResumeNode, StartNode, StopNode,
+    ReleaseFence, RemoveNode, ResumeNode, StartNode, StopNode, TakeOwnUser,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -70,10 +71,13 @@ impl Agent {
         let node = self.prepared(&verb.plan).await?;
         let engine = self.engine(&verb.plan.engine)?;
         if !self.registry.get(&verb.plan.id)?.initialised {
-            engine.bootstrap(&node).await?;
+            match self.is_attached(&node.plan) {
+                true => prepare_notes(&node).await?,
+                false => engine.server()?.bootstrap(&node).await?,
+            }
         }
         self.run_as(&node, act, Start::first_of(&verb.plan), is_ready).await?;
-        if let Some(accounts) = engine.accounts() {
+        if let Some(accounts) = engine.abilities().accounts {
             accounts.ensure(&node).await?;
         }
         self.registry.change(&verb.plan.id, |r| r.initialised = true).await?;
@@ -86,7 +90,7 @@ impl Agent {
         if !self.registry.get(id)?.initialised {
             self.clear_half_copy(id).await?;
             let node = self.prepared(&verb.plan).await?;
-            match verb.from.as_ref().zip(self.engine(&verb.plan.engine)?.backups().and_then(|backups| backups.seeds())) {
+            match verb.from.as_ref().zip(self.engine(&verb.plan.engine)?.abilities().backups.and_then(|backups| backups.seeds())) {
                 Some((host, seeds)) => self.seed_from(host, seeds, &node, &verb.upstream, &act.progress).await?,
                 None => self.join(&node, &verb.upstream, &act.progress).await?,
             }
@@ -100,7 +104,7 @@ impl Agent {
         if is_primary(&seen) {
             let sentence =
                 format!("{} has its own data and is not a replica of {}; move its data away first", verb.plan.name, verb.upstream.name);
-            return Err(Error::conflict("not_a_replica", sentence));
+            return Err(Error::conflict(ErrorCode::NotAReplica, sentence));
         }
         Ok(Done {})
     }
@@ -122,7 +126,7 @@ impl Agent {
         let seen = self.run(&node, act, is_ready).await?;
         // Of several primaries, each accepts writes as soon as the others let it, and no earlier.
         let may_resume = verb.plan.peers.is_none() && is_primary(&seen);
-        if let Some(failover) = self.engine(&verb.plan.engine)?.failover().filter(|_| may_resume) {
+        if let Some(failover) = self.engine(&verb.plan.engine)?.abilities().failover.filter(|_| may_resume) {
             failover.resume_writes(&node).await?;
         }
         Ok(Done {})
@@ -152,6 +156,23 @@ impl Agent {
         Ok(Done {})
     }
 
+    /// Only the node's directory changes here, which decides; the next start changes what is in it.
+    pub(crate) async fn take_own_user(&self, verb: TakeOwnUser, act: &Act) -> Result<Done> {
+        let (plan, _held) = (&verb.plan, self.enter(&verb.plan, act, Entry::Known).await?);
+        let installed = self.installed(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
+        let Some(shared) = self.replaceable(installed.user.as_deref()) else { return Ok(Done {}) };
+        if self.stays_shared(plan, &shared) && !self.runs(&plan.id).await? {
+            match self.create_users(plan).await {
+                Ok(owner) => {
+                    let root = self.volumes.own_root(plan)?;
+                    files::blocking(move || root.give_to(&owner)).await?;
+                }
+                Err(e) => tracing::warn!("{} keeps the user {}: {e}", plan.name, shared.name()),
+            }
+        }
+        Ok(Done {})
+    }
+
     /// Lets the database write its data to disk first, which may take long.
     pub(crate) async fn stop_cleanly(&self, instance: &InstanceId, act: &Act) -> Result<()> {
         let stop = self.parts.runtime.stop(instance, StopMode::Graceful);
@@ -162,7 +183,7 @@ impl Agent {
     async fn before_stop(&self, plan: &NodePlan) {
         let stopping = async {
             match self.runs(&plan.id).await? {
-                true => self.engine(&plan.engine)?.stopping(&self.node(plan).await?).await,
+                true => self.engine(&plan.engine)?.server()?.stopping(&self.node(plan).await?).await,
                 false => Ok(()),
             }
         };
@@ -214,8 +235,12 @@ impl Agent {
             self.markers.remove(&id, &label).await?;
         }
         let (volumes, record, node) = (self.volumes.clone(), self.registry.find(&id)?, id.clone());
+        let cluster = record.as_ref().map(|record| record.plan.cluster.clone());
         files::blocking(move || volumes.remove(&node, record.as_ref().map(|r| &r.plan))).await?;
         self.registry.remove(&id).await?;
+        if let Some(cluster) = cluster {
+            self.delete_users(&cluster, &[Runs::Nodes, Runs::Companion]).await?;
+        }
         Ok(Done {})
     }
 
@@ -224,7 +249,7 @@ impl Agent {
         let node = self.node(&verb.primary).await?;
         match verb.primary.peers {
             Some(_) => self.multi_primary(&node)?.leave(&node, &verb.leaving).await?,
-            None => self.engine(&verb.primary.engine)?.leave(&node, &verb.leaving).await?,
+            None => self.engine(&verb.primary.engine)?.replicas()?.leave(&node, &verb.leaving).await?,
         }
         Ok(Done {})
     }
@@ -242,7 +267,7 @@ impl Agent {
     pub(crate) async fn ensure_accounts(&self, verb: EnsureAccounts, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
-        if let Some(accounts) = self.engine(&verb.plan.engine)?.accounts() {
+        if let Some(accounts) = self.engine(&verb.plan.engine)?.abilities().accounts {
             accounts.ensure(&node).await?;
         }
         Ok(Done {})
@@ -251,7 +276,7 @@ impl Agent {
     pub(crate) async fn refuse_clients(&self, verb: RefuseClients, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
-        if let Some(accounts) = self.engine(&verb.plan.engine)?.accounts() {
+        if let Some(accounts) = self.engine(&verb.plan.engine)?.abilities().accounts {
             accounts.refuse_clients(&node).await?;
         }
         Ok(Done {})
@@ -268,7 +293,7 @@ impl Agent {
         if (&record.plan.cluster, &record.plan.engine) != (&plan.cluster, &plan.engine) {
             let sentence =
                 format!("node {} already belongs to cluster {} ({}) on this host", plan.id, record.plan.cluster_name, record.plan.engine);
-            return Err(Error::conflict("other_cluster", sentence));
+            return Err(Error::conflict(ErrorCode::OtherCluster, sentence));
         }
         if record.runs_with.is_none() && record.initialised {
             // Records of earlier versions do not have this.
@@ -325,10 +350,12 @@ impl Agent {
     /// The node as its engine needs it.
     pub(crate) async fn node(&self, plan: &NodePlan) -> Result<Node> {
         let installed = self.installed(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
+        let (user, isolation) = self.isolation(plan, installed.user);
         Ok(Node {
             plan: plan.clone(),
             paths: self.volumes.served(&plan.id),
-            installed,
+            installed: Installed { user, ..installed },
+            isolation,
             exposure: Exposure::Served,
             runtime: Arc::clone(&self.parts.runtime),
         })
@@ -336,6 +363,7 @@ impl Agent {
 
     /// The node, after its missing directories were created.
     pub(crate) async fn prepared(&self, plan: &NodePlan) -> Result<Node> {
+        self.ensure_users(plan).await?;
         let node = self.node(plan).await?;
         let owner = Owner::of(node.installed.user.as_deref())?;
         let initialised = self.registry.get(&plan.id)?.initialised;
@@ -350,7 +378,7 @@ impl Agent {
         refuse_fenced(&record)?;
         if !record.initialised {
             let sentence = format!("the database of {} is not complete: its setup did not finish", plan.name);
-            return Err(Error::conflict("not_initialised", sentence));
+            return Err(Error::conflict(ErrorCode::NotInitialised, sentence));
         }
         self.prepared(plan).await
     }
@@ -365,7 +393,7 @@ impl Agent {
         refuse_fenced(&self.registry.get(&node.plan.id)?)?;
         if !self.leads.may_run(&node.plan.id) {
             let sentence = format!("{} is not started until its host knows that no other node has become the primary", node.plan.name);
-            return Err(Error::unavailable("no_lease", sentence));
+            return Err(Error::unavailable(ErrorCode::NoLease, sentence));
         }
         self.registry.change(&node.plan.id, |r| r.wanted = Wanted::Running).await?;
         if self.is_attached(&node.plan) {
@@ -386,7 +414,7 @@ impl Agent {
         if instance.state == InstanceState::Running {
             return Ok(instance);
         }
-        self.parts.runtime.put_files(node.installed.user.as_deref(), service.files.clone()).await?;
+        node.put_files(service.files.clone()).await?;
         self.parts.runtime.ensure(id, &service.spec).await
     }
 
@@ -404,7 +432,7 @@ fn refuse_fenced(record: &Record) -> Result<()> {
         "{} is no longer the primary and may have writes that no other node has; rebuild it with `cluster resync`",
         record.plan.name
     );
-    Err(Error::conflict("fenced", sentence))
+    Err(Error::conflict(ErrorCode::Fenced, sentence))
 }
 
 /// The lock for work next to a node's live data, while the node runs.
@@ -430,5 +458,5 @@ fn refuse_stale(record: &Record, generation: i64) -> Result<()> {
         "a newer command for {name} was already run (generation {}); this one is outdated (generation {generation})",
         record.generation
     );
-    Err(Error::conflict("stale_generation", sentence))
+    Err(Error::conflict(ErrorCode::StaleGeneration, sentence))
 }

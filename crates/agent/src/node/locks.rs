@@ -2,7 +2,7 @@
 //! finds the work done.
 
 use mainstay_drivers::progress::Progress;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
@@ -63,7 +63,7 @@ impl Locks {
 
 /// The error of cancelled work.
 pub(crate) fn cancelled() -> Error {
-    Error::conflict("cancelled", "it was cancelled before it finished")
+    Error::conflict(ErrorCode::Cancelled, "it was cancelled before it finished")
 }
 
 impl Drop for Held<'_> {

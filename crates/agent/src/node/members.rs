@@ -10,7 +10,7 @@ use mainstay_drivers::{
     progress::Progress,
 };
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     node::{EngineState, Observed, Position},
 };
 use mainstay_rpc::verbs::{BeginCluster, Done, LastPosition, MayStop};
@@ -31,7 +31,7 @@ impl Agent {
         for peer in plan.peers.iter().flatten() {
             if self.runs(&peer.node).await? {
                 let sentence = format!("{} is running, so {} joins it and does not begin the cluster anew", peer.name, plan.name);
-                return Err(Error::conflict("member_runs", sentence));
+                return Err(Error::conflict(ErrorCode::MemberRuns, sentence));
             }
         }
         Ok(())
@@ -42,11 +42,11 @@ impl Agent {
         let node = self.complete(&verb.plan).await?;
         if self.runs(&verb.plan.id).await? {
             return Err(Error::conflict(
-                "node_runs",
+                ErrorCode::NodeRuns,
                 format!("{} is running; its last position is known once it is stopped", verb.plan.name),
             ));
         }
-        let alone = self.multi_primary(&node)?.begins_alone().ok_or_else(|| Error::internal("nodes that vote have no last position"))?;
+        let alone = self.multi_primary(&node)?.bootstrap().ok_or_else(|| Error::internal("nodes that vote have no last position"))?;
         alone.last_position(&node).await
     }
 
@@ -71,14 +71,14 @@ impl Agent {
     pub(crate) async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
         match node.plan.peers {
             Some(_) => self.multi_primary(node)?.join(node, upstream, progress).await,
-            None => self.engine(&node.plan.engine)?.join(node, upstream, progress).await,
+            None => self.engine(&node.plan.engine)?.replicas()?.join(node, upstream, progress).await,
         }
     }
 
     pub(crate) fn multi_primary(&self, node: &Node) -> Result<&dyn MultiPrimary> {
         let engine = self.engine(&node.plan.engine)?;
         let sentence = || format!("{} does not support several primaries", engine.info().title);
-        engine.multi_primary().ok_or_else(|| Error::conflict("no_multi_primary", sentence()))
+        engine.abilities().multi_primary.ok_or_else(|| Error::conflict(ErrorCode::NoMultiPrimary, sentence()))
     }
 }
 
@@ -87,7 +87,7 @@ fn may_be_missed(node: &str, seen: &Observed, purpose: StopFor) -> Result<bool> 
     if seen.state == EngineState::Unknown && !seen.missing && purpose != StopFor::Restart {
         let why = seen.detail.as_deref().unwrap_or("no answer");
         let sentence = format!("it is unknown whether {node} has data that no other node has: {why}. Try again, or restart the node first");
-        return Err(Error::conflict("node_silent", sentence));
+        return Err(Error::conflict(ErrorCode::NodeSilent, sentence));
     }
     Ok(is_ready(seen))
 }
@@ -102,7 +102,10 @@ fn keeps_majority(node: &str, nodes: usize, missing: &[&str], purpose: StopFor) 
         StopFor::Resync if nodes <= 2 => "add a third node first".to_string(),
         StopFor::Restart | StopFor::Resync => format!("first start or resync {}", missing.join(", ")),
     };
-    Err(Error::conflict("majority_lost", format!("{node} is not stopped, because the other nodes would have no majority; {way_out}")))
+    Err(Error::conflict(
+        ErrorCode::MajorityLost,
+        format!("{node} is not stopped, because the other nodes would have no majority; {way_out}"),
+    ))
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ impl Start {
 pub(crate) async fn probe(engine: &dyn Engine, node: &Node, now: Time) -> Observed {
     let seen = engine.probe(node, now).await;
     let is_member = node.plan.peers.is_some() && node.exposure == Exposure::Served && seen.state == EngineState::Ready;
-    match engine.multi_primary().filter(|_| is_member) {
+    match engine.abilities().multi_primary.filter(|_| is_member) {
         Some(members) => match members.membership(node).await {
             Ok(membership) => with_membership(seen, membership),
             Err(e) => Observed::unknown(now, e.message),

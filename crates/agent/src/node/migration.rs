@@ -9,7 +9,7 @@ use mainstay_drivers::{
     migration::{Arrived, Compared, Live, Migration, Survey, Verified},
     progress::Progress,
 };
-use mainstay_model::{ClusterId, Error, Kind, Result, migration::MigrationCheck};
+use mainstay_model::{ClusterId, Error, ErrorCode, Kind, Result, migration::MigrationCheck};
 use mainstay_rpc::verbs::{
     AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase, Done, DropDump, EmptyDatabase, FollowSource,
     LeaveSource, SourceLag, StopSourceWrites, StoreDump, TakeOverSource, VerifySource,
@@ -30,8 +30,8 @@ const LEAST_FREE: u64 = 512 << 20;
 impl Agent {
     fn migration(&self, engine: &str) -> Result<&dyn Migration> {
         let engine = self.engine(engine)?;
-        let none = || Error::conflict("no_migration", format!("{} does not support migrations", engine.info().title));
-        engine.migration().ok_or_else(none)
+        let none = || Error::conflict(ErrorCode::NoMigration, format!("{} does not support migrations", engine.info().title));
+        engine.abilities().migration.ok_or_else(none)
     }
 
     pub(crate) async fn check_migration(&self, verb: CheckMigration, act: &Act) -> Result<Survey> {
@@ -89,7 +89,7 @@ impl Agent {
                 let (place, free) = (self.parts.data_dir.display(), host.disk_free_bytes >> 20);
                 let sentence =
                     format!("the migration was stopped because {place} has only {free} MB free; free disk space, and start it again");
-                Err(Error::new(Kind::NoSpace, "no_room", sentence))
+                Err(Error::new(Kind::NoSpace, ErrorCode::NoRoom, sentence))
             }
             _ => Ok(()),
         }
@@ -117,7 +117,7 @@ impl Agent {
     }
 
     fn live(&self, engine: &str) -> Result<&dyn Live> {
-        let none = || Error::conflict("no_live_migration", "this engine cannot follow a source");
+        let none = || Error::conflict(ErrorCode::NoLiveMigration, "this engine cannot follow a source");
         self.migration(engine)?.live().ok_or_else(none)
     }
 
@@ -174,7 +174,7 @@ impl Agent {
         let (dir, file) = (self.dumps(), self.dump_of(&verb.cluster));
         if self.parts.runtime.host(&self.parts.data_dir).await?.disk_free_bytes < KEPT_FREE {
             let sentence = "there is not enough disk space on the host for this dump; free some, or migrate from the running database";
-            return Err(Error::new(Kind::NoSpace, "no_room", sentence));
+            return Err(Error::new(Kind::NoSpace, ErrorCode::NoRoom, sentence));
         }
         blocking(move || {
             files::own_dir(&dir, 0o700)?;
@@ -219,7 +219,7 @@ fn write(file: &Path, offset: u64, piece: &[u8]) -> Result<()> {
     let length = file.metadata()?.len();
     if offset > length {
         let sentence = format!("a part of the dump is missing: it has {length} bytes so far, and this part begins at {offset}");
-        return Err(Error::conflict("part_missing", sentence));
+        return Err(Error::conflict(ErrorCode::PartMissing, sentence));
     }
     file.set_len(offset)?;
     file.seek(SeekFrom::Start(offset))?;

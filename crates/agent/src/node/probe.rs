@@ -9,6 +9,7 @@ use crate::{
 };
 use mainstay_drivers::{
     engine::{Engine, Node, NodePlan},
+    files,
     runtime::InstanceState,
 };
 use mainstay_model::{
@@ -86,7 +87,8 @@ impl Agent {
 
     pub(crate) async fn unlogged_tables(&self, verb: UnloggedTables, _: &Act) -> Result<Vec<UnloggedTable>> {
         self.registry.get(&verb.plan.id)?;
-        self.engine(&verb.plan.engine)?.unlogged(&self.node(&verb.plan).await?).await
+        let Some(failover) = self.engine(&verb.plan.engine)?.abilities().failover else { return Ok(vec![]) };
+        failover.unlogged(&self.node(&verb.plan).await?).await
     }
 
     pub(crate) async fn node_usage(&self, verb: NodeUsage, _: &Act) -> Result<NodeUsageReply> {
@@ -130,8 +132,8 @@ impl Agent {
 /// Disk use of all files below `dir`. Symbolic links are not followed.
 pub(crate) fn tree_bytes(dir: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let size = |entry: std::fs::DirEntry| match entry.metadata() {
+    let entries = files::read_dir(dir).into_iter().flatten().flatten();
+    let size = |entry: files::DirEntry| match entry.metadata() {
         Ok(found) if found.is_dir() => tree_bytes(&entry.path()),
         Ok(found) => found.blocks() * 512,
         Err(_) => 0,

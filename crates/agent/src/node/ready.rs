@@ -12,7 +12,7 @@ use mainstay_drivers::{
     runtime::{InstanceId, InstanceState},
 };
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     node::{EngineState, NodeRole, Observed},
 };
 use std::{net::SocketAddr, path::Path, time::Duration};
@@ -31,7 +31,7 @@ pub(crate) const LOOK: Duration = Duration::from_secs(3);
 const CAUGHT_UP_BYTES: u64 = 64 * 1024;
 const LOG_LINES: usize = 10;
 /// The error code if an engine ended before it was ready.
-pub(crate) const START_FAILED: &str = "start_failed";
+pub(crate) const START_FAILED: ErrorCode = ErrorCode::StartFailed;
 
 /// An instance to wait for.
 pub(crate) struct Awaited<'a> {
@@ -81,7 +81,8 @@ impl Agent {
 
     async fn until(&self, awaited: &Awaited<'_>, good: impl Fn(&Observed) -> bool) -> Result<Observed> {
         let engine = self.engine(&awaited.node.plan.engine)?;
-        let members = engine.multi_primary().filter(|_| awaited.node.plan.peers.is_some() && awaited.node.exposure == Exposure::Served);
+        let members =
+            engine.abilities().multi_primary.filter(|_| awaited.node.plan.peers.is_some() && awaited.node.exposure == Exposure::Served);
         let stall = STALL.max(awaited.ready_within);
         let begun = Instant::now();
         let (mut sign, mut measured, mut moved, mut pause) = (None, begun, begun, FIRST_PAUSE);
@@ -99,7 +100,7 @@ impl Agent {
                 members.admit(awaited.node).await?;
             }
             // A node that waits for votes logs every election that it begins.
-            let waits_for_votes = members.is_some_and(|m| m.begins_alone().is_none()) && seen.link_up == Some(false);
+            let waits_for_votes = members.is_some_and(|m| m.bootstrap().is_none()) && seen.link_up == Some(false);
             if measured.elapsed() >= SIGN_EVERY {
                 let now = Some(match self.sign_of_life(awaited, &seen).await {
                     (seen, ..) if waits_for_votes => (seen, 0, 0),
@@ -143,7 +144,7 @@ impl Agent {
             }
             InstanceState::Running => Ok(()),
             InstanceState::Stopped => {
-                Err(Error::conflict("stopped_meanwhile", format!("{name} was stopped by another operation while it was starting")))
+                Err(Error::conflict(ErrorCode::StoppedMeanwhile, format!("{name} was stopped by another operation while it was starting")))
             }
             InstanceState::Crashed { detail } => {
                 let said = self.last_words(&awaited.instance).await;
@@ -165,7 +166,7 @@ impl Agent {
             Some((pid, name)) => {
                 let name = clean(&name);
                 let sentence = format!("{} cannot use its address {address}: process {pid} ({name}) has it; stop that process", plan.name);
-                Err(Error::conflict("address_in_use", sentence))
+                Err(Error::conflict(ErrorCode::AddressInUse, sentence))
             }
         }
     }
@@ -184,7 +185,7 @@ impl Agent {
             ),
         };
         // Not a transient error, as a retry would only wait again for the same process.
-        Error::failed("engine_hangs", sentence + &said)
+        Error::failed(ErrorCode::EngineHangs, sentence + &said)
     }
 
     /// The last lines of an instance's log, for an error message.

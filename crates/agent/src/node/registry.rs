@@ -7,7 +7,7 @@
 use crate::host::files::{blocking, own_dir, read_json, remove_file, write_json};
 use mainstay_drivers::{engine::NodePlan, runtime::InstanceId};
 use mainstay_model::{
-    Error, NodeId, Result, Seal,
+    ClusterId, Error, NodeId, Result, Seal,
     engine::{RefusedTuning, Tuning},
     node::NodeRole,
 };
@@ -119,6 +119,10 @@ impl Registry {
 
     pub fn all(&self) -> Vec<Record> {
         self.known().records.values().cloned().collect()
+    }
+
+    pub fn ids_of(&self, cluster: &ClusterId) -> Vec<NodeId> {
+        self.known().records.values().filter(|record| record.plan.cluster == *cluster).map(|record| record.plan.id.clone()).collect()
     }
 
     /// Saves the record durably.

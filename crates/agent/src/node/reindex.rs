@@ -10,7 +10,7 @@ use mainstay_rpc::verbs::Reindex;
 impl Agent {
     pub(crate) async fn reindex(&self, verb: Reindex, act: &Act) -> Result<u64> {
         drop(self.enter(&verb.plan, act, Entry::Known).await?);
-        let Some(upkeep) = self.engine(&verb.plan.engine)?.upkeep() else { return Ok(0) };
+        let Some(upkeep) = self.engine(&verb.plan.engine)?.abilities().upkeep else { return Ok(0) };
         let node = self.node(&verb.plan).await?;
         let rebuilt = going_on(&act.progress, "rebuilding indexes", upkeep.reindex(&node, &act.progress)).await;
         self.findings.forget(&verb.plan.id);

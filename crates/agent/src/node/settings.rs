@@ -52,9 +52,10 @@ impl Agent {
     }
 
     async fn launch(&self, engine: &dyn Engine, node: &Node, act: &Act, start: Start, is_trial: bool) -> Result<Service> {
-        let startable = engine.startable(node).await?;
-        let alone = if start == Start::First { self.multi_primary(node)?.begins_alone() } else { None };
-        let service = alone.map_or_else(|| engine.service(&startable), |alone| alone.first_service(&startable));
+        let server = engine.server()?;
+        let startable = server.startable(node).await?;
+        let alone = if start == Start::First { self.multi_primary(node)?.bootstrap() } else { None };
+        let service = alone.map_or_else(|| server.service(&startable), |alone| alone.first_service(&startable));
         self.ensure_instance(node, &served(&node.plan.id), &service).await?;
         self.wait_until(&Awaited { is_trial, ..Awaited::served(node, &service, &act.progress) }, is_ready).await?;
         Ok(service)

@@ -11,7 +11,7 @@ use crate::{
     },
 };
 use mainstay_drivers::engine::{Failover, LogTaken, Node, WritesStopped};
-use mainstay_model::{Error, Result, node::NodeRole};
+use mainstay_model::{Error, ErrorCode, Result, node::NodeRole};
 use mainstay_rpc::verbs::{Done, Follow, Promote, ResumeWrites, StopWrites, TakeLog, WaitFor};
 use std::time::Duration;
 
@@ -73,6 +73,9 @@ impl Agent {
 
     pub(crate) fn failover(&self, node: &Node) -> Result<&dyn Failover> {
         let engine = self.engine(&node.plan.engine)?;
-        engine.failover().ok_or_else(|| Error::conflict("no_hand_over", format!("{} does not support a switchover", engine.info().title)))
+        engine
+            .abilities()
+            .failover
+            .ok_or_else(|| Error::conflict(ErrorCode::NoHandOver, format!("{} does not support a switchover", engine.info().title)))
     }
 }

@@ -7,7 +7,7 @@ use crate::{
         session::{Limits, Session},
     },
 };
-use mainstay_model::{Error, Kind, Result, console::ConsoleSaid};
+use mainstay_model::{Error, ErrorCode, Kind, Result, console::ConsoleSaid};
 use mainstay_rpc::verbs::{Done, InterruptConsole, OpenConsole, TellConsole};
 use std::sync::{Arc, atomic::Ordering};
 use tokio::sync::mpsc;
@@ -17,12 +17,12 @@ impl Agent {
         let (plan, engine) = (&verb.plan, self.engine(&verb.plan.engine)?);
         self.registry.get(&plan.id)?;
         if !self.runs(&plan.id).await? {
-            return Err(Error::unavailable("node_not_running", format!("{} is not running", plan.name)));
+            return Err(Error::unavailable(ErrorCode::NodeNotRunning, format!("{} is not running", plan.name)));
         }
-        let none = || Error::conflict("no_terminal", format!("{} does not support terminals", engine.info().title));
-        let console = engine.console().ok_or_else(none)?;
+        let none = || Error::conflict(ErrorCode::NoTerminal, format!("{} does not support terminals", engine.info().title));
+        let console = engine.abilities().console.ok_or_else(none)?;
         let node = self.node(plan).await?;
-        let late = |_| Error::unavailable("engine_unreachable", format!("{} does not answer", plan.name));
+        let late = |_| Error::unavailable(ErrorCode::EngineUnreachable, format!("{} does not answer", plan.name));
         let conversation = tokio::time::timeout(OPEN_WITHIN, console.open(&node)).await.map_err(late)??;
         let (lines, inbox) = mpsc::channel(WAITING_LINES);
         let interrupts = Arc::new(Interrupts::default());
@@ -50,8 +50,8 @@ impl Agent {
     pub(crate) async fn tell_console(&self, verb: TellConsole, _: &Act) -> Result<Done> {
         let open = self.consoles.get(&verb.console)?;
         open.lines.try_send(verb.line).map_err(|e| match e {
-            mpsc::error::TrySendError::Full(_) => Error::new(Kind::TooMany, "too_fast", "too many lines are waiting"),
-            mpsc::error::TrySendError::Closed(_) => Error::new(Kind::NotFound, "console_ended", "the terminal was closed"),
+            mpsc::error::TrySendError::Full(_) => Error::new(Kind::TooMany, ErrorCode::TooFast, "too many lines are waiting"),
+            mpsc::error::TrySendError::Closed(_) => Error::new(Kind::NotFound, ErrorCode::ConsoleEnded, "the terminal was closed"),
         })?;
         Ok(Done {})
     }

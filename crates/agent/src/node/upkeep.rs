@@ -42,7 +42,7 @@ impl Findings {
 
     /// The last result for the server process `pid`. Starts a check if one is due.
     pub(crate) async fn changed_collations(&self, engine: &Arc<dyn Engine>, node: &Node, pid: Option<i32>) -> Option<Vec<String>> {
-        engine.upkeep()?;
+        engine.abilities().upkeep?;
         let (due, should_wait) = {
             let mut all = self.lock();
             let known = all.get(&node.plan.id).filter(|known| known.pid == pid).cloned();
@@ -64,7 +64,7 @@ impl Findings {
     }
 
     async fn check(self, engine: Arc<dyn Engine>, node: Node, mut finding: Finding) {
-        let Some(upkeep) = engine.upkeep() else { return };
+        let Some(upkeep) = engine.abilities().upkeep else { return };
         let name = &node.plan.name;
         if !finding.is_repaired {
             match timeout(TIMEOUT, upkeep.repair(&node)).await {

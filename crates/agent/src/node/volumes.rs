@@ -11,8 +11,11 @@ use crate::host::{
     files::{at, own_dir},
     owner::Owner,
 };
-use mainstay_drivers::engine::{NodePlan, Paths};
-use mainstay_model::{ClusterId, Error, NodeId, Result};
+use mainstay_drivers::{
+    engine::{NodePlan, Paths},
+    files,
+};
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result};
 use rustix::{
     fs::{AtFlags, Mode, OFlags, RenameFlags},
     io::Errno,
@@ -50,7 +53,7 @@ impl Label {
         if !fits || RESERVED.contains(&text) || text.starts_with(IDENTITY) {
             let shown = mainstay_model::error::shown(text);
             let sentence = format!("\"{shown}\" is not a valid directory name; use lower-case letters, digits, dots and dashes");
-            return Err(Error::invalid("label", sentence).with_code("invalid_label"));
+            return Err(Error::invalid("label", sentence).with_code(ErrorCode::InvalidLabel));
         }
         Ok(Label(text.into()))
     }
@@ -108,6 +111,11 @@ impl Volumes {
 
     pub fn root_path(&self, node: &NodeId) -> PathBuf {
         self.data_dir.join("nodes").join(node.as_str())
+    }
+
+    /// For a second server beside the node's. It has another user, who cannot enter the node's root.
+    pub fn companion(&self, node: &NodeId) -> PathBuf {
+        self.data_dir.join("companions").join(node.as_str())
     }
 
     /// The directories of a node.
@@ -171,6 +179,9 @@ impl Volumes {
             owner.reaches(&self.sockets_root)?;
         }
         let root = self.claim(plan, owner, initialised)?;
+        if let Some(owner) = owner.filter(|owner| files::exists(root.path.join("run")) && !owner.owns(&root.path.join("run"))) {
+            self.change_owner(&root, &plan.id, owner)?;
+        }
         root.ensure_dir("run", owner)?;
         root.ensure_dir("log", owner)?;
         if initialised {
@@ -179,6 +190,15 @@ impl Volumes {
             root.ensure_dir(DATA, owner)?;
         }
         self.prepare_sockets(&self.served(&plan.id).sockets, owner)
+    }
+
+    /// `run` changes last, so that an interrupted change is done again.
+    fn change_owner(&self, root: &Root, node: &NodeId, owner: &Owner) -> Result<()> {
+        root.give_to(owner)?;
+        remove_tree(&self.served(node).sockets)?;
+        let mut names: Vec<_> = files::read_dir(&root.path)?.map(|entry| Ok(entry?.file_name())).collect::<Result<_>>()?;
+        names.sort_by_key(|name| name == "run");
+        names.iter().filter(|name| *name != IDENTITY).try_for_each(|name| owner.take(&root.path.join(name)))
     }
 
     /// Creates the directories of an instance that runs on `label`, except the data directory itself.
@@ -274,14 +294,15 @@ impl Volumes {
                     plan.name,
                     root.path.join(DATA).display()
                 );
-                Err(Error::integrity(sentence).with_code("data_missing"))
+                Err(Error::integrity(sentence).with_code(ErrorCode::DataMissing))
             }
         }
     }
 
     fn refused(&self, plan: &NodePlan, why: &str) -> Error {
         let place = self.root_path(&plan.id);
-        Error::integrity(format!("{} is not the data directory of {}: {why}", place.display(), plan.name)).with_code("foreign_directory")
+        Error::integrity(format!("{} is not the data directory of {}: {why}", place.display(), plan.name))
+            .with_code(ErrorCode::ForeignDirectory)
     }
 
     fn prepare_sockets(&self, dir: &Path, owner: Option<&Owner>) -> Result<()> {
@@ -289,7 +310,7 @@ impl Volumes {
         if bytes > SOCKET_PATH_BYTES {
             let sentence =
                 format!("sockets in {} would have paths of {bytes} bytes, but only {SOCKET_PATH_BYTES} are possible", dir.display());
-            return Err(Error::failed("sockets_path_too_long", format!("{sentence}; choose a shorter XDG_RUNTIME_DIR")));
+            return Err(Error::failed(ErrorCode::SocketsPathTooLong, format!("{sentence}; choose a shorter XDG_RUNTIME_DIR")));
         }
         // This directory is empty after a reboot.
         own_dir(&self.sockets_root, 0o711)?;
@@ -301,6 +322,7 @@ impl Volumes {
     /// Deletes everything of a node. A directory with another identity is not deleted.
     pub fn remove(&self, node: &NodeId, plan: Option<&NodePlan>) -> Result<()> {
         remove_tree(&self.sockets(node.as_str()))?;
+        remove_tree(&self.companion(node))?;
         let Some(root) = self.root(node)? else { return Ok(()) };
         let ours = match root.read_identity()? {
             Some(found) => found.node == *node && found.installation == self.installation,
@@ -313,7 +335,7 @@ impl Volumes {
                 "{place} was not deleted: its identity file is missing or belongs to another node; check the directory and delete it \
                  yourself"
             );
-            return Err(Error::integrity(sentence).with_code("foreign_directory"));
+            return Err(Error::integrity(sentence).with_code(ErrorCode::ForeignDirectory));
         }
         let nodes = self.data_dir.join("nodes");
         let parent = rustix::fs::open(&nodes, DIRECTORY, Mode::empty()).map_err(|e| at(&nodes, e.into()))?;
@@ -332,6 +354,12 @@ const REMOVED: &str = "removed-";
 impl Root {
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Only the directory itself.
+    pub fn give_to(&self, owner: &Owner) -> Result<()> {
+        let (uid, gid) = owner.ids();
+        rustix::fs::fchown(&self.fd, uid, gid).and_then(|()| rustix::fs::fsync(&self.fd)).map_err(|e| at(&self.path, e.into()))
     }
 
     /// What exists under `name`. An error if it is not a directory.
@@ -378,14 +406,14 @@ impl Root {
             Ok(()) => rustix::fs::fsync(&self.fd).map_err(|e| self.at(name, e))?,
             Err(Errno::NOENT) => return Ok(()),
             // A mount point cannot be renamed, but its content can be deleted.
-            Err(Errno::XDEV | Errno::BUSY) => return remove_tree(&self.path.join(name)),
+            Err(Errno::XDEV | Errno::BUSY) => return files::remove_dir_all(self.path.join(name)).map_err(|e| at(&self.path.join(name), e)),
             Err(e) => return Err(self.at(name, e)),
         }
         remove_tree(&self.bin.join(gone))
     }
 
     fn read_identity(&self) -> Result<Option<Identity>> {
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let fd = match rustix::fs::openat(&self.fd, IDENTITY, flags, Mode::empty()) {
             Ok(fd) => fd,
             Err(Errno::NOENT) => return Ok(None),
@@ -418,9 +446,10 @@ impl Root {
             Errno::LOOP | Errno::NOTDIR => {
                 Error::integrity(format!("{} is not a normal directory; check it and move it away", place.display()))
             }
-            Errno::BUSY => {
-                Error::failed("mount_point", format!("{} is a mount point; mount the directory of the node instead", place.display()))
-            }
+            Errno::BUSY => Error::failed(
+                ErrorCode::MountPoint,
+                format!("{} is a mount point; mount the directory of the node instead", place.display()),
+            ),
             e => at(&place, e.into()),
         }
     }

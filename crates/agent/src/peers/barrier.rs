@@ -14,7 +14,7 @@ use crate::{
 use async_trait::async_trait;
 use futures::StreamExt;
 use mainstay_drivers::{engine::Held, gate::Gate, progress::Progress};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use mainstay_rpc::{
     Chunks, Out,
     verbs::{Done, GroupBarrier, peers::Meet},
@@ -50,7 +50,7 @@ fn json(message: &impl Serialize) -> Vec<u8> {
 }
 
 fn lost() -> Error {
-    Error::unavailable("group_broken", "the connection to the host of a member was lost, so the group backup failed")
+    Error::unavailable(ErrorCode::GroupBroken, "the connection to the host of a member was lost, so the group backup failed")
 }
 
 #[derive(Clone)]

@@ -9,7 +9,7 @@ use crate::{
     peers::relay::{Frame, Received, Sender, Sending, bytes_frame},
 };
 use mainstay_drivers::storage::{SnapshotLabel, Storage, Stored};
-use mainstay_model::{Error, HostId, Result, Secret};
+use mainstay_model::{Error, ErrorCode, HostId, Result, Secret};
 use mainstay_rpc::{
     Out,
     verbs::{
@@ -71,7 +71,7 @@ impl Agent {
 }
 
 fn refused() -> Error {
-    Error::conflict("no_ticket", "this host was not given this work in the backup storage, or too long ago; start it again")
+    Error::conflict(ErrorCode::NoTicket, "this host was not given this work in the backup storage, or too long ago; start it again")
 }
 
 /// For threads that may block.

@@ -7,7 +7,7 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{Entry, EntryKind, FileSink, Keep, Opener, Sink, SnapshotEntry, SnapshotEntryKind, Source},
 };
-use mainstay_model::{Error, Result, Time, backup::Facts};
+use mainstay_model::{Error, ErrorCode, Result, Time, backup::Facts};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::HashMap,
@@ -91,7 +91,7 @@ fn broken_off() -> io::Error {
 }
 
 fn lost() -> Error {
-    Error::unavailable("host_lost", broken_off().to_string())
+    Error::unavailable(ErrorCode::HostLost, broken_off().to_string())
 }
 
 /// Reads all of the source, errors included, and sends it.

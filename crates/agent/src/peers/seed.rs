@@ -17,7 +17,7 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{Entry, EntryKind, Sink, SnapshotEntry, SnapshotEntryKind, Source},
 };
-use mainstay_model::{Error, HostId, Result, Secret, backup::Facts};
+use mainstay_model::{Error, ErrorCode, HostId, Result, Secret, backup::Facts};
 use mainstay_rpc::verbs::{CopyNode, Done};
 use sha2::{Digest, Sha256};
 use std::{
@@ -57,7 +57,8 @@ impl Agent {
         upstream: &Upstream,
         progress: &Progress,
     ) -> Result<()> {
-        let unknown = || Error::unavailable("agent_unreachable", format!("this host does not know the host of {} yet", upstream.name));
+        let unknown =
+            || Error::unavailable(ErrorCode::AgentUnreachable, format!("this host does not know the host of {} yet", upstream.name));
         let peer = self.dial_peer(host).ok_or_else(unknown)?;
         progress.say(&format!("copying the data of {}", upstream.name));
         let verb = CopyNode { node: upstream.node.clone(), password: node.plan.accounts.replication.clone() };
@@ -66,7 +67,7 @@ impl Agent {
         let (runtime, waiting, told) = (tokio::runtime::Handle::current(), progress.clone(), refusal.clone());
         let messages = move || runtime.block_on(next(&mut chunks, &waiting)).map_err(|e| *lock(&told) = Some(e)).ok().flatten();
         let (engine, owner) = (Arc::clone(self.engine(&node.plan.engine)?), Owner::of(node.installed.user.as_deref())?);
-        let place = move |captured: &Path| engine.backups()?.restored_path(captured);
+        let place = move |captured: &Path| engine.abilities().backups?.restored_path(captured);
         let sink = DirectorySink::new(self.volumes.own_root(&node.plan)?.open(DATA)?, owner, place);
         let (source, counted) = (Received::new(messages, None, None, progress), progress.clone());
         let facts = blocking(move || write(source, &sink, &counted)).await.map_err(|e| lock(&refusal).take().unwrap_or(e))?;
@@ -84,7 +85,7 @@ fn write(mut source: impl Source, sink: &dyn Sink, progress: &Progress) -> Resul
         let entry = |kind| Some(SnapshotEntry { path, mode, mtime, kind }).filter(|entry| sink.wants(entry));
         match kind {
             EntryKind::Dir => entry(SnapshotEntryKind::Dir).map_or(Ok(()), |entry| sink.dir(&entry))?,
-            EntryKind::Symlink { .. } => return Err(Error::failed("unexpected_file", "a copy for a replica has a symbolic link")),
+            EntryKind::Symlink { .. } => return Err(Error::failed(ErrorCode::UnexpectedFile, "a copy for a replica has a symbolic link")),
             EntryKind::File { size, open, .. } => {
                 let mut file = entry(SnapshotEntryKind::File { size: size.unwrap_or(0) }).map(|entry| sink.file(&entry)).transpose()?;
                 let mut reader = open()?;

@@ -24,7 +24,7 @@ use mainstay_drivers::{
     wal_archive::PIECES,
 };
 use mainstay_model::{
-    Error, Kind, NodeId, Result,
+    Error, ErrorCode, Kind, NodeId, Result,
     backup::{Check, Facts, first_failure},
 };
 use mainstay_rpc::verbs::{Replay, RestoreBeside, RestoredBeside};
@@ -96,7 +96,7 @@ impl Agent {
         let taken = root.stands(label.as_str())? != Stands::Nothing;
         if taken && self.markers.get(&plan.id, label)?.is_none() {
             let sentence = format!("\"{}\" in {} has data that was kept aside; delete it first", label.as_str(), root.path().display());
-            return Err(Error::conflict("directory_exists", sentence));
+            return Err(Error::conflict(ErrorCode::DirectoryExists, sentence));
         }
         self.clear_beside(plan, label).await
     }
@@ -106,7 +106,7 @@ impl Agent {
         let beside = self.beside(verb, label, act).await?;
         let storage = self.opened(&verb.repository).await?;
         let (_, facts) = storage.facts(&verb.snapshot).await?;
-        if !self.engine(&verb.plan.engine)?.reads_backups_of().contains(&facts.engine.as_str()) {
+        if !self.engine(&verb.plan.engine)?.info().reads_backups_of.contains(&facts.engine.as_str()) {
             refuse_other_engine(&verb.plan, &facts)?;
         }
         let log_bytes = verb.replay.as_ref().map_or(0, |r| r.bytes);
@@ -166,7 +166,7 @@ impl Agent {
             mib(needed),
             mib(free)
         );
-        Err(Error::new(Kind::NoSpace, "no_space", format!("{sentence}; free {} there", mib(needed - free))))
+        Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{sentence}; free {} there", mib(needed - free))))
     }
 
     async fn fetch(&self, beside: &Beside<'_>, storage: &dyn Storage, bytes: u64) -> Result<()> {
@@ -175,13 +175,13 @@ impl Agent {
         let root = self.volumes.own_root(&beside.verb.plan)?;
         root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
         let engine = Arc::clone(self.engine(&beside.verb.plan.engine)?);
-        let place = move |captured: &Path| engine.backups()?.restored_path(captured);
+        let place = move |captured: &Path| engine.abilities().backups?.restored_path(captured);
         let sink = Arc::new(DirectorySink::new(root.open(beside.label.as_str())?, beside.owner.clone(), place));
         progress.say("fetching the backup");
         progress.total(bytes);
         let got = storage.get(&beside.verb.snapshot, Arc::clone(&sink) as Arc<dyn Sink>, progress).await;
         if let Some(entry) = sink.refused() {
-            return Err(Error::invalid("snapshot", entry).with_code("unsafe_archive"));
+            return Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive));
         }
         got?;
         blocking(move || Ok(sink.sync()?)).await
@@ -222,7 +222,7 @@ impl Agent {
     async fn check_running(&self, beside: &Beside<'_>, facts: &Facts) -> Result<Ran> {
         let (engine, progress) = (self.engine(&beside.verb.plan.engine)?, &beside.act.progress);
         progress.say("starting the restored database in isolation");
-        let mut service = engine.service(&engine.startable(&beside.node).await?);
+        let mut service = engine.service_for(&beside.node).await?;
         service.spec.restarts = 0;
         service.spec.background = beside.verb.drill.is_some();
         let begun = Instant::now();
@@ -316,7 +316,7 @@ fn refuse_other_engine(plan: &NodePlan, facts: &Facts) -> Result<()> {
     }
     let sentence =
         format!("the backup was made by {}, but {} uses {}", mainstay_model::error::shown(&facts.engine), plan.name, plan.engine);
-    Err(Error::conflict("other_engine", sentence))
+    Err(Error::conflict(ErrorCode::OtherEngine, sentence))
 }
 
 /// The checks, or the error of the first one that failed. Counts are judged last, when everything else is known to be good.

@@ -17,7 +17,7 @@ use mainstay_drivers::{
     engine::{Exposure, Node, NodePlan},
     runtime::{InstanceState, StopMode},
 };
-use mainstay_model::{Error, Result, contents::BackupContents};
+use mainstay_model::{Error, ErrorCode, Result, contents::BackupContents};
 use mainstay_rpc::verbs::{Done, ExportPart, KeepOpen, ListContents, QueryOpened};
 use std::{fs::File, io, os::fd::OwnedFd, time::Duration};
 use tokio::time::Instant;
@@ -57,7 +57,7 @@ impl Agent {
         // While it is checked, it runs too.
         let is_restored = self.markers.get(&plan.id, label)?.is_some_and(|m| m.is_ready());
         if !is_restored || self.parts.runtime.inspect(&isolated(&plan.id, label)).await?.state != InstanceState::Running {
-            return Err(Error::conflict("not_open", "the backup is not open: it is still being restored, or was closed"));
+            return Err(Error::conflict(ErrorCode::NotOpen, "the backup is not open: it is still being restored, or was closed"));
         }
         // The version that made the backup. The cluster's may be newer by now.
         let plan = NodePlan { version: self.registry.get(&plan.id)?.plan.version, ..plan.clone() };
@@ -73,8 +73,8 @@ impl Agent {
     pub(crate) async fn query_opened(&self, verb: QueryOpened, _: &Act) -> Result<String> {
         let source = self.opened_node(&verb.plan, &Label::parse(&verb.label)?).await?;
         let engine = self.engine(&verb.plan.engine)?;
-        let none = || Error::conflict("no_queries", format!("{} does not support queries here", engine.info().title));
-        engine.assertion_queries().ok_or_else(none)?.ask(&source, &verb.query, ANSWER_WITHIN).await
+        let none = || Error::conflict(ErrorCode::NoQueries, format!("{} does not support queries here", engine.info().title));
+        engine.abilities().assertion_queries.ok_or_else(none)?.ask(&source, &verb.query, ANSWER_WITHIN).await
     }
 
     /// The file comes as chunks, as it is written.

@@ -12,7 +12,7 @@ use mainstay_drivers::{
     runtime::InstanceId,
 };
 use mainstay_model::{
-    Error, Kind, Result,
+    Error, ErrorCode, Kind, Result,
     assertion::{self, Assertion},
     backup::{Check, Facts},
     text::count,
@@ -42,10 +42,10 @@ impl Agent {
     /// A query that is slow, or asks about a table that is not there yet, is valid.
     pub(crate) async fn check_assertions(&self, verb: CheckAssertions, _: &Act) -> Result<Done> {
         let node = self.node(&verb.plan).await?;
-        let Some(queries) = self.engine(&node.plan.engine)?.assertion_queries() else { return Ok(Done {}) };
+        let Some(queries) = self.engine(&node.plan.engine)?.abilities().assertion_queries else { return Ok(Done {}) };
         for assertion in &verb.assertions {
             match queries.ask(&node, &assertion.query, VALIDATION_TIMEOUT).await {
-                Err(e) if e.kind == Kind::Invalid || e.code == "engine_refused" => {
+                Err(e) if e.kind == Kind::Invalid || e.code == ErrorCode::EngineRefused => {
                     return Err(Error::invalid(
                         "query",
                         format!("assertion {} is not valid, so it was not saved: {}", assertion.name, e.message),
@@ -69,7 +69,8 @@ impl Agent {
         let mut proof = vec![self.apart(instance).await?];
         proof.extend(self.backups(&node.plan.engine)?.prove(node, facts).await?);
         let engine = self.engine(&node.plan.engine)?;
-        let applies = |assertion: &Assertion| engine.assertion_queries().is_none_or(|asks| asks.applies_to(&assertion.query, facts));
+        let applies =
+            |assertion: &Assertion| engine.abilities().assertion_queries.is_none_or(|asks| asks.applies_to(&assertion.query, facts));
         let (asked, skipped): (Vec<_>, Vec<_>) = drill.assertions.iter().cloned().partition(applies);
         proof.extend(self.assertions(node, &asked, progress).await?);
         if !skipped.is_empty() {
@@ -96,7 +97,8 @@ impl Agent {
         }
         let engine = self.engine(&node.plan.engine)?;
         let asks = engine
-            .assertion_queries()
+            .abilities()
+            .assertion_queries
             .ok_or_else(|| Error::invalid("query", format!("{} does not support assertions", node.plan.engine)))?;
         let mut checks = Vec::new();
         for assertion in all {

@@ -19,7 +19,7 @@ use mainstay_drivers::{
     extract::{Copied, Extract},
     runtime::StopMode,
 };
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use mainstay_rpc::verbs::{CheckPart, CopyPart, Done, PlacePart};
 
 impl Agent {
@@ -27,9 +27,9 @@ impl Agent {
         let engine = self.engine(engine)?;
         let none = || {
             let why = format!("single tables of {} cannot be restored; restore the backup to a new cluster instead", engine.info().title);
-            Error::conflict("no_extract", why)
+            Error::conflict(ErrorCode::NoExtract, why)
         };
-        engine.extract().ok_or_else(none)
+        engine.abilities().extract.ok_or_else(none)
     }
 
     pub(crate) async fn check_part(&self, verb: CheckPart, _: &Act) -> Result<Option<u64>> {
@@ -42,7 +42,7 @@ impl Agent {
         drop(self.enter(&verb.plan, act, Entry::Known).await?);
         let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
         if !self.markers.get(&verb.plan.id, &label)?.is_some_and(|m| m.is_ready()) {
-            return Err(Error::conflict("not_restored", format!("the backup was not restored to {}", verb.plan.name)));
+            return Err(Error::conflict(ErrorCode::NotRestored, format!("the backup was not restored to {}", verb.plan.name)));
         }
         let target = self.running_node(&verb.target).await?;
         let copied = self.copy_out(&verb, &label, &target, act).await;
@@ -67,7 +67,7 @@ impl Agent {
         let paths = self.volumes.prepare_beside(plan, label, owner.as_ref())?;
         let node = Node { paths, exposure: Exposure::Isolated, ..served };
         let engine = self.engine(&plan.engine)?;
-        let mut service = engine.service(&engine.startable(&node).await?);
+        let mut service = engine.service_for(&node).await?;
         service.spec.restarts = 0;
         let instance = isolated(&plan.id, label);
         self.ensure_instance(&node, &instance, &service).await?;
@@ -92,7 +92,7 @@ impl Agent {
     async fn running_node(&self, plan: &NodePlan) -> Result<Node> {
         self.registry.get(&plan.id)?;
         if !self.runs(&plan.id).await? {
-            return Err(Error::unavailable("node_not_running", format!("{} is not running", plan.name)));
+            return Err(Error::unavailable(ErrorCode::NodeNotRunning, format!("{} is not running", plan.name)));
         }
         self.node(plan).await
     }

@@ -17,7 +17,7 @@ use mainstay_drivers::{
     tested::{self, TESTS, Tested},
     wal_archive,
 };
-use mainstay_model::{ClusterId, ClusterName, Error, Kind, ProjectId, Result, Secret, Time, backup::BackupKind};
+use mainstay_model::{ClusterId, ClusterName, Error, ErrorCode, Kind, ProjectId, Result, Secret, Time, backup::BackupKind};
 use mainstay_rpc::verbs::{AdoptRepository, CheckKey, DiscoverStorage, Done, ExportKey};
 
 /// Clocks may differ by this much. A later date is not believed.
@@ -67,7 +67,7 @@ async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, no
                 Err(e) => found.error = Some(clean(&e.message)),
             }
         }
-        Err(e) if e.code == "wrong_key" => found.error = Some("this key does not open the repository".into()),
+        Err(e) if e.code == ErrorCode::WrongKey => found.error = Some("this key does not open the repository".into()),
         Err(e) => found.error = Some(clean(&e.message)),
     }
     found

@@ -18,7 +18,7 @@ use mainstay_drivers::{
     runtime::{InstanceId, StopMode},
     script::Scripts,
 };
-use mainstay_model::{Error, Result, backup::Check};
+use mainstay_model::{Error, ErrorCode, Result, backup::Check};
 use mainstay_rpc::verbs::MaskBeside;
 
 /// In the marker, once the script has run. Its detail has the notes, from the second line on.
@@ -29,7 +29,7 @@ impl Agent {
         let label = Label::parse(&verb.label)?;
         drop(self.enter(&verb.plan, act, Entry::Known).await?);
         let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
-        let missing = || Error::conflict("restore_unfinished", format!("there is no restored data in \"{}\"", label.as_str()));
+        let missing = || Error::conflict(ErrorCode::RestoreUnfinished, format!("there is no restored data in \"{}\"", label.as_str()));
         let marker = self.markers.get(&verb.plan.id, &label)?.ok_or_else(missing)?;
         let Stage::Ready { mut reply } = marker.stage else { return Err(missing()) };
         if let Some(done) = reply.checks.iter().find(|c| c.name == CHECK) {
@@ -52,9 +52,9 @@ impl Agent {
 
     async fn run_script(&self, node: &Node, instance: &InstanceId, verb: &MaskBeside, act: &Act) -> Result<Vec<String>> {
         let (engine, progress) = (self.engine(&node.plan.engine)?, &act.progress);
-        let unable = || Error::conflict("no_scripts", format!("{} does not support scripts on restored data", engine.info().title));
-        let scripts: &dyn Scripts = engine.scripts().ok_or_else(unable)?;
-        let mut service = engine.service(&engine.startable(node).await?);
+        let unable = || Error::conflict(ErrorCode::NoScripts, format!("{} does not support scripts on restored data", engine.info().title));
+        let scripts: &dyn Scripts = engine.abilities().scripts.ok_or_else(unable)?;
+        let mut service = engine.service_for(node).await?;
         service.spec.restarts = 0;
         self.ensure_instance(node, instance, &service).await?;
         let awaited = Awaited {

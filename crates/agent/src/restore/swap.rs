@@ -15,7 +15,7 @@ use crate::{
     },
 };
 use mainstay_drivers::engine::NodePlan;
-use mainstay_model::{Error, NodeId, Result};
+use mainstay_model::{Error, ErrorCode, NodeId, Result};
 use mainstay_rpc::verbs::{Done, DropBeside, SwapBack, SwapData};
 
 /// The next step.
@@ -61,11 +61,11 @@ fn exchange(root: &Root, comes: &str, goes: &str, owner: Option<&Owner>) -> Resu
             Step::In => root.rename(comes, DATA)?,
             Step::Missing => {
                 let sentence = format!("there is no directory \"{comes}\" in {} to replace the data", root.path().display());
-                return Err(Error::new(mainstay_model::Kind::NotFound, "no_such_directory", sentence));
+                return Err(Error::new(mainstay_model::Kind::NotFound, ErrorCode::NoSuchDirectory, sentence));
             }
             Step::Taken => {
                 let sentence = format!("\"{goes}\" in {} already exists, so the data cannot be moved there", root.path().display());
-                return Err(Error::conflict("directory_exists", sentence));
+                return Err(Error::conflict(ErrorCode::DirectoryExists, sentence));
             }
         }
     }
@@ -87,7 +87,7 @@ impl Agent {
         let marker = self.markers.get(id, &label)?;
         if marker.as_ref().is_some_and(|m| !m.is_ready()) {
             let sentence = format!("the restore into \"{}\" did not finish; run it again first", label.as_str());
-            return Err(Error::conflict("restore_unfinished", sentence));
+            return Err(Error::conflict(ErrorCode::RestoreUnfinished, sentence));
         }
         self.note_aside(id, &aside).await?;
         self.exchanged(root, &verb.plan, &label, &aside).await?;
@@ -152,7 +152,7 @@ impl Agent {
     pub(super) async fn stopped_root(&self, plan: &NodePlan) -> Result<Root> {
         if self.runs(&plan.id).await? {
             let sentence = format!("{} is running; stop it before its data is replaced", plan.name);
-            return Err(Error::conflict("node_running", sentence));
+            return Err(Error::conflict(ErrorCode::NodeRunning, sentence));
         }
         self.volumes.own_root(plan)
     }
@@ -192,13 +192,12 @@ impl Agent {
     }
 
     pub(crate) async fn owner_of(&self, plan: &NodePlan) -> Result<Option<Owner>> {
-        let installed = self.installed(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
-        Owner::of(installed.user.as_deref())
+        Owner::of(self.node(plan).await?.installed.user.as_deref())
     }
 }
 
 fn no_data(root: &Root) -> Error {
-    Error::integrity(format!("there is no data in {}", root.path().display())).with_code("data_missing")
+    Error::integrity(format!("there is no data in {}", root.path().display())).with_code(ErrorCode::DataMissing)
 }
 
 /// Both names, which must be different. An empty `label` is `None`.

@@ -22,7 +22,7 @@ use mainstay_drivers::{
     upgrade::{UpgradePlan, Upgrades, order},
 };
 use mainstay_model::{
-    Error, Kind, Result,
+    Error, ErrorCode, Kind, Result,
     backup::{Check, Facts},
     engine::PRELOAD,
 };
@@ -53,7 +53,7 @@ impl Agent {
     pub(crate) async fn plan_upgrade(&self, verb: PlanUpgrade, _: &Act) -> Result<UpgradePlan> {
         let engine = self.engine(&verb.plan.engine)?;
         let version = self.target_version(engine.as_ref(), &verb).await?;
-        let restart_only = engine.serves_data_of(&verb.plan.version, &version);
+        let restart_only = engine.info().serves_data_of(&verb.plan.version, &version);
         let (settings, mut warnings) = known_settings(engine.as_ref(), &verb.plan, &version);
         if !restart_only {
             let upgrades = upgrades(engine.as_ref())?;
@@ -67,7 +67,7 @@ impl Agent {
 
     async fn target_version(&self, engine: &dyn Engine, verb: &PlanUpgrade) -> Result<String> {
         let from = &verb.plan.version;
-        let newest = self.installed_of(engine, Duration::ZERO).await.into_iter().find(|i| engine.serves_data_of(from, &i.version));
+        let newest = self.installed_of(engine, Duration::ZERO).await.into_iter().find(|i| engine.info().serves_data_of(from, &i.version));
         let to = match (&verb.version, newest) {
             (None, Some(newest)) => newest.version,
             (Some(wanted), _) => self.installed(engine, wanted).await?.version,
@@ -153,13 +153,13 @@ impl Agent {
         }
         let place = self.parts.data_dir.display();
         let sentence = format!("an upgrade needs space for a copy of the data, {}, but {place} has only {} free", mib(needed), mib(free));
-        Err(Error::new(Kind::NoSpace, "no_space", format!("{sentence}; free {} there", mib(needed - free))))
+        Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{sentence}; free {} there", mib(needed - free))))
     }
 
     async fn run_upgraded(&self, node: &Node, instance: &InstanceId, verb: &UpgradeBeside, act: &Act) -> Result<Ran> {
         let (engine, progress) = (self.engine(&node.plan.engine)?, &act.progress);
         progress.say("starting the new version in isolation");
-        let mut service = engine.service(&engine.startable(node).await?);
+        let mut service = engine.service_for(node).await?;
         service.spec.restarts = 0;
         let begun = Instant::now();
         self.ensure_instance(node, instance, &service).await?;
@@ -205,7 +205,7 @@ fn marked(verb: &UpgradeBeside) -> String {
 fn upgrades(engine: &dyn Engine) -> Result<&dyn Upgrades> {
     let title = engine.info().title;
     let sentence = format!("{title} cannot be upgraded in place to this version; create a cluster with it and import the data");
-    engine.upgrades().ok_or_else(|| Error::conflict("no_upgrades", sentence))
+    engine.abilities().upgrades.ok_or_else(|| Error::conflict(ErrorCode::NoUpgrades, sentence))
 }
 
 /// The settings that `version` has too, and a warning for each of the others.

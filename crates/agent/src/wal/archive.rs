@@ -18,11 +18,12 @@ use crate::{
 };
 use mainstay_drivers::{
     engine::{Node, NodePlan},
+    files,
     runtime::{InstanceId, InstanceState, StopMode},
     storage::{Entry, EntryKind, Keep, LOG, Source, Storage},
     wal_archive::{COUNT, FIRST, FROM, LAST, LINE, PIECES, Piece, UNTIL, WalArchive},
 };
-use mainstay_model::{ClusterId, Error, NodeId, Result, Time, backup::Facts, node::Position};
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, Time, backup::Facts, node::Position};
 use mainstay_rpc::verbs::{Deleted, Done, KeepLog, KeptLog, ReleaseLog, StoreLog, StoredLog};
 use std::{
     fs::File,
@@ -42,8 +43,8 @@ pub(crate) fn key(cluster: &ClusterId) -> String {
 impl Agent {
     pub(crate) fn wal_archive(&self, engine: &str) -> Result<&dyn WalArchive> {
         let engine = self.engine(engine)?;
-        let none = || Error::conflict("no_point_in_time", format!("{} does not support point-in-time recovery", engine.info().title));
-        engine.wal_archive().ok_or_else(none)
+        let none = || Error::conflict(ErrorCode::NoPointInTime, format!("{} does not support point-in-time recovery", engine.info().title));
+        engine.abilities().wal_archive.ok_or_else(none)
     }
 
     pub(crate) async fn keep_log(&self, verb: KeepLog, act: &Act) -> Result<KeptLog> {
@@ -60,7 +61,10 @@ impl Agent {
     pub(crate) async fn running(&self, plan: &NodePlan, act: &Act) -> Result<Node> {
         refuse_past(&self.registry.get(&plan.id)?, act.generation)?;
         if !self.runs(&plan.id).await? {
-            return Err(Error::unavailable("node_not_running", format!("{} is not running; its WAL is archived when it runs", plan.name)));
+            return Err(Error::unavailable(
+                ErrorCode::NodeNotRunning,
+                format!("{} is not running; its WAL is archived when it runs", plan.name),
+            ));
         }
         self.node(plan).await
     }
@@ -71,22 +75,24 @@ impl Agent {
         let wanted = Spooled { line: verb.line.clone(), node: verb.plan.id.clone() };
         let known = self.spools.get(cluster)?;
         let fresh = known.as_ref().is_none_or(|s| s.line != wanted.line);
-        if known.as_ref() != Some(&wanted) {
-            // It receives from a node that is no longer the primary, or follows an old history.
+        let owner = Owner::of(node.installed.user.as_deref())?;
+        let has_other_user =
+            owner.as_ref().zip(spool::path(&self.volumes.spools()?, cluster)?).is_some_and(|(owner, dir)| !owner.owns(&dir));
+        if known.as_ref() != Some(&wanted) || has_other_user {
+            // It receives from a node that is no longer the primary, follows an old history, or runs as the node's previous user.
             self.parts.runtime.stop(&instance, StopMode::Graceful).await?;
             self.let_go(&verb.others).await?;
         }
         if fresh {
             spool::clear(self.volumes.spools()?, cluster).await?;
         }
-        let owner = Owner::of(node.installed.user.as_deref())?;
         let spool = spool::ensure(self.volumes.spools()?, cluster, owner).await?;
         if let Some(keeper) = segments.keep(node, &spool, fresh).await? {
             let runs = self.parts.runtime.inspect(&instance).await?.state == InstanceState::Running;
             if !runs {
-                self.parts.runtime.put_files(node.installed.user.as_deref(), keeper.files).await?;
+                node.put_files(keeper.files).await?;
             }
-            self.parts.runtime.ensure(&instance, &keeper.spec).await?;
+            self.parts.runtime.ensure(&instance, &keeper.spec.with_access(&spool)).await?;
         }
         if known.as_ref() != Some(&wanted) {
             self.spools.put(cluster, wanted).await?;
@@ -100,11 +106,12 @@ impl Agent {
         let storage = within(PATIENCE, self.parts.storages.open(&verb.repository, true)).await?;
         let spool = spool::path(&self.volumes.spools()?, cluster)?;
         let ours = self.spools.get(cluster)?.is_some_and(|s| s.line == verb.line);
-        let spool =
-            spool.filter(|_| ours).ok_or_else(|| Error::conflict("line_ended", "the WAL on this host does not match the WAL archive"))?;
+        let spool = spool
+            .filter(|_| ours)
+            .ok_or_else(|| Error::conflict(ErrorCode::LineEnded, "the WAL on this host does not match the WAL archive"))?;
         let pieces = self.wal_archive(&verb.plan.engine)?.pieces(&spool, verb.from, verb.to.bytes)?;
         if pieces.iter().all(|p| p.range.is_none()) {
-            return Err(Error::unavailable("log_missing", "the WAL on this host does not contain the part to archive"));
+            return Err(Error::unavailable(ErrorCode::LogMissing, "the WAL on this host does not contain the part to archive"));
         }
         let source = Box::new(Spooling::new(&verb, pieces));
         let stored = moving(&act.progress, storage.put(&verb.label, source, &act.progress)).await?;
@@ -157,7 +164,7 @@ impl Agent {
     ) -> Result<()> {
         let got = storage.get(snapshot, std::sync::Arc::clone(&sink) as _, &act.progress).await;
         if let Some(entry) = sink.refused() {
-            return Err(Error::invalid("snapshot", entry).with_code("unsafe_archive"));
+            return Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive));
         }
         got.map_err(|e| e.context(format!("fetching a part of the WAL archive, snapshot {snapshot}")))
     }
@@ -192,7 +199,7 @@ fn trim(segments: &dyn WalArchive, spool: &Path, reach: &Position, before: u64, 
         if end > before && total <= limit_bytes {
             break;
         }
-        std::fs::remove_file(&piece.path)?;
+        files::remove_file(&piece.path)?;
         total -= piece.size;
     }
     Ok(())
@@ -200,7 +207,7 @@ fn trim(segments: &dyn WalArchive, spool: &Path, reach: &Position, before: u64, 
 
 fn size(spool: &Path) -> Result<u64> {
     let mut total = 0;
-    for entry in std::fs::read_dir(spool)? {
+    for entry in files::read_dir(spool)? {
         total += entry?.metadata().map_or(0, |m| m.len());
     }
     Ok(total)
@@ -278,12 +285,8 @@ impl Source for Spooling {
 fn file(piece: Piece) -> EntryKind {
     let (size, valid) = (piece.size, piece.valid);
     let open = move || {
-        let plain = |path: &Path| {
-            let flags = rustix::fs::OFlags::RDONLY | rustix::fs::OFlags::NOFOLLOW | rustix::fs::OFlags::CLOEXEC;
-            Ok::<File, io::Error>(File::from(rustix::fs::open(path, flags, rustix::fs::Mode::empty())?))
-        };
-        let opened = match (plain(&piece.path), &piece.completed) {
-            (Err(e), Some(completed)) if e.kind() == io::ErrorKind::NotFound => plain(completed)?,
+        let opened = match (files::open(&piece.path), &piece.completed) {
+            (Err(e), Some(completed)) if e.kind() == io::ErrorKind::NotFound => files::open(completed)?,
             (opened, _) => opened?,
         };
         let log = Exactly { inner: opened, left: valid };

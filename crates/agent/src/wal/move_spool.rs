@@ -15,20 +15,21 @@ use crate::{
     },
 };
 use mainstay_drivers::{
+    files,
     runtime::StopMode,
     storage::{Sink, SnapshotEntry, SnapshotEntryKind},
 };
-use mainstay_model::{Error, Result, Time};
+use mainstay_model::{Error, ErrorCode, Result, Time};
 use mainstay_rpc::verbs::{Done, ReceiveSpool, SendSpool};
-use rustix::fs::{Mode, OFlags};
-use std::{fs::File, io::Read, path::Path};
+use std::{io::Read, path::Path};
 
 impl Agent {
     pub(crate) async fn send_spool(&self, verb: SendSpool, act: &Act) -> Result<Done> {
         let _held = self.locks.hold(key(&verb.cluster), &act.progress).await?;
         let ours = self.spools.get(&verb.cluster)?.is_some_and(|s| s.line == verb.line);
         let spool = spool::path(&self.volumes.spools()?, &verb.cluster)?.filter(|_| ours);
-        let spool = spool.ok_or_else(|| Error::conflict("line_ended", "the host of the previous primary does not have the latest WAL"))?;
+        let spool =
+            spool.ok_or_else(|| Error::conflict(ErrorCode::LineEnded, "the host of the previous primary does not have the latest WAL"))?;
         self.parts.runtime.stop(&keeper(&verb.cluster), StopMode::Graceful).await?;
         let sink = Sending::new(sender(&act.out));
         blocking(move || Ok(send_files(&spool, &sink)?)).await?;
@@ -51,16 +52,15 @@ impl Agent {
     }
 }
 
-/// A spool has only plain files. It belongs to the engine's user, so links are not followed.
+/// A spool has only plain files.
 fn send_files(spool: &Path, sink: &dyn Sink) -> std::io::Result<()> {
     let mut chunk = vec![0; CHUNK];
-    for found in std::fs::read_dir(spool)? {
+    for found in files::read_dir(spool)? {
         let found = found?;
-        if !found.file_type()?.is_file() {
+        if !found.metadata()?.is_file() {
             continue;
         }
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let mut file = File::from(rustix::fs::open(found.path(), flags, Mode::empty())?);
+        let mut file = files::open(found.path())?;
         let kind = SnapshotEntryKind::File { size: file.metadata()?.len() };
         let mut to = sink.file(&SnapshotEntry { path: found.file_name().into(), mode: 0o600, mtime: Time(0), kind })?;
         while let read @ 1.. = file.read(&mut chunk)? {

@@ -50,8 +50,11 @@ impl Spools {
 pub(crate) async fn ensure(spools: Root, cluster: &ClusterId, owner: Option<Owner>) -> Result<PathBuf> {
     let name = cluster.to_string();
     let path = spools.path().join(&name);
-    blocking(move || spools.ensure_dir(&name, owner.as_ref())).await?;
-    Ok(path)
+    blocking(move || {
+        owner.iter().try_for_each(|owner| owner.take(&path))?;
+        spools.ensure_dir(&name, owner.as_ref()).map(|()| path)
+    })
+    .await
 }
 
 /// `None` if there is no such directory.

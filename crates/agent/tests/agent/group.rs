@@ -76,7 +76,7 @@ async fn when_one_fails_none_is_published_and_no_write_waits() {
         let host = Host::new().await;
         let plans = two(&host).await;
         let verbs = [part(&host, &plans[0]), part(&host, &plans[1])];
-        host.world.faults.fail(point, 1, Error::failed("fault", "a fault"));
+        host.world.faults.fail(point, 1, Error::failed("fault".into(), "a fault"));
         let results = both(&host, &verbs).await;
         let failed = results.iter().filter(|r| r.is_err()).count();
         // A source that ends badly after its point was decided and confirmed is its own backup's matter.

@@ -204,7 +204,7 @@ async fn a_failed_start_says_why_and_no_secret_leaves() {
     assert_eq!(e.code, "start_failed");
     assert!(e.message.contains("fatal: address 127.99.0.1:7000 is in use"), "{e}");
     host.does(RemoveNode { node: squatter.id }).await.unwrap();
-    let said = Error::failed("sql", "ALTER ROLE app PASSWORD 'users-password' \x1b[31mfailed").with_inside("admins-password");
+    let said = Error::failed("sql".into(), "ALTER ROLE app PASSWORD 'users-password' \x1b[31mfailed").with_inside("admins-password");
     host.world.faults.fail("engine.accounts", 1, said);
     let e = host.fails(EnsureAccounts { plan: two }).await;
     assert_eq!(e.message, "ALTER ROLE app PASSWORD '•••' failed");

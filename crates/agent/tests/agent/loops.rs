@@ -116,7 +116,7 @@ async fn try_everywhere(engine: &str) {
         for trouble in [Trouble::Fails, Trouble::ReplyLost, Trouble::AgentKilled] {
             let mut host = Host::new().await;
             match trouble {
-                Trouble::Fails => host.world.faults.fail(point, 1, Error::failed("fault", "a fault")),
+                Trouble::Fails => host.world.faults.fail(point, 1, Error::failed("fault".into(), "a fault")),
                 Trouble::ReplyLost => host.world.faults.lose_reply(point),
                 Trouble::AgentKilled => host.world.faults.hold(point),
             }

@@ -220,7 +220,7 @@ async fn a_restore_that_fails_leaves_nothing_and_touches_nothing() {
         let nth = usize::from(point == "runtime.stop");
         // The first stop makes sure that nothing is left over; the next ends what was started.
         if nth == 0 {
-            faults.fail(point, 1, mainstay_model::Error::failed("fault", "a fault"));
+            faults.fail(point, 1, mainstay_model::Error::failed("fault".into(), "a fault"));
             host.fails(beside(&host, &one, &stored)).await;
             assert_eq!(host.world.snapshot(), before, "{point}");
         }
@@ -412,7 +412,7 @@ async fn the_control_planes_copies_go_on_where_nobody_may_delete() {
     assert!(stored.stays.is_some_and(|why| why.contains("append-only")));
     assert_eq!(held().await, 2);
     host.world.faults.switch(&append_only, false);
-    host.world.faults.fail("storage.delete", 1, Error::unavailable("away", "it does not answer"));
+    host.world.faults.fail("storage.delete", 1, Error::unavailable("away".into(), "it does not answer"));
     assert!(copy(1).await.is_ok());
     assert_eq!((copy(1).await.unwrap().stays, held().await), (None, 1));
 }

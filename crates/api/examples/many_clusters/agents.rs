@@ -52,7 +52,7 @@ struct Simulated {
 }
 
 fn position(bytes: u64) -> Option<Position> {
-    Some(Position { history: "7723647405424201183/1".into(), text: format!("0/{bytes:X}"), bytes })
+    Some(Position::in_bytes("7723647405424201183/1", format!("0/{bytes:X}"), bytes))
 }
 
 pub fn measured() -> NodeMeasured {

@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mainstay_api_types as dto;
-use mainstay_model::{Error, Kind, OperationId, text::operation_title};
+use mainstay_model::{Error, ErrorCode, Kind, OperationId, text::operation_title};
 use mainstay_operations::{Lock, Operation, Step};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -122,7 +122,7 @@ pub(crate) fn part<T>(q: &Query, items: Vec<T>, key: impl Fn(&T) -> &str) -> Ans
             Some(last) => last + 1,
             None => {
                 let why = "the cursor is invalid or its object was deleted; start again without a cursor";
-                return Err(Error::malformed(why).with_code("invalid_cursor").into());
+                return Err(Error::malformed(why).with_code(ErrorCode::InvalidCursor).into());
             }
         },
     };
@@ -159,7 +159,7 @@ pub(crate) fn still(headers: &HeaderMap, tags: &[&str]) -> Answer<()> {
     if seen.iter().any(|tag| *tag == "*" || tags.contains(tag)) {
         return Ok(());
     }
-    Err(Fault(Error::new(Kind::Stale, "stale", "the object was changed since you read it; reload it and try again")))
+    Err(Fault(Error::new(Kind::Stale, ErrorCode::Stale, "the object was changed since you read it; reload it and try again")))
 }
 
 #[cfg(test)]

@@ -1,10 +1,9 @@
 //! Backups.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun, OPERATOR, VIEWER},
+    endpoint::{ADMIN, Endpoint, Method::*, Noun, OPERATOR, VIEWER},
     kit,
     problem::Answer,
     routes::{
@@ -27,7 +26,7 @@ use mainstay_control::{
     requests::{self, backups, retention},
     state::{self, backups::DEFAULT_RETENTION_DAYS, new_backup::NewBackup},
 };
-use mainstay_model::{ClusterId, Error, Result, backup::Backup, text};
+use mainstay_model::{ClusterId, Error, ErrorCode, Result, backup::Backup, text};
 use mainstay_store::backups::BackupFilter;
 
 const FILTERS: &[(&str, &str)] = &[("status", "Only backups with this status."), ("kind", "Only backups of this kind, such as `manual`.")];
@@ -219,7 +218,7 @@ pub(crate) fn confirmed(typed: Option<&str>, what: &str, name: &str) -> Result<(
     if typed == Some(name) || mainstay_store::dry_run::is_active() {
         return Ok(());
     }
-    Err(Error::invalid("confirm", format!("type the {what} \"{name}\" to confirm")).with_code("confirmation_mismatch"))
+    Err(Error::invalid("confirm", format!("type the {what} \"{name}\" to confirm")).with_code(ErrorCode::ConfirmationMismatch))
 }
 
 async fn verify(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query, headers: HeaderMap) -> Answer {

@@ -1,10 +1,9 @@
 //! Clusters.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Need, Noun, OPERATOR, OWNER, VIEWER},
+    endpoint::{ADMIN, Endpoint, Method::*, Need, Noun, OPERATOR, OWNER, VIEWER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, page, still, warned, with_etag},
@@ -43,7 +42,7 @@ use mainstay_control::{
         engines,
     },
 };
-use mainstay_model::{AllowEntry, Error, Kind, Result, cluster::Cluster, text::count};
+use mainstay_model::{AllowEntry, Error, ErrorCode, Kind, Result, cluster::Cluster, text::count};
 
 pub fn routes() -> Noun {
     let verb = |path, id, summary, need| Endpoint::new(Post, path, id, summary, need).operation().dry().guarded();
@@ -352,7 +351,8 @@ async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, P
 }
 
 async fn ca_certificate(State(s): State<Shared>) -> Answer {
-    let missing = || Error::new(Kind::NotFound, "no_ca", "this installation has no CA certificate; the log of `mainstay up` says why");
+    let missing =
+        || Error::new(Kind::NotFound, ErrorCode::NoCa, "this installation has no CA certificate; the log of `mainstay up` says why");
     let pem = s.app.options.ca_certificate.clone().ok_or_else(missing)?;
     let headers = [(header::CONTENT_TYPE, "application/x-pem-file"), (header::CONTENT_DISPOSITION, "attachment; filename=\"ca.pem\"")];
     Ok((headers, pem).into_response())

@@ -1,9 +1,8 @@
 //! The event stream.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
-    endpoint::{Endpoint, Noun, VIEWER},
+    endpoint::{Endpoint, Method::*, Noun, VIEWER},
     feed::Told,
     problem::Answer,
     shared::Shared,
@@ -19,7 +18,7 @@ use axum::{
 };
 use futures::StreamExt;
 use mainstay_api_types as dto;
-use mainstay_model::{Error, Kind};
+use mainstay_model::{Error, ErrorCode, Kind};
 use serde_json::json;
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
 use tokio::{
@@ -47,7 +46,12 @@ struct Listener {
 
 async fn follow(State(s): State<Shared>, Extension(c): Extension<Caller>, headers: HeaderMap) -> Answer {
     if s.feed.listeners() >= LISTENERS {
-        return Err(Error::new(Kind::Unavailable, "too_many_listeners", "too many clients follow the event stream; try again later").into());
+        return Err(Error::new(
+            Kind::Unavailable,
+            ErrorCode::TooManyListeners,
+            "too many clients follow the event stream; try again later",
+        )
+        .into());
     }
     let last = headers.get("last-event-id").map(|v| v.to_str().unwrap_or("?"));
     let from = s.feed.subscribe(&c.project.id, last);

@@ -1,10 +1,9 @@
 //! The current user: profile, password and sessions.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::{self, Visitor},
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Need, Noun},
+    endpoint::{Endpoint, Method::*, Need, Noun},
     problem::Answer,
     rate::counted,
     routes::answers::part,
@@ -25,7 +24,7 @@ use mainstay_control::{
         projects,
     },
 };
-use mainstay_model::{Error, Kind, Result, SessionId, user::Session};
+use mainstay_model::{Error, ErrorCode, Kind, Result, SessionId, user::Session};
 use std::net::IpAddr;
 
 pub fn routes() -> Noun {
@@ -104,7 +103,7 @@ async fn counting<T>(s: &Shared, v: &Visitor, work: impl Future<Output = Result<
         s.tries.forgive(&address);
     }
     // The user is signed in, so a wrong password is not a 401, which would end the session.
-    Ok(done.map_err(|e| if e.code == "wrong_password" { Error::invalid("password", "wrong password") } else { e })?)
+    Ok(done.map_err(|e| if e.code == ErrorCode::WrongPassword { Error::invalid("password", "wrong password") } else { e })?)
 }
 
 async fn patch(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::PatchMe>) -> Answer {

@@ -1,10 +1,9 @@
 //! Migrations. One runs exactly after the checks that were confirmed.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Noun, OWNER},
+    endpoint::{Endpoint, Method::*, Noun, OWNER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, if_match},
@@ -24,7 +23,7 @@ use mainstay_control::{
     requests::migrations::{self, Checked, MigrationRequest, NewSource},
 };
 use mainstay_model::{
-    Error, Kind, Secret,
+    Error, ErrorCode, Kind, Secret,
     migration::{CheckResult, MigrationMethod, obstacles},
 };
 
@@ -118,7 +117,7 @@ async fn start(
     }
     let missing = || {
         let why = "send the hash of the checks as If-Match; POST /migrations/check returns it";
-        Error::new(Kind::PreconditionRequired, "plan_required", why)
+        Error::new(Kind::PreconditionRequired, ErrorCode::PlanRequired, why)
     };
     let hashes = if_match(&headers).ok_or_else(missing)?;
     let hash = hashes.first().copied().unwrap_or_default();

@@ -1,10 +1,9 @@
 //! Nodes of a cluster.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun, OPERATOR, VIEWER},
+    endpoint::{ADMIN, Endpoint, Method::*, Noun, OPERATOR, VIEWER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, etag, part, still, with_etag},
@@ -34,7 +33,7 @@ use mainstay_control::{
     },
     state::{clusters::running, members, topology::Topology, unlogged},
 };
-use mainstay_model::{Error, Result, cluster::Cluster, leader::Replication, node::Node};
+use mainstay_model::{Error, ErrorCode, Result, cluster::Cluster, leader::Replication, node::Node};
 
 pub fn routes() -> Noun {
     let verb = |path, id, summary, need| Endpoint::new(Post, path, id, summary, need).operation().dry().guarded();
@@ -77,7 +76,7 @@ pub(crate) async fn topology(s: &Shared, cluster: &Cluster) -> Result<Topology> 
 pub(crate) fn replica<'a>(topology: &'a Topology, name: &str) -> Result<&'a Node> {
     let node = nodes::find(topology, name)?;
     match topology.is_primary(node) && !topology.cluster.is_multi_primary() {
-        true => Err(Error::conflict("is_primary", format!("{} is the primary; promote another node first", node.name))),
+        true => Err(Error::conflict(ErrorCode::IsPrimary, format!("{} is the primary; promote another node first", node.name))),
         false => Ok(node),
     }
 }

@@ -124,7 +124,13 @@ fn channel(b: &dto::AddNotifier) -> Result<Channel> {
                 ca: b.ca.clone(),
             }))
         }
-        other => Err(Error::invalid("kind", format!("\"{}\" is not a kind of notification channel; use email or webhook", shown(other)))),
+        other => Err(Error::invalid(
+            "kind",
+            format!(
+                "\"{}\" is not a kind of notification channel; use email or webhook (for a heartbeat: a webhook with the event heartbeat)",
+                shown(other)
+            ),
+        )),
     }
 }
 

@@ -1,10 +1,9 @@
 //! Restores. A restore runs exactly the plan that was confirmed.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun, OPERATOR, VIEWER},
+    endpoint::{ADMIN, Endpoint, Method::*, Noun, OPERATOR, VIEWER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, etag, if_match, page, still, with_etag},
@@ -29,7 +28,7 @@ use mainstay_control::{
     },
 };
 use mainstay_model::{
-    Error, Kind, Result,
+    Error, ErrorCode, Kind, Result,
     restore::{Restore, RestoreStatus},
     role::Role,
 };
@@ -112,7 +111,7 @@ async fn run(
     }
     let missing = || {
         let why = "send the hash of the plan as If-Match; POST /restores/plan returns it";
-        Error::new(Kind::PreconditionRequired, "plan_required", why)
+        Error::new(Kind::PreconditionRequired, ErrorCode::PlanRequired, why)
     };
     let hashes = if_match(&headers).ok_or_else(missing)?;
     let hash = hashes.first().copied().unwrap_or_default();

@@ -1,10 +1,9 @@
 //! The console of a node: a WebSocket to its database engine.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::{Caller, Visitor, too_many_openings},
     body::Query,
-    endpoint::{ADMIN, Endpoint, Noun},
+    endpoint::{ADMIN, Endpoint, Method::*, Noun},
     problem::Answer,
     routes::{nodes::topology, on_cluster::find},
     shared::Shared,
@@ -20,7 +19,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::requests::{nodes, terminals};
-use mainstay_model::{Error, console::STATEMENT_BYTES};
+use mainstay_model::{Error, ErrorCode, console::STATEMENT_BYTES};
 
 /// Maximum size of a message. Larger ones close the connection.
 const MESSAGE: usize = 4 * STATEMENT_BYTES;
@@ -57,8 +56,9 @@ async fn open(
     let cluster = find(&s, &c, &id).await?;
     nodes::find(&topology(&s, &cluster).await?, &node)?;
     terminals::check(&s.app, &cluster, &node).await?;
-    let plain =
-        |_| Error::malformed("this route requires a WebSocket connection; use `mainstay cluster connect`").with_code("not_a_websocket");
+    let plain = |_| {
+        Error::malformed("this route requires a WebSocket connection; use `mainstay cluster connect`").with_code(ErrorCode::NotAWebsocket)
+    };
     let upgrade = upgrade.map_err(plain)?;
     if let Some(wait) = s.openings.note(c.actor.name.clone()) {
         return Err(too_many_openings(wait).into());

@@ -1,10 +1,9 @@
 //! API tokens.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::{self, Caller},
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Noun, OWNER},
+    endpoint::{Endpoint, Method::*, Noun, OWNER},
     problem::Answer,
     routes::answers::part,
     shared::Shared,
@@ -18,7 +17,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::requests::tokens::{self, NewToken};
-use mainstay_model::{Error, Kind, Role, TokenId};
+use mainstay_model::{Error, ErrorCode, Kind, Role, TokenId};
 use mainstay_store::tokens::TokenRow;
 
 pub fn routes() -> Noun {
@@ -63,13 +62,13 @@ async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b
 
 async fn revoke(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     // The text is not repeated: it may be a token instead of an ID.
-    let missing = || Error::new(Kind::NotFound, "not_found", "there is no API token with this ID; `token list` shows all tokens");
+    let missing = || Error::new(Kind::NotFound, ErrorCode::NotFound, "there is no API token with this ID; `token list` shows all tokens");
     let id = TokenId::parse(&id).ok_or_else(missing)?;
     let row = tokens::list(&s.app).await?.into_iter().find(|r| r.id == id && sees(&c, r)).ok_or_else(missing)?;
     c.on("token", row.id.as_str(), &row.name);
     if row.is_administrator {
         return Err(Error::conflict(
-            "last_admin",
+            ErrorCode::LastAdmin,
             "to revoke the administrator's token, delete the file admin.token and restart `mainstay up`",
         )
         .into());

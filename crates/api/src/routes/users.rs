@@ -1,10 +1,9 @@
 //! Users of the installation, for administrators.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Need, Noun},
+    endpoint::{Endpoint, Method::*, Need, Noun},
     problem::{Answer, Fault},
     routes::answers::part,
     shared::Shared,
@@ -17,7 +16,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::requests::people::{self, Change};
-use mainstay_model::{Error, Result, Secret, Time, user::User};
+use mainstay_model::{Error, ErrorCode, Result, Secret, Time, user::User};
 
 pub fn routes() -> Noun {
     let row = |method, path, id, summary| Endpoint::new(method, path, id, summary, Need::Administrator);
@@ -95,7 +94,7 @@ async fn delete(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(i
     let user = found(&s, &c, &id).await?;
     if b.confirm.as_deref() != Some(&user.name) {
         let why = format!("type the name \"{}\" to confirm", user.name);
-        return Err(Fault(Error::invalid("confirm", why).with_code("confirmation_mismatch")));
+        return Err(Fault(Error::invalid("confirm", why).with_code(ErrorCode::ConfirmationMismatch)));
     }
     people::delete(&s.app, &user.id).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
@@ -116,7 +115,10 @@ async fn password_link(State(s): State<Shared>, Extension(c): Extension<Caller>,
 
 async fn first_link(State(s): State<Shared>, headers: HeaderMap) -> Answer {
     let taken = || {
-        Error::conflict("users_exist", "there are users already; ask an administrator for an invitation or a link to set a new password")
+        Error::conflict(
+            ErrorCode::UsersExist,
+            "there are users already; ask an administrator for an invitation or a link to set a new password",
+        )
     };
     let secret = people::ensure_first_link(&s.app).await?.ok_or_else(taken)?;
     let until = s.app.now().plus_seconds(people::FIRST_SECONDS);

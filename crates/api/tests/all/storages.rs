@@ -192,7 +192,7 @@ async fn what_logs_in_is_changed_and_tried_first() {
         assert_eq!((status, problem["field"].as_str()), (422, Some(field)), "{body} {problem}");
     }
     let new = json!({ "access_key": "new", "secret_key": "new-secret", "parallel": 3 });
-    s.world.as_ref().unwrap().faults.fail("storage.check", 1, Error::unavailable("away", "it refuses this key"));
+    s.world.as_ref().unwrap().faults.fail("storage.check", 1, Error::unavailable("away".into(), "it refuses this key"));
     let (status, _, problem) = s.problem("PATCH", "/storages/cloud", new.clone()).await;
     assert!(status == 503 && problem["detail"].as_str().unwrap().contains("refuses this key"), "{problem}");
     let login = async || {

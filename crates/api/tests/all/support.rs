@@ -6,7 +6,7 @@ use mainstay_client::Client;
 use mainstay_control::{App, Options as ControlOptions, Parts, requests::tokens, state::projects};
 use mainstay_drivers::{engine::Chunking, progress::Progress, runtime::HostFacts, storage::StorageReport};
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     cluster::Mode,
     engine::{EngineCategory, EngineEntry},
     project::Project,
@@ -32,6 +32,9 @@ struct Yes;
 
 fn description() -> Description {
     let entry = EngineEntry {
+        client_family: None,
+        fixed_user: None,
+        download: String::new(),
         other_parameters: None,
         experimental: None,
         name: "ledger".into(),
@@ -55,7 +58,7 @@ fn description() -> Description {
         tls_url: "ledgers://{}".into(),
         login_note: None,
         multi_host_options: None,
-        transaction_bytes: None,
+        position_unit: Default::default(),
         download_extension: "tar.zst".into(),
         consistent: true,
         votes: false,
@@ -98,7 +101,7 @@ impl Performer for Yes {
             RecommendSettings::NAME | ListExtensions::NAME | Disks::NAME => Ok("[]".into()),
             GiveReserve::NAME => serde_json::to_string(&Given { bytes: 0 }),
             CheckStorage::NAME => serde_json::to_string(&StorageReport { rows: vec![], free_bytes: None, total_bytes: None }),
-            _ => return Err(Error::failed("refused", "this agent does nothing")),
+            _ => return Err(Error::failed(ErrorCode::Refused, "this agent does nothing")),
         };
         reply.map_err(Error::internal)
     }

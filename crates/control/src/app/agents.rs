@@ -6,7 +6,10 @@ use mainstay_drivers::{
     runtime::HostFacts,
     storage::{RepositoryKeys, RepositoryRef},
 };
-use mainstay_model::{Error, HostId, NodeId, OptionalExtension, Result, Secret, Time, fleet::Host, fleet::Tunnels};
+use mainstay_model::{
+    Error, ErrorCode, HostId, NodeId, OptionalExtension, Result, Secret, Time,
+    fleet::{Host, Tunnels},
+};
 use mainstay_operations::Clock;
 use mainstay_rpc::{
     Agent, Chunks, Verb,
@@ -15,7 +18,8 @@ use mainstay_rpc::{
         peers::{Rights, Ticket},
     },
 };
-use mainstay_store::{self as store, Store};
+use mainstay_store as store;
+use mainstay_store::Store;
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
@@ -98,7 +102,10 @@ impl Agents {
     }
 
     pub(crate) fn network(&self) -> Result<&dyn Network> {
-        self.network.get().map(|network| &**network).ok_or_else(|| Error::conflict("no_hosts", "this server does not support other hosts"))
+        self.network
+            .get()
+            .map(|network| &**network)
+            .ok_or_else(|| Error::conflict(ErrorCode::NoHosts, "this server does not support other hosts"))
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<HostId, Known>> {
@@ -153,9 +160,9 @@ impl Agents {
     pub(crate) fn agent(&self, host: Option<&HostId>) -> Result<Agent> {
         let Some(id) = host else { return Ok(self.first.clone()) };
         let all = self.lock();
-        let known = all.get(id).ok_or_else(|| Error::conflict("host_removed", format!("host {id} was removed")))?;
+        let known = all.get(id).ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, format!("host {id} was removed")))?;
         match known.seen.silent {
-            Some(_) => Err(Error::unavailable("agent_unreachable", silence(&known.host))),
+            Some(_) => Err(Error::unavailable(ErrorCode::AgentUnreachable, silence(&known.host))),
             None => Ok(known.agent.clone()),
         }
     }
@@ -166,7 +173,7 @@ impl Agents {
         match host.and_then(|id| all.get(id)).filter(|known| known.seen.protocol().is_some_and(|theirs| theirs < protocol)) {
             Some(Known { host, .. }) => {
                 let sentence = format!("host {} runs an older version of Mainstay, which cannot do this; upgrade it first", host.name);
-                Err(Error::conflict("host_outdated", sentence))
+                Err(Error::conflict(ErrorCode::HostOutdated, sentence))
             }
             None => Ok(()),
         }

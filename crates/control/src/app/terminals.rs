@@ -1,6 +1,6 @@
 //! The open terminals, with limits for each user and each node.
 
-use mainstay_model::{Error, Kind, NodeId, Result, node::Node};
+use mainstay_model::{Error, ErrorCode, Kind, NodeId, Result, node::Node};
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -55,7 +55,7 @@ impl Terminals {
                 return Ok(Seat { all: self.all.clone(), id });
             }
         };
-        Err(Error::new(Kind::TooMany, "too_many_terminals", why).with_retry_after(30))
+        Err(Error::new(Kind::TooMany, ErrorCode::TooManyTerminals, why).with_retry_after(30))
     }
 
     pub fn open(&self) -> usize {

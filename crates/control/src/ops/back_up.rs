@@ -18,13 +18,14 @@ use mainstay_drivers::{
     storage::{Depth, Stored},
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, NodeId, Result, StorageId,
+    BackupId, ClusterId, Error, ErrorCode, NodeId, Result, StorageId,
     backup::{Backup, BackupKind, BackupStatus, Copy, Proof, ReadFrom},
     node::{EngineState, Position},
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{BuildOn, Cancel, Capture, CopySnapshot, GroupBarrier, LagLimits, WaitFor};
-use mainstay_store::{self as store, Paging, restores::RestoreFilter};
+use mainstay_store as store;
+use mainstay_store::{Paging, restores::RestoreFilter};
 use serde::{Deserialize, Serialize};
 
 /// How long a replica may take to reach the primary's position. After it, the backup reads from the primary.
@@ -73,7 +74,7 @@ impl State {
 impl State {
     /// If the replica fell too far behind, the next attempt reads from the primary.
     fn look_elsewhere(&mut self, e: &Error, topology: &Topology) {
-        if e.code == "source_behind" {
+        if e.code == ErrorCode::SourceBehind {
             self.from_primary = true;
             self.source = topology.primary().ok().map(|p| p.id.clone());
         }
@@ -152,7 +153,7 @@ async fn choose_source(cx: &Cx<App>, s: &mut State) -> Result<()> {
     }
     if seen.missing {
         // Only a restore can help, and it must not wait for this backup.
-        return Err(Error::conflict("no_data", format!("{} {}", primary.name, seen.detail.unwrap_or_default())));
+        return Err(Error::conflict(ErrorCode::NoData, format!("{} {}", primary.name, seen.detail.unwrap_or_default())));
     }
     let Some(position) = seen.position.clone().filter(|_| s.from == ReadFrom::Replica && !s.from_primary) else {
         return Ok(());
@@ -256,7 +257,7 @@ async fn copy_from(cx: &Cx<App>, backup: &Backup, good: &StorageId, snapshot: &s
 async fn or_cancelled<T>(cx: &Cx<App>, work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::select! {
         done = work => done,
-        () = cx.cancelled() => Err(Error::conflict("cancelled", "cancelled")),
+        () = cx.cancelled() => Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
     }
 }
 
@@ -264,13 +265,13 @@ async fn or_cancelled<T>(cx: &Cx<App>, work: impl Future<Output = Result<T>>) ->
 /// times; then the backup goes on without it if another storage has a copy. A storage that was silent for a minute is
 /// not tried again.
 fn verdict(s: &State) -> Result<()> {
-    let passes = |e: &Error| e.is_transient() && e.code != "storage_silent";
+    let passes = |e: &Error| e.is_transient() && e.code != ErrorCode::StorageSilent;
     let errors: Vec<&Error> = s.results.iter().filter_map(|(_, r)| r.as_ref().err()).collect();
     let none = errors.len() == s.results.len();
     match errors.iter().find(|e| passes(e)).or(errors.first()) {
-        Some(e) if e.code == "storage_silent" && none => Err(Error::failed("storage_silent", e.message.clone())),
-        Some(e) if e.code == "storage_stuck" && none && s.tries >= TRIES => {
-            Err(Error::failed("storage_stuck", format!("{}, {TRIES} times", e.message)))
+        Some(e) if e.code == ErrorCode::StorageSilent && none => Err(Error::failed(ErrorCode::StorageSilent, e.message.clone())),
+        Some(e) if e.code == ErrorCode::StorageStuck && none && s.tries >= TRIES => {
+            Err(Error::failed(ErrorCode::StorageStuck, format!("{}, {TRIES} times", e.message)))
         }
         Some(e) if none || passes(e) && s.tries < TRIES => Err((*e).clone()),
         _ => Ok(()),

@@ -14,7 +14,7 @@ use crate::{
 };
 use futures::future::{select_all, try_join_all};
 use mainstay_model::{
-    Error, GroupBackupId, Result, StorageId,
+    Error, ErrorCode, GroupBackupId, Result, StorageId,
     backup::{Backup, BackupKind},
     cluster::Cluster,
     group::{GroupBackup, GroupBackupStatus, Part},
@@ -66,7 +66,7 @@ pub struct BackUpGroup;
 /// How often the members are started.
 const ROUNDS: u32 = 3;
 /// Errors of a member that only failed because the others did not arrive.
-const MISSED: [&str; 3] = ["group_incomplete", "group_broken", "hold_lost"];
+const MISSED: [ErrorCode; 3] = [ErrorCode::GroupIncomplete, ErrorCode::GroupBroken, ErrorCode::HoldLost];
 
 impl Operation for BackUpGroup {
     type World = App;
@@ -123,8 +123,8 @@ async fn parts(cx: &Cx<App>, s: &State) -> Result<()> {
         let members: Vec<_> = whole.parts.iter().map(|part| part.operation.clone()).collect();
         let Err(e) = together::waiting(cx, &members, together(cx, &whole)).await else { return Ok(()) };
         end_all(cx, &whole).await?;
-        if !MISSED.contains(&e.code.as_str()) || whole.round + 1 >= ROUNDS {
-            return Err(Error::failed("part_failed", e.message));
+        if !MISSED.contains(&e.code) || whole.round + 1 >= ROUNDS {
+            return Err(Error::failed(ErrorCode::PartFailed, e.message));
         }
         whole = begin_anew(&cx.world, &whole, cx.operation.as_str()).await?;
     }
@@ -136,7 +136,7 @@ async fn together(cx: &Cx<App>, whole: &GroupBackup) -> Result<()> {
     while !left.is_empty() {
         let (ended, _, rest) = tokio::select! {
             ended = select_all(left) => ended,
-            () = cx.cancelled() => return Err(Error::conflict("cancelled", "cancelled")),
+            () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
         };
         ended?;
         left = rest;
@@ -149,7 +149,7 @@ async fn outcome(cx: &Cx<App>, part: &Part) -> Result<()> {
     if view.status == Status::Succeeded {
         return Ok(());
     }
-    let code = view.error.as_ref().map_or("part_failed", |e| e.code.as_str());
+    let code = view.error.as_ref().map_or(ErrorCode::PartFailed, |e| e.code.clone());
     Err(Error::failed(code, format!("the backup of {} {}: {}", part.cluster_name, word(&view), view.sentence)))
 }
 

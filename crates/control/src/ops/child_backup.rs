@@ -9,14 +9,15 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, OperationId, Result, StorageId,
+    BackupId, ClusterId, Error, ErrorCode, OperationId, Result, StorageId,
     backup::{Backup, BackupKind, BackupStatus, ReadFrom},
     cluster::Cluster,
     log::Keeping,
 };
 use mainstay_operations::{Cx, Lock, Tx};
 use mainstay_rpc::verbs::{CheckStorage, GroupBarrier};
-use mainstay_store::{self as store, storages::StorageRow};
+use mainstay_store as store;
+use mainstay_store::storages::StorageRow;
 
 /// The description of such a backup.
 pub(crate) const BEGINS_WINDOW: &str = "base backup for point-in-time recovery";
@@ -79,7 +80,7 @@ pub(crate) async fn child(
         }
     }
     let all: Vec<String> = failed.iter().map(|e| e.message.clone()).collect();
-    let last = failed.pop().unwrap_or_else(|| Error::conflict("no_storage", "no storage is available for the backup"));
+    let last = failed.pop().unwrap_or_else(|| Error::conflict(ErrorCode::NoStorage, "no storage is available for the backup"));
     Err(Error { message: format!("the backup failed: {}", all.join("; ")), ..last })
 }
 
@@ -105,7 +106,9 @@ async fn answers(cx: &Cx<App>, row: &StorageRow, choice: usize) -> Result<()> {
     let report = cx.world.agent.look(&CheckStorage { storage }).await?;
     match report.rows.iter().find(|r| r.failed()) {
         None => Ok(()),
-        Some(bad) => Err(Error::unavailable("storage_unwell", format!("the storage failed the check \"{}\": {}", bad.name, bad.detail))),
+        Some(bad) => {
+            Err(Error::unavailable(ErrorCode::StorageUnwell, format!("the storage failed the check \"{}\": {}", bad.name, bad.detail)))
+        }
     }
 }
 
@@ -126,7 +129,7 @@ pub(crate) async fn child_into(cx: &Cx<App>, cluster: &ClusterId, key: &str, new
     let backup = get(&cx.world, &id).await?;
     match backup.status {
         BackupStatus::Completed => Ok(id),
-        _ => Err(Error::failed("backup_failed", backup.error.unwrap_or_else(|| "the backup did not complete".into()))),
+        _ => Err(Error::failed(ErrorCode::BackupFailed, backup.error.unwrap_or_else(|| "the backup did not complete".into()))),
     }
 }
 

@@ -15,7 +15,7 @@ use crate::{
 };
 use mainstay_drivers::storage::{RepositoryRef, Stored};
 use mainstay_model::{
-    BackupId, Error, Kind, Result, StorageId,
+    BackupId, Error, ErrorCode, Kind, Result, StorageId,
     backup::{Backup, BackupStatus, Copy},
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
@@ -138,7 +138,7 @@ async fn make_room(cx: &Cx<App>, to: &RepositoryRef, old: &str) -> Result<()> {
         Err(e) if e.kind != Kind::NotFound => Err(e),
         // The new copy would have the same name.
         Ok(Deleted { stays: Some(why) }) => {
-            Err(Error::conflict("append_only", format!("the damaged copy cannot be replaced, because it cannot be deleted: {why}")))
+            Err(Error::conflict(ErrorCode::AppendOnly, format!("the damaged copy cannot be replaced, because it cannot be deleted: {why}")))
         }
         _ => Ok(()),
     }
@@ -152,7 +152,7 @@ async fn from_any(cx: &Cx<App>, backup: &Backup, to: &RepositoryRef) -> Result<S
         let verb = CopySnapshot { from, snapshot, to: to.clone(), backup: backup.id.clone() };
         let copied = tokio::select! {
             copied = act(cx, verb) => copied,
-            () = cx.cancelled() => return Err(Error::conflict("cancelled", "cancelled")),
+            () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
         };
         match copied {
             Ok(stored) => return Ok(stored),

@@ -13,13 +13,14 @@ use crate::{
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
-    BackupId, Error, Kind, NodeId, OptionalExtension, Result, StorageId, Time, assertion,
+    BackupId, Error, ErrorCode, Kind, NodeId, OptionalExtension, Result, StorageId, Time, assertion,
     backup::{Backup, Check, Drill as Outcome, Proof},
     drill::{DrillRecord, DrillResult},
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{Drill as Asked, PrepareNode, RemoveNode, RestoreBeside};
-use mainstay_store::{self as store, Paging};
+use mainstay_store as store;
+use mainstay_store::Paging;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -172,7 +173,7 @@ pub(crate) fn first_failure(checks: &[Check]) -> Result<()> {
         None => Ok(()),
         Some(open) => {
             let why = open.detail.trim_start_matches("not checked: ");
-            Err(Error::failed("not_checked", format!("no damage was found, but the check {} could not run: {why}", open.name)))
+            Err(Error::failed(ErrorCode::NotChecked, format!("no damage was found, but the check {} could not run: {why}", open.name)))
         }
     }
 }

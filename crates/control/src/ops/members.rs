@@ -11,7 +11,7 @@ use crate::{
 use futures::{StreamExt, stream::FuturesUnordered};
 use mainstay_drivers::multi_primary::StopFor;
 use mainstay_model::{
-    ClusterId, Error, NodeId, Result,
+    ClusterId, Error, ErrorCode, NodeId, Result,
     node::{EngineState, Node},
 };
 use mainstay_operations::Cx;
@@ -71,7 +71,7 @@ async fn start_voters(cx: &Cx<App>, topology: &Topology) -> Result<bool> {
         match started {
             Ok(_) => {}
             // It has not joined yet.
-            Err(e) if e.code == "not_initialised" && voters > 1 => voters -= 1,
+            Err(e) if e.code == ErrorCode::NotInitialised && voters > 1 => voters -= 1,
             Err(e) => failed.push(e),
         }
         if failed.len() * 2 >= voters {

@@ -18,7 +18,11 @@ use mainstay_drivers::{
     engine::NodePlan,
     migration::{Arrived, Source},
 };
-use mainstay_model::{ClusterId, Error, Kind, OperationId, Result, Secret, Time, cluster::ClusterStatus, migration::cutover_failed};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, Kind, OperationId, Result, Secret, Time,
+    cluster::ClusterStatus,
+    migration::{Cutover, cutover_failed},
+};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{
     AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase, DropDump, EmptyDatabase, FollowSource,
@@ -288,7 +292,9 @@ async fn wait(cx: &Cx<App>, s: &State, topology: &Topology, mut failed: Option<(
         let is_asked_for = store::kv::get(&mut *cx.world.store.read().await?, &cutover_key(&cx.operation)).await?.is_some();
         let is_wanted = s.cuts_over || is_asked_for;
         if is_wanted || look.is_multiple_of(ASK_EVERY) {
-            let now = match cx.world.agent.look(&verb).await {
+            let lag = cx.world.agent.look(&verb).await;
+            let is_offered = !is_wanted && lag.is_ok();
+            let now = match lag {
                 Ok(bytes) if is_wanted && bytes < NEAR_BYTES => break,
                 Ok(bytes) if is_wanted => format!("waiting for the last {} MB before the cutover", bytes >> 20),
                 Ok(bytes) => {
@@ -304,11 +310,12 @@ async fn wait(cx: &Cx<App>, s: &State, topology: &Topology, mut failed: Option<(
                 Some((at, why)) => format!("{}; now {now}", cutover_failed(*at, why)),
                 None => now,
             };
+            cx.set_facts(Cutover { is_offered, failed_at: failed.as_ref().map(|(at, _)| *at) });
             cx.progress(None, &sentence);
         }
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
-            () = cx.cancelled() => return Err(Error::conflict("cancelled", "cancelled")),
+            () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
         }
     }
     Ok(())
@@ -359,7 +366,7 @@ async fn clean(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
     let mut tries = 1;
     loop {
         match act(cx, verb.clone()).await {
-            Err(e) if !e.code.starts_with("source_") => return Err(e),
+            Err(e) if !e.code.is_about_source() => return Err(e),
             Err(e) if e.is_transient() && tries < CLEAN_TRIES => tokio::time::sleep(CLEAN_EVERY).await,
             Err(e) => {
                 s.notes.push(format!("the replication slot and the publication {name} are left at the source: {e}"));

@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_drivers::engine::Clients;
 use mainstay_model::{
-    ClusterId, Error, NodeId, Result,
+    ClusterId, Error, ErrorCode, NodeId, Result,
     cluster::{Cluster, SocketAddress},
     pooling::PooledRoute,
 };
@@ -188,7 +188,7 @@ async fn find_port(
         if !taken.contains(address) {
             return Ok(());
         }
-        address.port = address.port.checked_add(1).ok_or_else(|| Error::unavailable("no_port", format!("no free port at {ip}")))?;
+        address.port = address.port.checked_add(1).ok_or_else(|| Error::unavailable(ErrorCode::NoPort, format!("no free port at {ip}")))?;
     }
 }
 
@@ -198,7 +198,7 @@ async fn number(tx: &mut Tx, owner: &str) -> Result<i64> {
     bin.sort_by_key(|c| std::cmp::Reverse(c.deleted_at));
     loop {
         match store::addresses::take(tx, owner, FIRST).await {
-            Err(e) if e.code == "no_address" => match bin.pop() {
+            Err(e) if e.code == ErrorCode::NoAddress => match bin.pop() {
                 Some(oldest) => release(tx, &oldest.id, &[], &["rw", "ro"]).await?,
                 None => return Err(e),
             },

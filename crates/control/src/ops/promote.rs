@@ -21,7 +21,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, HostId, NodeId, Result, Time,
+    BackupId, ClusterId, Error, ErrorCode, HostId, NodeId, Result, Time,
     node::{EngineState, Node, Position},
     route::MovedSessions,
 };
@@ -154,7 +154,7 @@ pub(crate) async fn is_ready_for(app: &App, topology: &Topology, node: &NodeId) 
     let checked = may_promote(app, topology, node).await.map(drop);
     let unknown = topology.primary_first().find(|n| n.host.is_some() && app.observed(&n.id).state == EngineState::Unknown);
     let why = |n: &Node| format!("the state of {} is unknown: {}", n.name, app.observed(&n.id).detail.unwrap_or_default());
-    unknown.map_or(checked, |n| Err(Error::unavailable("node_unknown", why(n))))
+    unknown.map_or(checked, |n| Err(Error::unavailable(ErrorCode::NodeUnknown, why(n))))
 }
 
 /// Checks whether the node can be promoted, and returns how many bytes it lags behind. Also called before the

@@ -8,7 +8,7 @@ use crate::{
     app::act,
     state::storages::{self, EDITION, SECRET},
 };
-use mainstay_model::{Error, Name, Result, StorageId, backup::Check, schedule::Owner};
+use mainstay_model::{Error, ErrorCode, Name, Result, StorageId, backup::Check, schedule::Owner};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::CheckStorage;
 use mainstay_store as store;
@@ -73,7 +73,9 @@ async fn check_storage(cx: &Cx<App>, s: &State) -> Result<()> {
     let report = act(cx, CheckStorage { storage }).await?;
     match report.rows.iter().find(|row| Check::failed(row)) {
         None => Ok(()),
-        Some(bad) => Err(Error::failed("storage_unwell", format!("storage {name} failed the check \"{}\": {}", bad.name, bad.detail))),
+        Some(bad) => {
+            Err(Error::failed(ErrorCode::StorageUnwell, format!("storage {name} failed the check \"{}\": {}", bad.name, bad.detail)))
+        }
     }
 }
 
@@ -82,12 +84,12 @@ pub(crate) async fn may(conn: &mut Tx, row: &StorageRow) -> Result<()> {
     storages::takes_backups(row)?;
     if row.kind == mainstay_drivers::storage::SNAPSHOT {
         return Err(Error::invalid("storage", format!("storage {} is not encrypted, so it has no encryption key to change", row.name))
-            .with_code("no_key"));
+            .with_code(ErrorCode::NoKey));
     }
     let old = old_name(row)?;
     match store::storages::by_name(conn, &row.project, old.as_str()).await {
         Ok(_) => Err(Error::conflict(
-            "name_taken",
+            ErrorCode::NameTaken,
             format!("a storage {old} already exists, but the old repositories need this name; rename or remove that storage first"),
         )),
         Err(e) if e.kind == mainstay_model::Kind::NotFound => Ok(()),

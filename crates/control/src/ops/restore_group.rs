@@ -9,7 +9,7 @@ use crate::{
     ops::together::{self, GATHER, MEET},
 };
 use futures::future::try_join_all;
-use mainstay_model::{Error, GroupBackupId, OperationId, RestoreId, Result};
+use mainstay_model::{Error, ErrorCode, GroupBackupId, OperationId, RestoreId, Result};
 use mainstay_operations::{Cx, End, Operation, Status, Step, Tx, Undo, unknown_step};
 use serde::{Deserialize, Serialize};
 
@@ -96,7 +96,7 @@ async fn outcome(cx: &Cx<App>, one: &One) -> Result<()> {
         return Ok(());
     }
     let sentence = format!("the restore into {} ({}) failed: {}", one.target, one.operation, view.sentence);
-    Err(Error::failed("member_failed", sentence))
+    Err(Error::failed(ErrorCode::MemberFailed, sentence))
 }
 
 async fn turn_back(cx: &Cx<App>, one: &One) -> Result<()> {
@@ -108,5 +108,5 @@ async fn turn_back(cx: &Cx<App>, one: &One) -> Result<()> {
         "the restore into {} ({}) is stuck: {}; resolve that operation first, then retry this one",
         one.target, one.operation, view.sentence
     );
-    Err(Error::failed("member_stuck", sentence))
+    Err(Error::failed(ErrorCode::MemberStuck, sentence))
 }

@@ -12,7 +12,7 @@ use crate::{
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
-    ClusterId, Error, NodeId, Result,
+    ClusterId, Error, ErrorCode, NodeId, Result,
     cluster::{ClusterStatus, Wanted},
     node::{Node, NodeStatus},
 };
@@ -103,7 +103,10 @@ pub async fn set_wanted(tx: &mut Tx, cluster: &ClusterId, wanted: Wanted) -> Res
 pub async fn lead_past_replica(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
     let topology = Topology::load(&cx.world, cluster).await?;
     if topology.cluster.primary.as_ref() == Some(node) && !topology.cluster.is_multi_primary() {
-        return Err(Error::conflict("is_primary", format!("{} has become the primary, so its data stays", topology.node(node)?.name)));
+        return Err(Error::conflict(
+            ErrorCode::IsPrimary,
+            format!("{} has become the primary, so its data stays", topology.node(node)?.name),
+        ));
     }
     routes::lead(cx, &topology, &Lead::Roles { without: vec![node.clone()] }).await
 }

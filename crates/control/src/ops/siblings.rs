@@ -9,7 +9,7 @@ use crate::{
 };
 use mainstay_drivers::storage::Depth;
 use mainstay_model::{
-    BackupId, Error, Kind, OptionalExtension, Result, StorageId, Time,
+    BackupId, Error, ErrorCode, Kind, OptionalExtension, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Check, Copy},
 };
 use mainstay_operations::{Cx, Tx};
@@ -52,7 +52,7 @@ async fn check_copies(cx: &Cx<App>, of: &Backup, storage: &StorageId, depth: Dep
         let damage = match act(cx, VerifySnapshot { repository, snapshot: snapshot.clone(), depth }).await {
             Ok(_) => None,
             Err(e) if condemns(&e) => Some(e.message),
-            Err(e) if e.code == "cancelled" => return Err(e),
+            Err(e) if e.code == ErrorCode::Cancelled => return Err(e),
             // The storage did not answer the question, so the copy keeps its state.
             Err(e) => {
                 tracing::warn!("could not find out whether backup {} uses the damaged data: {e}", other.id);

@@ -7,7 +7,7 @@
 //! can return to its old data; after that, none does.
 
 use crate::App;
-use mainstay_model::{Error, OperationId, Result};
+use mainstay_model::{Error, ErrorCode, OperationId, Result};
 use mainstay_operations::{Cx, Status, StepStatus, StepView, Tx, View};
 use mainstay_store as store;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub async fn wait(cx: &Cx<App>, group: Option<&str>, step: &str) -> Result<()> {
         match decided(&cx.world, group).await?.as_deref() {
             Some(GO) => return Ok(()),
             Some(SWAP) if step == GATHER => return Ok(()),
-            Some(ABORT) => return Err(Error::failed("group_given_up", "the group restore was abandoned; the data was not changed")),
+            Some(ABORT) => return Err(Error::failed(ErrorCode::GroupGivenUp, "the group restore was abandoned; the data was not changed")),
             _ => {}
         }
         if looks.is_multiple_of(SAY_EVERY) {
@@ -50,7 +50,7 @@ pub async fn wait(cx: &Cx<App>, group: Option<&str>, step: &str) -> Result<()> {
         looks += 1;
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
-            () = cx.cancelled() => return Err(Error::conflict("cancelled", "cancelled")),
+            () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
         }
     }
 }
@@ -60,7 +60,7 @@ pub async fn may_turn_back(cx: &Cx<App>, group: Option<&str>) -> Result<()> {
     let Some(group) = group else { return Ok(()) };
     match decided(&cx.world, group).await?.as_deref() {
         Some(GO) => Err(Error::failed(
-            "group_went_on",
+            ErrorCode::GroupWentOn,
             "the other members of the group have already continued; retry this operation to continue too",
         )),
         _ => Ok(()),
@@ -84,7 +84,7 @@ pub async fn all_at(cx: &Cx<App>, members: &[OperationId], step: &str) -> Result
         }
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
-            () = cx.cancelled() => return Err(Error::conflict("cancelled", "cancelled")),
+            () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
         }
     }
     Ok(())
@@ -102,7 +102,7 @@ fn alive(view: &View) -> Result<()> {
         return Ok(());
     }
     let cluster = view.cluster.as_deref().unwrap_or("a member");
-    Err(Error::failed("member_failed", format!("the restore into {cluster} ({}) failed: {}", view.id, view.sentence)))
+    Err(Error::failed(ErrorCode::MemberFailed, format!("the restore into {cluster} ({}) failed: {}", view.id, view.sentence)))
 }
 
 /// A restore to a new cluster has only the second of the two steps.
@@ -136,7 +136,7 @@ pub async fn waiting<T>(cx: &Cx<App>, members: &[OperationId], done: impl Future
 /// An error if the restore was abandoned: members may have returned to their old data.
 pub async fn must_go_on(tx: &mut Tx, group: &str) -> Result<()> {
     match store::kv::get(tx, &key(group)).await?.as_deref() {
-        Some(ABORT) => Err(Error::failed("group_given_up", "the group restore was abandoned")),
+        Some(ABORT) => Err(Error::failed(ErrorCode::GroupGivenUp, "the group restore was abandoned")),
         _ => store::kv::put(tx, &key(group), GO).await,
     }
 }

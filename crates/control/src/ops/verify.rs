@@ -10,7 +10,7 @@ use crate::{
     state::{backups, repositories},
 };
 use mainstay_model::{
-    BackupId, Error, Kind, Result, StorageId, Time,
+    BackupId, Error, ErrorCode, Kind, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Check, Copy, Proof},
     reading::Reading,
 };
@@ -91,7 +91,7 @@ async fn read_back(cx: &Cx<App>, s: &mut State) -> Result<()> {
             continue;
         }
         let result = verify_copy(cx, &backup, copy, snapshot).await;
-        if let Some(e) = result.as_ref().err().filter(|e| e.code == "cancelled") {
+        if let Some(e) = result.as_ref().err().filter(|e| e.code == ErrorCode::Cancelled) {
             return Err(e.clone());
         }
         s.results.push((copy.storage.clone(), result, cx.world.now()));
@@ -118,7 +118,7 @@ async fn check_siblings(cx: &Cx<App>, backup: &Backup, s: &mut State) -> Result<
 async fn verify_copy(cx: &Cx<App>, backup: &Backup, copy: &Copy, snapshot: String) -> Result<u64> {
     let repository = repositories::repository_of(&cx.world, backup, &copy.storage).await.map_err(|e| match e.kind {
         // The storage was removed from Mainstay, which says nothing about the copy in it.
-        Kind::NotFound => Error::conflict("storage_removed", format!("storage {} was removed", copy.storage_name)),
+        Kind::NotFound => Error::conflict(ErrorCode::StorageRemoved, format!("storage {} was removed", copy.storage_name)),
         _ => e,
     })?;
     Ok(act(cx, VerifySnapshot { repository, snapshot, depth: back_up::DEPTH }).await?.bytes)
@@ -131,8 +131,7 @@ fn is_conclusive(result: &Result<u64, Error>) -> bool {
 async fn record(tx: &mut Tx, s: &State) -> Result<()> {
     let mut backup = store::backups::get(tx, &s.backup).await?;
     let storages: Vec<&str> = backup.copies.iter().filter(|c| s.asks_for(c)).map(|c| c.storage_name.as_str()).collect();
-    let of_these = |detail: &str| storages.iter().any(|name| detail.strip_prefix(name).is_some_and(|rest| rest.starts_with(": ")));
-    let other = |c: &&Check| c.name != "verify" || !s.only.is_empty() && !of_these(&c.detail);
+    let other = |c: &&Check| c.name != "verify" || !s.only.is_empty() && !c.storage_name().is_some_and(|name| storages.contains(&name));
     let stays: Vec<Check> = backup.checks.iter().filter(other).cloned().collect();
     backup.checks = stays;
     for (storage, result, at) in &s.results {
@@ -140,7 +139,9 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
         let Some(copy) = backup.copies.iter_mut().find(|c| &c.storage == storage && !c.is_let_go()) else { continue };
         if !is_conclusive(result) {
             let why = result.as_ref().err().map(|e| e.message.clone()).unwrap_or_default();
-            backup.checks.push(Check::absent("verify", format!("{}: it could not be read: {why}", copy.storage_name)));
+            backup.checks.push(
+                Check::absent("verify", format!("{}: it could not be read: {why}", copy.storage_name)).of_storage(&copy.storage_name),
+            );
             continue;
         }
         let detail = match result {
@@ -153,7 +154,7 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
                 format!("{}: {}", copy.storage_name, e.message)
             }
         };
-        backup.checks.push(Check::new("verify", result.is_ok(), detail));
+        backup.checks.push(Check::new("verify", result.is_ok(), detail).of_storage(&copy.storage_name));
     }
     back_up::settle(&mut backup);
     let read = s.results.iter().all(|(_, result, _)| result.is_ok());
@@ -188,14 +189,14 @@ async fn remember(tx: &mut Tx, s: &State, backup: &Backup) -> Result<()> {
 
 fn conclude(s: &State) -> Result<()> {
     if s.results.is_empty() {
-        return Err(Error::conflict("no_copy", "the backup has no stored copy to verify"));
+        return Err(Error::conflict(ErrorCode::NoCopy, "the backup has no stored copy to verify"));
     }
     let errors = || s.results.iter().filter_map(|(_, r, _)| r.as_ref().err());
     match errors().find(|e| siblings::condemns(e)) {
         Some(bad) => Err(Error { kind: Kind::Integrity, ..bad.clone() }),
         // Not retried: the storages were tried often enough.
         None => errors().next().map_or(Ok(()), |e| {
-            Err(Error::failed("copy_unreadable", format!("a copy could not be read, so its status did not change: {e}")))
+            Err(Error::failed(ErrorCode::CopyUnreadable, format!("a copy could not be read, so its status did not change: {e}")))
         }),
     }
 }

@@ -72,6 +72,7 @@ mod tests {
 
     fn operation(kind: &str, parent: Option<&View>, status: Status, (from, to): (i64, Option<i64>)) -> View {
         View {
+            facts: Default::default(),
             id: OperationId::new(),
             kind: kind.into(),
             project: None,
@@ -85,7 +86,7 @@ mod tests {
             requested_by: String::new(),
             created_at: at(from),
             finished_at: to.map(at),
-            error: (status == Status::Failed).then(|| mainstay_model::Error::failed("x", "no space")),
+            error: (status == Status::Failed).then(|| mainstay_model::Error::failed("x".into(), "no space")),
             output: json!(null),
             steps: vec![],
             point_of_no_return_passed: false,

@@ -2,8 +2,8 @@
 
 use crate::plan::status::STALE_SECONDS;
 use mainstay_model::{
-    Error, NodeId, Result, Time,
-    node::{EngineState, Node, NodeRole, Observed, Position},
+    Error, ErrorCode, NodeId, Result, Time,
+    node::{EngineState, Node, NodeRole, Observed, Position, PositionUnit},
 };
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -13,50 +13,53 @@ const ANYWAY: &str = "; use --allow-data-loss to promote it anyway (you see the 
 
 /// Whether the error of [`may_promote`] is only about data loss, so that [`may_force`] may ignore it.
 pub fn is_about_loss(refused: &Error) -> bool {
-    matches!(refused.code.as_str(), "primary_unreachable" | "candidate_disconnected" | "position_unknown" | "candidate_behind")
+    matches!(
+        refused.code,
+        ErrorCode::PrimaryUnreachable | ErrorCode::CandidateDisconnected | ErrorCode::PositionUnknown | ErrorCode::CandidateBehind
+    )
 }
 
 /// An error with numbers if the node is unhealthy, too far behind, or has another history.
 pub fn may_promote(name: &str, candidate: &Observed, primary: &Observed, max_lag: u64) -> Result<u64> {
-    let refuse = |code: &str, why: String| Err(Error::conflict(code, format!("{name} cannot be promoted: {why}")));
+    let refuse = |code: ErrorCode, why: String| Err(Error::conflict(code, format!("{name} cannot be promoted: {why}")));
     if candidate.state != EngineState::Ready {
-        return refuse("candidate_unhealthy", format!("it is {:?}{}", candidate.state, detail(candidate)).to_lowercase());
+        return refuse(ErrorCode::CandidateUnhealthy, format!("it is {:?}{}", candidate.state, detail(candidate)).to_lowercase());
     }
     if candidate.role == Some(NodeRole::Primary) {
         return refuse(
-            "candidate_diverged",
+            ErrorCode::CandidateDiverged,
             "the database on it accepts writes, so its data may differ from the primary's; rebuild it with `cluster resync`".into(),
         );
     }
     if let Some(error) = &candidate.apply_error {
-        return refuse("candidate_disconnected", format!("{}; rebuild it with `cluster resync`{ANYWAY}", stopped_applying(error)));
+        return refuse(ErrorCode::CandidateDisconnected, format!("{}; rebuild it with `cluster resync`{ANYWAY}", stopped_applying(error)));
     }
     if primary.state != EngineState::Ready {
         let why = format!(
             "the primary does not answer{}, so it is unknown how many recent writes this replica is missing{ANYWAY}",
             detail(primary)
         );
-        return refuse("primary_unreachable", why);
+        return refuse(ErrorCode::PrimaryUnreachable, why);
     }
     if candidate.link_up != Some(true) {
         return refuse(
-            "candidate_disconnected",
+            ErrorCode::CandidateDisconnected,
             format!("it is not connected to the primary; wait, or rebuild it with `cluster resync`{ANYWAY}"),
         );
     }
     let (Some(theirs), Some(ours)) = (&candidate.position, &primary.position) else {
-        return refuse("position_unknown", format!("its replication position is unknown{ANYWAY}"));
+        return refuse(ErrorCode::PositionUnknown, format!("its replication position is unknown{ANYWAY}"));
     };
     match theirs.behind(ours) {
         None => refuse(
-            "candidate_diverged",
+            ErrorCode::CandidateDiverged,
             format!(
                 "its history (timeline) is {}, but the primary's is {}; rebuild it with `cluster resync`",
                 theirs.history, ours.history
             ),
         ),
         Some(lag) if lag > max_lag => {
-            refuse("candidate_behind", format!("it is {lag} bytes behind the primary; {max_lag} are allowed{ANYWAY}"))
+            refuse(ErrorCode::CandidateBehind, format!("it is {lag} bytes behind the primary; {max_lag} are allowed{ANYWAY}"))
         }
         Some(lag) => Ok(lag),
     }
@@ -79,15 +82,8 @@ pub struct Loss {
     /// Why the node had stopped applying changes. Then `bytes` is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apply_error: Option<String>,
-    /// What a transaction counts in `bytes`, if the engine counts transactions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub transaction_bytes: Option<u64>,
-}
-
-/// A difference of two positions, in the unit that the engine counts.
-pub fn amount(bytes: u64, transaction_bytes: Option<u64>) -> String {
-    transaction_bytes
-        .map_or_else(|| format!("{bytes} bytes"), |each| mainstay_model::text::count(bytes.div_ceil(each.max(1)), "transaction"))
+    #[serde(default, skip_serializing_if = "PositionUnit::is_bytes")]
+    pub unit: PositionUnit,
 }
 
 /// The primary's position when it was last known, and when that was.
@@ -95,16 +91,19 @@ pub type LastKnown = (Position, Time);
 
 /// What may be lost if the node is promoted; an error if it cannot be promoted at all.
 pub fn may_force(node: &Node, candidate: &Observed, primary: Option<&LastKnown>, now: Time) -> Result<Loss> {
-    let refuse = |code: &str, why: String| Err(Error::conflict(code, format!("{} cannot be promoted: {why}", node.name)));
+    let refuse = |code: ErrorCode, why: String| Err(Error::conflict(code, format!("{} cannot be promoted: {why}", node.name)));
     if node.is_fenced() {
-        return refuse("fenced", "it is fenced and may have writes that no other node has; rebuild it with `cluster resync`".into());
+        return refuse(
+            ErrorCode::Fenced,
+            "it is fenced and may have writes that no other node has; rebuild it with `cluster resync`".into(),
+        );
     }
     if candidate.state != EngineState::Ready {
-        return refuse("candidate_unhealthy", format!("it is {:?}{}", candidate.state, detail(candidate)).to_lowercase());
+        return refuse(ErrorCode::CandidateUnhealthy, format!("it is {:?}{}", candidate.state, detail(candidate)).to_lowercase());
     }
     if candidate.role == Some(NodeRole::Primary) {
         return refuse(
-            "candidate_diverged",
+            ErrorCode::CandidateDiverged,
             "the database on it accepts writes, so its data may differ from the primary's; rebuild it with `cluster resync`".into(),
         );
     }
@@ -115,7 +114,7 @@ pub fn may_force(node: &Node, candidate: &Observed, primary: Option<&LastKnown>,
         primary: primary.map(|(p, _)| p.text.clone()),
         node: here.map(|p| p.text.clone()),
         log_taken: false,
-        transaction_bytes: None,
+        unit: here.map(|here| here.unit).unwrap_or_default(),
         apply_error: candidate.apply_error.clone(),
     })
 }
@@ -151,7 +150,7 @@ pub fn no_better(cluster: &str, (node, seen): (&Node, &Observed), replicas: &[(&
     };
     let (name, better) = (&node.name, &better.name);
     let sentence = format!("{name} cannot be promoted: {why}. Run `mainstay node promote {cluster} {better} --allow-data-loss` instead");
-    Err(Error::conflict("better_candidate", sentence))
+    Err(Error::conflict(ErrorCode::BetterCandidate, sentence))
 }
 
 fn behind(node: &Observed, other: &Observed) -> Option<u64> {
@@ -171,7 +170,7 @@ impl Loss {
             (Some(0), true) => "No committed data was lost".into(),
             (Some(bytes), true) => format!("{bytes} bytes of its log could not be read and are lost"),
             (Some(0), false) => format!("No data loss is known, but writes {last} may be missing"),
-            (Some(bytes), false) => format!("{} are lost, and more writes {last} may be missing", amount(bytes, self.transaction_bytes)),
+            (Some(bytes), false) => format!("{} are lost, and more writes {last} may be missing", self.unit.amount(bytes)),
             (None, _) => "It is unknown how much data was lost".into(),
         }
     }
@@ -187,7 +186,7 @@ impl Loss {
         match (self.bytes, self.seconds) {
             (Some(0), Some(s)) => format!("the data loss is unknown: {node} has everything that the primary had ({here}) {}", since(s)),
             (Some(bytes), Some(s)) => {
-                let amount = amount(bytes, self.transaction_bytes);
+                let amount = self.unit.amount(bytes);
                 format!("{amount} will be lost: {node} is at {here}, the primary was at {there} {}", since(s))
             }
             (None, Some(s)) => format!(
@@ -225,7 +224,7 @@ mod tests {
     use super::*;
 
     fn look(state: EngineState, role: NodeRole, link: bool, history: &str, bytes: u64) -> Observed {
-        let position = Some(Position { history: history.into(), text: bytes.to_string(), bytes });
+        let position = Some(Position::in_bytes(history, bytes.to_string(), bytes));
         Observed { state, role: Some(role), link_up: Some(link), position, detail: None, ..Observed::unknown(Time(0), "") }
     }
 
@@ -263,7 +262,7 @@ mod tests {
             phase,
             created_at: Time(0),
         };
-        let known = |history: &str, bytes: u64| (Position { history: history.into(), text: bytes.to_string(), bytes }, Time(0));
+        let known = |history: &str, bytes: u64| (Position::in_bytes(history, bytes.to_string(), bytes), Time(0));
         let here = look(Ready, Replica, false, "h", 900);
         let now = Time(0).plus_seconds(40);
         let said = |primary: Option<&LastKnown>| may_force(&node(None), &here, primary, now).unwrap();
@@ -274,7 +273,7 @@ mod tests {
             "100 bytes will be lost: abc-2 is at 900, the primary was at 1000 when it was last seen, 40 seconds ago; later writes may be \
              lost"
         );
-        let counted = Loss { transaction_bytes: Some(25), ..some };
+        let counted = Loss { unit: PositionUnit::Transactions, bytes: Some(4 * 1024), ..some };
         assert!(counted.sentence("abc-2").starts_with("4 transactions will be lost") && counted.outcome().starts_with("4 transactions"));
         assert!(said(Some(&known("h", 900))).sentence("abc-2").starts_with("the data loss is unknown: abc-2 has everything"));
         for unknown in [said(Some(&known("other", 1000))), said(None)] {

@@ -156,7 +156,7 @@ mod tests {
     }
 
     fn position(history: &str, bytes: u64) -> Position {
-        Position { history: history.into(), text: bytes.to_string(), bytes }
+        Position::in_bytes(history, bytes.to_string(), bytes)
     }
 
     fn replica(history: &str, bytes: u64) -> Observed {

@@ -376,7 +376,7 @@ pub(super) mod tests {
     fn no_promotion_is_advised_while_the_primary_feeds_a_replica() {
         let replica = |name: &str, link_up, bytes| {
             let mut replica = node(NodeRole::Replica, None, EngineState::Ready);
-            replica.seen.position = Some(mainstay_model::node::Position { history: "h".into(), text: String::new(), bytes });
+            replica.seen.position = Some(mainstay_model::node::Position::in_bytes("h", String::new(), bytes));
             (replica.node.name, replica.seen.link_up, replica.seen.at) = (name.into(), Some(link_up), at(120));
             replica
         };
@@ -392,6 +392,7 @@ pub(super) mod tests {
 
     fn operation(parent: Option<&View>) -> View {
         View {
+            facts: Default::default(),
             id: OperationId::new(),
             kind: "restart_cluster".into(),
             project: Some(ProjectId::new().to_string()),

@@ -5,7 +5,7 @@ use mainstay_model::{
     cluster::{Cluster, Wanted},
     fleet::Host,
     leader::{Key, Phase, Replaced, Replication, Timeline},
-    node::Node,
+    node::{Node, PositionUnit},
 };
 use serde::{Deserialize, Serialize};
 
@@ -182,12 +182,12 @@ pub fn outlook(f: &Facts) -> Outlook {
     Outlook { in_force, replication: f.replication, is_ready, sentence: blockage.unwrap_or(sentence), nodes, is_blocked, takeover }
 }
 
-pub fn lost(replaced: &Replaced, transaction_bytes: Option<u64>) -> String {
+pub fn lost(replaced: &Replaced, unit: PositionUnit) -> String {
     match replaced.lost_bytes {
         None => "No acknowledged write was lost".into(),
         Some(0) => "No data loss is known, but writes after the old primary's last sign of life may be missing".into(),
         Some(bytes) => {
-            let amount = super::candidate::amount(bytes, transaction_bytes);
+            let amount = unit.amount(bytes);
             format!("About {amount} were lost, and writes after the old primary's last sign of life may be missing")
         }
     }

@@ -1,12 +1,12 @@
 //! Decisions about clusters whose nodes are all primaries: which node begins after a full stop, and which may leave.
 
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     node::{EngineState, Node, Observed, Position},
 };
 
 /// Codes of nodes whose data is a part of a copy. The node that was copied has all of it.
-const IS_COPY: [&str; 2] = ["not_initialised", "copy_incomplete"];
+const IS_COPY: [ErrorCode; 2] = [ErrorCode::NotInitialised, ErrorCode::CopyIncomplete];
 
 /// What an even number of nodes is worth, for people who choose it.
 pub fn too_few(nodes: u32) -> Option<String> {
@@ -28,19 +28,20 @@ pub fn refuse_silent(cluster: &str, looks: &[(&Node, Observed)]) -> Result<()> {
         "it is unknown whether {name} serves clients, so {cluster} is not started anew: {why}. If {name} hangs, run `mainstay cluster stop \
          {cluster}`, then `mainstay cluster start {cluster}`"
     );
-    Err(Error::unavailable("node_silent", sentence))
+    Err(Error::unavailable(ErrorCode::NodeSilent, sentence))
 }
 
 /// The node with the newest data, the first of several. An error unless that is known of every node: one that is left out
 /// may have writes that no other node has. Only an unfinished copy has none.
 pub fn newest<'a>(cluster: &str, found: &[(&'a Node, Result<Position>)]) -> Result<&'a Node> {
-    let refuse = |why: String| Err(Error::conflict("newest_unknown", format!("the node with the newest data must start first, but {why}")));
+    let refuse =
+        |why: String| Err(Error::conflict(ErrorCode::NewestUnknown, format!("the node with the newest data must start first, but {why}")));
     let mut known = vec![];
     for (node, position) in found {
         let name = &node.name;
         match position {
             Ok(position) => known.push((*node, position)),
-            Err(e) if IS_COPY.contains(&e.code.as_str()) => {}
+            Err(e) if IS_COPY.contains(&e.code) => {}
             Err(e) => {
                 return refuse(format!(
                     "it is unknown how new the data of {name} is: {}. If its data is lost, remove the node with `mainstay node remove \
@@ -68,7 +69,7 @@ pub fn newest<'a>(cluster: &str, found: &[(&'a Node, Result<Position>)]) -> Resu
 pub fn may_leave(node: &str, nodes: &[(&str, bool)]) -> Result<()> {
     let others: Vec<_> = nodes.iter().filter(|(name, _)| *name != node).collect();
     let serves = nodes.iter().any(|(name, serves)| *name == node && *serves);
-    let refuse = |why: String| Err(Error::conflict("majority_lost", format!("{node} cannot be removed: {why}")));
+    let refuse = |why: String| Err(Error::conflict(ErrorCode::MajorityLost, format!("{node} cannot be removed: {why}")));
     if others.is_empty() {
         return refuse("it is the only node; delete the cluster instead".into());
     }
@@ -95,7 +96,7 @@ mod tests {
     }
 
     fn at(history: &str, bytes: u64) -> Result<Position> {
-        Ok(Position { history: history.into(), text: bytes.to_string(), bytes })
+        Ok(Position::in_bytes(history, bytes.to_string(), bytes))
     }
 
     #[test]
@@ -107,11 +108,11 @@ mod tests {
         };
         assert_eq!(with([at("h", 7), at("h", 9), at("h", 8)]).unwrap(), "shop-2");
         assert_eq!(with([at("h", 9), at("h", 9), at("h", 8)]).unwrap(), "shop-1", "clients are sent there");
-        let unknown = with([at("h", 7), Err(Error::unavailable("gone", "its disk is missing")), at("h", 8)]).unwrap_err();
+        let unknown = with([at("h", 7), Err(Error::unavailable("gone".into(), "its disk is missing")), at("h", 8)]).unwrap_err();
         assert!(unknown.code == "newest_unknown" && unknown.message.contains("`mainstay node remove shop shop-2`"), "{unknown}");
         assert!(with([at("h", 7), at("x", 9), at("h", 8)]).unwrap_err().message.contains("shop-1 and shop-2"));
         assert_eq!(newest("shop", &[]).unwrap_err().code, "newest_unknown");
-        let copy = |code| Err(Error::conflict(code, "it was being copied"));
+        let copy = |code: &str| Err(Error::conflict(code.into(), "it was being copied"));
         assert_eq!(with([copy("not_initialised"), at("h", 7), copy("copy_incomplete")]).unwrap(), "shop-2", "others have what it lacks");
     }
 

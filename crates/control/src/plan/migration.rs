@@ -1,7 +1,7 @@
 //! Whether a migration may start.
 
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     migration::{CheckResult, MigrationCheck, MigrationMethod, obstacles},
 };
 use sha2::{Digest, Sha256};
@@ -35,7 +35,8 @@ pub fn method(chosen: Option<MigrationMethod>, is_live: bool, checks: &mut Vec<M
 }
 
 pub fn may_start(checks: &[MigrationCheck]) -> Result<()> {
-    obstacles(checks).map_or(Ok(()), |why| Err(Error::conflict("migration_not_possible", format!("the migration cannot start: {why}"))))
+    obstacles(checks)
+        .map_or(Ok(()), |why| Err(Error::conflict(ErrorCode::MigrationNotPossible, format!("the migration cannot start: {why}"))))
 }
 
 /// What a user confirms: where the data comes from and what was found, without numbers that change all the time.

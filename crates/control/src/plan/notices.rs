@@ -5,7 +5,7 @@
 
 use crate::plan::damage::is_damaged;
 use mainstay_model::{
-    Error,
+    Error, ErrorCode,
     backup::{Backup, BackupStatus, Proof},
     group::{GroupBackup, GroupBackupStatus},
     notice::NoticeKind,
@@ -76,7 +76,7 @@ pub fn backup(b: &Backup, end: End<'_>) -> Option<Draft> {
 /// Whether the backup of a group's member failed only because of the other members.
 pub fn met_nobody(end: End<'_>) -> bool {
     match end {
-        End::Failed(e) | End::Stuck(e) => matches!(e.code.as_str(), "group_incomplete" | "group_broken" | "hold_lost"),
+        End::Failed(e) | End::Stuck(e) => matches!(e.code, ErrorCode::GroupIncomplete | ErrorCode::GroupBroken | ErrorCode::HoldLost),
         _ => false,
     }
 }
@@ -215,7 +215,7 @@ mod tests {
     #[test]
     fn every_end_of_a_backup_has_its_kind() {
         use BackupStatus::{Completed, Failed};
-        let e = Error::failed("x", "no space");
+        let e = Error::failed("x".into(), "no space");
         let of = |b: &Backup, end| backup(b, end).map(|d| (d.kind, d.good));
         assert_eq!(of(&made(&[Completed]), End::Succeeded), Some((NoticeKind::BackupSucceeded, true)));
         assert_eq!(of(&made(&[Completed, Failed]), End::Succeeded), Some((NoticeKind::BackupPartial, false)));
@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn a_drill_that_could_not_be_done_is_not_one_that_failed() {
         let b = made(&[BackupStatus::Completed]);
-        let (bad, away) = (Error::integrity("rows differ"), Error::unavailable("x", "no room"));
+        let (bad, away) = (Error::integrity("rows differ"), Error::unavailable("x".into(), "no room"));
         assert!(drill(&b, End::Failed(&bad)).unwrap().title.contains("failed"));
         assert!(drill(&b, End::Failed(&away)).unwrap().text.contains("unknown"));
         assert_eq!(drill(&b, End::Succeeded), None);
@@ -242,8 +242,8 @@ mod tests {
 
     #[test]
     fn a_group_is_told_of_as_a_whole() {
-        let e = Error::failed("group_incomplete", "billing did not come");
-        assert!(met_nobody(End::Failed(&e)) && !met_nobody(End::Failed(&Error::failed("x", "y"))) && !met_nobody(End::Succeeded));
+        let e = Error::failed(ErrorCode::GroupIncomplete, "billing did not come");
+        assert!(met_nobody(End::Failed(&e)) && !met_nobody(End::Failed(&Error::failed("x".into(), "y"))) && !met_nobody(End::Succeeded));
         let whole = |status, error: Option<&str>| GroupBackup {
             id: mainstay_model::GroupBackupId::new(),
             project: mainstay_model::ProjectId::new(),
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn a_verb_says_what_stands() {
-        let e = Error::failed("x", "it broke");
+        let e = Error::failed("x".into(), "it broke");
         let of = |end| verb(NoticeKind::PromotionDone, "shop", "cl_1", "promotion of shop-2", end).map(|d| (d.good, d.text));
         assert_eq!(of(End::Succeeded).unwrap(), (true, "The promotion of shop-2 of cluster shop succeeded.".into()));
         assert!(of(End::Failed(&e)).unwrap().1.contains("rolled back"));

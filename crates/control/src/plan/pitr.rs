@@ -7,7 +7,7 @@
 mod tests;
 
 use mainstay_model::{
-    Error, Result, StorageId, Time,
+    Error, ErrorCode, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Proof},
     cluster::{Cluster, Wanted},
     log::{Archive, Line, Part},
@@ -188,9 +188,9 @@ pub struct Chosen {
 
 /// The latest backup before `until`, or the given one, and the WAL after it. `line` is the current one of the archive.
 pub fn choose(bases: &[Backup], parts: &[Part], named: Option<&Backup>, line: Option<&Line>, until: Time, now: Time) -> Result<Chosen> {
-    let refuse = |code: &str, why: String| Err(Error::invalid("until", why).with_code(code));
+    let refuse = |code: ErrorCode, why: String| Err(Error::invalid("until", why).with_code(code));
     if until > now {
-        return refuse("until_in_future", format!("{until} is in the future; the current time is {now}"));
+        return refuse(ErrorCode::UntilInFuture, format!("{until} is in the future; the current time is {now}"));
     }
     if let Some(base) = named {
         may_begin(base, until)?;
@@ -205,7 +205,7 @@ pub fn choose(bases: &[Backup], parts: &[Part], named: Option<&Backup>, line: Op
         let parts = stretch.needed(base, until);
         // Otherwise less would be replayed without an error, as missing WAL looks like the end.
         if parts.iter().all(|p| p.until < until) {
-            return refuse("log_does_not_follow", format!("the WAL archive of the selected backup does not reach {until}"));
+            return refuse(ErrorCode::LogDoesNotFollow, format!("the WAL archive of the selected backup does not reach {until}"));
         }
         return Ok(Chosen { base: base.clone(), storage: stretch.storage.clone(), parts });
     }
@@ -213,29 +213,29 @@ pub fn choose(bases: &[Backup], parts: &[Part], named: Option<&Backup>, line: Op
     let comes = will_reach(bases, parts, line, until);
     let (Some(first), Some(last)) = (spans.first(), spans.last()) else {
         if comes {
-            return refuse("until_after_window", format!("the WAL of {until} is not archived yet; {AGAIN}"));
+            return refuse(ErrorCode::UntilAfterWindow, format!("the WAL of {until} is not archived yet; {AGAIN}"));
         }
         let why = "no point-in-time recovery is possible yet: it needs a good backup made after point-in-time recovery was turned on \
                    (`mainstay cluster pitr on`)";
-        return refuse("no_window", why.into());
+        return refuse(ErrorCode::NoWindow, why.into());
     };
     let range = format!("the earliest possible time is {}, the latest is {}", first.from, last.to);
     if until < first.from {
-        return refuse("until_before_window", format!("{until} is too early: {range}"));
+        return refuse(ErrorCode::UntilBeforeWindow, format!("{until} is too early: {range}"));
     }
     if until > last.to && comes {
-        return refuse("until_after_window", format!("the WAL archive does not reach {until} yet: {range}; {AGAIN}"));
+        return refuse(ErrorCode::UntilAfterWindow, format!("the WAL archive does not reach {until} yet: {range}; {AGAIN}"));
     }
     if until > last.to {
         let why = format!("{until} is in a gap of the WAL archive that began at {}, and cannot be restored: {range}", last.to);
-        return refuse("until_in_gap", why);
+        return refuse(ErrorCode::UntilInGap, why);
     }
     if let Some(gap) = gaps(&spans).iter().find(|g| g.from < until && until < g.to) {
-        return refuse("until_in_gap", format!("{until} is in a gap of the WAL archive, from {} to {}: {range}", gap.from, gap.to));
+        return refuse(ErrorCode::UntilInGap, format!("{until} is in a gap of the WAL archive, from {} to {}: {range}", gap.from, gap.to));
     }
     let why =
         "the WAL archive has a gap between that backup and this time; do not choose a backup, and Mainstay uses the latest one that fits";
-    refuse("log_does_not_follow", format!("{until}: {why}"))
+    refuse(ErrorCode::LogDoesNotFollow, format!("{until}: {why}"))
 }
 
 const AGAIN: &str = "try again in 10 seconds; if it still fails, `mainstay cluster pitr CLUSTER` shows what is wrong";
@@ -243,7 +243,7 @@ const AGAIN: &str = "try again in 10 seconds; if it still fails, `mainstay clust
 fn may_begin(base: &Backup, until: Time) -> Result<()> {
     if !base.is_good() {
         let why = format!("backup {} cannot be used (it is suspicious, or a copy is missing); check it with `backup test`", base.id);
-        return Err(Error::invalid("backup", why).with_code("base_does_not_count"));
+        return Err(Error::invalid("backup", why).with_code(ErrorCode::BaseDoesNotCount));
     }
     match consistent_at(base) {
         Some(at) if at > until => {
@@ -252,7 +252,7 @@ fn may_begin(base: &Backup, until: Time) -> Result<()> {
                  one",
                 base.id
             );
-            Err(Error::invalid("until", why).with_code("until_before_backup"))
+            Err(Error::invalid("until", why).with_code(ErrorCode::UntilBeforeBackup))
         }
         _ => Ok(()),
     }

@@ -1,7 +1,7 @@
 //! Chooses hosts for new nodes: hosts that have none of the cluster's nodes, then regions that have none, then hosts with
 //! enough memory left, then for a primary those with the fewest primaries, then the emptiest.
 
-use mainstay_model::{Error, HostId, Result, error::shown};
+use mainstay_model::{Error, ErrorCode, HostId, Result, error::shown};
 
 /// A host, as far as it matters for a node of one cluster.
 #[derive(Debug, Clone, Default)]
@@ -69,7 +69,7 @@ fn named<'a>(rooms: &'a [Room], name: &str) -> Result<&'a Room> {
         return Err(Error::invalid("hosts", format!("there is no host \"{}\"; the hosts are {}", shown(name), all.join(", "))));
     };
     match &room.unfit {
-        Some(why) => Err(Error::conflict("no_host", format!("host {} cannot take the node: {why}", room.name))),
+        Some(why) => Err(Error::conflict(ErrorCode::NoHost, format!("host {} cannot take the node: {why}", room.name))),
         None => Ok(room),
     }
 }
@@ -84,7 +84,7 @@ fn best<'a>(rooms: &'a [Room], taken: &[&Room], before: usize) -> Result<&'a Roo
     };
     rooms.iter().filter(|room| room.unfit.is_none()).min_by_key(crowding).ok_or_else(|| {
         let all: Vec<String> = rooms.iter().map(|room| format!("{}: {}", room.name, room.unfit.as_deref().unwrap_or_default())).collect();
-        Error::conflict("no_host", format!("no host can take the node ({})", all.join("; ")))
+        Error::conflict(ErrorCode::NoHost, format!("no host can take the node ({})", all.join("; ")))
     })
 }
 

@@ -1,6 +1,6 @@
 //! Checks before a backup: how much space it will need, and whether the clock is correct.
 
-use mainstay_model::{Error, Result, StorageId, Time, backup::Backup};
+use mainstay_model::{Error, ErrorCode, Result, StorageId, Time, backup::Backup};
 
 /// How much earlier than the end of the latest backup the clock may be. Hosts with NTP differ by less.
 const BEHIND_SECONDS: f64 = 300.0;
@@ -42,7 +42,7 @@ pub fn clock_is_sane(now: Time, newest: Option<&Backup>) -> Result<()> {
          with NTP and start the backup again; if the time of that backup is wrong, delete it",
         newest.id
     );
-    Err(Error::failed("clock_behind", sentence))
+    Err(Error::failed(ErrorCode::ClockBehind, sentence))
 }
 
 #[cfg(test)]

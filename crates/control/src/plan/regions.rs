@@ -1,6 +1,6 @@
 //! Chooses two storages in different regions, so that no single disaster destroys both.
 
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 
 /// What matters about a storage here.
 #[derive(Debug, Clone, Copy)]
@@ -23,7 +23,7 @@ pub fn two<'a>(storages: &[Place<'a>]) -> Result<(&'a str, &'a str)> {
             false => labelled.iter().map(|(name, region)| format!("{name} is in {region}")).collect::<Vec<_>>().join(", "),
         };
         let how = "two storages must be in different regions; add one with `mainstay storage add … --region LABEL`";
-        Error::invalid("dual_region", format!("{found}; {how}")).with_code("one_region")
+        Error::invalid("dual_region", format!("{found}; {how}")).with_code(ErrorCode::OneRegion)
     })
 }
 

@@ -2,7 +2,7 @@
 
 use mainstay_drivers::outgoing::host_and_port;
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     amount::{duration, plain_duration, plain_size, size, switch, write_duration, write_size},
     engine::{EngineEntry, Parameter, ParameterKind, TextForm},
     error::{nearest, shown},
@@ -38,7 +38,7 @@ fn checked_value(engine: &EngineEntry, name: &str, value: &str) -> Result<String
         let hint = meant.or_else(|| engine.other_parameters.clone()).unwrap_or_else(listed);
         return Err(Error::invalid(&field, format!("\"{}\" is not a setting that can be changed here", shown(name)))
             .with_hint(hint)
-            .with_code("setting_not_allowed"));
+            .with_code(ErrorCode::SettingNotAllowed));
     };
     let unfit = || {
         let meant = if parameter.description.is_empty() { String::new() } else { format!(" ({})", parameter.description) };
@@ -129,6 +129,9 @@ mod tests {
 
     fn engine() -> EngineEntry {
         EngineEntry {
+            client_family: None,
+            fixed_user: None,
+            download: String::new(),
             experimental: None,
             name: "memo".into(),
             title: "Memo".into(),

@@ -1,7 +1,7 @@
 //! Plans: how large the nodes of a new cluster are, and whether the host has room for them.
 
 use mainstay_drivers::runtime::HostFacts;
-use mainstay_model::{Error, Result, amount::about, error::shown, size_plan::SizePlan, text::count};
+use mainstay_model::{Error, ErrorCode, Result, amount::about, error::shown, size_plan::SizePlan, text::count};
 
 /// The plan without limits: nodes share the machine. Clusters have it if no other plan is chosen.
 pub const MACHINE: &str = "this-machine";
@@ -74,7 +74,7 @@ pub fn choose(plans: Vec<SizePlan>, name: &str) -> Result<SizePlan> {
     match &plan.unavailable {
         Some(why) => {
             let sentence = format!("the plan {} {why}; choose a smaller plan", plan.name);
-            Err(Error::invalid("plan", sentence).with_code("machine_too_small"))
+            Err(Error::invalid("plan", sentence).with_code(ErrorCode::MachineTooSmall))
         }
         None => Ok(plan),
     }

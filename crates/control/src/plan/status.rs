@@ -50,7 +50,9 @@ fn ready(role: NodeRole, seen: &Observed) -> (NodeStatus, Option<String>) {
         return (NodeStatus::Lagging, Some(format!("stopped applying changes: {error}")));
     }
     match (seen.link_up, seen.lag_bytes) {
-        (Some(true), Some(lag)) if lag > LAG_BYTES => (NodeStatus::Lagging, Some(format!("{lag} bytes behind the primary"))),
+        (Some(true), Some(lag)) if lag > LAG_BYTES => {
+            (NodeStatus::Lagging, Some(format!("{} behind the primary", seen.lag_unit().amount(lag))))
+        }
         (Some(true), _) => (NodeStatus::Running, None),
         _ => (NodeStatus::Lagging, Some("not connected to the primary".into())),
     }

@@ -9,7 +9,7 @@ use mainstay_drivers::{
     tested::{TESTS, Tested},
 };
 use mainstay_model::{
-    BackupId, Error, Result, Time,
+    BackupId, Error, ErrorCode, Result, Time,
     backup::{Backup, BackupKind, Facts},
     restore::{Restore, RestoreStatus},
 };
@@ -151,7 +151,7 @@ pub fn chosen<'a>(found: &'a [FoundBackup], cluster: &str) -> Result<Option<&'a 
         older.backup,
     );
     let choices = vec![newest.backup.to_string(), older.backup.to_string()];
-    Err(Error { choices, ..Error::conflict("choose_backup", why).with_field("backup") })
+    Err(Error { choices, ..Error::conflict(ErrorCode::ChooseBackup, why).with_field("backup") })
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use mainstay_drivers::engine::{NodePlan, Upstream};
 use mainstay_model::{
-    Error, NodeId, Result,
+    Error, ErrorCode, NodeId, Result,
     cluster::Cluster,
     credentials::Accounts,
     node::{Node, NodeRole},
@@ -113,5 +113,5 @@ fn address(node: &Node) -> Result<IpAddr> {
 }
 
 fn no_primary(cluster: &Cluster) -> Error {
-    Error::conflict("no_primary", format!("cluster {} has no primary", cluster.name))
+    Error::conflict(ErrorCode::NoPrimary, format!("cluster {} has no primary", cluster.name))
 }

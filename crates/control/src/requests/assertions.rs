@@ -6,7 +6,7 @@ use crate::{
     state::{clusters, topology::Topology},
 };
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     assertion::{Assertion, MOST},
     backup::Check,
     cluster::Cluster,
@@ -30,7 +30,7 @@ pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<Assertion>> {
 pub async fn form(app: &App, cluster: &Cluster) -> Result<String> {
     let description = app.description().await?;
     let facts = description.facts.get(&cluster.engine);
-    let none = || Error::conflict("no_questions", format!("{} does not support assertions", cluster.engine));
+    let none = || Error::conflict(ErrorCode::NoQuestions, format!("{} does not support assertions", cluster.engine));
     facts.and_then(|f| f.questions.clone()).ok_or_else(none)
 }
 

@@ -11,7 +11,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, Error, NodeId, OperationId, OptionalExtension, ProjectId, Result, StorageId, Time,
+    BackupId, Error, ErrorCode, NodeId, OperationId, OptionalExtension, ProjectId, Result, StorageId, Time,
     backup::{Backup, BackupKind, BackupStatus, Copy, RestoreStep},
     cluster::Cluster,
     schedule::Schedule,
@@ -21,7 +21,8 @@ use mainstay_rpc::{
     Chunks,
     verbs::{DownloadSnapshot, ManualCommands, RestoreSteps},
 };
-use mainstay_store::{self as store, Page, Paging, backups::BackupFilter};
+use mainstay_store as store;
+use mainstay_store::{Page, Paging, backups::BackupFilter};
 
 pub async fn create(app: &App, by: &Actor, cluster: &Cluster, new: NewBackup) -> Result<(Backup, OperationId)> {
     let backup = new_backup::wanted(app, cluster, &new).await?;
@@ -140,14 +141,17 @@ pub async fn unread(app: &App, backup: &Backup) -> Result<()> {
 
 pub async fn delete(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId> {
     if backup.pinned {
-        return Err(Error::conflict("backup_pinned", format!("backup {} is pinned; unpin it first", backup.id)));
+        return Err(Error::conflict(ErrorCode::BackupPinned, format!("backup {} is pinned; unpin it first", backup.id)));
     }
     if let Some(until) = backup.locked_until(app.now()) {
         let why = format!("backup {} is locked until {until}; its storage does not allow deleting it before then", backup.id);
-        return Err(Error::conflict("backup_locked", why));
+        return Err(Error::conflict(ErrorCode::BackupLocked, why));
     }
     if backup.status == BackupStatus::Running {
-        return Err(Error::conflict("backup_running", format!("backup {} is still running; cancel its operation instead", backup.id)));
+        return Err(Error::conflict(
+            ErrorCode::BackupRunning,
+            format!("backup {} is still running; cancel its operation instead", backup.id),
+        ));
     }
     unread(app, backup).await?;
     let state = backup::State { backup: backup.id.clone(), status_before: backup.status, deleting_before: None, stays: Default::default() };

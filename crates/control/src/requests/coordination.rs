@@ -6,7 +6,7 @@ use crate::{
     state::{hosts, leaders},
 };
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     leader::{Coordination, DEFAULT_LEASE_MS, LONGEST_LEASE_MS},
 };
 
@@ -32,9 +32,13 @@ pub async fn show(app: &App) -> Result<View> {
     let Coordination { etcd, external, .. } = &stored.coordination;
     let names = etcd.iter().map(name).chain(external.iter().cloned());
     let members: Vec<_> = names.zip(stored.coordination.members()).map(|(name, id)| (name, app.leaders.answers(&id))).collect();
-    let (doubt, silence) = {
+    let (is_set_back, doubt, silence) = {
         let all = lock(&app.leaders.etcd);
-        (all.values().filter_map(|etcd| etcd.doubt.clone()).min(), all.values().filter_map(|etcd| etcd.silence.clone()).min())
+        (
+            all.values().any(|etcd| etcd.is_set_back),
+            all.values().filter_map(|etcd| etcd.doubt.clone()).min(),
+            all.values().filter_map(|etcd| etcd.silence.clone()).min(),
+        )
     };
     let silent: Vec<&str> = members.iter().filter(|(_, answers)| *answers == Some(false)).map(|(name, _)| name.as_str()).collect();
     let is_available = !stored.is_rebuilding && members.iter().any(|(_, answers)| *answers == Some(true));
@@ -57,7 +61,7 @@ pub async fn show(app: &App) -> Result<View> {
             doubt.clone().unwrap_or(if external.is_empty() { "etcd runs on three hosts" } else { "the external etcd answers" }.into())
         }
         (_, []) => "etcd was not checked yet".into(),
-        _ if silence.as_deref().is_some_and(|why| why.contains("older data")) => {
+        _ if is_set_back => {
             "etcd was set back to older data, so no primary can be replaced or promoted; run `mainstay coordination rebuild`".into()
         }
         _ if is_available => format!("etcd does not answer on {}; if another member fails, failover stops; {mend}", silent.join(", ")),
@@ -70,7 +74,7 @@ pub async fn show(app: &App) -> Result<View> {
 /// It is done in the background. Databases go on meanwhile.
 pub async fn rebuild(app: &App) -> Result<()> {
     if !leaders::stored(app).await?.coordination.has_etcd() {
-        return Err(Error::conflict("no_etcd", show(app).await?.sentence));
+        return Err(Error::conflict(ErrorCode::NoEtcd, show(app).await?.sentence));
     }
     require_all_hosts(app)?;
     leaders::change(app, |stored| stored.is_rebuilding = true).await
@@ -103,7 +107,7 @@ pub(crate) async fn admit(app: &App, protocol: u32) -> Result<()> {
     let stored = leaders::stored(app).await?;
     if protocol < KNOWS_LEASE && [stored.next_lease_ms, stored.coordination.lease_ms].iter().flatten().any(|ms| *ms != DEFAULT_LEASE_MS) {
         return Err(Error::conflict(
-            "host_outdated",
+            ErrorCode::HostOutdated,
             "this version of Mainstay is too old for the lease of the other hosts; upgrade it first",
         ));
     }
@@ -113,7 +117,7 @@ pub(crate) async fn admit(app: &App, protocol: u32) -> Result<()> {
 fn require_all_hosts(app: &App) -> Result<()> {
     for known in app.agent.others() {
         let hint = "etcd can only be rebuilt with all hosts; remove those that are gone for good";
-        app.agent.agent(Some(&known.host.id)).map_err(|e| Error::conflict("host_unreachable", e.message).with_hint(hint))?;
+        app.agent.agent(Some(&known.host.id)).map_err(|e| Error::conflict(ErrorCode::HostUnreachable, e.message).with_hint(hint))?;
     }
     Ok(())
 }

@@ -6,12 +6,12 @@ use crate::{
     requests::submit::submit,
     state::{clusters::running, topology::Topology},
 };
-use mainstay_model::{Error, OperationId, Result, cluster::Cluster, engine::Extension, error::shown};
+use mainstay_model::{Error, ErrorCode, OperationId, Result, cluster::Cluster, engine::Extension, error::shown};
 use mainstay_rpc::verbs::ListExtensions;
 
 pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<Extension>> {
     running(cluster)?;
-    let not_yet = |_| Error::conflict("cluster_creating", format!("cluster {} is still being created", cluster.name));
+    let not_yet = |_| Error::conflict(ErrorCode::ClusterCreating, format!("cluster {} is still being created", cluster.name));
     let plan = Topology::load(app, &cluster.id).await?.primary_plan().map_err(not_yet)?;
     app.agent.look(&ListExtensions { plan }).await
 }
@@ -26,7 +26,7 @@ pub async fn check(app: &App, cluster: &Cluster, name: &str, wanted: bool) -> Re
     match &found.install_hint {
         Some(hint) if wanted => {
             let sentence = format!("extension {name} is not installed on this host: {hint}, then try again");
-            Err(Error::conflict("extension_not_installed", sentence))
+            Err(Error::conflict(ErrorCode::ExtensionNotInstalled, sentence))
         }
         _ => Ok(found.clone()),
     }

@@ -16,14 +16,15 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, GroupBackupId, GroupId, Kind, Name, OperationId, ProjectId, RestoreId, Result,
+    ClusterId, Error, ErrorCode, GroupBackupId, GroupId, Kind, Name, OperationId, ProjectId, RestoreId, Result,
     backup::Backup,
     cluster::Cluster,
     group::{Group, GroupBackup, GroupBackupStatus, MOST_MEMBERS},
     schedule::Schedule,
 };
 use mainstay_operations::{Lock, Tx};
-use mainstay_store::{self as store, Page, Paging};
+use mainstay_store as store;
+use mainstay_store::{Page, Paging};
 
 /// A group with its current members.
 #[derive(Debug, Clone)]
@@ -78,7 +79,7 @@ async fn able(app: &App, cluster: &Cluster) -> Result<()> {
         return Ok(());
     }
     let why = format!("{} uses the engine {}, which does not support group backups", cluster.name, cluster.engine);
-    Err(Error::invalid("members", why).with_code("no_group"))
+    Err(Error::invalid("members", why).with_code(ErrorCode::NoGroup))
 }
 
 async fn view(app: &App, group: Group) -> Result<GroupView> {
@@ -236,7 +237,7 @@ pub async fn plan_restore(app: &App, project: &ProjectId, from: &GroupBackupView
         let why = from.whole.error.clone().unwrap_or_else(|| "one of its backups was deleted or is damaged".into());
         let sentence =
             format!("group backup {} cannot be restored as a group: {why}; restore its backups one by one instead", from.whole.id);
-        return Err(Error::conflict("not_restorable", sentence));
+        return Err(Error::conflict(ErrorCode::NotRestorable, sentence));
     }
     let mut plans = vec![];
     for (part, _) in &from.parts {

@@ -12,7 +12,7 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{
-    Error, OperationId, Result,
+    Error, ErrorCode, OperationId, Result,
     cluster::Cluster,
     fleet::{self, Host, HostStatus},
     node::Node,
@@ -137,14 +137,19 @@ pub async fn change(app: &App, host: &Host, change: Change) -> Result<Host> {
     let region = change.region.as_deref().map(join::region).transpose()?;
     let labels = change.labels.map(fleet::labels).transpose()?;
     if change.drained == Some(true) && app.agent.is_alone() {
-        return Err(Error::conflict("only_host", format!("{} is the only host; add another with `mainstay host token`", host.name)));
+        return Err(Error::conflict(
+            ErrorCode::OnlyHost,
+            format!("{} is the only host; add another with `mainstay host token`", host.name),
+        ));
     }
     match change.standby {
         Some(true) if app.options.for_standbys.is_none() => {
             let why = "a standby needs Mainstay's own database in PostgreSQL; see --store-file in `mainstay up --help`";
-            return Err(Error::conflict("store_not_shared", why));
+            return Err(Error::conflict(ErrorCode::StoreNotShared, why));
         }
-        Some(false) if host.member.is_none() => return Err(Error::conflict("first_host", format!("{} is the first host now", host.name))),
+        Some(false) if host.member.is_none() => {
+            return Err(Error::conflict(ErrorCode::FirstHost, format!("{} is the first host now", host.name)));
+        }
         _ => {}
     }
     let apply = |host: &mut Host| {

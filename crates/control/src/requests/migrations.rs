@@ -19,7 +19,7 @@ use mainstay_drivers::{
     outgoing::Outgoing,
 };
 use mainstay_model::{
-    Error, Kind, OperationId, ProjectId, Result, Secret,
+    Error, ErrorCode, Kind, OperationId, ProjectId, Result, Secret,
     cluster::Cluster,
     host,
     migration::{MigrationMethod, SourceTls},
@@ -90,7 +90,7 @@ pub async fn start(app: &App, by: &Actor, project: &ProjectId, request: &Migrati
     let Checked { cluster, survey, method, hash: now, source } = check(app, project, request).await?;
     if now != hash {
         let sentence = "the result of a check has just changed, for example because a session began or ended at the source; start again";
-        return Err(Error::new(Kind::Stale, "stale", sentence));
+        return Err(Error::new(Kind::Stale, ErrorCode::Stale, sentence));
     }
     migration::may_start(&survey.checks)?;
     let password = source.as_ref().map(|s| s.password.clone());
@@ -118,8 +118,9 @@ pub async fn cut_over(app: &App, cluster: &Cluster) -> Result<OperationId> {
     let holder = app.runner.blocker(cluster.id.as_str(), Migrate::LOCK).await?;
     let waits = |v: &View| v.kind == Migrate::KIND && matches!(v.step.as_deref(), Some(WAIT | STOP));
     let why = format!("no migration into cluster {} is ready for its cutover", cluster.name);
-    let none =
-        || Error::conflict("no_cutover", why).with_hint("`mainstay operation list` shows whether one is still copying or has failed");
+    let none = || {
+        Error::conflict(ErrorCode::NoCutover, why).with_hint("`mainstay operation list` shows whether one is still copying or has failed")
+    };
     let operation = holder.filter(waits).ok_or_else(none)?.id;
     let mut tx = app.store.begin_write().await?;
     store::kv::put(&mut tx, &cutover_key(&operation), "wanted").await?;
@@ -132,7 +133,7 @@ pub async fn store_dump(app: &App, cluster: &Cluster, offset: u64, data: Vec<u8>
     running(cluster)?;
     if let Some(holder) = app.runner.blocker(cluster.id.as_str(), Migrate::LOCK).await? {
         let why = format!("operation {} is running on cluster {}; upload the dump when it has ended", holder.id, cluster.name);
-        return Err(Error::conflict("operation_in_progress", why));
+        return Err(Error::conflict(ErrorCode::OperationInProgress, why));
     }
     let host = crate::state::hosts::of_primary(app, &cluster.id).await?;
     app.agent.on(host.as_ref()).look(&StoreDump { cluster: cluster.id.clone(), offset, data }).await.map(drop)

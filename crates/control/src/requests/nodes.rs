@@ -19,7 +19,7 @@ use crate::{
     },
     state::{self, engines, members, placement, probe, topology::Topology},
 };
-use mainstay_model::{Error, NodeId, OperationId, Result, cluster::Cluster, error::shown, node::Node};
+use mainstay_model::{Error, ErrorCode, NodeId, OperationId, Result, cluster::Cluster, error::shown, node::Node};
 use mainstay_rpc::verbs::{NodeLogs, NodeUsage, NodeUsageReply};
 
 /// `nodes` are IDs or names; empty means all replicas.
@@ -28,13 +28,16 @@ pub async fn resync(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], 
     app::confirmed(confirm, cluster.name.as_str())?;
     let topology = Topology::load(app, &cluster.id).await?;
     if topology.beside_primary().next().is_none() {
-        return Err(Error::conflict("no_replica", format!("cluster {} has no replica to rebuild", cluster.name)));
+        return Err(Error::conflict(ErrorCode::NoReplica, format!("cluster {} has no replica to rebuild", cluster.name)));
     }
     let mut chosen = Vec::new();
     for name in nodes {
         let node = find(&topology, name)?;
         if topology.is_primary(node) && !cluster.is_multi_primary() {
-            return Err(Error::conflict("is_primary", format!("{} is the primary and cannot be rebuilt; choose a replica", node.name)));
+            return Err(Error::conflict(
+                ErrorCode::IsPrimary,
+                format!("{} is the primary and cannot be rebuilt; choose a replica", node.name),
+            ));
         }
         chosen.push(node.id.clone());
     }
@@ -74,7 +77,7 @@ pub async fn add(app: &App, by: &Actor, cluster: &Cluster) -> Result<(NodeId, Op
 
 async fn several_nodes(app: &App, cluster: &Cluster) -> Result<()> {
     match app.description().await?.engines.iter().find(|entry| entry.name == cluster.engine && entry.modes.len() == 1) {
-        Some(entry) => Err(Error::conflict("single_only", format!("a cluster of {} has only one node in Mainstay", entry.title))),
+        Some(entry) => Err(Error::conflict(ErrorCode::SingleOnly, format!("a cluster of {} has only one node in Mainstay", entry.title))),
         None => Ok(()),
     }
 }
@@ -94,7 +97,10 @@ pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, host: Option<&str>
     let host = plan_add(app, cluster, host).await?.hosts.remove(0);
     let topology = Topology::load(app, &cluster.id).await?;
     if topology.nodes.len() as u32 > state::clusters::MAX_REPLICAS {
-        return Err(Error::conflict("too_many_nodes", format!("a cluster can have at most {} replicas", state::clusters::MAX_REPLICAS)));
+        return Err(Error::conflict(
+            ErrorCode::TooManyNodes,
+            format!("a cluster can have at most {} replicas", state::clusters::MAX_REPLICAS),
+        ));
     }
     let entry = engines::get(app, &cluster.engine).await?;
     let node = NodeId::new();
@@ -117,7 +123,7 @@ pub async fn plan_move(app: &App, topology: &Topology, nodes: &[String], to: Opt
     several_nodes(app, cluster).await?;
     if engines::stays_together(app, cluster).await? {
         let why = format!("the nodes of {} must be on one host; restore a backup to a new cluster instead", cluster.name);
-        return Err(Error::conflict("multi_primary", why));
+        return Err(Error::conflict(ErrorCode::MultiPrimary, why));
     }
     topology.nodes.iter().try_for_each(|node| app.agent.agent(node.host.as_ref()).map(drop))?;
     let leaving = nodes.first().map(|name| find(topology, name)).transpose()?;
@@ -149,7 +155,7 @@ pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Res
     if cluster.is_multi_primary() {
         members::may_leave(app, topology, node).await?;
     } else if topology.is_primary(node) {
-        return Err(Error::conflict("is_primary", format!("{} is the primary; promote another node first", node.name)));
+        return Err(Error::conflict(ErrorCode::IsPrimary, format!("{} is the primary; promote another node first", node.name)));
     }
     state::replication::allow_without(topology, node)?;
     Ok(node)
@@ -204,7 +210,7 @@ pub async fn promote(
     let topology = Topology::load(app, &cluster.id).await?;
     let node = find(&topology, node)?;
     if topology.is_primary(node) {
-        return Err(Error::conflict("is_primary", format!("{} is already the primary", node.name)));
+        return Err(Error::conflict(ErrorCode::IsPrimary, format!("{} is already the primary", node.name)));
     }
     app::confirmed(confirm, &node.name)?;
     if let Promotion::Forced(expected) = promotion(app, &topology, node, allow_data_loss).await? {
@@ -220,9 +226,12 @@ pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Res
     let topology = Topology::load(app, &cluster.id).await?;
     let node = find(&topology, node)?;
     if node.is_fenced() {
-        return Err(Error::conflict("fenced", format!("{} is fenced and cannot start; rebuild it with `cluster resync`", node.name)));
+        return Err(Error::conflict(
+            ErrorCode::Fenced,
+            format!("{} is fenced and cannot start; rebuild it with `cluster resync`", node.name),
+        ));
     }
-    let state = restart_node::State { cluster: cluster.id.clone(), node: node.id.clone() };
+    let state = restart_node::State { cluster: cluster.id.clone(), node: node.id.clone(), takes_own_user: false };
     submit::<restart_node::RestartNode>(app, by, cluster, &state).await
 }
 

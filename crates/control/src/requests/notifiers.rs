@@ -7,12 +7,12 @@ use crate::{
 };
 use mainstay_drivers::notifier::{Channel, Notifier, NotifierSpec};
 use mainstay_model::{
-    Error, Kind, Name, NotifierId, ProjectId, Result, Secret,
+    Error, ErrorCode, Kind, Name, NotifierId, ProjectId, Result, Secret,
     notice::{Events, NoticeKind},
 };
 use mainstay_operations::Tx;
+use mainstay_store as store;
 use mainstay_store::{
-    self as store,
     notifiers::NotifierRow,
     outbox::{Counts, Delivery},
 };
@@ -75,7 +75,7 @@ pub async fn add(app: &App, project: &ProjectId, new: NewNotifier) -> Result<Not
     let mut tx = app.store.begin_write().await?;
     if store::notifiers::list(&mut tx, project).await?.len() >= MAX {
         return Err(Error::conflict(
-            "too_many_notifiers",
+            ErrorCode::TooManyNotifiers,
             format!("a project can have at most {MAX} notification channels; remove one first"),
         ));
     }

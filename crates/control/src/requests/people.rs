@@ -15,9 +15,9 @@ pub use members::{add, members, remove, roles, set_role};
 pub use sessions::{IDLE_SECONDS, authenticate, end, end_others, forget, known_addresses, sessions, sign_in, stays, touch};
 pub use users::{Change, Profile, change, delete, find, list, set_password, set_profile};
 
-use mainstay_model::{Error, Kind};
+use mainstay_model::{Error, ErrorCode, Kind};
 
 /// The same message for a wrong name and a wrong password.
 pub(crate) fn wrong() -> Error {
-    Error::new(Kind::Unauthenticated, "wrong_password", "wrong user name or password")
+    Error::new(Kind::Unauthenticated, ErrorCode::WrongPassword, "wrong user name or password")
 }

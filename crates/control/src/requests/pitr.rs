@@ -11,7 +11,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, OperationId, Result, StorageId, Time,
+    ClusterId, Error, ErrorCode, OperationId, Result, StorageId, Time,
     cluster::Cluster,
     log::{Break, Keeping, Part},
 };
@@ -99,7 +99,7 @@ pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Opt
     }
     if cluster.is_multi_primary() {
         let why = "point-in-time recovery is not available in the mode multi-primary; schedule frequent backups instead";
-        return Err(Error::conflict("no_point_in_time", why));
+        return Err(Error::conflict(ErrorCode::NoPointInTime, why));
     }
     let before = cluster.log.as_ref();
     let keep_days = wanted.keep_days.or(before.map(|k| k.keep_days)).unwrap_or(DEFAULT_KEEP_DAYS);

@@ -25,13 +25,14 @@ use mainstay_drivers::{
     wal_archive::FoundLog,
 };
 use mainstay_model::{
-    ClusterId, Error, Name, OptionalExtension, Result, StorageId, Time,
+    ClusterId, Error, ErrorCode, Name, OptionalExtension, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Copy},
     cluster::{Cluster, ClusterStatus, Wanted},
     restore::RestoreStatus,
 };
 use mainstay_operations::{Journal, Tx};
-use mainstay_store::{self as store, Paging, Store, backups::BackupFilter, restores::RestoreFilter, storages::StorageRow};
+use mainstay_store as store;
+use mainstay_store::{Paging, Store, backups::BackupFilter, restores::RestoreFilter, storages::StorageRow};
 use std::{
     collections::{BTreeSet, HashSet},
     path::Path,
@@ -52,7 +53,10 @@ pub struct Origin<'a> {
 /// Corrects the restored database. Can be repeated safely.
 pub async fn settle(opened: &Store, storages: &dyn Storages, origin: &Origin<'_>, believe: Believe, now: Time) -> Result<Settled> {
     let journal = Journal::open(Arc::new(StoreDatabase(opened.clone()))).await?;
-    let why = Error::failed("recovered", format!("{WHY}, and it will not continue; check the current state and start it again if needed"));
+    let why = Error::failed(
+        ErrorCode::Recovered,
+        format!("{WHY}, and it will not continue; check the current state and start it again if needed"),
+    );
     let mut settled = Settled { interrupted_operations: journal.interrupt_all(&why, now).await?, ..Settled::default() };
     let mut tx = opened.begin_write().await?;
     settled.to_old_folders = move_storages(&mut tx, origin).await?;

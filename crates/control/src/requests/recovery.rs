@@ -13,14 +13,15 @@ use crate::{
 };
 use mainstay_drivers::storage::{FoundRepository, Holds, Place};
 use mainstay_model::{
-    BackupId, ClusterName, Error, OperationId, OptionalExtension, ProjectId, Result, Secret, StorageId,
+    BackupId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result, Secret, StorageId,
     cluster::{Cluster, Mode},
     error::shown,
     restore::Restore,
 };
 use mainstay_operations::{Filter, Lock, Operation, Status};
 use mainstay_rpc::verbs::DiscoverStorage;
-use mainstay_store::{self as store, Paging, restores::RestoreFilter, storages::StorageRow};
+use mainstay_store as store;
+use mainstay_store::{Paging, restores::RestoreFilter, storages::StorageRow};
 
 /// The place to recover from.
 #[derive(Debug, Clone)]
@@ -169,7 +170,7 @@ pub fn choose<'a>(
         several => {
             let ids: Vec<&str> = several.iter().map(|r| r.cluster.as_str()).collect();
             let why = format!("the storage has {} clusters named {}; use an id instead: {}", ids.len(), shown(cluster), ids.join(", "));
-            return Err(Error::invalid("cluster", why).with_code("ambiguous"));
+            return Err(Error::invalid("cluster", why).with_code(ErrorCode::Ambiguous));
         }
     };
     let chosen = match backup {
@@ -197,7 +198,7 @@ async fn refuse_anothers(app: &App, project: &ProjectId, repository: &FoundRepos
     };
     match owner {
         Some(other) if &other != project => Err(Error::conflict(
-            "other_project",
+            ErrorCode::OtherProject,
             format!("{} belongs to another project of this installation; recover it in that project", repository.name),
         )),
         _ => Ok(()),
@@ -207,7 +208,8 @@ async fn refuse_anothers(app: &App, project: &ProjectId, repository: &FoundRepos
 /// Returns the running recovery if the request is repeated.
 async fn repeated(app: &App, there: &Cluster, repository: &FoundRepository) -> Result<(Restore, OperationId)> {
     let taken = || {
-        Error::conflict("name_taken", format!("a cluster {} already exists; choose another name with --as", there.name)).with_field("as")
+        Error::conflict(ErrorCode::NameTaken, format!("a cluster {} already exists; choose another name with --as", there.name))
+            .with_field("as")
     };
     let filter =
         Filter { cluster_key: Some(there.id.to_string()), kind: Some(recover_cluster::RecoverCluster::KIND.into()), ..Filter::default() };

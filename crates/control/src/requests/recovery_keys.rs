@@ -10,7 +10,7 @@ use crate::{
     ops::{set_recovery_keys, submit},
     state::recovery_keys::{self, FIRST, Named, RECOVERY},
 };
-use mainstay_model::{Error, Name, OperationId, ProjectId, Result, Secret, Time, project::Project};
+use mainstay_model::{Error, ErrorCode, Name, OperationId, ProjectId, Result, Secret, Time, project::Project};
 use mainstay_operations::{Lock, Submit, Tx};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -84,8 +84,10 @@ async fn changed(tx: &mut Tx, project: &ProjectId) -> Result<()> {
 /// Adds a key. Its secret is shown only now.
 pub async fn add(app: &App, by: &Actor, project: &Project, name: &str) -> Result<(Secret, OperationId)> {
     let name = Name::parse(name)?;
-    let taken =
-        || Error::conflict("name_taken", format!("project {} already has a recovery key named {name}", project.name)).with_field("name");
+    let taken = || {
+        Error::conflict(ErrorCode::NameTaken, format!("project {} already has a recovery key named {name}", project.name))
+            .with_field("name")
+    };
     if name.as_str() == FIRST {
         return Err(taken());
     }
@@ -95,7 +97,7 @@ pub async fn add(app: &App, by: &Actor, project: &Project, name: &str) -> Result
         return Err(taken());
     }
     if named.len() + 1 >= MOST {
-        return Err(Error::conflict("too_many_keys", format!("a project can have at most {MOST} recovery keys; remove one first")));
+        return Err(Error::conflict(ErrorCode::TooManyKeys, format!("a project can have at most {MOST} recovery keys; remove one first")));
     }
     let key = new_key();
     store::secrets::put(&mut tx, app.store.sealer(), project.id.as_str(), &recovery_keys::kind(name.as_str()), &key).await?;
@@ -118,7 +120,7 @@ pub async fn remove(app: &App, by: &Actor, project: &Project, name: &str) -> Res
             "the recovery key {FIRST} cannot be removed; replace it with `mainstay project recovery-key {} --rotate`",
             project.name
         );
-        return Err(Error::conflict("first_key", why));
+        return Err(Error::conflict(ErrorCode::FirstKey, why));
     }
     let mut tx = app.store.begin_write().await?;
     let mut named = recovery_keys::further(&mut tx, &project.id).await?;

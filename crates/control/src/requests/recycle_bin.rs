@@ -7,7 +7,7 @@ use crate::{
     state::{backups, clusters, engines},
 };
 use mainstay_model::{
-    ClusterId, ClusterName, Error, OperationId, OptionalExtension, ProjectId, Result,
+    ClusterId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result,
     backup::{Backup, BackupKind},
     cluster::{Cluster, ClusterStatus, Wanted},
 };
@@ -24,13 +24,13 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
     if found.len() > 1 {
         let ids: Vec<_> = found.iter().map(|c| c.id.to_string()).collect();
         let why = format!("{} deleted clusters have the name {id_or_name}; use an id instead: {}", found.len(), ids.join(", "));
-        return Err(Error::conflict("ambiguous_name", why));
+        return Err(Error::conflict(ErrorCode::AmbiguousName, why));
     }
     match found.pop() {
         Some(c) if c.deleted_at.is_some() => Ok(c),
         Some(c) => Err(purge::not_in_bin(&c)),
         None if store::clusters::by_name(&mut conn, project, id_or_name).await.is_ok() => Err(Error::conflict(
-            "not_in_bin",
+            ErrorCode::NotInBin,
             format!("cluster {id_or_name} is not in the recycle bin; `cluster list --deleted` lists deleted clusters"),
         )),
         None => Err(Error::not_found("deleted cluster", id_or_name)),
@@ -48,7 +48,7 @@ pub async fn source(app: &App, cluster: &Cluster) -> Result<Backup> {
     };
     let last = all.iter().find(counts);
     let found = last.or_else(|| all.iter().find(|b| b.is_good())).or_else(|| all.iter().find(|b| b.is_restorable()));
-    let none = || Error::conflict("nothing_to_bring_back", format!("cluster {} has no backup left to restore it from", cluster.name));
+    let none = || Error::conflict(ErrorCode::NothingToBringBack, format!("cluster {} has no backup left to restore it from", cluster.name));
     let found = found.ok_or_else(none)?;
     crate::state::engines::refuse_attached(app, found).await.map(|()| found.clone())
 }
@@ -72,7 +72,7 @@ pub async fn name(app: &App, cluster: &Cluster, wanted: Option<&str>) -> Result<
 
 fn name_taken(name: &ClusterName) -> Error {
     let why = format!("a cluster named {name} already exists; choose another name for the restored one with `--as`");
-    Error::conflict("name_taken", why).with_field("as")
+    Error::conflict(ErrorCode::NameTaken, why).with_field("as")
 }
 
 pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&str>) -> Result<(Cluster, OperationId)> {
@@ -121,11 +121,11 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
     let operation = app.runner.submit_in(&mut tx, submit).await?;
     if store::clusters::get(&mut tx, &deleted.id).await? != *deleted {
         return Err(Error::conflict(
-            "cluster_changed",
+            ErrorCode::ClusterChanged,
             format!("cluster {} was changed by another request; reload and retry", deleted.name),
         ));
     }
-    let taken = |e: Error| if e.code == "name_taken" { name_taken(&cluster.name) } else { e };
+    let taken = |e: Error| if e.code == ErrorCode::NameTaken { name_taken(&cluster.name) } else { e };
     store::clusters::update(&mut tx, &cluster).await.map_err(taken)?;
     for node in &nodes {
         store::nodes::insert(&mut tx, node).await?;

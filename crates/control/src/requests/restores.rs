@@ -15,7 +15,7 @@ use crate::{
     state::{self, engines, projects},
 };
 use mainstay_model::{
-    BackupId, ClusterName, Error, Kind, OperationId, ProjectId, RestoreId, Result,
+    BackupId, ClusterName, Error, ErrorCode, Kind, OperationId, ProjectId, RestoreId, Result,
     backup::BackupStatus,
     cluster::{Cluster, CopyOf, Mode, Setup},
     credentials::Accounts,
@@ -23,13 +23,18 @@ use mainstay_model::{
     restore::{Restore, RestoreStatus},
 };
 use mainstay_operations::{Lock, Submit, Tx};
-use mainstay_store::{self as store, Page, Paging, restores::RestoreFilter};
+use mainstay_store as store;
+use mainstay_store::{Page, Paging, restores::RestoreFilter};
 
 /// Runs the confirmed plan. An error if the plan would be different now.
 pub async fn run(app: &App, by: &Actor, project: &ProjectId, request: &RestoreRequest, hash: &str) -> Result<(Restore, OperationId)> {
     let planned = plan(app, project, request).await?;
     if planned.hash != hash {
-        return Err(Error::new(Kind::Stale, "stale", "the plan has changed since it was shown; review the new plan and confirm again"));
+        return Err(Error::new(
+            Kind::Stale,
+            ErrorCode::Stale,
+            "the plan has changed since it was shown; review the new plan and confirm again",
+        ));
     }
     if let Some(target) = &planned.target {
         app::confirmed(request.confirm.as_deref(), target.name.as_str())?;
@@ -137,7 +142,7 @@ fn prepare_into(app: &App, by: &Actor, planned: Planned, target: Cluster, group:
         backup: planned.backup.id.clone(),
         storage: planned.plan.storage.clone(),
         until: planned.until,
-        node: target.primary.clone().ok_or_else(|| Error::conflict("no_primary", "the cluster has no primary"))?,
+        node: target.primary.clone().ok_or_else(|| Error::conflict(ErrorCode::NoPrimary, "the cluster has no primary"))?,
         safety: None,
         group: group.map(Into::into),
         away_from: None,
@@ -180,6 +185,8 @@ async fn prepare_new(app: &App, by: &Actor, project: &ProjectId, planned: Planne
         cluster.settings = origin.settings;
         cluster.allow_list = origin.allow_list;
         cluster.setup = Setup { refused: None, previous_version: None, planned_upgrade: None, copy: None, ..origin.setup };
+        // These are addresses of the source.
+        (cluster.setup.pooling, cluster.setup.node_endpoints) = Default::default();
     }
     let nodes = state::clusters::node_rows(app, &mut cluster, 1, &[]).await?;
     let accounts = state::clusters::new_accounts(app, &cluster).await?;
@@ -220,7 +227,7 @@ pub async fn undo(app: &App, by: &Actor, restore: &Restore) -> Result<OperationI
 
 /// The cluster and the operation that an undo needs, or why the restore cannot be undone.
 pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_restore::State)> {
-    let gone = |why: &str| Error::conflict("nothing_to_undo", format!("restore {} cannot be undone: {why}", restore.id));
+    let gone = |why: &str| Error::conflict(ErrorCode::NothingToUndo, format!("restore {} cannot be undone: {why}", restore.id));
     if !restore.in_place {
         return Err(gone("it created a new cluster; delete that cluster instead"));
     }
@@ -238,7 +245,10 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
         return Err(gone(&format!("the cluster was upgraded since, or an upgrade was undone{backup}")));
     }
     if cluster.primary.as_ref() != Some(&node) && !cluster.is_multi_primary() {
-        return Err(Error::conflict("primary_changed", "another node was promoted after the restore; promote the restored node first"));
+        return Err(Error::conflict(
+            ErrorCode::PrimaryChanged,
+            "another node was promoted after the restore; promote the restored node first",
+        ));
     }
     let voters = restore.previous_voters.clone();
     if state::members::vote(app, &cluster).await? {

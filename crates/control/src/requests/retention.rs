@@ -15,7 +15,7 @@ use crate::{
     state::{backups, group_backups},
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, GroupBackupId, OptionalExtension, Result, StorageId, Time,
+    BackupId, ClusterId, Error, ErrorCode, GroupBackupId, OptionalExtension, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Copy, Deleting},
     cluster::Cluster,
     retention::BackupPolicy,
@@ -202,7 +202,7 @@ pub async fn undelete(app: &App, backup: &Backup) -> Result<Backup> {
             return Ok(row);
         }
         let why = if row.status == BackupStatus::Deleting { "it is too late to cancel its deletion" } else { "it is not being deleted" };
-        return Err(Error::conflict("nothing_to_undelete", format!("cannot undelete backup {}: {why}", row.id)));
+        return Err(Error::conflict(ErrorCode::NothingToUndelete, format!("cannot undelete backup {}: {why}", row.id)));
     };
     for other in other_parts(&mut tx, &row).await? {
         cancel_deletion(app, &mut tx, other).await?;

@@ -10,14 +10,15 @@ use crate::{
 };
 use jiff::tz::TimeZone;
 use mainstay_model::{
-    BackupId, ClusterId, Error, Name, OptionalExtension, ProjectId, Result, ScheduleId, StorageId, Time,
+    BackupId, ClusterId, Error, ErrorCode, Name, OptionalExtension, ProjectId, Result, ScheduleId, StorageId, Time,
     backup::BackupStatus,
     cluster::Cluster,
     retention::{Gfs, Retention},
     schedule::{Overlap, Owner, Schedule, ScheduleRun, TimeOfDay, Timing, Weekday},
 };
 use mainstay_operations::Tx;
-use mainstay_store::{self as store, Page, Paging};
+use mainstay_store as store;
+use mainstay_store::{Page, Paging};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The default name, also that of a new cluster's schedule.
@@ -191,7 +192,7 @@ async fn merged(app: &App, tx: &mut Tx, project: &ProjectId, owner: Owner, wish:
     let all = store::schedules::of(tx, owner.id()).await?;
     let old = all.iter().find(|s| s.name == name).cloned();
     if old.is_none() && all.len() >= MOST {
-        return Err(Error::conflict("too_many_schedules", format!("{owner} already has {MOST} schedules")));
+        return Err(Error::conflict(ErrorCode::TooManySchedules, format!("{owner} already has {MOST} schedules")));
     }
     let named = match (wish.storages, &old) {
         (None, Some(_)) => None,

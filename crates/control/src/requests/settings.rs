@@ -13,7 +13,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    HostId, OperationId, Result,
+    ErrorCode, HostId, OperationId, Result,
     cluster::{Cluster, Wanted},
     engine::{Parameter, RecommendedSetting, WaitingSetting},
     size_plan::SizePlan,
@@ -135,7 +135,7 @@ pub async fn change(app: &App, by: &Actor, cluster: &Cluster, change: &Change) -
     let state = planned(app, cluster, change).await?;
     let submission = |lock| submit::submission::<configure::Configure>(&state, Some(submit::subject(cluster)), lock, &by.name);
     let submitted = submit(app, cluster, submission(configure::Configure::LOCK)?).await;
-    let is_held = submitted.as_ref().is_err_and(|e| e.code == "operation_in_progress");
+    let is_held = submitted.as_ref().is_err_and(|e| e.code == ErrorCode::OperationInProgress);
     if is_held && start_is_stuck(app, cluster).await? {
         // Wrong settings may be the reason why it is stuck, and nothing else works on the nodes.
         return submit(app, cluster, submission(Lock::None)?).await;

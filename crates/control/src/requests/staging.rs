@@ -10,7 +10,7 @@ use crate::{
     state::clusters::running,
 };
 use mainstay_model::{
-    ClusterId, Error, OperationId, Result, Time,
+    ClusterId, Error, ErrorCode, OperationId, Result, Time,
     backup::Backup,
     cluster::{Cluster, CopyOf},
     error::shown,
@@ -49,14 +49,17 @@ async fn newest_backup(app: &App, source: &Cluster) -> Result<Backup> {
     let good = store::backups::last_good(&mut *app.store.read().await?, &source.id).await?;
     let name = &source.name;
     let sentence = format!("cluster {name} has no backup to copy; run `mainstay backup create {name}` first");
-    good.ok_or_else(|| Error::conflict("no_backup", sentence))
+    good.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, sentence))
 }
 
 /// What the copy would be, and a plan of its restore.
 pub async fn plan(app: &App, source: &Cluster, new: &NewCopy) -> Result<(restores::Planned, CopyOf)> {
     let engine = crate::state::engines::get(app, &source.engine).await?;
     if new.script.is_some() && !engine.capabilities.iter().any(|c| c == "scripts") {
-        return Err(Error::conflict("no_scripts", format!("{} does not support scripts on a copy; create it without one", engine.title)));
+        return Err(Error::conflict(
+            ErrorCode::NoScripts,
+            format!("{} does not support scripts on a copy; create it without one", engine.title),
+        ));
     }
     if new.script.is_none() && !new.keep_databases.is_empty() {
         return Err(Error::invalid("keep_databases", "a copy without a script has all databases; give a script, or name no database"));
@@ -90,7 +93,7 @@ pub async fn create(app: &App, by: &Actor, source: &Cluster, new: &NewCopy) -> R
 /// The cluster that this one is a copy of.
 pub async fn source(app: &App, cluster: &Cluster) -> Result<Cluster> {
     let name = &cluster.name;
-    let none = || Error::conflict("no_copy", format!("cluster {name} is not a copy; `mainstay cluster copy` makes one"));
+    let none = || Error::conflict(ErrorCode::NoCopy, format!("cluster {name} is not a copy; `mainstay cluster copy` makes one"));
     let copy = cluster.setup.copy.as_ref().ok_or_else(none)?;
     store::clusters::get(&mut *app.store.read().await?, &copy.source).await
 }

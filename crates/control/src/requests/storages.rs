@@ -17,7 +17,7 @@ use crate::{
 };
 use mainstay_drivers::storage::{BorgPlace, Place, S3Place, SftpPlace, StorageReport, StorageSpec};
 use mainstay_model::{
-    Error, Kind, Name, OptionalExtension, ProjectId, Result, Secret, StorageId,
+    Error, ErrorCode, Kind, Name, OptionalExtension, ProjectId, Result, Secret, StorageId,
     backup::{Check, LastCheck},
     cluster::Cluster,
     limits::Limits,
@@ -25,7 +25,8 @@ use mainstay_model::{
 };
 use mainstay_operations::Tx;
 use mainstay_rpc::verbs::{AdmitDirectory, CheckStorage, LimitStorage};
-use mainstay_store::{self as store, storages::StorageRow};
+use mainstay_store as store;
+use mainstay_store::storages::StorageRow;
 
 /// The options of `storage add`.
 #[derive(Debug, Clone)]
@@ -147,14 +148,14 @@ async fn refuse_twice(app: &App, project: &ProjectId, name: &Name, place: &Place
     for row in store::storages::list(&mut *app.store.read().await?, project).await? {
         // Checked before anything is created there.
         if &row.name == name {
-            return Err(Error::conflict("name_taken", format!("this project already has a storage \"{name}\"")));
+            return Err(Error::conflict(ErrorCode::NameTaken, format!("this project already has a storage \"{name}\"")));
         }
         if wanted == Wanted::NewBackups && storage::place_of(&row).is_ok_and(|known| known.is_same_as(place)) {
             let why = format!(
                 "storage {} already uses this location, so a second copy there would not add protection; choose another location",
                 row.name
             );
-            return Err(Error::conflict("storage_twice", why).with_field(places::field(place)));
+            return Err(Error::conflict(ErrorCode::StorageTwice, why).with_field(places::field(place)));
         }
     }
     Ok(())
@@ -188,7 +189,7 @@ impl Login {
             Place::S3(_) if self.host_key.is_some() => return odd("host_key", "s3"),
             Place::S3(_) if self.access_key.is_some() && self.secret.is_none() => {
                 let why = "a new access key needs its secret key";
-                return Err(Error::invalid("secret_key", why).with_code("secret_required"));
+                return Err(Error::invalid("secret_key", why).with_code(ErrorCode::SecretRequired));
             }
             Place::S3(at) => Place::S3(S3Place { access_key: self.access_key.unwrap_or(at.access_key), ca: self.ca.or(at.ca), ..at }),
             other if self.access_key.is_some() => return odd("access_key", other.kind()),
@@ -232,7 +233,7 @@ fn refuse_unwell(place: &Place, report: &StorageReport, wanted: Wanted) -> Resul
     let counts = |r: &&Check| r.failed() && (r.name != SPACE || wanted == Wanted::NewBackups);
     let Some(bad) = report.rows.iter().find(counts) else { return Ok(()) };
     let message = format!("the storage failed the check \"{}\": {}", bad.name, bad.detail);
-    Err(Error::invalid(places::field(place), message).with_code("storage_unwell"))
+    Err(Error::invalid(places::field(place), message).with_code(ErrorCode::StorageUnwell))
 }
 
 /// Sets or removes the region label.
@@ -326,13 +327,13 @@ async fn keeps_no_log(tx: &mut Tx, row: &StorageRow) -> Result<()> {
     } else {
         return Ok(());
     };
-    Err(Error::conflict("storage_in_use", why))
+    Err(Error::conflict(ErrorCode::StorageInUse, why))
 }
 
 /// An error if the storage has copies of existing backups.
 pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
     if row.name.as_str() == DEFAULT {
-        return Err(Error::conflict("default_storage", "the storage \"local\" cannot be removed: backups go there by default"));
+        return Err(Error::conflict(ErrorCode::DefaultStorage, "the storage \"local\" cannot be removed: backups go there by default"));
     }
     let mut tx = app.store.begin_write().await?;
     let filter = store::backups::BackupFilter { storage: Some(row.id.clone()), ..Default::default() };
@@ -341,13 +342,13 @@ pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
         let named: Vec<String> = living.iter().take(5).map(|b| format!("{} ({})", b.id, b.cluster_name)).collect();
         let more = if living.len() > 5 { format!(" and {} more", living.len() - 5) } else { String::new() };
         return Err(Error::conflict(
-            "storage_in_use",
+            ErrorCode::StorageInUse,
             format!("storage {} still has {}{more}; delete them first", row.name, named.join(", ")),
         ));
     }
     if let Some(s) = store::schedules::of_storage(&mut tx, &row.project, &row.id).await?.first() {
         let why = format!("schedule {} of {} uses storage {}; change its storages first", s.name, s.owner, row.name);
-        return Err(Error::conflict("storage_in_use", why));
+        return Err(Error::conflict(ErrorCode::StorageInUse, why));
     }
     keeps_no_log(&mut tx, row).await?;
     store::storages::delete(&mut tx, &row.id).await?;

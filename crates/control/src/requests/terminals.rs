@@ -11,7 +11,7 @@ use crate::{
 };
 use futures::StreamExt;
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     cluster::Cluster,
     console::{ConsoleOpened, ConsoleSaid},
     node::Node,
@@ -43,7 +43,7 @@ pub async fn check(app: &App, cluster: &Cluster, node: &str) -> Result<(Topology
     clusters::running(cluster)?;
     let engine = engines::get(app, &cluster.engine).await?;
     if !engine.capabilities.iter().any(|c| c == "terminal") {
-        return Err(Error::conflict("no_terminal", format!("{} does not support terminals", engine.title)));
+        return Err(Error::conflict(ErrorCode::NoTerminal, format!("{} does not support terminals", engine.title)));
     }
     Ok((topology, node))
 }
@@ -69,7 +69,7 @@ pub async fn open(app: &App, by: &Actor, cluster: &Cluster, node: &str, Use { as
 }
 
 fn silent() -> Error {
-    Error::unavailable("engine_unreachable", "the console closed before it was ready")
+    Error::unavailable(ErrorCode::EngineUnreachable, "the console closed before it was ready")
 }
 
 async fn next(said: &mut Chunks) -> Result<Option<ConsoleSaid>> {

@@ -1,8 +1,9 @@
 //! API tokens: shown once, kept as a hash.
 
 use crate::{Actor, App};
-use mainstay_model::{Error, Name, ProjectId, Result, Secret, TokenId, UserId, role::Role};
-use mainstay_store::{self as store, tokens::TokenRow};
+use mainstay_model::{Error, ErrorCode, Name, ProjectId, Result, Secret, TokenId, UserId, role::Role};
+use mainstay_store as store;
+use mainstay_store::tokens::TokenRow;
 use sha2::{Digest, Sha256};
 use std::net::IpAddr;
 
@@ -87,7 +88,8 @@ pub async fn ensure_administrator(app: &App, existing: Option<&str>) -> Result<O
 
 /// Looked up by its hash, so that the time does not depend on how much of a token is right.
 pub async fn authenticate(app: &App, token: &str, from: Option<IpAddr>) -> Result<Actor> {
-    let refused = || Error::new(mainstay_model::Kind::Unauthenticated, "unauthenticated", "the token is unknown, revoked or expired");
+    let refused =
+        || Error::new(mainstay_model::Kind::Unauthenticated, ErrorCode::Unauthenticated, "the token is unknown, revoked or expired");
     let mut conn = app.store.read().await?;
     let row = store::tokens::by_hash(&mut conn, &hash(token)).await?.ok_or_else(refused)?;
     if row.revoked_at.is_some() || row.expires_at.is_some_and(|t| t <= app.now()) {

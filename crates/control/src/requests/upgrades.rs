@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_drivers::upgrade::order;
 use mainstay_model::{
-    Error, NodeId, OperationId, Result,
+    Error, ErrorCode, NodeId, OperationId, Result,
     backup::Backup,
     cluster::{Cluster, PreviousVersion, Release},
     schedule::Window,
@@ -56,14 +56,14 @@ fn same_version(cluster: &Cluster, installed: &[String]) -> Error {
         true => format!("cluster {name} already has version {has}, and no newer one is installed"),
         false => format!("cluster {name} has version {has}; to upgrade, choose a newer one: {}", newer.join(" or ")),
     };
-    Error::conflict("same_version", sentence)
+    Error::conflict(ErrorCode::SameVersion, sentence)
 }
 
 async fn newest_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
     let name = &cluster.name;
     let sentence = format!("an upgrade is rehearsed with a backup, and {name} has none; run `mainstay backup create {name}` first");
     let good = store::backups::last_good(&mut *app.store.read().await?, &cluster.id).await?;
-    good.ok_or_else(|| Error::conflict("no_backup", sentence))
+    good.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, sentence))
 }
 
 /// With `rehearse` the upgrade is first tried with the backup. Other work on the cluster goes on meanwhile.
@@ -90,7 +90,7 @@ async fn refuse_second(app: &App, cluster: &Cluster) -> Result<()> {
         None => Ok(()),
         Some(other) => {
             let sentence = format!("cluster {} is already being upgraded ({}); wait for that, or cancel it", cluster.name, other.id);
-            Err(Error::conflict("operation_in_progress", sentence).with_operation(other.id.as_str()))
+            Err(Error::conflict(ErrorCode::OperationInProgress, sentence).with_operation(other.id.as_str()))
         }
     }
 }
@@ -104,13 +104,13 @@ pub async fn rehearse(app: &App, by: &Actor, cluster: &Cluster, planned: &Planne
 
 pub fn nothing_to_rehearse(to: &Release) -> Error {
     let sentence = format!("version {} uses the same data, so a restart is enough: upgrade without a rehearsal or a window", to.version);
-    Error::conflict("nothing_to_rehearse", sentence)
+    Error::conflict(ErrorCode::NothingToRehearse, sentence)
 }
 
 /// The upgrade that waits for its window does not start any more.
 pub async fn cancel(app: &App, cluster: &Cluster) -> Result<()> {
     if cluster.setup.planned_upgrade.is_none() {
-        return Err(Error::conflict("nothing_planned", format!("no upgrade of cluster {} waits for its window", cluster.name)));
+        return Err(Error::conflict(ErrorCode::NothingPlanned, format!("no upgrade of cluster {} waits for its window", cluster.name)));
     }
     let mut tx = app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
@@ -124,11 +124,14 @@ pub async fn undoable(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
     running(cluster)?;
     let missing = || {
         let sentence = format!("cluster {} has no upgrade that can be undone; its old data is kept for some days only", cluster.name);
-        Error::conflict("nothing_to_undo", sentence)
+        Error::conflict(ErrorCode::NothingToUndo, sentence)
     };
     let previous = cluster.setup.previous_version.clone().ok_or_else(missing)?;
     if cluster.primary.as_ref() != Some(&previous.node) && !cluster.is_multi_primary() {
-        return Err(Error::conflict("primary_changed", "another node was promoted after the upgrade; promote the upgraded node first"));
+        return Err(Error::conflict(
+            ErrorCode::PrimaryChanged,
+            "another node was promoted after the upgrade; promote the upgraded node first",
+        ));
     }
     refuse_missing(app, &cluster.engine, &previous.release.version).await?;
     Ok(previous)
@@ -143,7 +146,7 @@ async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
         return Ok(());
     }
     let sentence = format!("{} {version} is no longer installed on this host; {}", entry.title, entry.install_hint);
-    Err(Error::conflict("engine_not_installed", sentence))
+    Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence))
 }
 
 pub async fn undo(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {

@@ -12,7 +12,7 @@ use crate::{
 use futures::StreamExt;
 use mainstay_drivers::{engine::NodePlan, progress::Progress, wal_archive::Archived};
 use mainstay_model::{
-    BackupId, ClusterId, Error, HostId, Result, StorageId, Time,
+    BackupId, ClusterId, Error, ErrorCode, HostId, Result, StorageId, Time,
     cluster::Cluster,
     log::{Archive, Line, Part},
     node::Position,
@@ -114,17 +114,17 @@ async fn resume_if_due(app: &App, topology: &Topology) -> Result<()> {
 async fn resume(app: &App, topology: &Topology, line: &Line) -> Result<Option<String>> {
     let cluster = &topology.cluster.id;
     if app.storing_logs.has(cluster) {
-        return Err(Error::unavailable("still_storing", "the last WAL of the previous primary is still being stored"));
+        return Err(Error::unavailable(ErrorCode::StillStoring, "the last WAL of the previous primary is still being stored"));
     }
     let parts = store::log::parts(&mut *app.store.read().await?, cluster).await?;
     let Some(last) = of_line(&parts, Some(line)).max_by_key(|part| (part.to, &part.last)) else {
         return Ok(Some("nothing was archived yet".into()));
     };
     let position = archive(app, cluster).await?.stored.filter(|stored| stored.bytes == last.to);
-    let position = position.unwrap_or_else(|| Position { history: last.history.clone(), text: String::new(), bytes: last.to });
+    let position = position.unwrap_or_else(|| Position::in_bytes(last.history.clone(), String::new(), last.to));
     let verb = ResumeLog { plan: topology.primary_plan()?, line: line.id.clone(), after: Archived { position, last: last.last.clone() } };
     match app.agent.look(&verb).await {
-        Err(e) if e.code == "host_outdated" => Ok(Some(e.message)),
+        Err(e) if e.code == ErrorCode::HostOutdated => Ok(Some(e.message)),
         answer => answer,
     }
 }

@@ -7,13 +7,14 @@ use crate::{
 };
 use mainstay_drivers::storage::{FoundBackup, RepositoryRef, SnapshotLabel};
 use mainstay_model::{
-    BackupId, ClusterId, Error, OptionalExtension, Result, StorageId, Time,
+    BackupId, ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,
     backup::{Backup, BackupKind, BackupStatus, Copy, Proof},
     cluster::Cluster,
     restore::{Restore, RestoreStatus},
 };
 use mainstay_operations::Tx;
-use mainstay_store::{self as store, Paging, restores::RestoreFilter};
+use mainstay_store as store;
+use mainstay_store::{Paging, restores::RestoreFilter};
 
 /// Default retention of manual backups in days.
 pub const DEFAULT_RETENTION_DAYS: i64 = 7;
@@ -40,7 +41,7 @@ async fn running_restores(tx: &mut Tx) -> Result<Vec<Restore>> {
 
 fn being_read(Restore { backup, target_name, .. }: &Restore) -> Error {
     let sentence = format!("backup {backup} is being restored to {target_name}; wait for that restore, or cancel its operation");
-    Error::conflict("backup_in_use", sentence)
+    Error::conflict(ErrorCode::BackupInUse, sentence)
 }
 
 pub(crate) fn copy(row: &store::storages::StorageRow) -> Copy {
@@ -170,7 +171,7 @@ pub(crate) fn staying(backup: &Backup) -> Result<()> {
         return Ok(());
     }
     let mend = if backup.deleting.is_some() { "; cancel the deletion with `backup undelete`" } else { "" };
-    Err(Error::conflict("backup_deleting", format!("backup {} is being deleted{mend}", backup.id)))
+    Err(Error::conflict(ErrorCode::BackupDeleting, format!("backup {} is being deleted{mend}", backup.id)))
 }
 
 pub(crate) fn restorable_or_failed(backup: &Backup) -> Result<()> {
@@ -182,7 +183,7 @@ pub(crate) fn restorable_or_failed(backup: &Backup) -> Result<()> {
 
 pub(crate) fn not_restorable(backup: &Backup) -> Error {
     let why = backup.error.clone().unwrap_or_else(|| format!("it is {:?}", backup.status).to_lowercase());
-    Error::invalid("backup", format!("backup {} cannot be restored: {why}", backup.id)).with_code("backup_not_restorable")
+    Error::invalid("backup", format!("backup {} cannot be restored: {why}", backup.id)).with_code(ErrorCode::BackupNotRestorable)
 }
 
 // ---- repositories ----

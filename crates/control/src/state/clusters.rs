@@ -2,7 +2,7 @@
 
 use crate::{App, app};
 use mainstay_model::{
-    ClusterId, ClusterName, Error, NodeId, Result,
+    ClusterId, ClusterName, Error, ErrorCode, NodeId, Result,
     cluster::{Cluster, ClusterStatus, Mode, Setup, SocketAddress, Wanted},
     credentials::{Accounts, Credentials},
     node::{Node, NodeStatus},
@@ -10,7 +10,7 @@ use mainstay_model::{
     size_plan::SizePlan,
 };
 use mainstay_rpc::verbs::NameAccounts;
-use mainstay_store::{self as store};
+use mainstay_store as store;
 use std::collections::BTreeMap;
 
 pub const MAX_REPLICAS: u32 = 7;
@@ -114,13 +114,13 @@ pub(crate) async fn unchanged(tx: &mut mainstay_operations::Tx, cluster: &Cluste
     if decisive(&now) == decisive(cluster) {
         return Ok(());
     }
-    Err(Error::conflict("cluster_changed", format!("cluster {} was changed by another request; reload and retry", cluster.name)))
+    Err(Error::conflict(ErrorCode::ClusterChanged, format!("cluster {} was changed by another request; reload and retry", cluster.name)))
 }
 
 /// An error if the cluster is deleted or being deleted.
 pub fn alive(cluster: &Cluster) -> Result<()> {
     if cluster.wanted == Wanted::Deleted {
-        return Err(Error::conflict("cluster_deleted", format!("cluster {} was deleted", cluster.name)));
+        return Err(Error::conflict(ErrorCode::ClusterDeleted, format!("cluster {} was deleted", cluster.name)));
     }
     Ok(())
 }
@@ -132,7 +132,7 @@ pub fn managed(cluster: &Cluster) -> Result<()> {
             "cluster {} is attached: Mainstay only backs it up. To change its addresses or login, run `mainstay cluster attach` again",
             cluster.name
         );
-        return Err(Error::conflict("attached", why));
+        return Err(Error::conflict(ErrorCode::Attached, why));
     }
     Ok(())
 }
@@ -142,7 +142,7 @@ pub fn running(cluster: &Cluster) -> Result<()> {
     alive(cluster)?;
     managed(cluster)?;
     if cluster.wanted == Wanted::Stopped {
-        return Err(Error::conflict("cluster_stopped", format!("cluster {} is stopped; start it first", cluster.name)));
+        return Err(Error::conflict(ErrorCode::ClusterStopped, format!("cluster {} is stopped; start it first", cluster.name)));
     }
     Ok(())
 }
@@ -154,7 +154,7 @@ pub fn unprotected(cluster: &Cluster, what: &str) -> Result<()> {
             "cluster {} has termination protection and cannot be {what}; turn it off with `cluster protect {} off`",
             cluster.name, cluster.name
         );
-        return Err(Error::conflict("deletion_protected", why));
+        return Err(Error::conflict(ErrorCode::DeletionProtected, why));
     }
     Ok(())
 }

@@ -7,13 +7,14 @@ use crate::{
 };
 use mainstay_drivers::storage::SNAPSHOT;
 use mainstay_model::{
-    ClusterId, Error, OptionalExtension, ProjectId, Result, StorageId,
+    ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, Result, StorageId,
     backup::{Backup, BackupStatus},
     retention::Retention,
     text::count,
 };
 use mainstay_operations::Tx;
-use mainstay_store::{self as store, storages::StorageRow};
+use mainstay_store as store;
+use mainstay_store::storages::StorageRow;
 use std::collections::BTreeMap;
 
 /// The storages of a backup. Without names it is `local`. With `dual_region`, the named storages must be in two
@@ -139,14 +140,17 @@ pub(crate) fn may_add(backup: &Backup, row: &StorageRow) -> Result<()> {
     }
     match backup.copies.iter().find(|c| c.storage == row.id) {
         Some(c) if c.is_good() => {
-            Err(Error::conflict("copy_exists", format!("storage {} already has a good copy of backup {}", row.name, backup.id)))
+            Err(Error::conflict(ErrorCode::CopyExists, format!("storage {} already has a good copy of backup {}", row.name, backup.id)))
         }
         Some(c) if c.status == BackupStatus::Running => {
-            Err(Error::conflict("copy_running", format!("backup {} is already being copied to storage {}", backup.id, row.name)))
+            Err(Error::conflict(ErrorCode::CopyRunning, format!("backup {} is already being copied to storage {}", backup.id, row.name)))
         }
         Some(c) if c.status == BackupStatus::Deleting => {
             let why = format!("the copy of backup {} in storage {} has expired and is being deleted", backup.id, row.name);
-            Err(Error::conflict("copy_deleting", format!("{why}; cancel the deletion with `backup undelete`, if it is still possible")))
+            Err(Error::conflict(
+                ErrorCode::CopyDeleting,
+                format!("{why}; cancel the deletion with `backup undelete`, if it is still possible"),
+            ))
         }
         _ => Ok(()),
     }

@@ -3,7 +3,7 @@
 use crate::App;
 use mainstay_drivers::engine::Clients;
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     backup::Backup,
     cluster::{Cluster, Mode},
     engine::EngineEntry,
@@ -53,7 +53,7 @@ pub async fn choose(app: &App, name: &str, version: Option<&str>, mode: Mode) ->
 pub async fn choose_for_data(app: &App, name: &str, made_by: &str, mode: Mode) -> Result<(EngineEntry, String)> {
     if let Some(EngineEntry { title, .. }) = get(app, name).await.ok().filter(EngineEntry::is_attached) {
         let why = format!("Mainstay does not run {title}; get the backup with restic or Borg, and follow restore-steps.txt in it");
-        return Err(Error::conflict("attached", why));
+        return Err(Error::conflict(ErrorCode::Attached, why));
     }
     let is_pinned = facts(app, name).await?.is_some_and(|facts| facts.pinned);
     choose(app, name, if is_pinned { Some(made_by) } else { made_by.split('.').next() }, mode).await
@@ -82,7 +82,7 @@ pub async fn refuse_attached(app: &App, backup: &Backup) -> Result<()> {
     match app.description().await?.engines.iter().find(|entry| entry.name == backup.engine && entry.is_attached()) {
         None => Ok(()),
         Some(EngineEntry { title, .. }) => Err(Error::conflict(
-            "attached",
+            ErrorCode::Attached,
             format!(
                 "Mainstay does not run {title}, so it cannot restore or test this backup itself; run `mainstay restore steps {}`",
                 backup.id

@@ -11,7 +11,7 @@ use crate::{
     state::topology::Topology,
 };
 use mainstay_model::{
-    AuditId, ClusterId, Error, NodeId, Result, Time,
+    AuditId, ClusterId, Error, ErrorCode, NodeId, Result, Time,
     audit::{AuditEntry, AuditResult},
     cluster::{Cluster, Failover},
     leader::{Key, Replication},
@@ -103,13 +103,13 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
     }
     if stored.coordination.has_etcd() && stored.coordination.members().iter().all(|member| app.leaders.answers(member) == Some(false)) {
         return Err(Error::unavailable(
-            "etcd_unreachable",
+            ErrorCode::EtcdUnreachable,
             "etcd does not answer, so no node can be stopped or promoted; see `mainstay coordination show`",
         ));
     }
     let verb = PauseLead { cluster: id.clone(), node: topology.primary()?.id.clone(), is_lost: false };
     let (value, wait) = match app.agent.look(&verb).await {
-        Err(e) if may_be_lost && e.code == "agent_unreachable" => {
+        Err(e) if may_be_lost && e.code == ErrorCode::AgentUnreachable => {
             // Longer than a lease that was granted just before.
             let lease_ends = Duration::from_millis(stored.coordination.lease_ms() * 4 / 3);
             (app.agent.on(None).look(&PauseLead { is_lost: true, ..verb }).await?, lease_ends)
@@ -131,7 +131,10 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
 }
 
 fn overtaken(cluster: &Cluster) -> Error {
-    Error::conflict("failed_over", format!("another node has just become the primary of {}; check the cluster and try again", cluster.name))
+    Error::conflict(
+        ErrorCode::FailedOver,
+        format!("another node has just become the primary of {}; check the cluster and try again", cluster.name),
+    )
 }
 
 /// Records the takeovers that a key which is not paused tells of. The caller has the cluster's turn.
@@ -140,7 +143,7 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
     if before.primary.as_ref() == Some(&key.by) {
         return complete_timeline(app, id, key).await;
     }
-    let transaction_bytes = app.description().await?.facts.get(&before.engine).and_then(|facts| facts.transaction_bytes);
+    let unit = app.description().await?.facts.get(&before.engine).map(|facts| facts.position_unit).unwrap_or_default();
     let holder = app.runner.blocker(id.as_str(), Lock::Joining).await?;
     let mut tx = app.store.begin_write().await?;
     let mut cluster = store::clusters::get(&mut tx, id).await?;
@@ -151,7 +154,7 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
         if old.is_fenced() {
             continue;
         }
-        let lost = leader::lost(replaced, transaction_bytes);
+        let lost = leader::lost(replaced, unit);
         let outcome = leader::outcome(cluster.name.as_str(), &old.name, &new.name, &lost);
         let detail = serde_json::json!({ "sentence": outcome, "from": old.id, "to": new.id, "lost_bytes": replaced.lost_bytes });
         store::audit::append(&mut tx, &entry(app.now(), &cluster, detail)).await?;

@@ -6,7 +6,7 @@ use crate::{
     state::{engines, probe, topology::Topology},
 };
 use mainstay_drivers::multi_primary::StopFor;
-use mainstay_model::{ClusterId, Error, NodeId, Result, cluster::Cluster, node::Node};
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, cluster::Cluster, node::Node};
 use mainstay_operations::Tx;
 use mainstay_rpc::verbs::MayStop;
 use mainstay_store as store;
@@ -39,7 +39,7 @@ pub async fn copied<'a>(app: &App, topology: &'a Topology, rebuilt: &[NodeId]) -
     let stays = topology.primary_first().find(|n| !rebuilt.contains(&n.id) && serves(app, n));
     let sentence = "the data is copied from a node that runs and is not rebuilt itself, and there is none; choose fewer nodes, or start \
                     the others first";
-    stays.map(|n| &n.id).ok_or_else(|| Error::conflict("nothing_to_copy", sentence))
+    stays.map(|n| &n.id).ok_or_else(|| Error::conflict(ErrorCode::NothingToCopy, sentence))
 }
 
 /// Sends clients to this node from the next change of the route on. Only together with an operation that has the cluster's lock:
@@ -66,7 +66,7 @@ pub async fn may_leave(app: &App, topology: &Topology, node: &Node) -> Result<()
              restore a backup",
             node.name
         );
-        return Err(Error::conflict("majority_lost", sentence));
+        return Err(Error::conflict(ErrorCode::MajorityLost, sentence));
     }
     members::may_leave(&node.name, &nodes)?;
     if vote(app, &topology.cluster).await? {
@@ -85,5 +85,5 @@ pub fn refuse_promotion(cluster: &Cluster) -> Result<()> {
         "all nodes of {name} accept writes, so none is promoted. If a node fails, clients are sent to another one automatically; to take \
          a node out of service, run `mainstay node restart {name} NODE` or `mainstay node remove {name} NODE`"
     );
-    Err(Error::conflict("multi_primary", sentence))
+    Err(Error::conflict(ErrorCode::MultiPrimary, sentence))
 }

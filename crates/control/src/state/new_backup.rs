@@ -5,7 +5,7 @@ use crate::{
     state::{backups, copies, storages},
 };
 use mainstay_model::{
-    Error, Kind, Result,
+    Error, ErrorCode, Kind, Result,
     backup::{Backup, BackupKind, Copy},
     cluster::Cluster,
     retention::Retention,
@@ -79,5 +79,5 @@ pub(crate) async fn within_limit(app: &App, tx: &mut Tx, cluster: &Cluster) -> R
         last.created_at,
         count(wait.div_ceil(60), "minute")
     );
-    Err(Error::new(Kind::TooMany, "manual_limit", why).with_retry_after(wait))
+    Err(Error::new(Kind::TooMany, ErrorCode::ManualLimit, why).with_retry_after(wait))
 }

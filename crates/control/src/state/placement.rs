@@ -9,7 +9,7 @@ use crate::{
     state::{hosts, leaders, probe, topology::Topology, tunnels},
 };
 use futures::future::join_all;
-use mainstay_model::{Error, HostId, NodeId, Result, cluster::Cluster, fleet::Host, node::Node};
+use mainstay_model::{Error, ErrorCode, HostId, NodeId, Result, cluster::Cluster, fleet::Host, node::Node};
 use mainstay_rpc::verbs::{CheckEngine, Measure};
 use mainstay_store as store;
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ pub(crate) async fn choose(app: &App, cluster: &Cluster, count: usize, named: &[
 
 /// An error unless the host can take a node of the cluster.
 pub(crate) async fn check(app: &App, cluster: &Cluster, host: &Host) -> Result<()> {
-    let unfit = |why| Error::conflict("no_host", format!("host {} cannot take the nodes of {}: {why}", host.name, cluster.name));
+    let unfit = |why| Error::conflict(ErrorCode::NoHost, format!("host {} cannot take the nodes of {}: {why}", host.name, cluster.name));
     room_for(app, host, cluster, 0).await.map(drop).map_err(unfit)
 }
 

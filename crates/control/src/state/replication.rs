@@ -7,7 +7,7 @@ use crate::{
     state::{engines, hosts, leaders, topology::Topology},
 };
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     cluster::Cluster,
     fleet::Host,
     leader::{MemberNode, Members, Replication},
@@ -73,5 +73,8 @@ pub(crate) fn allow_without(topology: &Topology, node: &Node) -> Result<()> {
 }
 
 fn needs_two_hosts(way_out: String) -> Error {
-    Error::conflict("no_replica_elsewhere", format!("strict replication needs a replica on another host than the primary; {way_out}"))
+    Error::conflict(
+        ErrorCode::NoReplicaElsewhere,
+        format!("strict replication needs a replica on another host than the primary; {way_out}"),
+    )
 }

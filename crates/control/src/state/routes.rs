@@ -6,7 +6,7 @@ use crate::{
     state::{leaders, replication, topology::Topology},
 };
 use mainstay_model::{
-    Error, NodeId, Result,
+    Error, ErrorCode, NodeId, Result,
     cluster::{SocketAddress, Wanted},
     fleet::Host,
     node::Node,
@@ -130,7 +130,7 @@ pub(crate) async fn lead(cx: &Cx<App>, topology: &Topology, lead: &Lead) -> Resu
 
 /// A host that does not answer is told when it is back.
 fn unless_silent(e: Error) -> Result<()> {
-    if e.code == "agent_unreachable" { Ok(()) } else { Err(e) }
+    if e.code == ErrorCode::AgentUnreachable { Ok(()) } else { Err(e) }
 }
 
 /// `read_write` leads to the recorded primary, `read_only` to its replicas.
@@ -152,7 +152,7 @@ pub(crate) async fn lead_as_wanted(cx: &Cx<App>, topology: &Topology) -> Result<
 pub(crate) async fn check_address(cx: &Cx<App>, cluster: &mainstay_model::ClusterId) -> Result<()> {
     let status = cx.world.agent.look(&RouteStatuses {}).await?.remove(cluster.as_str());
     match status.and_then(|status| status.problem) {
-        Some(problem) => Err(Error::conflict("endpoint_unavailable", format!("clients cannot reach this cluster: {problem}"))),
+        Some(problem) => Err(Error::conflict(ErrorCode::EndpointUnavailable, format!("clients cannot reach this cluster: {problem}"))),
         None => Ok(()),
     }
 }

@@ -2,8 +2,9 @@
 
 use crate::{App, plan::storage};
 use mainstay_drivers::storage::{Place, StorageSpec};
-use mainstay_model::{Error, Name, ProjectId, Result, StorageId, limits::Limits};
-use mainstay_store::{self as store, Store, storages::StorageRow};
+use mainstay_model::{Error, ErrorCode, Name, ProjectId, Result, StorageId, limits::Limits};
+use mainstay_store as store;
+use mainstay_store::{Store, storages::StorageRow};
 
 pub const DEFAULT: &str = "local";
 /// After a change of its encryption key, the old storage's name gets this suffix and a number.
@@ -67,7 +68,7 @@ pub fn takes_backups(row: &StorageRow) -> Result<()> {
                 "storage {} only keeps its existing backups since its encryption key was changed; new backups go to {name}",
                 row.name
             );
-            Err(Error::conflict("storage_rekeyed", why).with_field("storage"))
+            Err(Error::conflict(ErrorCode::StorageRekeyed, why).with_field("storage"))
         }
     }
 }

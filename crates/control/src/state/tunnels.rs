@@ -8,7 +8,7 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{
-    ClusterId, Error, Result,
+    ClusterId, Error, ErrorCode, Result,
     fleet::{Host, TunnelProblems, Tunnels},
 };
 use mainstay_rpc::verbs::SetTunnels;
@@ -78,7 +78,7 @@ fn trouble(host: &Host, tunnels: &Tunnels, answer: Result<TunnelProblems>, mut c
             let why = problems.values().next()?;
             clusters.retain(|_| tunnels.listen.is_some_and(|listen| problems.contains_key(&listen)));
             clusters.extend(of_far(Some(&problems)));
-            Error::conflict("address_in_use", format!("the gateway on host {} {why}", host.name))
+            Error::conflict(ErrorCode::AddressInUse, format!("the gateway on host {} {why}", host.name))
         }
         Err(e) => {
             clusters.extend(of_far(None));

@@ -9,7 +9,7 @@ use crate::{
 };
 use mainstay_drivers::wal_archive::FoundLog;
 use mainstay_model::{
-    ClusterId, Error, OptionalExtension, Result, StorageId, Time,
+    ClusterId, Error, ErrorCode, OptionalExtension, Result, StorageId, Time,
     backup::{Backup, CopyLock},
     log::{Archive, Break, Line, Part},
 };
@@ -45,7 +45,7 @@ pub(crate) async fn has_moments(app: &App, engine: &str) -> Result<()> {
         false => {
             let why =
                 format!("{} does not support point-in-time recovery in this version; restore one of its backups instead", entry.title);
-            Err(Error::conflict("no_point_in_time", why))
+            Err(Error::conflict(ErrorCode::NoPointInTime, why))
         }
     }
 }
@@ -117,7 +117,7 @@ async fn all_there(app: &App, chosen: &Chosen) -> Result<()> {
     }
     let why =
         format!("the WAL archive between backup {} and that time is missing in storage {name}: {}", chosen.base.id, missing.join(", "));
-    Err(Error::invalid("until", why).with_code("log_missing"))
+    Err(Error::invalid("until", why).with_code(ErrorCode::LogMissing))
 }
 
 /// What the agent replays. Chosen again at the time of the restore, as a part may have been replaced by a longer one.

@@ -4,9 +4,9 @@
 //! their IDs.
 
 use crate::{App, plan::write_queue::Order};
-use mainstay_model::{Error, Result, StorageId};
+use mainstay_model::{Error, ErrorCode, Result, StorageId};
 use mainstay_operations::Cx;
-use mainstay_store::{self as store};
+use mainstay_store as store;
 use std::{sync::Arc, time::Duration};
 
 /// How often a waiting operation reports progress.
@@ -48,7 +48,7 @@ pub(crate) async fn take(cx: &Cx<App>, by_itself: bool, group: Option<&str>, sto
         tokio::select! {
             () = &mut changed => {}
             () = tokio::time::sleep(SAY_EVERY) => {}
-            () = cx.cancelled() => return Err(Error::conflict("cancelled", "cancelled")),
+            () = cx.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::{
 };
 use mainstay_drivers::storage::{LOG, SnapshotLabel};
 use mainstay_model::{
-    BackupId, ClusterId, Error, Kind, OptionalExtension, Result, StorageId, Time,
+    BackupId, ClusterId, Error, ErrorCode, Kind, OptionalExtension, Result, StorageId, Time,
     backup::{Backup, BackupStatus},
     cluster::{Cluster, ClusterStatus, Wanted},
     log::{Archive, Keeping, Line, Outdated, Part, Reached, Trouble},
@@ -210,7 +210,7 @@ async fn pending(app: &App, cluster: &ClusterId, storage: &StorageId, line: &Lin
     let mut tx = app.store.begin_write().await?;
     let mut archive = store::log::archive(&mut tx, cluster).await?.unwrap_or_default();
     if archive.line.as_ref() != Some(line) {
-        return Err(Error::conflict("line_ended", "the WAL archive was restarted in the meantime"));
+        return Err(Error::conflict(ErrorCode::LineEnded, "the WAL archive was restarted in the meantime"));
     }
     let in_use = wal_archive::in_use(&mut tx, cluster).await? || is_drilling(app).await?;
     let place = archive.places.entry(storage.clone()).or_default();

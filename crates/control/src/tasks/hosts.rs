@@ -8,7 +8,7 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{
-    Result,
+    ErrorCode, Result,
     fleet::{Host, Standby},
 };
 use mainstay_rpc::verbs::{FenceNode, SetCertificate, SetStandby};
@@ -43,7 +43,7 @@ async fn keep(app: &App, known: &Known) {
 async fn fence(app: &App, host: &Host) -> Result<()> {
     for (node, generation) in &host.to_fence {
         match app.agent.on(Some(&host.id)).perform("fence", *generation, &FenceNode { node: node.clone() }, |_| {}).await {
-            Err(e) if e.code != "stale_generation" => return Err(e),
+            Err(e) if e.code != ErrorCode::StaleGeneration => return Err(e),
             _ => hosts::change(app, &host.id, |host| host.to_fence.retain(|fenced| *fenced != (node.clone(), *generation))).await?,
         }
     }

@@ -16,7 +16,7 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{
-    ClusterId, Kind, NodeId, OptionalExtension, Result,
+    ClusterId, ErrorCode, Kind, NodeId, OptionalExtension, Result,
     cluster::{Cluster, Wanted},
     fleet::Host,
     leader::{Key, Members, Phase},
@@ -222,7 +222,7 @@ async fn tell(app: &App, host: &Host, cluster: &Cluster, members: &Arc<Members>,
     if is_new || lock(&app.leaders.told).get(&host.id).is_none_or(|told| told.routes.get(id) != Some(&route)) {
         match agent.look(&SetRoute { route: routes::on_host(ClusterRoute::clone(&route.0), host), engine: cluster.engine.clone() }).await {
             // An operation has begun meanwhile.
-            Err(e) if e.code == "stale_generation" => return Ok(false),
+            Err(e) if e.code == ErrorCode::StaleGeneration => return Ok(false),
             set => drop(set?),
         }
     }

@@ -1,7 +1,7 @@
 //! Continues operations that are stuck because a host did not answer, once all hosts of their cluster do.
 
 use crate::{Actor, App, app::lock, state::topology::census};
-use mainstay_model::{ClusterId, Kind, Result};
+use mainstay_model::{ClusterId, ErrorCode, Kind, Result};
 use mainstay_operations::{Filter, Status, View};
 
 const MOST_AT_ONCE: usize = 100;
@@ -13,7 +13,7 @@ pub async fn all(app: &App) -> Result<()> {
 /// Those of one cluster, or of all. Returns whether there was any.
 pub async fn resume(app: &App, cluster: Option<&ClusterId>) -> Result<bool> {
     let stuck = app.runner.list(Filter { status: Some(Status::Stuck), ..Filter::default() }, None, MOST_AT_ONCE).await?.items;
-    let waits_for_host = |operation: &&View| operation.error.as_ref().is_some_and(|error| error.code == "agent_unreachable");
+    let waits_for_host = |operation: &&View| operation.error.as_ref().is_some_and(|error| error.code == ErrorCode::AgentUnreachable);
     let is_meant = |operation: &&View| cluster.is_none_or(|id| operation.cluster_key.as_deref() == Some(id.as_str()));
     let mut is_resumed = false;
     for operation in stuck.iter().filter(waits_for_host).filter(is_meant) {

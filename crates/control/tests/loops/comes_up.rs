@@ -123,7 +123,7 @@ async fn a_stuck_promotion_gives_the_cluster_back() {
     for engine in ["memo", "ledger"] {
         let s = Stand::new(engine, 1).await;
         let desk = s.world.desk().await.unwrap();
-        s.world.outside.faults.fail("engine.promote", 20, Error::failed("broken", "it is broken"));
+        s.world.outside.faults.fail("engine.promote", 20, Error::failed("broken".into(), "it is broken"));
         let id = nodes::promote(&desk.app, &somebody(), &s.cluster, "shop-2", false, Some("shop-2")).await.unwrap();
         assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
         keep_running::once(&desk.app).await.unwrap();
@@ -145,7 +145,7 @@ async fn a_stuck_promotion_gives_the_cluster_back() {
 async fn a_backup_is_read_from_whoever_runs_whatever_is_stuck() {
     let s = Stand::new("ledger", 1).await;
     let desk = s.world.desk().await.unwrap();
-    s.world.outside.faults.fail("runtime.ensure", 1_000, Error::failed("broken", "it does not start"));
+    s.world.outside.faults.fail("runtime.ensure", 1_000, Error::failed("broken".into(), "it does not start"));
     let id = nodes::reboot(&desk.app, &somebody(), &s.cluster, "shop-1").await.unwrap();
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
     let (backup, made) = requests::backups::create(&desk.app, &somebody(), &s.cluster, NewBackup::default()).await.unwrap();

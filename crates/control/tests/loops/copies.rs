@@ -232,7 +232,7 @@ async fn a_storage_without_room_is_not_written_to_and_without_any_the_engine_is_
     s.is_sound().await;
     // A storage with an unknown amount of free space is used.
     ["local", "second"].iter().for_each(|name| faults.switch(&format!("storage.full.{name}"), false));
-    faults.fail("storage.free", 2, Error::unavailable("away", "it does not say"));
+    faults.fail("storage.free", 2, Error::unavailable("away".into(), "it does not say"));
     assert_eq!(into_both(&s.desk, &cluster).await.unwrap().status, BackupStatus::Completed);
 }
 
@@ -253,7 +253,7 @@ async fn no_backup_is_made_by_a_clock_that_is_behind_the_newest() {
         let desk = world.desk().await.unwrap();
         let (_, id) = requests::backups::create(&desk.app, &somebody(), &cluster, NewBackup::default()).await.unwrap();
         let view = ended(&desk.app.runner, &id).await.unwrap();
-        assert_eq!((view.status, view.error.map(|e| e.code)), (status, (behind == 400).then(|| "clock_behind".to_string())));
+        assert_eq!((view.status, view.error.map(|e| e.code)), (status, (behind == 400).then(|| "clock_behind".into())));
         desk.close().await;
     }
 }

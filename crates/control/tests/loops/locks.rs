@@ -132,7 +132,7 @@ async fn what_only_its_lock_keeps_is_let_go() {
 async fn a_storage_that_does_not_lock_now_is_asked_again() {
     let s = Stand::new().await;
     let kept = s.back_up(NewBackup::default()).await;
-    s.world.outside.faults.fail("storage.lock", 1, mainstay_model::Error::unavailable("away", "it does not answer"));
+    s.world.outside.faults.fail("storage.lock", 1, mainstay_model::Error::unavailable("away".into(), "it does not answer"));
     lock::all(s.app()).await.unwrap();
     let seen = state::backups::get(s.app(), &kept.id).await.unwrap().copies[0].lock.clone().unwrap();
     assert!(seen.until.is_none() && seen.error.is_some(), "{seen:?}");

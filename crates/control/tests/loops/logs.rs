@@ -218,7 +218,7 @@ async fn a_cluster_is_created_with_its_log_while_the_storage_is_away() {
     let project = project(&desk.app).await.unwrap();
     let e = create::create(&desk.app, &somebody(), &project, new("memo")).await.unwrap_err();
     assert_eq!(e.code, "no_point_in_time");
-    world.outside.faults.fail("storage.put", 9, Error::unavailable("away", "it does not answer"));
+    world.outside.faults.fail("storage.put", 9, Error::unavailable("away".into(), "it does not answer"));
     let (_, creation) = create::create(&desk.app, &somebody(), &project, new("ledger")).await.unwrap();
     desk.done(&creation).await.unwrap();
     let shop = cluster(&desk.app, "shop").await.unwrap();
@@ -297,7 +297,7 @@ async fn what_cannot_be_removed_now_is_removed_with_the_next_part() {
     let world = World::new().await.unwrap();
     let (desk, _) = shop_with_a_moment(&world).await;
     let shop = cluster(&desk.app, "shop").await.unwrap();
-    world.outside.faults.fail("storage.delete", 1, Error::unavailable("away", "it does not answer"));
+    world.outside.faults.fail("storage.delete", 1, Error::unavailable("away".into(), "it does not answer"));
     for row in ["e", "f", "g"] {
         world.write(&shop, row).unwrap();
         stored(&desk.app).await.unwrap();

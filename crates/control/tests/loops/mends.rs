@@ -20,7 +20,7 @@ use mainstay_control::{
 };
 use mainstay_drivers::{runtime::InstanceId, storage::Place};
 use mainstay_model::{
-    Error, Kind, OperationId,
+    Error, ErrorCode, Kind, OperationId,
     backup::{Backup, BackupKind, BackupStatus, Check, Proof, ReadFrom},
     cluster::Cluster,
     drill::DrillResult,
@@ -70,11 +70,11 @@ impl Stand {
 }
 
 fn broken() -> Error {
-    Error::failed("broken", "it is broken")
+    Error::failed("broken".into(), "it is broken")
 }
 
 fn away() -> Error {
-    Error::unavailable("away", "it does not answer")
+    Error::unavailable("away".into(), "it does not answer")
 }
 
 #[tokio::test]
@@ -349,7 +349,7 @@ async fn a_plan_that_cannot_be_carried_out_is_refused_as_a_plan() {
     let full = plan().await.unwrap_err();
     assert_eq!((full.code.as_str(), full.kind), ("no_space", Kind::NoSpace));
     s.world.outside.runtime.set_disk_free(100 << 30);
-    s.world.outside.faults.fail("storage.facts", 1, Error::unavailable("storage_away", "it is away"));
+    s.world.outside.faults.fail("storage.facts", 1, Error::unavailable("storage_away".into(), "it is away"));
     let away = plan().await.unwrap_err();
     assert!(away.code == "no_readable_copy" && away.message.contains("storage local: it is away"), "{away:?}");
     plan().await.unwrap();
@@ -477,7 +477,7 @@ async fn a_replica_that_cannot_bear_it_is_left_alone() {
     let s = stand("memo", 1).await;
     let read_from = |b: &Backup| b.facts.as_ref().map(|f| f.node.clone()).unwrap();
     assert_eq!(read_from(&s.look(&s.backup).await), "shop-2");
-    s.world.outside.faults.fail("engine.capture", 1, Error::unavailable("source_behind", "it is too far behind"));
+    s.world.outside.faults.fail("engine.capture", 1, Error::unavailable(ErrorCode::SourceBehind, "it is too far behind"));
     let (backup, id) = requests::backups::create(s.app(), &somebody(), &s.cluster, NewBackup::default()).await.unwrap();
     assert_eq!(s.end(&id).await.status, Status::Succeeded);
     let made = s.look(&backup).await;
@@ -493,7 +493,7 @@ async fn what_is_stuck_is_tried_three_times() {
     let patient = RunnerOptions { retry: Retry { tries: 9, ..hasty().retry }, ..hasty() };
     let desk = s.world.desk_with(patient).await.unwrap();
     let before = s.world.outside.faults.visits("storage.put");
-    s.world.outside.faults.fail("storage.put", 9, Error::unavailable("storage_stuck", "nothing moved for 15 minutes"));
+    s.world.outside.faults.fail("storage.put", 9, Error::unavailable(ErrorCode::StorageStuck, "nothing moved for 15 minutes"));
     let (backup, id) = requests::backups::create(&desk.app, &somebody(), &s.cluster, NewBackup::default()).await.unwrap();
     let view = ended(&desk.app.runner, &id).await.unwrap();
     assert_eq!((view.status, s.world.outside.faults.visits("storage.put") - before), (Status::Failed, 3));

@@ -8,9 +8,9 @@ use mainstay_control::{
     requests::migrations::{self, MigrationRequest, NewSource},
 };
 use mainstay_model::{
-    Error, OperationId, Result, Secret,
+    Error, ErrorCode, OperationId, Result, Secret,
     backup::BackupKind,
-    migration::{MigrationMethod, SourceTls, failed_cutover},
+    migration::{MigrationMethod, SourceTls},
 };
 use mainstay_operations::{Operation, Status};
 use mainstay_testkit::{
@@ -89,7 +89,7 @@ async fn a_migration_whose_source_is_gone_for_good_can_be_abandoned() {
     let story = Migration(Shop { engine: "ledger", replicas: 0 }, MigrationMethod::Once);
     story.prepare(&world, &desk).await.unwrap();
     for point in ["engine.copy_source", "engine.allow_source"] {
-        world.outside.faults.fail(point, 20, Error::failed("source_gone", "nobody answers"));
+        world.outside.faults.fail(point, 20, Error::failed("source_gone".into(), "nobody answers"));
     }
     let id = story.submit(&desk.app).await.unwrap();
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
@@ -119,10 +119,12 @@ async fn a_cutover_that_fails_says_why_and_does_not_come_later() {
         panic!("it never said {words:?}");
     };
     says("follows the source").await;
-    world.outside.faults.fail("engine.stop_source", 1, Error::failed("source_refused", "somebody is in the way"));
+    world.outside.faults.fail("engine.stop_source", 1, Error::failed(ErrorCode::SourceRefused, "somebody is in the way"));
     migrations::cut_over(app, &shop).await.unwrap();
     let sentence = says("somebody is in the way; now the cluster follows").await;
-    assert!(failed_cutover(&sentence).is_some() && !place(app).join(READ_ONLY).exists(), "{sentence}");
+    let facts = app.runner.get(&id).await.unwrap().facts;
+    assert!(facts["failed_at"].is_string() && facts["is_offered"] == true && sentence.starts_with("the cutover at "), "{facts}");
+    assert!(!place(app).join(READ_ONLY).exists(), "{sentence}");
     migrations::cut_over(app, &shop).await.unwrap();
     assert_eq!(ended(&app.runner, &id).await.unwrap().status, Status::Succeeded);
     desk.close().await;

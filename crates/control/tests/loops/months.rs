@@ -23,7 +23,7 @@ async fn four_months_of_backups() {
     let mut dice = Dice(7);
     let gfs = Some(Gfs { weekly: 3, monthly: 2, ..Gfs::default() });
     let rules = Retention { days: Some(7), keep_last: Some(3), gfs, ..Retention::default() };
-    let storage = Error::unavailable("away", "it does not answer");
+    let storage = Error::unavailable("away".into(), "it does not answer");
     for day in 0..120 {
         if dice.throw(6) == 0 {
             s.world.outside.faults.fail("storage.put", 9, storage.clone());
@@ -134,7 +134,7 @@ async fn an_unreachable_storage_keeps_what_waits_to_be_removed() {
     s.clock.pass(30 * HOUR);
     s.look().await;
     assert_eq!(s.all().await.iter().filter(|b| b.deleting.is_some()).count(), 1);
-    let away = Error::unavailable("away", "it does not answer");
+    let away = Error::unavailable("away".into(), "it does not answer");
     for _ in 0..3 {
         s.clock.pass(40 * HOUR);
         s.world.outside.faults.fail("storage.list", 1, away.clone());
@@ -180,7 +180,7 @@ async fn by_hand_the_newest_completed_count() {
     retention::set_policy(s.app(), &s.shop, &policy).await.unwrap();
     for n in 0..4 {
         if n == 3 {
-            s.world.outside.faults.fail("storage.put", 9, Error::failed("broken", "it is broken"));
+            s.world.outside.faults.fail("storage.put", 9, Error::failed("broken".into(), "it is broken"));
         }
         let new = NewBackup { by_policy: true, retention_days: Some(7), ..NewBackup::default() };
         let (_, id) = requests::backups::create(s.app(), &somebody(), &s.shop, new).await.unwrap();
@@ -323,7 +323,7 @@ async fn storages_that_let_nobody_delete_hold_up_nothing() {
     assert!(said.contains("4 snapshots") && said.contains("may not do this"), "{said}");
 
     // A storage that does not answer is asked again.
-    s.world.outside.faults.fail("storage.delete", 1, Error::unavailable("away", "it does not answer"));
+    s.world.outside.faults.fail("storage.delete", 1, Error::unavailable("away".into(), "it does not answer"));
     undeletable::all(s.app()).await.unwrap();
     assert_eq!(s.published().len(), made.len() + 1);
     s.clock.pass(2 * DAY);

@@ -14,7 +14,7 @@ use mainstay_control::{
     tasks::{fail_over, keep_running, observe},
 };
 use mainstay_drivers::runtime::InstanceId;
-use mainstay_model::{Error, NodeId, OperationId, Result, backup::BackupKind, cluster::Cluster, node::NodeRole};
+use mainstay_model::{Error, ErrorCode, NodeId, OperationId, Result, backup::BackupKind, cluster::Cluster, node::NodeRole};
 use mainstay_operations::{RunnerOptions, Status, View};
 use mainstay_testkit::{
     World,
@@ -175,7 +175,7 @@ async fn the_newest_data_starts_first() {
 async fn a_node_that_cannot_be_asked_is_named() {
     let s = Stand::new().await;
     s.desk.done(&clusters::stop(s.app(), &somebody(), &s.shop).await.unwrap()).await.unwrap();
-    s.world.outside.faults.fail("engine.last_position", 1, Error::failed("io", "its disk is missing"));
+    s.world.outside.faults.fail("engine.last_position", 1, Error::failed(ErrorCode::Io, "its disk is missing"));
     let id = clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap();
     let refused = s.desk.done(&id).await.unwrap_err();
     assert!(refused.message.contains("its disk is missing") && refused.message.contains("`mainstay node remove shop shop-1`"), "{refused}");

@@ -76,7 +76,7 @@ impl Shop {
 }
 
 pub fn wrong<T>(what: impl Into<String>) -> Result<T> {
-    Err(Error::failed("wrong", what))
+    Err(Error::failed("wrong".into(), what))
 }
 
 /// All plays of a story begin in the same world, which is made once and put back each time.
@@ -148,7 +148,7 @@ impl Set {
         let succeeded = app.runner.get(&id).await?.status == Status::Succeeded;
         let faults = self.world.faults(|ack| succeeded && self.story.gives_up(&self.world, ack)).await?;
         if !faults.is_empty() {
-            return Err(Error::failed("faults", format!("succeeded {succeeded}:\n{}", faults.join("\n"))));
+            return Err(Error::failed("faults".into(), format!("succeeded {succeeded}:\n{}", faults.join("\n"))));
         }
         self.story.check(&self.world, &app, succeeded).await
     }

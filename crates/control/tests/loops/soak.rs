@@ -72,7 +72,7 @@ impl Faults for Chaos {
         let mut dice = self.dice.lock().unwrap();
         match point.when {
             _ if dice.one_in(150) => Verdict::Crash,
-            When::BeforeStep if dice.one_in(60) => Verdict::Fail(Error::failed("chaos", "a step failed")),
+            When::BeforeStep if dice.one_in(60) => Verdict::Fail(Error::failed("chaos".into(), "a step failed")),
             When::AfterEffectBeforeRecord | When::AfterCommit if dice.one_in(60) => Verdict::LoseReply,
             _ => Verdict::Go,
         }
@@ -180,8 +180,8 @@ impl Soak {
             let faults = &self.world.outside.faults;
             match self.dice.below(3) {
                 0 => faults.lose_reply(point),
-                1 => faults.fail(point, 1, Error::unavailable("chaos", "it does not answer")),
-                _ => faults.fail(point, 1, Error::failed("chaos", "it is broken")),
+                1 => faults.fail(point, 1, Error::unavailable("chaos".into(), "it does not answer")),
+                _ => faults.fail(point, 1, Error::failed("chaos".into(), "it is broken")),
             }
         }
         let verb = self.dice.below(VERBS.len());
@@ -313,7 +313,7 @@ impl Soak {
         }
         let all = self.app().runner.list(Filter::default(), None, 1000).await?.items;
         let left: Vec<_> = all.into_iter().filter(|v| v.status.is_active()).map(|v| (v.kind, v.sentence)).collect();
-        if left.is_empty() { Ok(()) } else { Err(Error::failed("left", format!("not ended in the lull: {left:?}"))) }
+        if left.is_empty() { Ok(()) } else { Err(Error::failed("left".into(), format!("not ended in the lull: {left:?}"))) }
     }
 
     /// Writes up to the end of a restore that worked were given up by it, or stand aside.
@@ -342,7 +342,7 @@ impl Soak {
         let until = self.given_up().await?;
         let excused = |a: &Ack| until.get(&a.cluster).is_some_and(|t| a.at <= *t);
         let faults = self.world.faults(excused).await?;
-        if faults.is_empty() { Ok(()) } else { Err(Error::failed("faults", faults.join("\n"))) }
+        if faults.is_empty() { Ok(()) } else { Err(Error::failed("faults".into(), faults.join("\n"))) }
     }
 
     async fn run(&mut self, verbs: usize) -> Result<()> {

@@ -137,7 +137,7 @@ async fn settings_can_be_changed_while_a_start_is_stuck() {
     let shop = desk.deploy("shop", "ledger", 1).await.unwrap();
     let replica = topology(&desk.app, "shop").await.unwrap().replicas().next().unwrap().id.clone();
     world.outside.runtime.stop(&InstanceId(replica.to_string()), StopMode::Kill).await.unwrap();
-    world.outside.faults.fail("runtime.ensure", 100, Error::failed("broken", "the machine starts nothing"));
+    world.outside.faults.fail("runtime.ensure", 100, Error::failed("broken".into(), "the machine starts nothing"));
     let start = clusters::start(&desk.app, &somebody(), &shop).await.unwrap();
     assert_eq!(ended(&desk.app.runner, &start).await.unwrap().status, Status::Stuck);
 

@@ -8,7 +8,7 @@ use mainstay_control::{
     plan::notes,
     requests::upgrades,
 };
-use mainstay_model::{Error, OperationId, Result, backup::BackupKind};
+use mainstay_model::{Error, ErrorCode, OperationId, Result, backup::BackupKind};
 use mainstay_operations::{Operation, Status};
 use mainstay_store as store;
 use mainstay_testkit::{
@@ -178,7 +178,7 @@ async fn an_upgrade_that_is_abandoned_after_clients_returned_can_be_undone() {
     let desk = world.desk().await.unwrap();
     world.clients.stay_away(true);
     PAIR.open(&world, &desk).await.unwrap();
-    world.outside.faults.fail("engine.join", 3, Error::failed("no_copy", "the replica cannot be rebuilt"));
+    world.outside.faults.fail("engine.join", 3, Error::failed(ErrorCode::NoCopy, "the replica cannot be rebuilt"));
     let id = upgrade(&desk.app, Some(NEW)).await.unwrap();
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
     desk.app.runner.abandon(&id, "somebody").await.unwrap();

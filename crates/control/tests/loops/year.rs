@@ -167,7 +167,7 @@ async fn seasons_of_schedules_and_retention() {
     let mut dice = Dice(42);
     let end = y.clock.now().plus_days(days());
     let (mut steps, mut kills, mut back, mut leaps) = (0, 0, 0, 0);
-    let away = Error::unavailable("away", "it does not answer");
+    let away = Error::unavailable("away".into(), "it does not answer");
     while y.clock.now() < end {
         let now = y.clock.now();
         let faults = y.world.outside.faults.clone();

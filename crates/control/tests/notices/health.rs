@@ -78,7 +78,7 @@ async fn an_operation_that_needs_a_decision_is_told_of_until_there_is_one() {
     let world = World::new().await.unwrap();
     let desk = world.desk().await.unwrap();
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
-    world.outside.faults.fail("runtime.ensure", 1_000, Error::failed("broken", "it does not start"));
+    world.outside.faults.fail("runtime.ensure", 1_000, Error::failed("broken".into(), "it does not start"));
     let id = nodes::reboot(&desk.app, &somebody(), &cluster, "shop-1").await.unwrap();
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
     let alert = conditions(&desk.app).await.remove(0);

@@ -6,10 +6,9 @@ use mainstay_control::{
     state::{self, new_backup},
     tasks::deliver,
 };
-use mainstay_model::{Kind, backup::BackupStatus};
+use mainstay_model::{ErrorCode, Kind, backup::BackupStatus};
 use mainstay_store as store;
-use mainstay_testkit::{Mood, World, world::somebody};
-use mainstay_testkit::{eventually, saw};
+use mainstay_testkit::{Mood, World, eventually, saw, world::somebody};
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -41,7 +40,7 @@ async fn a_backup_that_fails_is_told_with_its_reason() {
     let desk = world.desk().await.unwrap();
     notifier(&desk.app, "ops", "ok", &["backup_failed"]).await;
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
-    world.outside.faults.fail("storage.put", 1, mainstay_model::Error::failed("no_space", "the disk is full"));
+    world.outside.faults.fail("storage.put", 1, mainstay_model::Error::failed(ErrorCode::NoSpace, "the disk is full"));
     let (backup, id) = requests::backups::create(&desk.app, &somebody(), &cluster, new_backup::NewBackup::default()).await.unwrap();
     assert!(desk.done(&id).await.is_err());
     assert_eq!(state::backups::get(&desk.app, &backup.id).await.unwrap().status, BackupStatus::Failed);

@@ -230,7 +230,7 @@ async fn restore(desk: &Desk, backup: &str, new: &str) -> Cluster {
 async fn a_cluster_that_never_came_to_be_leaves_none() {
     let world = World::new().await.unwrap();
     let desk = world.desk().await.unwrap();
-    world.outside.faults.fail("engine.bootstrap", 100, Error::failed("broken", "it does not start"));
+    world.outside.faults.fail("engine.bootstrap", 100, Error::failed("broken".into(), "it does not start"));
     let project = project(&desk.app).await.unwrap();
     let (cluster, id) = create::create(&desk.app, &somebody(), &project, cluster_wish("shop", "memo", 0)).await.unwrap();
     assert_eq!(of(&desk, &cluster).await.len(), 1);

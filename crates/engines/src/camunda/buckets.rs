@@ -1,14 +1,14 @@
 //! Stores on S3. The key is in a file on Mainstay's host, so that its secret is in no setting, backup or log.
 
 use super::{S3_CA, S3_KEY, S3_REGION, S3_URL, setting};
-use crate::summed::Item;
 use mainstay_drivers::{
     Result,
     attached::{Bucket, OpenBucket},
     engine::Node,
     storage::{PathStyle, S3Place},
 };
-use mainstay_model::{Error, Secret, error::shown};
+use mainstay_engine_support::{host_files, summed::Item};
+use mainstay_model::{Error, ErrorCode, Secret, error::shown};
 use std::{collections::BTreeMap, os::unix::fs::MetadataExt, path::PathBuf, sync::Arc, time::Duration};
 
 pub(super) const SCHEME: &str = "s3://";
@@ -25,7 +25,7 @@ pub(super) fn open(node: &Node, name: &str, location: &str, open_bucket: OpenBuc
         |name| given(name).ok_or_else(|| refuse(name, "is required for a store on S3; `mainstay engine show camunda` explains it"));
     let endpoint = required(S3_URL)?;
     let (access_key, secret) = key_in_file(&required(S3_KEY)?).map_err(|why| refuse(S3_KEY, &why))?;
-    let ca = given(S3_CA).map(std::fs::read_to_string).transpose().map_err(|e| refuse(S3_CA, &format!("cannot be read: {e}")))?;
+    let ca = given(S3_CA).map(host_files::read_to_string).transpose().map_err(|e| refuse(S3_CA, &format!("cannot be read: {e}")))?;
     let (bucket, prefix) = (bucket.into(), prefix.trim_matches('/').into());
     let place = S3Place { endpoint, bucket, prefix, s3_region: given(S3_REGION), path_style: PathStyle::Auto, access_key, ca };
     open_bucket(&place, &secret, patience).map_err(|e| {
@@ -36,12 +36,12 @@ pub(super) fn open(node: &Node, name: &str, location: &str, open_bucket: OpenBuc
 
 /// Errors show neither the content nor the path, which may be a secret that was typed in its place.
 fn key_in_file(path: &str) -> Result<(String, Secret), String> {
-    let about = std::fs::metadata(path).ok().filter(|about| path.starts_with('/') && about.is_file() && about.len() < 1 << 16);
+    let about = host_files::metadata(path).ok().filter(|about| path.starts_with('/') && about.is_file() && about.len() < 1 << 16);
     if about.ok_or("must be the full path of a small file on Mainstay's host")?.mode() & 0o007 != 0 {
         return Err("is open to all users of the host; restrict it with chmod 600".into());
     }
     let form = "must have one key: a line aws_access_key_id = ID, a line aws_secret_access_key = SECRET, and no session token";
-    Ok(key_in(&std::fs::read_to_string(path).map_err(|e| format!("cannot be read: {e}"))?).ok_or(form)?)
+    Ok(key_in(&host_files::read_to_string(path).map_err(|e| format!("cannot be read: {e}"))?).ok_or(form)?)
 }
 
 /// In the format of AWS's credentials file.
@@ -61,7 +61,10 @@ fn key_in(text: &str) -> Option<(String, Secret)> {
 pub(super) fn items(bucket: &Arc<dyn Bucket>) -> Result<BTreeMap<PathBuf, Item>> {
     let item = |(key, size): (String, u64)| {
         if key.contains(['\n', '\0']) || key.split('/').any(|part| ["", ".", ".."].contains(&part)) {
-            return Err(Error::failed("unexpected_file", format!("the object {} cannot be a file; move it out of the store", shown(&key))));
+            return Err(Error::failed(
+                ErrorCode::UnexpectedFile,
+                format!("the object {} cannot be a file; move it out of the store", shown(&key)),
+            ));
         }
         let (path, bucket) = (PathBuf::from(&key), bucket.clone());
         Ok((path, Item::Remote { open: Box::new(move || Ok(bucket.open(&key, size))), size }))

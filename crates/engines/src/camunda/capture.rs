@@ -13,17 +13,20 @@ use super::{
 };
 use crate::{
     attached::Captured,
-    common::{private_file, remove_file},
     http::{each, text},
-    staged::{STILL, facts_now},
 };
 use mainstay_drivers::{
     Result,
     attached::{OpenBucket, URL},
     engine::Node,
+    files,
     progress::Progress,
 };
-use mainstay_model::{Error, backup::Facts};
+use mainstay_engine_support::{
+    private_file, remove_file,
+    staged::{STILL, facts_now},
+};
+use mainstay_model::{Error, ErrorCode, backup::Facts};
 use serde_json::Value;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -57,8 +60,8 @@ impl Made {
 }
 
 pub(super) async fn capture(node: &Node, open_bucket: OpenBucket, progress: &Progress) -> Result<Captured> {
-    let turn =
-        Turn::take(node)?.ok_or_else(|| Error::unavailable("backup_running", "an earlier backup of this cluster is still ending"))?;
+    let turn = Turn::take(node)?
+        .ok_or_else(|| Error::unavailable(ErrorCode::BackupRunning, "an earlier backup of this cluster is still ending"))?;
     turn.resume(node).await?;
     let (components, stores) = (Components::find(node).await?, Stores::of(node, open_bucket, Duration::from_secs(60))?);
     progress.say("deleting the previous backup from Camunda's own stores");
@@ -76,7 +79,8 @@ pub(super) async fn capture(node: &Node, open_bucket: OpenBucket, progress: &Pro
     describe(&mut facts, node, &components, &made)?;
     let finish = Box::new(move || {
         let _until_read = &turn;
-        let changed = || Error::unavailable("stores_changed", "another program changed Camunda's backup stores while they were read");
+        let changed =
+            || Error::unavailable(ErrorCode::StoresChanged, "another program changed Camunda's backup stores while they were read");
         if listing(&stores.items_now(Some(made.zeebe_id))?) == listed { Ok(()) } else { Err(changed()) }
     });
     Ok(Captured { items, facts, finish })
@@ -84,11 +88,11 @@ pub(super) async fn capture(node: &Node, open_bucket: OpenBucket, progress: &Pro
 
 /// Greater than every number that was ever used, also by a backup that failed or was deleted. It is on disk before it is used.
 async fn next_id(node: &Node, components: &Components) -> Result<u64> {
-    let (names, file) = (std::fs::read_dir(&node.paths.data)?.flatten(), |id| node.paths.data.join(format!("{MADE}{id}")));
+    let (names, file) = (files::read_dir(&node.paths.data)?.flatten(), |id| node.paths.data.join(format!("{MADE}{id}")));
     let earlier: Vec<u64> = names.filter_map(|entry| entry.file_name().to_str()?.strip_prefix(MADE)?.parse().ok()).collect();
     let used = earlier.iter().copied().fold(components.highest_id().await?, u64::max);
     let id = jiff::Timestamp::now().as_second().unsigned_abs().max(used.saturating_add(1));
-    node.runtime.put_files(node.installed.user.as_deref(), vec![private_file(file(id), "")]).await?;
+    node.put_files(vec![private_file(file(id), "")]).await?;
     for id in earlier {
         match components.delete(id).await {
             Ok(()) => remove_file(&file(id)).await?,
@@ -101,7 +105,7 @@ async fn next_id(node: &Node, components: &Components) -> Result<u64> {
 impl Attempt<'_> {
     async fn back_up(&self) -> Result<Made> {
         let (Components { zeebe, applications, search }, id, mut snapshots) = (self.components, self.id, vec![]);
-        let failed = |title: &str, why: &str| Err(Error::failed("component_failed", format!("{title} {why}")));
+        let failed = |title: &str, why: &str| Err(Error::failed(ErrorCode::ComponentFailed, format!("{title} {why}")));
         for application in applications {
             application.start(id).await?;
         }
@@ -136,7 +140,7 @@ impl Attempt<'_> {
         let (mut last, mut moved, mut listed, mut pause) = (0, Instant::now(), None::<Instant>, Duration::from_millis(100));
         while moved.elapsed() < STILL {
             if self.progress.is_cancelled() {
-                return Err(Error::conflict("cancelled", "the backup was cancelled"));
+                return Err(Error::conflict(ErrorCode::Cancelled, "the backup was cancelled"));
             }
             if listed.is_none_or(|at| at.elapsed() > LIST_EVERY) {
                 let bytes = self.stores.items(None).await.map_or(last, |all| listing(&all).values().sum());
@@ -152,7 +156,7 @@ impl Attempt<'_> {
             pause = (pause * 2).min(Duration::from_secs(2));
         }
         Err(Error::failed(
-            "component_failed",
+            ErrorCode::ComponentFailed,
             format!("the backup of {what} has written nothing for {} s and was given up", STILL.as_secs()),
         ))
     }

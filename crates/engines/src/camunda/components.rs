@@ -4,7 +4,8 @@
 use super::{NEEDS_SEARCH, REPOSITORY, SEARCH_CA, SEARCH_URL, indices::Selection, setting};
 use crate::http::{Api, At, basic, each, text};
 use mainstay_drivers::{Result, attached::URL, engine::Node};
-use mainstay_model::{Error, error::shown};
+use mainstay_engine_support::host_files;
+use mainstay_model::{Error, ErrorCode, error::shown};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -81,7 +82,7 @@ impl Components {
     pub async fn delete(&self, id: u64) -> Result<()> {
         let own = self.all().map(|component| (&component.api, format!("{}/{id}", component.path)));
         for (api, path) in own.chain([(&self.search.api, self.search.records_path(id))]).collect::<Vec<_>>() {
-            let answer = api.within(crate::staged::STILL).answer(Method::DELETE, &path, None).await?;
+            let answer = api.within(mainstay_engine_support::staged::STILL).answer(Method::DELETE, &path, None).await?;
             if !answer.status.is_success() && answer.status != 404 {
                 return Err(api.refused("deleting an earlier backup", &answer));
             }
@@ -121,7 +122,7 @@ impl Component {
             state => {
                 let why = Some(text(&answer.body["failureReason"])).filter(|why| !why.is_empty()).unwrap_or("its log may say why");
                 Err(Error::failed(
-                    "component_failed",
+                    ErrorCode::ComponentFailed,
                     format!("the backup of {} is {}: {}", self.title, shown(state), why.chars().take(300).collect::<String>()),
                 ))
             }
@@ -136,7 +137,7 @@ impl Search {
             return Err(Error::invalid("settings.repository", "must be one name of letters, digits, -, _ and ."));
         }
         let unread = |e| Error::invalid("settings.search_ca_file", format!("cannot be read: {e}"));
-        let ca = Some(setting(node, SEARCH_CA)).filter(|file| !file.is_empty()).map(std::fs::read).transpose().map_err(unread)?;
+        let ca = Some(setting(node, SEARCH_CA)).filter(|file| !file.is_empty()).map(host_files::read).transpose().map_err(unread)?;
         let authorization = if login.user.is_empty() { String::new() } else { basic(&login.user, login.password.reveal()) };
         let api = Api::new(&format!("the search server at {url}"), At::Remote(url, ca), authorization);
         let about = api.answer(Method::GET, "/", None).await?;
@@ -183,7 +184,7 @@ impl Search {
             "IN_PROGRESS" => Ok(None),
             "SUCCESS" if snapshot["shards"]["failed"] == 0 => Ok(Some(snapshot)),
             state => Err(Error::failed(
-                "component_failed",
+                ErrorCode::ComponentFailed,
                 format!("the snapshot {name} is {}; the search server's log may say why", shown(state)),
             )),
         }

@@ -4,9 +4,9 @@
 //! Whoever backs up holds a lock, which the kernel takes from a process that dies. The file without the lock is a probe's trouble.
 
 use super::components::api;
-use crate::common::{private_file, remove_file};
-use mainstay_drivers::{Result, attached::URL, engine::Node};
-use mainstay_model::Error;
+use mainstay_drivers::{Result, attached::URL, engine::Node, files};
+use mainstay_engine_support::{private_file, remove_file};
+use mainstay_model::{Error, ErrorCode};
 use reqwest::Method;
 use std::{
     fs::{File, TryLockError},
@@ -18,7 +18,7 @@ fn marker(node: &Node) -> PathBuf {
 }
 
 pub(super) fn is_left_paused(node: &Node) -> Result<bool> {
-    Ok(marker(node).exists() && Turn::take(node)?.is_some())
+    Ok(files::exists(marker(node)) && Turn::take(node)?.is_some())
 }
 
 /// The right to pause and to resume.
@@ -29,7 +29,7 @@ pub(super) struct Turn {
 impl Turn {
     /// `None` while another one has it.
     pub fn take(node: &Node) -> Result<Option<Turn>> {
-        let file = File::open(&node.paths.data)?;
+        let file = files::open(&node.paths.data)?;
         match file.try_lock() {
             Ok(()) => Ok(Some(Turn { _locked: file })),
             Err(TryLockError::WouldBlock) => Ok(None),
@@ -39,13 +39,13 @@ impl Turn {
 
     /// Records go on being exported; only their position is not confirmed.
     pub async fn pause(&self, node: &Node) -> Result<()> {
-        node.runtime.put_files(node.installed.user.as_deref(), vec![private_file(marker(node), "")]).await?;
+        node.put_files(vec![private_file(marker(node), "")]).await?;
         tell(node, "pausing exporting", "pause?soft=true").await
     }
 
     /// A pause that is not Mainstay's stays.
     pub async fn resume(&self, node: &Node) -> Result<()> {
-        if marker(node).exists() {
+        if files::exists(marker(node)) {
             tell(node, "resuming exporting", "resume").await?;
         }
         remove_file(&marker(node)).await
@@ -61,7 +61,7 @@ async fn tell(node: &Node, doing: &str, verb: &str) -> Result<()> {
         200 if answer.body["status"] == 204 => Ok(()),
         200 => {
             let why: String = answer.body["body"]["message"].as_str().unwrap_or("its log may say why").chars().take(300).collect();
-            Err(Error::failed("engine_refused", format!("{} refused while Mainstay was {doing}: {why}", zeebe.name)))
+            Err(Error::failed(ErrorCode::EngineRefused, format!("{} refused while Mainstay was {doing}: {why}", zeebe.name)))
         }
         _ => Err(zeebe.refused(doing, &answer)),
     }

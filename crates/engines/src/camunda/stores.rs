@@ -3,16 +3,17 @@
 //! The snapshot repository is read whole. Zeebe's store has each backup below `[contents/|manifests/]PARTITION/NUMBER/`.
 
 use super::{REPOSITORY_DIR, STORE_DIR, buckets, setting};
-use crate::{
-    http::{each, text},
-    summed::{Item, below},
-};
+use crate::http::{each, text};
 use mainstay_drivers::{
     Result,
     attached::{Bucket, OpenBucket},
     engine::Node,
 };
-use mainstay_model::{Error, error::shown};
+use mainstay_engine_support::{
+    host_files,
+    summed::{Item, below},
+};
+use mainstay_model::{Error, ErrorCode, error::shown};
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
@@ -73,7 +74,7 @@ impl Stores {
                 for dir in path.ancestors().skip(1).filter(|dir| !dir.as_os_str().is_empty()) {
                     if !matches!(all.entry(Path::new(name).join(dir)).or_insert(Item::Dir), Item::Dir) {
                         let why = format!("{} is both an object and a folder; move it out of the store", shown(&dir.to_string_lossy()));
-                        return Err(Error::failed("unexpected_file", why));
+                        return Err(Error::failed(ErrorCode::UnexpectedFile, why));
                     }
                 }
                 all.insert(Path::new(name).join(path), item);
@@ -103,7 +104,7 @@ pub(super) fn has_partitions(listed: &Listing, report: &Value) -> Result<()> {
         return Ok(());
     };
     let why = format!("{STORE_DIR} does not have partition {missing} of Zeebe's backup {id}; check that all brokers write there");
-    Err(Error::failed("wrong_directory", why).with_hint(SUPPORTED))
+    Err(Error::failed(ErrorCode::WrongDirectory, why).with_hint(SUPPORTED))
 }
 
 /// An error unless the snapshot is there: one file for itself, and one for each shard.
@@ -115,7 +116,7 @@ pub(super) fn has_shards(listed: &Listing, snapshot: &Value) -> Result<()> {
         Some(_) => format!("lacks shards of the snapshot {name}; in OpenSearch, register the repository with shard_path_type FIXED"),
         None => format!("does not have the snapshot {name}; check that setting"),
     };
-    Err(Error::failed("wrong_directory", format!("{REPOSITORY_DIR} {why}")))
+    Err(Error::failed(ErrorCode::WrongDirectory, format!("{REPOSITORY_DIR} {why}")))
 }
 
 /// An error if the search server's description of the repository shows that Mainstay could not read it at `repository_dir`.
@@ -138,11 +139,11 @@ fn directory(node: &Node, name: &str) -> Result<PathBuf> {
     if !dir.is_absolute() {
         return Err(refuse("must be the full path of a directory on Mainstay's host, or s3://BUCKET/PATH".into()));
     }
-    let dir = dir.canonicalize().map_err(|e| refuse(format!("{} cannot be read: {e}", dir.display())))?;
-    if dir.metadata()?.mode() & 0o1000 != 0 {
+    let dir = host_files::canonicalize(&dir).map_err(|e| refuse(format!("{} cannot be read: {e}", dir.display())))?;
+    if host_files::metadata(&dir)?.mode() & 0o1000 != 0 {
         return Err(refuse(format!("{} is shared by all users; give Camunda a directory of its own", dir.display())));
     }
-    match dir.join(PERMISSION).is_file() {
+    match host_files::is_file(dir.join(PERMISSION)) {
         true => Ok(dir),
         false => {
             Err(refuse(format!("check that it is mounted, then allow Mainstay to read it with: touch {}", dir.join(PERMISSION).display())))

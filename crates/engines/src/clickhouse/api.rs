@@ -4,20 +4,15 @@ use super::{
     ClickHouse,
     config::{self, ADMIN},
 };
-use crate::{
-    at_start,
-    common::without_server,
-    enclosed,
-    http::{Api, At, NO_SERVER, basic, each, text},
-    staged::STILL,
-};
+use crate::http::{Api, At, basic, each, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{ANSWER_BYTES, AssertionQueries, Exposure, NOT_THERE, Node},
 };
+use mainstay_engine_support::{at_start, netns, staged::STILL, without_server};
 use mainstay_model::{
-    Error, Secret, Time,
+    Error, ErrorCode, Secret, Time,
     node::{EngineState, NodeRole, Observed},
 };
 use reqwest::Method;
@@ -26,8 +21,8 @@ use std::time::Duration;
 pub(super) type Rows = Vec<Vec<String>>;
 
 async fn api(node: &Node, user: &str, password: &Secret) -> Result<Api> {
-    let address = (enclosed::address(node), config::port(node)).into();
-    let at = if node.exposure == Exposure::Served { At::Tcp(address) } else { At::Within(address, enclosed::process(node).await?) };
+    let address = (netns::address(node), config::port(node)).into();
+    let at = if node.exposure == Exposure::Served { At::Tcp(address) } else { At::Within(address, netns::process(node).await?) };
     Ok(Api::new(&node.plan.name, at, basic(user, password.reveal())))
 }
 
@@ -63,7 +58,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
             waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
             ..Observed::unknown(now, "")
         },
-        Err(e) if e.code == NO_SERVER => without_server(node, now).await,
+        Err(e) if e.code == ErrorCode::NoServer => without_server(node, now).await,
         Err(e) => Observed::unknown(now, e.message),
     }
 }

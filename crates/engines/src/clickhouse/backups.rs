@@ -4,20 +4,20 @@ use super::{
     ClickHouse,
     api::{quoted, rows, rows_within},
 };
-use crate::{
-    common::{arg, give_to, not_newer, remove_dir},
-    staged::{STILL, Staged, facts_now, while_it_grows},
-    summed::{self, SUMS},
-};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Backups, Engine, Node},
+    engine::{Backups, Node, Server},
     progress::Progress,
     storage::Source,
 };
+use mainstay_engine_support::{
+    arg, give_to, not_newer, remove_dir,
+    staged::{STILL, Staged, facts_now, while_it_grows},
+    summed::{self, SUMS},
+};
 use mainstay_model::{
-    Error,
+    Error, ErrorCode,
     backup::{Check, Facts},
     error::shown,
     text::count,
@@ -63,12 +63,14 @@ async fn tables(node: &Node) -> Result<BTreeMap<String, Table>> {
         Some((format!("{}.{}", quoted('`', &database), quoted('`', &name)), table))
     };
     let all: Option<_> = rows(node, "counting rows", TABLES).await?.into_iter().map(table).collect();
-    all.ok_or_else(|| Error::failed("engine_refused", format!("{} did not list its tables as expected", node.plan.name)))
+    all.ok_or_else(|| Error::failed(ErrorCode::EngineRefused, format!("{} did not list its tables as expected", node.plan.name)))
 }
 
 async fn count_rows(node: &Node, table: &str) -> Result<u64> {
     let found = rows(node, "counting rows", &format!("SELECT count() FROM {table}")).await?.concat().concat();
-    found.parse().map_err(|_| Error::failed("engine_refused", format!("{} did not count the rows of {}", node.plan.name, shown(table))))
+    found
+        .parse()
+        .map_err(|_| Error::failed(ErrorCode::EngineRefused, format!("{} did not count the rows of {}", node.plan.name, shown(table))))
 }
 
 async fn compare_rows(node: &Node, facts: &Facts) -> Result<Check> {
@@ -102,8 +104,10 @@ async fn run(node: &Node, statement: &str, settings: &str, writes: &Path, progre
             match found.first().map(String::as_str) {
                 Some("BACKUP_CREATED" | "RESTORED") => return Ok(()),
                 Some("CREATING_BACKUP" | "RESTORING") => tokio::time::sleep(Duration::from_millis(100)).await,
-                Some(_) => return Err(Error::failed("engine_refused", found.join(": ").chars().take(600).collect::<String>())),
-                None => return Err(Error::unavailable("engine_restarted", format!("{} was restarted while {DOING}", node.plan.name))),
+                Some(_) => return Err(Error::failed(ErrorCode::EngineRefused, found.join(": ").chars().take(600).collect::<String>())),
+                None => {
+                    return Err(Error::unavailable(ErrorCode::EngineRestarted, format!("{} was restarted while {DOING}", node.plan.name)));
+                }
             }
         }
     };
@@ -152,7 +156,7 @@ impl Backups for ClickHouse {
         not_newer(node, facts)?;
         let checked = summed::verify(&node.paths.data).await?;
         self.bootstrap(node).await?;
-        give_to(node.installed.user.as_deref(), &node.paths.data).await.map(|()| vec![checked])
+        give_to(node, &node.paths.data).await.map(|()| vec![checked])
     }
 
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {

@@ -1,13 +1,13 @@
 //! The process of a node, its parameters and its accounts.
 
-use crate::{
-    at_start::{self, parameter},
-    common::{arg, private_file, version_key},
-    enclosed,
-};
 use mainstay_drivers::{
     engine::{Exposure, Node, Service},
-    runtime::{InstanceSpec, Signal},
+    runtime::InstanceSpec,
+};
+use mainstay_engine_support::{
+    arg,
+    at_start::{self, parameter},
+    netns, private_file, version_key,
 };
 use mainstay_model::{
     Secret,
@@ -77,7 +77,7 @@ pub(super) fn service(node: &Node) -> Service {
     let (all, data) = (parameters(), path(&node.paths.data));
     let mut settings = vec![
         tag("logger", tag("level", "warning") + &tag("console", 1)),
-        tag("listen_host", enclosed::address(node)),
+        tag("listen_host", netns::address(node)),
         tag("http_port", port(node)),
         tag("path", format!("{data}/server/")),
         tag("tmp_path", format!("{data}/server/tmp/")),
@@ -96,19 +96,9 @@ pub(super) fn service(node: &Node) -> Service {
     }));
     let main = private_file(node.paths.run.join("server.xml"), tag("clickhouse", settings.concat()));
     let spec = InstanceSpec {
-        program: node.installed.bin_dir.join(super::NAME),
-        args: vec!["server".into(), format!("--config-file={}", arg(&main.path))],
         // The watchdog would be a second process that restarts the first.
         env: [("CLICKHOUSE_WATCHDOG_ENABLE".to_string(), "0".to_string())].into(),
-        working_dir: node.paths.run.clone(),
-        user: node.installed.user.clone(),
-        log_file: node.paths.log.join("clickhouse.log"),
-        stop_signal: Signal::Term,
-        grace: Duration::from_secs(60),
-        restarts: 5,
-        offline: node.exposure == Exposure::Isolated,
-        background: false,
-        lock_files: vec![],
+        ..node.instance(super::NAME, vec!["server".into(), format!("--config-file={}", arg(&main.path))], "clickhouse.log")
     };
     let files = vec![main, private_file(users_path(node), users(node, true)), at_start::file(&all, node)];
     Service { files, spec, ready_within: Duration::from_secs(120) }

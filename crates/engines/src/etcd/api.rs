@@ -1,20 +1,17 @@
 //! etcd's JSON gateway as `root`, and the state of a node.
 
 use super::config::{self, CLIENT_SOCKET, METRICS_SOCKET};
-use crate::{
-    at_start,
-    common::without_server,
-    http::{Api, At, NO_SERVER, SILENT, each, text},
-};
+use crate::http::{Api, At, each, text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node, Upstream},
 };
+use mainstay_engine_support::{at_start, without_server};
 use mainstay_model::{
-    Time,
+    ErrorCode, Time,
     amount::size,
-    node::{EngineState, NodeRole, Observed, Position},
+    node::{EngineState, NodeRole, Observed, Position, PositionUnit},
 };
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -71,7 +68,12 @@ pub(super) struct Status {
 
 pub(super) fn position(answer: &Value) -> Position {
     let (header, revision) = (&answer["header"], number(&answer["header"]["revision"]));
-    Position { history: text(&header["cluster_id"]).into(), text: format!("revision {revision}"), bytes: revision }
+    Position {
+        history: text(&header["cluster_id"]).into(),
+        text: format!("revision {revision}"),
+        bytes: revision,
+        unit: PositionUnit::Changes,
+    }
 }
 
 pub(super) async fn status(api: &Api) -> Result<Status> {
@@ -126,8 +128,8 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
             ..Observed::unknown(now, "")
         },
         Ok(_) => alone,
-        Err(e) if e.code == NO_SERVER => without_server(node, now).await,
-        Err(e) if e.code == SILENT && lacks_leader(node).await => alone,
+        Err(e) if e.code == ErrorCode::NoServer => without_server(node, now).await,
+        Err(e) if e.code == ErrorCode::EngineSilent && lacks_leader(node).await => alone,
         Err(e) => Observed::unknown(now, e.message),
     }
 }

@@ -22,7 +22,7 @@ impl AssertionQueries for Etcd {
     }
 
     async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        let (verb, key) = crate::common::verb_and_name(question);
+        let (verb, key) = mainstay_engine_support::verb_and_name(question);
         match &*verb {
             "get" if !key.is_empty() => {
                 let found = range(node, json!({ "key": encoded(key) }), within).await?;

@@ -10,7 +10,7 @@ use mainstay_drivers::{
     storage::{Entry, EntryKind, Keep, Source},
 };
 use mainstay_model::{
-    Error,
+    Error, ErrorCode,
     backup::Facts,
     node::{NodeRole, Position},
 };
@@ -117,10 +117,11 @@ impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.messages.ready.is_empty() && !self.is_whole.load(Ordering::SeqCst) {
             if self.progress.is_cancelled() {
-                return Err(io::Error::other(Error::conflict("cancelled", "the backup was cancelled")));
+                return Err(io::Error::other(Error::conflict(ErrorCode::Cancelled, "the backup was cancelled")));
             }
-            let failed =
-                |why: String| io::Error::other(Error::failed("snapshot_failed", format!("the snapshot of {} {why}", self.api.name)));
+            let failed = |why: String| {
+                io::Error::other(Error::failed(ErrorCode::SnapshotFailed, format!("the snapshot of {} {why}", self.api.name)))
+            };
             match self.handle.block_on(self.response.chunk()).map_err(|e| io::Error::other(self.api.broken(&e)))? {
                 Some(bytes) => self.messages.take(&bytes).map_err(failed)?,
                 None if self.messages.is_whole() => self.is_whole.store(true, Ordering::SeqCst),

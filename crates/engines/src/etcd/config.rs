@@ -1,13 +1,14 @@
 //! The process of a node, and its parameters.
 
-use crate::{
-    at_start::{self, parameter},
-    common::{arg, private_file},
-    signed::{ED25519, certificates, token_key},
-};
+use crate::signed::{ED25519, certificates, token_key};
 use mainstay_drivers::{
     engine::{Exposure, Node, Service},
-    runtime::{InstanceSpec, Signal},
+    runtime::InstanceSpec,
+};
+use mainstay_engine_support::{
+    arg,
+    at_start::{self, parameter},
+    private_file,
 };
 use mainstay_model::engine::{Parameter, ParameterKind};
 use std::{
@@ -85,18 +86,9 @@ pub(super) fn service(node: &Node, state: &str) -> Service {
     let files = [("ca.pem", ca), ("peer.pem", certificate), ("peer.key", key), ("tokens.key", token_key(node))];
     let files = files.into_iter().map(|(name, text)| private_file(run(name), text)).chain([at_start::file(&all, node)]).collect();
     let spec = InstanceSpec {
-        program: node.installed.bin_dir.join(super::NAME),
-        args: flags.iter().map(|(name, value)| format!("--{name}={value}")).collect(),
-        env: node.installed.env.clone(),
         working_dir: node.paths.sockets.clone(),
-        user: node.installed.user.clone(),
-        log_file: node.paths.log.join("etcd.log"),
-        stop_signal: Signal::Term,
         grace: Duration::from_secs(15),
-        restarts: 5,
-        offline: node.exposure == Exposure::Isolated,
-        background: false,
-        lock_files: vec![],
+        ..node.instance(super::NAME, flags.iter().map(|(name, value)| format!("--{name}={value}")).collect::<Vec<_>>(), "etcd.log")
     };
     Service { files, spec, ready_within: Duration::from_secs(60) }
 }

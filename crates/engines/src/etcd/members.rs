@@ -6,27 +6,26 @@ use super::{
     api::{NO_MAJORITY, call, probe, root, root_at, status},
     config::{self, JOINS, MEMBER_DIR, peer_url},
 };
-use crate::{
-    common::{private_file, publish, remove_dir, sibling},
-    http::{Api, each, text},
-};
+use crate::http::{Api, each, text};
 use async_trait::async_trait;
 use futures::future::join_all;
 use mainstay_drivers::{
     Result,
     engine::{AccountKeeper, Exposure, Node, Paths, Upstream},
-    multi_primary::{BeginsAlone, Membership, MultiPrimary},
+    files,
+    multi_primary::{Bootstrap, Membership, MultiPrimary},
     progress::Progress,
     runtime::{InstanceId, InstanceState},
 };
-use mainstay_model::{Error, Time, node::EngineState};
+use mainstay_engine_support::{private_file, publish, remove_dir, sibling};
+use mainstay_model::{Error, ErrorCode, Time, node::EngineState};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::{net::IpAddr, time::Duration};
 use tokio::time::{Instant, sleep};
 
 const GLANCE: Duration = Duration::from_millis(500);
-const PATIENCE: Duration = Duration::from_secs(30);
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[async_trait]
 impl MultiPrimary for Etcd {
@@ -37,7 +36,7 @@ impl MultiPrimary for Etcd {
         ]
     }
 
-    fn begins_alone(&self) -> Option<&dyn BeginsAlone> {
+    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
         None
     }
 
@@ -51,9 +50,8 @@ impl MultiPrimary for Etcd {
             format!("{}={url}", if url == own { &node.plan.name } else { text(&member["ID"]) })
         };
         let members = each(&added["members"]).map(named).collect::<Vec<_>>().join(",");
-        let user = node.installed.user.as_deref();
-        node.runtime.put_dir(user, &node.paths.data, 0o700).await?;
-        node.runtime.put_files(user, vec![private_file(node.paths.data.join(JOINS), members)]).await
+        node.put_dir(&node.paths.data).await?;
+        node.put_files(vec![private_file(node.paths.data.join(JOINS), members)]).await
     }
 
     /// The leader refuses until the learner has caught up, and a learner cannot ask it.
@@ -101,10 +99,10 @@ async fn change(api: &Api, how: &str, body: Value) -> Result<Value> {
         match () {
             () if answer.status.is_success() => return Ok(answer.body),
             () if !is_early => return Err(api.refused("changing the members", &answer)),
-            () if begun.elapsed() < PATIENCE => sleep(Duration::from_millis(250)).await,
+            () if begun.elapsed() < MEMBERSHIP_TIMEOUT => sleep(Duration::from_millis(250)).await,
             () => {
                 let sentence = "etcd changes its nodes only while the others run; start or remove those that do not, then try again";
-                return Err(Error::conflict("nodes_missing", sentence));
+                return Err(Error::conflict(ErrorCode::NodesMissing, sentence));
             }
         }
     }
@@ -112,13 +110,13 @@ async fn change(api: &Api, how: &str, body: Value) -> Result<Value> {
 
 /// The first start is without a network, so that no server ever listens before it asks for a login.
 pub(super) async fn bootstrap(node: &Node) -> Result<()> {
-    if node.paths.data.join(MEMBER_DIR).is_dir() {
+    if files::is_dir(node.paths.data.join(MEMBER_DIR)) {
         return Ok(());
     }
     let (fresh, instance) = (sibling(&node.paths.data, ".new"), InstanceId(format!("{}.first-start", node.plan.id)));
     node.runtime.remove(&instance).await?;
     remove_dir(&fresh).await?;
-    node.runtime.put_dir(node.installed.user.as_deref(), &fresh, 0o700).await?;
+    node.put_dir(&fresh).await?;
     let first = Node { exposure: Exposure::Isolated, paths: Paths { data: fresh.clone(), ..node.paths.clone() }, ..node.clone() };
     let made = first_start(&first, &instance).await;
     node.runtime.remove(&instance).await?;
@@ -129,13 +127,13 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
 async fn first_start(node: &Node, instance: &InstanceId) -> Result<()> {
     let mut service = config::service(node, "new");
     service.spec.restarts = 0;
-    node.runtime.put_files(node.installed.user.as_deref(), service.files).await?;
+    node.put_files(service.files).await?;
     node.runtime.ensure(instance, &service.spec).await?;
     let begun = Instant::now();
     while probe(node, Time::default()).await.state != EngineState::Ready {
         if node.runtime.inspect(instance).await?.state != InstanceState::Running || begun.elapsed() > service.ready_within {
             let log = node.runtime.logs(instance, 3).await.unwrap_or_default().join(" | ");
-            return Err(Error::failed("start_failed", format!("{} could not create its database: {log}", node.plan.name)));
+            return Err(Error::failed(ErrorCode::StartFailed, format!("{} could not create its database: {log}", node.plan.name)));
         }
         sleep(Duration::from_millis(20)).await;
     }

@@ -6,20 +6,18 @@ use super::{
     capture::{KEYS, SNAPSHOT, SUM_BYTES, capture, count},
     config::{MEMBER_DIR, alone, peer_url},
 };
-use crate::{
-    common::{arg, give_to, last_words, not_newer, remove_dir, remove_file},
-    summed::sum_of,
-};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{AccountKeeper, Backups, Node},
+    files::{self, unblocked},
     progress::Progress,
     runtime::Exec,
     storage::Source,
 };
+use mainstay_engine_support::{arg, give_to, last_words, not_newer, remove_dir, remove_file, summed::sum_of};
 use mainstay_model::{
-    Error,
+    Error, ErrorCode,
     backup::{Check, Facts},
     text::count as counted,
 };
@@ -95,10 +93,10 @@ impl Backups for Etcd {
 }
 
 pub(crate) fn is_whole_snapshot(path: &Path) -> std::io::Result<bool> {
-    let size = std::fs::metadata(path).map_or(0, |metadata| metadata.len());
+    let size = files::metadata(path).map_or(0, |metadata| metadata.len());
     let Some(at) = size.checked_sub(SUM_BYTES as u64) else { return Ok(false) };
     let mut sum = [0; SUM_BYTES];
-    std::fs::File::open(path)?.read_exact_at(&mut sum, at)?;
+    files::open(path)?.read_exact_at(&mut sum, at)?;
     Ok(sum_of(path, at)? == sum)
 }
 
@@ -110,9 +108,9 @@ fn revision_jump(facts: &Facts) -> u64 {
 
 /// The tool leaves a half directory behind when it fails, from which etcd would start empty: only a whole one gets the name.
 async fn unpack(node: &Node, facts: &Facts) -> Result<()> {
-    let (data, user) = (&node.paths.data, node.installed.user.as_deref());
+    let data = &node.paths.data;
     let (snapshot, fresh) = (data.join(SNAPSHOT), data.join("unpacked"));
-    give_to(user, data).await?;
+    give_to(node, data).await?;
     let args = vec![
         "snapshot".into(),
         "restore".into(),
@@ -126,21 +124,12 @@ async fn unpack(node: &Node, facts: &Facts) -> Result<()> {
         format!("--bump-revision={}", revision_jump(facts)),
         "--mark-compacted".into(),
     ];
-    let exec = Exec {
-        program: node.installed.bin_dir.join(TOOL),
-        args,
-        env: node.installed.env.clone(),
-        working_dir: data.clone(),
-        user: user.map(Into::into),
-        stdin: vec![],
-        timeout: STILL,
-        background: false,
-    };
+    let exec = Exec { working_dir: data.clone(), timeout: STILL, ..node.tool(TOOL, args) };
     let out = node.runtime.exec(exec).await?;
     if out.status != 0 {
-        return Err(Error::failed("tool_failed", format!("{TOOL} could not restore the snapshot: {}", last_words(&out))));
+        return Err(Error::failed(ErrorCode::ToolFailed, format!("{TOOL} could not restore the snapshot: {}", last_words(&out))));
     }
-    tokio::fs::rename(fresh.join(MEMBER_DIR), data.join(MEMBER_DIR)).await?;
+    unblocked::rename(fresh.join(MEMBER_DIR), data.join(MEMBER_DIR)).await?;
     remove_dir(&fresh).await?;
     remove_file(&snapshot).await
 }

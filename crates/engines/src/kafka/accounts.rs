@@ -2,7 +2,7 @@
 
 use super::{
     Kafka,
-    wire::{Link, explained, patiently, text},
+    wire::{Link, explained, retry, text},
 };
 use async_trait::async_trait;
 use aws_lc_rs::pbkdf2;
@@ -15,7 +15,7 @@ use mainstay_drivers::{
     Result,
     engine::{AccountKeeper, Node},
 };
-use mainstay_model::{ClusterName, Error, Secret, credentials::Credentials};
+use mainstay_model::{ClusterName, Error, ErrorCode, Secret, credentials::Credentials};
 use std::num::NonZeroU32;
 
 const USER: &str = "app";
@@ -55,11 +55,15 @@ async fn until_known(node: &Node, rules: usize) -> Result<()> {
     let of_user =
         DescribeAclsRequest::default().with_principal_filter(Some(text(PRINCIPAL))).with_resource_name_filter(None).with_host_filter(None);
     let request = of_user.with_resource_type_filter(ANY).with_pattern_type_filter(ANY).with_operation(ANY).with_permission_type(ANY);
-    patiently(|| async {
+    retry(|| async {
         let known = Link::own(node).await?.ask(&request).await?;
         explained(DOING, known.error_code, known.error_message.as_deref())?;
         let is_known = known.resources.iter().map(|resource| resource.acls.len()).sum::<usize>() == rules;
-        if is_known { Ok(()) } else { Err(Error::unavailable("engine_busy", format!("{} has not applied its accounts", node.plan.name))) }
+        if is_known {
+            Ok(())
+        } else {
+            Err(Error::unavailable(ErrorCode::EngineBusy, format!("{} has not applied its accounts", node.plan.name)))
+        }
     })
     .await
 }
@@ -67,7 +71,7 @@ async fn until_known(node: &Node, rules: usize) -> Result<()> {
 /// Without the password: a node that was down during a rotation knows an old one.
 pub(super) async fn let_clients_in(node: &Node) -> Result<()> {
     let request = CreateAclsRequest::default().with_creations(rights());
-    patiently(|| async {
+    retry(|| async {
         let done = Link::own(node).await?.ask(&request).await?;
         done.results.iter().try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))
     })
@@ -88,7 +92,7 @@ impl AccountKeeper for Kafka {
             ScramCredentialUpsertion::default().with_name(text(USER)).with_mechanism(SCRAM_SHA_512).with_iterations(ROUNDS.get() as i32);
         let request = AlterUserScramCredentialsRequest::default()
             .with_upsertions(vec![user.with_salt(salt.to_vec().into()).with_salted_password(hash.into())]);
-        patiently(|| async {
+        retry(|| async {
             let done = Link::own(node).await?.ask(&request).await?;
             done.results.iter().try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))
         })

@@ -4,14 +4,11 @@
 
 use super::{
     cluster::{Cluster, Partition},
-    groups::{self, Committed},
+    groups,
+    manifest::{Index, Log, MANIFEST, Manifest, PARTITIONS, Topic},
     reading::Reading,
-    wire::{Link, explained, patiently, text},
-};
-use crate::staged::facts_now;
-use kafka_protocol::messages::{
-    DescribeConfigsRequest, describe_configs_request::DescribeConfigsResource,
-    describe_configs_response::DescribeConfigsResourceResult as Setting,
+    resource_settings::{own_settings, settings},
+    wire::{Link, retry},
 };
 use mainstay_drivers::{
     Result,
@@ -19,10 +16,10 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{Entry, EntryKind, Keep, Opener, Source},
 };
-use mainstay_model::{Error, backup::Facts, error::shown};
-use serde::{Deserialize, Serialize};
+use mainstay_engine_support::staged::facts_now;
+use mainstay_model::{Error, ErrorCode, backup::Facts, error::shown};
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     io::{self, Cursor, Read},
     ops::Range,
     path::PathBuf,
@@ -31,62 +28,15 @@ use std::{
 };
 use tokio::runtime::Handle;
 
-pub(super) const PARTITIONS: &str = "partitions";
-pub(super) const MANIFEST: &str = "topics.json";
 /// Among the tools of a backup that has share groups and the settings of groups.
 pub(super) const FORMAT: &str = "manifest";
 pub(super) const RETENTION: &str = "retention.ms";
 /// Kafka counts the bytes and the offsets of a segment in 31 bits.
 const SEGMENT: u64 = 1 << 30;
 
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct Manifest {
-    pub topics: BTreeMap<String, Topic>,
-    /// By their names.
-    pub partitions: BTreeMap<String, Log>,
-    pub groups: BTreeMap<String, Vec<Committed>>,
-    #[serde(default)]
-    pub share_groups: BTreeMap<String, Vec<Committed>>,
-    #[serde(default)]
-    pub group_settings: BTreeMap<String, BTreeMap<String, String>>,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct Topic {
-    pub partitions: i32,
-    /// Those that were set for it.
-    pub settings: BTreeMap<String, String>,
-    /// In force, wherever it was set. `None` where messages are not deleted by their age.
-    pub retention_ms: Option<i64>,
-    #[serde(skip)]
-    index: Index,
-}
-
-/// Kafka does not start if the index that it builds for a segment is larger than the topic allows.
-#[derive(Default, Clone, Copy)]
-struct Index {
-    entries: u64,
-    /// The bytes of a segment after which it gets an entry.
-    interval: u64,
-}
-
-impl Index {
-    fn has_room(self, batches: u64, bytes: u64) -> bool {
-        // Kafka keeps the last entry for the end of the segment.
-        batches.min(bytes / (self.interval + 1)) + 1 < self.entries
-    }
-}
-
-#[derive(Default, Clone, Serialize, Deserialize)]
-pub(super) struct Log {
-    pub offsets: Range<i64>,
-    /// Their sizes by their names.
-    pub segments: BTreeMap<String, u64>,
-}
-
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
     let mut facts = facts_now(node);
-    let (cluster, mut manifest) = patiently(|| survey(node)).await?;
+    let (cluster, mut manifest) = retry(|| survey(node)).await?;
     for offsets in manifest.groups.values_mut().chain(manifest.share_groups.values_mut()) {
         offsets.retain(|one| manifest.partitions.contains_key(&one.partition_name()));
     }
@@ -123,26 +73,14 @@ async fn describe(link: &mut Link, name: &str, topic: &mut Topic) -> Result<()> 
     let all = settings(link, TOPIC, name).await?;
     let value = |name: &str| all.iter().find(|one| one.name.as_str() == name).and_then(|one| one.value.as_deref()).unwrap_or("");
     let number = |key: &str| {
-        value(key).parse::<u64>().map_err(|_| Error::failed("engine_refused", format!("Kafka does not tell {key} of {}", shown(name))))
+        value(key)
+            .parse::<u64>()
+            .map_err(|_| Error::failed(ErrorCode::EngineRefused, format!("Kafka does not tell {key} of {}", shown(name))))
     };
     topic.retention_ms = value(RETENTION).parse().ok().filter(|ms| *ms >= 0 && value("cleanup.policy").contains("delete"));
     topic.index = Index { entries: number("segment.index.bytes")? / ENTRY_BYTES, interval: number("index.interval.bytes")? };
     topic.settings = own_settings(&all, SET_FOR_TOPIC);
     Ok(())
-}
-
-/// All that are in force for a topic or a group.
-pub(super) async fn settings(link: &mut Link, kind: i8, name: &str) -> Result<Vec<Setting>> {
-    let asked = DescribeConfigsResource::default().with_resource_type(kind).with_resource_name(text(name)).with_configuration_keys(None);
-    let found = link.ask(&DescribeConfigsRequest::default().with_resources(vec![asked])).await?.results.pop();
-    let found = found.ok_or_else(|| Error::internal("no settings were described"))?;
-    explained(&format!("reading the settings of {}", shown(name)), found.error_code, found.error_message.as_deref())?;
-    Ok(found.configs)
-}
-
-pub(super) fn own_settings(all: &[Setting], source: i8) -> BTreeMap<String, String> {
-    let own = all.iter().filter(|one| one.config_source == source);
-    own.filter_map(|one| Some((one.name.to_string(), one.value.as_ref()?.to_string()))).collect()
 }
 
 type Shared = Arc<Mutex<Reading>>;
@@ -220,7 +158,7 @@ impl Segments {
         }
         let name = format!("{base:020}.log");
         if reading.log.segments.insert(name.clone(), 0).is_some() {
-            return Err(Error::failed("not_read", format!("a segment of {partition} was not read")));
+            return Err(Error::failed(ErrorCode::NotRead, format!("a segment of {partition} was not read")));
         }
         if reading.written.is_none() {
             reading.log.offsets.start = reading.log.offsets.start.max(base);
@@ -267,7 +205,8 @@ impl Source for Segments {
     }
 
     fn finish(&mut self) -> Result<Facts> {
-        let unread = || Error::failed("not_read", format!("the partitions of {} were not read completely", self.node.plan.cluster_name));
+        let unread =
+            || Error::failed(ErrorCode::NotRead, format!("the partitions of {} were not read completely", self.node.plan.cluster_name));
         (self.stage == Stage::Listed).then(|| self.facts.clone()).ok_or_else(unread)
     }
 

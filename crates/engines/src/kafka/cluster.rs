@@ -1,14 +1,16 @@
 //! What a broker knows of its cluster: brokers, partitions, offsets, and the controllers that vote.
 
-use super::wire::{Link, explained, fine, text};
+use super::wire::{Link, TIMEOUT_MS, check_error_code, explained, text};
 use kafka_protocol::messages::{
-    BrokerId, DescribeQuorumRequest, ListOffsetsRequest, MetadataRequest, TopicName, describe_quorum_request as quorum,
+    AlterPartitionReassignmentsRequest, BrokerId, DescribeQuorumRequest, ListOffsetsRequest, MetadataRequest, TopicName,
+    alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
+    describe_quorum_request as quorum,
     describe_quorum_response::PartitionData as Quorum,
     fetch_request::FetchTopic,
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::Error;
+use mainstay_model::{Error, ErrorCode};
 use std::{collections::BTreeMap, net::IpAddr, ops::Range};
 
 #[derive(Debug, Clone, Default)]
@@ -48,7 +50,7 @@ impl Cluster {
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect();
         let mut partitions = vec![];
         for topic in &all.topics {
-            fine("listing the topics", topic.error_code)?;
+            check_error_code("listing the topics", topic.error_code)?;
             partitions.extend(topic.partitions.iter().map(|partition| Partition {
                 topic: topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default(),
                 index: partition.partition_index,
@@ -69,8 +71,12 @@ impl Cluster {
     }
 
     pub fn leader_of(&self, partition: &Partition) -> Result<IpAddr> {
-        let missing =
-            || Error::unavailable("no_leader", format!("the partition {} has no leader; start the nodes that have it", partition.name()));
+        let missing = || {
+            Error::unavailable(
+                ErrorCode::NoLeader,
+                format!("the partition {} has no leader; start the nodes that have it", partition.name()),
+            )
+        };
         self.brokers.get(&partition.leader).copied().ok_or_else(missing)
     }
 
@@ -92,7 +98,7 @@ impl Cluster {
                 let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(led.iter().map(one).collect());
                 for topic in Link::to(node, *leader).await?.ask(&request).await?.topics {
                     for found in topic.partitions {
-                        fine("reading offsets", found.error_code)?;
+                        check_error_code("reading offsets", found.error_code)?;
                         let span = spans.entry(format!("{}-{}", *topic.name, found.partition_index)).or_insert(found.offset..found.offset);
                         span.end = found.offset;
                     }
@@ -113,4 +119,21 @@ pub(super) async fn quorum(link: &mut Link) -> Result<Quorum> {
     let found =
         answer.topics.into_iter().flat_map(|topic| topic.partitions).next().ok_or_else(|| Error::internal("no quorum was described"))?;
     explained(DOING, found.error_code, found.error_message.as_deref()).map(|()| found)
+}
+
+pub(super) async fn reassign(link: &mut Link, changes: &[(&Partition, Vec<i32>)]) -> Result<()> {
+    const DOING: &str = "copying partitions to other nodes";
+    for (partition, replicas) in changes {
+        let to = ReassignablePartition::default()
+            .with_partition_index(partition.index)
+            .with_replicas(Some(replicas.iter().copied().map(BrokerId).collect()));
+        let topic = ReassignableTopic::default().with_name(TopicName(text(&partition.topic))).with_partitions(vec![to]);
+        let done = link.ask(&AlterPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(vec![topic])).await?;
+        explained(DOING, done.error_code, done.error_message.as_deref())?;
+        done.responses
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))?;
+    }
+    Ok(())
 }

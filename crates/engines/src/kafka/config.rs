@@ -1,18 +1,18 @@
 //! The process of a node, its parameters, and its first files.
 
-use crate::{
-    at_start::{self, parameter},
-    common::{arg, derived, last_words, private_file, publish, remove_dir, sibling, tool},
-    enclosed,
-};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node, Service},
-    runtime::{FileSpec, InstanceSpec, Signal},
+    runtime::{Exec, FileSpec, InstanceSpec},
+};
+use mainstay_engine_support::{
+    arg,
+    at_start::{self, parameter},
+    derived, last_words, netns, private_file, publish, remove_dir, sibling,
 };
 use mainstay_model::{
-    Error,
+    Error, ErrorCode,
     engine::{Parameter, ParameterKind, TextForm},
 };
 use std::{
@@ -120,7 +120,7 @@ fn advertised(node: &Node) -> String {
 }
 
 fn network(node: &Node) -> Vec<(&'static str, String)> {
-    let (at, secret, served) = (|port| SocketAddr::new(enclosed::address(node), port), password(node), node.exposure == Exposure::Served);
+    let (at, secret, served) = (|port| SocketAddr::new(netns::address(node), port), password(node), node.exposure == Exposure::Served);
     let own = format!("INTERNAL://{},CONTROLLER://{}", at(INTERNAL_PORT), at(CONTROLLER_PORT));
     let with_clients = |address: String| if served { format!("CLIENT://{address},{own}") } else { own.clone() };
     let controllers = peers(node).map(|peer| SocketAddr::new(peer.address, CONTROLLER_PORT)).chain([at(CONTROLLER_PORT)]);
@@ -195,18 +195,9 @@ fn java(node: &Node, is_brief: bool, class: &str) -> Vec<String> {
 pub(super) fn service(node: &Node) -> Service {
     let is_isolated = node.exposure == Exposure::Isolated;
     let spec = InstanceSpec {
-        program: node.installed.bin_dir.join("java"),
-        args: [java(node, is_isolated, "kafka.Kafka"), vec![arg(&settings_file(node))]].concat(),
         env: [("LC_ALL".to_string(), "C.UTF-8".to_string())].into(),
-        working_dir: node.paths.run.clone(),
-        user: node.installed.user.clone(),
-        log_file: node.paths.log.join("kafka.log"),
-        stop_signal: Signal::Term,
         grace: Duration::from_secs(30),
-        restarts: 5,
-        offline: is_isolated,
-        background: false,
-        lock_files: vec![],
+        ..node.instance("java", [java(node, is_isolated, "kafka.Kafka"), vec![arg(&settings_file(node))]].concat(), "kafka.log")
     };
     Service {
         files: vec![settings(node, &logs(node)), logging(node), at_start::file(&parameters(), node)],
@@ -217,19 +208,22 @@ pub(super) fn service(node: &Node) -> Service {
 
 /// Makes the logs of a node that joins the cluster with this id, or that begins a new one.
 pub(super) async fn format(node: &Node, joins: Option<&str>) -> Result<()> {
-    let (fresh, user) = (sibling(&logs(node), ".new"), node.installed.user.as_deref());
+    let fresh = sibling(&logs(node), ".new");
     remove_dir(&fresh).await?;
     remove_dir(&logs(node)).await?;
-    node.runtime.put_dir(user, &node.paths.data, 0o700).await?;
-    node.runtime.put_files(user, vec![settings(node, &fresh), logging(node)]).await?;
+    node.put_dir(&node.paths.data).await?;
+    node.put_files(vec![settings(node, &fresh), logging(node)]).await?;
     let id = joins.map_or_else(|| URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>()), Into::into);
     let quorum = if joins.is_some() { "--no-initial-controllers" } else { "--standalone" };
     let mut args = java(node, true, "kafka.tools.StorageTool");
     args.extend(["format".into(), format!("--cluster-id={id}"), format!("--config={}", arg(&settings_file(node))), quorum.into()]);
-    let exec = tool(node.installed.bin_dir.join("java"), &args, node.installed.user.clone());
+    let exec = Exec { env: Default::default(), ..node.tool("java", &args) };
     let out = node.runtime.exec(mainstay_drivers::runtime::Exec { env: service(node).spec.env, ..exec }).await?;
     if out.status != 0 {
-        return Err(Error::failed("tool_failed", format!("Kafka could not create the files of {}: {}", node.plan.name, last_words(&out))));
+        return Err(Error::failed(
+            ErrorCode::ToolFailed,
+            format!("Kafka could not create the files of {}: {}", node.plan.name, last_words(&out)),
+        ));
     }
     publish(&fresh, &logs(node)).await
 }

@@ -2,10 +2,9 @@
 //! partition: for ever if that one has lost its disk, and if it returns empty, the others delete their copies.
 
 use super::{
-    cluster::{Cluster, Partition},
+    cluster::{Cluster, Partition, reassign},
     config::{self, CONTROLLER_PORT, broker_id},
-    members::reassign,
-    wire::{Link, TIMEOUT_MS, explained, fine, text},
+    wire::{Link, TIMEOUT_MS, check_error_code, explained, text},
 };
 use kafka_protocol::messages::{
     BrokerId, DescribeConfigsRequest, ElectLeadersRequest, ListOffsetsRequest, TopicName,
@@ -13,7 +12,7 @@ use kafka_protocol::messages::{
     elect_leaders_request::TopicPartitions,
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
 };
-use mainstay_drivers::{Result, engine::Node};
+use mainstay_drivers::{Result, engine::Node, files};
 use mainstay_model::Error;
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -64,7 +63,7 @@ async fn end_offset(link: &mut Link, partition: &Partition) -> Result<i64> {
     let topic = ListOffsetsTopic::default().with_name(TopicName(text(&partition.topic))).with_partitions(vec![asked]);
     let answer = link.ask(&ListOffsetsRequest::default().with_replica_id(BrokerId(DEBUGGER)).with_topics(vec![topic])).await?;
     let found = answer.topics.iter().flat_map(|topic| &topic.partitions).next().ok_or_else(|| Error::internal("no offset was listed"))?;
-    fine("comparing the copies of a partition", found.error_code).map(|()| found.offset)
+    check_error_code("comparing the copies of a partition", found.error_code).map(|()| found.offset)
 }
 
 /// Only leaders tell it, so it is read from the files of the broker, which is on this host. They list a version, a count, and each
@@ -74,7 +73,7 @@ fn last_epoch(node: &Node, broker: i32, partition: &Partition) -> Result<i32> {
     if let Some(peer) = node.plan.peers.iter().flatten().find(|peer| broker_id(&peer.name) == broker) {
         logs = root.with_file_name(peer.node.as_str()).join(logs.strip_prefix(root).map_err(Error::internal)?);
     }
-    let epochs = std::fs::read_to_string(logs.join(partition.name()).join("leader-epoch-checkpoint"))?;
+    let epochs = files::read_to_string(logs.join(partition.name()).join("leader-epoch-checkpoint"))?;
     Ok(epochs.lines().last().and_then(|line| line.split_once(' ')?.0.parse().ok()).unwrap_or(-1))
 }
 
@@ -98,7 +97,7 @@ async fn elect_first(link: &mut Link, partition: &Partition) -> Result<()> {
     let mut results =
         done.replica_election_results.iter().flat_map(|topic| &topic.partition_result).filter(|one| one.error_code != NOT_NEEDED);
     results.try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))?;
-    if done.error_code == NOT_NEEDED { Ok(()) } else { fine(DOING, done.error_code) }
+    if done.error_code == NOT_NEEDED { Ok(()) } else { check_error_code(DOING, done.error_code) }
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! The offsets and the settings of groups, into a backup and back. A streams group commits its offsets as a consumer group does.
 
 use super::{
-    capture::{Manifest, own_settings, settings},
     cluster::Cluster,
-    wire::{Link, explained, fine, patiently, text},
+    manifest::{Committed, Manifest},
+    resource_settings::{own_settings, settings},
+    wire::{Link, check_error_code, explained, retry, text},
 };
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use kafka_protocol::messages::{
@@ -20,8 +21,7 @@ use kafka_protocol::messages::{
     read_share_group_state_response::StateBatch,
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{Error, error::shown};
-use serde::{Deserialize, Serialize};
+use mainstay_model::{Error, ErrorCode, error::shown};
 use std::collections::BTreeMap;
 
 /// The protocol's numbers for a kind of resource, and for where a setting comes from.
@@ -31,33 +31,12 @@ const SET_FOR_GROUP: i8 = 8;
 const OF_GROUP: i8 = 0;
 const OF_SHARE_STATE: i8 = 2;
 
-#[derive(PartialEq, Serialize, Deserialize)]
-pub(super) struct Committed {
-    pub topic: String,
-    pub partition: i32,
-    /// Of a share group: the first message that it has not finished, or -1 where Kafka has stored none.
-    pub offset: i64,
-    pub metadata: Option<String>,
-}
-
-impl Committed {
-    pub fn partition_name(&self) -> String {
-        format!("{}-{}", self.topic, self.partition)
-    }
-
-    /// A consumer that is out of range, or that has no offset, skips to the end.
-    fn in_range(&self, manifest: &Manifest) -> Committed {
-        let start = manifest.partitions.get(&self.partition_name()).map_or(0, |log| log.offsets.start);
-        Committed { topic: self.topic.clone(), partition: self.partition, offset: self.offset.max(start), metadata: self.metadata.clone() }
-    }
-}
-
 pub(super) async fn read(node: &Node, cluster: &Cluster, manifest: &mut Manifest) -> Result<()> {
     for broker in cluster.brokers.values() {
         // Each lists those that it coordinates.
         let mut link = Link::to(node, *broker).await?;
         let listed = link.ask(&ListGroupsRequest::default()).await?;
-        fine("listing the groups", listed.error_code)?;
+        check_error_code("listing the groups", listed.error_code)?;
         for group in listed.groups {
             let name = group.group_id.to_string();
             let (all, offsets) = match group.protocol_type.as_str() {
@@ -70,7 +49,7 @@ pub(super) async fn read(node: &Node, cluster: &Cluster, manifest: &mut Manifest
     // A group may have settings before it has a member.
     let mut link = Link::own(node).await?;
     let listed = link.ask(&ListConfigResourcesRequest::default().with_resource_types(vec![GROUP])).await?;
-    fine("listing the groups that have settings", listed.error_code)?;
+    check_error_code("listing the groups that have settings", listed.error_code)?;
     for group in listed.config_resources {
         let own = own_settings(&settings(&mut link, GROUP, &group.resource_name).await?, SET_FOR_GROUP);
         manifest.group_settings.extend((!own.is_empty()).then(|| (group.resource_name.to_string(), own)));
@@ -81,9 +60,9 @@ pub(super) async fn read(node: &Node, cluster: &Cluster, manifest: &mut Manifest
 async fn consumer_offsets(link: &mut Link, group: &str) -> Result<Vec<Committed>> {
     let (doing, mut all) = (format!("reading the offsets of the group {}", shown(group)), vec![]);
     let found = link.ask(&OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(None)).await?;
-    fine(&doing, found.error_code)?;
+    check_error_code(&doing, found.error_code)?;
     for (topic, one) in found.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic.name.to_string(), one))) {
-        fine(&doing, one.error_code)?;
+        check_error_code(&doing, one.error_code)?;
         let (partition, offset, metadata) = (one.partition_index, one.committed_offset, one.metadata.as_deref().map(String::from));
         all.push(Committed { topic, partition, offset, metadata });
     }
@@ -136,16 +115,16 @@ fn after_finished(start: i64, mut batches: Vec<StateBatch>) -> i64 {
 pub(super) async fn restore(node: &Node, manifest: &Manifest) -> Result<()> {
     let in_range = |offsets: &[Committed]| offsets.iter().map(|one| one.in_range(manifest)).collect::<Vec<_>>();
     for (group, settings) in &manifest.group_settings {
-        patiently(|| configure(node, group, settings)).await?;
+        retry(|| configure(node, group, settings)).await?;
     }
     for (group, offsets) in &manifest.groups {
         let offsets = in_range(offsets);
-        patiently(|| commit(node, group, &offsets)).await?;
+        retry(|| commit(node, group, &offsets)).await?;
     }
     for (group, offsets) in &manifest.share_groups {
         let offsets = in_range(offsets);
-        patiently(|| start_share_group(node, group, &offsets)).await?;
-        patiently(|| confirm_share_group(node, group, &offsets)).await?;
+        retry(|| start_share_group(node, group, &offsets)).await?;
+        retry(|| confirm_share_group(node, group, &offsets)).await?;
     }
     Ok(())
 }
@@ -177,7 +156,7 @@ async fn commit(node: &Node, group: &str, offsets: &[Committed]) -> Result<()> {
     };
     let request = OffsetCommitRequest::default().with_group_id(GroupId(text(group))).with_topics(offsets.iter().map(one).collect());
     let done = coordinator(node, OF_GROUP, group, &doing).await?.ask(&request).await?;
-    done.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|one| fine(&doing, one.error_code))
+    done.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|one| check_error_code(&doing, one.error_code))
 }
 
 async fn start_share_group(node: &Node, group: &str, offsets: &[Committed]) -> Result<()> {
@@ -202,7 +181,7 @@ async fn confirm_share_group(node: &Node, group: &str, offsets: &[Committed]) ->
     let found = share_offsets(node, &mut Link::own(node).await?, group).await?;
     let Some(missing) = offsets.iter().find(|one| !found.contains(one)) else { return Ok(()) };
     let (group, partition) = (shown(group), missing.partition_name());
-    Err(Error::unavailable("engine_busy", format!("Kafka has not stored the offset of the share group {group} in {partition}")))
+    Err(Error::unavailable(ErrorCode::EngineBusy, format!("Kafka has not stored the offset of the share group {group} in {partition}")))
 }
 
 #[cfg(test)]

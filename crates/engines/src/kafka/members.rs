@@ -3,34 +3,28 @@
 
 use super::{
     Kafka,
-    cluster::{Cluster, Partition, quorum},
+    cluster::{Cluster, Partition, quorum, reassign},
     config::{self, CONTROLLER_PORT, COPIES, FACTOR, broker_id},
     elect,
-    wire::{Link, TIMEOUT_MS, explained, patiently, text},
-};
-use crate::{
-    at_start,
-    common::{served_instance, without_server},
-    http::NO_SERVER,
-    staged::while_it_grows,
+    wire::{Link, TIMEOUT_MS, explained, retry, text},
 };
 use async_trait::async_trait;
 use kafka_protocol::messages::{
-    AddRaftVoterRequest, AlterPartitionReassignmentsRequest, BrokerId, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest, TopicName,
-    UnregisterBrokerRequest,
+    AddRaftVoterRequest, BrokerId, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest,
     add_raft_voter_request::Listener,
-    alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
     incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
 };
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node, Upstream},
-    multi_primary::{BeginsAlone, Membership, MultiPrimary, StopFor},
+    files,
+    multi_primary::{Bootstrap, Membership, MultiPrimary, StopFor},
     progress::Progress,
     runtime::StopMode,
 };
+use mainstay_engine_support::{at_start, host_files, served_instance, staged::while_it_grows, without_server};
 use mainstay_model::{
-    Error, Time,
+    Error, ErrorCode, Time,
     engine::WaitingSetting,
     node::{EngineState, NodeRole, Observed},
     text::count,
@@ -58,7 +52,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
     };
     let (cluster, mut link) = match timeout_at(deadline, read).await {
         Ok(Ok(found)) => found,
-        Ok(Err(e)) if e.code == NO_SERVER => {
+        Ok(Err(e)) if e.code == ErrorCode::NoServer => {
             let seen = without_server(node, now).await;
             return if seen.state == EngineState::Starting && has_peers(node) { alone } else { seen };
         }
@@ -78,7 +72,7 @@ async fn serving(node: &Node, now: Time, cluster: &Cluster, members: &[i32]) -> 
     let way_out = "start the nodes that do not run, or resync one that has lost its data";
     let unled = (unled > 0).then(|| format!("there is no leader for {}; {way_out}", count(unled, "partition")));
     let mut waiting = at_start::waiting(&config::parameters(), node).await.unwrap_or_default();
-    let started_with = std::fs::read_to_string(config::settings_file(node)).unwrap_or_default();
+    let started_with = files::read_to_string(config::settings_file(node)).unwrap_or_default();
     let (value, in_force) =
         (config::factor(node).to_string(), started_with.lines().find_map(|line| line.strip_prefix(FACTOR)?.strip_prefix('=')));
     let in_force = in_force.filter(|in_force| *in_force != value).map(String::from);
@@ -120,30 +114,13 @@ fn more_copies<'a>(partitions: &'a [Partition], members: &[i32], leaving: Option
     changes
 }
 
-pub(super) async fn reassign(link: &mut Link, changes: &[(&Partition, Vec<i32>)]) -> Result<()> {
-    const DOING: &str = "copying partitions to other nodes";
-    for (partition, replicas) in changes {
-        let to = ReassignablePartition::default()
-            .with_partition_index(partition.index)
-            .with_replicas(Some(replicas.iter().copied().map(BrokerId).collect()));
-        let topic = ReassignableTopic::default().with_name(TopicName(text(&partition.topic))).with_partitions(vec![to]);
-        let done = link.ask(&AlterPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(vec![topic])).await?;
-        explained(DOING, done.error_code, done.error_message.as_deref())?;
-        done.responses
-            .iter()
-            .flat_map(|topic| &topic.partitions)
-            .try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))?;
-    }
-    Ok(())
-}
-
 /// How many copies must have a message before it is acknowledged.
 async fn require_copies(node: &Node, copies: usize) -> Result<()> {
     const BROKERS: i8 = 4;
     let setting = AlterableConfig::default().with_name(text("min.insync.replicas")).with_value(Some(text(&copies.to_string())));
     let request = IncrementalAlterConfigsRequest::default()
         .with_resources(vec![AlterConfigsResource::default().with_resource_type(BROKERS).with_configs(vec![setting])]);
-    patiently(|| async {
+    retry(|| async {
         let done = Link::own(node).await?.ask(&request).await?;
         done.responses.iter().try_for_each(|one| explained("changing a setting", one.error_code, one.error_message.as_deref()))
     })
@@ -153,13 +130,13 @@ async fn require_copies(node: &Node, copies: usize) -> Result<()> {
 /// Until no partition is as `waits` says, as long as the nodes, which share a host, write anything.
 async fn until_none(node: &Node, waits: impl Fn(&Partition) -> bool + Sync) -> Result<()> {
     let none = async {
-        while patiently(|| Cluster::read(node)).await?.partitions.iter().any(&waits) {
+        while retry(|| Cluster::read(node)).await?.partitions.iter().any(&waits) {
             sleep(Duration::from_millis(250)).await;
         }
         Ok(())
     };
-    let all_nodes = node.paths.root.parent().unwrap_or(&node.paths.root);
-    while_it_grows(none, all_nodes, &Progress::default()).await.map_err(|e| e.context("waiting for copies of partitions"))
+    let all_nodes = host_files::canonicalize(node.paths.root.parent().unwrap_or(&node.paths.root))?;
+    while_it_grows(none, &all_nodes, &Progress::default()).await.map_err(|e| e.context("waiting for copies of partitions"))
 }
 
 /// Gives every partition a leader and its copies, and returns when this node has all of its own.
@@ -172,7 +149,7 @@ pub(super) async fn spread(node: &Node) -> Result<()> {
     if let Err(e) = async { elect::leaders(node, &mut Link::own(node).await?, None).await }.await {
         tracing::warn!("{} could not check that every partition has a leader: {e}", node.plan.name);
     }
-    let (members, grown) = patiently(|| async {
+    let (members, grown) = retry(|| async {
         let mut link = Link::own(node).await?;
         let cluster = Cluster::over(&mut link).await?;
         let members = members(&mut link, &cluster).await?;
@@ -229,14 +206,14 @@ impl MultiPrimary for Kafka {
         ]
     }
 
-    fn begins_alone(&self) -> Option<&dyn BeginsAlone> {
+    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
         None
     }
 
     async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
         progress.say("adding the node to the cluster");
         let own = broker_id(&node.plan.name);
-        let cluster = patiently(|| async {
+        let cluster = retry(|| async {
             let mut link = Link::to(node, member.address).await?;
             elect::leaders(node, &mut link, Some(own)).await?;
             let cluster = Cluster::over(&mut link).await?;
@@ -248,10 +225,10 @@ impl MultiPrimary for Kafka {
                 node.plan.name,
                 open.name()
             );
-            Err(Error::unavailable("no_leader", sentence))
+            Err(Error::unavailable(ErrorCode::NoLeader, sentence))
         })
         .await?;
-        patiently(|| async { take_vote(&mut Link::to(node, member.address).await?, own).await }).await?;
+        retry(|| async { take_vote(&mut Link::to(node, member.address).await?, own).await }).await?;
         config::format(node, Some(&cluster.id)).await
     }
 
@@ -270,12 +247,12 @@ impl MultiPrimary for Kafka {
         let waited = tokio::time::timeout(Duration::from_secs(90), until_none(node, is_needed)).await;
         let sentence =
             format!("{name} is not stopped, because other nodes lack messages that it has; start them, or wait until they have caught up");
-        waited.unwrap_or_else(|_| Err(Error::conflict("only_copy", sentence)))
+        waited.unwrap_or_else(|_| Err(Error::conflict(ErrorCode::OnlyCopy, sentence)))
     }
 
     async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
         let id = broker_id(&leaving.name);
-        let runs = patiently(|| async {
+        let runs = retry(|| async {
             let mut link = Link::own(node).await?;
             take_vote(&mut link, id).await?;
             let (cluster, voters) = (Cluster::over(&mut link).await?, quorum(&mut link).await?.current_voters);
@@ -301,7 +278,7 @@ impl MultiPrimary for Kafka {
                     explained("forgetting a node", done.error_code, done.error_message.as_deref())
                 }
             };
-            patiently(forget).await?;
+            retry(forget).await?;
         }
         Ok(())
     }

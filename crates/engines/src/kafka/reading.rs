@@ -5,14 +5,14 @@
 
 use super::{
     batches::{self, Adapter},
-    capture::Log,
     cluster::{Cluster, Partition},
-    wire::{Link, fine},
+    manifest::Log,
+    wire::{Link, check_error_code},
 };
 use bytes::Bytes;
 use kafka_protocol::messages::{FetchRequest, fetch_request::FetchPartition};
 use mainstay_drivers::{Result, engine::Node, progress::Progress};
-use mainstay_model::Error;
+use mainstay_model::{Error, ErrorCode};
 use std::{collections::VecDeque, ops::Range, time::Duration};
 use tokio::runtime::Handle;
 
@@ -96,7 +96,7 @@ impl Reading {
                  bandwidth of the storage, or let the topic keep messages longer (min.compaction.lag.ms, retention.ms, retention.bytes)",
                 self.partition.name()
             );
-            return Err(Error::failed("overtaken", sentence));
+            return Err(Error::failed(ErrorCode::Overtaken, sentence));
         }
         self.log.offsets.end = self.log.offsets.end.max(end);
         Ok(())
@@ -116,13 +116,13 @@ impl Reading {
         for tries in (0..300).rev() {
             match self.fetch_once().await {
                 _ if self.progress.is_cancelled() => break,
-                Err(e) if e.is_transient() && e.code != "topic_deleted" && tries > 0 => {
+                Err(e) if e.is_transient() && e.code != ErrorCode::TopicDeleted && tries > 0 => {
                     tokio::time::sleep(Duration::from_millis(200)).await
                 }
                 done => return done,
             }
         }
-        Err(Error::conflict("cancelled", "the backup was cancelled"))
+        Err(Error::conflict(ErrorCode::Cancelled, "the backup was cancelled"))
     }
 
     async fn fetch_once(&mut self) -> Result<(Bytes, i64)> {
@@ -140,13 +140,13 @@ impl Reading {
             .with_partition_max_bytes(FETCHED_AT_ONCE);
         let answer =
             link.ask(&FetchRequest::default().with_topics(vec![self.partition.to_fetch.clone().with_partitions(vec![from])])).await?;
-        fine(&doing, answer.error_code)?;
+        check_error_code(&doing, answer.error_code)?;
         let found = answer.responses.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
-        let nothing = || Error::unavailable("engine_busy", format!("Kafka sent no messages while Mainstay was {doing}"));
+        let nothing = || Error::unavailable(ErrorCode::EngineBusy, format!("Kafka sent no messages while Mainstay was {doing}"));
         if found.error_code == OUT_OF_RANGE {
             return self.skip_deleted().await?.then(|| (Bytes::new(), self.log.offsets.end)).ok_or_else(nothing);
         }
-        fine(&doing, found.error_code)?;
+        check_error_code(&doing, found.error_code)?;
         let records = found.records.filter(|bytes| batches::size(bytes).is_some_and(|size| size <= bytes.len())).ok_or_else(nothing)?;
         self.link = Some(link);
         Ok((records, found.high_watermark))
@@ -157,7 +157,9 @@ impl Reading {
         let found = cluster.partitions.iter().find(|other| other.to_fetch == own.to_fetch && other.index == own.index).cloned();
         Ok((
             cluster,
-            found.ok_or_else(|| Error::unavailable("topic_deleted", format!("the topic {} was deleted during the backup", own.topic)))?,
+            found.ok_or_else(|| {
+                Error::unavailable(ErrorCode::TopicDeleted, format!("the topic {} was deleted during the backup", own.topic))
+            })?,
         ))
     }
 

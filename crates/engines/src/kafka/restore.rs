@@ -3,13 +3,13 @@
 
 use super::{
     Kafka, batches,
-    capture::{self, FORMAT, Log, MANIFEST, Manifest, PARTITIONS, RETENTION, Topic},
+    capture::{self, FORMAT, RETENTION},
     cluster::Cluster,
     config, groups,
+    manifest::{Log, MANIFEST, Manifest, PARTITIONS, Topic},
     reading::Reading,
-    wire::{Link, TIMEOUT_MS, explained, patiently, text},
+    wire::{Link, TIMEOUT_MS, explained, retry, text},
 };
-use crate::common::{give_to, not_newer, private_file, remove_dir, remove_file};
 use async_trait::async_trait;
 use kafka_protocol::messages::{
     CreateTopicsRequest, TopicName,
@@ -17,13 +17,15 @@ use kafka_protocol::messages::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Node},
+    engine::{AccountKeeper, Backups, Node, Target},
+    files::{self, unblocked},
     progress::Progress,
     runtime::{InstanceId, InstanceState, StopMode},
     storage::Source,
 };
+use mainstay_engine_support::{give_to, not_newer, private_file, remove_dir, remove_file};
 use mainstay_model::{
-    Error,
+    Error, ErrorCode,
     backup::{Check, Facts},
     error::shown,
     text::count,
@@ -60,7 +62,7 @@ pub(super) fn warnings(facts: &Facts) -> Vec<String> {
 
 fn manifest(node: &Node) -> Result<Manifest> {
     let bytes =
-        std::fs::read(node.paths.data.join(MANIFEST)).map_err(|_| Error::integrity(format!("{MANIFEST} is missing in the backup")))?;
+        files::read(node.paths.data.join(MANIFEST)).map_err(|_| Error::integrity(format!("{MANIFEST} is missing in the backup")))?;
     let manifest: Manifest =
         serde_json::from_slice(&bytes).map_err(|_| Error::integrity(format!("{MANIFEST} of the backup is not readable")))?;
     let is_name = |name: &String| name.contains(|c| c != '.') && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
@@ -72,10 +74,10 @@ fn manifest(node: &Node) -> Result<Manifest> {
 
 /// Why the file is not `size` bytes of intact batches.
 fn damage(path: &Path, size: u64) -> std::io::Result<Option<&'static str>> {
-    if std::fs::symlink_metadata(path).ok().filter(|file| file.is_file()).map(|file| file.len()) != Some(size) {
+    if files::metadata(path).ok().filter(|file| file.is_file()).map(|file| file.len()) != Some(size) {
         return Ok(Some("is missing or has another size"));
     }
-    let (mut file, mut batch) = (BufReader::with_capacity(1 << 20, std::fs::File::open(path)?), vec![]);
+    let (mut file, mut batch) = (BufReader::with_capacity(1 << 20, files::open(path)?), vec![]);
     while (&mut file).take(12).read_to_end(&mut batch)? > 0 {
         (&mut file).take(batches::size(&batch).map_or(0, |size| size - batch.len()) as u64).read_to_end(&mut batch)?;
         if batches::offsets(&batch).is_err() {
@@ -109,13 +111,13 @@ fn creatable(name: &str, topic: &Topic, age: i64) -> CreatableTopic {
 async fn create_topics(node: &Node, instance: &InstanceId, manifest: &Manifest, age: i64) -> Result<()> {
     let mut service = config::service(node);
     service.spec.restarts = 0;
-    node.runtime.put_files(node.installed.user.as_deref(), service.files).await?;
+    node.put_files(service.files).await?;
     node.runtime.ensure(instance, &service.spec).await?;
     let begun = tokio::time::Instant::now();
     while !Cluster::read(node).await.is_ok_and(|cluster| !cluster.brokers.is_empty()) {
         if node.runtime.inspect(instance).await?.state != InstanceState::Running || begun.elapsed() > service.ready_within {
             let log = node.runtime.logs(instance, 5).await.unwrap_or_default().join(" | ");
-            return Err(Error::failed("start_failed", format!("Kafka did not start to create the topics: {log}")));
+            return Err(Error::failed(ErrorCode::StartFailed, format!("Kafka did not start to create the topics: {log}")));
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
@@ -133,10 +135,10 @@ async fn create_topics(node: &Node, instance: &InstanceId, manifest: &Manifest, 
 
 /// The partitions that have other offsets than in the backup.
 async fn offsets_differ(node: &Node, manifest: &Manifest) -> Result<Option<String>> {
-    let spans = patiently(|| async {
+    let spans = retry(|| async {
         let cluster = Cluster::read(node).await?;
         let spans = cluster.spans(node, cluster.of_customers().collect()).await?;
-        let early = || Error::unavailable("engine_busy", "Kafka does not list all partitions of the backup");
+        let early = || Error::unavailable(ErrorCode::EngineBusy, "Kafka does not list all partitions of the backup");
         (spans.len() >= manifest.partitions.len()).then_some(spans).ok_or_else(early)
     });
     let spans = spans.await?;
@@ -150,11 +152,11 @@ async fn put_segments(node: &Node, manifest: &Manifest) -> Result<()> {
     let (logs, mut starts) = (config::logs(node), format!("0\n{}\n", manifest.partitions.len()));
     for (name, log) in &manifest.partitions {
         // What is left says which topic it belongs to.
-        for file in std::fs::read_dir(logs.join(name))?.flatten().filter(|file| file.file_name() != "partition.metadata") {
+        for file in files::read_dir(logs.join(name))?.flatten().filter(|file| file.file_name() != "partition.metadata") {
             remove_file(&file.path()).await?;
         }
         for segment in log.segments.keys() {
-            tokio::fs::rename(node.paths.data.join(PARTITIONS).join(name).join(segment), logs.join(name).join(segment)).await?;
+            unblocked::rename(node.paths.data.join(PARTITIONS).join(name).join(segment), logs.join(name).join(segment)).await?;
         }
         // A batch may begin before the first message that was not deleted.
         starts += &format!(
@@ -163,12 +165,16 @@ async fn put_segments(node: &Node, manifest: &Manifest) -> Result<()> {
             log.offsets.start
         );
     }
-    node.runtime.put_files(node.installed.user.as_deref(), vec![private_file(logs.join("log-start-offset-checkpoint"), starts)]).await?;
+    node.put_files(vec![private_file(logs.join("log-start-offset-checkpoint"), starts)]).await?;
     remove_dir(&node.paths.data.join(PARTITIONS)).await
 }
 
 #[async_trait]
 impl Backups for Kafka {
+    fn check_restore_target(&self, facts: &Facts, _target: &Target<'_>) -> Result<Vec<String>> {
+        Ok(warnings(facts))
+    }
+
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
         capture::capture(node, progress).await
     }
@@ -178,7 +184,7 @@ impl Backups for Kafka {
         let own = node.clone();
         let checked = tokio::task::spawn_blocking(move || verify(&own)).await.map_err(Error::internal)??;
         if checked.ok {
-            give_to(node.installed.user.as_deref(), &node.paths.data).await?;
+            give_to(node, &node.paths.data).await?;
             config::format(node, None).await?;
             let (instance, manifest) = (InstanceId(format!("{}.first-start", node.plan.id)), manifest(node)?);
             node.runtime.remove(&instance).await?;

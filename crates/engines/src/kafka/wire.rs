@@ -1,10 +1,6 @@
 //! A connection to one broker, as Mainstay.
 
 use super::config::{ADMIN, INTERNAL_PORT, password};
-use crate::{
-    enclosed,
-    http::{NO_SERVER, SILENT},
-};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::{
     ResponseError,
@@ -15,7 +11,8 @@ use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
 };
-use mainstay_model::Error;
+use mainstay_engine_support::netns;
+use mainstay_model::{Error, ErrorCode};
 use std::{net::IpAddr, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -24,7 +21,7 @@ use tokio::{
 };
 
 /// For one answer, and for a cluster that is busy with an election.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// What a request tells the broker, so that it answers before we give up.
 pub(super) const TIMEOUT_MS: i32 = 30_000;
 const LARGEST: u32 = 1 << 30;
@@ -81,7 +78,7 @@ pub(super) struct Link {
 
 impl Link {
     pub async fn own(node: &Node) -> Result<Link> {
-        Link::to(node, enclosed::address(node)).await
+        Link::to(node, netns::address(node)).await
     }
 
     pub async fn to(node: &Node, address: IpAddr) -> Result<Link> {
@@ -90,13 +87,13 @@ impl Link {
             Exposure::Served => TcpStream::connect((address, INTERNAL_PORT)).await,
             Exposure::Isolated => {
                 let connect = move || Ok(std::net::TcpStream::connect((address, INTERNAL_PORT)));
-                let stream = enclosed::in_network_of(enclosed::process(node).await?, connect).await?;
+                let stream = netns::in_network_of(netns::process(node).await?, connect).await?;
                 stream.and_then(|stream| stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)))
             }
         };
-        let stream = stream.map_err(|_| Error::unavailable(NO_SERVER, format!("{name} does not accept connections")))?;
+        let stream = stream.map_err(|_| Error::unavailable(ErrorCode::NoServer, format!("{name} does not accept connections")))?;
         let mut link = Link { stream, name };
-        fine("logging in", link.ask(&SaslHandshakeRequest::default().with_mechanism(text("PLAIN"))).await?.error_code)?;
+        check_error_code("logging in", link.ask(&SaslHandshakeRequest::default().with_mechanism(text("PLAIN"))).await?.error_code)?;
         let login = SaslAuthenticateRequest::default().with_auth_bytes(format!("\0{ADMIN}\0{}", password(node)).into());
         let done = link.ask(&login).await?;
         explained("logging in", done.error_code, done.error_message.as_deref()).map(|()| link)
@@ -109,14 +106,18 @@ impl Link {
         request.encode(&mut message, R::VERSION).map_err(Error::internal)?;
         let length = (message.len() as u32 - 4).to_be_bytes();
         message[..4].copy_from_slice(&length);
-        let mut answer = match timeout(PATIENCE, self.exchange(&message)).await {
+        let mut answer = match timeout(RETRY_TIMEOUT, self.exchange(&message)).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => return Err(Error::unavailable(NO_SERVER, format!("{} closed the connection before it had answered", self.name))),
-            Err(_) => return Err(Error::unavailable(SILENT, format!("{} did not answer within {PATIENCE:?}", self.name))),
+            Ok(Err(_)) => {
+                return Err(Error::unavailable(ErrorCode::NoServer, format!("{} closed the connection before it had answered", self.name)));
+            }
+            Err(_) => {
+                return Err(Error::unavailable(ErrorCode::EngineSilent, format!("{} did not answer within {RETRY_TIMEOUT:?}", self.name)));
+            }
         };
         let read = ResponseHeader::decode(&mut answer, R::Answer::header_version(R::VERSION))
             .and_then(|_| R::Answer::decode(&mut answer, R::VERSION));
-        read.map_err(|e| Error::failed("engine_refused", format!("the answer of {} is not readable: {e}", self.name)))
+        read.map_err(|e| Error::failed(ErrorCode::EngineRefused, format!("the answer of {} is not readable: {e}", self.name)))
     }
 
     async fn exchange(&mut self, message: &[u8]) -> std::io::Result<Bytes> {
@@ -131,7 +132,7 @@ pub(super) fn text(text: &str) -> StrBytes {
 }
 
 /// For answers that have a code and no message.
-pub(super) fn fine(doing: &str, code: i16) -> Result<()> {
+pub(super) fn check_error_code(doing: &str, code: i16) -> Result<()> {
     explained(doing, code, None)
 }
 
@@ -140,15 +141,19 @@ pub(super) fn explained(doing: &str, code: i16, message: Option<&str>) -> Result
     let Some(error) = ResponseError::try_from_code(code) else { return Ok(()) };
     let reason = message.filter(|message| !message.is_empty()).map_or_else(|| error.to_string(), |message| format!("{message} ({error})"));
     let sentence = format!("Kafka refused while Mainstay was {doing}: {reason}");
-    Err(if error.is_retriable() { Error::unavailable("engine_busy", sentence) } else { Error::failed("engine_refused", sentence) })
+    Err(if error.is_retriable() {
+        Error::unavailable(ErrorCode::EngineBusy, sentence)
+    } else {
+        Error::failed(ErrorCode::EngineRefused, sentence)
+    })
 }
 
 /// Tries again for a while, as long as the error is one that passes.
-pub(super) async fn patiently<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
+pub(super) async fn retry<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
     let begun = Instant::now();
     loop {
         match attempt().await {
-            Err(e) if e.is_transient() && begun.elapsed() < PATIENCE => sleep(Duration::from_millis(200)).await,
+            Err(e) if e.is_transient() && begun.elapsed() < RETRY_TIMEOUT => sleep(Duration::from_millis(200)).await,
             done => return done,
         }
     }

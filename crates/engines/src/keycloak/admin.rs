@@ -2,27 +2,16 @@
 //! Keycloak and gets into restored data too. A mark says which password was set last: one that the owner sets in Keycloak stays
 //! until the cluster gets a new one.
 
-use super::{
-    Keycloak,
-    database::{self, POSTGRES, database},
-    server,
-};
-use crate::{
-    common::derived,
-    postgres::{as_owner, sql},
-};
-use async_trait::async_trait;
+use super::database::database;
 use aws_lc_rs::pbkdf2;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use mainstay_drivers::{
-    Result,
-    engine::{AccountKeeper, Node},
-};
-use mainstay_model::{ClusterName, Secret, credentials::Credentials};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_engine_support::derived;
+use mainstay_postgres::{as_owner, sql};
 use serde_json::json;
 use std::num::NonZeroU32;
 
-pub(super) const USER: &str = "admin";
+pub(crate) const USER: &str = "admin";
 const DOING: &str = "setting the password of Keycloak's administrator";
 /// Keycloak's own number for this algorithm. It hashes the password in its usual way at the first login.
 const ROUNDS: NonZeroU32 = NonZeroU32::new(210_000).unwrap();
@@ -39,7 +28,7 @@ fn mark(node: &Node) -> String {
     hex::encode(derived(node, &format!("password {}", node.plan.accounts.user.password.reveal())))
 }
 
-pub(super) async fn password(node: &Node) -> Result<Password> {
+pub(crate) async fn password(node: &Node) -> Result<Password> {
     const MARK: &str = "SELECT obj_description(oid, 'pg_class') FROM pg_class WHERE oid = to_regclass('public.credential')";
     let found = as_owner(&database(node)).await?.query_opt(MARK, &[]).await.map_err(sql(DOING))?;
     Ok(match found.map(|row| row.get::<_, Option<String>>(0)) {
@@ -71,20 +60,4 @@ pub(super) async fn set_password(node: &Node) -> Result<()> {
          COMMENT ON TABLE credential IS '{mark}'"
     );
     as_owner(&database(node)).await?.batch_execute(&statements).await.map_err(sql(DOING))
-}
-
-#[async_trait]
-impl AccountKeeper for Keycloak {
-    fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
-        Credentials { user: USER.into(), password, database: None }
-    }
-
-    async fn ensure(&self, node: &Node) -> Result<()> {
-        POSTGRES.ensure(&database(node)).await?;
-        if database::is_primary(node) { server::serve(node).await } else { Ok(()) }
-    }
-
-    async fn refuse_clients(&self, node: &Node) -> Result<()> {
-        server::stop(node).await
-    }
 }

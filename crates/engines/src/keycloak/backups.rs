@@ -4,7 +4,6 @@ use super::{
     Keycloak, NAME,
     database::{POSTGRES, database},
 };
-use crate::postgres::{as_owner, sql};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -15,10 +14,11 @@ use mainstay_drivers::{
     wal_archive::{Keeper, Piece, Reach, WalArchive},
 };
 use mainstay_model::{
-    Error, Time,
+    Error, ErrorCode, Time,
     backup::{Check, Facts},
     text::count,
 };
+use mainstay_postgres::{as_owner, sql};
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
@@ -65,7 +65,7 @@ impl Backups for Keycloak {
         if made != here {
             let sentence =
                 format!("the backup needs exactly Keycloak {made}, but {} has {here}; restore it to a new cluster", node.plan.name);
-            return Err(Error::conflict("version_mismatch", sentence));
+            return Err(Error::conflict(ErrorCode::VersionMismatch, sentence));
         }
         POSTGRES.prepare(&database(node), &of_database(facts)).await
     }

@@ -1,18 +1,17 @@
 //! A node as PostgreSQL's driver sees it, and what is that driver's business alone.
 
 use super::Keycloak;
-use crate::{
-    common::{copy_data, derived, version_key},
-    postgres::Postgres,
-};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{AssertionQueries, Installed, Node, Upstream},
+    files,
     progress::Progress,
     upgrade::Upgrades,
 };
+use mainstay_engine_support::{copy_data, derived, version_key};
 use mainstay_model::{Secret, backup::Check, credentials::Credentials};
+use mainstay_postgres::Postgres;
 use std::time::Duration;
 
 pub(super) const POSTGRES: Postgres = Postgres::PLAIN;
@@ -47,7 +46,7 @@ pub(super) fn upstream_database(upstream: &Upstream) -> Upstream {
 }
 
 pub(super) fn is_primary(node: &Node) -> bool {
-    !node.paths.data.join("standby.signal").exists()
+    !files::exists(node.paths.data.join("standby.signal"))
 }
 
 #[async_trait]

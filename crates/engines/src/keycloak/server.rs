@@ -4,18 +4,19 @@ use super::{
     admin::{self, Password},
     database::{HOME, OWNER, PORT, database},
 };
-use crate::{
-    at_start::{self, parameter},
-    common::{arg, derived, private_file, served_instance},
-    http::{Api, At},
-};
+use crate::http::{Api, At};
 use mainstay_drivers::{
     Result,
-    engine::{Engine, Node, Service},
-    runtime::{InstanceId, InstanceSpec, InstanceState, Signal, StopMode},
+    engine::{Isolation, Node, Server, Service},
+    runtime::{InstanceId, InstanceSpec, InstanceState, Sandbox, StopMode},
+};
+use mainstay_engine_support::{
+    arg,
+    at_start::{self, parameter},
+    derived, host_files, private_file, remove_dir, served_instance,
 };
 use mainstay_model::{
-    Error,
+    Error, ErrorCode,
     engine::{Parameter, ParameterKind, TextForm},
 };
 use reqwest::Method;
@@ -53,7 +54,7 @@ fn home(node: &Node) -> String {
 /// That of the engine directory whose `opt` has this server, or else the machine's.
 pub(super) fn java(home: &Path) -> PathBuf {
     let own = home.ancestors().nth(2).map(|root| root.join(JAVA));
-    own.filter(|java| java.is_file()).unwrap_or_else(|| Path::new("/").join(JAVA))
+    own.filter(|java| host_files::is_file(java)).unwrap_or_else(|| Path::new("/").join(JAVA))
 }
 
 fn instance(node: &Node) -> InstanceId {
@@ -84,10 +85,13 @@ pub(super) async fn serve(node: &Node) -> Result<()> {
         stop(node).await?;
         admin::set_password(node).await?;
     }
-    let (service, user) = (service(node), node.installed.user.as_deref());
+    let (service, Isolation { companion_user: user, companion_dir: dir, .. }) = (service(node), &node.isolation);
     if !runs(node).await? {
-        node.runtime.put_dir(user, &node.paths.run.join("tmp"), 0o700).await?;
-        node.runtime.put_files(user, service.files).await?;
+        remove_dir(dir).await?;
+        node.runtime.put_dir(user.as_deref(), dir, 0o700).await?;
+        node.runtime.put_dir(user.as_deref(), &dir.join("tmp"), 0o700).await?;
+        node.runtime.put_files(user.as_deref(), service.files).await?;
+        node.put_files(vec![at_start::file(&parameters(), node)]).await?;
         node.runtime.ensure(&instance(node), &service.spec).await?;
     }
     until_it_answers(node, service.ready_within).await?;
@@ -107,7 +111,10 @@ async fn until_it_answers(node: &Node, still: Duration) -> Result<()> {
         if has_ended || moved.elapsed() > still {
             let how = if has_ended { "ended while it started" } else { "hangs at its start" };
             let log = node.runtime.logs(&id, 5).await.unwrap_or_default().join(" | ");
-            return Err(Error::failed("start_failed", format!("Keycloak's server at {name} {how}; the end of the node's log: {log}")));
+            return Err(Error::failed(
+                ErrorCode::StartFailed,
+                format!("Keycloak's server at {name} {how}; the end of the node's log: {log}"),
+            ));
         }
         if look % 40 == 0 {
             let seconds = node.runtime.usage(&served_instance(node)).await.unwrap_or_default().cpu_seconds;
@@ -122,6 +129,7 @@ async fn until_it_answers(node: &Node, still: Duration) -> Result<()> {
 
 fn service(node: &Node) -> Service {
     let (plan, all, postgres) = (&node.plan, parameters(), database(node));
+    let Isolation { companion_user: user, companion_dir: dir, sandbox } = node.isolation.clone();
     let mut settings = vec![
         ("db-url", format!("jdbc:postgresql://{}/{OWNER}", SocketAddr::new(plan.address, PORT))),
         ("db-username", OWNER.into()),
@@ -141,26 +149,25 @@ fn service(node: &Node) -> Service {
     let (heap, others): (Vec<_>, Vec<_>) =
         wanted.filter(|(_, value)| !["", "none"].contains(&&**value)).partition(|(name, _)| *name == HEAP);
     settings.extend(others);
-    let file = private_file(
-        node.paths.run.join("keycloak.conf"),
-        settings.iter().map(|(name, value)| format!("{name}={value}\n")).collect::<String>(),
-    );
+    let file =
+        private_file(dir.join("keycloak.conf"), settings.iter().map(|(name, value)| format!("{name}={value}\n")).collect::<String>());
     let spec = InstanceSpec {
-        program: java(Path::new(&home(node))),
-        args: heap.iter().map(|(_, bytes)| format!("-Xmx{bytes}")).chain(arguments(node, &arg(&file.path))).collect(),
+        user,
+        sandbox: sandbox.map(|sandbox| Sandbox { writable: vec![dir.clone()], ..sandbox }),
+        working_dir: dir,
         env: Default::default(),
-        working_dir: node.paths.run.clone(),
-        user: node.installed.user.clone(),
         // One log for the node.
-        log_file: super::POSTGRES.service(&postgres).spec.log_file,
-        stop_signal: Signal::Term,
+        log_file: super::database::POSTGRES.service(&postgres).spec.log_file,
         grace: Duration::from_secs(30),
         restarts: 2,
         offline: false,
-        background: false,
-        lock_files: vec![],
+        ..node.instance(
+            java(Path::new(&home(node))),
+            heap.iter().map(|(_, bytes)| format!("-Xmx{bytes}")).chain(arguments(node, &arg(&file.path))).collect::<Vec<_>>(),
+            "",
+        )
     };
-    Service { files: vec![file, at_start::file(&all, node)], spec, ready_within: Duration::from_secs(600) }
+    Service { files: vec![file], spec, ready_within: Duration::from_secs(600) }
 }
 
 /// As `kc.sh` has them. The installation is only read, and no transaction spans two databases.
@@ -171,7 +178,7 @@ fn arguments(node: &Node, settings: &str) -> Vec<String> {
         --add-opens=java.base/java.security=ALL-UNNAMED --add-opens=java.base/java.lang=ALL-UNNAMED --enable-native-access=ALL-UNNAMED \
         -Djava.util.logging.manager=org.jboss.logmanager.LogManager -Dquarkus.transaction-manager.enable-recovery=false \
         -Djava.util.concurrent.ForkJoinPool.common.threadFactory=io.quarkus.bootstrap.forkjoin.QuarkusForkJoinWorkerThreadFactory";
-    let (home, tmp) = (home(node), arg(&node.paths.run.join("tmp")));
+    let (home, tmp) = (home(node), arg(&node.isolation.companion_dir.join("tmp")));
     let mut args: Vec<String> = FIXED.split_whitespace().map(String::from).collect();
     args.extend(
         ["java.io.tmpdir", "kc.io.tmpdir", "quarkus.transaction-manager.object-store.directory"].map(|name| format!("-D{name}={tmp}")),

@@ -18,7 +18,7 @@ impl AssertionQueries for OpenSearch {
     }
 
     async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        let (verb, rest) = crate::common::verb_and_name(question);
+        let (verb, rest) = mainstay_engine_support::verb_and_name(question);
         let (index, query) = rest.split_once(' ').unwrap_or((rest, "*"));
         if verb != "count" || index.trim_matches('.').is_empty() {
             return Err(Error::invalid("query", format!("must be {}", self.form())));

@@ -7,14 +7,14 @@ use super::{
     config::{SNAPSHOT_DIR, repositories},
     shards::{Shards, values},
 };
-use crate::{
-    common::remove_dir,
-    http::{Api, each, text},
+use crate::http::{Api, each, text};
+use mainstay_drivers::{Result, engine::Node, files, progress::Progress, storage::Source};
+use mainstay_engine_support::{
+    remove_dir,
     staged::{STILL, while_it_grows},
     summed::{self, Item, Summed},
 };
-use mainstay_drivers::{Result, engine::Node, progress::Progress, storage::Source};
-use mainstay_model::{Error, backup::Facts, node::NodeRole};
+use mainstay_model::{Error, ErrorCode, backup::Facts, node::NodeRole};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::{
@@ -53,12 +53,12 @@ impl Repository {
         let (name, own) = (format!("{PREFIX}{}", hex::encode(rand::random::<[u8; 8]>())), repositories(node));
         in_use().insert(name.clone());
         let mut made = Repository { dir: own.join(&name), name, links: vec![] };
-        node.runtime.put_dir(node.installed.user.as_deref(), &made.dir, 0o700).await?;
+        node.put_dir(&made.dir).await?;
         let below_root = own.strip_prefix(&node.paths.root).map_err(Error::internal)?;
         for theirs in node.plan.peers.iter().flatten().map(|peer| node.paths.root.with_file_name(peer.node.as_str()).join(below_root)) {
-            if theirs.is_dir() {
+            if files::is_dir(&theirs) {
                 made.links.push(theirs.join(&made.name));
-                tokio::fs::symlink(&made.dir, theirs.join(&made.name)).await?;
+                files::symlink(&made.dir, theirs.join(&made.name))?;
             }
         }
         Ok(made)
@@ -67,13 +67,12 @@ impl Repository {
 
 impl Drop for Repository {
     fn drop(&mut self) {
-        self.links.iter().for_each(|link| drop(std::fs::remove_file(link)));
-        let _ = std::fs::remove_dir_all(&self.dir);
+        self.links.iter().for_each(|link| drop(files::remove_file(link)));
+        let _ = files::remove_dir_all(&self.dir);
         in_use().remove(&self.name);
     }
 }
 
-/// The server's user could point its directory of repositories anywhere, so only what has such a name is deleted there.
 fn is_leftover(name: &str) -> bool {
     let is_ours = name.strip_prefix(PREFIX).is_some_and(|rest| rest.len() == 16 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()));
     is_ours && !in_use().contains(name)
@@ -81,7 +80,7 @@ fn is_leftover(name: &str) -> bool {
 
 /// On the disk of this node.
 pub(super) async fn remove_leftovers(node: &Node) -> Result<()> {
-    for entry in std::fs::read_dir(repositories(node)).into_iter().flatten().flatten() {
+    for entry in files::read_dir(repositories(node)).into_iter().flatten().flatten() {
         if is_leftover(&entry.file_name().to_string_lossy()) {
             remove_dir(&entry.path()).await?;
         }
@@ -138,7 +137,7 @@ pub(super) async fn refresh(api: &Api) -> Result<()> {
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
     let (api, as_of) = (admin(node)?, Some(jiff::Timestamp::now().into()));
     if let Some(why) = Shards::read(&api).await?.missing() {
-        return Err(Error::conflict("shards_missing", format!("a backup would not be complete: {why}")));
+        return Err(Error::conflict(ErrorCode::ShardsMissing, format!("a backup would not be complete: {why}")));
     }
     remove_leftovers(node).await?;
     unregister_leftovers(&api).await?;
@@ -197,7 +196,10 @@ async fn snapshot(api: &Api, repository: &Repository, progress: &Progress) -> Re
         while_it_grows(patient.ask(DOING, Method::PUT, &path, Some(&request)), &repository.dir, progress).await?["snapshot"].take();
     if made["state"] != "SUCCESS" || made["shards"]["failed"] != 0 {
         let why = made["failures"][0]["reason"].take();
-        return Err(Error::failed("snapshot_failed", format!("the snapshot of {} is {}: {}", api.name, text(&made["state"]), text(&why))));
+        return Err(Error::failed(
+            ErrorCode::SnapshotFailed,
+            format!("the snapshot of {} is {}: {}", api.name, text(&made["state"]), text(&why)),
+        ));
     }
     Ok(made)
 }

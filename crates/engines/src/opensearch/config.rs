@@ -1,15 +1,15 @@
 //! The process of a node, and its parameters.
 
-use super::accounts;
-use crate::{
-    at_start::{self, parameter},
-    common::{arg, private_file, version_key},
-    signed::{P256, certificates},
-};
+use crate::signed::{P256, certificates, token_key};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Need, Node, Resource, Service, Share},
-    runtime::{InstanceSpec, Signal},
+};
+use mainstay_engine_support::{
+    arg,
+    at_start::{self, parameter},
+    private_file, version_key,
 };
 use mainstay_model::{
     amount::{size, write_size},
@@ -101,7 +101,7 @@ fn temporary(node: &Node) -> PathBuf {
 
 pub(super) async fn make_directories(node: &Node) -> Result<()> {
     for dir in [config_dir(node), config_dir(node).join("opensearch-security"), temporary(node)] {
-        node.runtime.put_dir(node.installed.user.as_deref(), &dir, 0o700).await?;
+        node.put_dir(&dir).await?;
     }
     Ok(())
 }
@@ -144,7 +144,7 @@ pub(super) fn service(node: &Node) -> Service {
         "cluster.info.update.interval": "10s",
         "plugins.security.nodes_dn": ["CN=node"], "plugins.security.ssl.transport.enforce_hostname_verification": false,
         "plugins.security.allow_default_init_securityindex": true, "plugins.security.restapi.roles_enabled": ["all_access"],
-        "plugins.security.password.hashing.algorithm": "pbkdf2", "plugins.security.password.hashing.pbkdf2.iterations": accounts::ROUNDS,
+        "plugins.security.password.hashing.algorithm": "pbkdf2", "plugins.security.password.hashing.pbkdf2.iterations": ROUNDS,
     });
     let parts = [fixed, tls("transport"), json!(own), ["low", "high", "flood_stage"].map(watermark).into_iter().collect()];
     let settings: serde_json::Map<_, _> =
@@ -154,21 +154,10 @@ pub(super) fn service(node: &Node) -> Service {
     // JSON is YAML too.
     let files = [("opensearch.yml", format!("{:#}", Value::from(settings))), ("log4j2.properties", LOGGING.into())];
     let files = files.into_iter().chain([("ca.pem", ca), ("node.pem", certificate), ("node.key", key)]);
-    let security = accounts::first_files(node).map(|(name, text)| private_file(dir.join("opensearch-security").join(name), text));
-    let spec = InstanceSpec {
-        program: node.installed.bin_dir.join("java"),
-        args: arguments(node, heap.trim_end_matches('b')),
-        env: node.installed.env.clone(),
-        working_dir: node.paths.run.clone(),
-        user: node.installed.user.clone(),
-        log_file: node.paths.log.join("opensearch.log"),
-        stop_signal: Signal::Term,
-        grace: Duration::from_secs(60),
-        restarts: 5,
-        offline: node.exposure == Exposure::Isolated,
-        background: false,
-        lock_files: vec![],
-    };
+    let security = first_files(node).map(|(name, text)| private_file(dir.join("opensearch-security").join(name), text));
+    // All nodes write a snapshot into the directory of one, which may be added later.
+    let nodes = node.paths.root.parent().unwrap_or(&node.paths.root);
+    let spec = node.instance("java", arguments(node, heap.trim_end_matches('b')), "opensearch.log").with_access(nodes);
     let files = files.map(|(name, text)| private_file(dir.join(name), text)).chain(security).chain([at_start::file(&all, node)]).collect();
     Service { files, spec, ready_within: Duration::from_secs(180) }
 }
@@ -196,4 +185,37 @@ fn arguments(node: &Node, heap: &str) -> Vec<String> {
     args.extend([format!("-Dopensearch.path.home={home}"), format!("-Dopensearch.path.conf={}", arg(&config_dir(node)))]);
     args.extend(["-cp".into(), format!("{home}/lib/*"), "org.opensearch.bootstrap.OpenSearch".into()]);
     args
+}
+
+/// Also the name of its role.
+pub(crate) const USER: &str = "app";
+
+/// Passwords are long and random.
+pub(super) const ROUNDS: u32 = 10_000;
+
+/// Read once, when the cluster begins.
+fn first_files(node: &Node) -> impl Iterator<Item = (String, String)> {
+    let domain = |order: u32, how: Value, backend: &str| json!({ "http_enabled": true, "order": order, "http_authenticator": how, "authentication_backend": { "type": backend } });
+    let key = json!({ "signing_key": STANDARD.encode(token_key(node)), "roles_key": "roles" });
+    let logins = json!({
+        "tokens": domain(0, json!({ "type": "jwt", "challenge": false, "config": key }), "noop"),
+        "passwords": domain(1, json!({ "type": "basic", "challenge": true }), "internal"),
+    });
+    let role = json!({
+        "cluster_permissions": [
+            "cluster_monitor", "indices:*", "cluster:admin/component_template/*", "cluster:admin/ingest/*", "cluster:admin/script*",
+            "cluster:admin/search/pipeline/*", "cluster:admin/reindex/*", "cluster:admin/tasks/cancel",
+        ],
+        "index_permissions": [{ "index_patterns": ["*"], "allowed_actions": ["indices:*"] }],
+    });
+    let dynamic = json!({ "authc": logins, "do_not_fail_on_forbidden": true, "kibana": { "multitenancy_enabled": false } });
+    let filled = [
+        ("config", json!({ "config": { "dynamic": dynamic } })),
+        ("roles", json!({ USER: role })),
+        ("roles_mapping", json!({ "all_access": { "backend_roles": [ADMIN] }, USER: { "backend_roles": [USER] } })),
+    ];
+    filled.into_iter().chain(["internal_users", "action_groups", "tenants"].map(|name| (name, json!({})))).map(|(name, mut content)| {
+        content["_meta"] = json!({ "type": name.replace('_', ""), "config_version": 2 });
+        (format!("{name}.yml"), format!("{content:#}"))
+    })
 }

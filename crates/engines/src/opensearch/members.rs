@@ -2,22 +2,22 @@
 
 use super::{
     OpenSearch,
-    api::{NO_MAJORITY, admin, get},
+    api::{admin, get},
     config::NEEDED,
+    probe::NO_MAJORITY,
     shards::{Shards, named, values},
 };
-use crate::{
-    common::{data_lost, private_file},
-    http::{each, text},
-};
+use crate::http::{each, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Node, Upstream},
-    multi_primary::{BeginsAlone, Membership, MultiPrimary, StopFor},
+    files::{self, unblocked},
+    multi_primary::{Bootstrap, Membership, MultiPrimary, StopFor},
     progress::Progress,
 };
-use mainstay_model::Error;
+use mainstay_engine_support::{data_lost, private_file};
+use mainstay_model::{Error, ErrorCode};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -43,8 +43,8 @@ pub(super) enum Standing {
 impl Standing {
     pub async fn read(node: &Node) -> Result<Standing> {
         let (path, files) = (node.paths.data.join(FILE), node.paths.data.join(SERVER_DIR));
-        match tokio::fs::read(&path).await.map(|bytes| serde_json::from_slice(&bytes)) {
-            Ok(Ok(Standing::Member)) if !files.is_dir() => Err(data_lost(node, &files)),
+        match unblocked::read(&path).await.map(|bytes| serde_json::from_slice(&bytes)) {
+            Ok(Ok(Standing::Member)) if !files::is_dir(&files) => Err(data_lost(node, &files)),
             Ok(Ok(standing)) => Ok(standing),
             Err(e) if e.kind() != ErrorKind::NotFound => Err(Error::from(e).context(format!("reading {}", path.display()))),
             _ => Err(data_lost(node, &path)),
@@ -52,10 +52,9 @@ impl Standing {
     }
 
     pub async fn write(self, node: &Node) -> Result<()> {
-        let user = node.installed.user.as_deref();
-        node.runtime.put_dir(user, &node.paths.data, 0o700).await?;
+        node.put_dir(&node.paths.data).await?;
         let files = [(NEEDED, String::new()), (FILE, json!(self).to_string())];
-        node.runtime.put_files(user, files.map(|(name, text)| private_file(node.paths.data.join(name), text)).into()).await
+        node.put_files(files.map(|(name, text)| private_file(node.paths.data.join(name), text)).into()).await
     }
 }
 
@@ -69,7 +68,7 @@ impl MultiPrimary for OpenSearch {
         ]
     }
 
-    fn begins_alone(&self) -> Option<&dyn BeginsAlone> {
+    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
         None
     }
 
@@ -117,7 +116,7 @@ impl MultiPrimary for OpenSearch {
 }
 
 fn only_copy(node: &str, indices: &str, way_out: &str) -> Error {
-    Error::conflict("only_copy", format!("{node} is not stopped, because only it has all of {indices}; {way_out}"))
+    Error::conflict(ErrorCode::OnlyCopy, format!("{node} is not stopped, because only it has all of {indices}; {way_out}"))
 }
 
 async fn keep_shards_off(node: &Node, id: Value) -> Result<()> {

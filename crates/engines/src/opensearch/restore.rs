@@ -9,12 +9,7 @@ use super::{
     members::Standing,
     shards::named,
 };
-use crate::{
-    common::{give_to, not_newer, remove_dir},
-    http::{each, text},
-    staged::{STILL, while_it_grows},
-    summed::{self, SUMS},
-};
+use crate::http::{each, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -22,8 +17,13 @@ use mainstay_drivers::{
     progress::Progress,
     storage::Source,
 };
+use mainstay_engine_support::{
+    give_to, not_newer, remove_dir,
+    staged::{STILL, while_it_grows},
+    summed::{self, SUMS},
+};
 use mainstay_model::{
-    Error,
+    Error, ErrorCode,
     backup::{Check, Facts},
     text::count as counted,
 };
@@ -47,7 +47,7 @@ impl Backups for OpenSearch {
         not_newer(node, facts)?;
         let checked = summed::verify(&node.paths.data).await?;
         Standing::Begins.write(node).await?;
-        give_to(node.installed.user.as_deref(), &node.paths.data).await?;
+        give_to(node, &node.paths.data).await?;
         Ok(vec![checked])
     }
 
@@ -129,12 +129,15 @@ async fn restore(node: &Node) -> Result<Value> {
     let done = while_it_grows(patient.ask(DOING, Method::POST, &path, Some(&request)), &node.paths.data, &Progress::default()).await?;
     if done["snapshot"]["shards"]["failed"].as_u64().unwrap_or(0) > 0 {
         let sentence = "some shards could not be restored; check that the disk has twice the size of the backup free, plus disk_free_limit";
-        return Err(Error::failed("restore_failed", sentence));
+        return Err(Error::failed(ErrorCode::RestoreFailed, sentence));
     }
     let restored: BTreeSet<&str> = each(&done["snapshot"]["indices"]).map(text).collect();
     let missing: BTreeSet<&str> = each(&snapshot["indices"]).map(text).filter(|index| !restored.contains(index)).collect();
     if !missing.is_empty() {
-        return Err(Error::failed("restore_failed", format!("the server did not restore {}, which the backup has", named(&missing))));
+        return Err(Error::failed(
+            ErrorCode::RestoreFailed,
+            format!("the server did not restore {}, which the backup has", named(&missing)),
+        ));
     }
     admin(node)?.ask(DOING, Method::DELETE, REPOSITORY, None).await?;
     Ok(snapshot)

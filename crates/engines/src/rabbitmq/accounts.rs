@@ -7,37 +7,21 @@ use super::{
     defaults, definitions,
     member::Member,
 };
-use crate::{
-    common::{derived, private_file, remove_file},
-    http::each,
-};
+use crate::http::each;
 use async_trait::async_trait;
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
     engine::{AccountKeeper, Node},
+    files,
 };
+use mainstay_engine_support::{private_file, remove_file};
 use mainstay_model::{ClusterName, Secret, credentials::Credentials};
 use serde_json::json;
-use sha2::{Digest, Sha256};
 
-pub(super) const OWN_USER: &str = "mainstay";
 const USER: &str = "admin";
 /// In the run directory, from when clients are refused until they are let in again.
 const REFUSING: &str = "refuses-clients";
 const DOING: &str = "setting up its accounts";
-
-pub(super) fn own_password(node: &Node) -> String {
-    hex::encode(derived(node, "management"))
-}
-
-/// As definitions. A broker that imports some at its start has no user `guest`.
-pub(super) fn own_user(node: &Node) -> String {
-    let salt = &derived(node, "salt")[..4];
-    let hash = STANDARD.encode([salt, &Sha256::digest([salt, own_password(node).as_bytes()].concat())].concat());
-    let algorithm = "rabbit_password_hashing_sha256";
-    json!({ "users": [{ "name": OWN_USER, "password_hash": hash, "hashing_algorithm": algorithm, "tags": ["administrator"] }] }).to_string()
-}
 
 #[async_trait]
 impl AccountKeeper for RabbitMq {
@@ -66,14 +50,14 @@ impl AccountKeeper for RabbitMq {
             definitions::add(node, DOING, &new).await?;
             defaults::apply(node).await?;
         }
-        if node.paths.run.join(REFUSING).exists() {
+        if files::exists(node.paths.run.join(REFUSING)) {
             limit_connections(node, "infinity").await?;
         }
         remove_file(&node.paths.run.join(REFUSING)).await
     }
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
-        node.runtime.put_files(node.installed.user.as_deref(), vec![private_file(node.paths.run.join(REFUSING), "")]).await?;
+        node.put_files(vec![private_file(node.paths.run.join(REFUSING), "")]).await?;
         limit_connections(node, "0").await?;
         let name = Member::read(node).await?.name(node);
         tool(node, "rabbitmqctl", &name, &["close_all_connections", "--global", "the cluster is being deleted"]).await

@@ -1,22 +1,19 @@
 //! The management API, the command line tools for what that cannot do, and the state of a node.
 
 use super::{
-    accounts::{OWN_USER, own_password},
     config::{self, HOME, NO_EPMD, environment, management, management_socket},
+    own_user::{OWN_USER, own_password},
 };
-use crate::{
-    at_start,
-    common::{served_instance, without_server},
-    http::{Api, At, NO_SERVER, each, text},
-};
+use crate::http::{Api, At, each, text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node, Upstream},
     runtime::Exec,
 };
+use mainstay_engine_support::{at_start, served_instance, without_server};
 use mainstay_model::{
-    Error, Time,
+    Error, ErrorCode, Time,
     node::{EngineState, NodeRole, Observed},
 };
 use reqwest::Method;
@@ -85,21 +82,17 @@ pub(super) async fn tool(node: &Node, name: &str, target: &str, args: &[&str]) -
     env.insert("RABBITMQ_NODENAME".into(), target.into());
     let script = format!("{}/escript/{name}", env.get(HOME).map_or("", String::as_str));
     let exec = Exec {
-        program: node.installed.bin_dir.join("escript"),
-        args: [&script, "--longnames", "--node", target].iter().chain(args).map(ToString::to_string).collect(),
         env,
         working_dir: node.paths.run.clone(),
-        user: node.installed.user.clone(),
-        stdin: vec![],
         timeout: Duration::from_secs(15 * 60),
-        background: false,
+        ..node.tool("escript", [&script, "--longnames", "--node", target].iter().chain(args).map(ToString::to_string).collect::<Vec<_>>())
     };
     let out = node.runtime.exec(exec).await?;
     if out.status == 0 {
         return Ok(());
     }
     let said = out.stderr.lines().map(str::trim).filter(|line| !line.is_empty()).take(2).collect::<Vec<_>>().join(" ");
-    Err(Error::unavailable("tool_failed", format!("{name} {} failed for {}: {said}", args.first().unwrap_or(&""), node.plan.name)))
+    Err(Error::unavailable(ErrorCode::ToolFailed, format!("{name} {} failed for {}: {said}", args.first().unwrap_or(&""), node.plan.name)))
 }
 
 /// Asks nothing that the node would ask the others, one of which may hang.
@@ -108,7 +101,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
     let api = api(node).within(mainstay_drivers::engine::PROBE_TIMEOUT);
     let answer = match api.answer(Method::GET, "/api/health/checks/local-alarms", None).await {
         Ok(answer) => answer,
-        Err(e) if e.code == NO_SERVER => return without_server(node, now).await,
+        Err(e) if e.code == ErrorCode::NoServer => return without_server(node, now).await,
         Err(e) => return Observed::unknown(now, e.message),
     };
     let is_served = node.exposure == Exposure::Served;

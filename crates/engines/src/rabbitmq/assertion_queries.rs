@@ -10,7 +10,7 @@ use mainstay_drivers::{
     Result,
     engine::{AssertionQueries, NOT_THERE, Node},
 };
-use mainstay_model::{Error, backup::Facts, error::shown};
+use mainstay_model::{Error, ErrorCode, backup::Facts, error::shown};
 use std::time::Duration;
 
 #[async_trait]
@@ -20,7 +20,7 @@ impl AssertionQueries for RabbitMq {
     }
 
     async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        let (verb, name) = crate::common::verb_and_name(question);
+        let (verb, name) = mainstay_engine_support::verb_and_name(question);
         let all = async || queues(&api(node).within(within)).await;
         match (&*verb, name) {
             ("queues", "") => Ok(all().await?.len().to_string()),
@@ -30,7 +30,8 @@ impl AssertionQueries for RabbitMq {
                 if lengths.is_empty() {
                     return Err(Error::failed(NOT_THERE, format!("there is no queue {}", shown(name))));
                 }
-                let unknown = || Error::failed("not_reported", format!("the queue {} has not reported its length yet", shown(name)));
+                let unknown =
+                    || Error::failed(ErrorCode::NotReported, format!("the queue {} has not reported its length yet", shown(name)));
                 lengths.into_iter().sum::<Option<u64>>().map(|sum| sum.to_string()).ok_or_else(unknown)
             }
             _ => Err(Error::invalid("query", format!("must be {}", self.form()))),
@@ -38,6 +39,6 @@ impl AssertionQueries for RabbitMq {
     }
 
     fn applies_to(&self, question: &str, backup: &Facts) -> bool {
-        has_messages(backup) || crate::common::verb_and_name(question).0 != "messages"
+        has_messages(backup) || mainstay_engine_support::verb_and_name(question).0 != "messages"
     }
 }

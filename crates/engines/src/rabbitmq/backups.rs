@@ -8,22 +8,23 @@ use super::{
     member::{self, FIRST, Member},
     members::is_first_and_alone,
 };
-use crate::{
-    common::{give_to, not_newer, remove_file, served_instance},
-    http::each,
-    summed::{self, Item, SUMS, Summed},
-};
+use crate::http::each;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Node, StoppedBackups},
+    engine::{AccountKeeper, Backups, Node, StoppedBackups, Target},
+    files::unblocked,
     progress::Progress,
     runtime::InstanceState,
     storage::Source,
     upgrade::same_series,
 };
+use mainstay_engine_support::{
+    give_to, not_newer, remove_file, served_instance,
+    summed::{self, Item, SUMS, Summed},
+};
 use mainstay_model::{
-    Error,
+    Error, ErrorCode,
     backup::{Check, Facts},
     node::NodeRole,
     text::count,
@@ -69,7 +70,7 @@ impl StoppedBackups for RabbitMq {
                 "messages can be backed up only in a cluster that has no node but the one that it began with; to back up the definitions \
                  of {cluster}, run `mainstay cluster start {cluster}` first"
             );
-            return Err(Error::conflict("several_nodes", sentence));
+            return Err(Error::conflict(ErrorCode::SeveralNodes, sentence));
         }
         let (before, data) = (node.runtime.inspect(&served_instance(node)).await?, node.paths.data.clone());
         let mut items = tokio::task::spawn_blocking(move || summed::below(&data)).await.map_err(Error::internal)??;
@@ -79,7 +80,10 @@ impl StoppedBackups for RabbitMq {
             let after = handle.block_on(node.runtime.inspect(&served_instance(&node)))?;
             match after.state != InstanceState::Running && after == before {
                 true => Ok(facts.clone()),
-                false => Err(Error::conflict("started_meanwhile", format!("{} was started during its backup; try again", node.plan.name))),
+                false => Err(Error::conflict(
+                    ErrorCode::StartedMeanwhile,
+                    format!("{} was started during its backup; try again", node.plan.name),
+                )),
             }
         };
         Ok(Box::new(Summed::new(items, finish)))
@@ -88,6 +92,10 @@ impl StoppedBackups for RabbitMq {
 
 #[async_trait]
 impl Backups for RabbitMq {
+    fn check_restore_target(&self, facts: &Facts, _target: &Target<'_>) -> Result<Vec<String>> {
+        Ok(Vec::from_iter((!has_messages(facts)).then(|| "this backup has no messages: all queues are empty afterwards".into())))
+    }
+
     async fn capture(&self, node: &Node, _progress: &Progress) -> Result<Box<dyn Source>> {
         let mut facts = facts(node, DEFINITIONS);
         let all = definitions::export(node).await?;
@@ -113,18 +121,18 @@ impl Backups for RabbitMq {
         if has_messages(facts) && !same_series(&series(&facts.engine_version), &series(&node.installed.version), 2) {
             let sentence =
                 format!("messages are restored by the series that wrote them; install RabbitMQ {}", series(&facts.engine_version));
-            return Err(Error::failed("wrong_version", sentence));
+            return Err(Error::failed(ErrorCode::WrongVersion, sentence));
         }
         let checked = summed::verify(&node.paths.data).await?;
         Member::default().write(node).await?;
-        give_to(node.installed.user.as_deref(), &node.paths.data).await?;
+        give_to(node, &node.paths.data).await?;
         Ok(vec![checked])
     }
 
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
         let mut checks = vec![];
         if !has_messages(facts) {
-            let wanted = tokio::fs::read(node.paths.data.join(definitions::FILE)).await?;
+            let wanted = unblocked::read(node.paths.data.join(definitions::FILE)).await?;
             let wanted =
                 serde_json::from_slice(&wanted).map_err(|e| Error::integrity(format!("{} is not readable: {e}", definitions::FILE)))?;
             checks.push(definitions::import(node, &wanted).await?);

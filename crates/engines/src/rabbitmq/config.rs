@@ -1,17 +1,18 @@
 //! The process of a node, its files and its parameters.
 
 use super::{
-    accounts,
-    defaults::{self, CLASSIC, QUEUE_TYPE, QUORUM},
     member::{FIRST, FIRST_HOST, name_at},
-};
-use crate::{
-    at_start::{self, parameter},
-    common::{arg, derived, private_file},
+    own_user,
+    queue_type::{self, CLASSIC, QUEUE_TYPE, QUORUM},
 };
 use mainstay_drivers::{
     engine::{Exposure, Node, Service, Share},
-    runtime::{FileSpec, InstanceSpec, Signal},
+    runtime::{FileSpec, InstanceSpec},
+};
+use mainstay_engine_support::{
+    arg,
+    at_start::{self, parameter},
+    derived, private_file,
 };
 use mainstay_model::{
     amount::write_size,
@@ -120,19 +121,14 @@ pub(super) fn service(node: &Node) -> Service {
     let mut env = environment(node);
     env.insert("RABBITMQ_NODENAME".into(), name.clone());
     let spec = InstanceSpec {
-        program: node.installed.bin_dir.join("erl"),
-        args: format!("{FLAGS} {NO_EPMD} {reach} -name {name}").split_whitespace().map(String::from).collect(),
         env,
         // A server whose data directory is gone is not started again empty.
         working_dir: node.paths.data.clone(),
-        user: node.installed.user.clone(),
-        log_file: node.paths.log.join("rabbitmq.log"),
-        stop_signal: Signal::Term,
-        grace: Duration::from_secs(60),
-        restarts: 5,
-        offline: node.exposure == Exposure::Isolated,
-        background: false,
-        lock_files: vec![],
+        ..node.instance(
+            "erl",
+            format!("{FLAGS} {NO_EPMD} {reach} -name {name}").split_whitespace().map(String::from).collect::<Vec<_>>(),
+            "rabbitmq.log",
+        )
     };
     Service { files: files(node, first.unwrap_or(node.plan.address)), spec, ready_within: Duration::from_secs(120) }
 }
@@ -152,7 +148,7 @@ fn files(node: &Node, first: IpAddr) -> Vec<FileSpec> {
         (".erlang.cookie", hex::encode(derived(node, "cookie"))),
         ("inetrc", format!("{{lookup, [file]}}.\n{{host, {}, [\"{FIRST_HOST}\"]}}.\n", term(first))),
         ("enabled_plugins", "[rabbitmq_management].\n".into()),
-        ("own-user.json", accounts::own_user(node)),
+        ("own-user.json", own_user::own_user(node)),
         ("rabbitmq.conf", configuration(node)),
         ("advanced.config", advanced),
     ];
@@ -183,7 +179,7 @@ fn configuration(node: &Node) -> String {
             ["listeners.tcp = none", "management.http.max_body_size = 2000000000", "collect_statistics_interval = 500"].map(String::from)
         }
     });
-    lines.extend(defaults::configuration(node));
+    lines.extend(queue_type::configuration(node));
     let all = parameters();
     let chosen = at_start::wanted(&all, node).map(|(parameter, value)| (&parameter.name, at_start::plain(parameter, value)));
     let chosen = chosen.filter(|(name, value)| *name != QUEUE_TYPE && (*name != MEMORY || value != "0"));

@@ -4,24 +4,17 @@ use super::{
     RabbitMq,
     api::{api, get, put},
     definitions,
+    queue_type::{DELIVERY_LIMIT, POLICY, QUEUE_TYPE, known, queue_type},
 };
 use crate::http::{Api, each, text};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, upkeep::Upkeep};
 use serde_json::{Value, json};
 
-pub(super) const QUEUE_TYPE: &str = "default_queue_type";
-pub(super) const CLASSIC: &str = "classic";
-pub(super) const QUORUM: &str = "quorum";
 /// The global parameter with the type that the virtual hosts were last given.
 const PARAMETER: &str = "mainstay-queue-type";
 
-/// An operator policy, which RabbitMQ combines with a user's policy and with a queue's arguments: the lowest limit holds.
-/// A new virtual host gets it with the priority 0, and of policies with one priority the first by name applies.
-const POLICY: &str = "zz-no-delivery-limit";
 const PRIORITY: i64 = -1_000_000;
-/// Out of reach. With -1, returned messages would go to the back of their queue, and 4.0.5 would reconfigure each queue at every tick.
-const DELIVERY_LIMIT: i64 = 1_000_000_000_000;
 const DOING: &str = "setting the defaults of its queues";
 
 #[async_trait]
@@ -31,28 +24,9 @@ impl Upkeep for RabbitMq {
     }
 }
 
-/// Anything but `classic` is `quorum`.
-fn known(name: &str) -> &'static str {
-    if name == CLASSIC { CLASSIC } else { QUORUM }
-}
-
-fn queue_type(node: &Node) -> &'static str {
-    node.plan.settings.get(QUEUE_TYPE).map_or(QUORUM, |name| known(name))
-}
-
 async fn recorded(api: &Api) -> Result<Value> {
     let all = get(api, DOING, "global-parameters").await?;
     Ok(each(&all).find(|one| one["name"] == PARAMETER).map_or(Value::Null, |one| one["value"].clone()))
-}
-
-/// Lines of `rabbitmq.conf`.
-pub(super) fn configuration(node: &Node) -> [String; 3] {
-    [
-        format!("{QUEUE_TYPE} = {}", queue_type(node)),
-        // A client may declare its quorum queue again after the default has become `classic`.
-        "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration = true".into(),
-        format!("default_policies.operator.{POLICY}.delivery_limit = {DELIVERY_LIMIT}"),
-    ]
 }
 
 /// For the virtual hosts that exist. The configuration reaches new ones only.

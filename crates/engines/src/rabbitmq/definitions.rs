@@ -1,13 +1,13 @@
 //! Users, virtual hosts, permissions, policies, exchanges, queues and bindings, as RabbitMQ exports and imports them.
 
 use super::{
-    accounts::OWN_USER,
     api::{api, get},
     members::FIRST_PARAMETER,
+    own_user::OWN_USER,
 };
 use crate::http::{each, text};
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{Error, backup::Check};
+use mainstay_model::{Error, ErrorCode, backup::Check};
 use reqwest::Method;
 use serde_json::Value;
 use std::{collections::BTreeSet, time::Duration};
@@ -16,13 +16,13 @@ pub(super) const FILE: &str = "definitions.json";
 pub(super) const KINDS: [&str; 9] =
     ["users", "vhosts", "permissions", "topic_permissions", "parameters", "policies", "exchanges", "queues", "bindings"];
 /// The server sends nothing before it has done all.
-const PATIENCE: Duration = Duration::from_secs(30 * 60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Without what belongs to this cluster and to Mainstay.
 pub(super) async fn export(node: &Node) -> Result<Value> {
-    let mut all = get(&api(node).within(PATIENCE), "exporting definitions", "definitions").await?;
+    let mut all = get(&api(node).within(REQUEST_TIMEOUT), "exporting definitions", "definitions").await?;
     if !["users", "vhosts", "queues"].iter().all(|kind| all[kind].is_array()) {
-        return Err(Error::failed("engine_refused", format!("{} exported incomplete definitions", node.plan.name)));
+        return Err(Error::failed(ErrorCode::EngineRefused, format!("{} exported incomplete definitions", node.plan.name)));
     }
     let own = [OWN_USER, FIRST_PARAMETER, "cluster_name", "internal_cluster_id"];
     for (kind, field, names) in [
@@ -40,7 +40,7 @@ pub(super) async fn export(node: &Node) -> Result<Value> {
 
 /// What exists and is not named stays.
 pub(super) async fn add(node: &Node, doing: &str, some: &Value) -> Result<()> {
-    api(node).within(PATIENCE).ask(doing, Method::POST, "/api/definitions", Some(some)).await.map(drop)
+    api(node).within(REQUEST_TIMEOUT).ask(doing, Method::POST, "/api/definitions", Some(some)).await.map(drop)
 }
 
 /// Into an empty broker.

@@ -1,7 +1,7 @@
 //! What a node is in its cluster: a file in its data directory. Without the file, the data is lost and nothing starts.
 
-use crate::common::{data_lost, private_file};
-use mainstay_drivers::{Result, engine::Node};
+use mainstay_drivers::{Result, engine::Node, files::unblocked};
+use mainstay_engine_support::{data_lost, private_file};
 use mainstay_model::Error;
 use serde::{Deserialize, Serialize};
 use std::{io::ErrorKind, net::IpAddr};
@@ -26,7 +26,7 @@ pub(super) fn name_at(address: IpAddr) -> String {
 impl Member {
     pub async fn read(node: &Node) -> Result<Member> {
         let path = node.paths.data.join(FILE);
-        match tokio::fs::read(&path).await {
+        match unblocked::read(&path).await {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| data_lost(node, &path)),
             Err(e) if e.kind() == ErrorKind::NotFound => Err(data_lost(node, &path)),
             Err(e) => Err(Error::from(e).context(format!("reading {}", path.display()))),
@@ -34,9 +34,9 @@ impl Member {
     }
 
     pub async fn write(&self, node: &Node) -> Result<()> {
-        let (user, content) = (node.installed.user.as_deref(), serde_json::to_vec(self).map_err(Error::internal)?);
-        node.runtime.put_dir(user, &node.paths.data, 0o700).await?;
-        node.runtime.put_files(user, vec![private_file(node.paths.data.join(FILE), content)]).await
+        let content = serde_json::to_vec(self).map_err(Error::internal)?;
+        node.put_dir(&node.paths.data).await?;
+        node.put_files(vec![private_file(node.paths.data.join(FILE), content)]).await
     }
 
     pub fn name(&self, node: &Node) -> String {

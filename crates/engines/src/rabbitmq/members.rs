@@ -9,11 +9,11 @@ use crate::http::{Api, each, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Engine, Node, Upstream},
-    multi_primary::{BeginsAlone, Membership, MultiPrimary, StopFor},
+    engine::{Node, Server, Upstream},
+    multi_primary::{Bootstrap, Membership, MultiPrimary, StopFor},
     progress::Progress,
 };
-use mainstay_model::{Error, Time, node::EngineState};
+use mainstay_model::{Error, ErrorCode, Time, node::EngineState};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::{
@@ -39,7 +39,7 @@ impl MultiPrimary for RabbitMq {
         ]
     }
 
-    fn begins_alone(&self) -> Option<&dyn BeginsAlone> {
+    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
         None
     }
 
@@ -50,15 +50,16 @@ impl MultiPrimary for RabbitMq {
         // The customer can change it, and the node connects to it.
         let first = text(&first["value"]).parse().ok().filter(Ipv4Addr::is_loopback).map(IpAddr::V4);
         let changed = format!("the global parameter {FIRST_PARAMETER} was changed; restart {} to restore it", member.name);
-        let first = first.ok_or_else(|| Error::failed("no_first_node", changed))?;
+        let first = first.ok_or_else(|| Error::failed(ErrorCode::NoFirstNode, changed))?;
         let (own, all) = (Member { first: Some(first), joins: None }, members(&api).await?);
         let joins = own.names_at(node, member.address).into_iter().find(|name| all.get(name) == Some(&true));
-        let joins = joins.ok_or_else(|| Error::unavailable("upstream", format!("{} is not running in the cluster", member.name)))?;
+        let joins =
+            joins.ok_or_else(|| Error::unavailable(ErrorCode::Upstream, format!("{} is not running in the cluster", member.name)))?;
         let own = Member { joins: Some(joins.clone()), ..own };
         own.write(node).await?;
         // The member that this node was before its data was replaced must not get its vote back without that data.
         for name in own.names_at(node, node.plan.address).iter().filter(|name| all.contains_key(*name)) {
-            node.runtime.put_files(node.installed.user.as_deref(), self.service(&self.startable(node).await?).files).await?;
+            node.put_files(self.service(&self.startable(node).await?).files).await?;
             tool(node, "rabbitmqctl", &joins, &["forget_cluster_node", name]).await?;
         }
         Ok(())
@@ -91,7 +92,7 @@ impl MultiPrimary for RabbitMq {
                     node.plan.name,
                     named(endangered)
                 );
-                return Err(Error::conflict("only_copy", sentence));
+                return Err(Error::conflict(ErrorCode::OnlyCopy, sentence));
             }
         }
         // The queues give up a node that is removed before it stops. One or two nodes cannot keep a quorum.
@@ -133,8 +134,9 @@ impl MultiPrimary for RabbitMq {
 /// Whether each runs, by its name.
 async fn members(api: &Api) -> Result<BTreeMap<String, bool>> {
     // For a moment after its start, a node answers with an internal error.
-    let listed =
-        get(api, "listing the nodes", "nodes?columns=name,running").await.map_err(|e| Error::unavailable("no_members", e.message))?;
+    let listed = get(api, "listing the nodes", "nodes?columns=name,running")
+        .await
+        .map_err(|e| Error::unavailable(ErrorCode::NoMembers, e.message))?;
     Ok(each(&listed).map(|node| (text(&node["name"]).to_string(), node["running"] == true)).collect())
 }
 
@@ -180,7 +182,7 @@ async fn keeps_quorum(node: &Node, api: &Api, name: &str) -> Result<()> {
                 node.plan.name,
                 named(critical)
             );
-            return Err(Error::conflict("majority_lost", sentence));
+            return Err(Error::conflict(ErrorCode::MajorityLost, sentence));
         }
         sleep(Duration::from_millis(500)).await;
     }
@@ -205,7 +207,12 @@ async fn copy_queues(node: &Node, name: &str) -> Result<()> {
         match lacking().await? {
             left if left.is_empty() => return Ok(()),
             _ if begun.elapsed() < CATCH_UP => sleep(Duration::from_millis(200)).await,
-            left => return Err(Error::unavailable("not_copied", format!("{} is not a member of {} yet", node.plan.name, named(&left)))),
+            left => {
+                return Err(Error::unavailable(
+                    ErrorCode::NotCopied,
+                    format!("{} is not a member of {} yet", node.plan.name, named(&left)),
+                ));
+            }
         }
     }
 }

@@ -2,23 +2,26 @@
 //! cluster's certificates and keys are in the snapshot, encrypted with that token.
 
 use crate::{
-    attached::{Captured, Elsewhere, USUAL, check_files, quoted, setting, text_parameter},
-    common::{arg, last_words, programs, tool},
-    etcd::is_whole_snapshot,
+    attached::{BackupSource, Captured, check_files, quoted, setting, text_parameter},
+    etcd::restore::is_whole_snapshot,
     http::{Api, At},
-    staged::{Staged, facts_now},
-    summed::{Item, below},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     attached::{Attached, URL},
     engine::{Chunking, Info, Installed, Node},
+    files,
     progress::Progress,
-    runtime::{ExecOutput, Runtime},
+    runtime::{Exec, ExecOutput, Runtime},
+};
+use mainstay_engine_support::{
+    arg, host_files, last_words, programs,
+    staged::{STILL, Staged, facts_now},
+    summed::{Item, below},
 };
 use mainstay_model::{
-    Error,
+    Error, ErrorCode,
     backup::{Facts, RestoreStep},
     engine::Parameter,
 };
@@ -41,7 +44,7 @@ const TOKEN: &str = "token";
 pub(crate) struct Rke2;
 
 #[async_trait]
-impl Elsewhere for Rke2 {
+impl BackupSource for Rke2 {
     const INFO: Info = Info {
         name: NAME,
         title: "rke2",
@@ -50,7 +53,8 @@ impl Elsewhere for Rke2 {
         install_hint: "no package has it: install Mainstay on a server of the rke2 cluster, which has rke2 in /usr/local/bin or /opt/rke2/bin",
         chunking: Chunking::Fixed(256 * 1024),
         url_scheme: "https",
-        ..USUAL
+        download: "one .tar.zst file with the etcd snapshot and the server token",
+        ..Info::DEFAULT
     };
     const TESTED: &'static str = "Real rke2 was never run. Backups and the steps of a restore were tested with a real etcd behind a stub \
         of rke2's commands, on one server.";
@@ -100,13 +104,17 @@ impl Rke2 {
     fn server_file(&self, node: &Node, name: &str) -> Result<Vec<u8>> {
         let path = Path::new(&setting(&self.parameters(), node, DATA_DIR)).join("server").join(name);
         let hint = "Mainstay must run as root on a server of the cluster, not on an agent";
-        std::fs::read(&path)
+        host_files::read(&path)
             .map_err(|e| Error::invalid("settings.data_dir", format!("{} cannot be read: {e}", path.display())).with_hint(hint))
     }
 
     async fn run(&self, node: &Node, args: &[String]) -> Result<ExecOutput> {
-        let out = node.runtime.exec(tool(node.installed.bin_dir.join(NAME), args, None)).await?;
-        if out.status == 0 { Ok(out) } else { Err(Error::failed("tool_failed", format!("rke2 {} failed: {}", args[0], last_words(&out)))) }
+        let out = node.runtime.exec(Exec { timeout: STILL, ..Exec::new(node.installed.bin_dir.join(NAME), args) }).await?;
+        if out.status == 0 {
+            Ok(out)
+        } else {
+            Err(Error::failed(ErrorCode::ToolFailed, format!("rke2 {} failed: {}", args[0], last_words(&out))))
+        }
     }
 
     async fn etcd_snapshot(&self, node: &Node, verb: &str, more: Vec<String>) -> Result<ExecOutput> {
@@ -118,6 +126,7 @@ impl Rke2 {
     }
 
     /// The snapshot goes through the server's own directory: told another one, the server unlists all snapshots that are not there.
+    #[allow(clippy::disallowed_methods, reason = "no engine's user owns either directory")]
     async fn save(&self, node: &Node, to: &Path) -> Result<()> {
         let ours = format!("mainstay-{}-", node.plan.id).replace('_', "-").to_lowercase();
         let name = format!("{ours}{}", hex::encode(rand::random::<[u8; 4]>()));
@@ -127,7 +136,8 @@ impl Rke2 {
             Err(e) => return saved.and(Err(e)),
         };
         let kept = async {
-            let missing = || Error::failed("snapshot_failed", "rke2 reported a snapshot, but does not list it; its log may say why");
+            let missing =
+                || Error::failed(ErrorCode::SnapshotFailed, "rke2 reported a snapshot, but does not list it; its log may say why");
             let (_, file) = saved.and(files.iter().find(|(listed, _)| listed.starts_with(&name)).ok_or_else(missing))?;
             if tokio::fs::hard_link(file, to).await.is_err() {
                 let reading = |e| Error::from(e).context(format!("copying {}", file.display()));
@@ -161,7 +171,7 @@ fn files_in(table: &str, prefix: &str) -> BTreeMap<String, PathBuf> {
 impl Attached for Rke2 {
     async fn examine(&self, node: &Node) -> Result<()> {
         self.server_file(node, TOKEN)?;
-        if !Path::new(&setting(&self.parameters(), node, DATA_DIR)).join("server/db/etcd").is_dir() {
+        if !host_files::is_dir(Path::new(&setting(&self.parameters(), node, DATA_DIR)).join("server/db/etcd")) {
             return Err(Error::invalid("settings.data_dir", "this server has no etcd of its own; attach the cluster on one that has"));
         }
         self.trouble(node).await.map(drop)
@@ -221,14 +231,17 @@ fn fits(snapshot: &Path, key: &str) -> Result<()> {
     if !is_whole_snapshot(snapshot)? {
         return Err(Error::integrity("the snapshot that rke2 wrote differs from its checksum"));
     }
-    let (mut file, mut window) = (std::fs::File::open(snapshot)?, vec![]);
+    let (mut file, mut window) = (files::open(snapshot)?, vec![]);
     while (&mut file).take(1 << 20).read_to_end(&mut window)? > 0 {
         if window.windows(key.len()).any(|bytes| bytes == key.as_bytes()) {
             return Ok(());
         }
         window.drain(..window.len().saturating_sub(key.len()));
     }
-    Err(Error::failed("wrong_token", "the server token does not open the snapshot; after a rotation of the token, restart rke2-server"))
+    Err(Error::failed(
+        ErrorCode::WrongToken,
+        "the server token does not open the snapshot; after a rotation of the token, restart rke2-server",
+    ))
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ async fn secrets_are_in_no_argument_log_or_readable_file() {
         let node = bed.primary("secrets").await;
         drop(bed.client(&node).await);
         let accounts = &node.plan.accounts;
-        let service = bed.engine.service(&node);
+        let service = bed.engine.server().unwrap().service(&node);
         let said = format!("{:?} {:?}", service.spec.args, service.spec.env);
         let log = std::fs::read_to_string(&service.spec.log_file).unwrap();
         for secret in [&accounts.user.password, &accounts.admin, &accounts.replication] {

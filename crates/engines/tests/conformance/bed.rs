@@ -4,9 +4,9 @@
 use crate::probes::{self, Probe, Session};
 pub use crate::ranges::*;
 use mainstay_drivers::{
-    engine::*,
+    engine::{Isolation, *},
     progress::Progress,
-    runtime::{Exec, InstanceId, InstanceState, Runtime, StopMode},
+    runtime::{Exec, InstanceId, InstanceState, Runtime, Sandbox, StopMode},
     storage::{Place, RepositoryKeys, RepositoryRef, Storage, StorageSpec, Storages},
 };
 use mainstay_model::{
@@ -18,7 +18,6 @@ use mainstay_runtimes::{Options, ProcessRuntime};
 use mainstay_storages::OpenStorages;
 pub use mainstay_testkit::{eventually, missing, reserve_port, saw, skipped};
 use std::{
-    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr},
     os::unix::fs::{PermissionsExt, chown},
     path::{Path, PathBuf},
@@ -119,13 +118,13 @@ impl Bed {
     }
 
     pub fn failover(&self) -> &dyn Failover {
-        self.engine.failover().expect("an engine with replicas hands over")
+        self.engine.abilities().failover.expect("an engine with replicas hands over")
     }
     pub fn backups(&self) -> &dyn Backups {
-        self.engine.backups().expect("an engine is backed up")
+        self.engine.abilities().backups.expect("an engine is backed up")
     }
     pub fn keeper(&self) -> &dyn AccountKeeper {
-        self.engine.accounts().expect("an engine has accounts")
+        self.engine.abilities().accounts.expect("an engine has accounts")
     }
 
     /// The first node of a new cluster. Nothing of it exists yet.
@@ -165,7 +164,11 @@ impl Bed {
         (plan.address, plan.port) = free_address();
         let root = self.dir.path().join("nodes").join(plan.id.as_str());
         let paths = Paths { data: root.join("data"), run: root.join("run"), log: root.join("log"), sockets: self.new_sockets(), root };
-        Node { plan, paths, installed: self.installed.clone(), exposure: Exposure::Served, runtime: self.runtime.clone() }
+        // Every case runs in the sandbox of an installation without root, whose data directory may be below /tmp.
+        let hidden = vec![self.dir.path().into(), "/tmp".into()];
+        let sandbox = Sandbox { hidden, readable: vec![], writable: vec![self.dir.path().join("nodes")] };
+        let isolation = Isolation { sandbox: Some(sandbox), ..Isolation::default() };
+        Node { plan, paths, installed: self.installed.clone(), exposure: Exposure::Served, runtime: self.runtime.clone(), isolation }
     }
 
     pub fn new_sockets(&self) -> PathBuf {
@@ -186,7 +189,7 @@ impl Bed {
 
     pub async fn bootstrap(&self, node: &Node) {
         self.prepare(node).await;
-        self.engine.bootstrap(node).await.unwrap();
+        self.engine.server().unwrap().bootstrap(node).await.unwrap();
         self.run(node, is_ready).await;
         self.keeper().ensure(node).await.unwrap();
     }
@@ -213,7 +216,7 @@ impl Bed {
         if template.exists() {
             return self.copy(&template, &node.paths.data).await;
         }
-        self.engine.bootstrap(node).await.unwrap();
+        self.engine.server().unwrap().bootstrap(node).await.unwrap();
         let staged = tempfile::tempdir_in(cache).unwrap();
         self.copy(&node.paths.data, staged.path()).await;
         // The id of a server of MySQL: by it histories are told apart.
@@ -224,23 +227,14 @@ impl Bed {
 
     async fn copy(&self, from: &Path, to: &Path) {
         let args = vec!["-a".into(), "--reflink=auto".into(), format!("{}/.", from.display()), to.display().to_string()];
-        let exec = Exec {
-            program: "/bin/cp".into(),
-            args,
-            env: BTreeMap::new(),
-            working_dir: "/".into(),
-            user: None,
-            stdin: vec![],
-            timeout: PATIENCE,
-            background: false,
-        };
+        let exec = Exec { timeout: PATIENCE, ..Exec::new("/bin/cp".into(), args) };
         let copied = self.runtime.exec(exec).await.unwrap();
         assert_eq!(copied.status, 0, "{}", copied.stderr);
     }
 
     pub async fn join(&self, node: &Node, primary: &Node) {
         self.prepare(node).await;
-        self.engine.join(node, &upstream(primary), &Progress::default()).await.unwrap();
+        self.engine.replicas().unwrap().join(node, &upstream(primary), &Progress::default()).await.unwrap();
         self.run(node, is_in_step).await;
     }
 
@@ -273,7 +267,7 @@ impl Bed {
         if self.runtime.inspect(instance).await.unwrap().state == InstanceState::Running {
             return;
         }
-        let mut service = self.engine.service(&self.engine.startable(node).await.unwrap());
+        let mut service = self.engine.service_for(node).await.unwrap();
         service.spec.restarts = restarts.unwrap_or(service.spec.restarts);
         self.runtime.put_files(node.installed.user.as_deref(), service.files).await.unwrap();
         self.runtime.ensure(instance, &service.spec).await.unwrap();
@@ -312,7 +306,7 @@ impl Bed {
     pub async fn stop(&self, node: &Node) {
         if self.runtime.inspect(&served(node)).await.unwrap().state == InstanceState::Running {
             // A node is stopped whatever comes of this.
-            let _ = self.engine.stopping(node).await;
+            let _ = self.engine.server().unwrap().stopping(node).await;
         }
         self.runtime.stop(&served(node), StopMode::Graceful).await.unwrap();
     }

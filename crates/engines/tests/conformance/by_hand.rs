@@ -50,7 +50,7 @@ async fn a_person_with_restic_alone_gets_the_data_back() {
             bed,
             dir: bed.dir.path().join("by-hand"),
             port: reserve_port(Ipv4Addr::LOCALHOST),
-            server: bed.engine.service(&node).spec.program,
+            server: bed.engine.server().unwrap().service(&node).spec.program,
             instance: InstanceId("by-hand".into()),
         };
         let (key, dir) = (key.to_str().unwrap(), person.dir.to_str().unwrap());
@@ -121,16 +121,7 @@ impl Person<'_> {
     }
 
     async fn finish(&self, line: &str, program: PathBuf, args: Vec<String>, user: Option<String>, input: Option<File>) {
-        let exec = Exec {
-            program,
-            args,
-            env: self.env(),
-            working_dir: "/".into(),
-            user,
-            stdin: vec![],
-            timeout: Duration::from_secs(60),
-            background: false,
-        };
+        let exec = Exec { env: self.env(), user, timeout: Duration::from_secs(60), ..Exec::new(program, args) };
         let ExecOutput { status, stdout, stderr } = self.bed.runtime.exec_on(exec, Streams { input, output: None }).await.unwrap();
         assert_eq!(status, 0, "{line}: {}{stderr}", String::from_utf8_lossy(&stdout));
     }
@@ -151,6 +142,7 @@ impl Person<'_> {
             offline: false,
             background: false,
             lock_files: vec![],
+            sandbox: None,
         };
         self.bed.runtime.ensure(&self.instance, &spec).await.unwrap();
         let address: IpAddr = Ipv4Addr::LOCALHOST.into();

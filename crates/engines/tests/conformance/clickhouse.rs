@@ -119,7 +119,7 @@ async fn an_isolated_server_is_found_without_root() {
         let node = bed.node("hidden");
         bed.prepare(&node).await;
         let (beside, instance) = (bed.beside(&node, "restored").await, InstanceId(format!("{}.restored", node.plan.id)));
-        let (other, mut service) = (bed.beside(&node, "restore").await, bed.engine.service(&beside));
+        let (other, mut service) = (bed.beside(&node, "restore").await, bed.engine.server().unwrap().service(&beside));
         service.spec.offline = false;
         bed.runtime.put_files(node.installed.user.as_deref(), service.files).await.unwrap();
         let pid = bed.runtime.ensure(&instance, &service.spec).await.unwrap().pid.unwrap();

@@ -17,7 +17,10 @@ async fn tables_that_a_copy_would_lack_fail_backups_and_replicas() {
         assert!(e.message.contains("app.old_kind (MyISAM)") && e.message.ends_with(convert), "{e:?}");
         let replica = bed.sibling(&primary, 2);
         bed.prepare(&replica).await;
-        let e = refused(bed.engine.join(&replica, &upstream(&primary), &Progress::default()).await, "a replica without a table");
+        let e = refused(
+            bed.engine.replicas().unwrap().join(&replica, &upstream(&primary), &Progress::default()).await,
+            "a replica without a table",
+        );
         assert!(e.message.ends_with(convert), "{e:?}");
         assert!(bed.storage.list().await.unwrap().is_empty());
 

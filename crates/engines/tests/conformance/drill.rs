@@ -12,7 +12,7 @@ use std::{net::TcpListener, time::Duration};
 const WITHIN: Duration = Duration::from_secs(20);
 
 async fn ask(bed: &Bed, node: &Node, question: &str) -> mainstay_model::Result<String> {
-    bed.engine.assertion_queries().expect("every engine here can be asked").ask(node, question, WITHIN).await
+    bed.engine.abilities().assertion_queries.expect("every engine here can be asked").ask(node, question, WITHIN).await
 }
 
 /// The same on a served node and on a throw-away one.

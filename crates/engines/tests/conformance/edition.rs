@@ -16,7 +16,7 @@ const QUESTION: &str = "SELECT count(*), count(DISTINCT time_bucket('10 days', a
                         current_setting('timescaledb.telemetry_level') FROM metrics";
 
 async fn is_whole(bed: &Bed, node: &Node) {
-    let answer = bed.engine.assertion_queries().unwrap().ask(node, QUESTION, Duration::from_secs(20)).await;
+    let answer = bed.engine.abilities().assertion_queries.unwrap().ask(node, QUESTION, Duration::from_secs(20)).await;
     assert_eq!(answer.as_deref(), Ok("60\t7\ttrue\toff"));
 }
 
@@ -91,7 +91,9 @@ async fn columnar_tables_come_back_and_can_become_plain() {
         if bed.engine.info().name != "hydra" {
             return;
         }
-        let ask = async |node: &Node, sql| bed.engine.assertion_queries().unwrap().ask(node, sql, Duration::from_secs(20)).await.unwrap();
+        let ask = async |node: &Node, sql| {
+            bed.engine.abilities().assertion_queries.unwrap().ask(node, sql, Duration::from_secs(20)).await.unwrap()
+        };
         let node = bed.primary("visits").await;
         for statement in MADE {
             bed.client(&node).await.run(statement).await.unwrap();

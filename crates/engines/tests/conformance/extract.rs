@@ -124,7 +124,7 @@ impl<'a> Opened<'a> {
     }
 
     fn engine(&self) -> &dyn Extract {
-        self.bed.engine.extract().unwrap()
+        self.bed.engine.abilities().extract.unwrap()
     }
 
     async fn copy(&self, part: &Part) -> Result<Copied> {
@@ -175,7 +175,7 @@ fn part(name: &str, stage: &str) -> Part {
 }
 
 async fn said(bed: &Bed, node: &Node, question: &str) -> String {
-    let asked = bed.engine.assertion_queries().unwrap().ask(node, question, Duration::from_secs(20)).await;
+    let asked = bed.engine.abilities().assertion_queries.unwrap().ask(node, question, Duration::from_secs(20)).await;
     asked.unwrap_or_else(|e| panic!("{question}: {e:?}"))
 }
 
@@ -256,7 +256,7 @@ async fn replaced_if_said(bed: &Bed, node: &Node, snapshot: &str) {
     }
     let opened = Opened::new(bed, node, snapshot, "beside").await;
     let needed = Part { replace: true, ..part("customers", "mainstay_g") };
-    assert_eq!(bed.engine.extract().unwrap().check(node, &Default::default(), &needed).await.unwrap_err().code, "table_needed");
+    assert_eq!(bed.engine.abilities().extract.unwrap().check(node, &Default::default(), &needed).await.unwrap_err().code, "table_needed");
     opened.copy(&needed).await.unwrap();
     assert_eq!(opened.place(&needed, Placing::Publish).await.unwrap_err().code, "table_needed");
     opened.place(&needed, Placing::Withdraw).await.unwrap();
@@ -319,7 +319,7 @@ async fn a_hypertable_comes_as_a_file_with_all_its_rows() {
         assert!(opened.copy(&part("readings", "mainstay_a")).await.unwrap_err().message.contains("--file"));
         opened.close().await;
         let other = bed.primary("other").await;
-        bed.engine.migration().unwrap().load(&other, &file, &Progress::default()).await.unwrap();
+        bed.engine.abilities().migration.unwrap().load(&other, &file, &Progress::default()).await.unwrap();
         is(bed, &other, HELD, &held).await;
         let converted = "SELECT create_hypertable('readings', 'at', migrate_data => true); INSERT INTO readings VALUES (now(), 1)";
         bed.client(&other).await.run(converted).await.unwrap();
@@ -330,7 +330,7 @@ async fn a_hypertable_comes_as_a_file_with_all_its_rows() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_come_back_by_a_pattern() {
     on_newest(async |bed| {
-        if bed.engine.info().url_scheme != "redis" || bed.engine.extract().is_none() {
+        if bed.engine.info().url_scheme != "redis" || bed.engine.abilities().extract.is_none() {
             return;
         }
         let node = bed.primary("cache").await;

@@ -15,7 +15,7 @@ const LONG: Duration = Duration::from_secs(60);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn while_held_nothing_is_written_and_nobody_gets_an_error() {
     on_newest(async |bed| {
-        let Some(consistency) = bed.engine.consistency() else { return };
+        let Some(consistency) = bed.engine.abilities().consistency else { return };
         let primary = bed.primary("held").await;
         let load = Load::on(bed, &primary, 4).await;
         load.more(50).await;
@@ -43,7 +43,7 @@ async fn while_held_nothing_is_written_and_nobody_gets_an_error() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hold_that_nobody_releases_ends_by_itself() {
     on_newest(async |bed| {
-        let Some(consistency) = bed.engine.consistency() else { return };
+        let Some(consistency) = bed.engine.abilities().consistency else { return };
         let primary = bed.primary("forgotten").await;
         let load = Load::on(bed, &primary, 2).await;
         load.more(20).await;
@@ -91,7 +91,7 @@ impl Gate for Way {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_captured_during_a_hold_is_what_was_there_then() {
     on_newest(async |bed| {
-        let Some(consistency) = bed.engine.consistency() else { return };
+        let Some(consistency) = bed.engine.abilities().consistency else { return };
         let primary = bed.primary("met").await;
         let load = Load::on(bed, &primary, 3).await;
         bed.client(&primary).await.fill(8).await.unwrap();

@@ -57,7 +57,7 @@ impl Bed {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_incremental_backup_comes_back_without_the_one_before() {
     on_every_version(async |bed| {
-        let Some(able) = bed.engine.incremental() else { return };
+        let Some(able) = bed.engine.abilities().incremental else { return };
         let primary = bed.primary("next").await;
         bed.client(&primary).await.set_up().await.unwrap();
         bed.client(&primary).await.fill(8).await.unwrap();
@@ -86,7 +86,7 @@ async fn an_incremental_backup_comes_back_without_the_one_before() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_kept_across_a_forgotten_moved_or_promoted_directory() {
     on_newest(async |bed| {
-        let Some(able) = bed.engine.incremental() else { return };
+        let Some(able) = bed.engine.abilities().incremental else { return };
         let primary = bed.primary("moved").await;
         bed.client(&primary).await.set_up().await.unwrap();
         bed.client(&primary).await.write(1).await.unwrap();
@@ -183,7 +183,7 @@ const BETWEEN: &str = "
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_becomes_of_relations_in_between() {
     on_every_version(async |bed| {
-        let Some(able) = bed.engine.incremental().filter(|_| bed.engine.info().url_scheme == "postgresql") else { return };
+        let Some(able) = bed.engine.abilities().incremental.filter(|_| bed.engine.info().url_scheme == "postgresql") else { return };
         let node = bed.primary("awkward").await;
         let client = sql(&node, "postgres").await;
         client.batch_execute(BEFORE).await.unwrap();
@@ -236,7 +236,7 @@ async fn whatever_becomes_of_relations_in_between() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_rewritten_within_the_grain_is_read() {
     on_every_version(async |bed| {
-        let Some(able) = bed.engine.incremental().filter(|_| bed.engine.info().url_scheme == "postgresql") else { return };
+        let Some(able) = bed.engine.abilities().incremental.filter(|_| bed.engine.info().url_scheme == "postgresql") else { return };
         let node = bed.primary("grain").await;
         let client = sql(&node, "postgres").await;
         client.batch_execute("CREATE TABLE t (n int); INSERT INTO t VALUES (1); CHECKPOINT").await.unwrap();

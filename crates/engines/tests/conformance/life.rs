@@ -37,13 +37,13 @@ async fn data_and_roles_outlive_stops_and_crashes() {
         bed.same_numbers(&replica, &primary).await;
 
         // What is complete already is left alone.
-        bed.engine.bootstrap(&primary).await.unwrap();
+        bed.engine.server().unwrap().bootstrap(&primary).await.unwrap();
         bed.stop(&primary).await;
         bed.stop(&primary).await;
-        bed.engine.bootstrap(&primary).await.unwrap();
+        bed.engine.server().unwrap().bootstrap(&primary).await.unwrap();
         bed.run(&primary, is_primary).await;
         bed.stop(&replica).await;
-        bed.engine.join(&replica, &upstream(&primary), &Progress::default()).await.unwrap();
+        bed.engine.replicas().unwrap().join(&replica, &upstream(&primary), &Progress::default()).await.unwrap();
         bed.run(&replica, is_in_step).await;
         assert_eq!((bed.numbers(&primary).await.len(), bed.numbers(&replica).await.len()), (20, 20));
 
@@ -55,7 +55,7 @@ async fn data_and_roles_outlive_stops_and_crashes() {
         tokio::time::sleep(DURABLE_AFTER).await;
         for node in [&primary, &replica] {
             bed.runtime.stop(&served(node), StopMode::Kill).await.unwrap();
-            for file in bed.engine.service(node).spec.lock_files {
+            for file in bed.engine.server().unwrap().service(node).spec.lock_files {
                 assert!(file.is_file(), "a killed server leaves no lock file {}", file.display());
             }
         }
@@ -74,7 +74,7 @@ async fn an_interrupted_beginning_is_begun_again() {
         let primary = bed.node("begun");
         bed.prepare(&primary).await;
         for millis in [1, 40, 200, 600] {
-            let _ = tokio::time::timeout(Duration::from_millis(millis), bed.engine.bootstrap(&primary)).await;
+            let _ = tokio::time::timeout(Duration::from_millis(millis), bed.engine.server().unwrap().bootstrap(&primary)).await;
         }
         bed.bootstrap(&primary).await;
         let mut client = bed.client(&primary).await;
@@ -86,7 +86,7 @@ async fn an_interrupted_beginning_is_begun_again() {
         for millis in [1, 60, 300] {
             bed.prepare(&replica).await;
             let (upstream, progress) = (upstream(&primary), Progress::default());
-            let joining = bed.engine.join(&replica, &upstream, &progress);
+            let joining = bed.engine.replicas().unwrap().join(&replica, &upstream, &progress);
             let _ = tokio::time::timeout(Duration::from_millis(millis), joining).await;
             // As the agent does with a copy that is not known to be whole. What was copying is killed with its
             // caller, and may write for a moment yet.

@@ -5,6 +5,7 @@
 //! Where versions of an engine do not differ, a case runs with the newest one; `make soak` runs all with every version.
 //!
 //! Each case runs the verbs in the order in which the agent and the control plane use them.
+#![allow(clippy::disallowed_methods, reason = "tests own their files")]
 
 mod accounts;
 mod backups;

@@ -37,10 +37,10 @@ async fn derived_data_and_other_databases_do_not_outlast_a_mask() {
         for statement in first.iter().chain(statements) {
             bed.client(&primary).await.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
-        let ask = async || bed.engine.assertion_queries().unwrap().ask(&primary, query, Duration::from_secs(20)).await.unwrap();
+        let ask = async || bed.engine.abilities().assertion_queries.unwrap().ask(&primary, query, Duration::from_secs(20)).await.unwrap();
         assert_eq!(ask().await, "real");
 
-        let notes = bed.engine.scripts().unwrap().mask(&primary, "UPDATE people SET mail = 'hidden'", &[]).await.unwrap();
+        let notes = bed.engine.abilities().scripts.unwrap().mask(&primary, "UPDATE people SET mail = 'hidden'", &[]).await.unwrap();
         assert!(matches!(&notes[..], [only] if only.contains("personal")), "{notes:?}");
         assert_eq!(ask().await, if bed.engine.info().name == "mysql" { "" } else { "hidden" });
         bed.client(&primary).await.run("CREATE DATABASE personal").await.expect("it was deleted");

@@ -31,7 +31,7 @@ struct Move<'a> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_moves_with_every_acknowledged_write() {
     on_newest(async |bed| {
-        let (Some(moving), Some(migration)) = (&bed.probe.moving, bed.engine.migration()) else { return };
+        let (Some(moving), Some(migration)) = (&bed.probe.moving, bed.engine.abilities().migration) else { return };
         let (old, new) = (bed.primary("old").await, bed.primary("new").await);
         let source = Source {
             host: old.plan.address.to_string(),
@@ -68,7 +68,7 @@ impl Move<'_> {
 
     async fn is_all_there(&self) {
         for (question, answer) in self.moving.found {
-            let asked = self.bed.engine.assertion_queries().unwrap().ask(&self.new, question, Duration::from_secs(20)).await;
+            let asked = self.bed.engine.abilities().assertion_queries.unwrap().ask(&self.new, question, Duration::from_secs(20)).await;
             assert_eq!(asked.as_deref(), Ok(*answer), "{question}");
         }
         assert_eq!(self.bed.numbers(&self.new).await, self.bed.numbers(&self.old).await);
@@ -188,6 +188,7 @@ impl Move<'_> {
                     stdin: vec![],
                     timeout: PATIENCE,
                     background: false,
+                    sandbox: None,
                 };
                 let out = self.bed.runtime.exec(exec).await.unwrap();
                 assert_eq!(out.status, 0, "{}", out.stderr);

@@ -59,6 +59,7 @@ async fn tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> ExecOutpu
         stdin: stdin.into(),
         timeout: PATIENCE,
         background: false,
+        sandbox: None,
     };
     node.runtime.exec(exec).await.unwrap()
 }
@@ -88,7 +89,7 @@ pub async fn content(node: &Node) -> String {
 async fn load(bed: &Bed, node: &Node, dump: &[u8]) -> Result<Vec<String>> {
     let file = bed.dir.path().join("dump");
     std::fs::write(&file, dump).unwrap();
-    bed.engine.migration().unwrap().load(node, &file, &Progress::default()).await
+    bed.engine.abilities().migration.unwrap().load(node, &file, &Progress::default()).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -97,7 +98,7 @@ async fn a_dump_loads_as_the_client_loads_it() {
         if !is_of_the_family(bed) {
             return;
         }
-        let (node, migration) = (bed.primary("loaded").await, bed.engine.migration().unwrap());
+        let (node, migration) = (bed.primary("loaded").await, bed.engine.abilities().migration.unwrap());
         client(&node, UNTIDY).await;
         let (plain, bare) = (dump(&node, &["app"]).await, dump(&node, &["--skip-comments", "app"]).await);
         let utf16: Vec<u8> = format!("\u{feff}{UNTIDY}").encode_utf16().flat_map(u16::to_le_bytes).collect();

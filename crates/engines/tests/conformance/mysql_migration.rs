@@ -77,6 +77,7 @@ async fn tool(node: &Node, suffix: &str, args: &[&str], stdin: &[u8]) -> String 
         stdin: stdin.into(),
         timeout: PATIENCE,
         background: false,
+        sandbox: None,
     };
     let out = node.runtime.exec(exec).await.unwrap();
     assert_eq!(out.status, 0, "{}", out.stderr);
@@ -135,7 +136,7 @@ impl<'a> Pair<'a> {
             ca: None,
             max_retained: None,
         };
-        let migration = bed.engine.migration().unwrap();
+        let migration = bed.engine.abilities().migration.unwrap();
         Pair { old, new: bed.primary("new").await, source, migration, live: migration.live().unwrap() }
     }
 
@@ -282,7 +283,7 @@ async fn a_write_that_the_log_lacks_ends_in_no_success() {
 async fn is_not_followed_with_a_partial_log(bed: &Bed, pair: &Pair<'_>) {
     let Pair { old, new, source, migration, .. } = pair;
     bed.stop(old).await;
-    let mut service = bed.engine.service(&bed.engine.startable(old).await.unwrap());
+    let mut service = bed.engine.service_for(old).await.unwrap();
     service.spec.args.extend(["--binlog-ignore-db=app", "--log-slave-updates=OFF"].map(String::from));
     bed.runtime.put_files(old.installed.user.as_deref(), service.files).await.unwrap();
     bed.runtime.ensure(&served(old), &service.spec).await.unwrap();
@@ -301,7 +302,7 @@ async fn extracted_and_exported_tables_are_equal_and_no_id_is_given_twice() {
         if !is_of_the_family(bed) {
             return;
         }
-        let (node, extract) = (untidy(bed, "shop").await, bed.engine.extract().unwrap());
+        let (node, extract) = (untidy(bed, "shop").await, bed.engine.abilities().extract.unwrap());
         let watched = "CREATE TABLE watched (n int); CREATE TABLE seen_by (n int);
             CREATE TRIGGER plus BEFORE INSERT ON watched FOR EACH ROW SET NEW.n = NEW.n + 1;
             CREATE TRIGGER times BEFORE INSERT ON watched FOR EACH ROW SET NEW.n = NEW.n * 10;

@@ -24,18 +24,18 @@ async fn all_kinds_of_things_are_in_a_backup_of_a_replica() {
         let copy = bed.restored("ordinary-copy", &bed.backup(&replica).await.snapshot).await;
         for node in [&primary, &copy] {
             for (question, answer) in ordinary.found {
-                let asked = bed.engine.assertion_queries().unwrap().ask(node, question, Duration::from_secs(20)).await;
+                let asked = bed.engine.abilities().assertion_queries.unwrap().ask(node, question, Duration::from_secs(20)).await;
                 assert_eq!(asked.as_deref(), Ok(*answer), "{}: {question}", node.plan.name);
             }
             for statement in ordinary.known_to_admin {
                 bed.admin(node).await.run(statement).await.unwrap_or_else(|e| panic!("{}: {statement}: {e}", node.plan.name));
             }
         }
-        if let Some(scripts) = bed.engine.scripts() {
+        if let Some(scripts) = bed.engine.abilities().scripts {
             scripts.run(&copy, "CREATE TABLE masked (n int);\nINSERT INTO masked VALUES (7);\n-- done\n").await.unwrap();
             let failed = scripts.run(&copy, "UPDATE masked SET n = 8;\nUPDATE nowhere SET n = 0").await.unwrap_err();
             assert!(failed.code == "script_failed" && failed.message.contains("nowhere"), "{failed:?}");
-            let asked = bed.engine.assertion_queries().unwrap().ask(&copy, "SELECT n FROM masked", Duration::from_secs(20)).await;
+            let asked = bed.engine.abilities().assertion_queries.unwrap().ask(&copy, "SELECT n FROM masked", Duration::from_secs(20)).await;
             assert_eq!(asked.as_deref(), Ok("7"));
         }
     })
@@ -49,6 +49,7 @@ async fn a_tool_that_only_says_that_all_went_well_makes_no_backup() {
         let mut node = bed.primary("lied-to").await;
         let programs = node.installed.bin_dir.parent().unwrap().to_owned();
         let lying = bed.dir.path().join("lying");
+        node.isolation.sandbox.iter_mut().for_each(|sandbox| sandbox.readable.push(lying.clone()));
         let real = programs.join("bin").join(name);
         for statement in bed.probe.ordinary.made {
             bed.client(&node).await.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));

@@ -21,11 +21,11 @@ struct Peers<'a> {
 impl<'a> Peers<'a> {
     /// `None` where the engine has no such clusters, or lacks something that they need.
     async fn deployed(bed: &'a Bed, cluster: &str, count: u32) -> Option<Peers<'a>> {
-        let engine = bed.engine.multi_primary()?;
+        let engine = bed.engine.abilities().multi_primary?;
         let first = alone(bed.node(cluster));
         bed.prepare(&first).await;
-        bed.engine.bootstrap(&first).await.unwrap();
-        if let Err(e) = bed.engine.startable(&first).await {
+        bed.engine.server().unwrap().bootstrap(&first).await.unwrap();
+        if let Err(e) = bed.engine.server().unwrap().startable(&first).await {
             assert_eq!(e.code, "tool_missing", "{e}");
             missing(&format!("several primaries of {} {}: {e}", bed.engine.info().name, bed.installed.version));
             return None;
@@ -45,7 +45,7 @@ impl<'a> Peers<'a> {
     }
 
     async fn begin(&self, node: &Node) {
-        let service = self.engine.begins_alone().unwrap().first_service(&self.bed.engine.startable(node).await.unwrap());
+        let service = self.engine.bootstrap().unwrap().first_service(&self.bed.engine.server().unwrap().startable(node).await.unwrap());
         self.bed.runtime.put_files(node.installed.user.as_deref(), service.files).await.unwrap();
         self.bed.runtime.ensure(&served(node), &service.spec).await.unwrap();
         self.has_started(node).await;
@@ -151,7 +151,7 @@ async fn the_newest_begins_after_a_full_stop(peers: &Peers<'_>) {
         bed.client(node).await.write(n).await.unwrap();
         peers.hold(&peers.nodes[at..], &BTreeSet::from([n])).await;
         bed.stop(node).await;
-        positions.push(peers.engine.begins_alone().unwrap().last_position(node).await.unwrap());
+        positions.push(peers.engine.bootstrap().unwrap().last_position(node).await.unwrap());
     }
     let is_newer = |pair: &[Position]| matches!(pair, [a, b] if a.history == b.history && a.bytes < b.bytes);
     assert!(positions.windows(2).all(is_newer), "{positions:?}");

@@ -64,7 +64,7 @@ async fn run(nodes: Nodes, range: Range, case: impl AsyncFn(&Bed)) {
     let (only, mut applies) = (std::env::var(ONLY).ok(), false);
     for engine in engines() {
         let name = only.as_deref().unwrap_or(engine.info().name);
-        let (info, kind) = (engine.info(), if engine.failover().is_some() { Nodes::Replicate } else { Nodes::Vote });
+        let (info, kind) = (engine.info(), if engine.abilities().failover.is_some() { Nodes::Replicate } else { Nodes::Vote });
         let is_in_range = [Nodes::Any, kind].contains(&nodes) && (range == Range::All || !EDITIONS.contains(&info.name));
         if !is_in_range || engine_of(name) != info.name {
             continue;
@@ -86,7 +86,9 @@ async fn run(nodes: Nodes, range: Range, case: impl AsyncFn(&Bed)) {
 
 /// Attached engines have no server here, and Keycloak's nodes are PostgreSQL's. Tests of the whole product try them.
 pub fn engines() -> impl Iterator<Item = Arc<dyn Engine>> {
-    mainstay_engines::all().into_iter().filter(|engine| engine.attached().is_none() && engine.clients() != Clients::PrimaryOnly)
+    mainstay_engines::all()
+        .into_iter()
+        .filter(|engine| engine.abilities().attached.is_none() && engine.info().clients != Clients::PrimaryOnly)
 }
 
 fn engine_of(name: &str) -> &str {

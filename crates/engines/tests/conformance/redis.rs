@@ -102,7 +102,7 @@ impl Client {
 }
 
 fn migration(bed: &Bed) -> Option<&dyn Migration> {
-    bed.engine.migration().filter(|_| bed.engine.info().url_scheme == "redis")
+    bed.engine.abilities().migration.filter(|_| bed.engine.info().url_scheme == "redis")
 }
 
 fn source(node: &Node) -> Source {
@@ -157,7 +157,7 @@ async fn a_backup_restores_after_the_last_field_of_a_hash_has_expired() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extracted_keys_are_compared_with_the_backup() {
     on_newest(async |bed| {
-        let (Some(_), Some(extract)) = (migration(bed), bed.engine.extract()) else { return };
+        let (Some(_), Some(extract)) = (migration(bed), bed.engine.abilities().extract) else { return };
         let node = bed.primary("keys").await;
         let mut client = Client::of(&node).await;
         client.fill().await;
@@ -328,6 +328,7 @@ async fn a_dump_loads_as_the_server_loads_it_and_an_empty_one_is_refused() {
             stdin: vec![],
             timeout: PATIENCE,
             background: false,
+            sandbox: None,
         };
         load(&bed.runtime.exec(piped).await.unwrap().stdout).await.unwrap();
         assert_eq!(here.seen().await, there.seen().await);

@@ -35,7 +35,7 @@ async fn replicas_join_empty_and_full_and_under_load_and_leave() {
         // Removed as the control plane removes: the node first, then what it left on the primary.
         bed.stop(&second).await;
         for _ in 0..2 {
-            bed.engine.leave(&primary, &upstream(&second)).await.unwrap();
+            bed.engine.replicas().unwrap().leave(&primary, &upstream(&second)).await.unwrap();
         }
         eventually("the primary forgot it", async || bed.look(&primary).await.replicas.len() == 1).await;
         eventually("nothing of it is kept", async || bed.admin(&primary).await.left_behind().await.unwrap().len() == 1).await;
@@ -65,7 +65,7 @@ async fn a_replica_that_is_cut_off_says_so_and_catches_up() {
         bed.same_numbers(&replica, &primary).await;
 
         // A stop that was prepared and then given up.
-        bed.engine.stopping(&primary).await.unwrap();
+        bed.engine.server().unwrap().stopping(&primary).await.unwrap();
         bed.start(&primary).await;
         bed.client(&primary).await.write(50).await.expect("it serves again");
         bed.same_numbers(&replica, &primary).await;

@@ -8,7 +8,7 @@ use mainstay_drivers::{
     storage::{Depth, FileSink, Sink, SnapshotEntry, SnapshotLabel, Source, Stored},
 };
 use mainstay_model::{
-    BackupId, Error, Result, Time,
+    BackupId, Error, ErrorCode, Result, Time,
     backup::{Check, Facts},
 };
 use std::{
@@ -68,7 +68,7 @@ impl Bed {
     pub async fn fetch(&self, beside: &Node, snapshot: &str) -> Result<Facts> {
         let (_, facts) = self.storage.facts(snapshot).await?;
         let (engine, user) = (self.engine.clone(), self.installed.user.clone());
-        let place = Box::new(move |captured: &Path| engine.backups()?.restored_path(captured));
+        let place = Box::new(move |captured: &Path| engine.abilities().backups?.restored_path(captured));
         let sink = Arc::new(Plain { root: beside.paths.data.clone(), user, place });
         self.storage.get(snapshot, sink, &Progress::default()).await?;
         Ok(facts)
@@ -97,7 +97,7 @@ impl Bed {
     async fn check_running(&self, beside: &Node, instance: &InstanceId, facts: &Facts, node: &Node) -> Result<Vec<Check>> {
         let listened = TcpStream::connect((node.plan.address, node.plan.port)).is_ok();
         self.launch(beside, instance, Some(0)).await;
-        self.try_wait(beside, instance, is_ready).await.map_err(|e| Error::failed("start_failed", e))?;
+        self.try_wait(beside, instance, is_ready).await.map_err(|e| Error::failed(ErrorCode::StartFailed, e))?;
         if !listened {
             assert!(TcpStream::connect((node.plan.address, node.plan.port)).is_err(), "an isolated instance can be reached");
         }

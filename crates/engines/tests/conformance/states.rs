@@ -11,7 +11,7 @@ async fn a_probe_tells_every_state_apart() {
     on_newest(async |bed| {
         let node = bed.node("states");
         bed.prepare(&node).await;
-        bed.engine.bootstrap(&node).await.unwrap();
+        bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
         assert_nothing_good(&bed.look(&node).await, EngineState::Stopped);
         comes_up(bed, &node).await;
         bed.keeper().ensure(&node).await.unwrap();
@@ -42,7 +42,7 @@ async fn comes_up(bed: &Bed, node: &Node) {
             break;
         }
         assert_nothing_good(&seen, EngineState::Starting);
-        assert!(begun.elapsed() < bed.engine.service(node).ready_within, "{seen:?}");
+        assert!(begun.elapsed() < bed.engine.server().unwrap().service(node).ready_within, "{seen:?}");
     }
     bed.engine.started(node).await.unwrap();
 }

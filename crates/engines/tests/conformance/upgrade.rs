@@ -22,7 +22,7 @@ impl Bed {
     pub async fn upgrade_beside(&self, node: &Node, to: &Installed) -> mainstay_model::Result<Vec<Check>> {
         let beside = self.with(&self.beside(node, "upgraded").await, to);
         std::fs::remove_dir(&beside.paths.data).unwrap();
-        let (upgrades, progress) = (self.engine.upgrades().unwrap(), Progress::default());
+        let (upgrades, progress) = (self.engine.abilities().upgrades.unwrap(), Progress::default());
         upgrades.convert(node, &beside, &progress).await?;
         let instance = InstanceId(format!("{}.upgraded", node.plan.id));
         self.launch(&beside, &instance, Some(0)).await;
@@ -39,9 +39,9 @@ async fn data_go_to_a_newer_version_and_stay_with_the_old_one() {
     everywhere(async |bed| {
         let is_upgrade = |to: &&Installed| {
             let from = &bed.installed.version;
-            order(from, &to.version) == Ordering::Less && !bed.engine.serves_data_of(from, &to.version)
+            order(from, &to.version) == Ordering::Less && !bed.engine.info().serves_data_of(from, &to.version)
         };
-        for to in bed.versions.iter().filter(is_upgrade).filter(|_| bed.engine.upgrades().is_some()) {
+        for to in bed.versions.iter().filter(is_upgrade).filter(|_| bed.engine.abilities().upgrades.is_some()) {
             eprintln!("to {}", to.version);
             let node = bed.primary("upgraded").await;
             bed.client(&node).await.set_up().await.unwrap();
@@ -50,7 +50,7 @@ async fn data_go_to_a_newer_version_and_stay_with_the_old_one() {
             }
             let history = bed.look(&node).await.position.unwrap().history;
             let next = bed.with(&node, to);
-            assert_eq!(bed.engine.upgrades().unwrap().obstacles(&node, &next).await.unwrap(), [""; 0]);
+            assert_eq!(bed.engine.abilities().upgrades.unwrap().obstacles(&node, &next).await.unwrap(), [""; 0]);
             bed.stop(&node).await;
             let checks = bed.upgrade_beside(&node, to).await.unwrap();
             assert!(!checks.is_empty() && checks.iter().all(|c| c.ok), "{checks:?}");

@@ -62,7 +62,7 @@ async fn a_node_says_what_it_is_and_never_starts_empty() {
         assert_eq!(bed.look(&node).await.state, EngineState::Stopped);
         std::fs::remove_dir_all(&node.paths.data).unwrap();
         bed.prepare(&node).await;
-        assert_eq!(refused(bed.engine.startable(&node).await, "a start without data").code, "data_lost");
+        assert_eq!(refused(bed.engine.server().unwrap().startable(&node).await, "a start without data").code, "data_lost");
     })
     .await;
 }

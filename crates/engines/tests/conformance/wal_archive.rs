@@ -28,7 +28,7 @@ fn keeper(node: &Node) -> InstanceId {
 async fn keep(bed: &Bed, segments: &dyn WalArchive, node: &Node, spool: &Path, fresh: bool) {
     if let Some(keeper_of) = segments.keep(node, spool, fresh).await.unwrap() {
         bed.runtime.put_files(bed.installed.user.as_deref(), keeper_of.files).await.unwrap();
-        bed.runtime.ensure(&keeper(node), &keeper_of.spec).await.unwrap();
+        bed.runtime.ensure(&keeper(node), &keeper_of.spec.with_access(spool)).await.unwrap();
     }
 }
 
@@ -114,7 +114,7 @@ async fn recovered(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_moment_is_replayed_and_nothing_after_it() {
     on_every_version(async |bed| {
-        let Some(segments) = bed.engine.wal_archive() else { return };
+        let Some(segments) = bed.engine.abilities().wal_archive else { return };
         let node = bed.primary("shop").await;
         let spool = node.paths.root.join("spool");
         bed.own_dir(&spool).await;
@@ -179,7 +179,7 @@ async fn kept_pair(bed: &Bed, segments: &dyn WalArchive, spool: &Path) -> (Node,
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promotion_does_not_interrupt_the_log() {
     on_newest(async |bed| {
-        let Some(segments) = bed.engine.wal_archive() else { return };
+        let Some(segments) = bed.engine.abilities().wal_archive else { return };
         let spool = bed.dir.path().join("spool");
         let (old, new, snapshot) = kept_pair(bed, segments, &spool).await;
         reached(segments, &old, &spool, now()).await;
@@ -202,7 +202,7 @@ async fn a_promotion_does_not_interrupt_the_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_moment_between_two_promotions_is_replayed() {
     on_newest(async |bed| {
-        let Some(segments) = bed.engine.wal_archive().filter(|_| bed.engine.info().name == "mysql") else { return };
+        let Some(segments) = bed.engine.abilities().wal_archive.filter(|_| bed.engine.info().name == "mysql") else { return };
         let spool = bed.dir.path().join("spool");
         let (old, new, _) = kept_pair(bed, segments, &spool).await;
         reached(segments, &old, &spool, now()).await;
@@ -230,7 +230,7 @@ async fn a_moment_between_two_promotions_is_replayed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_histories_are_never_mixed() {
     on_newest(async |bed| {
-        let Some(segments) = bed.engine.wal_archive() else { return };
+        let Some(segments) = bed.engine.abilities().wal_archive else { return };
         let spool = bed.dir.path().join("spool");
         let (old, new, snapshot) = kept_pair(bed, segments, &spool).await;
         bed.failover().promote(&new, &[upstream(&old)]).await.unwrap();

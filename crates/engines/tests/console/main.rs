@@ -1,4 +1,5 @@
 //! Consoles against the real servers: what they say, how they are interrupted, and what they cannot reach.
+#![allow(clippy::disallowed_methods, reason = "tests own their files")]
 
 mod mysql_family;
 mod postgres;
@@ -86,7 +87,7 @@ impl Bed {
             peers: None,
             endpoint: None,
             accounts: Accounts {
-                user: self.engine.accounts().unwrap().credentials_for(&name, Secret::new("pä'ss:w\\ord")),
+                user: self.engine.abilities().accounts.unwrap().credentials_for(&name, Secret::new("pä'ss:w\\ord")),
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl-secret"),
             },
@@ -97,11 +98,18 @@ impl Bed {
         for dir in [&root, &paths.run, &paths.log, &paths.sockets] {
             self.runtime.put_dir(self.installed.user.as_deref(), dir, 0o700).await.unwrap();
         }
-        Node { plan, paths, installed: self.installed.clone(), exposure: Exposure::Served, runtime: self.runtime.clone() }
+        Node {
+            plan,
+            paths,
+            installed: self.installed.clone(),
+            exposure: Exposure::Served,
+            runtime: self.runtime.clone(),
+            isolation: Default::default(),
+        }
     }
 
     async fn start(&self, node: &Node) {
-        let service = self.engine.service(&self.engine.startable(node).await.unwrap());
+        let service = self.engine.service_for(node).await.unwrap();
         self.runtime.put_files(node.installed.user.as_deref(), service.files.clone()).await.unwrap();
         self.runtime.ensure(&InstanceId(node.plan.id.to_string()), &service.spec).await.unwrap();
         eventually("the node is ready", async || {
@@ -118,22 +126,22 @@ impl Bed {
 
     pub async fn primary(&self, cluster: &str) -> Node {
         let node = self.node(cluster, 1).await;
-        self.engine.bootstrap(&node).await.unwrap();
+        self.engine.server().unwrap().bootstrap(&node).await.unwrap();
         self.start(&node).await;
-        self.engine.accounts().unwrap().ensure(&node).await.unwrap();
+        self.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
         node
     }
 
     pub async fn replica(&self, of: &Node) -> Node {
         let node = self.node(of.plan.cluster_name.as_str(), 2).await;
         let upstream = Upstream { node: of.plan.id.clone(), name: of.plan.name.clone(), address: of.plan.address, port: of.plan.port };
-        self.engine.join(&node, &upstream, &Progress::default()).await.unwrap();
+        self.engine.replicas().unwrap().join(&node, &upstream, &Progress::default()).await.unwrap();
         self.start(&node).await;
         node
     }
 
     pub async fn open(&self, node: &Node) -> Talk {
-        Talk(self.engine.console().unwrap().open(node).await.unwrap())
+        Talk(self.engine.abilities().console.unwrap().open(node).await.unwrap())
     }
 }
 
@@ -250,6 +258,6 @@ pub async fn ends_with_its_server(bed: &Bed, node: &Node, mut talk: Talk) {
         }
     });
     assert_eq!(end.await.expect("it is noticed").kind, Kind::Unavailable);
-    let opened = bed.engine.console().unwrap().open(node).await;
+    let opened = bed.engine.abilities().console.unwrap().open(node).await;
     assert_eq!(opened.err().expect("nobody is there").kind, Kind::Unavailable);
 }

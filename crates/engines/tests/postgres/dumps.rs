@@ -58,6 +58,7 @@ pub async fn tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> Vec<u
         stdin: stdin.to_vec(),
         timeout: Duration::from_secs(60),
         background: false,
+        sandbox: None,
     };
     let out = node.runtime.exec(exec).await.unwrap();
     assert_eq!(out.status, 0, "{name} {args:?}: {}", out.stderr);
@@ -84,7 +85,7 @@ impl Loading {
     async fn load(&self, dump: &[u8]) -> mainstay_model::Result<Vec<String>> {
         let file = self.bed.dir.path().join("dump");
         std::fs::write(&file, dump).unwrap();
-        self.bed.engine.migration().unwrap().load(&self.node, &file, &Progress::default()).await
+        self.bed.engine.abilities().migration.unwrap().load(&self.node, &file, &Progress::default()).await
     }
 
     /// Loads the dump, which has to give what `database` has. The reply is the notes.
@@ -123,7 +124,7 @@ async fn every_form_of_pg_dump_gives_the_database_that_was_dumped() {
     let plain = dump(&[]).await;
     let notes = loading.gives(&packed(&plain), "old").await;
     assert!(notes.contains("more statements (roles, owners and privileges are not copied"), "{notes}");
-    let arrived = loading.bed.engine.migration().unwrap().count(node).await.unwrap();
+    let arrived = loading.bed.engine.abilities().migration.unwrap().count(node).await.unwrap();
     assert_eq!((arrived.tables, arrived.rows), (4, Some(114)));
     let split = [dump(&["--schema-only", "--no-blobs"]).await, dump(&["--data-only", "--disable-triggers", "--inserts"]).await].concat();
     loading.load(&split).await.unwrap();
@@ -204,6 +205,6 @@ async fn what_is_not_loaded_is_refused_with_the_way_out() {
         let refused = loading.load(&dump).await.expect_err(said);
         assert!(refused.message.contains(said), "{said}: {refused:?}");
     }
-    loading.bed.engine.migration().unwrap().empty(&loading.node).await.unwrap();
+    loading.bed.engine.abilities().migration.unwrap().empty(&loading.node).await.unwrap();
     assert_eq!(count(&loading.node, "pg_tables WHERE schemaname = 'public'").await, 0);
 }

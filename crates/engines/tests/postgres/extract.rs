@@ -49,10 +49,10 @@ impl Pair {
     async fn new() -> Pair {
         let bed = Bed::new().await;
         let (target, mut source) = (bed.primary("shop").await, bed.node("shop", 2).await);
-        bed.engine.bootstrap(&source).await.unwrap();
+        bed.engine.server().unwrap().bootstrap(&source).await.unwrap();
         bed.start(&source).await;
         for node in [&source, &target] {
-            bed.engine.accounts().unwrap().ensure(node).await.unwrap();
+            bed.engine.abilities().accounts.unwrap().ensure(node).await.unwrap();
             client(node).await.batch_execute(SHOP).await.unwrap();
         }
         bed.stop(&source).await;
@@ -66,7 +66,7 @@ impl Pair {
     }
 
     async fn extract(&self, part: Part) -> mainstay_model::Result<Copied> {
-        let engine = self.bed.engine.extract().unwrap();
+        let engine = self.bed.engine.abilities().extract.unwrap();
         let copied = engine.copy(&self.source, &self.target, &part, &Progress::default()).await?;
         for placing in [Placing::Publish, Placing::Publish, Placing::Finish] {
             engine.place(&self.target, &part, placing).await?;
@@ -131,7 +131,7 @@ async fn what_does_not_come_back_is_listed_or_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn files_and_whole_databases_have_all_rows() {
     let pair = Pair::new().await;
-    let (engine, file) = (pair.bed.engine.extract().unwrap(), pair.bed.dir.path().join("file"));
+    let (engine, file) = (pair.bed.engine.abilities().extract.unwrap(), pair.bed.dir.path().join("file"));
     let export = async |name| engine.export(&pair.source, name, ExportFormat::Sql, std::fs::File::create(&file).unwrap()).await;
     assert_eq!(export("carts").await.unwrap_err().code, "no_rows");
     pair.run("DROP TABLE animals, events CASCADE").await;

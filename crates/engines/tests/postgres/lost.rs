@@ -23,7 +23,7 @@ async fn lost(bed: &Bed) -> (Node, Node) {
 }
 
 async fn promoted(bed: &Bed, node: &Node) -> i64 {
-    bed.engine.failover().unwrap().promote(node, &[]).await.unwrap();
+    bed.engine.abilities().failover.unwrap().promote(node, &[]).await.unwrap();
     let rows = count(node, "w").await;
     // What it was given is whole on its disk: it recovers from there after an immediate shutdown.
     let pid = std::fs::read_to_string(node.paths.data.join("postmaster.pid")).unwrap();
@@ -41,7 +41,7 @@ async fn a_replica_is_given_all_that_was_acknowledged() {
     let (old, new) = lost(&bed).await;
     std::fs::remove_dir_all(old.paths.data.join("global")).unwrap();
     for _ in 0..2 {
-        let taken = bed.engine.failover().unwrap().take_log(&new, &old.paths.data).await.unwrap();
+        let taken = bed.engine.abilities().failover.unwrap().take_log(&new, &old.paths.data).await.unwrap();
         assert_eq!(taken, Some(LogTaken { unreadable: 0 }));
     }
     assert_eq!(promoted(&bed, &new).await, 400_001);
@@ -56,7 +56,7 @@ async fn a_damaged_record_ends_it_with_the_number_of_bytes_after_it() {
     let segment = old.paths.data.join(format!("pg_wal/00000001{:08X}{:08X}", at >> 32, at >> 24 & 0xff));
     let file = std::fs::File::options().write(true).open(segment).unwrap();
     file.write_all_at(&[7; 8192], at & 0xff_ffff).unwrap();
-    let taken = bed.engine.failover().unwrap().take_log(&new, &old.paths.data).await.unwrap().unwrap();
+    let taken = bed.engine.abilities().failover.unwrap().take_log(&new, &old.paths.data).await.unwrap().unwrap();
     assert!(taken.unreadable > 1 << 20, "{taken:?}");
     // The insert that was cut short never happened.
     assert_eq!(promoted(&bed, &new).await, 0);

@@ -82,9 +82,9 @@ pub async fn newest(bed: &Bed, engine: &str, cluster: &str) -> Option<Node> {
     let found = mainstay_engines::by_name(engine).unwrap().discover(bed.runtime.as_ref(), &unpacked).await;
     let mut node = Node { installed: found.into_iter().max_by_key(|installed| installed.version.clone())?, ..bed.node(cluster, 1).await };
     (node.plan.engine, node.plan.version) = (engine.into(), node.installed.version.clone());
-    bed.engine.bootstrap(&node).await.unwrap();
+    bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
     bed.start(&node).await;
-    bed.engine.accounts().unwrap().ensure(&node).await.unwrap();
+    bed.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
     Some(node)
 }
 
@@ -108,6 +108,7 @@ async fn dumped(node: &Node, tools: &Node) -> Vec<String> {
         stdin: vec![],
         timeout: Duration::from_secs(60),
         background: false,
+        sandbox: None,
     };
     let out = tools.runtime.exec(exec).await.unwrap();
     assert_eq!(out.status, 0, "{}", out.stderr);
@@ -129,7 +130,7 @@ async fn pair(bed: &Bed) -> (Node, Node, &dyn Migration) {
     admin(&old).await.batch_execute("ALTER ROLE old BYPASSRLS").await.unwrap();
     client(&old).await.batch_execute(SHOP).await.unwrap();
     admin_in(&old, "old").await.batch_execute(OTHER_METHOD).await.unwrap();
-    (old, new, bed.engine.migration().unwrap())
+    (old, new, bed.engine.abilities().migration.unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]

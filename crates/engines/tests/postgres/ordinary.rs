@@ -9,14 +9,14 @@ use tokio_postgres::error::SqlState;
 impl Bed {
     /// A backup, laid out as the data of a node that nobody needs.
     async fn captured(&self, node: &Node, name: &str) -> Facts {
-        let source = self.engine.backups().unwrap().capture(node, &Progress::default()).await.unwrap();
+        let source = self.engine.abilities().backups.unwrap().capture(node, &Progress::default()).await.unwrap();
         let into = self.dir.path().join(name);
         std::fs::create_dir_all(&into).unwrap();
         self.store(source, &into).await.unwrap()
     }
 
     async fn hold_and_release(&self, node: &Node) {
-        let mut held = self.engine.consistency().unwrap().hold(node, Duration::from_secs(20)).await.unwrap();
+        let mut held = self.engine.abilities().consistency.unwrap().hold(node, Duration::from_secs(20)).await.unwrap();
         held.confirm().await.unwrap();
         held.release().await.unwrap();
     }
@@ -62,7 +62,7 @@ async fn what_owners_keep_with_a_database_or_a_role_reaches_no_session_of_ours()
         assert_eq!(facts.exact["tables.source"], 3, "{facts:?}");
     }
     bed.hold_and_release(&node).await;
-    bed.engine.accounts().unwrap().ensure(&node).await.unwrap();
+    bed.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
     assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
     bed.replica(&node, 3).await;
     let log = std::fs::read_to_string(node.paths.log.join("postgresql.log")).unwrap();
@@ -104,9 +104,9 @@ async fn names_that_are_no_utf8_are_shown_escaped_and_stop_nothing() {
     let _in_old = user_in(&node, "old").await;
     let _in_west = user_in(&node, "west").await;
     bed.hold_and_release(&node).await;
-    bed.engine.accounts().unwrap().ensure(&node).await.unwrap();
+    bed.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
 
-    let backups = bed.engine.backups().unwrap();
+    let backups = bed.engine.abilities().backups.unwrap();
     let mut target = bed.node("target", 1).await;
     target.exposure = Exposure::Isolated;
     let facts = bed.store(backups.capture(&node, &Progress::default()).await.unwrap(), &target.paths.data).await.unwrap();
@@ -122,9 +122,9 @@ async fn an_application_that_holds_every_connection_stops_neither_backup_nor_hol
     let bed = Bed::new().await;
     let mut node = bed.node("full", 1).await;
     node.plan.settings.insert("max_connections".into(), "20".into());
-    bed.engine.bootstrap(&node).await.unwrap();
+    bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
     bed.start(&node).await;
-    bed.engine.accounts().unwrap().ensure(&node).await.unwrap();
+    bed.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
     for n in 1..=6 {
         client(&node).await.batch_execute(&format!("CREATE DATABASE d{n}")).await.unwrap();
     }
@@ -143,7 +143,7 @@ async fn an_application_that_holds_every_connection_stops_neither_backup_nor_hol
 
     // While it is held nobody enters a database that was left out, and nobody who waits gets an error.
     pool.truncate(6);
-    let held = bed.engine.consistency().unwrap().hold(&node, Duration::from_secs(20)).await.unwrap();
+    let held = bed.engine.abilities().consistency.unwrap().hold(&node, Duration::from_secs(20)).await.unwrap();
     let entering = user_in(&node, "d3");
     tokio::pin!(entering);
     assert!(tokio::time::timeout(Duration::from_millis(500), &mut entering).await.is_err(), "it waits");
@@ -157,9 +157,9 @@ async fn unlogged_tables_outlive_a_planned_stop_and_are_named_where_they_do_not(
     let node = filled(&bed).await;
     client(&node).await.batch_execute("CREATE UNLOGGED TABLE empty (n int)").await.unwrap();
     let replica = bed.replica(&node, 2).await;
-    bed.engine.stopping(&node).await.unwrap();
+    bed.engine.server().unwrap().stopping(&node).await.unwrap();
     let name_of = |tables: &[UnloggedTable]| tables.iter().map(|t| t.name.clone()).collect::<Vec<_>>();
-    let live = bed.engine.unlogged(&node).await.unwrap();
+    let live = bed.engine.abilities().failover.unwrap().unlogged(&node).await.unwrap();
     assert_eq!(name_of(&live), ["source.public.u"]);
     assert!(live[0].bytes >= 5 * 8192, "{live:?}");
     for from in [&node, &replica] {
@@ -177,7 +177,7 @@ async fn accounts_are_put_back_whole_and_nothing_is_taken_from_anybody() {
     let locked = "ALTER ROLE mended NOLOGIN CONNECTION LIMIT 0 VALID UNTIL '2020-01-01'";
     admin(&node).await.batch_execute(locked).await.unwrap();
     admin(&node).await.batch_execute("ALTER ROLE mainstay_replication CONNECTION LIMIT 0 VALID UNTIL '2020-01-01'").await.unwrap();
-    let keeper = bed.engine.accounts().unwrap();
+    let keeper = bed.engine.abilities().accounts.unwrap();
     keeper.ensure(&node).await.unwrap();
     let given = "CREATE ROLE team NOLOGIN; GRANT team TO mended; ALTER DATABASE mended OWNER TO team";
     client(&node).await.batch_execute(given).await.unwrap();
@@ -238,7 +238,7 @@ async fn a_dump_that_runs_for_hours_holds_up_no_hold() {
 async fn a_script_changes_every_row_or_fails() {
     let bed = Bed::new().await;
     let node = bed.primary("masked").await;
-    let (user, scripts) = (client(&node).await, bed.engine.scripts().unwrap());
+    let (user, scripts) = (client(&node).await, bed.engine.abilities().scripts.unwrap());
     user.batch_execute("CREATE TABLE people (name text); INSERT INTO people VALUES ('Ada'), ('Bob')").await.unwrap();
     scripts.run(&node, "BEGIN; UPDATE people SET name = 'x'").await.unwrap();
     assert_eq!(count(&node, "people WHERE name = 'x'").await, 2, "a transaction that was left open counts");

@@ -6,7 +6,7 @@ use super::*;
 async fn changed_collations_are_noticed_until_their_indexes_are_rebuilt() {
     let bed = Bed::new().await;
     let node = bed.primary("sorted").await;
-    let (user, admin, upkeep) = (client(&node).await, admin_in(&node, "sorted").await, bed.engine.upkeep().unwrap());
+    let (user, admin, upkeep) = (client(&node).await, admin_in(&node, "sorted").await, bed.engine.abilities().upkeep.unwrap());
     user.batch_execute(
         "CREATE TABLE words (word text PRIMARY KEY, german text COLLATE \"de-x-icu\", bytes text COLLATE \"C\", n int);
          CREATE INDEX ON words (german); CREATE INDEX ON words (bytes); CREATE INDEX ON words (n); INSERT INTO words VALUES ('a')",
@@ -54,7 +54,7 @@ async fn roles_that_an_earlier_upgrade_took_away_are_given_back() {
     user.batch_execute(manage).await.unwrap_err();
 
     for _ in 0..2 {
-        bed.engine.upkeep().unwrap().repair(&node).await.unwrap();
+        bed.engine.abilities().upkeep.unwrap().repair(&node).await.unwrap();
     }
     assert_eq!(count(&node, "pg_auth_members WHERE member = 'analyst'::regrole").await, 2);
     user.batch_execute(manage).await.unwrap();
@@ -89,7 +89,7 @@ async fn a_mask_leaves_no_original_value_and_no_original_login() {
     assert!(shown().await.contains("real"));
 
     let script = "UPDATE people SET mail = 'hidden'; DELETE FROM secrets; ALTER ROLE tester LOGIN PASSWORD 'staging'";
-    let notes = bed.engine.scripts().unwrap().mask(&node, script, &["postcodes".into()]).await.unwrap().join("\n");
+    let notes = bed.engine.abilities().scripts.unwrap().mask(&node, script, &["postcodes".into()]).await.unwrap().join("\n");
     let now = shown().await;
     assert!(!now.contains("real") && now.contains("hidden"), "{now}");
     assert_eq!((count(&node, "first WHERE later = 'hidden'").await, count(&node, "broken").await), (1, -1));

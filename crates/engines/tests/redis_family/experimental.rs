@@ -17,7 +17,7 @@ async fn dragonfly() -> Bed {
 async fn dragonfly_is_reached_without_a_port() {
     let bed = dragonfly().await;
     let node = Node { exposure: Exposure::Isolated, ..bed.node("alone", 1) };
-    bed.engine.bootstrap(&node).await.unwrap();
+    bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
     bed.start(&node).await;
     let checks = bed.backups().check(&node, &Facts::default()).await.unwrap();
     assert!(!checks.is_empty() && failed(&checks).is_empty(), "{checks:?}");
@@ -49,13 +49,13 @@ async fn dragonfly_has_no_more_threads_than_its_memory_allows() {
     let bed = dragonfly().await;
     let mut node = bed.node("small", 1);
     node.plan.settings.insert("maxmemory".into(), "100MB".into());
-    assert!(bed.engine.bootstrap(&node).await.unwrap_err().message.contains("at least 256MB"));
+    assert!(bed.engine.server().unwrap().bootstrap(&node).await.unwrap_err().message.contains("at least 256MB"));
     node.plan.settings.insert("maxmemory".into(), "300MB".into());
-    bed.engine.bootstrap(&node).await.unwrap();
+    bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
     bed.start(&node).await;
     std::fs::write(node.paths.data.join("role.flags"), "--proactor_threads=4\n").unwrap();
     assert!(bed.engine.configure(&node).await.unwrap_err().message.contains("at least 1GB"));
-    assert!(bed.engine.startable(&node).await.is_err_and(|e| e.message.contains("at least 1GB")));
+    assert!(bed.engine.server().unwrap().startable(&node).await.is_err_and(|e| e.message.contains("at least 1GB")));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -31,9 +31,9 @@ async fn a_server_whose_clients_hold_every_connection_says_so() {
     for bed in beds().await {
         let mut node = bed.node("full", 1);
         node.plan.settings.insert("maxclients".into(), "100".into());
-        bed.engine.bootstrap(&node).await.unwrap();
+        bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
         bed.start(&node).await;
-        bed.engine.accounts().unwrap().ensure(&node).await.unwrap();
+        bed.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
         let mut pool = vec![];
         while let Ok(link) = login(&node, "default", node.plan.accounts.user.password.reveal()).await {
             pool.push(link);

@@ -47,7 +47,8 @@ pub enum Verb {
     /// Restart all nodes of a cluster, one at a time; a replica may become the primary
     #[command(after_help = "\
 The primary restarts last. Before that, a replica is promoted if possible. In multi-primary mode, clients are
-sent to another node before their node restarts.
+sent to another node before their node restarts. A cluster that runs as the user of its engine's package gets a
+system user of its own.
 
 Example:
   mainstay cluster restart shop")]
@@ -289,13 +290,13 @@ pub struct FirstSchedule {
 }
 
 fn engine_help() -> String {
-    let names: Vec<&str> = mainstay_engines::all().iter().filter(|e| e.attached().is_none()).map(|e| e.info().name).collect();
+    let names: Vec<&str> = mainstay_engines::all().iter().filter(|e| e.abilities().attached.is_none()).map(|e| e.info().name).collect();
     format!("Database engine: {}; `mainstay engine list` shows which are installed", names.join(", "))
 }
 
 fn create_help() -> String {
     let engines = mainstay_engines::all();
-    let notes = engines.iter().filter_map(|e| Some((e.info().title, e.multi_primary()?.notes())));
+    let notes = engines.iter().filter_map(|e| Some((e.info().title, e.abilities().multi_primary?.notes())));
     let notes: String = notes.map(|(title, notes)| format!("Mode multi-primary with {title}:\n  {}\n\n", notes.join("\n  "))).collect();
     format!("Nodes can also be added later with `mainstay node add`.\n\n{notes}{CREATE_EXAMPLES}")
 }

@@ -149,7 +149,7 @@ pub struct Run {
     /// Data directory [default: $XDG_DATA_HOME/mainstay, or /var/lib/mainstay for root]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// System user that runs the databases if the agent runs as root [default: the user created by the engine's package]
+    /// One system user that runs all databases if the agent runs as root [default: a new user for each cluster]
     #[arg(long, value_name = "USER")]
     pub engine_user: Option<String>,
     /// Additional directory with unpacked engine packages; may be repeated

@@ -50,7 +50,7 @@ pub struct Up {
     pub endpoint_address: Option<IpAddr>,
     /// DNS name for the endpoints of all hosts, such as db.example.com; it is used in all URLs and certificates
     ///
-    /// Point it at the floating address or at a load balancer.
+    /// Needs --endpoint-address, and is not used for a loopback address. Point it at the floating address or at a load balancer.
     #[arg(long, value_name = "NAME", requires = "endpoint_address")]
     pub endpoint_name: Option<String>,
     /// IP address that moves between the hosts, for example with keepalived; the endpoints of all hosts listen on it too
@@ -70,7 +70,7 @@ pub struct Up {
     pub store_file: Option<PathBuf>,
     #[command(flatten)]
     pub etcd: EtcdFlags,
-    /// System user that runs the databases if Mainstay runs as root [default: the user created by the engine's package]
+    /// One system user that runs all databases if Mainstay runs as root [default: a new user for each cluster]
     #[arg(long, value_name = "USER")]
     pub engine_user: Option<String>,
     /// Additional directory with unpacked engine packages; may be repeated

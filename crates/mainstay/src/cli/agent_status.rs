@@ -7,7 +7,10 @@ use crate::{
     output::{self, Show, grid, or_dash, word},
     process::{data_dir, member},
 };
-use mainstay_model::node::{EngineState, NodeRole};
+use mainstay_model::{
+    ErrorCode,
+    node::{EngineState, NodeRole},
+};
 use mainstay_rpc::verbs::{HostReport, LocalStatus, ReportedNode, ReportedPrimary};
 use std::{path::PathBuf, time::Duration};
 
@@ -29,7 +32,7 @@ pub async fn run(common: &Common) -> Outcome {
     let agent = mainstay_rpc::Agent::on_socket(data_dir::socket(&data_dir::resolve(&dir(common))?, "agent.sock")?)?;
     let report = tokio::time::timeout(TIMEOUT, agent.look(&LocalStatus {})).await.ok().and_then(Result::ok).ok_or_else(|| {
         let why = "the agent of this host does not answer; start it with `mainstay agent run`, or run this as the user that runs it";
-        Failure::from(mainstay_model::Error::unavailable("agent_unreachable", why))
+        Failure::from(mainstay_model::Error::unavailable(ErrorCode::AgentUnreachable, why))
     })?;
     output::show(&report, common.output.unwrap_or_default()).map(|()| Exit::Done)
 }

@@ -17,7 +17,7 @@ use crate::{
 };
 use mainstay_api_types::{ConsoleAsked, ConsoleEnded, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid};
 use mainstay_client::{Terminal, With, segment};
-use mainstay_model::{Error, Kind, node::NodeRole};
+use mainstay_model::{Error, ErrorCode, Kind, node::NodeRole};
 use std::io::IsTerminal;
 use tokio::{
     io::BufReader,
@@ -49,7 +49,7 @@ pub async fn run(s: &Session, a: Connect) -> Outcome {
 }
 
 fn cut() -> Error {
-    Error::unavailable("server_unreachable", "the server closed the console before it was ready")
+    Error::unavailable(ErrorCode::ServerUnreachable, "the server closed the console before it was ready")
 }
 
 fn line(text: String) -> ConsoleAsked {
@@ -58,10 +58,10 @@ fn line(text: String) -> ConsoleAsked {
 
 /// How it ended, as an exit code. Leaving is no failure, and neither is being sent away for the night.
 fn over(ended: &ConsoleEnded) -> Outcome {
-    let exit = match ended.code.as_str() {
-        "closed" => return Ok(Exit::Done),
-        "not_allowed" => Exit::NotAllowed,
-        "server_stops" => Exit::Unreachable,
+    let exit = match ended.code {
+        ErrorCode::Closed => return Ok(Exit::Done),
+        ErrorCode::NotAllowed => Exit::NotAllowed,
+        ErrorCode::ServerStops => Exit::Unreachable,
         _ => Exit::Failed,
     };
     Err(Failure::new(exit, ended.reason.clone()))
@@ -166,7 +166,8 @@ async fn script(mut terminal: Terminal, format: Format, mut interrupts: Signal) 
 }
 
 fn failed(e: &ConsoleError) -> Failure {
-    let exit = if e.code.as_deref() == Some("refused") { Exit::of(&Error::new(Kind::Conflict, "refused", "")) } else { Exit::Failed };
+    let exit =
+        if e.code.as_deref() == Some("refused") { Exit::of(&Error::new(Kind::Conflict, ErrorCode::Refused, "")) } else { Exit::Failed };
     Failure::new(exit, String::new())
 }
 
@@ -192,7 +193,9 @@ impl Out {
             match said {
                 Some(ConsoleSaid::Prompt(prompt)) => return Ok(error.map_or(Came::Prompt(prompt), Came::Failed)),
                 Some(ConsoleSaid::Ended(ended)) => return Ok(Came::Ended(ended)),
-                None => return Err(Error::unavailable("server_unreachable", "the server closed the console without a reason").into()),
+                None => {
+                    return Err(Error::unavailable(ErrorCode::ServerUnreachable, "the server closed the console without a reason").into());
+                }
                 Some(said) => {
                     if let Some(e) = failure(&said) {
                         error.get_or_insert(e);

@@ -10,7 +10,7 @@ use crate::{
 };
 use mainstay_api_types::{ExtractRequest, OpenBackup, Operation};
 use mainstay_client::{With, segment};
-use mainstay_model::{Error, Kind, contents::BackupContents};
+use mainstay_model::{Error, ErrorCode, Kind, contents::BackupContents};
 use serde::{Deserialize, Serialize};
 use std::{
     path::{Path, PathBuf},
@@ -70,7 +70,7 @@ async fn opened(s: &Session, operation: &str, path: &str) -> Outcome<()> {
     loop {
         match s.client.get::<BackupContents>(&format!("{path}/contents"), &With::default()).await {
             Ok(_) => return Ok(()),
-            Err(e) if e.code == "not_open" || e.kind == Kind::Unavailable => {}
+            Err(e) if e.code == ErrorCode::NotOpen || e.kind == Kind::Unavailable => {}
             Err(e) => return Err(e.into()),
         }
         let now: Operation = s.get(format!("/operations/{}", segment(operation))).await?;

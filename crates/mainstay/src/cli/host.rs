@@ -91,6 +91,10 @@ async fn failures(s: &Session, moves: Vec<HostMove>) -> Outcome<Vec<String>> {
 
 async fn replace(s: &Session, old: &str, new: String, gone: bool) -> Outcome<()> {
     let Host { id, name, .. } = s.get(path(old)).await?;
+    // A mistake is told before the question.
+    if s.get::<Host>(path(&new)).await?.id == id {
+        return Err(Failure::new(Exit::Usage, "a host cannot replace itself; name another one as the new host"));
+    }
     let ask = Ask::post(format!("{}/replace", path(&id)), &ReplaceHost { with: new.clone(), confirm: Some(name.clone()), gone });
     if s.is_dry_run() {
         return s.show(&s.send::<Plan>(&ask, true).await?);

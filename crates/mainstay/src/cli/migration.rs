@@ -11,7 +11,7 @@ use crate::{
 use mainstay_api_types::{DumpPart, MigrationPlan, MigrationRequest, MigrationSource, Operation, OperationStatus};
 use mainstay_model::{
     Error, host,
-    migration::{CheckResult, MigrationMethod, SourceTls, failed_cutover},
+    migration::{CheckResult, MigrationMethod, SourceTls},
 };
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -109,9 +109,10 @@ async fn cut_over(s: &Session, cluster: &str) -> Outcome {
         return Ok(Exit::Done);
     }
     s.confirm_shown(cluster).await?;
-    let before = latest(s, cluster).await?.sentence;
+    let failed_at = |operation: &Operation| operation.cutover?.failed_at;
+    let before = failed_at(&latest(s, cluster).await?);
     let begun: Operation = s.send(&ask, false).await?;
-    let has_failed = |o: &Operation| failed_cutover(&o.sentence).is_some_and(|at| Some(at) != failed_cutover(&before));
+    let has_failed = |o: &Operation| failed_at(o).is_some_and(|at| Some(at) != before);
     s.remember(&begun.id);
     let last = if s.common.no_wait { begun } else { follow::until(&s.client, begun, &has_failed).await? };
     if !last.status.is_over() && !s.common.no_wait {

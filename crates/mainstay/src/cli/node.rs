@@ -137,11 +137,15 @@ impl Row for Node {
             status(self),
             self.host.clone(),
             format!("{}:{}", self.address, self.port),
-            or_dash(self.lag_bytes, bytes),
+            lag(self),
             or_dash(self.connections, |n| n.to_string()),
             local(self.created_at),
         ]
     }
+}
+
+fn lag(node: &Node) -> String {
+    or_dash(node.lag_bytes, |lag| if node.lag_unit.is_bytes() { bytes(lag) } else { node.lag_unit.amount(lag) })
 }
 
 impl Show for Node {
@@ -155,7 +159,7 @@ impl Show for Node {
             ("host", self.host.clone()),
             ("address", format!("{}:{}", self.address, self.port)),
             ("position", self.position.clone().unwrap_or_else(|| "-".into())),
-            ("lag", or_dash(self.lag_bytes, bytes)),
+            ("lag", lag(self)),
             ("lag time", or_dash(self.lag_seconds, seconds)),
             ("connections", or_dash(self.connections, |n| n.to_string())),
             ("created", local(self.created_at)),

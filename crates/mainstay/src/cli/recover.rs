@@ -1,6 +1,4 @@
 //! `mainstay recover`: asked of a server where one is meant, done in this process where there is none.
-use mainstay_control::requests::storages;
-
 use super::{cluster, kit};
 use crate::{
     args::{Common, named_dirs, nouns::Place, recover::Recover},
@@ -13,8 +11,9 @@ use crate::{
     session::{Ask, Begun, Session, choose},
 };
 use mainstay_api_types::{AddStorage, Found, LookForBackups, Operation, WhatIsThere};
+use mainstay_control::requests::storages;
 use mainstay_drivers::storage::StorageSpec;
-use mainstay_model::{Error, Secret};
+use mainstay_model::{Error, ErrorCode, Secret};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 
@@ -215,7 +214,7 @@ async fn begin(s: &Session, mut body: mainstay_api_types::Recover) -> Outcome<Op
             return s.perform(ask).await;
         }
         match s.answer::<Operation>(&ask, false).await {
-            Err(e) if e.code == "choose_backup" && body.backup.is_none() => body.backup = Some(choose(e).await?),
+            Err(e) if e.code == ErrorCode::ChooseBackup && body.backup.is_none() => body.backup = Some(choose(e).await?),
             answer => return s.finish(s.heard(answer)?).await,
         }
     }

@@ -144,7 +144,7 @@ async fn add(s: &Session, body: AddStorage) -> Outcome<()> {
     if let Some(storage) = s.at_once::<Storage>(Ask::post("/storages", &body), &would).await? {
         s.show(&storage)?;
         // A typing error, or a disk that is not mounted, looks just like this.
-        let made = |r: &Check| r.name == "directory" && r.detail.contains("created");
+        let made = |r: &Check| r.name == "directory_created";
         if storage.last_check.as_ref().is_some_and(|last| last.rows.iter().any(made)) {
             note(
                 "the directory did not exist and was created. Is the path right, and is the disk mounted? If not, remove this storage and add it again",

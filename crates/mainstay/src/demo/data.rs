@@ -1,7 +1,7 @@
 //! The data of the demo: written, damaged and compared through the endpoints, as a client would.
 
 use mainstay_api_types::Credentials;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use tokio_postgres::NoTls;
 
@@ -99,7 +99,7 @@ async fn keys_now(c: &Credentials, rows: u32) -> Result<Fingerprint> {
 }
 
 fn failed(e: redis::RedisError) -> Error {
-    Error::failed("demo_client", format!("a command of the demo failed: {e}"))
+    Error::failed(ErrorCode::DemoClient, format!("a command of the demo failed: {e}"))
 }
 
 struct Sql(tokio_postgres::Client);
@@ -127,5 +127,5 @@ impl Sql {
 
 fn refused(e: tokio_postgres::Error) -> Error {
     let why = e.as_db_error().map_or_else(|| e.to_string(), |d| d.message().to_string());
-    Error::failed("demo_client", format!("an SQL statement of the demo failed: {why}"))
+    Error::failed(ErrorCode::DemoClient, format!("an SQL statement of the demo failed: {why}"))
 }

@@ -1,6 +1,6 @@
 //! The data directory: who holds it, the key in it, and where its sockets are.
 
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorCode, Kind, Result};
 use mainstay_store::Sealer;
 use rustix::{
     fs::{FlockOperation, flock},
@@ -28,7 +28,7 @@ pub fn prepare(path: &Path) -> Result<PathBuf> {
     let absolute = std::path::absolute(path)?;
     let mut builder = std::fs::DirBuilder::new();
     let made = builder.recursive(true).mode(0o755).create(&absolute).and_then(|()| set_mode(&absolute, 0o711));
-    made.map_err(|e| Error::failed("data_dir", format!("cannot create or open the data directory {}: {e}", absolute.display())))?;
+    made.map_err(|e| Error::failed(ErrorCode::DataDir, format!("cannot create or open the data directory {}: {e}", absolute.display())))?;
     Ok(absolute.canonicalize()?)
 }
 
@@ -95,7 +95,7 @@ impl Lock {
                     "the data directory {} is in use by {by}; stop that process with `mainstay down`, or use another --data-dir",
                     data_dir.display()
                 );
-                return Err(Error::conflict("data_dir_locked", why));
+                return Err(Error::conflict(ErrorCode::DataDirLocked, why));
             }
             std::thread::sleep(LOOK_EVERY);
         }
@@ -116,7 +116,7 @@ impl Lock {
                 match std::fs::metadata(&path) {
                     Ok(there) if ours.is_none_or(|ours| ours == inode(&there)) => {}
                     Err(e) if e.kind() != ErrorKind::NotFound => {}
-                    _ => return Error::failed("data_dir_lost", why),
+                    _ => return Error::failed(ErrorCode::DataDirLost, why),
                 }
             }
         }
@@ -179,11 +179,11 @@ pub fn sealer(data_dir: &Path) -> Result<Sealer> {
             let mode = std::fs::metadata(&path)?.mode() & 0o777;
             if mode & 0o077 != 0 {
                 let why = format!("other users can read {} (mode {mode:o}); to fix this: chmod 600 {}", path.display(), path.display());
-                return Err(Error::failed("key_exposed", why));
+                return Err(Error::failed(ErrorCode::KeyExposed, why));
             }
             let key: [u8; 32] = bytes.try_into().map_err(|_| {
                 Error::failed(
-                    "key_damaged",
+                    ErrorCode::KeyDamaged,
                     format!("{} is damaged: a key has 32 bytes; restore the file from your backup", path.display()),
                 )
             })?;
@@ -200,7 +200,7 @@ fn new_key(data_dir: &Path, path: &Path) -> Result<Sealer> {
             "{} is missing; without this key, the stored secrets cannot be read; restore the file from your backup",
             path.display()
         );
-        return Err(Error::failed("key_missing", why));
+        return Err(Error::failed(ErrorCode::KeyMissing, why));
     }
     let sealer = Sealer::generate()?;
     write_secret(path, sealer.reveal_key())?;
@@ -215,7 +215,7 @@ pub fn write_secret(path: &Path, content: &[u8]) -> Result<()> {
     file.write_all(content)?;
     file.sync_all()?;
     std::fs::rename(&tmp, path)?;
-    let parent = path.parent().ok_or_else(|| Error::new(Kind::Internal, "internal", "a file without a directory"))?;
+    let parent = path.parent().ok_or_else(|| Error::new(Kind::Internal, ErrorCode::Internal, "a file without a directory"))?;
     File::open(parent)?.sync_all()?;
     Ok(())
 }

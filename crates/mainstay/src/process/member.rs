@@ -1,17 +1,21 @@
 //! `mainstay agent join` and `mainstay agent run`: a machine that runs nodes for a control plane elsewhere.
 
 use super::{data_dir, down, network, orphans, tls, up};
-use crate::{args::host::Join, output, output::note};
+use crate::{
+    args::host::Join,
+    output::{self, note},
+};
 use async_trait::async_trait;
 use mainstay_drivers::progress::Progress;
 use mainstay_gateway::{Identity, Peer, Role, TlsNotes};
 use mainstay_model::{
-    Error, HostId, Result,
+    Error, ErrorCode, HostId, Result,
     fleet::{self, AGENT_PORT, JoinToken, Standby},
     host,
 };
 use mainstay_rpc::{Call, Dial, Io, Out, Performer, verbs::peers};
-use mainstay_store::{self as store, Store};
+use mainstay_store as store;
+use mainstay_store::Store;
 use serde::{Deserialize, Serialize};
 use std::{
     net::{IpAddr, SocketAddr},
@@ -100,14 +104,14 @@ async fn refuse_installation(data_dir: &Path) -> Result<()> {
         "{} belongs to a Mainstay installation with clusters or hosts of its own; run this on the new machine, or use --data-dir",
         data_dir.display()
     );
-    if is_used { Err(Error::conflict("installation_in_use", why)) } else { Ok(()) }
+    if is_used { Err(Error::conflict(ErrorCode::InstallationInUse, why)) } else { Ok(()) }
 }
 
 /// The connection, and this machine's address in it. The token is not sent to a server that it is not from.
 async fn connect(server: SocketAddr, token: &JoinToken) -> Result<(Dial, IpAddr)> {
     let stream = mainstay_gateway::connect_to_join(server, &token.fingerprint).await.map_err(|e| {
         let hint = "check the address, that Mainstay runs there, that no firewall blocks the port, and that both clocks are right";
-        Error::unavailable("server_unreachable", format!("cannot connect to {server}: {e}; {hint}"))
+        Error::unavailable(ErrorCode::ServerUnreachable, format!("cannot connect to {server}: {e}; {hint}"))
     })?;
     let own = stream.get_ref().0.local_addr()?.ip();
     let once = std::sync::Mutex::new(Some(Box::new(stream) as Box<dyn Io>));
@@ -117,7 +121,7 @@ async fn connect(server: SocketAddr, token: &JoinToken) -> Result<(Dial, IpAddr)
 
 pub fn require_joined(data_dir: &Path) -> Result<()> {
     let why = format!("{} has not joined yet; `mainstay host token` on the first host prints the command", data_dir.display());
-    if has_joined(data_dir) { Ok(()) } else { Err(Error::conflict("not_joined", why)) }
+    if has_joined(data_dir) { Ok(()) } else { Err(Error::conflict(ErrorCode::NotJoined, why)) }
 }
 
 /// For a host that may have been the first one. It is told where the first host is now.

@@ -11,7 +11,7 @@ use mainstay_control::{
 use mainstay_drivers::progress::Progress;
 use mainstay_gateway::{Authority, Identity, Peer, Role};
 use mainstay_model::{
-    Error, HostId, Result, Time,
+    Error, ErrorCode, HostId, Result, Time,
     fleet::{AGENT_PORT, Host},
 };
 use mainstay_rpc::{
@@ -78,7 +78,7 @@ pub async fn listen(address: IpAddr, way_out: &str) -> Result<TcpListener> {
     let address = SocketAddr::new(address, AGENT_PORT);
     TcpListener::bind(address).await.map_err(|e| {
         let by = mainstay_gateway::holder_of(address).map(|(pid, name)| format!(", in use by {name} (process {pid})")).unwrap_or_default();
-        Error::conflict("address_in_use", format!("cannot listen for other hosts on {address}{by}: {e}; {way_out}"))
+        Error::conflict(ErrorCode::AddressInUse, format!("cannot listen for other hosts on {address}{by}: {e}; {way_out}"))
     })
 }
 

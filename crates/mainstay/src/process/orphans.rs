@@ -3,7 +3,7 @@
 
 use super::up;
 use crate::output::note;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use mainstay_runtimes::Orphan;
 use std::path::Path;
 
@@ -23,7 +23,7 @@ pub async fn refuse(data_dir: &Path) -> Result<()> {
         list(&found),
         dir = data_dir.display(),
     );
-    Err(Error::conflict("databases_still_running", why))
+    Err(Error::conflict(ErrorCode::DatabasesStillRunning, why))
 }
 
 pub async fn stop(found: Vec<Orphan>) -> Result<()> {

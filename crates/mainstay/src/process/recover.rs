@@ -11,7 +11,7 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{FileSink, FoundBackup, FoundRepository, Holds, Sink, SnapshotEntry, StorageSpec, Storages},
 };
-use mainstay_model::{Error, Result, Secret, StorageId, error::shown};
+use mainstay_model::{Error, ErrorCode, Result, Secret, StorageId, error::shown};
 use mainstay_storages::{Borg, OpenStorages};
 use mainstay_store::{Sealer, Store};
 use std::{
@@ -103,7 +103,7 @@ fn choose<'a>(found: &'a [FoundRepository], backup: Option<&str>) -> Result<(&'a
                 named.len(),
                 named.join(", ")
             );
-            Err(Error::invalid("backup", why).with_code("ambiguous"))
+            Err(Error::invalid("backup", why).with_code(ErrorCode::Ambiguous))
         }
     }
 }
@@ -115,7 +115,7 @@ fn refuse_another(dir: &Path) -> Result<()> {
         return Ok(());
     }
     let why = format!("{} already has the data of a Mainstay, which is not overwritten; use an empty --data-dir", dir.display());
-    Err(Error::conflict("data_dir_used", why))
+    Err(Error::conflict(ErrorCode::DataDirUsed, why))
 }
 
 /// Removes what a recovery that was killed left in a data directory that is locked: there are keys in it.
@@ -249,7 +249,7 @@ pub async fn refuse_missing_engine(wanted: Option<(&str, &str)>, engine_dirs: &[
     }
     let why = format!("{}. For unpacked packages, use --engine-dir or MAINSTAY_ENGINE_DIRS", missing.join("; "));
     // An engine that only another version of Mainstay knows is refused with its name, later.
-    if missing.is_empty() { Ok(()) } else { Err(Error::conflict("engine_not_installed", why)) }
+    if missing.is_empty() { Ok(()) } else { Err(Error::conflict(ErrorCode::EngineNotInstalled, why)) }
 }
 
 /// Ends the gateway of a data directory that has no database.

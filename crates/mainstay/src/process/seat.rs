@@ -5,7 +5,7 @@ use super::{data_dir, member, tls, up};
 use mainstay_agent::{DATABASE, STANDBY};
 use mainstay_control::requests::hosts::first;
 use mainstay_gateway::Authority;
-use mainstay_model::{Error, HostId, Result, Seal, Secret, fleet::Standby, leader::EtcdLogin, text};
+use mainstay_model::{Error, ErrorCode, HostId, Result, Seal, Secret, fleet::Standby, leader::EtcdLogin, text};
 use mainstay_rpc::verbs::peers::Ticket;
 use mainstay_store::{
     Sealer, Store,
@@ -178,7 +178,7 @@ async fn require(url: &Secret, wanted: Found) -> Result<()> {
         Ok(Found::Free) => "is empty; to change the server, copy Mainstay's database there first".into(),
     };
     // No part of the URL is shown: a password can be in two places of it.
-    Err(Error::conflict("store_unusable", format!("the database in --store-file {why}")))
+    Err(Error::conflict(ErrorCode::StoreUnusable, format!("the database in --store-file {why}")))
 }
 
 /// Can be repeated until the seat is saved.

@@ -67,7 +67,7 @@ pub fn note_for_gateway(config: &Config, data_dir: &Path, host_name: &str) -> Re
 pub fn of_clients() -> ClientTls {
     let mut clients = ClientTls::default();
     for engine in mainstay_engines::all() {
-        let of_engine = engine.client_tls();
+        let of_engine = (engine.info().wire.client_tls)();
         clients.requests.extend(of_engine.requests);
         clients.protocols.extend(of_engine.protocols);
     }

@@ -16,7 +16,7 @@ use mainstay_control::{
 };
 use mainstay_drivers::{runtime::Runtime, storage::Storages};
 use mainstay_gateway::Authority;
-use mainstay_model::{Error, Result, Secret, fleet};
+use mainstay_model::{Error, ErrorCode, Result, Secret, fleet};
 use mainstay_operations::{RunnerOptions, SystemClock};
 use mainstay_store::Store;
 use std::{
@@ -217,7 +217,7 @@ async fn listen(address: SocketAddr) -> Result<TcpListener> {
     TcpListener::bind(address).await.map_err(|e| {
         let holder =
             mainstay_gateway::holder_of(address).map(|(pid, name)| format!(", in use by {name} (process {pid})")).unwrap_or_default();
-        Error::conflict("address_in_use", format!("cannot listen on {address}{holder}: {e}; use another address with --listen"))
+        Error::conflict(ErrorCode::AddressInUse, format!("cannot listen on {address}{holder}: {e}; use another address with --listen"))
     })
 }
 

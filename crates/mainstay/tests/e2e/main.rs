@@ -22,6 +22,7 @@ mod fleet;
 mod from_nothing;
 mod groups;
 mod hosts;
+mod isolation;
 mod keycloak;
 mod kill;
 mod kills;

@@ -16,7 +16,7 @@ struct Keepalived(Child);
 impl Keepalived {
     /// On the host at `10.77.0.n`, with the manual's configuration for `10.0.0.1`.
     fn start(mut command: Command, dir: &std::path::Path, n: u8, interface: &str) -> Keepalived {
-        let manual = include_str!("../../../../docs/one-address.md");
+        let manual = include_str!("../../../../docs/hosts/one-address.md");
         let config = manual.split("```").find(|block| block.contains("vrrp_instance")).unwrap();
         let mut hosts = [1, 2, 3];
         hosts.swap(0, usize::from(n) - 1);

@@ -63,3 +63,17 @@ fn clients_share_connections_through_a_promotion() {
     m.cli(&["cluster", "delete", "shop", "--skip-final-backup", "--yes"]);
     assert_eq!((poolers(&m), std::fs::read_dir(m.data().join("poolers")).unwrap().count()), (vec![], 0));
 }
+
+#[test]
+fn a_restored_copy_does_not_lead_to_the_pooled_port_of_its_source() {
+    if !std::path::Path::new("/usr/sbin/pgbouncer").exists() {
+        return mainstay_testkit::missing("connection pooling: pgbouncer is not installed");
+    }
+    let m = Mainstay::start();
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
+    let of_shop = m.cli(&["cluster", "pooling", "shop", "on"])["pooling"]["endpoint"].clone();
+    let backup = m.cli(&["backup", "create", "shop"]);
+    m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--new", "copy"]);
+    assert!(m.cli(&["cluster", "show", "copy"])["pooling"].is_null());
+    assert_ne!(m.cli(&["cluster", "pooling", "copy", "on"])["pooling"]["endpoint"], of_shop);
+}

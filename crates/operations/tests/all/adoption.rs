@@ -85,7 +85,7 @@ async fn a_cancel_reaches_another_runner(store: Arc<Store>) {
 
 async fn a_commit_that_fails_is_not_repeated_blindly(store: Arc<Store>) {
     for (when, verdict) in [
-        (When::BeforeCommit, Verdict::Fail(Error::unavailable("cut", "the line was cut"))),
+        (When::BeforeCommit, Verdict::Fail(Error::unavailable("cut".into(), "the line was cut"))),
         (When::AfterCommit, Verdict::LoseReply),
         (When::BeforeCommit, Verdict::LoseReply),
     ] {

@@ -28,7 +28,7 @@ async fn children_work_under_their_parents_lock(store: Arc<Store>) {
 
 async fn a_failed_child_is_the_steps_error(store: Arc<Store>) {
     let bench = one_at_a_time(&store).await;
-    bench.world.when("switch", Act::Fail(Error::unavailable("away", "the toy is away")));
+    bench.world.when("switch", Act::Fail(Error::unavailable("away".into(), "the toy is away")));
     let view = bench.play("family").await;
     let error = view.error.unwrap();
     assert_eq!((view.status, error.code.as_str()), (Status::Failed, "away"));

@@ -28,11 +28,11 @@ on_both!(
 );
 
 fn broken() -> Error {
-    Error::failed("broken", "the toy broke").with_inside("a secret reason")
+    Error::failed("broken".into(), "the toy broke").with_inside("a secret reason")
 }
 
 fn away() -> Error {
-    Error::unavailable("away", "the toy is away")
+    Error::unavailable("away".into(), "the toy is away")
 }
 
 fn statuses(view: &View) -> Vec<StepStatus> {

@@ -20,7 +20,7 @@ on_both!(
 );
 
 fn broken() -> Error {
-    Error::failed("broken", "the toy broke")
+    Error::failed("broken".into(), "the toy broke")
 }
 
 async fn an_exclusive_lock_names_its_holder(store: Arc<Store>) {

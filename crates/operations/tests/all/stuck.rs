@@ -19,13 +19,13 @@ on_both!(
 );
 
 fn broken() -> Error {
-    Error::failed("broken", "the toy broke")
+    Error::failed("broken".into(), "the toy broke")
 }
 
 /// A draft whose undo does not work.
 fn jam(bench: &Bench) {
     bench.world.when("switch", Act::Fail(broken()));
-    bench.world.when("undo make", Act::Fail(Error::failed("jammed", "the toy jammed")));
+    bench.world.when("undo make", Act::Fail(Error::failed("jammed".into(), "the toy jammed")));
 }
 
 async fn sharers_go_on_beside_it(store: Arc<Store>) {

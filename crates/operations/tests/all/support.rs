@@ -5,7 +5,7 @@ use crate::{
     toys::{self, World},
 };
 use async_trait::async_trait;
-use mainstay_model::{Error, OperationId, Result, Time};
+use mainstay_model::{Error, ErrorCode, OperationId, Result, Time};
 use mainstay_operations::{Clock, Database, Journal, Lock, Retry, Runner, RunnerOptions, Subject, Submit, SystemClock, View};
 use sqlx::{Any, AnyPool, Executor, Row, Transaction, any::AnyPoolOptions};
 use std::{
@@ -50,14 +50,14 @@ impl Database for Store {
     }
     async fn begin_write(&self) -> Result<Transaction<'static, Any>> {
         if self.away.try_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)).is_ok() {
-            return Err(Error::unavailable("store_unavailable", "the store is away"));
+            return Err(Error::unavailable(ErrorCode::StoreUnavailable, "the store is away"));
         }
         // In a task, as the real store does: dropped halfway, sqlx leaves the transaction open for the pool's next reader.
         let (pool, begin) = (self.pool.clone(), self.begin);
         tokio::spawn(async move { pool.begin_with(begin).await })
             .await
             .unwrap()
-            .map_err(|e| Error::unavailable("store_unavailable", e.to_string()))
+            .map_err(|e| Error::unavailable(ErrorCode::StoreUnavailable, e.to_string()))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Toy operations over a toy world, which can be told what goes wrong.
 
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use mainstay_operations::{Cx, End, Operation, Registry, Step, Tx, Undo, unknown_step};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -71,7 +71,7 @@ impl World {
             Some(Act::LockAlone) => cx.lock_alone().await,
             Some(Act::UntilCancelled) => {
                 cx.cancelled().await;
-                Err(Error::conflict("cancelled", "was cancelled"))
+                Err(Error::conflict(ErrorCode::Cancelled, "was cancelled"))
             }
             Some(Act::Talk(n)) => {
                 for i in 0..n {
@@ -161,7 +161,7 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
         };
         let gone = if step == "make" && FAULT == FORGETFUL_UNDO { Some(1) } else { things.remove(&name) };
         if step == "tune" && FAULT == FRAGILE_UNDO && gone.is_none() {
-            return Err(Error::failed("gone", "nothing to remove"));
+            return Err(Error::failed("gone".into(), "nothing to remove"));
         }
         Ok(())
     }
@@ -203,7 +203,7 @@ async fn toy(tx: &mut Tx, name: &str, note: &str) -> Result<()> {
 
 /// On PostgreSQL another write may come first.
 fn busy(e: sqlx::Error) -> Error {
-    Error::unavailable("store_busy", e.to_string())
+    Error::unavailable(ErrorCode::StoreBusy, e.to_string())
 }
 
 /// Its `db` step writes what only the commit refuses.

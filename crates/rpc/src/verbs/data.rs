@@ -11,7 +11,7 @@ use mainstay_model::{
     assertion::Assertion,
     backup::{Check, Facts},
     engine::EngineEntry,
-    node::{Observed, Position},
+    node::{Observed, Position, PositionUnit},
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
@@ -194,9 +194,8 @@ pub struct EngineFacts {
     /// What follows a URL with several hosts, if the engine's clients accept one.
     #[serde(default)]
     pub multi_host_options: Option<String>,
-    /// What a transaction counts in positions, if the engine counts those and not bytes.
     #[serde(default)]
-    pub transaction_bytes: Option<u64>,
+    pub position_unit: PositionUnit,
     pub download_extension: String,
     /// Whether its point can be decided together with others'.
     pub consistent: bool,
@@ -316,6 +315,9 @@ pub struct EtcdHealth {
     pub members: BTreeMap<String, bool>,
     /// Why the first one that does not answer does not.
     pub silence: Option<String>,
+    /// Whether a member has older data than it had.
+    #[serde(default)]
+    pub is_set_back: bool,
     /// Why it cannot be relied on though it answers.
     pub doubt: Option<String>,
 }

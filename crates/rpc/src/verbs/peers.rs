@@ -15,6 +15,8 @@ verbs! {
     Meet { barrier: GroupBarrier, waits_for_transactions: bool } -> Done;
 }
 
+pub const ALL: &[&str] = NAMES;
+
 /// What hosts may ask of each other, the first one or not.
 pub const OF_EVERY_HOST: [&str; 4] = [super::Promise::NAME, super::Seal::NAME, super::CopyNode::NAME, super::CoversFirstHost::NAME];
 

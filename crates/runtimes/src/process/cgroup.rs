@@ -4,7 +4,7 @@
 
 use super::doing::Doing;
 use mainstay_drivers::runtime::{InstanceId, Limits};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -26,10 +26,10 @@ fn put(dir: &Path, file: &str, value: impl ToString) -> Result<()> {
 pub(super) fn limit(id: &InstanceId, limits: Limits, pids: impl FnOnce() -> Vec<i32>) -> Result<()> {
     let has = fs::read_to_string(Path::new(ROOT).join("cgroup.controllers")).unwrap_or_default();
     if !["cpu", "memory"].iter().all(|wanted| has.split_whitespace().any(|controller| controller == *wanted)) {
-        return Err(Error::conflict("no_cgroups", "this host has no cgroup v2 with the controllers cpu and memory"));
+        return Err(Error::conflict(ErrorCode::NoCgroups, "this host has no cgroup v2 with the controllers cpu and memory"));
     }
     if !rustix::process::geteuid().is_root() {
-        return Err(Error::conflict("no_cgroups", "Mainstay does not run as root on this host"));
+        return Err(Error::conflict(ErrorCode::NoCgroups, "Mainstay does not run as root on this host"));
     }
     let group = group(id);
     fs::create_dir_all(&group).doing(|| format!("could not create {}", group.display()))?;

@@ -13,7 +13,7 @@ use super::{
     stillness::{Work, stands_still},
 };
 use mainstay_drivers::runtime::{Exec, ExecOutput, Streams};
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorCode, Kind, Result};
 use process_wrap::std::ChildWrapper;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use std::{
@@ -60,7 +60,7 @@ fn status_of(exit: Exit, name: &str) -> Result<i32> {
     match exit {
         Exit::Code(code) => Ok(code),
         Exit::Signal { number, .. } => Ok(-number),
-        Exit::Unseen => Err(Error::failed("no_exit_code", format!("the exit code of {name} is unknown; try again"))),
+        Exit::Unseen => Err(Error::failed(ErrorCode::NoExitCode, format!("the exit code of {name} is unknown; try again"))),
     }
 }
 
@@ -87,6 +87,7 @@ impl Tool {
             stdout,
             stderr: Stdio::piped(),
             offline: false,
+            sandbox: exec.sandbox.as_ref(),
         })?;
         let pid = child.id().cast_signed();
         if exec.background {
@@ -167,7 +168,7 @@ async fn collect(pipe: Option<impl AsyncRead + Unpin>, name: &str) -> Result<Vec
     pipe.take(MOST_STDOUT as u64 + 1).read_to_end(&mut bytes).await.doing(|| format!("could not read from {name}"))?;
     if bytes.len() > MOST_STDOUT {
         let sentence = format!("{name} wrote more than {} MiB of unexpected output and was killed", MOST_STDOUT >> 20);
-        return Err(Error::new(Kind::TooLarge, "too_much_output", sentence));
+        return Err(Error::new(Kind::TooLarge, ErrorCode::TooMuchOutput, sentence));
     }
     Ok(bytes)
 }

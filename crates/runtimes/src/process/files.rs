@@ -7,9 +7,10 @@
 //! reached, which nobody can swap any more.
 
 use super::{doing::Doing, owner::Owner};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use rustix::{
-    fs::{self as rfs, AtFlags, FileType, Mode, OFlags, Stat},
+    fs as rfs,
+    fs::{AtFlags, FileType, Mode, OFlags, Stat},
     io::Errno,
     process::{Gid, Uid, geteuid},
 };
@@ -170,7 +171,7 @@ fn passable(dir: &OwnedFd, path: &Path, owner: Option<&Owner>) -> Result<()> {
         owner.name,
         path.display()
     );
-    Err(Error::failed("parent_not_enterable", sentence))
+    Err(Error::failed(ErrorCode::ParentNotEnterable, sentence))
 }
 
 fn may_enter(stat: &Stat, owner: &Owner) -> bool {

@@ -2,7 +2,7 @@
 //! can never reach a stranger who was given the same pid.
 
 use super::{doing::Doing, procs, record::Main};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::Errno,
@@ -55,7 +55,9 @@ pub(crate) fn open(main: &Main) -> Result<Option<OwnedFd>> {
         Ok(fd) => fd,
         // The last two, by the kernel's version: the number is that of a thread now.
         Err(Errno::SRCH | Errno::INVAL | Errno::NOENT) => return Ok(None),
-        Err(Errno::NOSYS) => return Err(Error::failed("old_kernel", "this kernel has no pidfd_open; Mainstay needs Linux 5.3 or later")),
+        Err(Errno::NOSYS) => {
+            return Err(Error::failed(ErrorCode::OldKernel, "this kernel has no pidfd_open; Mainstay needs Linux 5.3 or later"));
+        }
         Err(e) => return Err(e).doing(|| format!("could not watch process {}", main.pid)),
     };
     let same = procs::look(main.pid).is_some_and(|stat| procs::is(&stat, main));

@@ -2,13 +2,14 @@
 
 use super::{doing::Doing, owner, procs};
 use mainstay_drivers::runtime::{HostFacts, ProcessorTime};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use procfs::{CurrentSI, FromRead, KernelStats, Meminfo};
 use std::path::{Path, PathBuf};
 
 pub(crate) fn look(data_dir: &Path) -> Result<HostFacts> {
     let space = rustix::fs::statvfs(data_dir).doing(|| format!("could not read the file system of {}", data_dir.display()))?;
-    let memory = Meminfo::from_file("/proc/meminfo").map_err(|e| Error::failed("proc", format!("could not read /proc/meminfo: {e}")))?;
+    let memory =
+        Meminfo::from_file("/proc/meminfo").map_err(|e| Error::failed(ErrorCode::Proc, format!("could not read /proc/meminfo: {e}")))?;
     let limit = memory_limit().filter(|(bytes, _)| *bytes < memory.mem_total);
     // What is set aside for root is neither free nor used, as `df` counts.
     let blocks = space.f_blocks.saturating_sub(space.f_bfree).saturating_add(space.f_bavail);

@@ -344,6 +344,7 @@ fn spawn_main(record: &Record) -> Result<Main> {
         stdout: log.try_clone()?.into(),
         stderr: Stdio::from(log),
         offline: spec.offline,
+        sandbox: spec.sandbox.as_ref(),
     })?;
     super::cgroup::enter(&record.id, child.id().cast_signed());
     if spec.background {

@@ -1,6 +1,6 @@
 //! The OS user that files and processes are given to. Only root can do this; otherwise the user in a spec is ignored.
 
-use mainstay_model::{Error, Result, error::shown};
+use mainstay_model::{Error, ErrorCode, Result, error::shown};
 use nix::unistd::User;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,12 +20,12 @@ pub(crate) fn resolve(user: Option<&str>) -> Result<Option<Owner>> {
     match User::from_name(name) {
         Ok(Some(user)) => Ok(Some(Owner { name: name.into(), uid: user.uid.as_raw(), gid: user.gid.as_raw() })),
         Ok(None) => Err(Error::failed(
-            "no_such_user",
+            ErrorCode::NoSuchUser,
             format!(
                 "this host has no user \"{0}\"; install the package of the database engine, or create the user: useradd --system {0}",
                 shown(name)
             ),
         )),
-        Err(e) => Err(Error::failed("no_such_user", format!("could not look up the user \"{}\": {e}", shown(name)))),
+        Err(e) => Err(Error::failed(ErrorCode::NoSuchUser, format!("could not look up the user \"{}\": {e}", shown(name)))),
     }
 }

@@ -9,7 +9,7 @@ use super::{
     procs,
 };
 use mainstay_drivers::runtime::{InstanceId, InstanceSpec};
-use mainstay_model::{Error, Kind, Result, Time, error::shown, node::Crash};
+use mainstay_model::{Error, ErrorCode, Kind, Result, Time, error::shown, node::Crash};
 use procfs::process::Stat;
 use serde::{Deserialize, Serialize};
 use std::{fs, io, path::PathBuf};
@@ -130,7 +130,7 @@ impl Records {
                 "the record of {id} in {} is damaged; make sure that no process of it is running, delete the file and start it again",
                 path.display()
             );
-            Error::new(Kind::Integrity, "damaged_record", sentence).with_inside(e)
+            Error::new(Kind::Integrity, ErrorCode::DamagedRecord, sentence).with_inside(e)
         };
         serde_json::from_slice(&bytes).map(Some).map_err(unreadable)
     }

@@ -2,7 +2,8 @@
 //! environment; there is no shell and nothing is inherited but three descriptors.
 
 use super::{mark::Mark, owner::Owner};
-use mainstay_model::{Error, Result};
+use mainstay_drivers::runtime::Sandbox;
+use mainstay_model::{Error, ErrorCode, Result};
 use process_wrap::std::{ChildWrapper, CommandWrap, ProcessSession};
 use std::{
     collections::BTreeMap,
@@ -24,6 +25,7 @@ pub(crate) struct Launch<'a> {
     pub stderr: Stdio,
     /// In a network that leads nowhere, where we may make one.
     pub offline: bool,
+    pub sandbox: Option<&'a Sandbox>,
 }
 
 /// Starts a session of its own: no terminal of ours can stop it or be read by it. As another user
@@ -41,19 +43,25 @@ pub(crate) fn spawn(launch: Launch<'_>) -> Result<Box<dyn ChildWrapper>> {
     let mut command = CommandWrap::from(command);
     let (program, dir, owner) = (launch.program, launch.working_dir, launch.owner);
     command.wrap(ProcessSession);
-    let spawned = if launch.offline { spawn_offline(&mut command) } else { command.spawn() };
+    let spawned = if launch.offline || launch.sandbox.is_some() {
+        spawn_apart(&mut command, launch.offline, launch.sandbox)
+    } else {
+        command.spawn()
+    };
     spawned.map_err(|e| refused(program, dir, owner, &e))
 }
 
 /// A child is born into the network of the thread that starts it: so a thread of its own leaves ours for
 /// one that has nothing but its own loopback, starts the child and ends. Where we may not do that
-/// (without root) the child has our network, and whoever asked sees that from the instance.
-fn spawn_offline(command: &mut CommandWrap) -> io::Result<Box<dyn ChildWrapper>> {
+/// (without root) the child has our network, and whoever asked sees that from the instance. It inherits the thread's sandbox in the same way.
+fn spawn_apart(command: &mut CommandWrap, offline: bool, sandbox: Option<&Sandbox>) -> io::Result<Box<dyn ChildWrapper>> {
     let start = || {
-        match nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET) {
-            Ok(()) => drop(raise_loopback().inspect_err(|e| tracing::warn!("an isolated network has no loopback: {e}"))),
-            Err(e) => tracing::debug!("could not create an isolated network for a process: {e}"),
+        match offline.then(|| nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)) {
+            None => {}
+            Some(Ok(())) => drop(raise_loopback().inspect_err(|e| tracing::warn!("an isolated network has no loopback: {e}"))),
+            Some(Err(e)) => tracing::debug!("could not create an isolated network for a process: {e}"),
         }
+        sandbox.map(super::sandbox::enter).transpose()?;
         command.spawn()
     };
     std::thread::scope(|s| s.spawn(start).join().unwrap_or_else(|_| Err(io::Error::other("the thread that starts a child ended early"))))
@@ -91,5 +99,5 @@ fn refused(program: &Path, dir: &Path, owner: Option<&Owner>, e: &io::Error) -> 
         io::ErrorKind::PermissionDenied => "the user may not run the program or access the directory",
         _ => "the system refused it",
     };
-    Error::failed("not_started", format!("could not start {}{who} in {}: {hint} ({e})", program.display(), dir.display()))
+    Error::failed(ErrorCode::NotStarted, format!("could not start {}{who} in {}: {hint} ({e})", program.display(), dir.display()))
 }

@@ -52,6 +52,7 @@ impl Place {
             offline: false,
             background: false,
             lock_files: vec![],
+            sandbox: None,
         }
     }
     /// What the record of an instance says now.
@@ -130,5 +131,6 @@ pub fn exec(program: &str, args: &[&str]) -> Exec {
         stdin: vec![],
         timeout: Duration::from_secs(10),
         background: false,
+        sandbox: None,
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     pool::{Lane, Pool},
 };
 use mainstay_drivers::storage::{BorgPlace, StorageReport, StorageSpec};
-use mainstay_model::{Error, Kind, Result, backup::Check};
+use mainstay_model::{Error, ErrorCode, Kind, Result, backup::Check};
 use std::sync::Arc;
 
 const PROBE: &str = "mainstay-probe";
@@ -79,7 +79,7 @@ impl Probe {
         match (numbers.next(), numbers.next()) {
             (Some(1), Some(minor)) if minor >= 2 => Ok(version),
             _ => Err(Error::failed(
-                "borg_version",
+                ErrorCode::BorgVersion,
                 format!("this host has \"{version}\", but Borg 1.2 or a later 1.x is required; run: apt-get install borgbackup"),
             )),
         }

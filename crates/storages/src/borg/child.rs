@@ -14,7 +14,7 @@ use crate::{
     source::cancelled,
 };
 use mainstay_drivers::runtime::{Exec, ExecOutput, Runtime};
-use mainstay_model::{Error, Kind, Result, Secret};
+use mainstay_model::{Error, ErrorCode, Kind, Result, Secret};
 use std::{
     collections::{BTreeMap, HashMap},
     fs,
@@ -94,7 +94,7 @@ impl Borg {
     fn program(&self) -> Result<&Path> {
         let say =
             "Borg is not installed on this host; run: apt-get install borgbackup (version 1.2 or a later 1.x), then restart the agent";
-        self.program.as_deref().ok_or_else(|| Error::unavailable("borg_missing", say))
+        self.program.as_deref().ok_or_else(|| Error::unavailable(ErrorCode::BorgMissing, say))
     }
 
     /// What Borg's locks know us by: never equal on two hosts, the same after a restart.
@@ -207,6 +207,7 @@ impl Borg {
             },
             timeout: call.timeout,
             background: call.background,
+            sandbox: None,
         };
         let mut out = self.runtime.exec(exec).await?;
         if out.status != 0 && out.stderr.contains("ConnectionClosed") {
@@ -230,6 +231,7 @@ impl Borg {
             stdin: Vec::new(),
             timeout: Duration::from_secs(60),
             background: false,
+            sandbox: None,
         };
         let out = self.runtime.exec(exec).await?;
         Ok(if out.status == 0 { String::new() } else { format!("\n{}", out.stderr) })

@@ -5,7 +5,7 @@
 
 use super::{address::Address, plain::Plain, trouble};
 use mainstay_drivers::storage::{Spot, directory_name, parse_directory};
-use mainstay_model::{Error, Kind, ProjectId, Result, backup::Check, text::count};
+use mainstay_model::{Error, ErrorCode, Kind, ProjectId, Result, backup::Check, text::count};
 
 const NAME: &str = "mainstay-index";
 
@@ -26,7 +26,7 @@ impl Index {
         match self.0.archives().await {
             Ok(all) => Ok(all.iter().filter_map(|archive| parse(&archive.name)).collect()),
             Err(e) if e.kind == Kind::NotFound => Err(Error::conflict(
-                "not_listable",
+                ErrorCode::NotListable,
                 format!(
                     "there is no list of repositories at {}: it has no backups, or only backups of an old Mainstay version; list the \
                      directory on the Borg server and restore with borg yourself",
@@ -58,7 +58,9 @@ impl Index {
     pub async fn row(&self) -> Check {
         match self.list().await {
             Ok(all) => Check::new("index", true, format!("the list that disaster recovery needs has {}", count(all.len(), "repository"))),
-            Err(e) if e.code == "not_listable" => Check::new("index", true, "the list of repositories is created with the first backup"),
+            Err(e) if e.code == ErrorCode::NotListable => {
+                Check::new("index", true, "the list of repositories is created with the first backup")
+            }
             Err(e) => Check::new(
                 "index",
                 false,

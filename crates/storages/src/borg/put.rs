@@ -31,7 +31,7 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{Entry, EntryKind, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Stored},
 };
-use mainstay_model::{Error, Result, Time, backup::Check, text};
+use mainstay_model::{Error, ErrorCode, Result, Time, backup::Check, text};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use std::{
@@ -331,7 +331,7 @@ impl<'a> Feed<'a> {
         let kind = fs::metadata(&full).map(|m| m.file_type());
         if kind.is_ok_and(|t| t.is_fifo() || t.is_char_device() || t.is_block_device()) {
             let why = format!("\"{}\" is a link to a device or a pipe, which Borg cannot back up", path.display());
-            return Err(Error::failed("source_invalid", why));
+            return Err(Error::failed(ErrorCode::SourceInvalid, why));
         }
         self.say(path)
     }
@@ -351,7 +351,7 @@ fn plain(path: &Path) -> Result<&str> {
             path.display()
         )
     };
-    text.ok_or_else(|| Error::failed("source_invalid", why()))
+    text.ok_or_else(|| Error::failed(ErrorCode::SourceInvalid, why()))
 }
 
 fn padded(path: &str) -> String {

@@ -2,7 +2,7 @@
 //! is deleted after the run; what a crash left is deleted at the next start.
 
 use super::{address::Address, pipe};
-use mainstay_model::{Error, Result, Secret};
+use mainstay_model::{Error, ErrorCode, Result, Secret};
 use std::{
     fs::{self, DirBuilder, OpenOptions},
     io::{self, Write},
@@ -21,7 +21,7 @@ pub fn private_dir(path: &Path) -> Result<()> {
 }
 
 pub fn trouble(doing: &str, path: &Path, e: &io::Error) -> Error {
-    Error::failed("borg_room", format!("{doing} {}: {e}", path.display()))
+    Error::failed(ErrorCode::BorgRoom, format!("{doing} {}: {e}", path.display()))
 }
 
 impl Room {

@@ -3,14 +3,14 @@
 //! file that was left out.
 
 use mainstay_drivers::runtime::ExecOutput;
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorCode, Kind, Result};
 use serde::Deserialize;
 use std::io;
 
-pub const NO_REPOSITORY: &str = "no_repository";
-pub const WRONG_KEY: &str = "wrong_key";
-pub const LOCKED: &str = "repository_locked";
-const BROKEN: &str = "borg_pipe_broken";
+pub const NO_REPOSITORY: ErrorCode = ErrorCode::NoRepository;
+pub const WRONG_KEY: ErrorCode = ErrorCode::WrongKey;
+pub const LOCKED: ErrorCode = ErrorCode::RepositoryLocked;
+const BROKEN: ErrorCode = ErrorCode::BorgPipeBroken;
 
 #[derive(Deserialize)]
 struct Said {
@@ -76,11 +76,11 @@ fn error(verb: &str, url: &str, id: &str, text: &str, status: i32) -> Error {
     if has("Host key verification failed") || has("REMOTE HOST IDENTIFICATION HAS CHANGED") {
         let why = "the host key has changed, so nothing was sent. If the host was reinstalled, set its new key with --host-key; \
                    otherwise this may be a man-in-the-middle attack";
-        return Error::forbidden(format!("{url}: {why}")).with_code("host_key_mismatch");
+        return Error::forbidden(format!("{url}: {why}")).with_code(ErrorCode::HostKeyMismatch);
     }
     if has("Permission denied (") {
         return Error::forbidden(format!("{url}: the host rejected this SSH key; add its public key to authorized_keys there"))
-            .with_code("login_refused");
+            .with_code(ErrorCode::LoginRefused);
     }
     let class = id.rsplit('.').next().unwrap_or(id);
     match class {
@@ -100,20 +100,22 @@ fn error(verb: &str, url: &str, id: &str, text: &str, status: i32) -> Error {
             "{url} is a different repository than before: {first}. If you moved or restored it, delete its entry in agent/borg/home in \
              the data directory"
         ))
-        .with_code("repository_changed"),
+        .with_code(ErrorCode::RepositoryChanged),
         "InsufficientFreeSpaceError" | "StorageQuotaExceeded" => {
-            Error::new(Kind::NoSpace, "no_space", format!("{url} is full: {first}; free some space there"))
+            Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{url} is full: {first}; free some space there"))
         }
-        _ if has("No space left on device") => Error::new(Kind::NoSpace, "no_space", format!("{url} is full; free some space there")),
+        _ if has("No space left on device") => {
+            Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{url} is full; free some space there"))
+        }
         "ConnectionClosed" | "ConnectionClosedWithHint" | "UnexpectedRPCDataFormatFromServer" => Error::unavailable(
-            "storage_unreachable",
+            ErrorCode::StorageUnreachable,
             format!("{url} does not answer as a Borg server: {first}; check that the host is running and that Borg is installed there"),
         ),
         _ if is_damage(class, text) || verb == "check" => Error::integrity(format!(
             "the Borg repository at {url} is damaged: {first}; check it with borg check {url}, then verify the backups"
         )),
-        _ if status < 0 => Error::failed("borg_killed", format!("borg {verb} on {url} was killed by signal {}", -status)),
-        _ => Error::failed("borg_failed", format!("borg {verb} on {url} failed (status {status}): {first}")),
+        _ if status < 0 => Error::failed(ErrorCode::BorgKilled, format!("borg {verb} on {url} was killed by signal {}", -status)),
+        _ => Error::failed(ErrorCode::BorgFailed, format!("borg {verb} on {url} failed (status {status}): {first}")),
     }
 }
 
@@ -135,7 +137,7 @@ mod tests {
     fn borgs_words_become_kinds() {
         let gone =
             r#"{"type":"log_message","message":"Repository /r does not exist.","levelname":"ERROR","msgid":"Repository.DoesNotExist"}"#;
-        assert_eq!((judged(gone).kind, judged(gone).code.as_str()), (Kind::NotFound, NO_REPOSITORY));
+        assert_eq!((judged(gone).kind, judged(gone).code), (Kind::NotFound, NO_REPOSITORY));
         let wrong = r#"{"message":"passphrase supplied ... is incorrect.","levelname":"ERROR","msgid":"PassphraseWrong"}"#;
         assert_eq!(judged(wrong).code, "wrong_key");
         let torn = r#"{"message":"Data integrity error: Segment entry checksum mismatch [segment 3, offset 8]","levelname":"ERROR","msgid":"IntegrityError"}"#;

@@ -19,7 +19,7 @@ use mainstay_drivers::{
     runtime::ExecOutput,
     storage::{RepositoryKeys, StorageUsage},
 };
-use mainstay_model::{Error, Kind, Result, Time};
+use mainstay_model::{Error, ErrorCode, Kind, Result, Time};
 use serde::Deserialize;
 use std::{collections::HashSet, ffi::OsStr, fs, path::Path, sync::Arc};
 
@@ -49,7 +49,7 @@ pub async fn drop_archives(repo: &Repo, names: &[String]) -> Result<()> {
 
 pub fn append_only(repo: &Repo, what: &str) -> Error {
     Error::conflict(
-        "append_only",
+        ErrorCode::AppendOnly,
         format!(
             "the Borg repository at {} is append-only, so {what}; delete old backups on the Borg server with borg delete and borg compact",
             repo.url

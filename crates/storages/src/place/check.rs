@@ -19,7 +19,7 @@ pub fn check(path: &Path) -> StorageReport {
     if rows.iter().any(|row| !row.ok) {
         return StorageReport { rows, free_bytes: None, total_bytes: None };
     }
-    rows.push(directory(path));
+    rows.extend(directory(path));
     rows.push(permissions(path));
     let written = probe(path);
     let full = is_full(&written);
@@ -78,10 +78,11 @@ fn outside_of_nodes(path: &Path) -> Check {
     }
 }
 
-fn directory(path: &Path) -> Check {
+fn directory(path: &Path) -> Vec<Check> {
     let there = path.is_dir();
-    let good = if there { "the directory exists" } else { "the directory was created" };
-    row("directory", make_dir(path), good)
+    let exists = row("directory", make_dir(path), "the directory exists");
+    let created = (exists.ok && !there).then(|| Check::new("directory_created", true, "the directory was created"));
+    [exists].into_iter().chain(created).collect()
 }
 
 fn permissions(path: &Path) -> Check {

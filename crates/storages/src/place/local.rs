@@ -7,7 +7,7 @@ use super::{LockFiles, Object, Objects, RESERVE_NAME, ROOM_FOR_RESERVE, reserve}
 use crate::rate_limiter::{PIECE, RateLimiter};
 use bytes::Bytes;
 use mainstay_drivers::storage::{Spot, parse_directory};
-use mainstay_model::{Error, Kind, ProjectId, Result};
+use mainstay_model::{Error, ErrorCode, Kind, ProjectId, Result};
 use rustic_core::{FileType, Id};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::{
@@ -325,7 +325,7 @@ pub fn trouble(doing: &str, path: &Path, e: io::Error) -> Error {
     match e.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Error::new(
             Kind::NoSpace,
-            "no_space",
+            ErrorCode::NoSpace,
             format!("{doing} {shown}: no space left; free some space, or use a storage on a larger disk"),
         ),
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
@@ -334,7 +334,7 @@ pub fn trouble(doing: &str, path: &Path, e: io::Error) -> Error {
         ErrorKind::NotFound => Error::integrity(format!(
             "{doing} {shown}: not found; if the disk is not mounted, mount it; otherwise backups that need this file are damaged"
         )),
-        _ => Error::failed("storage_io", format!("{doing} {shown}: {e}")),
+        _ => Error::failed(ErrorCode::StorageIo, format!("{doing} {shown}: {e}")),
     }
     .with_inside(e)
 }

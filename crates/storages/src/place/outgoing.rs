@@ -1,7 +1,7 @@
 //! Addresses that no storage may lie at: link-local ones, where clouds keep the credentials of the machine.
 //! Checked where the connection is made, so that a name cannot change its meaning in between.
 
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -21,7 +21,7 @@ pub fn admit(address: IpAddr) -> Result<()> {
     match odd || METADATA.contains(&address) {
         false => Ok(()),
         true => Err(Error::forbidden(format!("{address} is not allowed as a storage address (link-local, metadata or invalid)"))
-            .with_code("address_refused")),
+            .with_code(ErrorCode::AddressRefused)),
     }
 }
 
@@ -39,7 +39,7 @@ impl Resolve for Guarded {
 
 /// What `host` is, as far as it may be connected to.
 pub async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
-    let unknown = |e: std::io::Error| Error::unavailable("unknown_host", format!("the host name {host} cannot be resolved: {e}"));
+    let unknown = |e: std::io::Error| Error::unavailable(ErrorCode::UnknownHost, format!("the host name {host} cannot be resolved: {e}"));
     let all: Vec<SocketAddr> = tokio::net::lookup_host((host, port)).await.map_err(unknown)?.collect();
     admitted(host, &all)
 }
@@ -50,7 +50,7 @@ fn admitted(host: &str, all: &[SocketAddr]) -> Result<Vec<SocketAddr>> {
     match (good.is_empty(), all.first()) {
         (false, _) => Ok(good),
         (true, Some(first)) => Err(admit(first.ip()).err().unwrap_or_else(|| Error::internal("an address changed"))),
-        (true, None) => Err(Error::unavailable("unknown_host", format!("the host name {host} has no address"))),
+        (true, None) => Err(Error::unavailable(ErrorCode::UnknownHost, format!("the host name {host} has no address"))),
     }
 }
 

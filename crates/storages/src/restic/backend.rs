@@ -10,7 +10,7 @@
 use super::{Repo, seal::Seal};
 use crate::{place::Objects, source::Tally};
 use bytes::Bytes;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RepositoryBackends, RusticError, RusticResult, WriteBackend};
 use std::{
     collections::HashSet,
@@ -175,7 +175,7 @@ impl WriteBackend for Backend {
     /// What is locked stays for now: it is unused, and a later prune finds it again.
     fn remove(&self, tpe: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
         match self.objects.remove(tpe, id) {
-            Err(e) if e.code == "object_locked" => {
+            Err(e) if e.code == ErrorCode::ObjectLocked => {
                 tracing::info!("{e}");
                 Ok(())
             }

@@ -7,7 +7,7 @@
 
 use super::{Repo, blobs::Blobs, nodes, snapshots};
 use mainstay_drivers::storage::{Base, Held, Keep, SnapshotEntryKind};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use rustic_core::{
     DataId, TreeId,
     repofile::{Node, NodeType, Tree},
@@ -19,7 +19,7 @@ use std::{
 };
 
 /// What is wrong when something that was there a moment ago is gone: read it all.
-pub const LOST: &str = "base_lost";
+pub const LOST: ErrorCode = ErrorCode::BaseLost;
 
 /// Every file whose pieces are all there. Of one that lacks a piece nothing is said, so it is read.
 pub fn base(repo: &Repo, snapshot: &str, lists: &[String]) -> Result<Base> {

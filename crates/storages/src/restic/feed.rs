@@ -16,7 +16,7 @@ use crate::{
     source::{Counted, Order, Pending, Tally, Ticket},
 };
 use mainstay_drivers::storage::{Entry, EntryKind, Keep, SnapshotLabel, Source};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use rustic_core::{ErrorKind, ReadSource, ReadSourceEntry, ReadSourceOpen, RusticError, RusticResult};
 use std::{
     io,
@@ -123,7 +123,7 @@ fn item(entry: Entry, splices: &Splices, tally: &Arc<Tally>) -> Result<Item> {
         EntryKind::File { may_vanish, open, size, keep } => {
             let mut kept = 0;
             if keep != Keep::Nothing {
-                let size = size.ok_or_else(|| Error::failed("source_invalid", "an unchanged file has no size"))?;
+                let size = size.ok_or_else(|| Error::failed(ErrorCode::SourceInvalid, "an unchanged file has no size"))?;
                 kept = keep.bytes(size);
                 splices.add(&path, keep, size);
             }

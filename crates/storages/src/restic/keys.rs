@@ -15,7 +15,7 @@ use super::{
 };
 use crate::place::Objects;
 use mainstay_drivers::storage::RepositoryKeys;
-use mainstay_model::{Error, Result, Secret};
+use mainstay_model::{Error, ErrorCode, Result, Secret};
 use rand::Rng;
 use rustic_core::{Credentials, FileType, Id, Repository, repofile::KeyFile};
 use scrypt::Params;
@@ -72,7 +72,7 @@ pub fn opens(repo: &Repo, secret: &Secret) -> Result<()> {
     let backends = Backend::plain(&repo.objects);
     let open = || Repository::new(&super::options(), &backends)?.open(&Credentials::password(secret.reveal()));
     let opened = open().map_err(|e| match e.is_incorrect_password() {
-        true => Error::forbidden("the repository cannot be opened with this key").with_code("wrong_key"),
+        true => Error::forbidden("the repository cannot be opened with this key").with_code(ErrorCode::WrongKey),
         false => unwrapped(doing, e),
     })?;
     match Seal::new(opened.key()).fingerprint("") == repo.seal.fingerprint("") {

@@ -16,7 +16,7 @@ use super::{
 use crate::place::{Object, Objects};
 use jiff::{SignedDuration, Timestamp};
 use mainstay_drivers::storage::refuses_deletion;
-use mainstay_model::{Error, Kind, Result, error::shown};
+use mainstay_model::{Error, ErrorCode, Kind, Result, error::shown};
 use rustic_core::Id;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -28,7 +28,7 @@ use std::{
 };
 
 /// Another process uses the repository.
-pub const LOCKED: &str = "repository_in_use";
+pub const LOCKED: ErrorCode = ErrorCode::RepositoryInUse;
 /// How long a lock counts, by restic's rules.
 const STALE: SignedDuration = SignedDuration::from_mins(30);
 /// How often one is written anew, as restic does.

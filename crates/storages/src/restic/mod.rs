@@ -42,7 +42,7 @@ use mainstay_drivers::{
         StorageUsage, Stored,
     },
 };
-use mainstay_model::{Error, Kind, Result, Secret, Time, backup::Facts};
+use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, Time, backup::Facts};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, Repository, RepositoryBackends, RepositoryOptions, RusticError,
     repofile::{Chunker, MasterKey},
@@ -186,7 +186,7 @@ impl Opening {
                 "the repository at {location} cannot be opened with Mainstay's key; it belongs to another installation, or its key was \
                  removed: add the key again with a recovery key (restic -r {location} key add)"
             ))
-            .with_code("wrong_key"),
+            .with_code(ErrorCode::WrongKey),
             false => unwrapped(&format!("opening the repository at {location}"), e),
         }
     }

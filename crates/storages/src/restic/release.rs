@@ -12,7 +12,7 @@ use super::{
     seal::name_of,
     snapshots,
 };
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorCode, Kind, Result};
 use rustic_core::{
     FileType, Id, TreeId,
     repofile::{IndexFile, NodeType},
@@ -41,7 +41,7 @@ pub fn release(repo: &Repo) -> Result<()> {
 /// `false` for one that is locked for now: a later call finds it again.
 pub fn remove_pack(repo: &Repo, id: &Id) -> Result<bool> {
     match repo.objects.remove(FileType::Pack, id) {
-        Err(e) if e.code == "object_locked" => {
+        Err(e) if e.code == ErrorCode::ObjectLocked => {
             tracing::info!("{e}");
             Ok(false)
         }

@@ -12,7 +12,7 @@ use super::{
     blobs::Blobs,
     seal::{name_of, raw},
 };
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use rustic_core::{
     FileType, Id, TreeId,
     repofile::{Node, NodeType, Tree},
@@ -99,7 +99,8 @@ impl Mender<'_> {
             id: blob,
             offset: self.pack.bytes.len() as u32,
             length: sealed.len() as u32,
-            plain: u32::try_from(plain.len()).map_err(|_| Error::failed("too_large", "a directory has too many entries to be stored"))?,
+            plain: u32::try_from(plain.len())
+                .map_err(|_| Error::failed(ErrorCode::TooLarge, "a directory has too many entries to be stored"))?,
         });
         self.pack.bytes.extend_from_slice(&sealed);
         if self.pack.bytes.len() >= PACK_BYTES {

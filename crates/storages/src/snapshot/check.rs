@@ -2,7 +2,7 @@
 
 use crate::place::{check, local::trouble};
 use mainstay_drivers::storage::StorageReport;
-use mainstay_model::{Error, Result, backup::Check};
+use mainstay_model::{Error, ErrorCode, Result, backup::Check};
 use rustix::{
     fs::{ioctl_ficlone, statfs},
     io::Errno,
@@ -89,7 +89,7 @@ fn refused(e: Errno, from: &Path, to: &Path) -> Error {
         ),
         other => format!("{here} does not share disk blocks between files: {other}. {CAN}"),
     };
-    Error::failed("not_shared", why)
+    Error::failed(ErrorCode::NotShared, why)
 }
 
 /// As people call it.

@@ -6,7 +6,7 @@ use crate::{
     source::{Tally, plain},
 };
 use mainstay_drivers::storage::Keeper;
-use mainstay_model::{Error, Kind, Result};
+use mainstay_model::{Error, ErrorCode, Kind, Result};
 use rustix::{fs::ioctl_ficlone, io::Errno};
 use std::{
     collections::HashSet,
@@ -49,8 +49,9 @@ impl Clones {
     }
 
     fn share(&self, path: &Path, file: &File, size: u64) -> Result<File> {
-        plain(path)
-            .map_err(|why| Error::failed("source_invalid", format!("the source opened an invalid entry \"{}\": {why}", path.display())))?;
+        plain(path).map_err(|why| {
+            Error::failed(ErrorCode::SourceInvalid, format!("the source opened an invalid entry \"{}\": {why}", path.display()))
+        })?;
         let at = self.files.join(path);
         let named = |e| trouble("keeping", &at, e);
         let copy = new_file(&self.files, path).map_err(named)?;
@@ -95,7 +96,7 @@ fn unshared(at: &Path, e: Errno) -> Error {
     let shown = at.display();
     let why = match e {
         Errno::NOSPC | Errno::DQUOT => {
-            return Error::new(Kind::NoSpace, "no_space", format!("storing {shown}: no space left; free some space"));
+            return Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("storing {shown}: no space left; free some space"));
         }
         Errno::XDEV => "the database files are on another file system; add a snapshot storage on that file system".to_owned(),
         Errno::OPNOTSUPP | Errno::NOTTY | Errno::NOSYS => {
@@ -108,5 +109,5 @@ fn unshared(at: &Path, e: Errno) -> Error {
         }
         other => other.to_string(),
     };
-    Error::failed("not_shared", format!("storing {shown}: {why}"))
+    Error::failed(ErrorCode::NotShared, format!("storing {shown}: {why}"))
 }

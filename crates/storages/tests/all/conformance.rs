@@ -105,7 +105,7 @@ async fn refuses_bad_sources(storage: &dyn Storage) {
     let denied = file_with("c", Some(1), true, Box::new(|| Err(io::Error::from(io::ErrorKind::PermissionDenied))));
     let before = storage.list().await.unwrap();
     let mut bad: Vec<(&str, Box<dyn Source>)> = vec![
-        ("error from next", list([dir("b"), good(), Step::Error(Error::failed("engine_gone", "the engine is gone"))])),
+        ("error from next", list([dir("b"), good(), Step::Error(Error::failed("engine_gone".into(), "the engine is gone"))])),
         ("a vanished file that may not", list([good(), gone(false)])),
         ("a refused file", list([good(), denied])),
         ("out of order", list([file("c", vec![1]), file("a", vec![2])])),
@@ -114,7 +114,7 @@ async fn refuses_bad_sources(storage: &dyn Storage) {
         ("a way out", list([file("../c", vec![1])])),
         (
             "error from finish",
-            Box::new(List { entries: VecDeque::from([good()]), finish: Some(Error::failed("dump_failed", "status 1")), base: None }),
+            Box::new(List { entries: VecDeque::from([good()]), finish: Some(Error::failed("dump_failed".into(), "status 1")), base: None }),
         ),
     ];
     for at in [0, 1, 65_536, 1_000_000] {

@@ -408,7 +408,7 @@ async fn a_disk_that_went_away_is_missed_and_known_again() {
         }
         for create in [true, false] {
             let e = place.storages.open(&known, create).await.err().unwrap();
-            assert_eq!((e.kind, e.code.as_str()), (Kind::Unavailable, STORAGE_EMPTY), "{e}");
+            assert_eq!((e.kind, e.code.clone()), (Kind::Unavailable, STORAGE_EMPTY), "{e}");
         }
         let rows = place.storages.check(&known.storage).await.unwrap().rows;
         assert!(rows.len() == 1 && rows[0].failed() && rows[0].detail.contains("Mount its disk again"), "{rows:?}");

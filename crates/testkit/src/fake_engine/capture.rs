@@ -180,7 +180,7 @@ impl Backups for FakeEngine {
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
         self.faults.before("engine.check").await?;
         let server =
-            self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect", "the isolated server does not answer"))?;
+            self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "the isolated server does not answer"))?;
         let rows = log_length(&server.data) as u64;
         self.change(&server.data, |db| {
             db.upstream = None;
@@ -198,7 +198,7 @@ impl Backups for FakeEngine {
     async fn settle(&self, node: &Node) -> Result<()> {
         self.faults.before("engine.settle").await?;
         if self.server_on(&node.paths.data).is_some() {
-            return Err(Error::conflict("running", "the isolated server still runs"));
+            return Err(Error::conflict("running".into(), "the isolated server still runs"));
         }
         for name in [RECOVERY, MARK] {
             let _ = std::fs::remove_file(node.paths.data.join(name));

@@ -11,7 +11,7 @@ use mainstay_drivers::{
     engine::Node,
 };
 use mainstay_model::{
-    Error,
+    Error, ErrorCode,
     console::{ConsoleColumn, ConsoleDone, ConsoleError, ConsoleOpened, ConsolePlace, ConsolePrompt, ConsoleSaid, Language},
 };
 use std::{
@@ -148,7 +148,7 @@ impl Conversation for Talk {
                 to.say(ConsoleSaid::notice(format!("slept {:?}", begun.elapsed()))).await?;
                 failed("it was interrupted", statement)
             }
-            "quit" => return Err(Error::conflict("console_quit", "ended")),
+            "quit" => return Err(Error::conflict(ErrorCode::ConsoleQuit, "ended")),
             _ => failed("nobody knows that word", statement),
         };
         to.say(end).await

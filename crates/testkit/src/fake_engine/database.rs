@@ -62,5 +62,5 @@ pub(crate) fn write_log(data: &Path, rows: &[String]) -> Result<()> {
 }
 
 pub(crate) fn position_of(db: &Database, rows: usize) -> Position {
-    Position { history: format!("{}/{}", db.history, db.timeline), text: format!("row {rows}"), bytes: rows as u64 }
+    Position::in_bytes(format!("{}/{}", db.history, db.timeline), format!("row {rows}"), rows as u64)
 }

@@ -13,7 +13,7 @@ use mainstay_drivers::{
     progress::Progress,
 };
 use mainstay_model::{
-    Error,
+    Error, ErrorCode,
     backup::Facts,
     contents::{BackupContents, BackupItem, ExportFormat},
 };
@@ -38,14 +38,14 @@ impl Extract for FakeEngine {
         self.faults.before("engine.extract.check").await?;
         let wanted = part.rename.as_deref().unwrap_or(name(part));
         if !part.replace && read_log(&target.paths.data).iter().any(|row| row == wanted) {
-            return Err(Error::conflict("table_exists", format!("there is a row {wanted} already")));
+            return Err(Error::conflict(ErrorCode::TableExists, format!("there is a row {wanted} already")));
         }
         Ok(facts.exact.get("rows").copied())
     }
 
     async fn copy(&self, source: &Node, target: &Node, part: &Part, _: &Progress) -> Result<Copied> {
         self.faults.before("engine.extract.copy").await?;
-        self.server_on(&source.paths.data).ok_or_else(|| Error::unavailable("connect", "connection refused"))?;
+        self.server_on(&source.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         let found: Vec<String> = read_log(&source.paths.data).into_iter().filter(|row| row.starts_with(name(part))).collect();
         if found.is_empty() {
             return Err(Error::not_found("row", name(part)));
@@ -82,7 +82,7 @@ impl FakeEngine {
         let data = &target.paths.data;
         let (mut db, mut rows) = (read_db(data)?, read_log(data));
         match (placing, db.staged.get_mut(&part.stage)) {
-            (Placing::Publish, None) => return Err(Error::conflict("copy_gone", "the copy was deleted")),
+            (Placing::Publish, None) => return Err(Error::conflict(ErrorCode::CopyGone, "the copy was deleted")),
             (Placing::Publish, Some(staged)) if !staged.is_published => {
                 staged.is_published = true;
                 rows.extend(staged.rows.iter().cloned());

@@ -11,7 +11,7 @@ use mainstay_drivers::{
     engine::{Failover, LogTaken, Node, Upstream, WritesStopped},
     runtime::{InstanceId, StopMode},
 };
-use mainstay_model::{Error, node::Position};
+use mainstay_model::{Error, ErrorCode, node::Position};
 use std::{path::Path, time::Duration};
 
 #[async_trait]
@@ -53,12 +53,14 @@ impl Failover for FakeEngine {
         let deadline = tokio::time::Instant::now() + timeout;
         loop {
             let here = self.position(node).await?;
-            let missing = here.behind(wanted).ok_or_else(|| Error::conflict("other_history", "the node has another history"))?;
+            let missing = here.behind(wanted).ok_or_else(|| Error::conflict(ErrorCode::OtherHistory, "the node has another history"))?;
             if missing == 0 {
                 return self.faults.after("engine.wait_for");
             }
             if tokio::time::Instant::now() >= deadline {
-                return Err(Error::timed_out(format!("{} is still missing {missing} bytes", node.plan.name)).with_code("replica_behind"));
+                return Err(
+                    Error::timed_out(format!("{} is still missing {missing} bytes", node.plan.name)).with_code(ErrorCode::ReplicaBehind)
+                );
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
@@ -67,7 +69,7 @@ impl Failover for FakeEngine {
     async fn promote(&self, node: &Node, replicas: &[Upstream]) -> Result<()> {
         self.faults.before("engine.promote").await?;
         if self.server_on(&node.paths.data).is_none() {
-            return Err(Error::unavailable("connect", format!("{}: connection refused", node.plan.name)));
+            return Err(Error::unavailable("connect".into(), format!("{}: connection refused", node.plan.name)));
         }
         self.change(&node.paths.data, |db| {
             if db.upstream.take().is_some() {
@@ -82,7 +84,7 @@ impl Failover for FakeEngine {
         self.faults.before("engine.follow").await?;
         if self.listening(upstream).is_some() && self.linked(&node.paths.data, upstream).is_none() {
             let sentence = format!("{} has rows that {} never had", node.plan.name, upstream.name);
-            return Err(Error::conflict("diverged", sentence));
+            return Err(Error::conflict(ErrorCode::Diverged, sentence));
         }
         self.change_upstream(upstream, |db| {
             db.slots.insert(node.plan.name.clone());

@@ -10,7 +10,7 @@ use mainstay_drivers::{
     runtime::InstanceId,
     storage::{Entry, Source},
 };
-use mainstay_model::{Error, backup::Facts};
+use mainstay_model::{Error, ErrorCode, backup::Facts};
 use std::{sync::Arc, time::Duration};
 
 /// In a process's memory while its writes are held.
@@ -24,9 +24,9 @@ impl Consistency for FakeEngine {
 
     async fn hold(&self, node: &Node, _: Duration) -> Result<Box<dyn Held>> {
         self.faults.before("engine.hold").await?;
-        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect", "connection refused"))?;
+        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         if server.paused {
-            return Err(Error::conflict("read_only", format!("{} takes no writes", node.plan.name)));
+            return Err(Error::conflict("read_only".into(), format!("{} takes no writes", node.plan.name)));
         }
         let held = Session { engine: self.clone(), instance: server.id };
         self.runtime.remember(&held.instance, HELD, Some("yes"));
@@ -57,7 +57,7 @@ impl Held for Session {
     async fn confirm(&mut self) -> Result<()> {
         self.engine.faults.before("engine.confirm").await?;
         let holds = self.engine.runtime.processes().get(&self.instance).is_some_and(|p| p.runs() && p.memory.contains_key(HELD));
-        if holds { Ok(()) } else { Err(Error::unavailable("hold_lost", "the hold on writes ended before its time")) }
+        if holds { Ok(()) } else { Err(Error::unavailable(ErrorCode::HoldLost, "the hold on writes ended before its time")) }
     }
 
     async fn release(self: Box<Self>) -> Result<()> {

@@ -10,12 +10,12 @@ use crate::{fake_runtime::Process, lock};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Engine as _, Node, Service, Upstream},
-    multi_primary::{BeginsAlone, Membership, MultiPrimary},
+    engine::{Node, Server as _, Service, Upstream},
+    multi_primary::{Bootstrap, Membership, MultiPrimary},
     progress::Progress,
     runtime::InstanceId,
 };
-use mainstay_model::{Error, node::Position};
+use mainstay_model::{Error, ErrorCode, node::Position};
 use std::{collections::BTreeSet, path::Path};
 
 /// The group a process looks for, among its arguments.
@@ -30,8 +30,8 @@ impl MultiPrimary for FakeEngine {
         &["Every node takes lines.", "Two lines written at once may be in any order."]
     }
 
-    fn begins_alone(&self) -> Option<&dyn BeginsAlone> {
-        (!self.faults.is_on(VOTES)).then_some(self as &dyn BeginsAlone)
+    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
+        (!self.faults.is_on(VOTES)).then_some(self as &dyn Bootstrap)
     }
 
     async fn admit(&self, node: &Node) -> Result<()> {
@@ -44,7 +44,8 @@ impl MultiPrimary for FakeEngine {
 
     async fn join(&self, node: &Node, member: &Upstream, _: &Progress) -> Result<()> {
         self.faults.before("engine.join").await?;
-        let source = self.listening(member).ok_or_else(|| Error::unavailable("upstream", format!("{} does not answer", member.name)))?;
+        let source =
+            self.listening(member).ok_or_else(|| Error::unavailable(ErrorCode::Upstream, format!("{} does not answer", member.name)))?;
         std::fs::create_dir_all(&node.paths.data)?;
         write_log(&node.paths.data, &read_log(&source.data))?;
         self.faults.before("engine.join.half").await?;
@@ -67,7 +68,7 @@ impl MultiPrimary for FakeEngine {
 }
 
 #[async_trait]
-impl BeginsAlone for FakeEngine {
+impl Bootstrap for FakeEngine {
     fn first_service(&self, node: &Node) -> Service {
         let mut service = self.service(node);
         service.spec.args.extend([FIRST.to_string(), "yes".to_string()]);

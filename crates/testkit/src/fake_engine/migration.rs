@@ -10,7 +10,7 @@ use mainstay_drivers::{
     migration::{Arrived, Live, Migration, Source, Survey, Verified},
     progress::Progress,
 };
-use mainstay_model::{Error, migration::MigrationCheck};
+use mainstay_model::{Error, ErrorCode, migration::MigrationCheck};
 use std::path::Path;
 
 /// Begins every row that was copied.
@@ -123,7 +123,7 @@ impl Live for FakeEngine {
         self.faults.before("engine.source_lag").await?;
         match place(source).join(name).exists() {
             true => Ok(0),
-            false => Err(Error::failed("slot_lost", "nobody follows the source")),
+            false => Err(Error::failed(ErrorCode::SlotLost, "nobody follows the source")),
         }
     }
 

@@ -7,7 +7,7 @@ use mainstay_drivers::{
     engine::{Exposure, Node},
     script::Scripts,
 };
-use mainstay_model::Error;
+use mainstay_model::{Error, ErrorCode};
 
 #[async_trait]
 impl Scripts for FakeEngine {
@@ -15,9 +15,9 @@ impl Scripts for FakeEngine {
     async fn run(&self, node: &Node, script: &str) -> Result<()> {
         self.faults.before("engine.script").await?;
         assert_eq!(node.exposure, Exposure::Isolated, "a script runs before anybody can connect");
-        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect", "connection refused"))?;
+        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         match script {
-            "?" => Err(Error::failed("script_failed", "what is that?")),
+            "?" => Err(Error::failed(ErrorCode::ScriptFailed, "what is that?")),
             row => append_to_log(&server.data, row),
         }
     }

@@ -52,7 +52,7 @@ impl FakeEngine {
         self.gather()?;
         let mut council = Council::of(&InstanceId(node.plan.id.to_string()), &node.paths.data)?;
         if !council.voters.iter().any(|voter| self.belongs(&InstanceId(voter.clone()))) {
-            return Err(Error::unavailable("no_majority", "no majority of the nodes runs"));
+            return Err(Error::unavailable("no_majority".into(), "no majority of the nodes runs"));
         }
         council.changes += u32::from(change(&mut council.voters));
         council.write(&node.paths.data)?;

@@ -35,7 +35,7 @@ impl WalArchive for FakeEngine {
     async fn reach(&self, node: &Node, spool: &Path) -> Result<Reach> {
         let _world = lock(&self.world);
         let at = crate::now();
-        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect", "connection refused"))?;
+        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         let (db, rows) = (read_db(&server.data)?, read_log(&server.data));
         let file = spool.join(ROWS);
         let mut kept = seen(&file);

@@ -1,6 +1,7 @@
 //! What only some kinds of storages can do.
 
 use super::*;
+use mainstay_model::ErrorCode;
 
 #[async_trait]
 impl Keys for FakeStorage {
@@ -23,7 +24,7 @@ impl Keys for FakeStorage {
         self.faults.before("storage.try_key").await?;
         match lock(&self.repository.keys).contains(key) {
             true => Ok(()),
-            false => Err(Error::forbidden("the key does not open the repository").with_code("wrong_key")),
+            false => Err(Error::forbidden("the key does not open the repository").with_code(ErrorCode::WrongKey)),
         }
     }
 }

@@ -49,7 +49,7 @@ impl Source for Numbers {
         let n = self.next;
         self.next += 1;
         if n == FILES / 2 && self.dies == Dies::Listing {
-            return Some(Err(Error::failed("source_died", "the engine went away")));
+            return Some(Err(Error::failed("source_died".into(), "the engine went away")));
         }
         let bad = n == FILES / 2 && self.dies == Dies::Reading;
         let opened = self.opened.clone();
@@ -63,7 +63,7 @@ impl Source for Numbers {
     }
     fn finish(&mut self) -> Result<Facts> {
         match self.dies {
-            Dies::Finishing => Err(Error::failed("source_died", "the footer is missing")),
+            Dies::Finishing => Err(Error::failed("source_died".into(), "the footer is missing")),
             _ => Ok(Facts { engine: "memo".into(), exact: [("rows".into(), self.point)].into(), ..Facts::default() }),
         }
     }
@@ -300,7 +300,7 @@ async fn a_copy_of_damaged_bytes_is_refused() {
     let (a, b) = (open(0).await.unwrap(), open(1).await.unwrap());
     let one = a.put(&bench.label, bench.source(Dies::Never, 1), &bench.progress).await.unwrap();
     let copy = || snapshot_copy::copy(&a, &one.snapshot, &b, &bench.label.backup, &bench.progress);
-    bench.faults.fail("storage.get.half", 1, Error::unavailable("lost", "the connection broke"));
+    bench.faults.fail("storage.get.half", 1, Error::unavailable("lost".into(), "the connection broke"));
     assert_eq!(copy().await.unwrap_err().code, "lost");
     bench.faults.switch("storage.breaks.b", true);
     assert_eq!(copy().await.unwrap_err().code, "storage_broken");

@@ -1,5 +1,5 @@
 use super::*;
-use mainstay_model::Time;
+use mainstay_model::{ErrorCode, Time};
 
 fn limits() -> LagLimits {
     LagLimits {
@@ -72,7 +72,7 @@ fn a_reader_waits_until_it_may_go_on_and_ends_when_it_may_not() {
     throttle.apply(Decision::Go);
     assert_eq!(waits.join().unwrap().unwrap(), [7; 9]);
     assert_eq!(progress.look().sentence, "");
-    throttle.apply(Decision::GiveUp(Error::unavailable("source_behind", "too far behind")));
+    throttle.apply(Decision::GiveUp(Error::unavailable(ErrorCode::SourceBehind, "too far behind")));
     assert!(throttled(Box::new(|| Ok(Box::new(io::empty()))), throttle.clone())().is_err());
     assert_eq!(throttle.failure().unwrap().code, "source_behind");
 }
@@ -80,7 +80,7 @@ fn a_reader_waits_until_it_may_go_on_and_ends_when_it_may_not() {
 #[test]
 fn positions_say_more_than_the_replica_itself() {
     let seen = |bytes: u64, lag: Option<u64>| Observed {
-        position: Some(mainstay_model::node::Position { history: "h".into(), text: String::new(), bytes }),
+        position: Some(mainstay_model::node::Position::in_bytes("h", String::new(), bytes)),
         lag_bytes: lag,
         ..Observed::unknown(Time(0), "")
     };

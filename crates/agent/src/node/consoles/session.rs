@@ -10,7 +10,7 @@ use super::{
 use crate::text::clean;
 use mainstay_drivers::console::Conversation;
 use mainstay_model::{
-    Error, Kind, Result,
+    Error, ErrorCode, Kind, Result,
     console::{ConsoleEnded, ConsolePrompt, ConsoleSaid, IDLE_SECONDS, STATEMENT_BYTES, STATEMENT_SECONDS},
 };
 use mainstay_rpc::Out;
@@ -105,7 +105,9 @@ impl Session<'_> {
                 Event::Line(Some(line)) => return Ok(Some(line)),
                 Event::Line(None) | Event::ClientGone => return Err(closed()),
                 Event::Interrupted => return Ok(None),
-                Event::Idle => return Err(ConsoleEnded::new("idle", format!("closed after {} min without input", IDLE_SECONDS / 60))),
+                Event::Idle => {
+                    return Err(ConsoleEnded::new(ErrorCode::Idle, format!("closed after {} min without input", IDLE_SECONDS / 60)));
+                }
                 Event::Engine(Ok(said)) => drop(self.say(said).await),
                 Event::Engine(Err(e)) => return Err(self.connection_ended(&e)),
             }
@@ -211,17 +213,17 @@ impl Session<'_> {
     }
 
     fn connection_ended(&self, e: &Error) -> ConsoleEnded {
-        match e.code.as_str() {
-            "reader_gone" | "console_quit" => closed(),
-            _ => ConsoleEnded::new("node_gone", format!("{} is no longer reachable: {}", self.node, clean(&e.message))),
+        match e.code {
+            ErrorCode::ReaderGone | ErrorCode::ConsoleQuit => closed(),
+            _ => ConsoleEnded::new(ErrorCode::NodeGone, format!("{} is no longer reachable: {}", self.node, clean(&e.message))),
         }
     }
 }
 
 fn closed() -> ConsoleEnded {
-    ConsoleEnded::new("closed", "ended")
+    ConsoleEnded::new(ErrorCode::Closed, "ended")
 }
 
 fn too_long() -> Error {
-    Error::new(Kind::TooLarge, "too_large", format!("a line can have at most {} KiB", STATEMENT_BYTES >> 10))
+    Error::new(Kind::TooLarge, ErrorCode::TooLarge, format!("a line can have at most {} KiB", STATEMENT_BYTES >> 10))
 }

@@ -12,7 +12,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, Result,
+    BackupId, ClusterId, Error, ErrorCode, Result,
     backup::{BackupKind, ReadFrom},
     cluster::ClusterStatus,
     node::{EngineState, Node},
@@ -51,7 +51,7 @@ fn may_make(app: &App, topology: &Topology) -> Result<()> {
         return Ok(());
     }
     let why = seen.detail.unwrap_or_else(|| "its database does not run".into());
-    Err(Error::conflict("no_final_backup", format!("no final backup can be made of {}: {why}; {WAY_OUT}", primary.name)))
+    Err(Error::conflict(ErrorCode::NoFinalBackup, format!("no final backup can be made of {}: {why}; {WAY_OUT}", primary.name)))
 }
 
 /// Also checks it, before the deletion is submitted.

@@ -13,7 +13,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, Result,
+    ClusterId, Error, ErrorCode, Result,
     cluster::{Bin, Cluster},
 };
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
@@ -84,7 +84,7 @@ async fn take(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let over = |b: &Bin| b.until.is_some_and(|t| t <= cx.world.now());
     let pinned = store::backups::of_cluster(tx, &s.cluster).await?.iter().any(|b| b.pinned);
     if s.due_only && pinned {
-        return Err(Error::conflict("backup_pinned", format!("a backup of the deleted cluster {} is pinned", cluster.name)));
+        return Err(Error::conflict(ErrorCode::BackupPinned, format!("a backup of the deleted cluster {} is pinned", cluster.name)));
     }
     if cluster.deleted_at.is_none() || s.due_only && !cluster.bin.as_ref().is_some_and(over) {
         return Err(not_in_bin(&cluster));
@@ -96,7 +96,7 @@ async fn take(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
 
 pub(crate) fn not_in_bin(cluster: &Cluster) -> Error {
     Error::conflict(
-        "not_in_bin",
+        ErrorCode::NotInBin,
         format!("cluster {} is not in the recycle bin; `cluster list --deleted` lists deleted clusters", cluster.name),
     )
 }

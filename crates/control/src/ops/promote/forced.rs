@@ -23,7 +23,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, NodeId, Result, Time,
+    BackupId, ClusterId, Error, ErrorCode, NodeId, Result, Time,
     audit::AuditEntry,
     cluster::{Cluster, Failover},
     node::{EngineState, Node, NodeStatus},
@@ -162,9 +162,7 @@ pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<
 async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss> {
     probe::look(app, topology).await?;
     let candidate = topology.node(node)?;
-    let loss = candidate::may_force(candidate, &app.observed(node), app.last_position(&topology.primary()?.id).as_ref(), app.now())?;
-    let transaction_bytes = app.description().await?.facts.get(&topology.cluster.engine).and_then(|facts| facts.transaction_bytes);
-    Ok(Loss { transaction_bytes, ..loss })
+    candidate::may_force(candidate, &app.observed(node), app.last_position(&topology.primary()?.id).as_ref(), app.now())
 }
 
 async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -177,7 +175,7 @@ async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
     s.emptied = damage::emptied(&unlogged::unlogged(&cx.world, &topology).await);
     let old = cx.world.observed(&s.old).state;
     if s.automatic && cx.world.observed(&s.old).serves() {
-        return Err(Error::conflict("primary_back", "the old primary answers again, so no other node is promoted"));
+        return Err(Error::conflict(ErrorCode::PrimaryBack, "the old primary answers again, so no other node is promoted"));
     }
     s.ran = !s.automatic && !matches!(old, EngineState::Stopped | EngineState::Crashed);
     Ok(())
@@ -200,7 +198,7 @@ async fn fence(cx: &Cx<App>, s: &State) -> Result<()> {
 /// A node whose host does not answer is fenced when that is back. Until then no endpoint leads to it, and no replica follows it.
 async fn fence_node(cx: &Cx<App>, node: &Node, s: &State) -> Result<()> {
     match act(cx, FenceNode { node: node.id.clone() }).await {
-        Err(e) if e.code == "agent_unreachable" && node.host.is_some() && !(s.automatic && node.id == s.old) => Ok(()),
+        Err(e) if e.code == ErrorCode::AgentUnreachable && node.host.is_some() && !(s.automatic && node.id == s.old) => Ok(()),
         fenced => fenced.map(drop),
     }
 }

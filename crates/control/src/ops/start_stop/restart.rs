@@ -84,7 +84,7 @@ impl Operation for RestartCluster {
 }
 
 async fn restart(cx: &Cx<App>, s: &State, why: &str, node: &NodeId) -> Result<()> {
-    let state = restart_node::State { cluster: s.cluster.clone(), node: node.clone() };
+    let state = restart_node::State { cluster: s.cluster.clone(), node: node.clone(), takes_own_user: true };
     child::<restart_node::RestartNode>(cx, &format!("{why}-{node}"), &state).await.map(drop)
 }
 

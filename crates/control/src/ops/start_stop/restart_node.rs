@@ -7,15 +7,31 @@ use crate::{
     state::{probe, routes, settings, topology::Topology},
 };
 use mainstay_drivers::multi_primary::StopFor;
-use mainstay_model::{ClusterId, Error, NodeId, Result};
-use mainstay_operations::{Cx, Operation, Step, Undo, unknown_step};
-use mainstay_rpc::verbs::StopNode;
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result};
+use mainstay_operations::{Cx, Operation, Step, Undo, steps};
+use mainstay_rpc::{
+    Verb,
+    verbs::{StopNode, TakeOwnUser, since},
+};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
     pub node: NodeId,
+    /// Whether it gets the cluster's own OS user. Only if all nodes restart, as they must have the same.
+    #[serde(default)]
+    pub takes_own_user: bool,
+}
+
+steps! {
+    enum Steps {
+        Drain = Step::effect("drain", "Stop sending clients to the node", Undo::With),
+        Stop = Step::effect("stop", "Stop the node", Undo::With),
+        Start = Step::effect("start", "Start the node", Undo::Nothing("a started node is what an undo wants")),
+        WaitRunning = Step::effect("wait_running", "Wait until all nodes are running", Undo::Nothing("only waits")),
+        OpenEndpoint = Step::effect("open_endpoint", "Send clients to the node again", Undo::Nothing("the drain's undo does it")),
+    }
 }
 
 pub struct RestartNode;
@@ -25,36 +41,30 @@ impl Operation for RestartNode {
     type State = State;
     const KIND: &'static str = "restart_node";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("drain", "Stop sending clients to the node", Undo::With),
-        Step::effect("stop", "Stop the node", Undo::With),
-        Step::effect("start", "Start the node", Undo::Nothing("a started node is what an undo wants")),
-        Step::effect("wait_running", "Wait until all nodes are running", Undo::Nothing("only waits")),
-        Step::effect("open_endpoint", "Send clients to the node again", Undo::Nothing("the drain's undo does it")),
-    ];
+    const STEPS: &'static [Step] = Steps::ALL;
 
     async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "drain" => {
+        match Steps::named(step)? {
+            Steps::Drain => {
                 members::may_stop(cx, &s.cluster, &s.node, StopFor::Restart).await?;
                 serving::lead_past(cx, &s.cluster, &s.node).await
             }
-            "stop" => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
-            "start" => {
+            Steps::Stop => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
+            Steps::Start => {
+                take_own_user(cx, s).await?;
                 start(cx, s).await?;
                 check_settings(cx, s).await
             }
-            "wait_running" => serving::wait_running(cx, &s.cluster).await,
-            "open_endpoint" => routes::lead_by_role(cx, &s.cluster).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Steps::WaitRunning => serving::wait_running(cx, &s.cluster).await,
+            Steps::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
         }
     }
 
     async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "drain" => routes::lead_by_role(cx, &s.cluster).await,
-            "stop" => start(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+        match Steps::named(step)? {
+            Steps::Drain => routes::lead_by_role(cx, &s.cluster).await,
+            Steps::Stop => start(cx, s).await,
+            Steps::Start | Steps::WaitRunning | Steps::OpenEndpoint => Ok(()),
         }
     }
 
@@ -75,9 +85,18 @@ async fn check_settings(cx: &Cx<App>, s: &State) -> Result<()> {
     let seen = topology.nodes.iter().zip(looks).find(|(n, _)| n.id == s.node);
     let refused = seen.and_then(|(_, seen)| seen.refused).filter(|r| r.refused.settings == topology.cluster.settings);
     match refused {
-        Some(refused) => Err(Error::failed("settings_refused", settings::refusal(&topology.cluster, &refused))),
+        Some(refused) => Err(Error::failed(ErrorCode::SettingsRefused, settings::refusal(&topology.cluster, &refused))),
         None => Ok(()),
     }
+}
+
+async fn take_own_user(cx: &Cx<App>, s: &State) -> Result<()> {
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let (node, protocol) = (topology.node(&s.node)?, since(TakeOwnUser::NAME));
+    if s.takes_own_user && cx.world.agent.require(node.host.as_ref(), protocol).is_ok() {
+        act(cx, TakeOwnUser { plan: topology.plan(node)? }).await?;
+    }
+    Ok(())
 }
 
 async fn start(cx: &Cx<App>, s: &State) -> Result<()> {

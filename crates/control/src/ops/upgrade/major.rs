@@ -19,7 +19,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, NodeId, OptionalExtension, Result, Time,
+    BackupId, ClusterId, Error, ErrorCode, NodeId, OptionalExtension, Result, Time,
     cluster::{ClusterStatus, Release},
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
@@ -203,7 +203,7 @@ async fn check(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
     let found = cx.world.agent.look(&verb).await?;
     if found.restart_only {
         let sentence = format!("cluster {} has version {} by now", topology.cluster.name, topology.cluster.version);
-        return Err(Error::conflict("cluster_changed", sentence));
+        return Err(Error::conflict(ErrorCode::ClusterChanged, sentence));
     }
     (s.node, s.from) = (node, release_of(&topology.cluster));
     s.to = Release { version: found.version, settings: found.settings };

@@ -5,7 +5,7 @@ use crate::{
     App,
     ops::{start_stop::restart, submit::child},
 };
-use mainstay_model::{ClusterId, Error, Result, cluster::Release};
+use mainstay_model::{ClusterId, Error, ErrorCode, Result, cluster::Release};
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ impl Operation for UpdateCluster {
         match step {
             "record" => {
                 if release_of(&store::clusters::get(tx, &s.cluster).await?) != s.from {
-                    return Err(Error::conflict("cluster_changed", "the cluster was changed by another request; reload and retry"));
+                    return Err(Error::conflict(ErrorCode::ClusterChanged, "the cluster was changed by another request; reload and retry"));
                 }
                 record(tx, &s.cluster, &s.to).await
             }

@@ -10,7 +10,7 @@ use crate::{
 };
 use mainstay_drivers::upgrade::BROKEN;
 use mainstay_model::{
-    BackupId, ClusterId, Error, NodeId, OptionalExtension, Result,
+    BackupId, ClusterId, Error, ErrorCode, NodeId, OptionalExtension, Result,
     backup::Check,
     cluster::{PlannedUpgrade, Release},
     schedule::Window,
@@ -132,7 +132,7 @@ fn refuse_short(window: &Window, seconds: f64) -> Result<()> {
     }
     let (takes, has) = ((seconds / 60.0).ceil(), window.minutes);
     Err(Error::conflict(
-        "window_too_short",
+        ErrorCode::WindowTooShort,
         format!("clients would wait for {takes} minutes, but the window has only {has}; choose a longer one"),
     ))
 }

@@ -16,7 +16,7 @@ fn at(seconds: i64) -> Time {
 }
 
 fn position(bytes: u64) -> Position {
-    Position { history: "sys/1".into(), text: bytes.to_string(), bytes }
+    Position::in_bytes("sys/1", bytes.to_string(), bytes)
 }
 
 /// A good backup whose log begins at `stop` and which was consistent at that second.
@@ -84,7 +84,7 @@ fn choose(bases: &[Backup], parts: &[Part], named: Option<&Backup>, until: Time,
 }
 
 fn code<T: std::fmt::Debug>(result: Result<T>) -> String {
-    result.unwrap_err().code
+    result.unwrap_err().code.to_string()
 }
 
 #[test]

@@ -16,7 +16,7 @@ use mainstay_drivers::{
     outgoing::{Outgoing, host_and_port},
 };
 use mainstay_model::{
-    ClusterName, Error, OperationId, OptionalExtension, Result, Secret,
+    ClusterName, Error, ErrorCode, OperationId, OptionalExtension, Result, Secret,
     cluster::{Mode, SocketAddress},
     credentials::Credentials,
     engine::EngineEntry,
@@ -51,7 +51,9 @@ pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<
     let mut topology = match &found {
         None => new_rows(app, project, name, &entry, version).await?,
         Some(cluster) if cluster.engine == entry.name => clusters::alive(cluster).and(Topology::load(app, &cluster.id).await)?,
-        Some(_) => return Err(Error::conflict("name_taken", format!("project {} already has a cluster named {name}", project.name))),
+        Some(_) => {
+            return Err(Error::conflict(ErrorCode::NameTaken, format!("project {} already has a cluster named {name}", project.name)));
+        }
     };
     let cluster = &mut topology.cluster;
     cluster.settings.extend(plan::settings::read(&entry, &wish.settings)?);

@@ -11,7 +11,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    AllowEntry, ClusterName, Error, OperationId, Result,
+    AllowEntry, ClusterName, Error, ErrorCode, OperationId, Result,
     cluster::{Cluster, Mode},
     engine::RecommendedSetting,
     locale,
@@ -77,7 +77,7 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
     new.locale.as_deref().map(locale::parse).transpose()?;
     let set = plan::settings::read(&entry, &new.settings)?;
     if store::clusters::by_name(&mut *app.store.read().await?, &project.id, name.as_str()).await.is_ok() {
-        return Err(Error::conflict("name_taken", format!("project {} already has a cluster named {name}", project.name)));
+        return Err(Error::conflict(ErrorCode::NameTaken, format!("project {} already has a cluster named {name}", project.name)));
     }
     let plan = plans::choose(app, new.plan.as_deref()).await?;
     let experimental = entry.experimental_note();

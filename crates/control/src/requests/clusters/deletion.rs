@@ -10,7 +10,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, OperationId, Result,
+    Error, ErrorCode, OperationId, Result,
     cluster::{Cluster, Wanted},
 };
 use mainstay_operations::Operation;
@@ -46,7 +46,7 @@ pub async fn may_delete(app: &App, cluster: &Cluster, how: &Deletion) -> Result<
             Err(_) => "start it, or delete it without a final backup (`--skip-final-backup`)",
         };
         let why = format!("cluster {} is stopped, so no final backup can be made; {way_out}", cluster.name);
-        return Err(Error::conflict("cluster_stopped", why));
+        return Err(Error::conflict(ErrorCode::ClusterStopped, why));
     }
     match app.runner.blocker(cluster.id.as_str(), cluster::DeleteCluster::LOCK).await? {
         // The better answer is that the cluster is locked, and by what.

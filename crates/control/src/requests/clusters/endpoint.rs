@@ -7,7 +7,7 @@ use crate::{
     state::clusters::{alive, managed},
 };
 use mainstay_model::{
-    Error, OperationId, Result,
+    Error, ErrorCode, OperationId, Result,
     cluster::{Cluster, Wanted},
 };
 use mainstay_store as store;
@@ -33,16 +33,16 @@ pub fn may_move_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
     alive(cluster).and_then(|()| managed(cluster))?;
     match is_in_place(app, cluster) {
         false if !cluster.setup.node_endpoints.is_empty() && cluster.wanted == Wanted::Running => Err(Error::conflict(
-            "cluster_runs",
+            ErrorCode::ClusterRuns,
             format!("the nodes of {0} learn their addresses when they start; first run `mainstay cluster stop {0}`", cluster.name),
         )),
         false if cluster.setup.pooling.is_some() => Err(Error::conflict(
-            "pooling_is_on",
+            ErrorCode::PoolingIsOn,
             format!("the pooled port of {0} cannot move; first run `mainstay cluster pooling {0} off`", cluster.name),
         )),
         false => Ok(()),
         true => Err(Error::conflict(
-            "endpoint_in_place",
+            ErrorCode::EndpointInPlace,
             format!(
                 "the endpoint of {} is already at the address that `mainstay up` uses, {}; choose another one with --endpoint-address",
                 cluster.name, cluster.read_write

@@ -5,7 +5,7 @@ use crate::{
     state::{hosts, leaders, projects, tunnels},
 };
 use mainstay_model::{
-    AuditId, Error, HostId, Result, Secret, Time,
+    AuditId, Error, ErrorCode, HostId, Result, Secret, Time,
     audit::{AuditEntry, AuditResult},
     fleet::{self, Host, JoinToken, Member},
 };
@@ -40,7 +40,7 @@ pub struct Invitation {
 pub async fn invite(app: &App, by: &str, region: Option<&str>, labels: BTreeMap<String, String>) -> Result<Invitation> {
     let (region, labels) = (region.map(self::region).transpose()?.flatten(), fleet::labels(labels)?);
     let unknown = "Mainstay does not know where other machines reach it; start it once with `mainstay up --host-address IP`";
-    let address = hosts::first(app).await?.address.ok_or_else(|| Error::conflict("no_host_address", unknown))?;
+    let address = hosts::first(app).await?.address.ok_or_else(|| Error::conflict(ErrorCode::NoHostAddress, unknown))?;
     if let Some(trouble) = tunnels::update(app).await?.into_iter().find(|trouble| trouble.host.member.is_none()) {
         return Err(trouble.error);
     }
@@ -73,7 +73,7 @@ async fn keep(tx: &mut Tx, all: &[Kept]) -> Result<()> {
 
 pub(super) fn refuse_taken(all: &[Host], name: &str, own: Option<&HostId>) -> Result<()> {
     match all.iter().any(|host| host.name.eq_ignore_ascii_case(name) && Some(&host.id) != own) {
-        true => Err(Error::conflict("name_taken", format!("a host named {name} already exists; choose another name with --name"))),
+        true => Err(Error::conflict(ErrorCode::NameTaken, format!("a host named {name} already exists; choose another name with --name"))),
         false => Ok(()),
     }
 }
@@ -108,7 +108,7 @@ fn row(app: &App, asked: &Join, token: &Kept, all: &[Host]) -> Result<Host> {
     if let Some(other) = all.iter().find(|host| host.address == address && Some(&host.id) != own) {
         let (address, name) = (asked.address, &other.name);
         let why = format!("{address} is the address of host {name}; if this machine replaces it, run `mainstay host remove {name}` first");
-        return Err(Error::conflict("address_taken", why));
+        return Err(Error::conflict(ErrorCode::AddressTaken, why));
     }
     if let Some(before) = before {
         return Ok(Host { address, ..before.clone() });
@@ -116,7 +116,7 @@ fn row(app: &App, asked: &Join, token: &Kept, all: &[Host]) -> Result<Host> {
     if asked.has_nodes {
         let why = "this data directory has nodes of a host that was removed, or of another installation; stop them with `mainstay down \
                    --engines`, then delete the directory or choose another with --data-dir";
-        return Err(Error::conflict("has_nodes", why));
+        return Err(Error::conflict(ErrorCode::HasNodes, why));
     }
     let name = fleet::word("name", &asked.name)?;
     refuse_taken(all, &name, None)?;

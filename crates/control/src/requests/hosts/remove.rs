@@ -7,7 +7,7 @@ use crate::{
     state::{leaders, placement, tunnels},
 };
 use mainstay_model::{
-    Error, OperationId, Result,
+    Error, ErrorCode, OperationId, Result,
     cluster::{Cluster, Wanted},
     fleet::Host,
     node::Node,
@@ -28,14 +28,14 @@ pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<St
             None => format!("move them with `mainstay host drain {name}`"),
             Some(_) => "it does not answer; if the machine and its data are gone for good, add --gone".into(),
         };
-        return Err(Error::conflict("host_in_use", format!("host {name} has the nodes {}; {way}", names.join(", "))));
+        return Err(Error::conflict(ErrorCode::HostInUse, format!("host {name} has the nodes {}; {way}", names.join(", "))));
     }
     Ok(nodes.iter().map(what_is_lost).collect())
 }
 
 fn refuse_first(host: &Host) -> Result<()> {
     match host.member {
-        None => Err(Error::conflict("first_host", format!("{} runs Mainstay itself and cannot be removed", host.name))),
+        None => Err(Error::conflict(ErrorCode::FirstHost, format!("{} runs Mainstay itself and cannot be removed", host.name))),
         Some(_) => Ok(()),
     }
 }
@@ -70,7 +70,7 @@ async fn forget(app: &App, host: &Host, may_have_nodes: bool, heir: Option<&Host
     for node in store::nodes::all(&mut tx).await?.into_iter().filter(|node| node.host == host.key()) {
         let is_deleted = store::clusters::get(&mut tx, &node.cluster).await?.deleted_at.is_some();
         if !may_have_nodes && !is_deleted {
-            return Err(Error::conflict("host_in_use", format!("{} was just placed on host {}", node.name, host.name)));
+            return Err(Error::conflict(ErrorCode::HostInUse, format!("{} was just placed on host {}", node.name, host.name)));
         }
         homeless.extend((heir.is_none() && !is_deleted).then(|| node.id.clone()));
         store::nodes::update(&mut tx, &Node { host: heir.and_then(Host::key), ..node }).await?;
@@ -113,7 +113,7 @@ pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> R
                  --allow-data-loss`, or add --gone to give up its data and restore a backup afterwards",
                 old.name
             );
-            return Err(Error::conflict("host_in_use", why));
+            return Err(Error::conflict(ErrorCode::HostInUse, why));
         }
         placement::check(app, cluster, new).await?;
     }
@@ -131,7 +131,7 @@ pub async fn replace(app: &App, by: &Actor, (old, new): (&Host, &Host), is_gone:
     for there in nodes.chunk_by(|a, b| a.0.id == b.0.id).filter(|there| there[0].0.wanted != Wanted::Deleted) {
         let (cluster, names) = (&there[0].0, there.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>());
         let rebuilt = match there.iter().find(|(_, node)| cluster.primary.as_ref() == Some(&node.id)) {
-            Some(primary) => Err(Error::conflict("no_data", what_is_lost(primary))),
+            Some(primary) => Err(Error::conflict(ErrorCode::NoData, what_is_lost(primary))),
             None => nodes::resync(app, by, cluster, &names, Some(cluster.name.as_str()))
                 .await
                 .map_err(|e| Error { message: format!("{}; then run `mainstay cluster resync {}`", e.message, cluster.name), ..e }),

@@ -9,7 +9,7 @@ use crate::{
     state::projects,
 };
 use mainstay_model::{
-    Error, Kind, LinkId, Result, Role, Secret, UserId,
+    Error, ErrorCode, Kind, LinkId, Result, Role, Secret, UserId,
     project::Project,
     user::{self, Link, LinkKind, Session, User},
 };
@@ -47,7 +47,7 @@ pub struct Accept<'a> {
 fn used() -> Error {
     let why = "this link was already used or has expired; ask for a new one. The link for the first administrator is printed by \
                `mainstay up` on the host";
-    Error::new(Kind::NotFound, "link_used", why)
+    Error::new(Kind::NotFound, ErrorCode::LinkUsed, why)
 }
 
 async fn put(tx: &mut Tx, link: &Link) -> Result<Secret> {

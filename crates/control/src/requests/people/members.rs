@@ -2,7 +2,7 @@
 
 use crate::App;
 use mainstay_model::{
-    Error, Kind, ProjectId, Result, Role, UserId,
+    Error, ErrorCode, Kind, ProjectId, Result, Role, UserId,
     project::Project,
     user::{User, key},
 };
@@ -29,7 +29,7 @@ pub async fn add(app: &App, project: &Project, user: &User, role: Role) -> Resul
     let mut tx = app.store.begin_write().await?;
     if store::members::of_project(&mut tx, &project.id).await?.iter().any(|m| m.user.id == user.id) {
         let why = format!("{} is already a member of {}; change the role with `member role`", user.name, project.name);
-        return Err(Error::conflict("already_member", why));
+        return Err(Error::conflict(ErrorCode::AlreadyMember, why));
     }
     store::members::put(&mut tx, &project.id, &user.id, role, app.now()).await?;
     store::commit(tx).await?;
@@ -49,7 +49,7 @@ async fn keep_an_owner(tx: &mut Tx, project: &Project, leaving: &Member) -> Resu
         return Ok(());
     }
     let why = format!("{} must have an owner; make another member an owner first", project.name);
-    Err(Error::new(Kind::Conflict, "last_owner", why))
+    Err(Error::new(Kind::Conflict, ErrorCode::LastOwner, why))
 }
 
 pub async fn set_role(app: &App, project: &Project, named: &str, role: Role) -> Result<Member> {

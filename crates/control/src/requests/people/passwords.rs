@@ -5,7 +5,7 @@ use argon2::{
     Argon2,
     password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash},
 };
-use mainstay_model::{Error, Result, user::PASSWORD_MAX};
+use mainstay_model::{Error, ErrorCode, Result, user::PASSWORD_MAX};
 use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore};
 
@@ -38,7 +38,7 @@ pub async fn verify(password: &str, hash: Option<&str>) -> Result<bool> {
 }
 
 async fn in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    let busy = || Error::unavailable("sign_in_busy", "too many sign-ins at the same time; try again in a moment");
+    let busy = || Error::unavailable(ErrorCode::SignInBusy, "too many sign-ins at the same time; try again in a moment");
     let turn = tokio::time::timeout(PATIENCE, TURNS.acquire()).await.map_err(|_| busy())?.map_err(Error::internal)?;
     let done = tokio::task::spawn_blocking(work).await.map_err(Error::internal);
     drop(turn);

@@ -9,7 +9,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, Kind, Result, Role, Secret, SessionId, Time, UserId,
+    Error, ErrorCode, Kind, Result, Role, Secret, SessionId, Time, UserId,
     user::{Session, User},
 };
 use mainstay_store as store;
@@ -66,7 +66,7 @@ fn is_good(session: &Session, now: Time) -> bool {
 
 /// The user of the session with this secret. For the role in a project, see [`Actor::role_in`].
 pub async fn authenticate(app: &App, secret: &str, from: Option<IpAddr>) -> Result<Actor> {
-    let ended = || Error::new(Kind::Unauthenticated, "session_ended", "the session has ended; sign in again");
+    let ended = || Error::new(Kind::Unauthenticated, ErrorCode::SessionEnded, "the session has ended; sign in again");
     let mut conn = app.store.read().await?;
     let session = store::sessions::by_hash(&mut conn, &tokens::hash(secret)).await?;
     let session = session.filter(|s| is_good(s, app.now())).ok_or_else(ended)?;

@@ -5,7 +5,7 @@ use crate::{
     requests::people::{members, passwords, wrong},
 };
 use mainstay_model::{
-    Error, Kind, Result, SessionId, UserId,
+    Error, ErrorCode, Kind, Result, SessionId, UserId,
     user::{self, User},
 };
 use mainstay_operations::Tx;
@@ -45,7 +45,7 @@ async fn keep_an_administrator(tx: &mut Tx, leaving: &User) -> Result<()> {
     }
     Err(Error::new(
         Kind::Conflict,
-        "last_admin",
+        ErrorCode::LastAdmin,
         format!("{} is the last administrator; make another user an administrator first", leaving.name),
     ))
 }

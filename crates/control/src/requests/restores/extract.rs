@@ -14,7 +14,7 @@ use crate::{
     state::{clusters::running, engines, hosts, topology::Topology},
 };
 use mainstay_drivers::{extract::Part, storage::SNAPSHOT};
-use mainstay_model::{Error, NodeId, OperationId, ProjectId, Result, Time, cluster::Cluster};
+use mainstay_model::{Error, ErrorCode, NodeId, OperationId, ProjectId, Result, Time, cluster::Cluster};
 use mainstay_rpc::verbs::CheckPart;
 use mainstay_store as store;
 
@@ -48,7 +48,7 @@ pub(super) async fn supported(app: &App, engine: &str) -> Result<()> {
         return Ok(());
     }
     let why = format!("parts of {} backups cannot be restored or browsed; restore the backup to a new cluster instead", entry.title);
-    Err(Error::conflict("no_extract", why))
+    Err(Error::conflict(ErrorCode::NoExtract, why))
 }
 
 pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> Result<Extraction> {

@@ -13,7 +13,7 @@ use crate::{
 use futures::StreamExt;
 use mainstay_drivers::{engine::NodePlan, storage::SNAPSHOT};
 use mainstay_model::{
-    ClusterId, Error, Kind, OperationId, OptionalExtension, ProjectId, Result,
+    ClusterId, Error, ErrorCode, Kind, OperationId, OptionalExtension, ProjectId, Result,
     cluster::Cluster,
     contents::{BackupContents, ExportFormat},
 };
@@ -34,8 +34,9 @@ const STARTS_WITHIN: Duration = Duration::from_secs(50);
 pub async fn open(app: &App, by: &Actor, project: &ProjectId, request: &RestoreRequest, seconds: u64) -> Result<(Cluster, OperationId)> {
     let Source { backup, replay } = source::find(app, project, request).await?;
     supported(app, &backup.engine).await?;
-    let missing =
-        || Error::conflict("no_cluster", format!("cluster {} is not here; restore the backup to a new cluster", backup.cluster_name));
+    let missing = || {
+        Error::conflict(ErrorCode::NoCluster, format!("cluster {} is not here; restore the backup to a new cluster", backup.cluster_name))
+    };
     let cluster = store::clusters::get(&mut *app.store.read().await?, &backup.cluster).await.optional()?.ok_or_else(missing)?;
     let copy = source::choose_copy(app, project, &backup, request.storage.as_deref()).await?;
     if copy.kind != SNAPSHOT {
@@ -85,7 +86,7 @@ impl Opened {
         let (list, until) = (ListContents { plan: self.plan, label: self.label }, Instant::now() + STARTS_WITHIN);
         loop {
             let error = match app.agent.look(&list).await {
-                Err(e) if e.code == "not_open" || e.kind == Kind::Unavailable => e,
+                Err(e) if e.code == ErrorCode::NotOpen || e.kind == Kind::Unavailable => e,
                 answer => return answer,
             };
             let view = app.runner.get(&self.operation).await?;

@@ -18,7 +18,7 @@ use crate::{
 };
 use mainstay_drivers::{storage::SNAPSHOT, upgrade::order};
 use mainstay_model::{
-    ClusterName, Error, HostId, Kind, OptionalExtension, ProjectId, Result, Time,
+    ClusterName, Error, ErrorCode, HostId, Kind, OptionalExtension, ProjectId, Result, Time,
     backup::{Backup, Copy},
     cluster::{Cluster, Mode, Release, Wanted},
 };
@@ -86,7 +86,7 @@ pub(super) async fn refuse_without_space(app: &App, host: Option<&HostId>, bytes
         mib(free),
         mib(needed - free)
     );
-    Err(Error::new(Kind::NoSpace, "no_space", why))
+    Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, why))
 }
 
 fn base(source: &Source, copy: &Copy, target: &str, action: Action, steps: &[mainstay_operations::Step]) -> RestorePlan {
@@ -134,7 +134,7 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
             let can_undo = target.setup.previous_version.as_ref().is_some_and(|previous| previous.release.version == *made);
             let or = if can_undo { ", or run `cluster upgrade --undo` first" } else { "" };
             let why = format!("the backup needs exactly version {made}, but {} has {has}; restore it to a new cluster{or}", target.name);
-            return Err(Error::invalid("to", why).with_code("wrong_version"));
+            return Err(Error::invalid("to", why).with_code(ErrorCode::WrongVersion));
         }
         _ => check_engine(backup, &target.engine, &target.version)?,
     }
@@ -187,7 +187,9 @@ async fn newer_release(app: &App, topology: &Topology, backup: &Backup) -> Resul
 async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, new: &str) -> Result<Planned> {
     let name = ClusterName::parse(new).map_err(|e| e.with_field("new"))?;
     if store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await.is_ok() {
-        return Err(Error::conflict("name_taken", format!("a cluster {name} already exists; restore into it with --to")).with_field("new"));
+        return Err(
+            Error::conflict(ErrorCode::NameTaken, format!("a cluster {name} already exists; restore into it with --to")).with_field("new")
+        );
     }
     let (_, version) = engines::choose_for_data(app, &source.backup.engine, &source.backup.engine_version, Mode::Single).await?;
     check_engine(&source.backup, &source.backup.engine, &version)?;
@@ -222,13 +224,12 @@ async fn engine_warnings(app: &App, backup: &Backup, names: AccountNames, settin
 /// An error if the server cannot read the backup: another engine or another major version.
 pub(super) fn check_engine(backup: &Backup, engine: &str, version: &str) -> Result<()> {
     if backup.engine != engine {
-        return Err(
-            Error::invalid("to", format!("the backup is from {}, but the cluster uses {engine}", backup.engine)).with_code("wrong_engine")
-        );
+        return Err(Error::invalid("to", format!("the backup is from {}, but the cluster uses {engine}", backup.engine))
+            .with_code(ErrorCode::WrongEngine));
     }
     if !compatible(&backup.engine_version, version) {
         let why = format!("the backup was made by version {}, which version {version} cannot read", backup.engine_version);
-        return Err(Error::invalid("to", why).with_hint("restore it to a new cluster").with_code("wrong_version"));
+        return Err(Error::invalid("to", why).with_hint("restore it to a new cluster").with_code(ErrorCode::WrongVersion));
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_drivers::storage::SNAPSHOT;
 use mainstay_model::{
-    ClusterId, Error, OptionalExtension, ProjectId, Result, Time,
+    ClusterId, Error, ErrorCode, OptionalExtension, ProjectId, Result, Time,
     backup::{Backup, Copy},
     log::Keeping,
     moment,
@@ -133,7 +133,7 @@ pub(super) async fn choose_copy(app: &App, project: &ProjectId, backup: &Backup,
     Err(match storage {
         _ if !unreadable.is_empty() => {
             let why = format!("no copy of backup {} can be read: {}", backup.id, unreadable.join("; "));
-            Error::unavailable("no_readable_copy", format!("{why}; run `storage check` for details, or choose another backup"))
+            Error::unavailable(ErrorCode::NoReadableCopy, format!("{why}; run `storage check` for details, or choose another backup"))
         }
         Some(name) => {
             let let_go = |c: &Copy| wanted.as_ref() == Some(&c.storage) && c.is_let_go();

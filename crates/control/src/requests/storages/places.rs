@@ -1,7 +1,7 @@
 //! Validates the address and credentials of a storage. Errors name the field.
 
 use mainstay_drivers::storage::{BorgPlace, PASSWORD, Place, S3Place, SftpPlace};
-use mainstay_model::{Error, Result, Secret, error::shown, host};
+use mainstay_model::{Error, ErrorCode, Result, Secret, error::shown, host};
 use std::{
     net::{IpAddr, SocketAddr},
     path::Path,
@@ -223,7 +223,7 @@ pub async fn not_ourselves(place: &Place, own: &[SocketAddr]) -> Result<()> {
     for address in found {
         refusal(address, own).map_err(|why| {
             let message = format!("{} cannot be used as a storage address: {why}; choose another address", shown(&host));
-            Error::invalid(field(place), message).with_code("address_blocked")
+            Error::invalid(field(place), message).with_code(ErrorCode::AddressBlocked)
         })?;
     }
     Ok(())

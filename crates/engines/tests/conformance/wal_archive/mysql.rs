@@ -55,7 +55,7 @@ const LAST: [&str; 3] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_shape_of_transaction_is_replayed() {
     on_every_version(async |bed| {
-        let Some(segments) = bed.engine.wal_archive().filter(|_| is_of_the_family(bed)) else { return };
+        let Some(segments) = bed.engine.abilities().wal_archive.filter(|_| is_of_the_family(bed)) else { return };
         let node = bed.primary("shapes").await;
         let spool = node.paths.root.join("spool");
         bed.own_dir(&spool).await;

@@ -23,10 +23,11 @@ ALTER ROLE old SET intervalstyle = iso_8601; ALTER ROLE web IN DATABASE old SET 
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_and_extensions_arrive_and_every_difference_is_told() {
     let bed = Bed::new().await;
-    let (old, new, migration) = (bed.primary("old").await, newest(&bed, "postgres", "new").await.unwrap(), bed.engine.migration().unwrap());
+    let (old, new, migration) =
+        (bed.primary("old").await, newest(&bed, "postgres", "new").await.unwrap(), bed.engine.abilities().migration.unwrap());
     admin(&old).await.batch_execute("ALTER ROLE old SUPERUSER").await.unwrap();
     run(&old, UNTIDY).await;
-    bed.engine.extensions().unwrap().create(&new, "earthdistance").await.unwrap();
+    bed.engine.abilities().extensions.unwrap().create(&new, "earthdistance").await.unwrap();
     const SETTINGS: &str = "SELECT json_agg(setconfig ORDER BY setrole) FROM pg_db_role_setting WHERE setdatabase <> 0";
     let (from, settings) = (source(&old), answer(&new, SETTINGS).await);
     assert_eq!(stops(migration, &old, &new).await, None);
@@ -36,7 +37,7 @@ async fn settings_and_extensions_arrive_and_every_difference_is_told() {
     assert_eq!(answer(&new, SETTINGS).await, settings, "an undone migration leaves no setting");
 
     // This time the cluster lacks the extension, which only a superuser can create.
-    bed.engine.extensions().unwrap().remove(&new, "earthdistance").await.unwrap();
+    bed.engine.abilities().extensions.unwrap().remove(&new, "earthdistance").await.unwrap();
     migration.copy(&new, &from, &Progress::default()).await.unwrap();
     let arrived = migration.compare(&new, &from, &mark, false).await.unwrap();
     let listed = [
@@ -85,7 +86,7 @@ CREATE VIEW daily AS SELECT time_bucket('1 day', at), count(*) FROM readings GRO
     run(&old, MADE).await;
     let mut plain = newest(&bed, "timescaledb", "new").await.unwrap();
     let (new, engine) = (plain.clone(), mainstay_engines::by_name("timescaledb").unwrap());
-    let (from, migration) = (source(&old), engine.migration().unwrap());
+    let (from, migration) = (source(&old), engine.abilities().migration.unwrap());
     plain.plan.engine = "postgres".into();
     assert!(
         stops(migration, &old, &plain).await.is_some_and(|why| why.contains("public.readings") && why.contains("--engine timescaledb"))

@@ -25,7 +25,7 @@ const UPDATE_ALL: &str = "DO $$ DECLARE t regclass; BEGIN FOR t IN SELECT oid FR
 
 /// Makes the user a superuser, starts to follow, and returns what the survey knows of the source.
 async fn follow(bed: &Bed, old: &Node, new: &Node, made: &str) -> Option<String> {
-    let (session, migration) = (admin(old).await, bed.engine.migration().unwrap());
+    let (session, migration) = (admin(old).await, bed.engine.abilities().migration.unwrap());
     session.batch_execute("ALTER SYSTEM SET wal_level = logical").await.unwrap();
     run(old, made).await;
     bed.stop(old).await;
@@ -53,7 +53,7 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
     let bed = Bed::new().await;
     let (old, new) = (newest(&bed, "postgres", "old").await.unwrap(), newest(&bed, "postgres", "new").await.unwrap());
     let before = follow(&bed, &old, &new, TABLES).await;
-    let (from, migration) = (source(&old), bed.engine.migration().unwrap());
+    let (from, migration) = (source(&old), bed.engine.abilities().migration.unwrap());
     let live = migration.live().unwrap();
     run(&old, UPDATE_ALL).await;
     let meanwhile = "ALTER TABLE loses_key DROP CONSTRAINT loses_key_pkey; INSERT INTO loses_key VALUES (1, 1);
@@ -105,7 +105,7 @@ async fn what_the_log_does_not_carry_is_found() {
         CREATE TABLE large (id int PRIMARY KEY, t text) WITH (fillfactor = 10);
         INSERT INTO large SELECT n, repeat('x', 500) FROM generate_series(1, 2500) n"#;
     let before = follow(&bed, &old, &new, made).await;
-    let (from, migration) = (source(&old), bed.engine.migration().unwrap());
+    let (from, migration) = (source(&old), bed.engine.abilities().migration.unwrap());
     let live = migration.live().unwrap();
     let verify = async || live.verify(&new, &from, NAME, &Progress::default()).await;
     run(&new, "UPDATE large SET t = 'y' WHERE id = 2000").await;

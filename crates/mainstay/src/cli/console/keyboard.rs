@@ -2,7 +2,7 @@
 //! and nowhere after it. The library waits for keys on a thread of its own.
 
 use crate::exit::Outcome;
-use mainstay_model::Error;
+use mainstay_model::{Error, ErrorCode};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use rustyline::{Config, Editor, error::ReadlineError, history::MemHistory};
 use tokio::sync::mpsc;
@@ -29,7 +29,7 @@ impl Keyboard {
         let before = tcgetattr(std::io::stdin()).ok();
         let (ask, asked) = std::sync::mpsc::channel::<String>();
         let (say, typed) = mpsc::unbounded_channel();
-        let unusable = |e: ReadlineError| Error::failed("terminal", format!("cannot read from this terminal: {e}"));
+        let unusable = |e: ReadlineError| Error::failed(ErrorCode::Terminal, format!("cannot read from this terminal: {e}"));
         let config = Config::builder().max_history_size(REMEMBERED).map_err(unusable)?.auto_add_history(false).build();
         let mut editor = Editor::<(), MemHistory>::with_history(config, MemHistory::new()).map_err(unusable)?;
         std::thread::spawn(move || {

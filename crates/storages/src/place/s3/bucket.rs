@@ -2,7 +2,7 @@
 
 use super::{Client, Limits, S3};
 use mainstay_drivers::{attached::Bucket, storage::S3Place};
-use mainstay_model::{Error, Kind, Result, Secret};
+use mainstay_model::{Error, ErrorCode, Kind, Result, Secret};
 use std::{
     collections::BTreeMap,
     io::{self, BufReader, Read},
@@ -35,13 +35,17 @@ impl S3 {
     /// The client's own advice is about storages and the backups in them.
     fn reworded(&self, e: Error) -> Error {
         let place = self.shown(&self.prefix);
-        match (e.code.as_str(), &e.kind) {
-            ("destination_auth", _) => {
-                Error::failed("bucket_refused", format!("{place}: the server rejected the access key or its secret"))
+        match (&e.code, &e.kind) {
+            (ErrorCode::DestinationAuth, _) => {
+                Error::failed(ErrorCode::BucketRefused, format!("{place}: the server rejected the access key or its secret"))
             }
-            ("storage_elsewhere", _) => Error::failed("bucket_refused", format!("{place}: the bucket is in another region; name that one")),
-            ("forbidden", _) => Error::failed("bucket_refused", format!("{place}: the access key needs the permission to list and read")),
-            (_, Kind::Integrity) => Error::unavailable("stores_changed", format!("{place}: an object is missing or was changed")),
+            (ErrorCode::StorageElsewhere, _) => {
+                Error::failed(ErrorCode::BucketRefused, format!("{place}: the bucket is in another region; name that one"))
+            }
+            (ErrorCode::Forbidden, _) => {
+                Error::failed(ErrorCode::BucketRefused, format!("{place}: the access key needs the permission to list and read"))
+            }
+            (_, Kind::Integrity) => Error::unavailable(ErrorCode::StoresChanged, format!("{place}: an object is missing or was changed")),
             _ => e,
         }
     }

@@ -20,7 +20,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
 use mainstay_drivers::storage::S3Place;
-use mainstay_model::{Error, Kind, Result, Secret, error::shown};
+use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, error::shown};
 use md5::Md5;
 use reqwest::{Method, header::HeaderMap};
 use sha2::{Digest, Sha256};
@@ -339,7 +339,7 @@ impl Client {
             quiet.as_secs(),
             shown(why)
         );
-        Error::unavailable("storage_unreachable", message)
+        Error::unavailable(ErrorCode::StorageUnreachable, message)
     }
 
     /// What a refusal means and what to do about it.
@@ -352,7 +352,7 @@ impl Client {
             (300..=399, _) | (_, "PermanentRedirect" | "TemporaryRedirect" | "IllegalLocationConstraintException") => {
                 let there = elsewhere(reply).map_or("elsewhere".into(), |endpoint| format!("at {}", shown(&endpoint)));
                 Error::failed(
-                    "storage_elsewhere",
+                    ErrorCode::StorageElsewhere,
                     format!(
                         "{head}: the server says that the bucket is {there}; add the storage with that endpoint, or with the region of \
                          the bucket"
@@ -363,13 +363,16 @@ impl Client {
                 "{head}: the server rejected the access key or its secret ({code}); set valid ones with `mainstay storage set {name} \
                  --access-key KEY --secret-key-file FILE`"
             ))
-            .with_code("destination_auth"),
-            (_, "RequestTimeTooSkewed") => {
-                Error::failed("clock_skew", format!("{head}: the clocks of this host and the server differ too much; set both with NTP"))
+            .with_code(ErrorCode::DestinationAuth),
+            (_, "RequestTimeTooSkewed") => Error::failed(
+                ErrorCode::ClockSkew,
+                format!("{head}: the clocks of this host and the server differ too much; set both with NTP"),
+            ),
+            (_, "NoSuchBucket") => {
+                Error::failed(ErrorCode::NoBucket, format!("{head}: the bucket does not exist; create it, or use another one"))
             }
-            (_, "NoSuchBucket") => Error::failed("no_bucket", format!("{head}: the bucket does not exist; create it, or use another one")),
             (507, _) | (_, "QuotaExceeded" | "XMinioStorageFull" | "InsufficientStorage") => {
-                Error::new(Kind::NoSpace, "no_space", format!("{head}: no space left; free some space, or raise the quota"))
+                Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{head}: no space left; free some space, or raise the quota"))
             }
             (404 | 416, _) => Error::integrity(format!(
                 "{head}: the object is missing or was changed ({}); backups that need it are damaged",
@@ -386,7 +389,7 @@ impl Client {
                 ))
             }
             (status, _) => {
-                Error::failed("storage_refused", format!("{head}: the server answered {status} {} {}", shown(&code), shown(&said)))
+                Error::failed(ErrorCode::StorageRefused, format!("{head}: the server answered {status} {} {}", shown(&code), shown(&said)))
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::place::check::{is_full, written_row};
 use bytes::Bytes;
 use jiff::Timestamp;
 use mainstay_drivers::storage::StorageReport;
-use mainstay_model::{Error, Result, backup::Check, error::shown};
+use mainstay_model::{Error, ErrorCode, Result, backup::Check, error::shown};
 use reqwest::Method;
 use roxmltree::Node;
 use sha2::{Digest, Sha256};
@@ -125,7 +125,7 @@ impl Probe<'_> {
         match there == wanted {
             true => Ok(()),
             false => Err(Error::failed(
-                "stale_list",
+                ErrorCode::StaleList,
                 "the server's list does not show recent changes; backups need a server with up-to-date lists",
             )),
         }
@@ -183,7 +183,7 @@ impl Probe<'_> {
             false => {
                 let message = "an aborted upload still exists; give the access key the permissions s3:AbortMultipartUpload and \
                                s3:ListMultipartUploadParts";
-                Err(Error::failed("upload_left", message))
+                Err(Error::failed(ErrorCode::UploadLeft, message))
             }
         }
     }

@@ -11,7 +11,7 @@ use super::{
 };
 use bytes::Bytes;
 use jiff::{Timestamp, tz::TimeZone};
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use reqwest::Method;
 
 /// How the bucket locks, and what time it is there.
@@ -37,7 +37,10 @@ impl S3 {
         }
         let date = reply.header("date").and_then(http_date);
         let now = date.ok_or_else(|| {
-            Error::failed("clock_unknown", format!("storage {} does not report its time, so nothing can be locked", self.client.name))
+            Error::failed(
+                ErrorCode::ClockUnknown,
+                format!("storage {} does not report its time, so nothing can be locked", self.client.name),
+            )
         })?;
         // Users with a special permission can remove governance locks; no user can remove compliance locks. So
         // compliance is the choice of the bucket's owner.
@@ -54,7 +57,7 @@ impl S3 {
     pub(super) async fn locked_or_refused(&self, key: &str, reply: &Reply) -> Result<()> {
         match self.locked_until(key).await {
             Ok(Some(until)) => Err(Error::conflict(
-                "object_locked",
+                ErrorCode::ObjectLocked,
                 format!("{} is locked until {until} and cannot be deleted before then", self.shown(key)),
             )),
             _ => Err(self.client.refusal("removing", key, reply)),
@@ -79,7 +82,7 @@ impl S3 {
         match holds(self.locked_until(key).await?) {
             true => Ok(()),
             false => Err(Error::failed(
-                "not_locked",
+                ErrorCode::NotLocked,
                 format!(
                     "{} could not be locked until {until}; give the access key the permissions s3:PutObjectRetention and \
                      s3:GetObjectRetention",

@@ -27,7 +27,7 @@ use client::{Ask, Reply};
 use jiff::Timestamp;
 use lock::Lock;
 use mainstay_drivers::storage::{PathStyle, S3Place, Spot, StorageReport, parse_directory};
-use mainstay_model::{Error, ProjectId, Result};
+use mainstay_model::{Error, ErrorCode, ProjectId, Result};
 use reqwest::Method;
 use rustic_core::{FileType, Id};
 use sha2::{Digest, Sha256};
@@ -193,7 +193,7 @@ impl S3 {
                 None => return Ok(()),
                 Some(next) if next == token || next.is_empty() => {
                     let message = format!("storage {} returns an endless list", self.client.name);
-                    return Err(Error::failed("storage_protocol", message));
+                    return Err(Error::failed(ErrorCode::StorageProtocol, message));
                 }
                 Some(next) => token = next,
             }
@@ -229,7 +229,7 @@ impl S3 {
             reply.header("content-range").and_then(|r| r.strip_prefix("bytes ")).and_then(|r| r.split_once('-')).map(|(from, _)| from);
         if reply.status != 206 || begins != Some(offset.to_string().as_str()) {
             let message = format!("storage {} cannot read parts of objects ({}); use another server", self.client.name, reply.status);
-            return Err(Error::failed("storage_protocol", message));
+            return Err(Error::failed(ErrorCode::StorageProtocol, message));
         }
         Ok(reply.body)
     }
@@ -254,12 +254,12 @@ fn page(body: &[u8], found: &mut Vec<Listed>) -> Result<Option<String>> {
     xml::parse(body, |root| {
         // The page of a proxy that wants a login would be a list without anything in it.
         if root.tag_name().name() != "ListBucketResult" {
-            return Err(Error::failed("storage_protocol", "the storage's answer is not a list; check its address"));
+            return Err(Error::failed(ErrorCode::StorageProtocol, "the storage's answer is not a list; check its address"));
         }
         for node in root.children().filter(|n| n.tag_name().name() == "Contents") {
             let modified = xml::text(node, "LastModified").parse::<Timestamp>().map_or_else(|_| SystemTime::now(), SystemTime::from);
             let size = xml::text(node, "Size").parse();
-            let size = size.map_err(|_| Error::failed("storage_protocol", "the storage lists an object without a size"))?;
+            let size = size.map_err(|_| Error::failed(ErrorCode::StorageProtocol, "the storage lists an object without a size"))?;
             found.push(Listed { key: xml::text(node, "Key"), size, modified });
         }
         Ok(next_page(root))
@@ -323,7 +323,7 @@ impl Objects for S3 {
         let hash = (kind != FileType::Config).then(|| id.to_hex().to_string());
         self.client.wait(async {
             let mut put = self.put(&key, content, hash.clone()).await;
-            if matches!(&put, Err(e) if e.code == "storage_unfinished") {
+            if matches!(&put, Err(e) if e.code == ErrorCode::StorageUnfinished) {
                 put = self.put(&key, content, hash).await;
             }
             match put? {

@@ -10,7 +10,7 @@ use super::{
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use reqwest::Method;
 use std::{fmt::Write, time::Duration};
 
@@ -46,7 +46,7 @@ impl S3 {
     async fn begun(&self, key: &str, content: &[Bytes], made: &Reply) -> Result<(Result<Put>, bool)> {
         let upload = xml::parse(&made.body, |root| xml::text(root, "UploadId"))?;
         if upload.is_empty() {
-            return Err(Error::failed("storage_protocol", format!("storage {} started an upload without an id", self.client.name)));
+            return Err(Error::failed(ErrorCode::StorageProtocol, format!("storage {} started an upload without an id", self.client.name)));
         }
         let done = self.fill(key, &upload, content).await;
         let mut is_gone = matches!(done, Ok(Put::Written)) || self.abort(key, &upload).await;
@@ -101,14 +101,16 @@ impl S3 {
     }
 
     fn transient(&self, why: &str) -> Error {
-        Error::unavailable("storage_unfinished", format!("storage {} did not finish an upload: {why}", self.client.name))
+        Error::unavailable(ErrorCode::StorageUnfinished, format!("storage {} did not finish an upload: {why}", self.client.name))
     }
 
     pub(super) async fn part(&self, key: &str, upload: &str, number: usize, part: &[Bytes]) -> Result<String> {
         let ask = Ask::new(Method::PUT, key).query("partNumber", number.to_string()).query("uploadId", upload).body(part);
         let reply: Reply = self.client.must("writing a part of", &ask).await?;
         let tag = reply.header("etag").map(|t| t.replace('&', "&amp;").replace('<', "&lt;"));
-        tag.ok_or_else(|| Error::failed("storage_protocol", format!("storage {} accepted a part without an ETag", self.client.name)))
+        tag.ok_or_else(|| {
+            Error::failed(ErrorCode::StorageProtocol, format!("storage {} accepted a part without an ETag", self.client.name))
+        })
     }
 
     /// Until nothing of it is there, or the server refuses. Whether it is seen to be gone.

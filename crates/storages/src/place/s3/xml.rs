@@ -1,7 +1,7 @@
 //! What S3 servers answer, read leniently: names are matched without their namespace, and what is
 //! not there is empty.
 
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use roxmltree::{Document, Node};
 
 pub fn parse<T>(body: &[u8], read: impl FnOnce(Node) -> T) -> Result<T> {
@@ -12,7 +12,7 @@ pub fn parse<T>(body: &[u8], read: impl FnOnce(Node) -> T) -> Result<T> {
 }
 
 fn unreadable(why: impl std::fmt::Display) -> Error {
-    Error::failed("storage_protocol", format!("the storage's answer is not the XML of an S3 server: {why}"))
+    Error::failed(ErrorCode::StorageProtocol, format!("the storage's answer is not the XML of an S3 server: {why}"))
 }
 
 pub fn text(node: Node, name: &str) -> String {

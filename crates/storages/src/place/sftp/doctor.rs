@@ -4,7 +4,7 @@ use super::{Put, Sftp, read};
 use crate::place::check::{is_full, usable, written_row};
 use bytes::Bytes;
 use mainstay_drivers::storage::StorageReport;
-use mainstay_model::{Error, Result, backup::Check};
+use mainstay_model::{Error, ErrorCode, Result, backup::Check};
 use russh_sftp::extensions::{FSYNC, STATVFS};
 
 /// Below this a place is called full.
@@ -72,7 +72,7 @@ async fn kept(sftp: &Sftp, path: &str) -> Result<()> {
     match sftp.put(path, &[Bytes::from_static(b"other")]).await? {
         Put::Taken => Ok(()),
         Put::Written => Err(Error::failed(
-            "overwrites",
+            ErrorCode::Overwrites,
             "the server overwrites existing files when renaming; backups need a server that refuses this (OpenSSH does)",
         )),
     }
@@ -84,7 +84,7 @@ async fn listed(sftp: &Sftp, path: &str, wanted: bool) -> Result<()> {
     match there == wanted {
         true => Ok(()),
         false => Err(Error::failed(
-            "stale_list",
+            ErrorCode::StaleList,
             "the directory listing does not show recent changes; backups need a server with up-to-date listings",
         )),
     }

@@ -3,7 +3,7 @@
 
 use super::link::transient;
 use crate::place::outgoing;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use russh::{
     client::{self, Handler},
     keys::{Algorithm, HashAlg, PublicKey, PublicKeyOrCertificate},
@@ -54,7 +54,7 @@ pub fn stranger(name: Option<&str>, host: &str, shown: &str, wanted: &str) -> Er
         "{head}{host} has a different host key than expected: {shown}, not {wanted}. If the host key was changed on purpose, set the new \
          one with `mainstay storage set {name} --host-key KEY`; otherwise this may be a man-in-the-middle attack"
     );
-    Error::forbidden(message).with_code("host_key_changed")
+    Error::forbidden(message).with_code(ErrorCode::HostKeyChanged)
 }
 
 /// The key the host shows when it is asked for one of these kinds; `None` where it has none of them.

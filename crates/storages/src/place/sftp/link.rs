@@ -5,7 +5,7 @@
 use super::host;
 use crate::{place::beat::Beat, rate_limiter::RateLimiter};
 use mainstay_drivers::storage::{PASSWORD, SftpPlace};
-use mainstay_model::{Error, Result, Secret};
+use mainstay_model::{Error, ErrorCode, Result, Secret};
 use russh::{
     client::{self, AuthResult, Handler, KeyboardInteractiveAuthResponse as Asked},
     keys::{HashAlg, PrivateKey, PrivateKeyWithHashAlg, PublicKey, PublicKeyOrCertificate, decode_secret_key},
@@ -154,7 +154,7 @@ impl Link {
             self.name,
             quiet.as_secs()
         );
-        Error::unavailable("storage_unreachable", message)
+        Error::unavailable(ErrorCode::StorageUnreachable, message)
     }
 
     async fn session(&self) -> Result<Arc<Session>> {
@@ -163,7 +163,7 @@ impl Link {
             return Ok(session.clone());
         }
         let opened = tokio::time::timeout(self.patience / 3, self.open()).await;
-        let slow = |_| Error::unavailable("storage_unreachable", "it does not answer");
+        let slow = |_| Error::unavailable(ErrorCode::StorageUnreachable, "it does not answer");
         let session = Arc::new(opened.map_err(slow)??);
         Ok(held.insert(session).clone())
     }
@@ -326,7 +326,7 @@ impl Handler for Pinned {
 }
 
 pub fn transient(e: impl std::fmt::Display) -> Error {
-    Error::unavailable("storage_unreachable", e.to_string())
+    Error::unavailable(ErrorCode::StorageUnreachable, e.to_string())
 }
 
 /// What a server says of a request it did not do, by the protocol's numbers.

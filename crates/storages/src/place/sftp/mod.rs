@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use link::{Outcome, Said, Session, said};
 use mainstay_drivers::storage::{Spot, StorageReport, parse_directory};
-use mainstay_model::{Error, Kind, ProjectId, Result};
+use mainstay_model::{Error, ErrorCode, Kind, ProjectId, Result};
 use requests::{AT_ONCE, entries, make_dir, make_dirs, read, stage};
 use russh_sftp::{
     client::error::Error as Fault,
@@ -99,9 +99,11 @@ impl Sftp {
             )),
             // SFTP has no word for a full disk; servers put it into the text, or say only "Failure".
             _ if fault.to_string().contains("No space") => {
-                Error::new(Kind::NoSpace, "no_space", format!("{head}: no space left; free some space, or use a larger disk"))
+                Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{head}: no space left; free some space, or use a larger disk"))
             }
-            _ => Error::failed("storage_refused", format!("{head}: the server answered \"{fault}\"; check whether its disk is full")),
+            _ => {
+                Error::failed(ErrorCode::StorageRefused, format!("{head}: the server answered \"{fault}\"; check whether its disk is full"))
+            }
         }
     }
 
@@ -109,11 +111,12 @@ impl Sftp {
     async fn refusal_to_write(&self, path: &str, fault: &Fault) -> Error {
         let e = self.refusal("writing", path, fault);
         let full = async || doctor::room(self).await.is_ok_and(|room| room.is_some_and(|(free, _)| free < FULL));
-        if e.code != "storage_refused" || !full().await {
+        if e.code != ErrorCode::StorageRefused || !full().await {
             return e;
         }
         let head = format!("writing {} in storage {}", self.shown(path), self.link.name);
-        Error::new(Kind::NoSpace, "no_space", format!("{head}: no space left; free some space, or use a larger disk")).with_inside(fault)
+        Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{head}: no space left; free some space, or use a larger disk"))
+            .with_inside(fault)
     }
 
     async fn must<T>(&self, doing: &str, path: &str, work: impl AsyncFn(&Session) -> Outcome<T>) -> Result<T> {

@@ -1,0 +1,210 @@
+//! Files in directories that an engine controls. The calls are those of `std::fs`, but no link that an engine can plant is followed.
+//!
+//! The directory named after a node or cluster is opened as a handle, and each name below it is opened relative to the handle before
+//! it. Only the path above that directory may have links, as no engine can write there. In any other path none is followed.
+
+use cap_std::fs::Dir;
+use mainstay_model::{ClusterId, NodeId};
+use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, chownat, openat};
+use std::{
+    ffi::{OsStr, OsString},
+    fs::{File, Metadata},
+    io::{Error, ErrorKind, Read, Result, Write},
+    os::unix::fs::MetadataExt,
+    path::{Component, Path, PathBuf},
+};
+
+const ENTER: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+
+/// `whole` is the path of which `path` is the beginning.
+fn open_dir(path: &Path, whole: &Path) -> Result<Dir> {
+    let is_id = |name: &str| NodeId::parse(name).is_some() || ClusterId::parse(name).is_some();
+    let owned = whole.ancestors().filter(|dir| dir.file_name().and_then(OsStr::to_str).is_some_and(is_id)).last();
+    let trusted = owned.and_then(Path::parent).unwrap_or(Path::new("/"));
+    let invalid = || Error::new(ErrorKind::InvalidInput, format!("{} is not an absolute path without \"..\"", path.display()));
+    let mut at = rustix::fs::open(trusted, ENTER, Mode::empty())?;
+    for component in path.strip_prefix(trusted).map_err(|_| invalid())?.components() {
+        let Component::Normal(name) = component else { return Err(invalid()) };
+        at = openat(&at, name, ENTER | OFlags::NOFOLLOW, Mode::empty())?;
+    }
+    Ok(at.into())
+}
+
+/// The handle of the directory that has `path`, and its name there.
+fn locate(path: &Path) -> Result<(Dir, &OsStr)> {
+    let (parent, name) = path.parent().zip(path.file_name()).ok_or(ErrorKind::InvalidInput)?;
+    Ok((open_dir(parent, path)?, name))
+}
+
+/// Only a regular file or a directory: opening or reading a pipe could wait for ever.
+fn open_with(path: &Path, flags: OFlags) -> Result<File> {
+    let ((dir, name), always) = (locate(path)?, OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC);
+    let file = File::from(openat(&dir, name, flags | always, Mode::from_raw_mode(0o644))?);
+    let found = file.metadata()?;
+    if !found.is_file() && !found.is_dir() {
+        return Err(Error::other(format!("{} is not a regular file", path.display())));
+    }
+    rustix::fs::fcntl_setfl(&file, OFlags::empty())?;
+    Ok(file)
+}
+
+pub fn open(path: impl AsRef<Path>) -> Result<File> {
+    open_with(path.as_ref(), OFlags::RDONLY)
+}
+
+/// To read and write a file that exists.
+pub fn edit(path: impl AsRef<Path>) -> Result<File> {
+    open_with(path.as_ref(), OFlags::RDWR)
+}
+
+pub fn edit_or_create(path: impl AsRef<Path>) -> Result<File> {
+    open_with(path.as_ref(), OFlags::RDWR | OFlags::CREATE)
+}
+
+/// A new file in place of what is there, which may be another name of somebody else's file.
+pub fn create(path: impl AsRef<Path>) -> Result<File> {
+    remove_file(&path).or_else(|e| if e.kind() == ErrorKind::NotFound { Ok(()) } else { Err(e) })?;
+    open_with(path.as_ref(), OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)
+}
+
+pub fn read(path: impl AsRef<Path>) -> Result<Vec<u8>> {
+    let mut bytes = vec![];
+    open(path)?.read_to_end(&mut bytes).map(|_| bytes)
+}
+
+pub fn read_to_string(path: impl AsRef<Path>) -> Result<String> {
+    std::io::read_to_string(open(path)?)
+}
+
+pub fn write(path: impl AsRef<Path>, content: impl AsRef<[u8]>) -> Result<()> {
+    create(path)?.write_all(content.as_ref())
+}
+
+/// Of a link itself, if that is what is there.
+pub fn metadata(path: impl AsRef<Path>) -> Result<Metadata> {
+    let (dir, name) = locate(path.as_ref())?;
+    File::from(openat(&dir, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?).metadata()
+}
+
+pub fn is_file(path: impl AsRef<Path>) -> bool {
+    metadata(path).is_ok_and(|found| found.is_file())
+}
+
+pub fn is_dir(path: impl AsRef<Path>) -> bool {
+    metadata(path).is_ok_and(|found| found.is_dir())
+}
+
+pub fn exists(path: impl AsRef<Path>) -> bool {
+    metadata(path).is_ok()
+}
+
+pub struct DirEntry(PathBuf);
+
+impl DirEntry {
+    pub fn path(&self) -> PathBuf {
+        self.0.clone()
+    }
+
+    pub fn file_name(&self) -> OsString {
+        self.0.file_name().unwrap_or_default().into()
+    }
+
+    pub fn metadata(&self) -> Result<Metadata> {
+        metadata(&self.0)
+    }
+}
+
+pub fn read_dir<P: AsRef<Path>>(path: P) -> Result<std::vec::IntoIter<Result<DirEntry>>> {
+    let entries = open_dir(path.as_ref(), path.as_ref())?.entries()?;
+    Ok(Vec::from_iter(entries.map(|entry| Ok(DirEntry(path.as_ref().join(entry?.file_name()))))).into_iter())
+}
+
+pub fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
+    let ((from_dir, from), (to_dir, to)) = (locate(from.as_ref())?, locate(to.as_ref())?);
+    from_dir.rename(from, &to_dir, to)
+}
+
+pub fn symlink(target: impl AsRef<Path>, link: impl AsRef<Path>) -> Result<()> {
+    locate(link.as_ref()).and_then(|(dir, name)| dir.symlink_contents(target, name))
+}
+
+pub fn remove_file(path: impl AsRef<Path>) -> Result<()> {
+    locate(path.as_ref()).and_then(|(dir, name)| dir.remove_file(name))
+}
+
+pub fn remove_dir_all(path: impl AsRef<Path>) -> Result<()> {
+    locate(path.as_ref()).and_then(|(dir, name)| dir.remove_dir_all(name))
+}
+
+/// Changes the owner of `path` and of everything below it. A directory changes after its content.
+pub fn chown_all(path: impl AsRef<Path>, uid: u32, gid: u32) -> Result<()> {
+    let (path, found) = (path.as_ref(), metadata(&path)?);
+    if found.is_dir() {
+        read_dir(path)?.try_for_each(|entry| chown_all(entry?.0, uid, gid))?;
+    }
+    if (found.uid(), found.gid()) == (uid, gid) {
+        return Ok(());
+    }
+    let (dir, name) = locate(path)?;
+    Ok(chownat(&dir, name, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)), AtFlags::SYMLINK_NOFOLLOW)?)
+}
+
+/// The same calls on a thread for blocking work.
+pub mod unblocked {
+    use std::{io::Result, path::Path};
+
+    async fn run<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+        tokio::task::spawn_blocking(work).await?
+    }
+
+    macro_rules! unblocked {
+        ($($name:ident($($path:ident),+) -> $result:ty;)*) => {$(
+            pub async fn $name($($path: impl AsRef<Path>),+) -> Result<$result> {
+                $(let $path = $path.as_ref().to_owned();)+
+                run(move || super::$name($($path),+)).await
+            }
+        )*};
+    }
+
+    unblocked! {
+        read(path) -> Vec<u8>;
+        read_to_string(path) -> String;
+        rename(from, to) -> ();
+        remove_file(path) -> ();
+        remove_dir_all(path) -> ();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::symlink as plant;
+
+    #[test]
+    fn no_planted_link_is_followed() {
+        let top = tempfile::tempdir().unwrap();
+        let (outside, real) = (top.path().join("outside"), top.path().join("disk"));
+        let node = top.path().join("mount").join(NodeId::new().as_str());
+        [&outside, &real].into_iter().for_each(|dir| std::fs::create_dir(dir).unwrap());
+        plant(&real, top.path().join("mount")).unwrap();
+        std::fs::create_dir(&node).unwrap();
+        std::fs::write(outside.join("secret"), "secret").unwrap();
+        plant("../../outside", node.join("dir")).unwrap();
+        plant(outside.join("secret"), node.join("file")).unwrap();
+        std::fs::hard_link(outside.join("secret"), node.join("twin")).unwrap();
+        rustix::fs::mkfifoat(rustix::fs::CWD, node.join("pipe"), Mode::RWXU).unwrap();
+
+        for name in ["dir/secret", "file", "pipe", "../../outside/secret"] {
+            let path = node.join(name);
+            assert!(read(&path).is_err() && edit(&path).is_err() && edit_or_create(&path).is_err() && !is_file(&path), "{name}");
+        }
+        assert!(read_dir(node.join("dir")).is_err() && remove_file(node.join("dir/secret")).is_err());
+        assert!(write(node.join("dir/secret"), "").is_err() && rename(node.join("dir/secret"), node.join("mine")).is_err());
+        for name in ["file", "twin"] {
+            write(node.join(name), "own").unwrap();
+            assert_eq!(read_to_string(node.join(name)).unwrap(), "own", "a link above the node's directory is followed");
+        }
+        remove_dir_all(&node).unwrap();
+        assert_eq!(std::fs::read_to_string(outside.join("secret")).unwrap(), "secret");
+    }
+}

@@ -1,0 +1,131 @@
+//! What does not change about an engine.
+
+use crate::upgrade::same_series;
+use mainstay_model::{cluster::Mode, engine::EngineCategory, node::PositionUnit, route::ClientTls};
+use serde::{Deserialize, Serialize};
+
+/// What does not change about an engine.
+#[derive(Debug, Clone)]
+pub struct Info {
+    /// As written in `--engine`.
+    pub name: &'static str,
+    pub title: &'static str,
+    /// Where the catalogue shows it.
+    pub category: EngineCategory,
+    /// One sentence: what people choose it for.
+    pub purpose: &'static str,
+    pub default_port: u16,
+    pub modes: &'static [Mode],
+    /// One line: how to get it on a machine that lacks it.
+    pub install_hint: &'static str,
+    /// What installs it on Debian and Ubuntu, to be copied as it is. Empty where no package has it.
+    pub install_command: &'static str,
+    /// How the storage should cut this engine's data.
+    pub chunking: Chunking,
+    /// URL scheme of `cluster credentials`: `postgresql`, `redis`.
+    pub url_scheme: &'static str,
+    /// The URL of a client that speaks TLS and verifies the server by the CA certificate in `ca.pem`; `{}` stands for
+    /// what follows the scheme.
+    pub tls_url: &'static str,
+    /// Extension of `backup download`, `tar.zst` for a data directory.
+    pub download_extension: &'static str,
+    /// What was and was not tested, in whole sentences, as long as no tests run its real server.
+    pub experimental: Option<&'static str>,
+    /// What clients need besides the URL.
+    pub login_note: Option<&'static str>,
+    /// What follows a URL that names several hosts, if the engine's usual clients accept such a URL.
+    pub multi_host_options: Option<&'static str>,
+    /// How users set parameters that are not listed, for one database or role.
+    pub other_parameters: Option<&'static str>,
+    /// Whether a backup is restored only with the very version that made it.
+    pub is_pinned: bool,
+    /// Other engines whose backups it restores too.
+    pub reads_backups_of: &'static [&'static str],
+    /// Whether a second server runs beside the primary, which gets a user of its own.
+    pub has_companion: bool,
+    pub clients: Clients,
+    /// Whether a new database can be told how to sort text.
+    pub sorts_by_locale: bool,
+    /// How many leading numbers of two versions are the same if the later one serves the data of the earlier.
+    pub series_numbers: usize,
+    pub position_unit: PositionUnit,
+    pub wire: WireProtocol,
+    /// Whose client programs and libraries connect to it: the name of an engine.
+    pub client_family: &'static str,
+    /// What `backup download` writes, for people.
+    pub download: &'static str,
+}
+
+impl Info {
+    /// For what an engine does not name.
+    pub const DEFAULT: Info = Info {
+        name: "",
+        title: "",
+        category: EngineCategory::Infrastructure,
+        purpose: "",
+        default_port: 0,
+        modes: &[Mode::Single],
+        install_hint: "",
+        install_command: "",
+        chunking: Chunking::ContentDefined,
+        url_scheme: "http",
+        tls_url: "",
+        download_extension: "tar.zst",
+        experimental: None,
+        login_note: None,
+        multi_host_options: None,
+        other_parameters: None,
+        is_pinned: false,
+        reads_backups_of: &[],
+        has_companion: false,
+        clients: Clients::ByRole,
+        sorts_by_locale: false,
+        series_numbers: 1,
+        position_unit: PositionUnit::Bytes,
+        wire: WireProtocol::PLAIN,
+        client_family: "",
+        download: "one .tar.zst file of the data directory",
+    };
+
+    /// Whether a server of `to` serves the data of `from` as they are, so that a restart is the whole upgrade.
+    pub fn serves_data_of(&self, from: &str, to: &str) -> bool {
+        if self.is_pinned { from == to } else { same_series(from, to, self.series_numbers) }
+    }
+}
+
+/// What an endpoint has to know of an engine's protocol.
+#[derive(Debug, Clone)]
+pub struct WireProtocol {
+    /// The code after the length of a first message that cancels a query of another connection. The endpoint sends that to all nodes.
+    pub cancel_request_code: Option<u32>,
+    /// An error for a client that has not logged in, in its protocol. Empty where that has none.
+    pub refusal: fn(&str) -> Vec<u8>,
+    /// How its clients ask for TLS. The endpoint speaks it with them; the engine's nodes get plain text.
+    pub client_tls: fn() -> ClientTls,
+}
+
+impl WireProtocol {
+    pub const PLAIN: WireProtocol = WireProtocol { cancel_request_code: None, refusal: |_| vec![], client_tls: ClientTls::default };
+    pub const HTTP: WireProtocol =
+        WireProtocol { client_tls: || ClientTls { requests: vec![], protocols: vec!["http/1.1".into()] }, ..Self::PLAIN };
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Chunking {
+    /// Cut at every `n` bytes: for page files and streams without insertions.
+    Fixed(u32),
+    /// Content-defined, about 1 MiB: for dumps.
+    ContentDefined,
+}
+
+/// Which nodes clients connect to. Except with `ByRole`, a cluster has no read-only endpoint, and its nodes are on one host.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Clients {
+    /// The read-write endpoint leads to the primary, the read-only one to the others.
+    #[default]
+    ByRole,
+    /// Replicas serve nobody.
+    PrimaryOnly,
+    /// The endpoint tells them of all nodes, each of which has an endpoint of its own.
+    EveryNode,
+}

@@ -1,0 +1,128 @@
+//! A user's own questions, asked with the user's own rights, in a transaction that can write nothing.
+//!
+//! A procedure could end that transaction and write after it, so only what begins like a query is asked. More than one
+//! statement never gets through: the question is prepared first, which takes a single one.
+
+use crate::{
+    MariaDb,
+    connect::{self, cells, server_error, words},
+    names::socket,
+};
+use async_trait::async_trait;
+use futures::TryStreamExt;
+use mainstay_drivers::{
+    Result,
+    engine::{ANSWER_BYTES, AssertionQueries, NOT_THERE, Node},
+};
+use mainstay_model::{Error, ErrorCode};
+use sqlx::{AssertSqlSafe, Either, Executor, SqlSafeStr, Statement, raw_sql};
+use sqlx_mysql::MySqlConnection;
+use std::time::Duration;
+
+/// Rows an answer may have.
+const ROWS: usize = 1000;
+
+#[async_trait]
+impl AssertionQueries for MariaDb {
+    fn form(&self) -> &'static str {
+        "one query (SELECT, WITH or VALUES), run in the database of the cluster"
+    }
+
+    async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
+        if !is_query(question) {
+            return Err(Error::invalid("query", "must be a single query that begins with SELECT, WITH or VALUES"));
+        }
+        let user = &node.plan.accounts.user;
+        let database = user.database.as_deref().unwrap_or_default();
+        let login = connect::login_at(node, &user.user, &user.password).database(database).socket(socket(node));
+        let unreachable = |e| Error::unavailable(ErrorCode::EngineUnreachable, format!("node {}: {}", node.plan.name, words(&e)));
+        let mut connection = connect::open(login).await.map_err(unreachable)?;
+        let conn = connection.get().map_err(unreachable)?;
+        // The server ends it by itself; this is for one that does not even do that.
+        let patience = within + Duration::from_secs(10);
+        match tokio::time::timeout(patience, answer(conn, question, within)).await {
+            Ok(answer) => answer,
+            Err(_) => Err(Error::timed_out(format!("no answer within {patience:?}"))),
+        }
+    }
+}
+
+/// By its first word. What a comment hides from other databases (`/*!`) is a statement here.
+fn is_query(question: &str) -> bool {
+    let mut rest = question.trim_start_matches(|c: char| c.is_whitespace() || c == '(');
+    loop {
+        let after = match rest.as_bytes() {
+            [b'-', b'-', ..] | [b'#', ..] => rest.split_once('\n').map(|(_, after)| after),
+            [b'/', b'*', b'!', ..] | [b'/', b'*', b'M', b'!', ..] => None,
+            [b'/', b'*', ..] => rest.split_once("*/").map(|(_, after)| after),
+            _ => break,
+        };
+        let Some(after) = after else { return false };
+        rest = after.trim_start_matches(|c: char| c.is_whitespace() || c == '(');
+    }
+    let word: String = rest.chars().take_while(char::is_ascii_alphabetic).collect();
+    ["select", "with", "values"].contains(&word.to_ascii_lowercase().as_str())
+}
+
+async fn answer(conn: &mut MySqlConnection, question: &str, within: Duration) -> Result<String> {
+    // The first comment is read by MariaDB alone, the second by MySQL.
+    let begin = format!(
+        "SET SESSION sql_select_limit = {} /*M! , max_statement_time = {} */ /*!80000 , max_execution_time = {} */; \
+         START TRANSACTION READ ONLY",
+        ROWS + 1,
+        within.as_secs_f64(),
+        within.as_millis()
+    );
+    raw_sql(AssertSqlSafe(begin)).execute(&mut *conn).await.map_err(refused)?;
+    let question = AssertSqlSafe(question.to_string()).into_sql_str();
+    let prepared = Executor::prepare(&mut *conn, question.clone()).await.map_err(refused)?;
+    if prepared.columns().is_empty() {
+        return Err(Error::invalid("query", "this statement returns no result; use a query"));
+    }
+    if !matches!(prepared.parameters(), None | Some(Either::Right(0))) {
+        return Err(Error::invalid("query", "parameters (?) are not supported here"));
+    }
+    let mut found = raw_sql(question).fetch(conn);
+    let (mut lines, mut bytes) = (Vec::new(), 0);
+    while let Some(row) = found.try_next().await.map_err(refused)? {
+        let line = cells(&row).into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().join("\t");
+        bytes += line.len() + 1;
+        if bytes > ANSWER_BYTES + 1 {
+            return Err(Error::invalid("query", format!("the result is longer than {ANSWER_BYTES} bytes")));
+        }
+        lines.push(line);
+    }
+    if lines.len() > ROWS {
+        return Err(Error::invalid("query", format!("the result has more than {ROWS} rows; use count(*) instead")));
+    }
+    Ok(lines.join("\n"))
+}
+
+/// What the server says of a question, in its own words.
+fn refused(e: sqlx::Error) -> Error {
+    let sentence = format!("the query failed: {}", words(&e));
+    match server_error(&e).map(|(number, _)| number) {
+        Some(1969 | 3024) => Error::timed_out("it took too long and was cancelled"),
+        Some(1064) => Error::invalid("query", format!("must be a single query: {}", words(&e))),
+        // Database, table, column.
+        Some(1049 | 1146 | 1054) => Error::failed(NOT_THERE, sentence),
+        // A table or an index that is damaged.
+        Some(126 | 127 | 145 | 1034 | 1035 | 1194 | 1195 | 1712 | 1877) => Error::integrity(sentence),
+        _ => Error::failed(ErrorCode::EngineRefused, sentence),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_begins_like_a_query_is_one() {
+        for query in ["select 1", "  (SELECT 1)", "-- why\nwith x as (select 1) select * from x", "/* a */ # b\n values (1)"] {
+            assert!(is_query(query), "{query}");
+        }
+        for other in ["call p()", "/*! call p() */", "/*M!100100 call p() */", "/* open", "-- select 1", "", "set @a = 1", "selector"] {
+            assert!(!is_query(other), "{other}");
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! What a binary log of MariaDB says of itself: where its transactions begin, which ids they have, and in which second each
+//! was written.
+
+use super::walk::{Event, long, number, walk};
+use crate::gtid::Gtid;
+use mainstay_drivers::Result;
+use mainstay_model::Error;
+use std::path::Path;
+
+const QUERY: u8 = 2;
+/// Rows of a table follow.
+const TABLE_MAP: u8 = 19;
+/// A transaction begins.
+const GTID: u8 = 162;
+/// The last transaction of each server before this file.
+const GTID_LIST: u8 = 163;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Transaction {
+    /// Where it begins in the file.
+    pub at: u64,
+    pub second: i64,
+    pub gtid: Gtid,
+    /// The error with which its statement failed after it had changed something.
+    pub error: Option<u16>,
+    /// `DROP TABLE present, absent` fails, drops one table, and is logged with both names and without an error.
+    pub drops_several: bool,
+    pub has_rows: bool,
+    pub xa: Option<Xa>,
+}
+
+/// An XA transaction is logged in two halves. Each has a checksum of its id here.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Xa {
+    Prepared(u32),
+    Ended(u32),
+}
+
+/// A file, or a part of one.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Events {
+    before: Option<Gtid>,
+    pub transactions: Vec<Transaction>,
+}
+
+impl Events {
+    /// The number of the last transaction before the file. The first file of a server does not know it.
+    pub fn from(&self) -> Option<u64> {
+        let first = self.transactions.first().map(|t| t.gtid.number.saturating_sub(1));
+        self.before.map(|gtid| gtid.number).or(first)
+    }
+
+    /// The last transaction up to its end.
+    pub fn last(&self) -> Option<Gtid> {
+        self.transactions.last().map(|t| t.gtid).or(self.before)
+    }
+
+    /// Whether another transaction has the number of this one: one of the two was lost with its primary.
+    pub fn contradicts(&self, gtid: Gtid) -> bool {
+        let known = self.before.into_iter().chain(self.transactions.iter().map(|t| t.gtid));
+        known.filter(|other| other.number == gtid.number).any(|other| other != gtid)
+    }
+}
+
+/// From one event to the end of another.
+pub(super) fn read(path: &Path, from: u64, to: u64) -> Result<Events> {
+    let mut events = Events::default();
+    let noted = walk(path, (from, to), &[QUERY, GTID, GTID_LIST], |event| {
+        note(&mut events, &event);
+        Ok(true)
+    });
+    noted.map(|()| events).map_err(|e| Error::from(e).context(format!("reading the binary log {}", path.display())))
+}
+
+fn note(events: &mut Events, event: &Event<'_>) {
+    let body = event.body;
+    if event.kind == GTID_LIST {
+        // Its four highest bits mean something else.
+        let count = number(body) & 0x0fff_ffff;
+        let listed = body.get(4..).unwrap_or_default().chunks_exact(16).take(count as usize);
+        let own = listed.filter(|one| number(one) == 0).map(|one| Gtid { server: number(&one[4..]).into(), number: long(&one[8..]) });
+        events.before = own.max_by_key(|gtid| gtid.number);
+    } else if event.kind == GTID && body.len() >= 12 && number(&body[8..]) == 0 {
+        let gtid = Gtid { server: event.server.into(), number: long(body) };
+        events.transactions.push(Transaction {
+            at: event.at,
+            second: event.second.into(),
+            gtid,
+            error: None,
+            drops_several: false,
+            has_rows: false,
+            xa: xa(body),
+        });
+    } else if let Some(last) = events.transactions.last_mut() {
+        last.has_rows |= event.kind == TABLE_MAP;
+        // After the session, the duration and the length of the database's name.
+        if let (QUERY, Some(&[low, high])) = (event.kind, body.get(9..11)) {
+            last.error = last.error.or(Some(u16::from_le_bytes([low, high])).filter(|error| *error != 0));
+            last.drops_several |= statement(body).is_some_and(drops_several);
+        }
+    }
+}
+
+/// After the fixed part come the session's variables, and the name of the database with a zero.
+fn statement(body: &[u8]) -> Option<&[u8]> {
+    let variables = u16::from_le_bytes(*body.get(11..)?.first_chunk()?);
+    body.get(13 + usize::from(variables) + usize::from(body[8]) + 1..)
+}
+
+/// A comment may come first.
+fn drops_several(statement: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(statement).to_ascii_uppercase();
+    text.contains(',')
+        && text.split(|c: char| !c.is_ascii_alphabetic()).find(|word| ["DROP", "CREATE", "ALTER"].contains(word)) == Some("DROP")
+}
+
+/// After number and domain come flags, perhaps the id of a group commit, and the XA id: its format, two lengths and its two parts.
+fn xa(body: &[u8]) -> Option<Xa> {
+    const IN_GROUP: u8 = 2;
+    const PREPARED: u8 = 64;
+    const ENDED: u8 = 128;
+    let flags = *body.get(12).filter(|flags| **flags & (PREPARED | ENDED) != 0)?;
+    let id = body.get(if flags & IN_GROUP == 0 { 13 } else { 21 }..)?;
+    let id = crc32c::crc32c(id.get(..6 + usize::from(*id.get(4)?) + usize::from(*id.get(5)?))?);
+    Some(if flags & PREPARED == 0 { Xa::Ended(id) } else { Xa::Prepared(id) })
+}
+
+/// Binary logs for tests.
+#[cfg(test)]
+pub(super) mod written {
+    use super::{super::walk::written as event, *};
+
+    /// A file that begins after `before` and has these transactions, each written in the second of its number.
+    pub fn log(before: &[Gtid], transactions: &[Gtid]) -> Vec<u8> {
+        let mut list = (before.len() as u32).to_le_bytes().to_vec();
+        for gtid in before {
+            list.extend([&[0; 4][..], &(gtid.server as u32).to_le_bytes(), &gtid.number.to_le_bytes()].concat());
+        }
+        let mut all = [b"\xfebin".to_vec(), event(15, 0, 1, &[7; 80]), event(GTID_LIST, 0, 1, &list)].concat();
+        for gtid in transactions {
+            let id = [&gtid.number.to_le_bytes()[..], &[0; 11]].concat();
+            all.extend(event(GTID, gtid.number as u32, gtid.server as u32, &id));
+            all.extend(event(2, gtid.number as u32, gtid.server as u32, &[0; 16]));
+        }
+        all
+    }
+
+    pub fn gtids(server: u64, numbers: std::ops::RangeInclusive<u64>) -> Vec<Gtid> {
+        numbers.map(|number| Gtid { server, number }).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::walk::START,
+        written::{gtids, log},
+        *,
+    };
+
+    #[test]
+    fn transactions_are_found_and_what_came_before_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("binlog.000001");
+        let seen = |bytes: &[u8]| {
+            std::fs::write(&path, bytes).unwrap();
+            read(&path, START, bytes.len() as u64)
+        };
+        let found = seen(&log(&gtids(7, 4..=5), &gtids(9, 6..=8))).unwrap();
+        assert_eq!((found.from(), found.last()), (Some(5), Some(Gtid { server: 9, number: 8 })));
+        assert_eq!(found.transactions.iter().map(|t| t.second).collect::<Vec<_>>(), [6, 7, 8]);
+        let (bytes, second) = (std::fs::read(&path).unwrap(), found.transactions[1].at);
+        let rest = read(&path, second, bytes.len() as u64).unwrap();
+        assert_eq!(rest.transactions, found.transactions[1..]);
+
+        let first_of_a_copy = seen(&log(&[], &gtids(9, 6..=6))).unwrap();
+        assert_eq!(first_of_a_copy.from(), Some(5));
+        assert_eq!(seen(&log(&[], &[])).unwrap(), Events::default());
+        for cut in [1, 30] {
+            assert_eq!(seen(&bytes[..bytes.len() - cut]).unwrap(), found, "a crash has cut the last event off");
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Point-in-time recovery. The server keeps its binary logs for days, and Mainstay is on its host: so they are copied from
+//! its data directory as they grow, and nobody has to run for that. A place in the log is the number of a transaction.
+//!
+//! A new primary has to have all that was copied from the last one. Then its own logs go on from there; else its history
+//! is another one, and so is its archive.
+//!
+//! For a replay the logs lie beside the restored data. The server's own tool makes statements of them once the isolated
+//! server runs. What MySQL does otherwise is in [`super::mysql`].
+
+mod events;
+pub(super) mod replay;
+pub(super) mod spool;
+pub(super) mod walk;
+
+use crate::{
+    MariaDb,
+    connect::{Session, admin},
+    gtid,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node, NodePlan},
+    wal_archive::{Archived, Keeper, Piece, Reach, WalArchive},
+};
+use mainstay_model::{
+    Error, ErrorCode, Time,
+    backup::Check,
+    node::{Position, TRANSACTION_BYTES},
+};
+use spool::{Format, Source, Span, Taken};
+use std::path::Path;
+
+/// A part of the archive is stored anew as it grows, so its files are to be small.
+const FILE_BYTES: u64 = 16 << 20;
+
+const GONE: &str = "the server deleted its binary log before it was archived, because Mainstay was stopped for too long";
+const OTHER_HISTORY: &str = "the primary lacks transactions that were archived already, so its history is another one";
+
+#[async_trait]
+impl WalArchive for MariaDb {
+    /// An archive begins with a new file, as the last one may be large. The server knows the size until its next start.
+    async fn keep(&self, node: &Node, _spool: &Path, fresh: bool) -> Result<Option<Keeper>> {
+        const DOING: &str = "preparing its binary log";
+        let mut session = admin(node).await?;
+        session.run(DOING, &format!("SET GLOBAL max_binlog_size = {FILE_BYTES}")).await?;
+        if fresh {
+            session.run(DOING, "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS").await?;
+        }
+        Ok(None)
+    }
+
+    async fn reach(&self, node: &Node, spool: &Path) -> Result<Reach> {
+        let mut session = admin(node).await?;
+        if let Some(position) = reached(spool)?
+            && gtid::missing(&session.one("reading its position", gtid::HELD).await?, &position) != Some(0)
+        {
+            return Ok(other_history(position));
+        }
+        let logs = Logs::of(&mut session).await?;
+        take_over(node, spool, logs, MariaDb).await
+    }
+
+    fn pieces(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<Piece>> {
+        let piece = |log: spool::Log| Piece {
+            name: log.name(),
+            path: spool.join(log.name()),
+            completed: None,
+            range: Some((log.from * TRANSACTION_BYTES, log.last.bytes)),
+            valid: log.bytes,
+            size: log.bytes,
+        };
+        let mut pieces: Vec<Piece> = spool::list(spool)?.into_iter().map(piece).collect();
+        // The first log of an archive may have no transaction yet: it begins and ends at `to`.
+        pieces.retain(|p| p.range.is_some_and(|(begin, end)| end > from && begin <= to));
+        Ok(pieces)
+    }
+
+    async fn resume(&self, node: &Node, spool: &Path, after: &Archived) -> Result<Option<String>> {
+        spool::resume(spool, &node.plan.id, after).map(|()| None)
+    }
+
+    /// The server deletes its logs by itself.
+    async fn release(&self, _node: &Node) -> Result<()> {
+        Ok(())
+    }
+
+    async fn replay(&self, node: &Node, fetched: &Path, _until: Time) -> Result<()> {
+        replay::lay(node, fetched).await
+    }
+
+    async fn replayed(&self, node: &Node, until: Time) -> Result<Check> {
+        replay::run(node, until).await
+    }
+}
+
+/// Each transaction has its number in the log.
+impl Format for MariaDb {
+    fn read(&self, log: &Path, from: u64, to: u64, _before: Option<u64>) -> Result<Span> {
+        let events = events::read(log, from, to)?;
+        Ok(Span { from: events.from(), last: events.last().map(gtid::Gtid::position) })
+    }
+}
+
+/// How far the spool has the log of the cluster's primaries.
+pub(super) fn reached(spool: &Path) -> Result<Option<Position>> {
+    Ok(spool::list(spool)?.pop().or(spool::archived(spool)?).map(|log| log.last))
+}
+
+pub(super) fn other_history(position: Position) -> Reach {
+    Reach { position, at: None, broken: Some(OTHER_HISTORY.into()) }
+}
+
+/// The logs of a running server.
+pub(super) struct Logs {
+    /// All that was acknowledged until then is in them.
+    at: Time,
+    /// Oldest first. The size of the last one ends with a transaction.
+    pub sources: Vec<Source>,
+}
+
+impl Logs {
+    pub async fn of(session: &mut Session) -> Result<Logs> {
+        let at = Time::from(jiff::Timestamp::now());
+        let rows = session.rows("looking for its binary logs", "SHOW BINARY LOGS").await?;
+        let source = |row: &Vec<Option<String>>| Some(Source { file: row.first()?.clone()?, bytes: row.get(1)?.as_ref()?.parse().ok()? });
+        Ok(Logs { at, sources: rows.iter().filter_map(source).collect() })
+    }
+}
+
+/// Copies what is new in the logs, which are of this format.
+pub(super) async fn take_over(node: &Node, spool: &Path, logs: Logs, format: impl Format + Send + 'static) -> Result<Reach> {
+    let last = reached(spool)?;
+    let (to, id, data) = (spool.to_owned(), node.plan.id.clone(), node.paths.data.clone());
+    let taken = tokio::task::spawn_blocking(move || spool::take_over(&to, &id, &data, &logs.sources, &format)).await;
+    match (taken.map_err(Error::internal)??, last) {
+        (Taken::Up { to, is_all }, _) => Ok(Reach { position: to, at: is_all.then_some(logs.at), broken: None }),
+        (Taken::Gone, Some(position)) => Ok(Reach { position, at: None, broken: Some(GONE.into()) }),
+        (Taken::Cut, Some(position)) => Ok(other_history(position)),
+        (_, None) => Err(Error::unavailable(ErrorCode::PositionUnknown, "the server has no binary log yet")),
+    }
+}
+
+/// A replay leaves the transactions their ids, and for that the isolated server has to have a log.
+pub(super) fn startable(node: &Node) -> Node {
+    let keeps_log = match node.exposure {
+        Exposure::Served => node.plan.keeps_log,
+        Exposure::Isolated => replay::is_laid(node),
+    };
+    Node { plan: NodePlan { keeps_log, ..node.plan.clone() }, ..node.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        events::written::{gtids, log},
+        *,
+    };
+    use mainstay_model::NodeId;
+
+    #[test]
+    fn a_part_has_the_logs_with_its_transactions() {
+        let (spool, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let write = |n: u32, bytes: Vec<u8>| {
+            let file = format!("binlog.{n:06}");
+            std::fs::write(data.path().join(&file), &bytes).unwrap();
+            Source { file, bytes: bytes.len() as u64 }
+        };
+        let mut sources = vec![write(1, log(&gtids(7, 2..=2), &[]))];
+        let id = NodeId::new();
+        let names = |sources: &[Source], from: u64, to: u64| {
+            spool::take_over(spool.path(), &id, data.path(), sources, &MariaDb).unwrap();
+            let pieces = MariaDb.pieces(spool.path(), from * TRANSACTION_BYTES, to * TRANSACTION_BYTES).unwrap();
+            pieces.into_iter().map(|p| p.name).collect::<Vec<_>>()
+        };
+        assert_eq!(names(&sources, 0, 2), ["binlog.00000001"], "an archive begins on an idle server, too");
+        sources.push(write(2, log(&gtids(7, 2..=2), &gtids(7, 3..=5))));
+        sources.push(write(3, log(&gtids(7, 5..=5), &gtids(7, 6..=9))));
+        assert_eq!(names(&sources, 0, 9), ["binlog.00000001", "binlog.00000002", "binlog.00000003"]);
+        assert_eq!(names(&sources, 5, 9), ["binlog.00000003"]);
+        assert_eq!(names(&sources, 3, 4), ["binlog.00000002"]);
+    }
+}

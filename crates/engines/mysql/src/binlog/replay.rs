@@ -1,0 +1,326 @@
+//! From a restored backup to a moment after it: the logs that follow it, up to the second of that moment, as statements
+//! for the isolated server.
+
+use super::{
+    events::{self, Events, Transaction, Xa},
+    walk::START,
+};
+use crate::{
+    accounts::administrator,
+    connect::{LONG, Session, admin},
+    defaults,
+    gtid::{self, Gtid},
+    login_file::LoginFile,
+    replicate::last_of_copy,
+    tools::{succeeded, tool},
+};
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    files,
+    runtime::{Exec, Streams},
+    wal_archive::PIECES,
+};
+use mainstay_engine_support::{arg, migrating::said, remove_dir};
+use mainstay_model::{Error, ErrorCode, Time, backup::Check};
+use std::{
+    collections::BTreeSet,
+    fs::File,
+    io::{self, PipeWriter, Write},
+    os::fd::OwnedFd,
+    path::{Path, PathBuf},
+};
+
+/// Beside the restored databases until it was replayed.
+const LAID: &str = "mainstay_replay";
+
+/// A transaction that changes nothing in a replay is not logged, and leaves its number to the next statement that is.
+const USE_LAST_NUMBER: &str = "EXECUTE IMMEDIATE IF(@@gtid_seq_no > 0, 'FLUSH USER_RESOURCES', 'DO 0');\n";
+
+pub(crate) const DOING: &str = "replaying its binary log";
+
+/// Where the logs lie that are to be replayed.
+pub(crate) fn laid(node: &Node) -> PathBuf {
+    node.paths.data.join(LAID)
+}
+
+pub(super) fn is_laid(node: &Node) -> bool {
+    files::is_dir(laid(node))
+}
+
+/// Puts the newest state of each log into one directory. A part has whatever was in the one before it and grew.
+pub(super) async fn lay(node: &Node, fetched: &Path) -> Result<()> {
+    let laid = laid(node);
+    node.put_dir(&laid).await?;
+    let from = fetched.to_owned();
+    tokio::task::spawn_blocking(move || move_all(&from, &laid)).await.map_err(Error::internal)??;
+    remove_dir(fetched).await
+}
+
+fn move_all(fetched: &Path, laid: &Path) -> Result<()> {
+    for part in (0..).map(|n: u32| fetched.join(n.to_string()).join(PIECES)).take_while(|part| files::is_dir(part)) {
+        for entry in files::read_dir(part)? {
+            let entry = entry?;
+            files::rename(entry.path(), laid.join(entry.file_name()))?;
+        }
+    }
+    Ok(())
+}
+
+/// What of a log is replayed: from one event to another, or to its end.
+#[derive(Debug, PartialEq)]
+struct Step {
+    log: PathBuf,
+    from: u64,
+    to: Option<u64>,
+    /// The errors that it may have. A step with any is one transaction.
+    harmless: Vec<u16>,
+}
+
+#[derive(Debug, PartialEq)]
+struct Plan {
+    steps: Vec<Step>,
+    /// The last transaction that is in the data then, and when it was written, if it was replayed.
+    last: Gtid,
+    written: Option<Time>,
+}
+
+pub(super) async fn run(node: &Node, until: Time) -> Result<Check> {
+    let mut session = admin(node).await?.patient();
+    let base = base(node, &mut session).await?;
+    let laid = laid(node);
+    let from = laid.clone();
+    let plan = tokio::task::spawn_blocking(move || plan(&from, base, until)).await.map_err(Error::internal)??;
+    // Numbers go on from the backup's. The largest rows make the largest statements.
+    let state = format!("SET GLOBAL gtid_binlog_state = '{}'", base.position().text);
+    session.run_all(DOING, &["SET GLOBAL max_allowed_packet = 1073741824".into(), "RESET MASTER".into(), state]).await?;
+    // The log does not say that a session turned this off to create a table.
+    session.run(DOING, "SET GLOBAL innodb_strict_mode = OFF").await?;
+    if has_memory_tables(&mut session).await? {
+        session.run(DOING, "SET GLOBAL slave_exec_mode = IDEMPOTENT").await?;
+    }
+    defaults::try_to_ensure(node).await;
+    for steps in plan.steps.chunk_by(|a, b| a.harmless.is_empty() && b.harmless.is_empty()) {
+        feed(node, steps).await?;
+    }
+    let reached = gtid::position(&session.one(DOING, "SELECT @@gtid_binlog_pos").await?);
+    // The log may have brought an old password back.
+    session.run_all(DOING, &administrator(node)).await?;
+    remove_dir(&laid).await?;
+    let last = plan.last.position();
+    // One transaction may take two numbers here: `CREATE TABLE … AS SELECT` is logged as a definition and rows, and the client
+    // commits each of them.
+    if reached.as_ref().is_some_and(|reached| reached.bytes >= last.bytes) {
+        return replayed(&mut session, until, plan.written.map(|written| (last.text, written))).await;
+    }
+    let (reached, last) = (reached.map_or("none".into(), |p| p.text), last.text);
+    Ok(Check::new("replay", false, format!("replayed to transaction {reached}, but the log goes to {last}")))
+}
+
+/// A backup has no rows of `MEMORY` tables, so the log may change rows that are not there. The servers can pass over such changes
+/// only for all tables at once. That the log has no gap is checked in either case.
+pub(crate) async fn has_memory_tables(session: &mut Session) -> Result<bool> {
+    const ANY: &str = "SELECT 1 FROM information_schema.TABLES
+ WHERE TABLE_SCHEMA NOT IN ('information_schema', 'performance_schema') AND ENGINE = 'MEMORY' LIMIT 1";
+    Ok(!session.rows(DOING, ANY).await?.is_empty())
+}
+
+/// The ids of XA transactions that are prepared, as statements take them. Only their coordinator knows how they end.
+async fn prepared(session: &mut Session) -> Result<Vec<String>> {
+    let rows = session.rows(DOING, "XA RECOVER /*M! FORMAT = 'SQL' */ /*!80000 CONVERT XID */").await?;
+    let id = |row: &Vec<Option<String>>| {
+        let [Some(format), Some(length), _, Some(data)] = row.as_slice() else { return None };
+        let Some(digits) = data.strip_prefix("0x") else { return Some(data.clone()) };
+        let (global, branch) = digits.split_at_checked(length.parse::<usize>().ok()? * 2)?;
+        Some(format!("X'{global}',X'{branch}',{format}"))
+    };
+    Ok(rows.iter().filter_map(id).collect())
+}
+
+/// All went well, up to this transaction of that time.
+pub(crate) async fn replayed(session: &mut Session, until: Time, last: Option<(String, Time)>) -> Result<Check> {
+    let mut detail = match last {
+        Some((last, written)) => format!("replayed to {until}: the last transaction is {last}, from {written}"),
+        None => format!("replayed to {until}: no transaction was written since the backup"),
+    };
+    for id in prepared(session).await? {
+        detail += &format!("; an XA transaction was prepared then, and locks its rows until you run XA COMMIT or XA ROLLBACK {id}");
+    }
+    Ok(Check::new("replay", true, detail))
+}
+
+/// The backup's last transaction. A replica that was seeded just before has it in a table only.
+async fn base(node: &Node, session: &mut Session) -> Result<Gtid> {
+    let applied = gtid::parse(&session.one(DOING, "SELECT @@gtid_slave_pos").await?);
+    let known = last_of_copy(&node.paths.data).await.into_iter().chain(applied);
+    known.max_by_key(|gtid| gtid.number).ok_or_else(|| Error::integrity("the backup does not say which transaction is its last one"))
+}
+
+/// The server notes seconds. What was written in the last one before `until` is taken, and nothing of a later one.
+///
+/// A log is replayed up to where the next one begins. A crash may leave a piece of a transaction at its end, and after a
+/// promotion the new primary's log begins with what the old one's ended with.
+fn plan(laid: &Path, base: Gtid, until: Time) -> Result<Plan> {
+    let end = until.plus_seconds(1).micros().saturating_sub(1).div_euclid(1_000_000);
+    let logs = logs(laid)?;
+    if logs.is_empty() {
+        return Err(missing(&base.position().text));
+    }
+    let is_later = |t: &Transaction| t.second >= end;
+    let mut plan = Plan { steps: vec![], last: base, written: None };
+    let mut without_rows = BTreeSet::new();
+    let mut logs = logs.into_iter().map(with_events).peekable();
+    while let Some((log, events)) = logs.next().transpose()? {
+        if events.from().is_some_and(|from| from > plan.last.number) {
+            return Err(missing(&plan.last.position().text));
+        }
+        if events.contradicts(base) {
+            return Err(lost(&base.position().text));
+        }
+        let next = logs.peek().and_then(|next| next.as_ref().ok()?.1.from()).unwrap_or(u64::MAX);
+        let all = events.transactions.into_iter().map(|t| (t, harmless(&t, &mut without_rows)));
+        let (new, errors): (Vec<Transaction>, Vec<Vec<u16>>) = all.filter(|(t, _)| t.gtid.number > plan.last.number).unzip();
+        let stop = new.iter().position(|t| is_later(t) || t.gtid.number > next);
+        let replayed = &new[..stop.unwrap_or(new.len())];
+        let mut first = 0;
+        for some in errors[..replayed.len()].chunk_by(|a, b| a.is_empty() && b.is_empty()) {
+            let to = new.get(first + some.len()).map(|next| next.at);
+            plan.steps.push(Step { log: log.clone(), from: new[first].at, to, harmless: some[0].clone() });
+            first += some.len();
+        }
+        if let Some(last) = replayed.last() {
+            (plan.last, plan.written) = (last.gtid, Some(Time(0).plus_seconds(last.second)));
+        }
+        if stop.is_some_and(|at| is_later(&new[at])) {
+            break;
+        }
+    }
+    Ok(plan)
+}
+
+/// The errors that a replay of this transaction may have: the one that it had at first, or that there is nothing to commit. That is so
+/// for an XA transaction `without_rows`, which has changed only tables without transactions: their rows are logged apart from it.
+fn harmless(transaction: &Transaction, without_rows: &mut BTreeSet<u32>) -> Vec<u16> {
+    /// There is no table, view or sequence of that name, or it is of another kind.
+    const NOTHING_TO_DROP: [u16; 6] = [1051, 1347, 1965, 4089, 4091, 4092];
+    const XA_UNKNOWN: u16 = 1397;
+    const XA_ROLLED_BACK: u16 = 1402;
+    match transaction.xa {
+        Some(Xa::Prepared(id)) if !transaction.has_rows => _ = without_rows.insert(id),
+        Some(Xa::Ended(id)) if without_rows.remove(&id) => return vec![XA_UNKNOWN, XA_ROLLED_BACK],
+        _ => {}
+    }
+    transaction.error.into_iter().chain(NOTHING_TO_DROP.into_iter().filter(|_| transaction.drops_several)).collect()
+}
+
+fn with_events(log: PathBuf) -> Result<(PathBuf, Events)> {
+    let events = events::read(&log, START, files::metadata(&log)?.len())?;
+    Ok((log, events))
+}
+
+/// Oldest first.
+pub(crate) fn logs(laid: &Path) -> Result<Vec<PathBuf>> {
+    let mut logs = files::read_dir(laid)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    logs.retain(|log| log.file_stem().is_some_and(|stem| stem == "binlog"));
+    logs.sort();
+    Ok(logs)
+}
+
+pub(crate) fn missing(after: &str) -> Error {
+    let sentence = format!("the binary log after transaction {after} is missing in the archive");
+    Error::integrity(sentence).with_code(ErrorCode::LogMissing)
+}
+
+/// The backup was made of a primary that was lost right after, with its last transactions.
+pub(crate) fn lost(last: &str) -> Error {
+    let sentence = format!("the backup has transaction {last}, which its cluster lost when another node became the primary");
+    Error::integrity(sentence).with_hint("choose an earlier backup").with_code(ErrorCode::LogDoesNotFollow)
+}
+
+/// One client for these steps, which have the same harmless errors. Its error is the one that says what went wrong.
+async fn feed(node: &Node, steps: &[Step]) -> Result<()> {
+    let login = LoginFile::write(node).await?;
+    let harmless = steps.first().map_or(&[][..], |step| &step.harmless);
+    let mut args = vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
+    args.extend((!harmless.is_empty()).then(|| "--force".into()));
+    let client = Exec { timeout: LONG, ..tool(node, "mariadb", args)? };
+    let (input, output) = io::pipe()?;
+    let input = Streams { input: Some(File::from(OwnedFd::from(input))), output: None };
+    let (applied, read) = tokio::join!(node.runtime.exec_on(client, input), print(node, steps, output));
+    let applied = applied?;
+    let is_harmless = |line: &&str| harmless.iter().any(|number| line.starts_with(&format!("ERROR {number} ")));
+    let (passed, others): (Vec<&str>, Vec<&str>) = applied.stderr.lines().filter(|line| line.starts_with("ERROR")).partition(is_harmless);
+    if let Some(error) = others.first() {
+        return Err(Error::failed(ErrorCode::ToolFailed, format!("node {}, {DOING}: {}", node.plan.name, said(error))));
+    }
+    if passed.is_empty() || applied.status < 0 {
+        succeeded("mariadb", node, applied)?;
+    }
+    read
+}
+
+async fn print(node: &Node, steps: &[Step], mut output: PipeWriter) -> Result<()> {
+    for step in steps {
+        let mut args = vec!["--no-defaults".into(), "--skip-gtid-strict-mode".into(), format!("--start-position={}", step.from)];
+        args.extend(step.to.map(|to| format!("--stop-position={to}")));
+        args.push(arg(&step.log));
+        let exec = Exec { timeout: LONG, ..tool(node, "mariadb-binlog", args)? };
+        let output = Some(File::from(OwnedFd::from(output.try_clone()?)));
+        succeeded("mariadb-binlog", node, node.runtime.exec_on(exec, Streams { input: None, output }).await?)?;
+    }
+    Ok(tokio::task::spawn_blocking(move || output.write_all(USE_LAST_NUMBER.as_bytes())).await.map_err(Error::internal)??)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::events::written::{gtids, log},
+        *,
+    };
+
+    fn gtid(server: u64, number: u64) -> Gtid {
+        Gtid { server, number }
+    }
+
+    fn at(micros: i64) -> Time {
+        Time::from_micros(micros)
+    }
+
+    /// Transactions are written in the second of their number.
+    fn logs() -> tempfile::TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        let old = log(&gtids(7, 2..=2), &gtids(7, 3..=5));
+        let new = log(&gtids(7, 4..=4), &[gtids(7, 5..=6), gtids(9, 7..=8)].concat());
+        let newest = log(&gtids(9, 8..=8), &gtids(9, 9..=9));
+        for (name, bytes) in [("binlog.00000001", old), ("binlog.00000002", new), ("binlog.00000003", newest)] {
+            std::fs::write(dir.path().join(name), bytes).unwrap();
+        }
+        dir
+    }
+
+    #[test]
+    fn each_transaction_is_replayed_once_and_none_of_a_later_second() {
+        let dir = logs();
+        let planned = |until: Time| {
+            let plan = plan(dir.path(), gtid(7, 3), until).unwrap();
+            (plan.steps.iter().map(|s| s.to.is_some()).collect::<Vec<_>>(), plan.last)
+        };
+        assert_eq!(planned(at(60_000_000)), (vec![true, false, false], gtid(9, 9)), "the second log has all after 4");
+        assert_eq!(planned(at(7_000_000)), (vec![true, true], gtid(7, 6)), "the second 7 begins then");
+        assert_eq!(planned(at(7_000_001)), (vec![true, true], gtid(9, 7)));
+        assert_eq!(planned(at(3_500_000)), (vec![], gtid(7, 3)));
+    }
+
+    #[test]
+    fn a_log_that_does_not_follow_is_an_error() {
+        let dir = logs();
+        let code = |base| plan(dir.path(), base, at(60_000_000)).unwrap_err().code;
+        assert_eq!(code(gtid(8, 4)), "log_does_not_follow");
+        assert_eq!(code(gtid(7, 1)), "log_missing");
+        std::fs::remove_file(dir.path().join("binlog.00000002")).unwrap();
+        assert_eq!(code(gtid(7, 3)), "log_missing");
+        std::fs::remove_file(dir.path().join("binlog.00000001")).unwrap();
+        std::fs::remove_file(dir.path().join("binlog.00000003")).unwrap();
+        assert_eq!(code(gtid(7, 3)), "log_missing");
+    }
+}

@@ -1,0 +1,257 @@
+//! Copies of the primary's binary logs, one for each, on their way to the archive. They are numbered through, whichever
+//! node they come from, and beside them is written what is in each.
+
+use super::walk::START;
+use mainstay_drivers::{Result, files, wal_archive::Archived};
+use mainstay_model::{
+    Error, ErrorCode, NodeId,
+    node::{Position, TRANSACTION_BYTES},
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    io::{self, Read, Seek, SeekFrom, Write},
+    path::Path,
+};
+
+const LIST: &str = "list.json";
+/// In a spool that continues an archive: the last log of that, without its file.
+const ARCHIVED: &str = "archived.json";
+/// A look takes over about as much, so that it ends.
+const AT_ONCE: u64 = 1 << 30;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Log {
+    number: u32,
+    /// Where it comes from, and what it is called there.
+    node: NodeId,
+    file: String,
+    /// How many transactions come before it, and the last one in it.
+    pub from: u64,
+    pub last: Position,
+    pub bytes: u64,
+}
+
+impl Log {
+    pub fn name(&self) -> String {
+        name(self.number)
+    }
+
+    /// How many transactions there are up to its end.
+    fn to(&self) -> u64 {
+        self.last.bytes / TRANSACTION_BYTES
+    }
+
+    /// Whether it is a copy of this one, or of its beginning.
+    fn is_of(&self, node: &NodeId, source: &Source) -> bool {
+        self.node == *node && self.file == source.file && self.bytes <= source.bytes
+    }
+}
+
+fn name(number: u32) -> String {
+    format!("binlog.{number:08}")
+}
+
+/// A binary log of a running node, as far as it is written.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Source {
+    pub file: String,
+    pub bytes: u64,
+}
+
+/// What a part of a log has. Transactions are counted through, from the first one that the cluster ever had.
+pub(crate) struct Span {
+    /// How many transactions come before it; `None` where the log does not tell.
+    pub from: Option<u64>,
+    /// The last one up to its end.
+    pub last: Option<Position>,
+}
+
+/// How a server writes its logs.
+pub(crate) trait Format {
+    /// From one event to the end of another. `before` is how many transactions come before it, where it is not the first event.
+    fn read(&self, log: &Path, from: u64, to: u64, before: Option<u64>) -> Result<Span>;
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Taken {
+    /// Up to that transaction, which is the node's last one, or not yet.
+    Up { to: Position, is_all: bool },
+    /// What comes after the spool's last transaction is not in these logs.
+    Gone,
+    /// The node has less of a log than was copied: a crash of its host took the end.
+    Cut,
+}
+
+/// Those that are still there, oldest first.
+pub(super) fn list(spool: &Path) -> Result<Vec<Log>> {
+    Ok(read(spool, LIST)?.into_iter().filter(|log| files::is_file(spool.join(log.name()))).collect())
+}
+
+pub(super) fn archived(spool: &Path) -> Result<Option<Log>> {
+    Ok(read(spool, ARCHIVED)?.pop())
+}
+
+/// Logs are numbered on from the archive's last one, as a replay takes them in that order.
+pub(super) fn resume(spool: &Path, node: &NodeId, Archived { position, last }: &Archived) -> Result<()> {
+    let number = last.rsplit('.').next().and_then(|number| number.parse().ok());
+    let number = number.ok_or_else(|| Error::integrity(format!("the archive ends with {last}, which is no binary log")))?;
+    write(spool, ARCHIVED, &[Log { number, node: node.clone(), file: String::new(), from: 0, last: position.clone(), bytes: 0 }])
+}
+
+fn read(spool: &Path, file: &str) -> Result<Vec<Log>> {
+    match files::read(spool.join(file)) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(vec![]),
+        read => serde_json::from_slice(&read?).map_err(Error::internal),
+    }
+}
+
+/// Takes over what is new in the node's logs, which lie in `data` and are in order.
+pub(super) fn take_over(spool: &Path, node: &NodeId, data: &Path, sources: &[Source], format: &impl Format) -> Result<Taken> {
+    let (mut logs, archived) = (list(spool)?, archived(spool)?);
+    let is_cut = |log: &Log| sources.iter().any(|source| log.node == *node && log.file == source.file && log.bytes > source.bytes);
+    if logs.last().is_some_and(is_cut) {
+        return Ok(Taken::Cut);
+    }
+    let Some(first) = go_on(logs.last().or(archived.as_ref()), node, data, sources, format)? else { return Ok(Taken::Gone) };
+    let (mut taken, mut is_all) = (0, true);
+    for source in &sources[first..] {
+        if taken >= AT_ONCE {
+            is_all = false;
+            break;
+        }
+        let known = logs.pop_if(|log| log.is_of(node, source));
+        taken += source.bytes - known.as_ref().map_or(0, |log| log.bytes);
+        let number = known.as_ref().map_or_else(|| logs.last().or(archived.as_ref()).map_or(1, |log| log.number + 1), |log| log.number);
+        let begun = known.as_ref().map_or(0, |log| log.bytes);
+        append(&data.join(&source.file), &spool.join(name(number)), begun, source.bytes)?;
+        let (from, last) = span(&spool.join(name(number)), source, known, format)?;
+        if logs.last().is_some_and(|before| from > before.to()) {
+            return Err(Error::integrity(format!("the binary log before {} is damaged: transactions are missing in it", source.file)));
+        }
+        logs.push(Log { number, node: node.clone(), file: source.file.clone(), from, last, bytes: source.bytes });
+    }
+    write(spool, LIST, &logs)?;
+    let last = logs.last().ok_or_else(|| Error::internal("a server without a binary log"))?;
+    Ok(Taken::Up { to: last.last.clone(), is_all })
+}
+
+/// The first of the node's logs that holds anything new. A spool begins with the newest one. After a promotion the
+/// logs of the new primary overlap with those of the old one.
+fn go_on(last: Option<&Log>, node: &NodeId, data: &Path, sources: &[Source], format: &impl Format) -> Result<Option<usize>> {
+    let Some(last) = last else { return Ok(sources.len().checked_sub(1)) };
+    if let Some(at) = sources.iter().position(|source| last.is_of(node, source)) {
+        return Ok(Some(at));
+    }
+    for (at, source) in sources.iter().enumerate().rev() {
+        let from = format.read(&data.join(&source.file), START, source.bytes, None)?.from;
+        if from.is_some_and(|from| from <= last.to()) {
+            return Ok(Some(at));
+        }
+    }
+    Ok(None)
+}
+
+/// How many transactions come before a copied log, and the last one in it. What of it was `known` is not read again.
+fn span(copy: &Path, source: &Source, known: Option<Log>, format: &impl Format) -> Result<(u64, Position)> {
+    let Some(known) = known else {
+        let found = format.read(copy, START, source.bytes, None)?;
+        let unknown = || Error::unavailable(ErrorCode::PositionUnknown, "the server has not written any transaction yet");
+        return found.from.zip(found.last).ok_or_else(unknown);
+    };
+    let found = format.read(copy, known.bytes.max(START), source.bytes, Some(known.to()))?;
+    Ok((known.from, found.last.unwrap_or(known.last)))
+}
+
+/// What an interrupted call has written beyond `from` is written again.
+fn append(source: &Path, copy: &Path, from: u64, to: u64) -> Result<()> {
+    let mut source = files::open(source).map_err(|e| Error::from(e).context(format!("opening {}", source.display())))?;
+    let mut copy = files::edit_or_create(copy)?;
+    copy.set_len(from)?;
+    source.seek(SeekFrom::Start(from))?;
+    copy.seek(SeekFrom::Start(from))?;
+    if io::copy(&mut source.take(to - from), &mut copy)? < to - from {
+        return Err(Error::unavailable(ErrorCode::LogUnreadable, "the binary log is shorter than the server says"));
+    }
+    Ok(copy.sync_data()?)
+}
+
+fn write(spool: &Path, name: &str, logs: &[Log]) -> Result<()> {
+    let fresh = spool.join("list.new");
+    let mut file = files::create(&fresh)?;
+    file.write_all(&serde_json::to_vec(logs).map_err(Error::internal)?)?;
+    file.sync_data()?;
+    Ok(files::rename(&fresh, spool.join(name))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::events::written::{gtids, log},
+        *,
+    };
+    use crate::{MariaDb, gtid::Gtid};
+
+    struct Server(NodeId, tempfile::TempDir);
+
+    impl Server {
+        fn new() -> Server {
+            Server(NodeId::new(), tempfile::tempdir().unwrap())
+        }
+
+        fn write(&self, file: &str, bytes: &[u8]) -> Source {
+            std::fs::write(self.1.path().join(file), bytes).unwrap();
+            Source { file: file.into(), bytes: bytes.len() as u64 }
+        }
+
+        fn spooled(&self, spool: &Path, sources: &[Source]) -> Taken {
+            take_over(spool, &self.0, self.1.path(), sources, &MariaDb).unwrap()
+        }
+    }
+
+    fn up(server: u64, number: u64) -> Taken {
+        Taken::Up { to: Gtid { server, number }.position(), is_all: true }
+    }
+
+    fn spans(spool: &Path) -> Vec<(String, u64, u64)> {
+        list(spool).unwrap().iter().map(|log| (log.name(), log.from, log.to())).collect()
+    }
+
+    #[test]
+    fn a_log_is_taken_over_as_it_grows() {
+        let (spool, server) = (tempfile::tempdir().unwrap(), Server::new());
+        let spool = spool.path();
+        let old = server.write("binlog.000001", &log(&[], &gtids(7, 1..=3)));
+        let begun = log(&gtids(7, 3..=3), &gtids(7, 4..=4));
+        assert_eq!(server.spooled(spool, &[old.clone(), server.write("binlog.000002", &begun)]), up(7, 4));
+        // An interrupted call left something behind.
+        std::fs::write(spool.join("binlog.00000001"), [&begun[..], b"half a trans"].concat()).unwrap();
+        let whole = log(&gtids(7, 3..=3), &gtids(7, 4..=6));
+        let sources = [old, server.write("binlog.000002", &whole), server.write("binlog.000003", &log(&gtids(7, 6..=6), &[]))];
+        for _ in 0..2 {
+            assert_eq!(server.spooled(spool, &sources), up(7, 6));
+        }
+        assert_eq!(spans(spool), [("binlog.00000001".into(), 3, 6), ("binlog.00000002".into(), 6, 6)]);
+        assert_eq!(std::fs::read(spool.join("binlog.00000001")).unwrap(), whole);
+        std::fs::remove_file(spool.join("binlog.00000001")).unwrap();
+        assert_eq!(spans(spool).len(), 1);
+        let shorter = Source { bytes: 100, ..sources[2].clone() };
+        assert_eq!(server.spooled(spool, &[shorter]), Taken::Cut);
+    }
+
+    #[test]
+    fn another_primary_goes_on_where_the_last_one_was() {
+        let (spool, old, new) = (tempfile::tempdir().unwrap(), Server::new(), Server::new());
+        let spool = spool.path();
+        old.spooled(spool, &[old.write("binlog.000001", &log(&[], &gtids(7, 1..=5)))]);
+        let copied_at_3 = new.write("binlog.000001", &log(&[], &gtids(7, 3..=4)));
+        let promoted = [gtids(7, 5..=6), gtids(9, 7..=8)].concat();
+        let promoted = new.write("binlog.000002", &log(&gtids(7, 4..=4), &promoted));
+        let later = new.write("binlog.000003", &log(&[gtids(7, 6..=6), gtids(9, 8..=8)].concat(), &gtids(9, 9..=9)));
+        assert_eq!(new.spooled(spool, &[copied_at_3, promoted, later.clone()]), up(9, 9));
+        let span = |n: u32, from, to| (name(n), from, to);
+        assert_eq!(spans(spool), [span(1, 0, 5), span(2, 4, 8), span(3, 8, 9)]);
+        // It was away for so long that the server has deleted what comes next.
+        let much_later = new.write("binlog.000009", &log(&gtids(9, 30..=30), &gtids(9, 31..=31)));
+        assert_eq!(new.spooled(spool, &[much_later]), Taken::Gone);
+    }
+}

@@ -1,0 +1,71 @@
+//! Binary logs as both servers write them: a magic number, and then events. Each event is a head (second, type, server, size and
+//! others) and what its type has.
+
+use mainstay_drivers::files;
+use std::{
+    io::{self, BufReader, Read, Seek, SeekFrom},
+    path::Path,
+};
+
+/// Where the first event is, after the magic number.
+pub(crate) const START: u64 = 4;
+
+const HEAD: usize = 19;
+
+pub(crate) struct Event<'a> {
+    /// Where it begins in the file.
+    pub at: u64,
+    pub second: u32,
+    pub kind: u8,
+    pub server: u32,
+    /// Empty where its kind was not asked for. A checksum may be at its end.
+    pub body: &'a [u8],
+}
+
+/// Passes on all events from one place to another, until `note` wants no more. Those of the kinds in `wanted` have their bodies.
+pub(crate) fn walk(
+    path: &Path,
+    (from, to): (u64, u64),
+    wanted: &[u8],
+    mut note: impl FnMut(Event<'_>) -> io::Result<bool>,
+) -> io::Result<()> {
+    let mut log = BufReader::with_capacity(256 << 10, files::open(path)?);
+    log.seek(SeekFrom::Start(from))?;
+    let (mut at, mut body) = (from, vec![]);
+    while at + HEAD as u64 <= to {
+        let mut head = [0; HEAD];
+        log.read_exact(&mut head)?;
+        let size = u64::from(number(&head[9..]));
+        // A crash of the server leaves a piece of an event at the end of the file.
+        if size < HEAD as u64 || at + size > to {
+            break;
+        }
+        let rest = size - HEAD as u64;
+        body.clear();
+        if wanted.contains(&head[4]) {
+            log.by_ref().take(rest).read_to_end(&mut body)?;
+        } else {
+            log.seek_relative(rest as i64)?;
+        }
+        if !note(Event { at, second: number(&head), kind: head[4], server: number(&head[5..]), body: &body })? {
+            break;
+        }
+        at += size;
+    }
+    Ok(())
+}
+
+pub(crate) fn number(bytes: &[u8]) -> u32 {
+    bytes.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes))
+}
+
+pub(crate) fn long(bytes: &[u8]) -> u64 {
+    bytes.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
+}
+
+/// Events for tests.
+#[cfg(test)]
+pub(crate) fn written(kind: u8, second: u32, server: u32, body: &[u8]) -> Vec<u8> {
+    let size = (HEAD + body.len()) as u32;
+    [&second.to_le_bytes()[..], &[kind], &server.to_le_bytes(), &size.to_le_bytes(), &[0; 6], body].concat()
+}

@@ -1,0 +1,274 @@
+//! A backup: one file, the stream of `mariadb-backup`, and what was true when it was taken.
+//!
+//! The tool copies files while they change, and at the end holds commits for a moment: that is the backup's point. It
+//! comes after the definitions of all tables, which are more than a pipe holds. So a capture whose point is decided
+//! together with others' stops reading at the first of them: the tool can go no further, and clients can.
+//!
+//! What comes after that is put aside on this host's disk as fast as the tool says it: writers would else wait for the
+//! slowest storage.
+
+use crate::{
+    connect::{Session, admin},
+    counts::{self, Counts},
+    galera, gtid,
+    login_file::LoginFile,
+    renamed,
+    stream_files::StreamFiles,
+    tools::{completed, tool},
+};
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    files,
+    gate::Gate,
+    progress::Progress,
+    runtime::{ExecOutput, Streams},
+    storage::{Entry, EntryKind, Keep, Source},
+};
+use mainstay_engine_support::arg as text;
+use mainstay_model::{
+    Error, Time,
+    backup::Facts,
+    node::{NodeRole, Position},
+};
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{self, BufReader, PipeReader, Read, Seek, Write},
+    os::fd::OwnedFd,
+    sync::{Arc, OnceLock},
+};
+use tokio::{runtime::Handle, task::JoinHandle};
+
+pub(super) const STREAM: &str = "backup.xb";
+
+/// The last file of a stream, by its names in different versions. Its name is the last thing in the stream.
+pub(super) const LAST: [&str; 2] = ["mariadb_backup_info", "xtrabackup_info"];
+/// How much is put aside: tables of other kinds than InnoDB may be large.
+const ASIDE: u64 = 1 << 30;
+
+pub(super) async fn capture(node: &Node, gate: Option<Arc<dyn Gate>>, progress: &Progress) -> Result<Box<dyn Source>> {
+    let mut session = admin(node).await?.patient();
+    let following = session.named("reading its replication", "SHOW SLAVE STATUS").await?.is_some();
+    let (role, variable) = if following { (NodeRole::Replica, "@@gtid_slave_pos") } else { (NodeRole::Primary, "@@gtid_binlog_pos") };
+    let start = match node.plan.peers {
+        Some(_) => galera::position(&mut session).await?,
+        None => gtid::position(&session.one("reading its position", &format!("SELECT {variable}")).await?),
+    };
+    let began = session.one("reading its clock", renamed::CLOCK).await?;
+    let before = counts::tables(&mut session).await?;
+    let facts = Facts {
+        engine: node.plan.engine.clone(),
+        engine_version: node.installed.version.clone(),
+        node: node.plan.name.clone(),
+        role: Some(role),
+        start,
+        tools: BTreeMap::from([("mariadb-backup".to_string(), node.installed.version.clone())]),
+        ..Facts::default()
+    };
+    let parts = Parts { node: node.clone(), began, gate, progress: progress.clone(), said: Arc::default(), handle: Handle::current() };
+    Ok(Box::new(Stream { parts, session, facts, before, opened: false }))
+}
+
+/// What the thread of a storage needs to start the tool and to hear how it ended.
+#[derive(Clone)]
+struct Parts {
+    node: Node,
+    /// By the server's clock.
+    began: String,
+    gate: Option<Arc<dyn Gate>>,
+    progress: Progress,
+    /// What the tool said, once it came to a good end.
+    said: Arc<OnceLock<String>>,
+    handle: Handle,
+}
+
+struct Stream {
+    parts: Parts,
+    session: Session,
+    facts: Facts,
+    before: Counts,
+    opened: bool,
+}
+
+impl Source for Stream {
+    fn next(&mut self) -> Option<Result<Entry>> {
+        if std::mem::replace(&mut self.opened, true) {
+            return None;
+        }
+        let parts = self.parts.clone();
+        // Storages ask for a few kilobytes at a time.
+        let buffered = |reading| Box::new(BufReader::with_capacity(1 << 20, reading)) as Box<dyn Read + Send>;
+        let open = Box::new(move || Reading::begin(parts).map(buffered));
+        let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
+        Some(Ok(Entry { path: STREAM.into(), mode: 0o600, mtime: jiff::Timestamp::now().into(), kind }))
+    }
+
+    fn finish(&mut self) -> Result<Facts> {
+        let Some(said) = self.parts.said.get() else {
+            return Err(Error::integrity(format!("the backup of {} was not read to its end", self.parts.node.plan.name)));
+        };
+        let mut facts = self.facts.clone();
+        // A replica that has written no log of its own since it was copied has not moved either.
+        facts.stop = position_in(said).or_else(|| facts.start.clone());
+        facts.history = facts.stop.as_ref().map(|p| p.history.clone()).unwrap_or_default();
+        facts.as_of = point_in(said);
+        facts.stopped_at = end_in(said);
+        let session = &mut self.session;
+        let counted = async { Ok::<_, Error>((counts::tables(session).await?, counts::rows(session).await?)) };
+        let (after, rows) = self.parts.handle.block_on(counted)?;
+        facts.estimates.extend(rows);
+        facts.estimates.extend(after.clone());
+        if after == self.before {
+            facts.exact = after;
+        }
+        Ok(facts)
+    }
+
+    fn expected_bytes(&self) -> Option<u64> {
+        None
+    }
+}
+
+/// `… GTID of the last change '0-77-7'`
+fn position_in(said: &str) -> Option<Position> {
+    let line = said.lines().rev().find_map(|line| line.split("GTID of the last change '").nth(1))?;
+    gtid::position(line.split('\'').next()?)
+}
+
+/// When commits began to be held, by the tool's clock: `[00] 2026-12-23 16:58:03 Starting BACKUP STAGE BLOCK_COMMIT`.
+fn point_in(said: &str) -> Option<Time> {
+    time_of(said.lines().find(|line| line.contains("BLOCK_COMMIT"))?)
+}
+
+/// When they went on. The tool leaves out fractions of a second.
+fn end_in(said: &str) -> Option<Time> {
+    Some(time_of(said.lines().next_back()?)?.plus_seconds(1))
+}
+
+fn time_of(line: &str) -> Option<Time> {
+    let time = line.split_once("] ")?.1.get(..19)?;
+    let time: jiff::civil::DateTime = time.parse().ok()?;
+    Some(time.to_zoned(jiff::tz::TimeZone::UTC).ok()?.timestamp().into())
+}
+
+/// The tool's output as it comes. It ends well only where the tool said so.
+struct Reading {
+    pipe: PipeReader,
+    /// What was read before anybody asked for it.
+    aside: Option<File>,
+    files: StreamFiles,
+    /// The definitions of tables have begun, and its point was decided.
+    has_tables: bool,
+    tool: Option<JoinHandle<Result<ExecOutput>>>,
+    /// Until the tool has read it.
+    login: Option<LoginFile>,
+    parts: Parts,
+}
+
+impl Reading {
+    fn begin(parts: Parts) -> io::Result<Reading> {
+        let (pipe, writer) = io::pipe()?;
+        let login = parts.handle.block_on(LoginFile::write(&parts.node)).map_err(io::Error::other)?;
+        let tool = parts.handle.spawn(run(parts.node.clone(), login.argument(), File::from(OwnedFd::from(writer))));
+        Ok(Reading { pipe, aside: None, files: StreamFiles::new(), has_tables: false, tool: Some(tool), login: Some(login), parts })
+    }
+
+    /// From here on the server holds writes for the tool, until that has ended.
+    fn put_aside(&mut self) -> Result<()> {
+        let path = self.parts.node.paths.run.join("backup.rest");
+        let mut file = files::create(&path)?;
+        files::remove_file(&path)?;
+        let (mut piece, mut size) = (vec![0; 1 << 20], 0);
+        while size < ASIDE {
+            let read = self.pipe.read(&mut piece)?;
+            if read == 0 {
+                self.end()?;
+                break;
+            }
+            file.write_all(&piece[..read])?;
+            self.files.pass(&piece[..read]);
+            size += read as u64;
+        }
+        file.rewind()?;
+        self.aside = Some(file);
+        Ok(())
+    }
+
+    fn end(&mut self) -> Result<()> {
+        let Some(tool) = self.tool.take() else { return Ok(()) };
+        let out = completed(&self.parts.node, self.parts.handle.block_on(tool).map_err(Error::internal)??)?;
+        if !self.files.ended_with().is_some_and(|last| LAST.contains(&last)) {
+            let sentence = format!("mariadb-backup of {} reported success, but its output is not complete", self.parts.node.plan.name);
+            return Err(Error::integrity(sentence));
+        }
+        if let Some(gate) = &self.parts.gate {
+            if !self.has_tables {
+                return Err(Error::internal("a backup ended before its point could be decided"));
+            }
+            gate.passed();
+        }
+        self.parts.handle.block_on(renamed::refuse_lost(&self.parts.node, self.files.tables(), &self.parts.began))?;
+        let _ = self.parts.said.set(out.stderr); // it is read once
+        Ok(())
+    }
+}
+
+impl Read for Reading {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        if self.parts.progress.is_cancelled() {
+            return Err(io::Error::other("the backup was cancelled"));
+        }
+        let read = self.aside.as_mut().map_or(Ok(0), |file| file.read(buf))?;
+        if read > 0 || buf.is_empty() {
+            return Ok(read);
+        }
+        let read = self.pipe.read(buf)?;
+        // It logs in before it writes anything.
+        self.login = None;
+        if read == 0 {
+            self.end().map_err(io::Error::other)?;
+        }
+        self.files.pass(&buf[..read]);
+        if !self.has_tables && self.files.has_definitions() {
+            self.has_tables = true;
+            self.parts.gate.as_ref().map_or(Ok(()), |gate| gate.pass()).map_err(io::Error::other)?;
+            self.put_aside().map_err(io::Error::other)?;
+        }
+        Ok(read)
+    }
+}
+
+impl Drop for Reading {
+    /// With its task the tool ends.
+    fn drop(&mut self) {
+        if let Some(tool) = &self.tool {
+            tool.abort();
+        }
+    }
+}
+
+async fn run(node: Node, login: String, output: File) -> Result<ExecOutput> {
+    let mut args = vec![login, "--backup".into(), "--stream=xbstream".into()];
+    // At its end commits wait for its next look at the log, which it else takes once a second.
+    args.push("--log-copy-interval=10".into());
+    // Nothing is written there, and still it has to be named.
+    args.extend([format!("--datadir={}", text(&node.paths.data)), format!("--target-dir={}", text(&node.paths.run))]);
+    node.runtime.exec_on(tool(&node, "mariadb-backup", args)?, Streams { input: None, output: Some(output) }).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tool_says_where_and_when_it_ended() {
+        let said = "[00] 2026-12-23 16:58:03 Starting BACKUP STAGE BLOCK_COMMIT\n\
+                    [00] 2026-12-23 16:58:04 MySQL binlog position: filename 'binlog.000001', position '451', GTID of the last change '0-5-1'\n\
+                    [00] 2026-12-23 16:58:04 completed OK!\n";
+        assert_eq!(position_in(said).unwrap().text, "0-5-1");
+        assert_eq!(point_in(said), Time::parse("2026-12-23T16:58:03Z"));
+        assert_eq!(end_in(said), Time::parse("2026-12-23T16:58:05Z"));
+        assert_eq!((position_in("x"), point_in("BLOCK_COMMIT"), end_in("")), (None, None, None));
+    }
+}

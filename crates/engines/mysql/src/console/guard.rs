@@ -1,0 +1,113 @@
+//! Statements that are Mainstay's, and what does them instead. The server's own rights are the border; this is for the
+//! answer, which names the verb. And what a terminal answers itself.
+
+use mainstay_drivers::{Result, console::Listener};
+use mainstay_model::{
+    Error, ErrorCode,
+    console::{ConsoleDone, ConsoleSaid},
+};
+
+const HELP: &str = "\
+End each statement with a semicolon; it can span several lines. DELIMITER // changes that, for routines.
+  START TRANSACTION; … COMMIT;   one transaction; closing the terminal rolls back an open one
+  Ctrl-C                         cancels the running statement, or clears the input
+  exit, quit                     closes the terminal
+Tables:    SHOW TABLES;
+Columns:   DESCRIBE NAME;";
+
+/// Why a statement is not asked.
+pub(super) fn refuses(cluster: &str, statement: &str) -> Option<String> {
+    let words = words(statement);
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let instead = |verb: &str| Some(format!("this is not allowed here; use `mainstay {verb}`"));
+    match words.as_slice() {
+        ["set", "global" | "persist", ..] => instead(&format!("cluster settings {cluster} --set NAME=VALUE")),
+        ["set", "password", ..] | ["alter", "user", ..] => instead(&format!("cluster rotate {cluster}")),
+        ["change", "master" | "replication", ..] | ["start" | "stop" | "reset", "slave" | "replica" | "master", ..] => {
+            instead(&format!("node promote {cluster} NODE"))
+        }
+        ["shutdown", ..] => instead(&format!("cluster stop {cluster}")),
+        ["set", "names" | "character", ..] => Some("a terminal always uses UTF-8".into()),
+        ["load", "data", ..] | ["source", ..] => {
+            Some(format!("a terminal cannot load files; use your own client; `mainstay cluster credentials {cluster}` shows the URL"))
+        }
+        _ => None,
+    }
+}
+
+/// A line of its own that is no SQL.
+pub(super) fn is_command(line: &str) -> bool {
+    ["exit", "quit", "help"].contains(&word(line).as_str())
+}
+
+fn word(line: &str) -> String {
+    line.trim().trim_end_matches(';').trim_end().to_ascii_lowercase()
+}
+
+pub(super) async fn command(line: &str, to: &mut dyn Listener) -> Result<()> {
+    if word(line) != "help" {
+        return Err(Error::conflict(ErrorCode::ConsoleQuit, "ended"));
+    }
+    to.say(ConsoleSaid::Text { text: HELP.into() }).await?;
+    to.say(ConsoleSaid::Done(ConsoleDone::default())).await
+}
+
+/// All of a table or more than that. Changes of tables end a transaction and cannot be rolled back.
+pub(super) fn deletes(statement: &str, in_transaction: bool) -> bool {
+    let words = words(statement);
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    match words.as_slice() {
+        ["drop", "database" | "schema" | "table" | "tables", ..] | ["truncate", ..] => true,
+        ["delete", "from", rest @ ..] => !in_transaction && !rest.contains(&"where"),
+        _ => false,
+    }
+}
+
+/// Its words in lower case, without comments at its beginning.
+fn words(statement: &str) -> Vec<String> {
+    let code = statement.lines().map(str::trim).skip_while(|line| line.is_empty() || line.starts_with('#') || line.starts_with("-- "));
+    let text = code.collect::<Vec<_>>().join(" ").to_ascii_lowercase();
+    text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|w| !w.is_empty()).map(String::from).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_not_sent_names_the_verb() {
+        for (line, part) in [
+            ("SET GLOBAL max_connections = 1", "cluster settings shop"),
+            ("-- why\nalter user app identified by 'x'", "cluster rotate shop"),
+            ("STOP SLAVE", "node promote shop"),
+            ("CHANGE REPLICATION SOURCE TO SOURCE_HOST = 'x'", "node promote shop"),
+            ("shutdown", "cluster stop shop"),
+            ("load data infile 'x' into table t", "own client"),
+        ] {
+            assert!(refuses("shop", line).unwrap_or_else(|| panic!("{line}")).contains(part), "{line}");
+        }
+        for fine in ["select 'set global'", "set @a = 1", "start transaction", "reset query cache", "alter table users add a int"] {
+            assert_eq!(refuses("shop", fine), None, "{fine}");
+        }
+    }
+
+    #[test]
+    fn commands_stand_alone_on_their_line() {
+        assert!(["exit", " QUIT; ", "help"].into_iter().all(is_command));
+        assert!(!["select 1; exit", "help select", ""].into_iter().any(is_command));
+    }
+
+    #[test]
+    fn what_empties_a_table_is_asked_about() {
+        for (statement, in_transaction, is_asked) in [
+            ("drop table a", true, true),
+            ("TRUNCATE a", false, true),
+            ("delete from a", false, true),
+            ("delete from a", true, false),
+            ("delete from a where n = 1", false, false),
+            ("select 'drop table a'", false, false),
+        ] {
+            assert_eq!(deletes(statement, in_transaction), is_asked, "{statement}");
+        }
+    }
+}

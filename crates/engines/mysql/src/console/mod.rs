@@ -1,0 +1,274 @@
+//! The console: statements of a person's own, as the cluster's user in the cluster's database, over the network as any
+//! client of it comes in. The private socket is the administrator's and never used here.
+
+mod guard;
+mod split;
+
+use crate::{
+    MariaDb,
+    connect::{self, Connection, admin, cells, server_error, words},
+    dialect::dialect,
+};
+use async_trait::async_trait;
+use futures::TryStreamExt;
+use mainstay_drivers::{
+    Result,
+    console::{Console, Conversation, Interrupter, Listener},
+    engine::Node,
+};
+use mainstay_model::{
+    Error, ErrorCode, Kind,
+    console::{
+        ConsoleColumn, ConsoleDone, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, Language, SHOWN_VALUE, STATEMENT_BYTES,
+    },
+};
+use split::Splitter;
+use sqlx::{AssertSqlSafe, Column, Either, Executor, Row, SqlSafeStr, Statement, TypeInfo, raw_sql};
+use sqlx_mysql::{MySqlColumn, MySqlConnection, MySqlRow};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::time::sleep;
+
+/// Rows and bytes that are passed on together.
+const BATCH_ROWS: usize = 100;
+const BATCH_BYTES: usize = 64 << 10;
+/// A row that is larger is passed over.
+const ROW_BYTES: usize = 2 << 20;
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+#[async_trait]
+impl Console for MariaDb {
+    fn language(&self) -> Language {
+        Language::Sql
+    }
+
+    async fn open(&self, node: &Node) -> Result<Box<dyn Conversation>> {
+        let user = &node.plan.accounts.user;
+        let database = user.database.as_deref().unwrap_or_default();
+        let login = connect::login_at(node, &user.user, &user.password).database(database).host(&node.plan.address.to_string());
+        let unreachable = |e| Error::unavailable(ErrorCode::EngineUnreachable, format!("node {}: {}", node.plan.name, words(&e)));
+        let mut conn = connect::open(login.port(node.plan.port)).await.map_err(unreachable)?;
+        let about = raw_sql("SELECT VERSION(), @@read_only, CONNECTION_ID()").fetch_one(conn.get().map_err(lost)?).await.map_err(lost)?;
+        let [version, read_only, id] = <[Option<String>; 3]>::try_from(cells(&about)).unwrap_or_default().map(Option::unwrap_or_default);
+        let opened = ConsoleOpened {
+            node: node.plan.name.clone(),
+            engine: node.plan.engine.clone(),
+            version: version.split('-').next().unwrap_or_default().into(),
+            user: user.user.clone(),
+            database: user.database.clone(),
+            language: Language::Sql,
+            writable: read_only == "0",
+        };
+        let handle = Arc::new(Handle { node: node.clone(), id });
+        let cluster = node.plan.cluster_name.to_string();
+        Ok(Box::new(Talk { conn, opened, cluster, handle, splitter: Splitter::default(), in_transaction: false }))
+    }
+}
+
+fn lost(e: sqlx::Error) -> Error {
+    Error::unavailable(ErrorCode::EngineLost, format!("the server closed the connection: {}", words(&e)))
+}
+
+struct Talk {
+    conn: Connection,
+    opened: ConsoleOpened,
+    cluster: String,
+    handle: Arc<Handle>,
+    splitter: Splitter,
+    in_transaction: bool,
+}
+
+#[async_trait]
+impl Conversation for Talk {
+    fn opened(&self) -> ConsoleOpened {
+        self.opened.clone()
+    }
+
+    fn prompt(&self) -> ConsolePrompt {
+        let (more, in_transaction) = (self.splitter.is_unfinished(), self.in_transaction);
+        let (turn, mark) = (if more { "-" } else { "=" }, if in_transaction { "*" } else { "" });
+        let database = self.opened.database.as_deref().unwrap_or_default();
+        ConsolePrompt { text: format!("{database}{turn}{mark}> "), more, in_transaction, confirm: None }
+    }
+
+    fn take(&mut self, line: &str) -> Result<Vec<String>> {
+        if !self.splitter.is_unfinished() && guard::is_command(line) {
+            return Ok(vec![line.trim().to_string()]);
+        }
+        if self.splitter.len() + line.len() > STATEMENT_BYTES {
+            let why = format!("a statement can have at most {} KiB; load data from your own client", STATEMENT_BYTES >> 10);
+            return Err(Error::new(Kind::TooLarge, ErrorCode::TooLarge, why));
+        }
+        Ok(self.splitter.line(line))
+    }
+
+    fn clear(&mut self) {
+        self.splitter.clear();
+    }
+
+    /// What can still be rolled back is not asked about.
+    fn deletes(&self, statement: &str) -> bool {
+        guard::deletes(statement, self.in_transaction)
+    }
+
+    async fn run(&mut self, statement: &str, to: &mut dyn Listener) -> Result<()> {
+        if guard::is_command(statement) {
+            return guard::command(statement, to).await;
+        }
+        if let Some(why) = guard::refuses(&self.cluster, statement) {
+            return to.say(ConsoleSaid::refused(why)).await;
+        }
+        let (begun, conn) = (Instant::now(), self.conn.get().map_err(lost)?);
+        let end = match answer(conn, statement, to).await {
+            Ok(done) => ConsoleSaid::Done(ConsoleDone { seconds: begun.elapsed().as_secs_f64(), ..done }),
+            Err(Ended::Listener(e)) => return Err(e),
+            Err(Ended::Server(e)) => match server_error(&e) {
+                Some((code, message)) => {
+                    let (message, code) = (message.to_string(), Some(code.to_string()));
+                    ConsoleSaid::Error(ConsoleError { message, code, ..ConsoleError::default() })
+                }
+                None => return Err(lost(e)),
+            },
+        };
+        self.in_transaction = self.handle.is_in_transaction(conn).await?;
+        to.say(end).await
+    }
+
+    /// The server says nothing between statements, not even that it goes; so it is looked at.
+    async fn idle(&mut self) -> Result<ConsoleSaid> {
+        loop {
+            sleep(LOOK_EVERY).await;
+            let there = format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {}", self.handle.id);
+            if admin(&self.handle.node).await?.one("looking for a terminal's session", &there).await? == "0" {
+                return Err(Error::unavailable(ErrorCode::EngineLost, "the server closed the connection"));
+            }
+        }
+    }
+
+    fn interrupter(&self) -> Arc<dyn Interrupter> {
+        self.handle.clone()
+    }
+}
+
+/// What only MariaDB says of itself.
+async fn says_transaction(conn: &mut MySqlConnection) -> Result<bool> {
+    const INTERRUPTED: u16 = 1317;
+    loop {
+        match raw_sql("SELECT @@in_transaction").fetch_one(&mut *conn).await {
+            Ok(state) => return Ok(cells(&state)[0].as_deref() == Some("1")),
+            // A request to cancel that came too late for the statement before.
+            Err(e) if server_error(&e).is_some_and(|(code, _)| code == INTERRUPTED) => {}
+            Err(e) => return Err(lost(e)),
+        }
+    }
+}
+
+enum Ended {
+    Server(sqlx::Error),
+    Listener(Error),
+}
+
+impl From<sqlx::Error> for Ended {
+    fn from(e: sqlx::Error) -> Self {
+        Ended::Server(e)
+    }
+}
+
+impl From<Error> for Ended {
+    fn from(e: Error) -> Self {
+        Ended::Listener(e)
+    }
+}
+
+/// Passes on what a statement says, as it comes. A procedure may give several results.
+async fn answer(conn: &mut MySqlConnection, statement: &str, to: &mut dyn Listener) -> std::result::Result<ConsoleDone, Ended> {
+    let statement = AssertSqlSafe(statement.to_string()).into_sql_str();
+    let (mut counted, mut affected, mut is_new) = (None, 0, true);
+    let (mut rows, mut bytes, mut passed_over) = (vec![], 0, 0);
+    let mut parts = raw_sql(statement.clone()).fetch_many(&mut *conn);
+    while let Some(part) = parts.try_next().await? {
+        match part {
+            Either::Right(row) => {
+                if std::mem::take(&mut is_new) {
+                    to.say(ConsoleSaid::Columns { columns: row.columns().iter().map(column).collect() }).await?;
+                }
+                *counted.get_or_insert(0) += 1;
+                let row = values(&row, to.is_full());
+                let size = row.iter().flatten().map(String::len).sum::<usize>();
+                if size > ROW_BYTES {
+                    passed_over = size.max(passed_over);
+                } else {
+                    bytes += size;
+                    rows.push(row);
+                }
+            }
+            Either::Left(done) => {
+                affected += done.rows_affected();
+                is_new = true;
+            }
+        }
+        if !rows.is_empty() && (is_new || rows.len() >= BATCH_ROWS || bytes >= BATCH_BYTES) {
+            bytes = 0;
+            to.say(ConsoleSaid::Rows { rows: std::mem::take(&mut rows) }).await?;
+        }
+    }
+    drop(parts);
+    if counted.is_none() && affected == 0 {
+        // A result without rows says nothing of its columns; the statement does, where it can be prepared.
+        let prepared = conn.prepare(statement).await.ok().filter(|s| !s.columns().is_empty());
+        if let Some(prepared) = prepared {
+            to.say(ConsoleSaid::Columns { columns: prepared.columns().iter().map(column).collect() }).await?;
+            counted = Some(0);
+        }
+    }
+    let tag = counted.is_none().then(|| format!("Query OK, {affected} row{} affected", if affected == 1 { "" } else { "s" }));
+    let too_large =
+        || format!("truncated: a row of {} MiB is too large to show; select fewer columns or part of a value", passed_over >> 20);
+    let cut = (passed_over > 0).then(too_large);
+    Ok(ConsoleDone { tag, rows: counted, cut, ..ConsoleDone::default() })
+}
+
+fn column(of: &MySqlColumn) -> ConsoleColumn {
+    let name = of.type_info().name().to_ascii_lowercase();
+    let numeric = ["int", "decimal", "float", "double"].iter().any(|kind| name.contains(kind));
+    ConsoleColumn { name: of.name().into(), r#type: Some(name), numeric }
+}
+
+/// Shortened for a screen, where a value that is longer says so, or in full.
+fn values(row: &MySqlRow, is_full: bool) -> Vec<Option<String>> {
+    let short = |value: String| match value.char_indices().nth(SHOWN_VALUE) {
+        Some((end, _)) if !is_full => format!("{}… ({} bytes in total)", &value[..end], value.len()),
+        _ => value,
+    };
+    cells(row).into_iter().map(|value| value.map(short)).collect()
+}
+
+/// A way to the statement that runs.
+struct Handle {
+    node: Node,
+    id: String,
+}
+
+impl Handle {
+    /// MySQL tells that to its administrator alone.
+    async fn is_in_transaction(&self, conn: &mut MySqlConnection) -> Result<bool> {
+        if dialect(&self.node).has_in_transaction {
+            return says_transaction(conn).await;
+        }
+        let open = format!(
+            "SELECT COUNT(*) FROM performance_schema.events_transactions_current JOIN performance_schema.threads USING (THREAD_ID) \
+             WHERE PROCESSLIST_ID = {} AND STATE = 'ACTIVE' AND AUTOCOMMIT = 'NO'",
+            self.id
+        );
+        Ok(admin(&self.node).await?.one("looking for an open transaction", &open).await? != "0")
+    }
+}
+
+#[async_trait]
+impl Interrupter for Handle {
+    async fn interrupt(&self) -> Result<()> {
+        admin(&self.node).await?.run("cancelling a statement", &format!("KILL QUERY {}", self.id)).await
+    }
+}

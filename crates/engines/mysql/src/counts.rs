@@ -1,0 +1,31 @@
+//! What is counted in a backup's source and compared after a restore.
+
+use crate::connect::Session;
+use mainstay_drivers::Result;
+use std::collections::BTreeMap;
+
+const TABLES: &str = "
+SELECT CONCAT('tables.', TABLE_SCHEMA), COUNT(*) FROM information_schema.TABLES
+ WHERE TABLE_TYPE = 'BASE TABLE' AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
+ GROUP BY TABLE_SCHEMA";
+
+/// As the server estimates them, without looking at the tables.
+const ROWS: &str = "
+SELECT CONCAT('live_rows.', database_name, '.', table_name), n_rows FROM mysql.innodb_table_stats
+ WHERE database_name NOT IN ('mysql', 'sys')";
+
+pub(super) type Counts = BTreeMap<String, u64>;
+
+pub(super) async fn tables(session: &mut Session) -> Result<Counts> {
+    count(session, TABLES).await
+}
+
+pub(super) async fn rows(session: &mut Session) -> Result<Counts> {
+    count(session, ROWS).await
+}
+
+async fn count(session: &mut Session, statement: &str) -> Result<Counts> {
+    let rows = session.rows("counting its tables", statement).await?;
+    let one = |row: &Vec<Option<String>>| Some((row[0].clone()?, row[1].as_ref()?.parse().ok()?));
+    Ok(rows.iter().filter_map(one).collect())
+}

@@ -1,0 +1,74 @@
+//! Which versions this machine has: where packages put the server, and the same places below every folder into which
+//! somebody unpacked one. A server without `mariadb-backup` can neither have replicas nor be backed up, and is none.
+
+use mainstay_drivers::{
+    engine::Installed,
+    runtime::{Exec, Runtime},
+};
+use mainstay_engine_support::{host_files, newest_first, os_user, package_environment, roots, version_key};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+const PLACES: [&str; 4] = ["usr/sbin", "usr/local/sbin", "usr/bin", "usr/local/bin"];
+const USERS: [&str; 2] = ["mysql", "nobody"];
+
+/// What to look for: a server by its name, with all that it needs beside it.
+pub(super) struct Server {
+    pub program: &'static str,
+    /// Whether the folder above the server's has what backups are made with.
+    pub has_backup: fn(&Path) -> bool,
+    pub version: fn(&str) -> Option<String>,
+    pub oldest: [u32; 3],
+}
+
+/// Backups by tools before 10.11.8 hold up commits for as long as tables are copied.
+pub(super) const MARIADB: Server = Server {
+    program: "mariadbd",
+    has_backup: |base| host_files::is_file(base.join("bin/mariadb-backup")),
+    version: parse_version,
+    oldest: [10, 11, 8],
+};
+
+pub(super) async fn discover(server: &Server, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+    let mut found = vec![];
+    for root in roots(extra) {
+        let env = package_environment(root);
+        for bin_dir in PLACES.map(|place| root.join(place)) {
+            let Some(version) = version_of(server, runtime, &bin_dir, &env).await else { continue };
+            found.push(Installed { version, bin_dir, user: USERS.iter().find_map(|name| os_user(name)), env: env.clone() });
+        }
+    }
+    found.retain(|i| version_key(&i.version) >= server.oldest.to_vec());
+    newest_first(found)
+}
+
+async fn version_of(server: &Server, runtime: &dyn Runtime, bin_dir: &Path, env: &BTreeMap<String, String>) -> Option<String> {
+    let program = bin_dir.join(server.program);
+    if !host_files::is_file(&program) || !(server.has_backup)(bin_dir.parent()?) {
+        return None;
+    }
+    let exec = Exec { env: env.clone(), ..Exec::new(program, ["--no-defaults", "--version"]) };
+    let out = runtime.exec(exec).await.ok().filter(|out| out.status == 0)?;
+    (server.version)(&String::from_utf8_lossy(&out.stdout))
+}
+
+/// `mariadbd  Ver 11.8.9-MariaDB-0+deb13u1 from Debian for …` -> `11.8.9`
+fn parse_version(text: &str) -> Option<String> {
+    let (version, rest) = text.split(" Ver ").nth(1)?.trim_start().split_once('-')?;
+    (rest.starts_with("MariaDB") && version.starts_with(|c: char| c.is_ascii_digit())).then(|| version.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_server_names_itself_and_its_version() {
+        let debian = "mariadbd  Ver 11.8.9-MariaDB-0+deb13u1 from Debian for debian-linux-gnu on x86_64 (-- text)";
+        assert_eq!(parse_version(debian).as_deref(), Some("11.8.9"));
+        assert_eq!(parse_version("mysqld  Ver 9.7.4-2 for Linux on x86_64 ((Debian))"), None);
+        assert_eq!(parse_version("mariadbd: not found"), None);
+    }
+}

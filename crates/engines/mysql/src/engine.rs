@@ -1,0 +1,134 @@
+//! What Mainstay sees of this engine: its facts, and which module does what.
+
+use crate::{
+    MariaDb, binlog, collations, config, defaults,
+    dialect::{OTHER_PARAMETERS, WIRE},
+    discover, galera, login_file, parameters, probe, replicate, sizing,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server, Service, Settings, Share, Upstream},
+    progress::Progress,
+    runtime::Runtime,
+};
+use mainstay_model::{
+    Time,
+    cluster::Mode,
+    engine::{EngineCategory, Parameter, RecommendedSetting},
+    node::{Observed, PositionUnit},
+};
+use std::{collections::BTreeMap, path::PathBuf};
+
+#[async_trait]
+impl Engine for MariaDb {
+    fn info(&self) -> Info {
+        Info {
+            name: "mariadb",
+            title: "MariaDB",
+            category: EngineCategory::Databases,
+            purpose: "Relational database for web applications, compatible with most software for MySQL.",
+            default_port: 3306,
+            modes: &Mode::ALL,
+            install_hint: "install the packages mariadb-server and mariadb-backup (10.11.8 or later) from your distribution or from \
+                           mariadb.org",
+            install_command: "sudo apt install mariadb-server mariadb-backup",
+            // A stream in which tables grow and move.
+            chunking: Chunking::ContentDefined,
+            url_scheme: "mysql",
+            // The server greets first, so the endpoint cannot answer in its place: clients speak TLS with the server itself.
+            tls_url: "",
+            download_extension: "xb",
+            other_parameters: OTHER_PARAMETERS,
+            series_numbers: 2,
+            wire: WIRE,
+            client_family: "mysql",
+            download: "one .xb file, which mbstream unpacks",
+            position_unit: PositionUnit::Transactions,
+            ..Info::DEFAULT
+        }
+    }
+
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+        discover::discover(&discover::MARIADB, runtime, extra).await
+    }
+
+    async fn probe(&self, node: &Node, now: Time) -> Observed {
+        probe::probe(node, now).await
+    }
+
+    async fn started(&self, node: &Node) -> Result<()> {
+        galera::started(node).await?;
+        defaults::try_to_ensure(node).await;
+        collations::started(node).await
+    }
+
+    fn abilities(&self) -> Abilities<'_> {
+        Abilities {
+            server: Some(self),
+            replicas: Some(self),
+            failover: Some(self),
+            backups: Some(self),
+            accounts: Some(self),
+            consistency: Some(self),
+            assertion_queries: Some(self),
+            wal_archive: Some(self),
+            console: Some(self),
+            extract: Some(self),
+            upgrades: Some(self),
+            upkeep: Some(self),
+            scripts: Some(self),
+            migration: Some(self),
+            multi_primary: Some(self),
+            ..Abilities::default()
+        }
+    }
+}
+
+#[async_trait]
+impl Settings for MariaDb {
+    fn parameters(&self, _version: &str) -> Vec<Parameter> {
+        parameters::all(parameters::rows())
+    }
+
+    fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
+        sizing::needs(&sizing::MARIADB, &parameters::all(parameters::rows()), settings)
+    }
+
+    fn recommended(&self, _version: &str, share: &Share) -> Vec<RecommendedSetting> {
+        sizing::recommended(&sizing::MARIADB, &parameters::all(parameters::rows()), share)
+    }
+
+    async fn configure(&self, node: &Node) -> Result<Configured> {
+        config::configure(node, config::files(node)).await
+    }
+
+    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        config::settings(node).await
+    }
+}
+
+#[async_trait]
+impl Server for MariaDb {
+    async fn startable(&self, node: &Node) -> Result<Node> {
+        config::ensure_certificate(node).await?;
+        login_file::remove_left(node).await?;
+        galera::prepare_start(node).await?;
+        Ok(binlog::startable(node))
+    }
+
+    fn service(&self, node: &Node) -> Service {
+        config::service(node)
+    }
+
+    async fn bootstrap(&self, node: &Node) -> Result<()> {
+        replicate::bootstrap(node).await
+    }
+}
+
+#[async_trait]
+impl Replicas for MariaDb {
+    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+        replicate::join(node, upstream, progress).await
+    }
+}

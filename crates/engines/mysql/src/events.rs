@@ -1,0 +1,40 @@
+//! Scheduled events. On a replica they are marked as those of its primary and do not run; whoever becomes a primary, by
+//! promotion or from a backup of a replica, has to have them run again.
+
+use crate::connect::{Session, ident, literal};
+use mainstay_drivers::Result;
+
+/// One whose only time is over has run, and would run again.
+const ASLEEP: &str = "SELECT db, name, definer FROM mysql.event
+ WHERE status = 'SLAVESIDE_DISABLED' AND (execute_at IS NULL OR execute_at > UTC_TIMESTAMP())";
+
+pub(super) async fn wake(session: &mut Session) -> Result<()> {
+    wake_all(session, ASLEEP).await
+}
+
+/// Those that the statement finds: database, name, definer.
+pub(super) async fn wake_all(session: &mut Session, asleep: &str) -> Result<()> {
+    const DOING: &str = "enabling its events";
+    for row in session.rows(DOING, asleep).await? {
+        let [Some(database), Some(name), Some(definer)] = row.as_slice() else { continue };
+        session.run(DOING, &statement(database, name, definer)).await?;
+    }
+    Ok(())
+}
+
+/// With its definer, who would else be us. Names may hold an `@`, hosts may not.
+fn statement(database: &str, name: &str, definer: &str) -> String {
+    let (user, host) = definer.rsplit_once('@').unwrap_or((definer, "%"));
+    format!("ALTER DEFINER = {}@{} EVENT {}.{} ENABLE", literal(user), literal(host), ident(database), ident(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_keeps_its_definer() {
+        let expected = "ALTER DEFINER = 'o''dd@name'@'%' EVENT `shop`.`a``b` ENABLE";
+        assert_eq!(statement("shop", "a`b", "o'dd@name@%"), expected);
+    }
+}

@@ -1,0 +1,215 @@
+//! What a database defines, as `information_schema` tells it, and what a copy lacks of that.
+
+use crate::{
+    connect::{Session, literal},
+    dialect::{Vendor, dialect},
+};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_engine_support::migrating::said;
+use mainstay_model::error::shown;
+use std::collections::{BTreeMap, BTreeSet};
+
+const DOING: &str = "reading the definitions";
+
+/// A table or a sequence of MariaDB.
+pub(crate) struct Table {
+    pub engine: String,
+    pub is_sequence: bool,
+    /// It keeps the history of its rows.
+    pub is_versioned: bool,
+    /// As the server estimates it.
+    pub bytes: u64,
+    /// The next value of its auto-increment column.
+    pub counter: Option<u64>,
+    /// When it was last written to or redefined, in seconds of the server's clock. The server may have forgotten a write.
+    pub changed_at: u64,
+}
+
+impl Table {
+    /// Tables of these engines show the rows of other tables, and write to those.
+    pub fn has_rows(&self) -> bool {
+        !["MRG_MyISAM", "FEDERATED"].iter().any(|engine| self.engine.eq_ignore_ascii_case(engine))
+    }
+}
+
+/// Those of a database by their names, or `only` one.
+pub(crate) async fn tables(session: &mut Session, database: &str, only: Option<&str>) -> Result<BTreeMap<String, Table>> {
+    let all = format!(
+        "SELECT TABLE_NAME, TABLE_TYPE, ENGINE, DATA_LENGTH, AUTO_INCREMENT, UNIX_TIMESTAMP(CREATE_TIME), UNIX_TIMESTAMP(UPDATE_TIME)
+           FROM information_schema.TABLES WHERE TABLE_TYPE <> 'VIEW' AND {}",
+        within("TABLE_SCHEMA", database, "TABLE_NAME", only)
+    );
+    let table = |row: Vec<Option<String>>| {
+        let [name, kind, engine, numbers @ ..] = <[Option<String>; 7]>::try_from(row).ok()?;
+        let [bytes, counter, created, updated] = numbers.map(|number| number?.parse::<u64>().ok());
+        let table = Table {
+            engine: engine.unwrap_or_default(),
+            is_sequence: kind.as_deref() == Some("SEQUENCE"),
+            is_versioned: kind.as_deref() == Some("SYSTEM VERSIONED"),
+            bytes: bytes.unwrap_or(0),
+            counter,
+            changed_at: created.max(updated).unwrap_or(0),
+        };
+        Some((name?, table))
+    };
+    Ok(session.rows("listing the tables", &all).await?.into_iter().filter_map(table).collect())
+}
+
+pub(super) fn within(schema: &str, database: &str, table: &str, only: Option<&str>) -> String {
+    format!("{schema} = {}{}", literal(database), only.map(|name| format!(" AND {table} = {}", literal(name))).unwrap_or_default())
+}
+
+/// Where the objects of a kind are listed.
+struct Kind {
+    name: &'static str,
+    from: &'static str,
+    /// The columns with their database, their table and their own name.
+    keys: [&'static str; 3],
+    definition: &'static str,
+}
+
+const NONE: &str = "''";
+
+const fn of_table(name: &'static str, from: &'static str, key: &'static str, definition: &'static str) -> Kind {
+    Kind { name, from, keys: ["TABLE_SCHEMA", "TABLE_NAME", key], definition }
+}
+
+const fn of_database(name: &'static str, from: &'static str, [schema, key]: [&'static str; 2], definition: &'static str) -> Kind {
+    Kind { name, from, keys: [schema, NONE, key], definition }
+}
+
+/// Definers are not compared, as everything belongs to the cluster's user. Nor are the names of checks, which follow their table's.
+const KINDS: [Kind; 12] = [
+    of_table("table", "TABLES WHERE TABLE_TYPE <> 'VIEW' AND", NONE, "TABLE_TYPE, ENGINE, TABLE_COLLATION, TABLE_COMMENT"),
+    of_table(
+        "column",
+        "COLUMNS WHERE",
+        "COLUMN_NAME",
+        "COLUMN_TYPE, COLLATION_NAME, IF(IS_NULLABLE = 'NO', 'NOT NULL', ''), COLUMN_DEFAULT, EXTRA, GENERATION_EXPRESSION, COLUMN_COMMENT",
+    ),
+    of_table(
+        "index",
+        "STATISTICS WHERE",
+        "INDEX_NAME",
+        "IF(NON_UNIQUE, '', 'UNIQUE'), INDEX_TYPE, SEQ_IN_INDEX, COLUMN_NAME, SUB_PART, IF(COLLATION = 'D', 'DESC', ''), INDEX_COMMENT
+         /*!80013 , EXPRESSION, IF(IS_VISIBLE = 'NO', 'INVISIBLE', '') */",
+    ),
+    of_table(
+        "partition",
+        "PARTITIONS WHERE PARTITION_NAME IS NOT NULL AND",
+        "PARTITION_NAME",
+        "PARTITION_METHOD, PARTITION_EXPRESSION, PARTITION_DESCRIPTION, SUBPARTITION_NAME, SUBPARTITION_EXPRESSION",
+    ),
+    of_table(
+        "foreign key",
+        "KEY_COLUMN_USAGE WHERE REFERENCED_TABLE_NAME IS NOT NULL AND",
+        "CONSTRAINT_NAME",
+        "ORDINAL_POSITION, COLUMN_NAME, REFERENCED_TABLE_NAME, REFERENCED_COLUMN_NAME",
+    ),
+    Kind {
+        name: "foreign key",
+        from: "REFERENTIAL_CONSTRAINTS WHERE",
+        keys: ["CONSTRAINT_SCHEMA", "TABLE_NAME", "CONSTRAINT_NAME"],
+        definition: "'ON UPDATE', REPLACE(UPDATE_RULE, 'NO ACTION', 'RESTRICT'), 'ON DELETE', REPLACE(DELETE_RULE, 'NO ACTION', 'RESTRICT')",
+    },
+    Kind {
+        name: "trigger",
+        from: "TRIGGERS WHERE",
+        keys: ["EVENT_OBJECT_SCHEMA", "EVENT_OBJECT_TABLE", "TRIGGER_NAME"],
+        definition: "ACTION_TIMING, EVENT_MANIPULATION, ACTION_ORDER, ACTION_STATEMENT, SQL_MODE",
+    },
+    of_database("view", "VIEWS WHERE", ["TABLE_SCHEMA", "TABLE_NAME"], "VIEW_DEFINITION, CHECK_OPTION, SECURITY_TYPE"),
+    of_database(
+        "routine",
+        "ROUTINES WHERE",
+        ["ROUTINE_SCHEMA", "ROUTINE_NAME"],
+        "ROUTINE_TYPE, ROUTINE_DEFINITION, IS_DETERMINISTIC, SECURITY_TYPE, SQL_MODE, ROUTINE_COMMENT",
+    ),
+    of_database(
+        "routine",
+        "PARAMETERS WHERE",
+        ["SPECIFIC_SCHEMA", "SPECIFIC_NAME"],
+        "ORDINAL_POSITION, PARAMETER_MODE, PARAMETER_NAME, DTD_IDENTIFIER, COLLATION_NAME",
+    ),
+    of_database(
+        "event",
+        "EVENTS WHERE",
+        ["EVENT_SCHEMA", "EVENT_NAME"],
+        "EVENT_DEFINITION, EXECUTE_AT, INTERVAL_VALUE, INTERVAL_FIELD, STARTS, ENDS, TIME_ZONE, IF(STATUS = 'DISABLED', 'DISABLED', ''), SQL_MODE",
+    ),
+    of_database("default collation of the database", "SCHEMATA WHERE", ["SCHEMA_NAME", NONE], "DEFAULT_COLLATION_NAME"),
+];
+
+const CHECKS_OF_MARIADB: Kind =
+    Kind { name: "check", from: "CHECK_CONSTRAINTS WHERE", keys: ["CONSTRAINT_SCHEMA", "TABLE_NAME", "CHECK_CLAUSE"], definition: NONE };
+const CHECKS_OF_MYSQL: Kind = of_table(
+    "check",
+    "CHECK_CONSTRAINTS JOIN information_schema.TABLE_CONSTRAINTS USING (CONSTRAINT_SCHEMA, CONSTRAINT_NAME) WHERE CONSTRAINT_TYPE = 'CHECK' AND",
+    "CHECK_CLAUSE",
+    "IF(ENFORCED = 'NO', 'NOT ENFORCED', '')",
+);
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Object {
+    /// Empty for what belongs to no table.
+    pub table: String,
+    pub kind: &'static str,
+    pub name: String,
+}
+
+impl std::fmt::Display for Object {
+    fn fmt(&self, f: &mut std::fmt::Formatter) -> std::fmt::Result {
+        match (self.table.as_str(), self.name.as_str()) {
+            ("", "") => write!(f, "the {}", self.kind),
+            ("", name) | (name, "") => write!(f, "the {} {}", self.kind, shown(name)),
+            (table, name) => write!(f, "the {} {} of {}", self.kind, shown(name), shown(table)),
+        }
+    }
+}
+
+/// Each object with the parts of its definition.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Catalog(pub BTreeMap<Object, BTreeSet<String>>);
+
+impl Catalog {
+    /// Of a whole database, or `only` of one table, which is then listed under the second name. `node` tells the engine.
+    pub async fn read(session: &mut Session, node: &Node, database: &str, only: Option<[&str; 2]>) -> Result<Catalog> {
+        let mut catalog = Catalog::default();
+        let checks = if dialect(node).vendor == Vendor::MySql { &CHECKS_OF_MYSQL } else { &CHECKS_OF_MARIADB };
+        for kind in KINDS.iter().chain([checks]).filter(|kind| only.is_none() || kind.keys[1] != NONE) {
+            let ([schema, table, name], Kind { from, definition, .. }) = (kind.keys, kind);
+            let within = within(schema, database, table, only.map(|[name, _]| name));
+            for row in session.rows(DOING, &format!("SELECT {table}, {name}, {definition} FROM information_schema.{from} {within}")).await?
+            {
+                let mut row = row.into_iter().map(Option::unwrap_or_default);
+                let (table, name) = (row.next().unwrap_or_default(), row.next().unwrap_or_default());
+                // Older versions have another name for this character set.
+                let definition = row.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ").replace("utf8mb3", "utf8");
+                let table = only.map_or(table, |[_, name]| name.into());
+                catalog.0.entry(Object { table, kind: kind.name, name }).or_default().insert(definition);
+            }
+        }
+        // The columns of views follow from their definitions.
+        let tables: BTreeSet<String> = catalog.0.keys().filter(|object| object.kind == "table").map(|table| table.table.clone()).collect();
+        catalog.0.retain(|object, _| object.table.is_empty() || tables.contains(&object.table));
+        Ok(catalog)
+    }
+
+    /// A sentence for each object that the `copy` lacks or defines in another way.
+    pub fn lacking_in(&self, copy: &Catalog) -> Vec<String> {
+        let sentence = |(object, theirs): (&Object, &BTreeSet<String>)| {
+            let Some(ours) = copy.0.get(object) else { return Some(format!("{object} was not copied")) };
+            let [theirs, ours] = [theirs, ours].map(|parts| parts.iter().cloned().collect::<Vec<_>>().join(", "));
+            // Of long definitions, the part where they begin to differ.
+            let same = theirs.chars().zip(ours.chars()).take_while(|(a, b)| a == b).count().saturating_sub(40);
+            let part = |text: &str| said(&text.chars().skip(same).take(120).collect::<String>());
+            (theirs != ours).then(|| format!("{object} differs: the original has \"{}\", the copy \"{}\"", part(&theirs), part(&ours)))
+        };
+        self.0.iter().filter_map(sentence).collect()
+    }
+
+    /// What this has and the `other` does not.
+    pub fn beyond<'a>(&'a self, other: &'a Catalog) -> impl Iterator<Item = &'a Object> {
+        self.0.keys().filter(|object| !other.0.contains_key(object))
+    }
+}

@@ -1,0 +1,50 @@
+//! The next numbers of auto-increment columns and of MariaDB's sequences. They are ahead of the rows where inserts were rolled back
+//! or rows deleted, and no log has that. A copy must not give out a number again.
+
+use super::{
+    catalog::{Table, tables},
+    full,
+};
+use crate::connect::Session;
+use mainstay_drivers::Result;
+use std::collections::BTreeMap;
+
+const DOING: &str = "setting the counters";
+
+pub(super) async fn read(session: &mut Session, database: &str, table: &str) -> Result<Option<u64>> {
+    Ok(tables(session, database, Some(table)).await?.get(table).and_then(|table| table.counter))
+}
+
+/// Moves the counter of a table forward to `wanted`, if it is behind.
+pub(super) async fn raise(session: &mut Session, database: &str, table: &str, wanted: Option<u64>) -> Result<()> {
+    match read(session, database, table).await?.zip(wanted) {
+        Some((now, wanted)) if now < wanted => {
+            session.run(DOING, &format!("ALTER TABLE {} AUTO_INCREMENT = {wanted}", full(database, table))).await
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The same for all tables and sequences of a database that both sides have.
+pub(crate) async fn raise_all(
+    there: &mut Session,
+    here: &mut Session,
+    database: &str,
+    [theirs, ours]: [&BTreeMap<String, Table>; 2],
+) -> Result<()> {
+    for (name, original) in theirs {
+        let (Some(copy), table) = (ours.get(name), full(database, name)) else { continue };
+        if copy.counter < original.counter {
+            raise(here, database, name, original.counter).await?;
+        }
+        if !original.is_sequence {
+            continue;
+        }
+        let state = there.rows(DOING, &format!("SELECT next_not_cached_value, cycle_count FROM {table}")).await?.concat();
+        if let [next, round] = state.iter().flatten().filter_map(|number| number.parse::<i128>().ok()).collect::<Vec<_>>()[..] {
+            // It never sets a sequence back.
+            here.run(DOING, &format!("DO SETVAL({table}, {next}, 0, {round})")).await?;
+        }
+    }
+    Ok(())
+}

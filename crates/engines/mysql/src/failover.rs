@@ -1,0 +1,144 @@
+//! The planned hand-over: the primary takes no more writes, the replica reaches the last one, roles change. Both go on
+//! running; data is copied anew only where histories parted.
+
+use crate::{
+    MariaDb,
+    connect::{Named, Session, admin, admin_if_running},
+    events, gtid,
+    role::{self, Role},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Failover, Node, Upstream, WritesStopped},
+};
+use mainstay_model::{Error, ErrorCode, node::Position};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// How long writers that are in the middle of a statement may go on after writes were stopped.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+/// What a replica has received it applies before it becomes a primary, as long as it moves.
+pub(super) const STILL: Duration = Duration::from_secs(120);
+
+#[async_trait]
+impl Failover for MariaDb {
+    async fn position(&self, node: &Node) -> Result<Position> {
+        position(node, &mut admin(node).await?).await
+    }
+
+    async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
+        let mut session = admin(node).await?;
+        if status(&mut session).await?.is_some() {
+            let sentence =
+                format!("{} is not a primary, so it has no writes to stop; check the current state of the cluster", node.plan.name);
+            return Err(Error::conflict(ErrorCode::NotAPrimary, sentence));
+        }
+        refuse_writes(node, &mut session).await?;
+        // Read after that, or a write acknowledged in between would be missing.
+        Ok(WritesStopped { position: position(node, &mut session).await?, stopped: false })
+    }
+
+    async fn resume_writes(&self, node: &Node) -> Result<()> {
+        match role::is_replica(&node.paths.data) {
+            Some(false) => admin(node).await?.run("resuming writes", "SET GLOBAL read_only = OFF").await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn wait_for(&self, node: &Node, wanted: &Position, timeout: Duration) -> Result<()> {
+        let deadline = Instant::now() + timeout;
+        let mut session = admin(node).await?;
+        loop {
+            let held = session.one("reading its position", gtid::HELD).await?;
+            let missing = gtid::missing(&held, wanted);
+            if missing == Some(0) {
+                return Ok(());
+            }
+            if status(&mut session).await?.is_none() {
+                let sentence = format!("{} does not have the writes up to {} and does not follow any more", node.plan.name, wanted.text);
+                return Err(Error::conflict(ErrorCode::OtherHistory, format!("{sentence}; rebuild it")));
+            }
+            if Instant::now() >= deadline {
+                let bytes = missing.map_or("an unknown number of".into(), |n| format!("about {n}"));
+                let sentence = format!("{} is still missing {bytes} bytes up to {} after {timeout:?}", node.plan.name, wanted.text);
+                return Err(Error::timed_out(sentence).with_code(ErrorCode::ReplicaBehind));
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn promote(&self, node: &Node, _replicas: &[Upstream]) -> Result<()> {
+        let mut session = admin(node).await?;
+        let is_primary = status(&mut session).await?.is_none() && role::is_replica(&node.paths.data) == Some(false);
+        if is_primary && session.one("reading its role", "SELECT @@read_only").await? == "0" {
+            return events::wake(&mut session).await;
+        }
+        session.run("stopping replication", "STOP SLAVE IO_THREAD").await?;
+        apply_all(node, &mut session).await?;
+        session.run("stopping replication", "STOP SLAVE").await?;
+        role::take(node, &mut session, "becoming primary", &Role::Primary).await?;
+        events::wake(&mut session).await
+    }
+
+    async fn follow(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+        let role = Role::ReplicaOf { address: upstream.address, port: upstream.port, password: &node.plan.accounts.replication };
+        let Some(mut session) = admin_if_running(node).await? else {
+            return role::write(node, &node.paths.data, &role).await.map(drop);
+        };
+        refuse_writes(node, &mut session).await?;
+        session.run("stopping replication", "STOP SLAVE").await?;
+        role::take(node, &mut session, "following its primary", &role).await
+    }
+}
+
+async fn status(session: &mut Session) -> Result<Option<Named>> {
+    session.named("reading its replication", "SHOW SLAVE STATUS").await
+}
+
+async fn position(node: &Node, session: &mut Session) -> Result<Position> {
+    let variable = if status(session).await?.is_some() { "@@gtid_slave_pos" } else { "@@gtid_binlog_pos" };
+    let list = session.one("reading its position", &format!("SELECT {variable}")).await?;
+    gtid::position(&list)
+        .ok_or_else(|| Error::failed(ErrorCode::NoPosition, format!("{} does not report its replication position", node.plan.name)))
+}
+
+/// Open transactions end with an error when they commit. A statement that runs on is waited for a moment, and then ended.
+pub(super) async fn refuse_writes(node: &Node, session: &mut Session) -> Result<()> {
+    let refusing = session.run("stopping writes", "SET GLOBAL read_only = ON");
+    tokio::pin!(refusing);
+    tokio::select! {
+        done = &mut refusing => return done,
+        () = sleep(LOCK_TIMEOUT) => {}
+    }
+    admin(node).await?.end_clients().await?;
+    refusing.await
+}
+
+/// Returns when the replica has applied all that it has received.
+async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
+    let (mut last, mut moved) = (None, Instant::now());
+    while let Some(status) = status(session).await? {
+        let text = |key: &str| status.get(key).cloned().unwrap_or_default();
+        let applied = (text("Relay_Master_Log_File"), text("Exec_Master_Log_Pos"));
+        // Of a transaction that broke off with the primary a part was read that nobody applies.
+        let held = gtid::position(&session.one("reading its position", "SELECT @@gtid_slave_pos").await?);
+        if applied == (text("Master_Log_File"), text("Read_Master_Log_Pos"))
+            || held.is_some() && held == gtid::position(&text("Gtid_IO_Pos"))
+        {
+            break;
+        }
+        if text("Slave_SQL_Running") != "Yes" || moved.elapsed() > STILL {
+            let why = text("Last_SQL_Error");
+            let sentence =
+                format!("{} has received changes that it does not apply{}{why}", node.plan.name, if why.is_empty() { "" } else { ": " });
+            return Err(Error::conflict(ErrorCode::ReplicaIncomplete, format!("{sentence}; choose another replica")));
+        }
+        if last.as_ref() != Some(&applied) {
+            (last, moved) = (Some(applied), Instant::now());
+        }
+        sleep(LOOK_EVERY).await;
+    }
+    Ok(())
+}

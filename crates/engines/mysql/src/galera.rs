@@ -1,0 +1,273 @@
+//! Galera: nodes of MariaDB that all accept writes.
+//!
+//! A commit is sent to all nodes, and each decides for itself, in the same order, whether it fits what came before. So nodes
+//! have one position: the number of the last change, under the id of the cluster's history. The server writes it down when it
+//! stops. After a crash it is in the tables, and a short run of the server finds it there: before each start, or the node
+//! would get all data anew. That is why a crashed node is not started again by its process's keeper but by Mainstay.
+//!
+//! New nodes get their data from another node, by the server's own scripts.
+
+use crate::{
+    MariaDb,
+    config::{self, main_file, pair},
+    connect::{Session, admin},
+    galera_config::provider,
+    role::{self, Role},
+    tools::{succeeded, tool},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node, Service, Upstream},
+    files::{self, unblocked},
+    multi_primary::{Bootstrap, Membership, MultiPrimary},
+    progress::Progress,
+    runtime::{FileSpec, InstanceState},
+};
+use mainstay_engine_support::{arg as text, served_instance};
+use mainstay_model::{Error, ErrorCode, node::Position};
+use std::{collections::BTreeMap, path::Path};
+
+const STATE: &str = "grastate.dat";
+/// There while a copy of all data arrives.
+const COPYING: &str = "sst_in_progress";
+/// Of each database. The first thing to go when a copy arrives, and there again once it is complete.
+const TABLES: &str = "ibdata1";
+/// Of a server that broke down in the middle of a change to its tables' structure, or of a copy of all data.
+const NO_HISTORY: &str = "00000000-0000-0000-0000-000000000000";
+
+const STANDING: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_ready', 'wsrep_cluster_status', \
+                        'wsrep_local_state_comment', 'wsrep_cluster_state_uuid', 'wsrep_last_committed')";
+const MEMBERS: &str = "SELECT node_name FROM mysql.wsrep_cluster_members";
+
+#[async_trait]
+impl MultiPrimary for MariaDb {
+    fn notes(&self) -> &'static [&'static str] {
+        &[
+            "All nodes accept writes. A committed write is on all connected nodes, so the crash of one loses nothing.",
+            "If two transactions change the same rows on different nodes, one of them fails at commit; retry it in the application.",
+            "While a table's structure is changed (DDL), writes wait on all nodes.",
+            "Only InnoDB tables with a primary key are replicated reliably.",
+            "Writes need a majority of the nodes: with two nodes, the crash of one stops them. Use three or more.",
+            "Writes are as slow as the slowest node. Point-in-time recovery is not available.",
+        ]
+    }
+
+    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
+        Some(self)
+    }
+
+    /// The directory is not empty, or it would count as lost.
+    async fn join(&self, node: &Node, _member: &Upstream, progress: &Progress) -> Result<()> {
+        progress.say("the other nodes send their data when it starts");
+        node.put_dir(&node.paths.data).await?;
+        role::write(node, &node.paths.data, &Role::Primary).await.map(drop)
+    }
+
+    async fn membership(&self, node: &Node) -> Result<Membership> {
+        let mut session = admin(node).await?;
+        let standing = standing(&mut session).await?;
+        let text = |key: &str| standing.get(key).map(String::as_str).unwrap_or_default();
+        let serves = text("wsrep_ready") == "ON" && text("wsrep_cluster_status") == "Primary";
+        let mut others = vec![];
+        if serves {
+            let names = session.rows("looking for the other nodes", MEMBERS).await?.into_iter().flatten().flatten();
+            others = names.filter(|name| *name != node.plan.name).collect();
+        }
+        let why = format!(
+            "it is not connected to a majority of the nodes (state {}, {})",
+            text("wsrep_cluster_status"),
+            text("wsrep_local_state_comment")
+        );
+        Ok(Membership { serves, others, position: position_in(&standing), detail: (!serves).then_some(why) })
+    }
+}
+
+#[async_trait]
+impl Bootstrap for MariaDb {
+    fn first_service(&self, node: &Node) -> Service {
+        let mut service = config::service(node);
+        service.spec.args.push("--wsrep-new-cluster".into());
+        service
+    }
+
+    async fn last_position(&self, node: &Node) -> Result<Position> {
+        let noted = State::read(node)?;
+        if is_partial(&node.paths.data, noted.as_ref()) {
+            let sentence = format!("{} has only a part of the data: it was being copied from another node", node.plan.name);
+            return Err(Error::conflict(ErrorCode::CopyIncomplete, sentence));
+        }
+        let known = match &noted {
+            Some(state) if state.number >= 0 => state.clone(),
+            _ => recovered(node).await?,
+        };
+        let missing = || Error::failed(ErrorCode::NoPosition, format!("the data of {} does not say which changes it has", node.plan.name));
+        last(noted.as_ref(), &known).ok_or_else(missing)
+    }
+}
+
+async fn standing(session: &mut Session) -> Result<BTreeMap<String, String>> {
+    Ok(session.rows("looking for the other nodes", STANDING).await?.into_iter().filter_map(pair).collect())
+}
+
+fn position_in(standing: &BTreeMap<String, String>) -> Option<Position> {
+    let state =
+        State { history: standing.get("wsrep_cluster_state_uuid")?.clone(), number: standing.get("wsrep_last_committed")?.parse().ok()? };
+    state.position()
+}
+
+/// Where the running node is, for its backups.
+pub(super) async fn position(session: &mut Session) -> Result<Option<Position>> {
+    Ok(position_in(&standing(session).await?))
+}
+
+/// What a stopped node has, as Galera notes it.
+#[derive(Debug, Clone, PartialEq)]
+struct State {
+    history: String,
+    /// -1 where it is not known.
+    number: i64,
+}
+
+impl State {
+    /// `None` where there is no note: a new node, or restored data.
+    fn read(node: &Node) -> Result<Option<State>> {
+        match files::read_to_string(node.paths.data.join(STATE)) {
+            Ok(text) => Ok(State::parse(&text)),
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(e) => Err(Error::from(e).context(format!("reading {STATE} of {}", node.plan.name))),
+        }
+    }
+
+    fn parse(text: &str) -> Option<State> {
+        let value = |key: &str| text.lines().find_map(|line| line.strip_prefix(key)).map(str::trim);
+        Some(State { history: value("uuid:")?.into(), number: value("seqno:")?.parse().ok()? })
+    }
+
+    /// Which node begins the cluster is decided elsewhere, so each may.
+    fn text(&self) -> String {
+        let (history, number) = (&self.history, self.number);
+        format!("# GALERA saved state\nversion: 2.1\nuuid:    {history}\nseqno:   {number}\nsafe_to_bootstrap: 1\n")
+    }
+
+    fn position(&self) -> Option<Position> {
+        let number = u64::try_from(self.number).ok().filter(|_| self.history != NO_HISTORY)?;
+        let text = format!("{}:{number}", self.history);
+        Some(Position::in_transactions(format!("galera/{}", self.history), text, number))
+    }
+}
+
+/// Whether the data is a copy that was interrupted. Where Galera noted the last change, it had not begun to replace the data.
+fn is_partial(data: &Path, noted: Option<&State>) -> bool {
+    // A copy that failed leaves no note of itself, but nothing else either.
+    let is_copy = files::exists(data.join(COPYING)) || !files::exists(data.join(TABLES));
+    is_copy && noted.is_none_or(|state| state.number < 0)
+}
+
+/// Where the data ends whose last change is `known`. If something was interrupted that may have left it incomplete, it is a
+/// little older than equal data: another node begins then, and this one gets a copy.
+fn last(noted: Option<&State>, known: &State) -> Option<Position> {
+    let position = known.position()?;
+    let doubt = u64::from(noted.is_some_and(|state| state.history == NO_HISTORY));
+    Some(Position { bytes: position.bytes.saturating_sub(doubt), ..position })
+}
+
+/// Runs the server on the data for a moment: it repairs them after a crash, and says which change was the last.
+async fn recovered(node: &Node) -> Result<State> {
+    let args = vec![format!("--defaults-file={}", text(&main_file(node))), "--wsrep-recover".into()];
+    let out = succeeded("mariadbd --wsrep-recover", node, node.runtime.exec(tool(node, "mariadbd", args)?).await?)?;
+    let missing = || Error::failed(ErrorCode::NoPosition, format!("the server does not say which changes {} has", node.plan.name));
+    last_change(&out.stderr).ok_or_else(missing)
+}
+
+/// `… WSREP: Recovered position: 6c2…:17`, and more after a comma.
+fn last_change(said: &str) -> Option<State> {
+    let found = said.lines().rev().find_map(|line| line.split("Recovered position: ").nth(1))?;
+    let (history, number) = found.split(',').next()?.trim().rsplit_once(':')?;
+    Some(State { history: history.into(), number: number.parse().ok()? })
+}
+
+/// Before each start: what the node has is noted, so that it gets only what it lacks.
+pub(super) async fn prepare_start(node: &Node) -> Result<()> {
+    if node.plan.peers.is_none() || node.exposure == Exposure::Isolated {
+        return Ok(());
+    }
+    provider(node)?;
+    if node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running {
+        return Ok(());
+    }
+    let Some(mut state) = State::read(node)? else { return Ok(()) };
+    let is_whole = state.history != NO_HISTORY && !files::exists(node.paths.data.join(COPYING));
+    if state.number < 0 && is_whole {
+        let found = recovered(node).await?;
+        state.number = if found.history == state.history { found.number } else { state.number };
+    }
+    let spec = FileSpec { path: node.paths.data.join(STATE), content: state.text().into_bytes(), mode: 0o600 };
+    node.put_files(vec![spec]).await
+}
+
+/// After a start: data that came from another node has no role yet. A note of a copy that is left would make the data count as
+/// a part after the next crash.
+pub(super) async fn started(node: &Node) -> Result<()> {
+    if node.plan.peers.is_none() {
+        return Ok(());
+    }
+    match unblocked::remove_file(node.paths.data.join(COPYING)).await {
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(Error::from(e).context(format!("removing {COPYING}"))),
+        _ => {}
+    }
+    match role::is_replica(&node.paths.data) {
+        Some(_) => Ok(()),
+        None => role::write(node, &node.paths.data, &Role::Primary).await.map(drop),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::node::TRANSACTION_BYTES;
+
+    const HISTORY: &str = "6c2d0f1e-e0a6-11f0-8d0a-3f1c5f4b6a7e";
+
+    #[test]
+    fn a_state_is_read_as_it_is_written() {
+        let state = State { history: HISTORY.into(), number: 17 };
+        assert_eq!(State::parse(&state.text()), Some(state.clone()));
+        let position = state.position().unwrap();
+        assert_eq!((position.text, position.bytes), (format!("{HISTORY}:17"), 17 * TRANSACTION_BYTES));
+        for (history, number) in [(HISTORY, -1), (NO_HISTORY, 17)] {
+            assert_eq!(State { history: history.into(), number }.position(), None);
+        }
+        assert_eq!(State::parse("uuid: x\n"), None);
+    }
+
+    #[test]
+    fn doubtful_data_is_older_than_equal_data_only() {
+        let known = |number| State { history: HISTORY.into(), number };
+        let crashed = State { history: NO_HISTORY.into(), number: -1 };
+        let bytes = |noted, number| last(noted, &known(number)).unwrap().bytes;
+        assert!(bytes(None, 16) < bytes(Some(&crashed), 17) && bytes(Some(&crashed), 17) < bytes(Some(&known(-1)), 17));
+    }
+
+    #[test]
+    fn an_interrupted_copy_is_told_from_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str| std::fs::write(dir.path().join(name), "").unwrap();
+        let [clean, running] = [17, -1].map(|number| State { history: HISTORY.into(), number });
+        let is_partial = |noted| is_partial(dir.path(), noted);
+        assert!(is_partial(None) && is_partial(Some(&running)), "it is empty");
+        write(TABLES);
+        assert!(!is_partial(None) && !is_partial(Some(&running)));
+        write(COPYING);
+        assert!(is_partial(Some(&running)) && !is_partial(Some(&clean)));
+    }
+
+    #[test]
+    fn the_server_says_what_it_found() {
+        let line = |rest: &str| format!("2026-12-23 16:58:03 0 [Note] WSREP: Recovered position: {HISTORY}:17{rest}\n2026 [Note] bye\n");
+        for said in [line(""), line(",0-1-9")] {
+            assert_eq!(last_change(&said), Some(State { history: HISTORY.into(), number: 17 }));
+        }
+        assert_eq!(last_change("[ERROR] no space"), None);
+    }
+}

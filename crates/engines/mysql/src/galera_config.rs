@@ -1,0 +1,58 @@
+//! What a node's configuration says of Galera.
+
+use crate::{names::ADMIN, parameters::Line, tools::base_dir};
+use mainstay_drivers::{
+    Result,
+    engine::{Node, Upstream},
+};
+use mainstay_engine_support::{arg as text, host_files};
+use mainstay_model::{Error, ErrorCode};
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+};
+
+/// The ports that Galera usually has. Each node has an address of its own.
+const GROUP_PORT: u16 = 4567;
+
+const CHANGES_PORT: u16 = 4568;
+
+const COPY_PORT: u16 = 4444;
+
+/// The library, where distributions put it.
+pub(super) fn provider(node: &Node) -> Result<PathBuf> {
+    const PLACES: [&str; 4] = ["lib/galera", "lib64/galera", "lib64/galera-4", "lib/galera-4"];
+    let found = PLACES.iter().map(|place| base_dir(node).join(place).join("libgalera_smm.so")).find(|file| host_files::is_file(file));
+    found.ok_or_else(|| Error::failed(ErrorCode::ToolMissing, "several primaries need Galera; install the packages galera-4 and socat"))
+}
+
+pub(super) fn lines(node: &Node, peers: &[Upstream]) -> Vec<Line> {
+    let at = |address: IpAddr, port: u16| SocketAddr::new(address, port).to_string();
+    let (own, plan) = (node.plan.address, &node.plan);
+    let all: Vec<String> = std::iter::once(own).chain(peers.iter().map(|peer| peer.address)).map(|a| at(a, GROUP_PORT)).collect();
+    let options = format!("gmcast.listen_addr=tcp://{};ist.recv_addr={}", at(own, GROUP_PORT), at(own, CHANGES_PORT));
+    vec![
+        ("wsrep_on", "ON".into()),
+        // Galera counts as a binary log. With rows in it owners may have triggers.
+        ("log_bin_trust_function_creators", "ON".into()),
+        // That it is there was looked up before.
+        ("wsrep_provider", provider(node).map(|file| text(&file)).unwrap_or_default()),
+        ("wsrep_provider_options", format!("\"{options}\"")),
+        ("wsrep_cluster_name", plan.cluster.to_string()),
+        ("wsrep_cluster_address", format!("gcomm://{}", all.join(","))),
+        ("wsrep_node_name", plan.name.clone()),
+        ("wsrep_node_address", at(own, GROUP_PORT)),
+        ("wsrep_sst_method", "mariabackup".into()),
+        ("wsrep_sst_receive_address", at(own, COPY_PORT)),
+        ("wsrep_sst_auth", format!("{ADMIN}:{}", plan.accounts.admin.reveal())),
+        ("binlog_format", "ROW".into()),
+        ("innodb_autoinc_lock_mode", "2".into()),
+        // Nobody reads a binary log here.
+        ("skip_log_bin", "ON".into()),
+    ]
+}
+
+/// For the scripts that copy data between nodes: on the node's own address only, and without logs in `/tmp`.
+pub(super) fn sections(node: &Node) -> String {
+    format!("[sst]\nsockopt = bind={}\nsst-log-archive = 0\n[client]\nskip-ssl\n", node.plan.address)
+}

@@ -1,0 +1,62 @@
+//! Positions. A GTID is `domain-server-number`, and the numbers of a domain only grow. Each time a node becomes primary
+//! it gets another server id, so that the id names one reign, as a timeline does elsewhere: two primaries that both took
+//! writes never share one.
+
+use mainstay_model::node::Position;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Gtid {
+    pub server: u64,
+    pub number: u64,
+}
+
+/// What clusters write is in domain 0.
+const DOMAIN: &str = "0";
+
+/// `0-77-12` or a list of them, apart by commas: those of the domain.
+pub(super) fn parse(list: &str) -> Vec<Gtid> {
+    let one = |text: &str| {
+        let mut parts = text.trim().split('-');
+        (parts.next()? == DOMAIN).then_some(())?;
+        Some(Gtid { server: parts.next()?.parse().ok()?, number: parts.next()?.parse().ok()? })
+    };
+    list.split(',').filter_map(one).collect()
+}
+
+impl Gtid {
+    /// Its history has two parts, as everywhere: what a promotion leaves as it is, and what it changes.
+    pub fn position(self) -> Position {
+        let text = format!("{DOMAIN}-{}-{}", self.server, self.number);
+        Position::in_transactions(format!("{DOMAIN}/{}", self.server), text, self.number)
+    }
+}
+
+/// Asks a server for all that it has, whether it wrote it as a primary or took it over.
+pub(super) const HELD: &str = "SELECT CONCAT(@@gtid_slave_pos, ',', @@gtid_binlog_state)";
+
+/// Where a server is that says this of its log.
+pub(super) fn position(list: &str) -> Option<Position> {
+    parse(list).into_iter().max_by_key(|gtid| gtid.number).map(Gtid::position)
+}
+
+/// Bytes that a server with these transactions lacks of `wanted`; `None` where it has none of that history.
+pub(super) fn missing(held: &str, wanted: &Position) -> Option<u64> {
+    let held = parse(held).into_iter().map(Gtid::position);
+    held.filter_map(|held| held.behind(wanted)).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_compare_within_one_reign() {
+        let at = |text: &str| position(text).unwrap();
+        assert_eq!((at("0-77-12").history, at("0-77-12").bytes), ("0/77".into(), 12 * 1024));
+        assert_eq!(at("0-77-26,0-100-28").text, "0-100-28");
+        assert_eq!((position(""), position("1-2-3"), position("0-x-3")), (None, None, None));
+        assert_eq!(missing("0-77-26,0-100-28", &at("0-77-27")), Some(1024));
+        assert_eq!(missing("0-77-26,0-100-28", &at("0-77-20")), Some(0));
+        assert_eq!(missing("0-77-26", &at("0-100-20")), None);
+    }
+}

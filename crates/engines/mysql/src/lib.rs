@@ -1,0 +1,54 @@
+//! MariaDB, every version from 10.11.8 on that is installed.
+//!
+//! Replicas follow by GTID. **The role lies beside the data**, in a file of statements that the server runs before it
+//! lets anybody in: without that file it does not start, and until the file says otherwise it takes no writes. A backup
+//! is the stream of `mariadb-backup`, read while clients write. A restore is that stream unpacked, prepared and brought
+//! up out of everybody's reach.
+//!
+//! User and database have the same names in every cluster: MariaDB cannot rename a database, and a backup has to fit
+//! any cluster.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests own their files"))]
+
+mod accounts;
+mod assertion_queries;
+mod binlog;
+mod capture;
+mod collations;
+mod config;
+mod connect;
+mod console;
+mod counts;
+mod defaults;
+mod dialect;
+mod discover;
+mod engine;
+mod events;
+mod extract;
+mod failover;
+mod feed;
+mod galera;
+mod galera_config;
+mod gtid;
+mod hold;
+mod login_file;
+mod migration;
+pub(crate) mod mysql;
+mod names;
+mod observe;
+mod parameters;
+mod probe;
+mod prove;
+mod renamed;
+mod replicate;
+mod restore;
+mod role;
+mod script;
+mod sizing;
+mod stream_files;
+mod time_zones;
+mod tools;
+mod upgrade;
+
+pub use mysql::MySql;
+
+pub struct MariaDb;

@@ -1,0 +1,130 @@
+//! The changes of a source on their way from the tool that reads its binary log to the cluster.
+
+use super::{
+    pipe::{Filter, LONGEST, find},
+    place::Place,
+};
+use std::io::{self, Write};
+
+/// What the tool prints of a log. Statements are passed on whole or not at all: a part of one may be another statement.
+pub(super) struct Changes {
+    /// Where the event that is being read ends.
+    place: Place,
+    /// Nothing after this is passed on. The tool's own `--stop-position` is not exact for the log of another server.
+    end: u64,
+    /// Follows the event that describes the log, after which MySQL expects to be told the id of each transaction.
+    after_head: &'static str,
+    statement: Vec<u8>,
+    /// Rows are passed on as they come, as they take effect only with their commit.
+    is_in_rows: bool,
+    is_in_transaction: bool,
+}
+
+impl Changes {
+    pub fn new(place: Place, end: u64, after_head: &'static str) -> Changes {
+        Changes { place, end, after_head, statement: vec![], is_in_rows: false, is_in_transaction: false }
+    }
+}
+
+const END: &[u8] = b"/*!*/;\n";
+
+impl Filter for Changes {
+    fn line(&mut self, line: &[u8], to: &mut impl Write) -> io::Result<()> {
+        let is_first = !self.is_in_rows && self.statement.is_empty();
+        if is_first && (line.starts_with(b"#") || line == b"\n") {
+            let said =
+                find(line, " end_log_pos ").and_then(|at| str::from_utf8(line[at + 13..].split(u8::is_ascii_whitespace).next()?).ok());
+            self.place.at = said.and_then(|at| at.parse().ok()).unwrap_or(0).max(self.place.at);
+            return Ok(());
+        }
+        if self.place.at > self.end {
+            return Ok(());
+        }
+        if self.is_in_rows || is_first && line.starts_with(b"BINLOG '") {
+            self.is_in_rows = !line.ends_with(END);
+            to.write_all(line)?;
+            return if self.is_in_rows { Ok(()) } else { to.write_all(std::mem::take(&mut self.after_head).as_bytes()) };
+        }
+        self.statement.extend_from_slice(line);
+        if self.statement.len() as u64 > LONGEST {
+            return Err(io::Error::other("a statement in the binary log is too long"));
+        }
+        if !line.ends_with(END) {
+            return Ok(());
+        }
+        let statement = std::mem::take(&mut self.statement);
+        let words = String::from_utf8_lossy(&statement[..statement.len().min(300)]).to_uppercase();
+        if words.starts_with("COMMIT") {
+            to.write_all(&[self.place.noted().as_bytes(), END].concat())?;
+        }
+        match words.split(|c: char| !c.is_ascii_alphabetic()).next() {
+            Some("BEGIN" | "START") => self.is_in_transaction = true,
+            Some("COMMIT" | "ROLLBACK") if !words.starts_with("ROLLBACK TO") => self.is_in_transaction = false,
+            // Of `CREATE TABLE … AS SELECT`. In its own form of that, MySQL would allow no note of the place before the commit.
+            Some("CREATE") => {
+                let create = statement[..statement.len() - END.len()].trim_ascii_end();
+                if let Some(create) = create
+                    .strip_suffix(b" START TRANSACTION")
+                    .filter(|_| words.starts_with("CREATE TABLE"))
+                    .or(self.is_in_transaction.then_some(create))
+                {
+                    return to.write_all(&[create, b"\n", END, b"BEGIN", END].concat());
+                }
+            }
+            _ => {}
+        }
+        if is_of_the_server(&words) { Ok(()) } else { to.write_all(&statement) }
+    }
+}
+
+/// Ids of transactions, accounts, and that the source is made read-only.
+pub(super) fn is_of_the_server(statement: &str) -> bool {
+    let words: Vec<&str> = statement.split_whitespace().take(4).collect();
+    match words.as_slice() {
+        [version, "SET", name, ..] if version.starts_with("/*") => {
+            name.starts_with("@@SESSION.GTID_") || name.starts_with("@@SESSION.SERVER_ID")
+        }
+        ["GRANT" | "REVOKE" | "FLUSH", ..] | ["SET", "PASSWORD" | "DEFAULT", ..] => true,
+        [_, "USER" | "ROLE", ..] | ["CREATE", "OR", "REPLACE", "USER" | "ROLE"] => true,
+        ["ALTER", "DATABASE" | "SCHEMA", ..] => statement.contains("READ ONLY"),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(file: &str, at: u64) -> Place {
+        Place::new(file, at).unwrap()
+    }
+
+    #[test]
+    fn a_table_that_is_created_with_rows_gets_them_in_one_transaction() {
+        for create in ["CREATE TABLE t (a int)", "CREATE TABLE t (a int) START TRANSACTION"] {
+            let (mut changes, mut out) = (Changes::new(at("l.1", 4), 900, ""), vec![]);
+            format!("BEGIN\n/*!*/;\n{create}\n/*!*/;\n")
+                .split_inclusive('\n')
+                .for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
+            assert_eq!(String::from_utf8_lossy(&out), "BEGIN\n/*!*/;\nCREATE TABLE t (a int)\n/*!*/;\nBEGIN/*!*/;\n");
+        }
+    }
+
+    #[test]
+    fn each_commit_notes_its_place_and_no_part_of_a_statement_passes() {
+        let log = "/*M!100001 SET @@session.gtid_seq_no=5*//*!*/;\nSTART TRANSACTION\n/*!*/;\n\nBINLOG '\nabc\n'/*!*/;\n\
+                   #261225 22:00:00 server id 1  end_log_pos 812 CRC32 0x1 \tXid = 9\nCOMMIT/*!*/;\n\
+                   create user a\n/*!*/;\nALTER DATABASE `a` READ ONLY = 1\n/*!*/;\nALTER TABLE t\n# why\nADD a int\n/*!*/;\nDROP TABLE t\n";
+        let later = "#261225 22:00:01 server id 1  end_log_pos 901 CRC32 0x1\nDROP TABLE t\n/*!*/;\n";
+        let (mut changes, mut out) = (Changes::new(at("l.1", 4), 900, ""), vec![]);
+        log.split_inclusive('\n').for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
+        let noted = at("l.1", 812).noted();
+        let wanted = format!(
+            "START TRANSACTION\n/*!*/;\nBINLOG '\nabc\n'/*!*/;\n{noted}/*!*/;\nCOMMIT/*!*/;\nALTER TABLE t\n# why\nADD a int\n/*!*/;\n"
+        );
+        assert_eq!(String::from_utf8_lossy(&out), wanted);
+        changes.statement.clear();
+        later.split_inclusive('\n').for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
+        assert_eq!(String::from_utf8_lossy(&out), wanted);
+    }
+}

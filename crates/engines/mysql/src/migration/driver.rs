@@ -1,0 +1,142 @@
+//! Implements `Migration` with the modules beside this one.
+
+use super::{
+    USERS, WAS_READ_ONLY, check,
+    compare::{self, Content, Since},
+    copy, import, is_read_only, login, release, snapshot,
+};
+use crate::{
+    MariaDb,
+    accounts::ensure_database,
+    connect::{Session, admin, ident, literal},
+    dialect::dialect,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    migration::{Arrived, Live, Migration, Source, Survey},
+    progress::Progress,
+};
+use mainstay_engine_support::migrating::source_changed;
+use mainstay_model::{Error, ErrorCode, error::shown};
+use std::{path::Path, time::Duration};
+
+#[async_trait]
+impl Migration for MariaDb {
+    async fn check(&self, node: &Node, source: Option<&Source>) -> Result<Survey> {
+        check::check(node, source).await
+    }
+
+    /// Sessions stay, and their writes are refused.
+    async fn stop_writes(&self, node: &Node, source: &Source) -> Result<String> {
+        let mut from = login::session(node, source).await?;
+        if !dialect(node).has_read_only_databases {
+            refuse_own_sessions(source, &mut from).await?;
+        }
+        from.run("stopping writes", &read_only(node, source, true)).await?;
+        mark(node, source, &mut from).await
+    }
+
+    async fn allow_writes(&self, node: &Node, source: &Source, before: Option<&str>) -> Result<()> {
+        if before == Some(WAS_READ_ONLY) {
+            return Ok(());
+        }
+        let statement = read_only(node, source, false);
+        let allowed = async { login::session(node, source).await?.run("allowing writes", &statement).await };
+        allowed.await.map_err(|e| e.context(format!("the source is still read-only; to allow writes there, run: {statement}")))
+    }
+
+    fn to_allow_writes(&self, node: &Node, source: &Source, _before: Option<&str>) -> String {
+        read_only(node, source, false) + ";"
+    }
+
+    async fn copy(&self, node: &Node, source: &Source, progress: &Progress) -> Result<Vec<String>> {
+        Ok(copy::copy(node, source, false, progress).await?.0)
+    }
+
+    async fn load(&self, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
+        import::load(node, dump, progress).await
+    }
+
+    async fn count(&self, node: &Node) -> Result<Arrived> {
+        import::count(node).await
+    }
+
+    async fn empty(&self, node: &Node) -> Result<()> {
+        let mut session = admin(node).await?.patient();
+        // A tool that was killed may still have a statement running.
+        session.end_clients().await?;
+        let all = format!("SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {USERS}");
+        session.run("emptying the cluster", "SET SESSION foreign_key_checks = 0").await?;
+        for name in session.rows("listing its databases", &all).await?.into_iter().flatten().flatten() {
+            session.run("emptying the cluster", &format!("DROP DATABASE IF EXISTS {}", ident(&name))).await?;
+        }
+        ensure_database(node, &mut session).await?;
+        release(node).await
+    }
+
+    async fn compare(&self, node: &Node, source: &Source, mark_then: &str, quickly: bool) -> Result<Arrived> {
+        // A cutover adds the mark of its comparison.
+        let (mark_then, verified) = mark_then.split_once('\n').unwrap_or((mark_then, ""));
+        let compared = match quickly {
+            true => compare::quickly(node, source, &Since::read(verified)).await,
+            false => compare_all(node, source).await,
+        };
+        let mut from = login::session(node, source).await?;
+        if !is_read_only(node, source, &mut from).await? || mark(node, source, &mut from).await? != mark_then {
+            return Err(source_changed());
+        }
+        let arrived = compared?;
+        release(node).await?;
+        Ok(arrived)
+    }
+
+    fn live(&self) -> Option<&dyn Live> {
+        Some(self)
+    }
+}
+
+/// For a source that takes no writes.
+async fn compare_all(node: &Node, source: &Source) -> Result<Arrived> {
+    let mut from = snapshot::reader(node, source).await?.patient();
+    snapshot::begin(node, &mut from, false).await?;
+    let (theirs, ours) = tokio::try_join!(Content::read(from, node, &source.database), Content::of_cluster(node, &source.database))?;
+    compare::fully(source, theirs, ours).await
+}
+
+/// MySQL can make one database read-only, for everybody and for good. MariaDB can do that only with the whole server, until
+/// it restarts, and not for administrators.
+pub(super) fn read_only(node: &Node, source: &Source, on: bool) -> String {
+    match dialect(node).has_read_only_databases {
+        true => format!("ALTER DATABASE {} READ ONLY = {}", ident(&source.database), u8::from(on)),
+        false => format!("SET GLOBAL read_only = {}", if on { "ON" } else { "OFF" }),
+    }
+}
+
+/// Whoever may make MariaDB read-only can still write to it. The migration's own sessions select no database.
+async fn refuse_own_sessions(source: &Source, from: &mut Session) -> Result<()> {
+    let (user, database) = (literal(&source.user), literal(&source.database));
+    let open = format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = {user} AND DB = {database}");
+    // The one of the checks may still be ending.
+    for _ in 0..10 {
+        if from.one("looking for sessions", &open).await? == "0" {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    let sentence = format!(
+        "other sessions use the account {}, which can write to a read-only server; close them, or migrate with an account of its own",
+        shown(&source.user)
+    );
+    Err(Error::conflict(ErrorCode::SourceSharedAccount, sentence))
+}
+
+/// Changes if an administrator writes to a read-only MariaDB.
+async fn mark(node: &Node, source: &Source, from: &mut Session) -> Result<String> {
+    if dialect(node).has_read_only_databases {
+        return Ok(String::new());
+    }
+    let last = format!("SELECT MAX(UPDATE_TIME) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}", literal(&source.database));
+    from.one("reading its position", &format!("SELECT IF(@@log_bin, @@gtid_binlog_pos, ({last}))")).await
+}

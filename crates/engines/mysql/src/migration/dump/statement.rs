@@ -1,0 +1,166 @@
+//! The words of one statement, and changes to them that leave all other bytes as they are.
+
+use crate::migration::pipe::find;
+use std::ops::Range;
+
+/// Enough to know which table rows are for.
+const OF_ROWS: usize = 8;
+
+/// A word, something in quotes, or one other byte.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Token<'a> {
+    pub at: usize,
+    pub text: &'a [u8],
+}
+
+impl Token<'_> {
+    pub fn end(&self) -> usize {
+        self.at + self.text.len()
+    }
+
+    pub fn is(&self, word: &str) -> bool {
+        self.text.eq_ignore_ascii_case(word.as_bytes())
+    }
+
+    pub fn is_any(&self, words: &[&str]) -> bool {
+        words.iter().any(|word| self.is(word))
+    }
+
+    pub fn is_text(&self) -> bool {
+        matches!(self.text, [b'\'' | b'"', ..])
+    }
+
+    /// Without its quotes.
+    pub fn value(&self) -> String {
+        match self.text {
+            [quote @ (b'\'' | b'"' | b'`'), inner @ .., _] => {
+                let quote = char::from(*quote).to_string();
+                String::from_utf8_lossy(inner).replace(&quote.repeat(2), &quote)
+            }
+            text => String::from_utf8_lossy(text).into_owned(),
+        }
+    }
+
+    /// Whether it is one of these names, with or without quotes.
+    pub fn names_any(&self, names: &[&str]) -> bool {
+        let value = self.value();
+        names.iter().any(|name| value.eq_ignore_ascii_case(name))
+    }
+}
+
+/// Without comments. What is between `/*!50003` and `*/` counts as code.
+pub(super) fn tokens(text: &[u8], backslash_escapes: bool) -> impl Iterator<Item = Token<'_>> {
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        while let Some(length) = space(&text[at..]) {
+            at += length;
+        }
+        let rest = &text[at..];
+        let length = match *rest.first()? {
+            b'`' => quoted(rest, false),
+            b'\'' | b'"' => quoted(rest, backslash_escapes),
+            _ => rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..)).count().max(1),
+        };
+        at += length;
+        Some(Token { at: at - length, text: &rest[..length] })
+    })
+}
+
+fn space(rest: &[u8]) -> Option<usize> {
+    match rest {
+        [first, ..] if first.is_ascii_whitespace() => Some(1),
+        [b'#', ..] | [b'-', b'-'] | [b'-', b'-', b' ' | b'\t' | b'\r' | b'\n', ..] => Some(find(rest, "\n").unwrap_or(rest.len())),
+        [b'/', b'*', inner @ ..] if begins_comment(rest) => Some(find(inner, "*/").map_or(rest.len(), |end| end + 4)),
+        [b'/', b'*', b'!', after @ ..] | [b'/', b'*', b'M', b'!', after @ ..] => {
+            Some(rest.len() - after.len() + after.iter().take_while(|byte| byte.is_ascii_digit()).count())
+        }
+        [b'*', b'/', ..] => Some(2),
+        _ => None,
+    }
+}
+
+fn quoted(rest: &[u8], backslash_escapes: bool) -> usize {
+    let mut at = 1;
+    while at < rest.len() {
+        at += match rest[at] {
+            b'\\' if backslash_escapes => 2,
+            byte if byte != rest[0] => 1,
+            _ if rest.get(at + 1) == Some(&rest[0]) => 2,
+            _ => return at + 1,
+        };
+    }
+    rest.len()
+}
+
+pub(super) struct Statement<'a> {
+    text: &'a [u8],
+    /// Of a statement with rows only the first ones.
+    pub tokens: Vec<Token<'a>>,
+    changes: Vec<(Range<usize>, String)>,
+}
+
+impl<'a> Statement<'a> {
+    pub fn new(text: &'a [u8], backslash_escapes: bool) -> Statement<'a> {
+        let has_rows = tokens(text, backslash_escapes).next().is_some_and(|verb| verb.is_any(&["INSERT", "REPLACE"]));
+        let tokens = tokens(text, backslash_escapes).take(if has_rows { OF_ROWS } else { usize::MAX }).collect();
+        Statement { text, tokens, changes: vec![] }
+    }
+
+    /// An empty one where there is none.
+    pub fn token(&self, at: usize) -> Token<'a> {
+        self.tokens.get(at).copied().unwrap_or_default()
+    }
+
+    /// Whether these words stand from that token on.
+    pub fn has(&self, at: usize, words: &[&str]) -> bool {
+        words.iter().enumerate().all(|(n, word)| self.token(at + n).is(word))
+    }
+
+    pub fn position(&self, words: &[&str]) -> Option<usize> {
+        (0..self.tokens.len()).find(|at| self.has(*at, words))
+    }
+
+    /// The places of the tokens that are in no parentheses.
+    pub fn outermost(&self) -> Vec<usize> {
+        let mut depth = 0;
+        let is_outside = |at: &usize| {
+            depth += i32::from(self.tokens[*at].is("(")) - i32::from(self.tokens[*at].is(")"));
+            depth == 0
+        };
+        (0..self.tokens.len()).filter(is_outside).collect()
+    }
+
+    /// Puts `new` in the place of these tokens.
+    pub fn replace(&mut self, tokens: Range<usize>, new: &str) {
+        for (n, token) in self.tokens.iter().take(tokens.end).skip(tokens.start).enumerate() {
+            self.changes.push((token.at..token.end(), if n == 0 { new.into() } else { String::new() }));
+        }
+    }
+
+    pub fn insert(&mut self, before: usize, new: &str) {
+        let at = self.token(before).at;
+        self.changes.push((at..at, format!("{new} ")));
+    }
+
+    /// With its changes, and with as many lines as before, so that errors name the line of the file.
+    pub fn write(mut self, to: &mut impl std::io::Write) -> std::io::Result<()> {
+        self.changes.sort_by_key(|(old, _)| (old.start, old.end));
+        let mut at = 0;
+        for (old, new) in self.changes {
+            if old.start >= at {
+                to.write_all(&[&self.text[at..old.start], new.as_bytes(), &line_ends(&self.text[old.clone()])].concat())?;
+                at = old.end;
+            }
+        }
+        to.write_all(&self.text[at..])
+    }
+}
+
+pub(super) fn line_ends(text: &[u8]) -> Vec<u8> {
+    text.iter().copied().filter(|byte| *byte == b'\n').collect()
+}
+
+/// What follows `/*!` or `/*M!` is code.
+pub(super) fn begins_comment(text: &[u8]) -> bool {
+    text.starts_with(b"/*") && !text.starts_with(b"/*!") && !text.starts_with(b"/*M!")
+}

@@ -1,0 +1,43 @@
+//! The events of a binary log, as its server lists them.
+
+use crate::connect::{Session, literal};
+use mainstay_drivers::Result;
+use mainstay_model::{Error, ErrorCode};
+use std::ops::Range;
+
+const EVENTS_AT_ONCE: u32 = 10_000;
+
+pub(super) struct Event<'a> {
+    pub kind: &'a str,
+    pub end: u64,
+    /// Of a statement: its text, after `use NAME; ` if its session had selected a database.
+    pub text: &'a str,
+}
+
+/// Visits the events of this part of a log in order, and perhaps some that follow it.
+pub(super) async fn each_event(
+    server: &mut Session,
+    file: &str,
+    mut part: Range<u64>,
+    mut visit: impl FnMut(Event) -> Result<()>,
+) -> Result<()> {
+    while !part.is_empty() {
+        let listing = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT {EVENTS_AT_ONCE}", literal(file), part.start);
+        let (begun, events) = (part.start, server.rows("reading its binary log", &listing).await?);
+        let number = |event: &[Option<String>], column: usize| event.get(column)?.as_ref()?.parse::<u64>().ok().filter(|at| *at > 0);
+        for (index, event) in events.iter().enumerate() {
+            // Within a transaction, MariaDB tells only where events begin.
+            let Some(end) = events.get(index + 1).and_then(|next| number(next, 1)).or_else(|| number(event, 4)) else { break };
+            part.start = end.max(part.start);
+            let [_, _, Some(kind), _, _, Some(text)] = event.as_slice() else { continue };
+            visit(Event { kind, end: part.start, text })?;
+        }
+        if part.start == begun {
+            return Err(Error::unavailable(
+                ErrorCode::SourceUnreadable,
+                format!("the binary log {file} ends before position {}", part.end),
+            ));
+        }
+    }
+    Ok(())
+}

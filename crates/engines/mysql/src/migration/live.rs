@@ -1,0 +1,240 @@
+//! Follows a source by reading its binary log with the engine's tool, and applying it with the engine's client.
+//!
+//! The server's own replication would bring the source's transaction ids into the cluster's history, and run the source's
+//! statements with all rights. Here they become transactions of the cluster, by an account that can change only the one database.
+//! Each of them also notes where it ended in the source's log, so that none is applied twice or left out after a crash.
+//! A change of a definition commits by itself, without such a note. For those, the cluster's own log tells what was applied.
+
+use super::{
+    allow_large_statements,
+    changes::{Changes, is_of_the_server},
+    listing::{Event, each_event},
+    login, pipe,
+    place::{DOING, NAME, Place, REACHED, end_of_log},
+    unfollowed,
+};
+use crate::{
+    connect::{Session, admin, ident, literal},
+    dialect::dialect,
+    login_file::LoginFile,
+    tools::tool,
+};
+use mainstay_drivers::{Result, engine::Node, migration::Source, progress::Progress};
+use mainstay_model::{Error, ErrorCode, Secret};
+use std::time::Duration;
+
+/// Where the first event of a log is.
+const START: u64 = 4;
+/// The row with the place in the cluster's own log after which definitions may have been changed.
+const BEFORE_DEFINITIONS: u8 = 2;
+
+/// An administrator beside whom nobody applies changes, not even a client that was left by a crash.
+pub(super) async fn alone(node: &Node) -> Result<Session> {
+    let mut session = admin(node).await?.patient();
+    let clients = format!("SELECT ID FROM information_schema.PROCESSLIST WHERE USER = '{NAME}'");
+    if session.one(DOING, &format!("SELECT GET_LOCK('{NAME}', 60)")).await? == "1" {
+        unlogged(&mut session, &[format!("DROP USER IF EXISTS {NAME}@localhost")]).await?;
+        for _ in 0..600 {
+            let client = session.one(DOING, &clients).await?;
+            if client.is_empty() {
+                return Ok(session);
+            }
+            // It may have gone by itself.
+            let _ = session.run(DOING, &format!("KILL {client}")).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+    Err(Error::unavailable(ErrorCode::MigrationBusy, "earlier changes of the source are still being applied"))
+}
+
+/// Replicas and backups of the log do not get these.
+pub(super) async fn unlogged(session: &mut Session, statements: &[String]) -> Result<()> {
+    session.run(DOING, "SET SESSION sql_log_bin = 0").await?;
+    session.run_all(DOING, statements).await?;
+    session.run(DOING, "SET SESSION sql_log_bin = 1").await
+}
+
+pub(super) struct Follower<'a> {
+    node: &'a Node,
+    source: &'a Source,
+    from: Session,
+    to: Session,
+}
+
+impl<'a> Follower<'a> {
+    pub async fn open(node: &'a Node, source: &'a Source) -> Result<Self> {
+        Ok(Follower { node, source, from: login::session(node, source).await?, to: alone(node).await? })
+    }
+
+    /// The source may have ended a session that was idle during a comparison.
+    pub async fn reconnect(&mut self) -> Result<()> {
+        self.from = login::session(self.node, self.source).await?;
+        Ok(())
+    }
+
+    pub async fn is_past(&mut self, place: &Place) -> Result<bool> {
+        self.note_definitions().await?;
+        Ok(self.note(REACHED).await?.is_some_and(|reached| reached.order() > place.order()))
+    }
+
+    pub async fn has_definitions_after(&mut self, place: &Place) -> Result<bool> {
+        for (begin, end) in parts(&mut self.from, Some(place.clone()), None).await?.unwrap_or_default() {
+            if !self.definitions(&begin, end).await?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn note(&mut self, row: u8) -> Result<Option<Place>> {
+        let rows = self.to.rows(DOING, &format!("SELECT file, at FROM {NAME}.place WHERE id = {row}")).await?;
+        Ok(rows.first().and_then(|row| Place::read(row)))
+    }
+
+    /// The parts of the source's logs that the cluster lacks: where each begins and ends.
+    pub async fn missing(&mut self, until: Option<&Place>) -> Result<Vec<(Place, u64)>> {
+        let reached = self.note(REACHED).await?;
+        let gone = || Error::failed(ErrorCode::SourceLogGone, "the source has deleted binary logs that the cluster still needs");
+        let parts = parts(&mut self.from, reached, until).await?;
+        parts.ok_or_else(|| gone().with_hint("let it keep them for longer, and start the migration again"))
+    }
+
+    /// Notes the changes of definitions that were applied just before a crash. They are the last events of the cluster's own log,
+    /// after the rows of the last note.
+    async fn note_definitions(&mut self) -> Result<()> {
+        let Some(before) = self.note(BEFORE_DEFINITIONS).await? else { return Ok(()) };
+        let (database, mut unnoted) = (&self.source.database, 0);
+        for (begin, end) in parts(&mut self.to, Some(before), None).await?.unwrap_or_default() {
+            let count = |event: Event| {
+                unnoted = if event.kind == "Table_map" { 0 } else { unnoted + usize::from(changes_definition(&event, database)) };
+                Ok(())
+            };
+            each_event(&mut self.to, &begin.file, begin.at..end, count).await?;
+        }
+        if unnoted > 0 {
+            let mut changes = vec![];
+            for (begin, end) in self.missing(None).await? {
+                if changes.len() < unnoted {
+                    changes.extend(self.definitions(&begin, end).await?);
+                }
+            }
+            if let Some(last) = changes.get(unnoted - 1) {
+                self.to.run(DOING, &last.noted()).await?;
+            }
+        }
+        self.to.run(DOING, &format!("DELETE FROM {NAME}.place WHERE id = {BEFORE_DEFINITIONS}")).await
+    }
+
+    /// Where changes of definitions end in this part of the source's log. An error if one of them cannot be followed.
+    async fn definitions(&mut self, begin: &Place, end: u64) -> Result<Vec<Place>> {
+        let (database, mut ends) = (&self.source.database, vec![]);
+        let collect = |event: Event| {
+            ends.extend(changes_definition(&event, database).then(|| Place { at: event.end, ..begin.clone() }));
+            unfollowed::refuse(&event, database)
+        };
+        each_event(&mut self.from, &begin.file, begin.at..end, collect).await?;
+        Ok(ends)
+    }
+
+    /// What the source has now or `until` a place, or whole logs of about so many bytes.
+    pub async fn apply(&mut self, until: Option<&Place>, mut bytes: u64) -> Result<()> {
+        self.note_definitions().await?;
+        let parts = self.missing(until).await?;
+        if parts.is_empty() {
+            return Ok(());
+        }
+        let (from, client) = (login::source_file(self.node, self.source).await?, self.client().await?);
+        let (program, own) = dialect(self.node).read_log;
+        for (begin, end) in parts {
+            if !self.definitions(&begin, end).await?.is_empty()
+                && let Some(own) = end_of_log(&mut self.to).await?
+            {
+                self.to.run(DOING, &own.noted_in(BEFORE_DEFINITIONS)).await?;
+            }
+            let mut args = vec![from.argument(), "--read-from-remote-server".into(), format!("--database={}", self.source.database)];
+            args.extend(own.iter().map(ToString::to_string));
+            args.extend([format!("--start-position={}", begin.at), begin.file.clone()]);
+            let changes = Changes::new(begin.clone(), end, dialect(self.node).after_log_head);
+            let applied = pipe::from_tool(self.node, tool(self.node, program, args)?, &client, changes, &Progress::default()).await;
+            applied.map_err(|e| {
+                if e.is_transient() {
+                    e
+                } else {
+                    e.with_hint("if definitions were changed at the source, start again; else use --method once")
+                }
+            })?;
+            // A source that shuts down may end its log early, as if that were all.
+            self.from.run(DOING, "DO 1").await?;
+            self.to.run(DOING, &Place { at: end, ..begin.clone() }.noted()).await?;
+            bytes = bytes.saturating_sub(end - begin.at);
+            if bytes == 0 {
+                break;
+            }
+        }
+        unlogged(&mut self.to, &[format!("DROP USER IF EXISTS {NAME}@localhost")]).await
+    }
+
+    async fn client(&mut self) -> Result<LoginFile> {
+        let (password, who) = (Secret::new(hex::encode(rand::random::<[u8; 16]>())), format!("{NAME}@localhost"));
+        let rights = dialect(self.node).to_replay_log;
+        // In a grant, these two stand for any characters.
+        let database = self.source.database.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%");
+        let statements = [
+            format!("CREATE USER {who} IDENTIFIED BY {}", literal(password.reveal())),
+            format!("GRANT {rights} ON *.* TO {who}"),
+            format!("GRANT ALL ON {}.* TO {who}", ident(&database)),
+            format!("GRANT INSERT, DELETE ON {NAME}.place TO {who}"),
+        ];
+        unlogged(&mut self.to, &statements).await?;
+        allow_large_statements(&mut self.to).await?;
+        LoginFile::of(self.node, NAME, &password, None).await
+    }
+}
+
+/// Whether it is a statement that is passed on as it is, and not as rows.
+fn changes_definition(event: &Event, database: &str) -> bool {
+    let statement = || event.text.strip_prefix(&format!("use {}; ", ident(database)));
+    event.kind.starts_with("Query") && statement().is_some_and(|statement| !is_of_the_server(&statement.to_uppercase()))
+}
+
+/// The parts of a server's logs from `place` to their end, or `until` another. `None` if it no longer has all of them.
+async fn parts(server: &mut Session, place: Option<Place>, until: Option<&Place>) -> Result<Option<Vec<(Place, u64)>>> {
+    let end = if until.is_some() { until.cloned() } else { end_of_log(server).await? };
+    let logs: Vec<_> = server.rows(DOING, "SHOW BINARY LOGS").await?.iter().filter_map(|row| Place::read(row)).collect();
+    Ok(place.zip(end).and_then(|(place, end)| between(&logs, &place, &end)))
+}
+
+/// `logs` have their sizes as places. `None` if one that is needed is not among them.
+fn between(logs: &[Place], reached: &Place, end: &Place) -> Option<Vec<(Place, u64)>> {
+    let index = |place: &Place| logs.iter().position(|log| log.file == place.file);
+    let part = |log: &Place| {
+        let from = if log.file == reached.file { reached.at } else { START };
+        (Place { at: from, ..log.clone() }, if log.file == end.file { end.at } else { log.at })
+    };
+    let parts: Vec<_> = logs.get(index(reached)?..=index(end)?)?.iter().map(part).collect();
+    // A log that is shorter than it was is another one.
+    (!parts.is_empty() && parts.iter().all(|(from, to)| from.at <= *to))
+        .then(|| parts.into_iter().filter(|(from, to)| from.at < *to).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(file: &str, at: u64) -> Place {
+        Place::new(file, at).unwrap()
+    }
+
+    #[test]
+    fn what_is_missing_lies_between_two_places() {
+        let logs = [at("l.1", 900), at("l.2", 500), at("l.3", 800), at("l.4", 200)];
+        let missing = |reached, end| between(&logs, &reached, &end);
+        assert_eq!(missing(at("l.1", 700), at("l.3", 300)), Some(vec![(at("l.1", 700), 900), (at("l.2", 4), 500), (at("l.3", 4), 300)]));
+        assert_eq!(missing(at("l.2", 500), at("l.3", 300)), Some(vec![(at("l.3", 4), 300)]));
+        assert_eq!(missing(at("l.3", 300), at("l.3", 300)), Some(vec![]));
+        for (reached, end) in [(at("l.0", 4), at("l.3", 9)), (at("l.3", 400), at("l.3", 300)), (at("l.4", 4), at("l.3", 9))] {
+            assert_eq!(missing(reached, end), None);
+        }
+        assert_eq!([Place::new("a'b", 1), Place::new("--x", 1), Place::new("", 1)], [None, None, None]);
+    }
+}

@@ -1,0 +1,71 @@
+//! Who logs in where. Tools read that from a file, so that no password is in an argument.
+
+use crate::{
+    connect::{self, Session},
+    dialect::{Vendor, dialect},
+    login_file::LoginFile,
+    replicate::quoted,
+};
+use mainstay_drivers::{Result, engine::Node, migration::Source};
+use mainstay_engine_support::{arg, host_files, migrating::trusted_certificates};
+use mainstay_model::migration::SourceTls;
+use sqlx_mysql::MySqlSslMode;
+
+/// The tools verify the name that they connect to, so that has to be the name. Wherever it leads by now, nothing is sent before
+/// a server of this protocol has greeted, and no login before it has shown a certificate for the name.
+fn host(source: &Source) -> String {
+    if source.tls == SourceTls::Verify { source.host.clone() } else { source.address.to_string() }
+}
+
+pub(super) async fn session(node: &Node, source: &Source) -> Result<Session> {
+    let login = connect::login(&source.user, &source.password).host(&host(source)).port(source.port);
+    let login = match source.tls {
+        SourceTls::Verify => {
+            let trusted = async { host_files::read_to_string(trusted_certificates()).unwrap_or_default() };
+            let pem = if let Some(ca) = &source.ca { ca.clone() } else { trusted.await };
+            login.ssl_mode(MySqlSslMode::VerifyIdentity).ssl_ca_from_pem(pem.into_bytes())
+        }
+        SourceTls::Require => login.ssl_mode(MySqlSslMode::Required),
+        // MySQL takes a password over TLS alone, and makes its own certificate for that.
+        SourceTls::Off if dialect(node).needs_tls => login.ssl_mode(MySqlSslMode::Preferred),
+        SourceTls::Off => login,
+    };
+    connect::source(login).await
+}
+
+/// The login for a tool, and the certificates that it trusts.
+pub(super) struct SourceFile {
+    login: LoginFile,
+    _ca: Option<LoginFile>,
+}
+
+impl SourceFile {
+    pub fn argument(&self) -> String {
+        self.login.argument()
+    }
+}
+
+pub(super) async fn source_file(node: &Node, source: &Source) -> Result<SourceFile> {
+    let ca = match source.ca.clone() {
+        Some(pem) => Some(LoginFile::with(node, pem).await?),
+        None => None,
+    };
+    let trusted = quoted(&ca.as_ref().map_or(trusted_certificates().into(), |file| arg(file.path())));
+    let tls = match (dialect(node).vendor, source.tls) {
+        (Vendor::MySql, SourceTls::Verify) => format!("ssl-mode = VERIFY_IDENTITY\nssl-ca = {trusted}"),
+        (Vendor::MySql, SourceTls::Require) => "ssl-mode = REQUIRED".into(),
+        (Vendor::MySql, SourceTls::Off) => "get-server-public-key".into(),
+        (Vendor::MariaDb, SourceTls::Verify) => format!("ssl\nssl-verify-server-cert\nssl-ca = {trusted}"),
+        (Vendor::MariaDb, SourceTls::Require) => "ssl\nskip-ssl-verify-server-cert".into(),
+        (Vendor::MariaDb, SourceTls::Off) => "skip-ssl".into(),
+    };
+    let (host, user, password) = (quoted(&host(source)), quoted(&source.user), quoted(source.password.reveal()));
+    let lines = format!("[client]\nprotocol = tcp\nhost = {host}\nport = {}\nuser = {user}\npassword = {password}\n{tls}\n", source.port);
+    Ok(SourceFile { login: LoginFile::with(node, lines).await?, _ca: ca })
+}
+
+/// Dumps are loaded with no more rights than the cluster's clients have.
+pub(super) async fn cluster_user(node: &Node) -> Result<LoginFile> {
+    let user = &node.plan.accounts.user;
+    LoginFile::of(node, &user.user, &user.password, user.database.as_deref()).await
+}

@@ -1,0 +1,73 @@
+//! Migration of one database from a MariaDB or MySQL server that runs elsewhere, or from a dump. It keeps its name.
+//!
+//! It is copied as of one moment: see [`copy`]. Later changes come from the source's binary log: see [`live`].
+
+mod changes;
+mod check;
+mod compare;
+mod copy;
+mod driver;
+mod dump;
+mod follow;
+mod import;
+mod listing;
+mod live;
+mod login;
+mod pipe;
+mod place;
+mod server;
+mod snapshot;
+mod unfollowed;
+mod unlogged;
+mod verify;
+
+use crate::{
+    MariaDb,
+    connect::{Session, admin, literal},
+    dialect::{Vendor, dialect},
+    events, mysql,
+    parameters::chosen,
+};
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    migration::{Migration, Source},
+};
+
+/// The cluster is empty, and takes statements of any size until [`release`].
+async fn prepare(node: &Node) -> Result<()> {
+    MariaDb.empty(node).await?;
+    allow_large_statements(&mut admin(node).await?).await
+}
+
+async fn allow_large_statements(admin: &mut Session) -> Result<()> {
+    admin.run("allowing large statements", "SET GLOBAL max_allowed_packet = 1073741824").await
+}
+
+const USERS: &str = "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
+
+/// [`Survey::before`] of a source that was read-only already.
+const WAS_READ_ONLY: &str = "read-only";
+
+async fn is_read_only(node: &Node, source: &Source, from: &mut Session) -> Result<bool> {
+    let of_database = "SELECT OPTIONS LIKE '%READ ONLY=1%' FROM information_schema.SCHEMATA_EXTENSIONS WHERE SCHEMA_NAME =";
+    let question = if dialect(node).has_read_only_databases {
+        format!("{of_database} {}", literal(&source.database))
+    } else {
+        "SELECT @@read_only".into()
+    };
+    Ok(!["0", "OFF", ""].contains(&from.one("reading its state", &question).await?.as_str()))
+}
+
+/// The copy is complete, so its scheduled events may change it.
+async fn release(node: &Node) -> Result<()> {
+    let mut session = admin(node).await?;
+    let usual = chosen((dialect(node).parameters)(), &node.plan.settings).into_iter().find(|(name, _)| *name == "max_allowed_packet");
+    let usual = usual.map_or("DEFAULT".into(), |(_, bytes)| bytes);
+    session.run("changing its settings", &format!("SET GLOBAL max_allowed_packet = {usual}")).await?;
+    if dialect(node).vendor == Vendor::MySql {
+        events::wake_all(&mut session, mysql::failover::ASLEEP).await
+    } else {
+        events::wake(&mut session).await
+    }
+}

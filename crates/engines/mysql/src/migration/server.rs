@@ -1,0 +1,64 @@
+//! What belongs to the source's server and not to its database. It is not copied, but applications may depend on it.
+
+use crate::{
+    config::pair,
+    connect::{Session, literal},
+};
+use mainstay_drivers::{Result, migration::Source};
+use mainstay_engine_support::migrating::said;
+use std::collections::BTreeMap;
+
+const DOING: &str = "comparing the servers";
+
+/// Settings that change what a statement stores or returns.
+const SETTINGS: &str = "'sql_mode', 'old_mode', 'time_zone', 'system_time_zone', 'collation_server', 'lower_case_table_names',
+ 'transaction_isolation', 'tx_isolation', 'autocommit', 'explicit_defaults_for_timestamp', 'auto_increment_increment',
+ 'auto_increment_offset', 'div_precision_increment', 'group_concat_max_len', 'default_week_format', 'lc_time_names',
+ 'block_encryption_mode', 'foreign_key_checks', 'max_sp_recursion_depth', 'default_storage_engine', 'ft_min_word_len',
+ 'innodb_ft_min_token_size', 'innodb_ft_enable_stopword', 'innodb_ft_server_stopword_table', 'ngram_token_size'";
+
+/// A sentence for each that differs.
+pub(super) async fn settings(there: &mut Session, here: &mut Session) -> Result<Vec<String>> {
+    let (theirs, ours) = (values(there).await?, values(here).await?);
+    let sentence = |(name, theirs): (&String, &String)| {
+        let ours = ours.get(name).filter(|ours| *ours != theirs)?;
+        Some(format!("the setting {name} is '{}' at the source and '{ours}' in the cluster", said(theirs)))
+    };
+    Ok(theirs.iter().filter_map(sentence).collect())
+}
+
+async fn values(session: &mut Session) -> Result<BTreeMap<String, String>> {
+    let rows = session.rows(DOING, &format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({SETTINGS})")).await?;
+    let mut values: BTreeMap<String, String> = rows.into_iter().filter_map(pair).collect();
+    let system = values.remove("system_time_zone").unwrap_or_default();
+    if let Some(zone) = values.get_mut("time_zone") {
+        let name = if zone == "SYSTEM" { system } else { zone.clone() };
+        *zone = if name == "+00:00" { "UTC".into() } else { name };
+    }
+    // The name in older versions of MariaDB.
+    if let Some(level) = values.remove("tx_isolation") {
+        values.insert("transaction_isolation".into(), level);
+    }
+    Ok(values)
+}
+
+/// A sentence about other accounts that have privileges on the database.
+pub(super) async fn accounts(there: &mut Session, source: &Source) -> Result<Option<String>> {
+    let database = literal(&source.database);
+    let all = format!(
+        "SELECT CONCAT(User, '@', Host) FROM (
+           SELECT User, Host FROM mysql.user WHERE 'Y' IN (Select_priv, Insert_priv, Update_priv, Delete_priv, Execute_priv)
+           UNION SELECT User, Host FROM mysql.db WHERE {database} LIKE Db
+           UNION SELECT User, Host FROM mysql.tables_priv WHERE Db = {database}
+           UNION SELECT User, Host FROM mysql.procs_priv WHERE Db = {database}) granted
+          WHERE User NOT IN ('root', 'mysql', 'mysql.infoschema', {}) ORDER BY 1",
+        literal(&source.user)
+    );
+    let names: Vec<String> = match there.rows(DOING, &all).await {
+        Ok(rows) => rows.into_iter().flatten().flatten().collect(),
+        Err(e) if e.is_transient() => return Err(e),
+        Err(_) => return Ok(Some("accounts and their grants were not copied; the source's user is not allowed to list them".into())),
+    };
+    let sentence = || format!("these accounts and their grants were not copied, so use the cluster's user: {}", said(&names.join(", ")));
+    Ok((!names.is_empty()).then(sentence))
+}

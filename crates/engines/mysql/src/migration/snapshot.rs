@@ -1,0 +1,87 @@
+//! A session at the source that sees one moment, while applications keep writing.
+
+use super::{
+    login,
+    place::{Place, end_of_log},
+};
+use crate::{connect::Session, dialect::dialect, extract::prepare_reading};
+use mainstay_drivers::{Result, engine::Node, migration::Source};
+use mainstay_engine_support::migrating::said;
+use mainstay_model::{Error, ErrorCode};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const DOING: &str = "taking a snapshot";
+const BEGIN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
+/// How long running statements of the source are waited for.
+const QUIET_WITHIN: Duration = Duration::from_secs(30);
+const LOCK_TRIES: u32 = 10;
+
+/// Reads values as they are, and for as long as that takes.
+pub(super) async fn reader(node: &Node, source: &Source) -> Result<Session> {
+    let mut from = login::session(node, source).await?;
+    prepare_reading(&mut from).await?;
+    Ok(from)
+}
+
+/// From here on the session sees one moment. Returns where the binary log was then, if the source tells that `with_place`.
+pub(super) async fn begin(node: &Node, from: &mut Session, with_place: bool) -> Result<Option<Place>> {
+    from.run(DOING, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
+    let place = if with_place && !dialect(node).has_snapshot_position {
+        begin_under_lock(from).await?
+    } else {
+        from.run(DOING, BEGIN).await?;
+        let said = from.rows(DOING, "SHOW STATUS WHERE Variable_name IN ('Binlog_snapshot_file', 'Binlog_snapshot_position')").await?;
+        Place::read(&said.into_iter().filter_map(|row| row.into_iter().nth(1)).collect::<Vec<_>>())
+    };
+    from.run(DOING, "SAVEPOINT unlocked").await?;
+    Ok(place)
+}
+
+/// Releases the tables that were read. Else an `ALTER TABLE` would wait for the end of the snapshot, and all writes behind it.
+pub(super) async fn release_tables(from: &mut Session) -> Result<()> {
+    from.run(DOING, "ROLLBACK TO SAVEPOINT unlocked").await
+}
+
+/// MySQL tells the place only while nobody can write, which is for three statements. Writers also wait while the lock is waited
+/// for, so that is kept short.
+async fn begin_under_lock(from: &mut Session) -> Result<Option<Place>> {
+    from.run(DOING, "SET SESSION lock_wait_timeout = 1").await?;
+    for tries in 1.. {
+        wait_for_statements(from).await?;
+        match from.run(DOING, "FLUSH TABLES WITH READ LOCK").await {
+            Err(e) if e.code == ErrorCode::SourceLocked && tries < LOCK_TRIES => sleep(Duration::from_secs(1)).await,
+            locked => {
+                locked?;
+                break;
+            }
+        }
+    }
+    from.run(DOING, BEGIN).await?;
+    let place = end_of_log(from).await?;
+    from.run_all(DOING, &["UNLOCK TABLES", "SET SESSION lock_wait_timeout = 7"].map(String::from)).await?;
+    Ok(place)
+}
+
+/// Until each table that is in use now was seen unused. A table that a statement has open during `FLUSH TABLES` is closed to
+/// everybody until that statement ends, also if the lock is given up. A table that is never unused has many short statements,
+/// unless a long one is to be seen.
+async fn wait_for_statements(from: &mut Session) -> Result<()> {
+    const LONG: &str = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE COMMAND IN ('Query', 'Execute') AND TIME > 10";
+    let (mut busy, deadline) = (in_use(from).await?, Instant::now() + QUIET_WITHIN);
+    while !busy.is_empty() && Instant::now() < deadline {
+        sleep(Duration::from_millis(20)).await;
+        let now = in_use(from).await?;
+        busy.retain(|table| now.contains(table));
+    }
+    if busy.is_empty() || from.one(DOING, LONG).await? == "0" {
+        return Ok(());
+    }
+    let sentence = format!("a long statement at the source uses {}; let it end, and try again", said(&busy.join(", ")));
+    Err(Error::unavailable(ErrorCode::SourceLocked, sentence))
+}
+
+async fn in_use(from: &mut Session) -> Result<Vec<String>> {
+    let tables = from.rows(DOING, "SHOW OPEN TABLES WHERE In_use > 0").await?;
+    Ok(tables.into_iter().map(|row| row.into_iter().take(2).flatten().collect::<Vec<_>>().join(".")).collect())
+}

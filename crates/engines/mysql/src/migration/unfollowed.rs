@@ -1,0 +1,71 @@
+//! The tool that reads a binary log passes on a statement only if its session had selected the database. Any other that names
+//! one of its tables, such as `TRUNCATE shop.orders`, would be missed, so it ends the migration. So does a new view,
+//! trigger, routine or event: it names its definer, which the account that applies changes may not do.
+
+use super::{changes::is_of_the_server, listing::Event};
+use crate::connect::ident;
+use mainstay_drivers::Result;
+use mainstay_engine_support::migrating::said;
+use mainstay_model::{Error, ErrorCode};
+
+/// First words of statements that change tables. Changes of rows are in the log as rows.
+const CHANGING: [&str; 5] = ["ALTER", "CREATE", "DROP", "RENAME", "TRUNCATE"];
+
+/// An error if this is such a statement.
+pub(super) fn refuse(event: &Event, database: &str) -> Result<()> {
+    let why = match event.kind.starts_with("Query") {
+        true if is_missed(event.text, database) => "its session had not selected the database",
+        true if has_definer(event.text, database) => "it defines a view, trigger, routine or event",
+        _ => return Ok(()),
+    };
+    let sentence = format!("the source ran a statement that cannot be followed, as {why}: {}", said(event.text));
+    Err(Error::failed(ErrorCode::StatementMissed, sentence).with_hint("start again, and change no definitions until the cutover"))
+}
+
+/// The server writes these statements anew for its log, with the definer among the first words.
+fn has_definer(text: &str, database: &str) -> bool {
+    let statement = text.strip_prefix(&format!("use {}; ", ident(database))).unwrap_or_default();
+    let is_before = |word: &&str| ["CREATE", "ALTER", "OR", "REPLACE"].contains(word) || word.starts_with("ALGORITHM=");
+    statement.split_whitespace().find(|word| !is_before(word)).is_some_and(|word| word.starts_with("DEFINER="))
+}
+
+/// `text` is the statement, after `use NAME; ` if its session had selected a database.
+fn is_missed(text: &str, database: &str) -> bool {
+    if text.starts_with(&format!("use {}; ", ident(database))) {
+        return false;
+    }
+    let statement = text.strip_prefix("use `").and_then(|rest| rest.split_once("`; ")).map_or(text, |(_, statement)| statement);
+    let is_of_a_name = |c: char| c.is_alphanumeric() || c == '_' || c == '$';
+    let (plain, name) = (statement.to_lowercase().replace(['`', '"'], ""), database.to_lowercase().replace(['`', '"'], ""));
+    let qualifies = |at: usize| !plain[..at].ends_with(is_of_a_name) && plain[at + name.len()..].trim_start().starts_with('.');
+    // Clients put comments before statements.
+    let changes = statement.split(|c| !is_of_a_name(c)).any(|word| CHANGING.iter().any(|known| known.eq_ignore_ascii_case(word)));
+    // An account's host may begin like the database, and its statement may have a password.
+    changes && !is_of_the_server(&statement.to_uppercase()) && plain.match_indices(&name).any(|(at, _)| qualifies(at))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_changes_of_the_database_from_outside_are_missed() {
+        for missed in
+            ["TRUNCATE shop.orders", "use `mysql`; /* by a tool */ alter table `shop` . `t` add n int", "DROP TABLE a.b,`shop`.`t`"]
+        {
+            assert!(is_missed(missed, "shop"), "{missed}");
+        }
+        for other in [
+            "use `shop`; TRUNCATE shop.orders",
+            "TRUNCATE workshop.orders",
+            "use `other`; CREATE TABLE shop (n int)",
+            "GRANT CREATE, DROP ON shop.* TO ada",
+            "create user ada@'shop.example.com' identified by 'secret'",
+            "ANALYZE TABLE shop.orders",
+            "ALTER DATABASE `shop` READ ONLY = 1",
+            "COMMIT",
+        ] {
+            assert!(!is_missed(other, "shop"), "{other}");
+        }
+    }
+}

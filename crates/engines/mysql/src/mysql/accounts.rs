@@ -1,0 +1,61 @@
+//! The same accounts as MariaDB's, with passwords as MySQL keeps them.
+
+use super::password::hashed;
+use crate::{
+    accounts::ensure_database,
+    connect::{Session, ident, literal},
+    names::{ADMIN, REPLICATION},
+};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_model::Secret;
+
+/// `BACKUP_ADMIN` clones, `REFERENCES` sees the names of all tables and `PROCESS` their sizes.
+const REPLICATION_RIGHTS: &str = "REPLICATION SLAVE, PROCESS, REFERENCES, BACKUP_ADMIN";
+
+pub(crate) async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
+    session.run_all("setting up its accounts", &others(node)).await?;
+    ensure_database(node, session).await?;
+    // Last: a failure before this leaves Mainstay's own login as it was.
+    session.run_all("setting up its accounts", &administrator(node)).await
+}
+
+/// Locked until it has its password.
+fn account(node: &Node, name: &str, host: &str, password: &Secret) -> [String; 2] {
+    let who = format!("{}@{}", literal(name), literal(host));
+    let of = format!("{}/{name}", node.plan.cluster);
+    let open = "REQUIRE NONE WITH MAX_USER_CONNECTIONS 0 PASSWORD EXPIRE NEVER ACCOUNT UNLOCK";
+    [
+        format!("CREATE USER IF NOT EXISTS {who} ACCOUNT LOCK"),
+        format!("ALTER USER {who} IDENTIFIED WITH caching_sha2_password AS {} {open}", hashed(password, &of)),
+    ]
+}
+
+/// What makes the administrator able to log in, whatever was before.
+pub(super) fn administrator(node: &Node) -> Vec<String> {
+    let mut statements = account(node, ADMIN, "localhost", &node.plan.accounts.admin).to_vec();
+    statements.push(format!("GRANT ALL PRIVILEGES ON *.* TO {}@localhost WITH GRANT OPTION", literal(ADMIN)));
+    statements
+}
+
+fn others(node: &Node) -> Vec<String> {
+    let accounts = &node.plan.accounts;
+    let (user, replication) = (literal(&accounts.user.user), literal(REPLICATION));
+    let mut statements = account(node, REPLICATION, "%", &accounts.replication).to_vec();
+    statements.push(format!("GRANT {REPLICATION_RIGHTS} ON *.* TO {replication}@'%'"));
+    statements.extend(account(node, &accounts.user.user, "%", &accounts.user.password));
+    // First what keeps it out, as in MariaDB.
+    statements.push(format!("GRANT REFERENCES ON mysql.* TO {user}@'%'"));
+    statements.push(format!("GRANT SELECT, EXECUTE, SHOW VIEW ON sys.* TO {user}@'%'"));
+    statements.push(format!("GRANT SELECT ON performance_schema.* TO {user}@'%'"));
+    statements.push(format!("GRANT ALL PRIVILEGES ON `%`.* TO {user}@'%'"));
+    statements
+}
+
+/// For the first start of a new directory, before anybody can log in: nobody can without a password.
+pub(super) fn first_statements(node: &Node) -> Vec<String> {
+    let mut statements = administrator(node);
+    statements.extend(others(node));
+    statements.extend(node.plan.accounts.user.database.iter().map(|name| format!("CREATE DATABASE IF NOT EXISTS {}", ident(name))));
+    statements.push("DROP USER IF EXISTS root@localhost".into());
+    statements
+}

@@ -1,0 +1,96 @@
+//! Applies binary logs to restored data, and has the part of them that leads from a clone to the point of a group backup.
+
+use crate::{
+    binlog::replay::has_memory_tables,
+    connect::{LONG, Session, admin},
+    login_file::LoginFile,
+    tools::{succeeded, tool},
+};
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    files,
+    runtime::{Exec, ExecOutput, Streams},
+};
+use mainstay_engine_support::arg as text;
+use mainstay_model::{Error, ErrorCode};
+use std::{
+    fs::File,
+    io,
+    os::fd::OwnedFd,
+    path::{Path, PathBuf},
+};
+
+/// Its place in a backup. No database is called like this: a `-` is written otherwise in names of files.
+pub(super) const DIRECTORY: &str = "binary-log";
+
+const DOING: &str = "reading the place of its binary log";
+
+/// The file that is written now, and how long it is.
+async fn end(session: &mut Session) -> Result<(String, u64)> {
+    let status = session.named(DOING, "SHOW BINARY LOG STATUS").await?.unwrap_or_default();
+    let place = || Some((status.get("File")?.clone(), status.get("Position")?.parse().ok()?));
+    place().ok_or_else(|| Error::failed(ErrorCode::NoPosition, "the server does not report the place of its binary log"))
+}
+
+pub(super) async fn current(session: &mut Session) -> Result<String> {
+    Ok(end(session).await?.0)
+}
+
+/// All files from `first` on. Of the last one only a part counts: what is there now.
+pub(super) async fn since(session: &mut Session, first: &str) -> Result<Vec<(String, Option<u64>)>> {
+    let (last, size) = end(session).await?;
+    let names = session.rows(DOING, "SHOW BINARY LOGS").await?.into_iter().filter_map(|row| row.into_iter().next()?);
+    let mut files: Vec<_> = names.skip_while(|name| name != first).map(|name| (name, None)).collect();
+    let end = files.iter().position(|(name, _)| *name == last);
+    let Some(end) = end else {
+        return Err(Error::failed(ErrorCode::LogRemoved, format!("the binary log {first} was removed before the backup could read it")));
+    };
+    files.truncate(end + 1);
+    files[end].1 = Some(size);
+    Ok(files)
+}
+
+/// Applies the log of a backup to the running, isolated instance, if there is one.
+pub(super) async fn replay(node: &Node) -> Result<()> {
+    apply(node, &files(&node.paths.data.join(DIRECTORY))?, None).await
+}
+
+/// Applies logs to the running, isolated instance, the last one up to a place. It passes over what it has already.
+pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> Result<()> {
+    if logs.is_empty() {
+        return Ok(());
+    }
+    let login = LoginFile::write(node).await?;
+    let mut read = vec!["--no-defaults".to_string()];
+    if has_memory_tables(&mut admin(node).await?.patient()).await? {
+        read.push("--idempotent".into());
+    }
+    read.extend(stop.map(|place| format!("--stop-position={place}")));
+    read.extend(logs.iter().map(|log| text(log)));
+    // The largest rows make the largest statements.
+    let write = vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
+    let (from, to) = io::pipe()?;
+    let (from, to) = (File::from(OwnedFd::from(from)), File::from(OwnedFd::from(to)));
+    let reading = run(node, "mysqlbinlog", read, Streams { input: None, output: Some(to) });
+    let writing = run(node, "mysql", write, Streams { input: Some(from), output: None });
+    let (read, written) = tokio::join!(reading, writing);
+    // Where the second gives up, the first can write no more: what it says then says little.
+    succeeded("mysql", node, written?)?;
+    succeeded("mysqlbinlog", node, read?).map(drop)
+}
+
+/// Both wait for the server, which may take long for one statement.
+async fn run(node: &Node, name: &str, args: Vec<String>, files: Streams) -> Result<ExecOutput> {
+    node.runtime.exec_on(Exec { timeout: LONG, ..tool(node, name, args)? }, files).await
+}
+
+fn files(dir: &Path) -> Result<Vec<PathBuf>> {
+    let entries = match files::read_dir(dir) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(vec![]),
+        entries => entries?,
+    };
+    let mut files = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    files.sort();
+    Ok(files)
+}

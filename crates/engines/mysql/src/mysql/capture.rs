@@ -1,0 +1,317 @@
+//! A backup: the files of a clone, each of which is removed as soon as somebody has opened it, and their list.
+//!
+//! A clone is of one moment, which the server chooses. A capture whose point is decided together with others' has the binary
+//! log from before the clone up to that point as well, which is a matter of milliseconds, however large the data is. A
+//! restore replays it; what the clone has already is passed over.
+
+use super::{
+    binary_log::{self, DIRECTORY},
+    clone::{Of, clone_to, remove_left_behind, scratch},
+    group::position,
+    status::status,
+    sums::{LIST, Summed, Sums},
+};
+use crate::{
+    connect::{Session, admin},
+    counts::{self, Counts},
+};
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    files,
+    gate::Gate,
+    progress::Progress,
+    storage::{Entry, EntryKind, Keep, Keeper, Source},
+};
+use mainstay_model::{Error, ErrorCode, Time, backup::Facts, node::NodeRole};
+use std::{
+    fs::Metadata,
+    io::{self, Cursor, Read},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    vec::IntoIter,
+};
+use tokio::runtime::Handle;
+
+/// Where the files of the clone are in a backup, and what comes after them.
+const DATA: &str = "data";
+const LATE: &str = "late";
+
+/// Where a captured path belongs in a data directory.
+pub(super) fn restored(captured: &Path) -> Option<&Path> {
+    let inside = captured.strip_prefix(DATA).or_else(|_| captured.strip_prefix(LATE)).ok()?;
+    (inside != Path::new("")).then_some(inside)
+}
+
+pub(super) async fn capture(node: &Node, gate: Option<Arc<dyn Gate>>, progress: &Progress) -> Result<Box<dyn Source>> {
+    remove_left_behind(node).await?;
+    let mut session = admin(node).await?;
+    let is_replica = node.plan.peers.is_none() && status(&mut session).await?.is_some();
+    let role = if is_replica { NodeRole::Replica } else { NodeRole::Primary };
+    // All that was there now will be in the clone.
+    let (as_of, start) = (now(), position(node, &mut session).await?);
+    let log = if gate.is_some() { Some(binary_log::current(&mut session).await?) } else { None };
+    let before = counts::tables(&mut session).await?;
+    let scratch = Scratch(scratch(&node.paths.root));
+    progress.say("copying the data on its host");
+    clone_to(node, &Of::Itself, &scratch.0, progress).await?;
+    let stopped_at = Some(now());
+    let items = files_below(&scratch.0)?;
+    let facts = Facts {
+        engine: node.plan.engine.clone(),
+        engine_version: node.installed.version.clone(),
+        node: node.plan.name.clone(),
+        role: Some(role),
+        history: start.history.clone(),
+        stop: Some(start.clone()),
+        start: Some(start),
+        as_of: Some(as_of),
+        stopped_at,
+        ..Facts::default()
+    };
+    let bytes: u64 = items.iter().map(|item| item.size).sum();
+    progress.say("storing the copy");
+    progress.total(bytes);
+    Ok(Box::new(Capture {
+        handle: Handle::current(),
+        node: node.clone(),
+        gate,
+        progress: progress.clone(),
+        session,
+        facts,
+        before,
+        log,
+        bytes,
+        items: items.into_iter(),
+        phase: Phase::Data,
+        sums: Arc::default(),
+        keeper: None,
+        _scratch: scratch,
+    }))
+}
+
+/// Removed wherever it is dropped, with what is still in it.
+struct Scratch(PathBuf);
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Err(e) = files::remove_dir_all(&self.0)
+            && e.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!("the next backup removes {}, as that was not possible now: {e}", self.0.display());
+        }
+    }
+}
+
+fn now() -> Time {
+    jiff::Timestamp::now().into()
+}
+
+/// A file or a directory on this host, and what it is called in the backup.
+pub(super) struct Item {
+    pub from: PathBuf,
+    pub path: PathBuf,
+    pub metadata: Metadata,
+    /// What is captured of it.
+    pub size: u64,
+    /// Whether it goes when it was opened.
+    pub is_scratch: bool,
+}
+
+impl Item {
+    pub fn of(from: PathBuf, path: PathBuf) -> Result<Item> {
+        let metadata = files::metadata(&from).map_err(|e| Error::from(e).context(from.display()))?;
+        let size = if metadata.is_file() { metadata.len() } else { 0 };
+        Ok(Item { from, path, metadata, size, is_scratch: false })
+    }
+}
+
+/// Directories before what they hold.
+fn files_below(root: &Path) -> Result<Vec<Item>> {
+    let mut items = vec![Item::of(root.to_owned(), DATA.into())?];
+    let mut next = 0;
+    while next < items.len() {
+        if items[next].metadata.is_dir() {
+            let (from, path) = (items[next].from.clone(), items[next].path.clone());
+            for entry in files::read_dir(&from)? {
+                let name = entry?.file_name();
+                items.push(Item { is_scratch: true, ..Item::of(from.join(&name), path.join(&name))? });
+            }
+        }
+        next += 1;
+    }
+    items.sort_by(|a, b| a.path.cmp(&b.path));
+    Ok(items)
+}
+
+/// What is handed out: the clone, then the log, then the list of both.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Data,
+    Late,
+    End,
+}
+
+struct Capture {
+    handle: Handle,
+    node: Node,
+    gate: Option<Arc<dyn Gate>>,
+    progress: Progress,
+    session: Session,
+    facts: Facts,
+    before: Counts,
+    /// The binary log that was written when the clone began.
+    log: Option<String>,
+    bytes: u64,
+    items: IntoIter<Item>,
+    phase: Phase,
+    sums: Arc<Sums>,
+    keeper: Option<Arc<dyn Keeper>>,
+    _scratch: Scratch,
+}
+
+impl Source for Capture {
+    fn next(&mut self) -> Option<Result<Entry>> {
+        self.advance().transpose()
+    }
+
+    fn finish(&mut self) -> Result<Facts> {
+        if self.phase != Phase::End || !self.sums.is_complete()? {
+            return Err(Error::internal("a backup was finished before its files were read"));
+        }
+        let mut facts = self.facts.clone();
+        let session = &mut self.session;
+        let counted = async { Ok::<_, Error>((counts::tables(session).await?, counts::rows(session).await?)) };
+        let (after, rows) = self.handle.block_on(counted)?;
+        facts.estimates.extend(rows);
+        facts.estimates.extend(after.clone());
+        if after == self.before {
+            facts.exact = after;
+        }
+        Ok(facts)
+    }
+
+    fn expected_bytes(&self) -> Option<u64> {
+        Some(self.bytes)
+    }
+
+    fn offer(&mut self, keeper: Arc<dyn Keeper>) {
+        self.keeper = Some(keeper);
+    }
+}
+
+impl Capture {
+    fn advance(&mut self) -> Result<Option<Entry>> {
+        loop {
+            self.refuse_cancelled()?;
+            if let Some(item) = self.items.next() {
+                return self.entry(item).map(Some);
+            }
+            if self.phase == Phase::End {
+                return Ok(None);
+            }
+            while !self.sums.is_complete()? {
+                self.refuse_cancelled()?;
+            }
+            if self.phase == Phase::Late {
+                self.phase = Phase::End;
+                return Ok(Some(self.list()));
+            }
+            self.phase = Phase::Late;
+            self.items = self.conclude()?.into_iter();
+        }
+    }
+
+    fn refuse_cancelled(&self) -> Result<()> {
+        if self.progress.is_cancelled() {
+            return Err(Error::failed(ErrorCode::Cancelled, format!("the backup of {} was cancelled", self.node.plan.name)));
+        }
+        Ok(())
+    }
+
+    fn entry(&self, item: Item) -> Result<Entry> {
+        let Item { from, path, metadata, size, is_scratch } = item;
+        let (mode, mtime) = (metadata.mode() & 0o7777, modified(&metadata));
+        if metadata.is_dir() {
+            return Ok(Entry { path, mode, mtime, kind: EntryKind::Dir });
+        }
+        if !metadata.is_file() {
+            return Err(Error::failed(ErrorCode::OddFile, format!("{} is neither a file nor a directory", from.display())));
+        }
+        // As it is called after a restore.
+        let ticket = self.sums.file(restored(&path).unwrap_or(&path));
+        let (keeper, entry) = (self.keeper.clone(), path.clone());
+        let open = move || -> io::Result<Box<dyn Read + Send>> {
+            let file = files::open(&from)?;
+            if is_scratch {
+                files::remove_file(&from)?;
+            }
+            let file = match keeper {
+                Some(keeper) => keeper.keep(&entry, file, size),
+                None => file,
+            };
+            Ok(Box::new(Summed::new(file, size, ticket)))
+        };
+        let kind = EntryKind::File { size: Some(size), may_vanish: false, open: Box::new(open), keep: Keep::Nothing };
+        Ok(Entry { path, mode, mtime, kind })
+    }
+
+    /// The clone was read. Where others wait, the point is decided now, and the log has what leads to it.
+    fn conclude(&mut self) -> Result<Vec<Item>> {
+        let mut items = vec![Item::of(self.node.paths.root.clone(), LATE.into())?];
+        let (Some(gate), Some(first)) = (&self.gate, &self.log) else { return Ok(items) };
+        gate.pass()?;
+        let as_of = now();
+        let (node, session) = (&self.node, &mut self.session);
+        let point = async { Ok::<_, Error>((binary_log::since(session, first).await?, position(node, session).await?)) };
+        let (logs, stop) = self.handle.block_on(point)?;
+        gate.passed();
+        (self.facts.as_of, self.facts.stopped_at) = (Some(as_of), Some(now()));
+        (self.facts.history, self.facts.stop) = (stop.history.clone(), Some(stop));
+        let place = Path::new(LATE).join(DIRECTORY);
+        items.push(Item::of(self.node.paths.root.clone(), place.clone())?);
+        for (name, size) in logs {
+            let item = Item::of(self.node.paths.data.join(&name), place.join(&name))?;
+            let size = size.unwrap_or(item.size);
+            items.push(Item { size, ..item });
+        }
+        Ok(items)
+    }
+
+    fn list(&self) -> Entry {
+        let list = self.sums.list().into_bytes();
+        let size = Some(list.len() as u64);
+        let open = Box::new(move || Ok(Box::new(Cursor::new(list)) as Box<dyn Read + Send>));
+        let kind = EntryKind::File { size, may_vanish: false, open, keep: Keep::Nothing };
+        Entry { path: Path::new(LATE).join(LIST), mode: 0o600, mtime: now(), kind }
+    }
+}
+
+fn modified(metadata: &Metadata) -> Time {
+    Time::from_micros(metadata.mtime().saturating_mul(1_000_000).saturating_add(metadata.mtime_nsec() / 1000))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_come_after_their_directories() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("shop")).unwrap();
+        for name in ["shop/a.ibd", "shop-2", "ibdata1"] {
+            std::fs::write(dir.path().join(name), name).unwrap();
+        }
+        let items = files_below(dir.path()).unwrap();
+        let found: Vec<_> = items.iter().map(|i| (i.path.to_str().unwrap(), i.size, i.is_scratch)).collect();
+        let expected = [
+            ("data", 0, false),
+            ("data/ibdata1", 7, true),
+            ("data/shop", 0, true),
+            ("data/shop/a.ibd", 10, true),
+            ("data/shop-2", 6, true),
+        ];
+        assert_eq!(found, expected);
+    }
+}

@@ -1,0 +1,185 @@
+//! A copy of a server's data, which the server itself writes into a new directory on its host while clients work.
+//!
+//! A server makes one clone at a time, and goes on with it when nobody waits for it any more, so it is told to end. A clone
+//! has InnoDB's tables only, and the others are there without rows: whoever has any gets no clone.
+
+use crate::connect::{Session, admin, ident, literal, peer, reading, server_error};
+use mainstay_drivers::{
+    Result,
+    engine::{Node, Upstream},
+    files,
+    progress::Progress,
+};
+use mainstay_engine_support::{remove_dir, watch};
+use mainstay_model::{Error, ErrorCode, Kind};
+use std::{
+    path::{Path, PathBuf},
+    sync::LazyLock,
+    time::Duration,
+};
+use tokio::{runtime::Handle, time::sleep};
+
+const BUSY: [u16; 2] = [3633, 3634];
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// What the logs in a clone need beside its tables.
+const LOGS: u64 = 128 << 20;
+
+const SIZE: &str = "SELECT CAST(SUM(FILE_SIZE) AS UNSIGNED) FROM information_schema.INNODB_TABLESPACES";
+
+/// Tables of MEMORY are empty after a restart, too.
+const OTHERS: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES
+ WHERE TABLE_TYPE = 'BASE TABLE' AND ENGINE NOT IN ('InnoDB', 'MEMORY', 'BLACKHOLE', 'FEDERATED')
+   AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
+ ORDER BY TABLE_SCHEMA, TABLE_NAME";
+/// How many tables an error names.
+const NAMED: usize = 10;
+
+const SCRATCH: &str = "backup.";
+/// What directories of this process begin with: others were left behind by one that is gone.
+static OWN: LazyLock<String> = LazyLock::new(|| format!("{SCRATCH}{:08x}.", rand::random::<u32>()));
+
+/// A new place in the directory of a node, for a clone that is removed again.
+pub(super) fn scratch(root: &Path) -> PathBuf {
+    root.join(format!("{}{:08x}", *OWN, rand::random::<u32>()))
+}
+
+pub(super) async fn remove_left_behind(node: &Node) -> Result<()> {
+    for entry in files::read_dir(&node.paths.root)?.flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with(SCRATCH) && !name.starts_with(OWN.as_str()) {
+            remove_dir(&entry.path()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Whose data is copied: that of the node, or of another one on this host.
+#[derive(Clone)]
+pub(super) enum Of {
+    Itself,
+    Upstream(Upstream),
+}
+
+impl Of {
+    async fn session(&self, node: &Node) -> Result<Session> {
+        match self {
+            Of::Itself => admin(node).await,
+            Of::Upstream(upstream) => peer(node, upstream).await,
+        }
+    }
+
+    fn name<'a>(&'a self, node: &'a Node) -> &'a str {
+        match self {
+            Of::Itself => &node.plan.name,
+            Of::Upstream(upstream) => &upstream.name,
+        }
+    }
+}
+
+/// Whatever was at `to` is replaced. Its parent must belong to the OS user of the servers.
+pub(super) async fn clone_to(node: &Node, of: &Of, to: &Path, progress: &Progress) -> Result<()> {
+    let mut session = of.session(node).await?.patient();
+    refuse_others(&mut session).await?;
+    let size = session.one("reading the size of its data", SIZE).await?.parse().unwrap_or(0);
+    refuse_without_room(node, of.name(node), size).await?;
+    progress.total(size);
+    tokio::select! {
+        copied = run(node, of, &mut session, to) => copied?,
+        () = watch(to, progress) => {
+            return Err(Error::failed(ErrorCode::Cancelled, format!("copying the data of {} was cancelled", of.name(node))));
+        }
+    }
+    // One may have been made meanwhile.
+    refuse_others(&mut session).await
+}
+
+async fn run(node: &Node, of: &Of, session: &mut Session, to: &Path) -> Result<()> {
+    const DOING: &str = "copying its data";
+    let id = session.one(DOING, "SELECT CONNECTION_ID()").await?;
+    let mut running = Running { node: node.clone(), of: of.clone(), id, handle: Handle::current(), has_ended: false };
+    let statement = format!("CLONE LOCAL DATA DIRECTORY = {}", literal(&to.to_string_lossy()));
+    loop {
+        remove_dir(to).await?;
+        match session.try_rows(&statement).await {
+            Err(e) if server_error(&e).is_some_and(|(code, _)| BUSY.contains(&code)) => sleep(LOOK_EVERY).await,
+            done => {
+                running.has_ended = true;
+                return done.map(drop).map_err(|e| reading(of.name(node), DOING, &e));
+            }
+        }
+    }
+}
+
+/// A clone that nobody waits for any more is ended.
+struct Running {
+    node: Node,
+    of: Of,
+    id: String,
+    handle: Handle,
+    has_ended: bool,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if self.has_ended {
+            return;
+        }
+        let (node, of, kill) = (self.node.clone(), self.of.clone(), format!("KILL {}", self.id));
+        self.handle.spawn(async move {
+            // Where the server is gone, so is the clone.
+            if let Ok(mut session) = of.session(&node).await {
+                let _ = session.run("ending a copy of its data", &kill).await;
+            }
+        });
+    }
+}
+
+/// Names the tables that a clone would lack, and what converts them.
+async fn refuse_others(session: &mut Session) -> Result<()> {
+    let found = session.rows("looking for tables that are not InnoDB's", OTHERS).await?;
+    let tables: Vec<[String; 3]> =
+        found.into_iter().filter_map(|row| row.into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().try_into().ok()).collect();
+    if tables.is_empty() { Ok(()) } else { Err(not_copied(&tables)) }
+}
+
+/// Database, name and engine of each.
+fn not_copied(tables: &[[String; 3]]) -> Error {
+    let names: Vec<_> = tables.iter().take(NAMED).map(|[database, name, engine]| format!("{database}.{name} ({engine})")).collect();
+    let convert =
+        tables.iter().take(NAMED).map(|[database, name, _]| format!("ALTER TABLE {}.{} ENGINE = InnoDB;", ident(database), ident(name)));
+    let more = if tables.len() > NAMED { format!(" and {} more", tables.len() - NAMED) } else { String::new() };
+    let sentence = format!("backups and replicas of MySQL have InnoDB tables only, and would lack {}{more}", names.join(", "));
+    Error::conflict(ErrorCode::NotInnodb, format!("{sentence}; convert them: {}", convert.collect::<Vec<_>>().join(" ")))
+}
+
+async fn refuse_without_room(node: &Node, name: &str, size: u64) -> Result<()> {
+    let needed = size.saturating_add(size / 10).saturating_add(LOGS);
+    let free = node.runtime.host(&node.paths.root).await?.disk_free_bytes;
+    if free >= needed {
+        return Ok(());
+    }
+    let mib = |bytes: u64| bytes.div_ceil(1 << 20);
+    let sentence = format!(
+        "the data of {name} is first copied on this host, which needs {} MiB, but {} has only {} MiB free; free {} MiB there",
+        mib(needed),
+        node.paths.root.display(),
+        free >> 20,
+        mib(needed - free)
+    );
+    Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, sentence))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_that_would_be_missing_are_named_with_what_converts_them() {
+        let table = |name: &str| ["shop".to_string(), name.to_string(), "MyISAM".to_string()];
+        let error = not_copied(&[table("a"), table("b`c")]);
+        assert!(error.message.contains("would lack shop.a (MyISAM), shop.b`c (MyISAM);"), "{error:?}");
+        assert!(error.message.ends_with("ALTER TABLE `shop`.`a` ENGINE = InnoDB; ALTER TABLE `shop`.`b``c` ENGINE = InnoDB;"));
+        let many: Vec<_> = (0..12).map(|n| table(&n.to_string())).collect();
+        assert!(not_copied(&many).message.contains(" and 2 more; convert"));
+    }
+}

@@ -1,0 +1,142 @@
+//! The files a node of MySQL runs with, in the places where MariaDB's are.
+
+use super::{
+    accounts::administrator,
+    discover::{CLONE, plugins, share},
+    group_config, parameters,
+};
+use crate::{
+    config::{administrator_file, certificate, main_file, written},
+    names::socket,
+    parameters::{Line, chosen},
+    role::file as role_file,
+    tools::{base_dir, environment},
+};
+use mainstay_drivers::{
+    engine::{Exposure, Node, Service},
+    runtime::{FileSpec, InstanceSpec},
+};
+use mainstay_engine_support::{arg as text, private_file, stem};
+use std::time::Duration;
+
+const BUFFER_POOL: &str = "innodb_buffer_pool_size";
+
+pub(super) fn service(node: &Node) -> Service {
+    let served = node.exposure == Exposure::Served;
+    Service {
+        files: files(node),
+        spec: InstanceSpec {
+            env: environment(node),
+            working_dir: node.paths.root.clone(),
+            // One of several primaries has to ask first where its group is: see [`group`].
+            restarts: if served && node.plan.peers.is_none() { 5 } else { 0 },
+            lock_files: vec![socket(node).with_added_extension("lock")],
+            ..node.instance(
+                "mysqld",
+                vec![format!("--defaults-file={}", text(&main_file(node)))],
+                if served { "mysql.log" } else { "isolated.log" },
+            )
+        },
+        ready_within: Duration::from_secs(60),
+    }
+}
+
+pub(super) fn files(node: &Node) -> Vec<FileSpec> {
+    let mut lines = common_lines(node);
+    let mut files = vec![];
+    match node.exposure {
+        Exposure::Served => lines.extend(served_lines(node)),
+        Exposure::Isolated => {
+            lines.extend(isolated_lines(node));
+            // Whatever the accounts in a backup are, Mainstay can log in.
+            let text = administrator(node).into_iter().fold(String::new(), |all, s| all + &s + ";\n");
+            files.push(private_file(administrator_file(node), text));
+        }
+    }
+    files.insert(0, private_file(main_file(node), written(&lines) + &group_config::include(node)));
+    files
+}
+
+/// Where an installation is, wherever it was unpacked.
+pub(super) fn places(node: &Node) -> Vec<Line> {
+    let base = base_dir(node);
+    let mut lines = vec![("basedir", text(&base))];
+    if let Some(share) = share(&base) {
+        lines.push(("lc_messages_dir", text(&share)));
+        lines.push(("character_sets_dir", text(&share.join("charsets"))));
+    }
+    lines.extend(plugins(&base).map(|dir| ("plugin_dir", text(&dir))));
+    // Some packages name a directory that only they have made.
+    lines.push(("secure_file_priv", "NULL".into()));
+    lines.push(("mysqlx", "OFF".into()));
+    lines
+}
+
+fn common_lines(node: &Node) -> Vec<Line> {
+    let mut lines = places(node);
+    lines.extend([
+        ("datadir", text(&node.paths.data)),
+        ("tmpdir", text(&node.paths.run)),
+        ("socket", text(&socket(node))),
+        ("pid_file", text(&node.paths.run.join(format!("{}.pid", stem(node))))),
+        ("ssl_cert", text(&certificate(node))),
+        ("ssl_key", text(&certificate(node))),
+        ("skip_name_resolve", "ON".into()),
+        ("gtid_mode", "ON".into()),
+        ("enforce_gtid_consistency", "ON".into()),
+        // Replication begins with the statements of the role, never by itself.
+        ("skip_replica_start", "ON".into()),
+    ]);
+    lines
+}
+
+fn served_lines(node: &Node) -> Vec<Line> {
+    let mut lines: Vec<Line> = vec![
+        ("bind_address", node.plan.address.to_string()),
+        ("port", node.plan.port.to_string()),
+        ("plugin_load_add", CLONE.into()),
+        // The same at each start, and another for each node of a cluster.
+        ("server_id", crc32c::crc32c(node.plan.id.as_str().as_bytes()).max(2).to_string()),
+        ("init_file", text(&role_file(&node.paths.data))),
+        ("read_only", "ON".into()),
+        ("log_bin", "binlog".into()),
+        ("relay_log", "relay".into()),
+        // What a crash left of it is fetched again.
+        ("relay_log_recovery", "ON".into()),
+        // Owners may have triggers and functions.
+        ("log_bin_trust_function_creators", "ON".into()),
+        ("max_binlog_size", "268435456".into()),
+        // A replica that is away for longer is seeded anew.
+        ("binlog_expire_logs_seconds", "259200".into()),
+        ("replica_net_timeout", "10".into()),
+        // So that the primary can say who follows it.
+        ("report_host", node.plan.name.clone()),
+        ("report_port", node.plan.port.to_string()),
+        ("slow_query_log_file", text(&node.paths.log.join("slow.log"))),
+    ];
+    let chosen = chosen(parameters::rows(), &node.plan.settings);
+    if let Some((_, size)) = chosen.iter().find(|(name, _)| *name == BUFFER_POOL) {
+        // Else it would be rounded up to a multiple of other sizes.
+        lines.extend([("innodb_buffer_pool_instances", "1".into()), ("innodb_buffer_pool_chunk_size", size.clone())]);
+    }
+    lines.extend(chosen);
+    lines.extend(group_config::lines(node));
+    lines
+}
+
+/// No network, no log, no replication, no jobs.
+fn isolated_lines(node: &Node) -> Vec<Line> {
+    vec![
+        ("skip_networking", "ON".into()),
+        ("skip_log_bin", "ON".into()),
+        ("event_scheduler", "OFF".into()),
+        ("performance_schema", "OFF".into()),
+        ("caching_sha2_password_auto_generate_rsa_keys", "OFF".into()),
+        // Rows of a binary log may be as large as this.
+        ("max_allowed_packet", "1073741824".into()),
+        // A binary log does not say that a session turned these off to create a table.
+        ("innodb_strict_mode", "OFF".into()),
+        ("restrict_fk_on_non_standard_key", "OFF".into()),
+        ("init_file", text(&administrator_file(node))),
+    ]
+}

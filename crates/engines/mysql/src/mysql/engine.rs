@@ -1,0 +1,192 @@
+//! What Mainstay sees of this engine: its facts, and which module does what.
+
+use super::{
+    MySql, NAME,
+    accounts::ensure_all,
+    capture, config, discover, group, parameters, replicate, role, shutdown,
+    status::{source, status},
+};
+use crate::{
+    MariaDb, config as shared,
+    connect::admin,
+    defaults,
+    dialect::{OTHER_PARAMETERS, WIRE},
+    parameters::all,
+    role::knows,
+    sizing,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{
+        Abilities, AccountKeeper, Chunking, Configured, Consistency, Engine, Exposure, Held, Info, Installed, Need, Node, Replicas, Server,
+        Service, Settings, Share, Upstream,
+    },
+    gate::Gate,
+    progress::Progress,
+    runtime::Runtime,
+    storage::Source,
+};
+use mainstay_model::{
+    ClusterName, Secret, Time,
+    cluster::Mode,
+    credentials::Credentials,
+    engine::{EngineCategory, Parameter, RecommendedSetting},
+    node::{Observed, PositionUnit},
+};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+
+#[async_trait]
+impl Engine for MySql {
+    fn info(&self) -> Info {
+        Info {
+            name: NAME,
+            title: "MySQL",
+            category: EngineCategory::Databases,
+            purpose: "Relational database that most web applications and shops support.",
+            install_command: "sudo apt install mysql-server",
+            install_hint: "install the package mysql-server (8.4 or later) from your distribution or from mysql.com",
+            // Files of pages that are written in place.
+            chunking: Chunking::Fixed(64 * 1024),
+            default_port: 3306,
+            modes: &Mode::ALL,
+            url_scheme: "mysql",
+            tls_url: "",
+            other_parameters: OTHER_PARAMETERS,
+            series_numbers: 2,
+            wire: WIRE,
+            client_family: "mysql",
+            position_unit: PositionUnit::Transactions,
+            ..Info::DEFAULT
+        }
+    }
+
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+        crate::discover::discover(&discover::MYSQL, runtime, extra).await
+    }
+
+    async fn probe(&self, node: &Node, now: Time) -> Observed {
+        crate::probe::probe(node, now).await
+    }
+
+    async fn started(&self, node: &Node) -> Result<()> {
+        shutdown::call_off(node).await?;
+        role::started(node).await?;
+        group::started(node).await?;
+        defaults::try_to_ensure(node).await;
+        Ok(())
+    }
+
+    fn abilities(&self) -> Abilities<'_> {
+        Abilities {
+            server: Some(self),
+            replicas: Some(self),
+            failover: Some(self),
+            backups: Some(self),
+            accounts: Some(self),
+            consistency: Some(self),
+            assertion_queries: Some(&MariaDb),
+            wal_archive: Some(self),
+            console: Some(&MariaDb),
+            extract: Some(&MariaDb),
+            upgrades: Some(self),
+            upkeep: Some(&MariaDb),
+            scripts: Some(&MariaDb),
+            migration: Some(&MariaDb),
+            multi_primary: Some(self),
+            ..Abilities::default()
+        }
+    }
+}
+
+#[async_trait]
+impl Settings for MySql {
+    fn parameters(&self, _version: &str) -> Vec<Parameter> {
+        all(parameters::rows())
+    }
+
+    fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
+        sizing::needs(&parameters::LOG, &all(parameters::rows()), settings)
+    }
+
+    fn recommended(&self, _version: &str, share: &Share) -> Vec<RecommendedSetting> {
+        sizing::recommended(&parameters::LOG, &all(parameters::rows()), share)
+    }
+
+    async fn configure(&self, node: &Node) -> Result<Configured> {
+        shared::configure(node, config::files(node)).await
+    }
+
+    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        shared::settings(node).await
+    }
+}
+
+#[async_trait]
+impl Server for MySql {
+    /// Without a certificate nobody could log in, in a throw-away instance neither.
+    async fn startable(&self, node: &Node) -> Result<Node> {
+        shared::ensure_certificate(&Node { exposure: Exposure::Served, ..node.clone() }).await?;
+        group::prepare_start(node).await?;
+        Ok(node.clone())
+    }
+
+    fn service(&self, node: &Node) -> Service {
+        config::service(node)
+    }
+
+    async fn bootstrap(&self, node: &Node) -> Result<()> {
+        replicate::bootstrap(node).await
+    }
+
+    async fn stopping(&self, node: &Node) -> Result<()> {
+        shutdown::prepare(node).await
+    }
+}
+
+#[async_trait]
+impl Replicas for MySql {
+    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+        replicate::join(node, upstream, progress).await
+    }
+}
+
+#[async_trait]
+impl Consistency for MySql {
+    fn waits_for_transactions(&self) -> bool {
+        MariaDb.waits_for_transactions()
+    }
+
+    async fn hold(&self, node: &Node, at_most: Duration) -> Result<Box<dyn Held>> {
+        MariaDb.hold(node, at_most).await
+    }
+
+    async fn capture_at(&self, node: &Node, gate: Arc<dyn Gate>, progress: &Progress) -> Result<Box<dyn Source>> {
+        capture::capture(node, Some(gate), progress).await
+    }
+}
+
+#[async_trait]
+impl AccountKeeper for MySql {
+    fn credentials_for(&self, cluster: &ClusterName, password: Secret) -> Credentials {
+        MariaDb.credentials_for(cluster, password)
+    }
+
+    /// On a replica only the login at its primary: accounts come with the log.
+    async fn ensure(&self, node: &Node) -> Result<()> {
+        let mut session = admin(node).await?;
+        if node.exposure == Exposure::Served
+            && node.plan.peers.is_none()
+            && let Some(status) = status(&mut session).await?
+        {
+            let password = &node.plan.accounts.replication;
+            let Some((address, port)) = source(&status).filter(|_| !knows(&node.paths.data, password)) else { return Ok(()) };
+            return role::log_in_anew(node, &mut session, address, port).await;
+        }
+        ensure_all(node, &mut session).await
+    }
+
+    async fn refuse_clients(&self, node: &Node) -> Result<()> {
+        MariaDb.refuse_clients(node).await
+    }
+}

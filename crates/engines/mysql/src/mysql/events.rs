@@ -1,0 +1,165 @@
+//! Which transactions are in a binary log of MySQL. It begins with the set of all that are in the logs before it.
+
+use crate::binlog::walk::{Event, START, long, walk};
+use mainstay_drivers::Result;
+use mainstay_model::{Error, Time};
+use std::{io, path::Path};
+
+pub(super) const PREVIOUS: u8 = 35;
+/// A transaction begins. It is of another kind if its number has a tag, which only administrators can give it.
+pub(super) const GTID: u8 = 33;
+/// The highest bit of a time: the one where the transaction was committed first follows.
+const ELSEWHERE: u64 = 1 << 55;
+
+pub(super) struct Transaction {
+    /// Where it begins in the file.
+    pub at: u64,
+    /// On the server that took it.
+    pub committed: Time,
+    pub server: [u8; 16],
+    pub number: u64,
+}
+
+impl Transaction {
+    pub fn gtid(&self) -> String {
+        format!("{}:{}", uuid(&self.server), self.number)
+    }
+}
+
+/// A file, or a part of one.
+#[derive(Default)]
+pub(super) struct Events {
+    /// Only at the beginning of a file.
+    pub before: Option<String>,
+    pub transactions: Vec<Transaction>,
+}
+
+/// From one event to the end of another.
+pub(super) fn read(log: &Path, from: u64, to: u64) -> Result<Events> {
+    let mut events = Events::default();
+    let noted = walk(log, (from, to), &[GTID, PREVIOUS], |event| {
+        match event.kind {
+            PREVIOUS => events.before = Some(set(event.body)?),
+            GTID => events.transactions.extend(transaction(&event)),
+            _ => {}
+        }
+        Ok(true)
+    });
+    noted.map(|()| events).map_err(unread(log))
+}
+
+/// The transactions in the logs before this one.
+pub(super) fn before(log: &Path) -> Result<String> {
+    let mut before = None;
+    let noted = walk(log, (START, u64::MAX), &[PREVIOUS], |event| {
+        if event.kind == PREVIOUS {
+            before = Some(set(event.body)?);
+        }
+        Ok(before.is_none())
+    });
+    noted.map(|()| before.unwrap_or_default()).map_err(unread(log))
+}
+
+fn unread(log: &Path) -> impl Fn(io::Error) -> Error {
+    move |e| Error::from(e).context(format!("reading the binary log {}", log.display()))
+}
+
+/// Flags, the server and its number, then the places of two clocks, and when it was committed, in microseconds of 7 bytes.
+fn transaction(event: &Event<'_>) -> Option<Transaction> {
+    let time = |at: usize| {
+        let mut bytes = [0; 8];
+        bytes[..7].copy_from_slice(event.body.get(at..at + 7)?);
+        Some(u64::from_le_bytes(bytes))
+    };
+    let committed = match time(42)? {
+        here if here & ELSEWHERE == 0 => here,
+        _ => time(49)?,
+    };
+    let committed = match i64::try_from(committed) {
+        Ok(micros) if micros > 0 => Time::from_micros(micros),
+        // It came from a server that did not tell.
+        _ => Time(0).plus_seconds(event.second.into()),
+    };
+    Some(Transaction { at: event.at, committed, server: *event.body.get(1..17)?.first_chunk()?, number: long(event.body.get(17..25)?) })
+}
+
+/// As the server writes it: `UUID:1-5:7-7,…`
+pub(super) fn set(bytes: &[u8]) -> io::Result<String> {
+    let cut = || io::Error::new(io::ErrorKind::InvalidData, "the set of earlier transactions is not readable");
+    let number = |at: usize| bytes.get(at..at + 8).map(long);
+    let servers = number(0).filter(|count| *count < 1 << 32).ok_or_else(cut)?;
+    let (mut at, mut all) = (8, vec![]);
+    for _ in 0..servers {
+        let mut one = uuid(bytes.get(at..at + 16).ok_or_else(cut)?);
+        let ranges = number(at + 16).ok_or_else(cut)?;
+        at += 24;
+        for _ in 0..ranges {
+            let (from, end) = number(at).zip(number(at + 8)).ok_or_else(cut)?;
+            one += &format!(":{from}-{}", end.saturating_sub(1));
+            at += 16;
+        }
+        all.push(one);
+    }
+    Ok(all.join(","))
+}
+
+/// Of 16 bytes.
+pub(super) fn uuid(bytes: &[u8]) -> String {
+    let digits = hex::encode(bytes);
+    [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
+}
+
+/// Binary logs for tests.
+#[cfg(test)]
+pub(super) mod written {
+    use super::*;
+    use crate::binlog::walk::written as event;
+
+    pub fn numbers(numbers: &[u64]) -> Vec<u8> {
+        numbers.iter().flat_map(|n| n.to_le_bytes()).collect()
+    }
+
+    /// A file that begins after the first `before` transactions of a server and has the next `count`, each committed in the second
+    /// of its number.
+    pub fn log(server: u8, before: u64, count: u64) -> Vec<u8> {
+        let set = [numbers(&[1]), vec![server; 16], numbers(&[1, 1, before + 1])].concat();
+        let set = if before == 0 { numbers(&[0]) } else { set };
+        let mut all = [b"\xfebin".to_vec(), event(15, 0, 1, &[7; 80]), event(PREVIOUS, 0, 1, &[set, vec![0; 4]].concat())].concat();
+        for number in before + 1..=before + count {
+            let time = (number * 1_000_000).to_le_bytes();
+            let body = [&[0][..], &[server; 16], &number.to_le_bytes(), &[0; 17], &time[..7], &[9; 12]].concat();
+            all.extend([event(GTID, 5, 1, &body), event(2, 5, 1, b"what was written")].concat());
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{written::log, *};
+
+    #[test]
+    fn transactions_are_found_and_what_came_before_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("binlog.000001");
+        let bytes = log(0xab, 4, 3);
+        std::fs::write(&path, &bytes).unwrap();
+        let found = read(&path, START, bytes.len() as u64).unwrap();
+        let server = "abababab-abab-abab-abab-abababababab";
+        assert_eq!((before(&path).unwrap(), found.before.unwrap()), (format!("{server}:1-4"), format!("{server}:1-4")));
+        let seen: Vec<_> = found.transactions.iter().map(|t| (t.gtid(), t.committed)).collect();
+        assert_eq!(seen, [5, 6, 7].map(|n| (format!("{server}:{n}"), Time(0).plus_seconds(n))));
+        let rest = read(&path, found.transactions[1].at, bytes.len() as u64 - 1).unwrap();
+        assert_eq!((rest.before, rest.transactions.len()), (None, 2), "a crash has cut the last event off, but not its beginning");
+        assert!(set(&[1, 0, 0]).is_err());
+    }
+
+    #[test]
+    fn a_transaction_of_another_server_was_committed_there() {
+        let time = |micros: u64| micros.to_le_bytes()[..7].to_vec();
+        let body = [vec![0; 42], time(9_000_000 | ELSEWHERE), time(3_000_000), vec![0; 8]].concat();
+        let event = |body| Event { at: 4, second: 5, kind: GTID, server: 1, body };
+        assert_eq!(transaction(&event(&body)).unwrap().committed, Time(0).plus_seconds(3));
+        assert_eq!(transaction(&event(&[0; 60])).unwrap().committed, Time(0).plus_seconds(5));
+    }
+}

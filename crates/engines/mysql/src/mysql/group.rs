@@ -1,0 +1,230 @@
+//! Group replication: nodes of MySQL that all accept writes.
+//!
+//! A transaction is sent to all nodes, and counts once a majority has it. All transactions of a group are of one set, so how
+//! many of them a node has says how new its data is. A stopped node's are counted in its binary log.
+//!
+//! The group talks over a port of its own, at an address that an interface of the host has. The loopback addresses that nodes
+//! have are not among them, so nodes on one host share `127.0.0.1` there and differ by port. A node asks the others for theirs
+//! before it starts.
+
+use super::{
+    MySql, config,
+    discover::plugins,
+    group_config::{PLUGIN, addresses, group_name, is_member},
+    group_log,
+    gtid::{self, transactions},
+    replicate::join_group,
+};
+use crate::{
+    config::written,
+    connect::{Named, Session, admin, by_name, peer},
+    parameters::Line,
+    tools::base_dir,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Node, Service, Upstream},
+    multi_primary::{Bootstrap, Membership, MultiPrimary},
+    progress::Progress,
+    runtime::InstanceState,
+};
+use mainstay_engine_support::{host_files, private_file, served_instance};
+use mainstay_model::{Error, ErrorCode, node::Position};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+
+/// The usual port, where a node has an address of an interface.
+const PORT: u16 = 33061;
+/// Where nodes that share an address begin to look for a port.
+const SHARED_PORTS: (u16, u16) = (20_000, 10_000);
+
+const MEMBERS: &str = "SELECT MEMBER_ID = @@server_uuid AS own, MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state
+ FROM performance_schema.replication_group_members";
+const HELD: &str = "SELECT @@GLOBAL.gtid_executed AS held, @@GLOBAL.read_only AS refuses";
+
+#[async_trait]
+impl MultiPrimary for MySql {
+    fn notes(&self) -> &'static [&'static str] {
+        &[
+            "All nodes accept writes. A committed write is on a majority of the nodes, so the crash of one loses nothing.",
+            "If two transactions change the same rows on different nodes, one of them fails at commit; retry it in the application.",
+            "Change a table's structure (DDL) on one node only, while no other node writes to that table.",
+            "Tables need InnoDB and a primary key, and no foreign keys that cascade: other writes are refused.",
+            "Writes need a majority of the nodes: with two nodes, the crash of one stops them. Use three or more.",
+            "Nodes that fall behind slow down writes on all nodes. Point-in-time recovery is not available.",
+        ]
+    }
+
+    fn bootstrap(&self) -> Option<&dyn Bootstrap> {
+        Some(self)
+    }
+
+    async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
+        join_group(node, member, progress).await
+    }
+
+    async fn membership(&self, node: &Node) -> Result<Membership> {
+        const DOING: &str = "looking for the other nodes";
+        let mut session = admin(node).await?;
+        let held = session.named(DOING, HELD).await?.unwrap_or_default();
+        let members: Vec<Named> = session.try_rows(MEMBERS).await.map(|rows| rows.iter().map(by_name).collect()).unwrap_or_default();
+        let (is_online, others) = (stands(&members), connected(node, &members));
+        let serves = is_online && held.get("refuses").is_some_and(|value| value == "0");
+        let detail = (!serves).then(|| "it is not connected to a majority of the nodes, or is still catching up".into());
+        Ok(Membership { serves, others, position: held.get("held").map(|set| position_of(node, transactions(set))), detail })
+    }
+}
+
+#[async_trait]
+impl Bootstrap for MySql {
+    fn first_service(&self, node: &Node) -> Service {
+        let mut service = config::service(node);
+        service.spec.args.push("--group-replication-bootstrap-group=ON".into());
+        service
+    }
+
+    async fn last_position(&self, node: &Node) -> Result<Position> {
+        let data = node.paths.data.clone();
+        let count = tokio::task::spawn_blocking(move || group_log::transactions(&data)).await.map_err(Error::internal)?;
+        count.map(|count| position_of(node, count)).map_err(|e| unreadable(node, e))
+    }
+}
+
+/// Whether this node works, together with a majority of those that belong to the group.
+fn stands(members: &[Named]) -> bool {
+    let has = |member: &Named, key: &str, value: &str| member.get(key).is_some_and(|said| said == value);
+    let works = |member: &&Named| has(member, "state", "ONLINE") || has(member, "state", "RECOVERING");
+    let own = members.iter().any(|member| has(member, "own", "1") && has(member, "state", "ONLINE"));
+    own && members.iter().filter(works).count() * 2 > members.len()
+}
+
+/// The names of the others that work.
+fn connected(node: &Node, members: &[Named]) -> Vec<String> {
+    let at = |member: &Named| Some((member.get("host")?.parse().ok()?, member.get("port")?.parse().ok()?));
+    let works: Vec<_> = members.iter().filter(|m| m.get("state").is_some_and(|state| state == "ONLINE")).filter_map(at).collect();
+    let peers = node.plan.peers.iter().flatten();
+    peers.filter(|peer| works.contains(&(peer.address, peer.port))).map(|peer| peer.name.clone()).collect()
+}
+
+fn position_of(node: &Node, count: u64) -> Position {
+    let history = format!("group/{}", group_name(&node.plan.cluster));
+    Position::in_transactions(history, format!("{count} transactions"), count)
+}
+
+/// Where the running node is, for its backups.
+pub(super) async fn position(node: &Node, session: &mut Session) -> Result<Position> {
+    match node.plan.peers {
+        Some(_) => {
+            let set = session.one("reading its position", "SELECT @@GLOBAL.gtid_executed").await?;
+            Ok(Position { text: gtid::written(&set), ..position_of(node, transactions(&set)) })
+        }
+        None => super::failover::position(session).await,
+    }
+}
+
+/// Before each start: where the node talks with the group, and where the others do.
+pub(super) async fn prepare_start(node: &Node) -> Result<()> {
+    if !is_member(node) || node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running {
+        return Ok(());
+    }
+    if !plugins(&base_dir(node)).is_some_and(|dir| host_files::is_file(dir.join(PLUGIN))) {
+        return Err(Error::failed(
+            ErrorCode::ToolMissing,
+            format!("several primaries need the plugin {PLUGIN}, which this installation lacks"),
+        ));
+    }
+    let own = own_address(node)?;
+    let mut seeds = vec![];
+    for other in node.plan.peers.iter().flatten() {
+        // One that does not answer cannot let anybody in either.
+        if let Ok(mut session) = peer(node, other).await {
+            seeds.extend(session.one("asking for its address", "SELECT @@GLOBAL.group_replication_local_address").await.ok());
+        }
+    }
+    let mut lines: Vec<Line> =
+        vec![("group_replication_local_address", own.to_string()), ("group_replication_group_seeds", seeds.join(","))];
+    if own.ip().is_loopback() {
+        lines.push(("group_replication_ip_allowlist", "127.0.0.1/32".into()));
+    }
+    node.put_dir(&node.paths.run).await?;
+    node.put_files(vec![private_file(addresses(node), written(&lines))]).await
+}
+
+/// The same port each time, if it is free.
+fn own_address(node: &Node) -> Result<SocketAddr> {
+    if !node.plan.address.is_loopback() {
+        return Ok(SocketAddr::new(node.plan.address, PORT));
+    }
+    let (first, count) = SHARED_PORTS;
+    let begin = crc32c::crc32c(node.plan.id.as_str().as_bytes()) % u32::from(count);
+    let ports = (0..count).map(|n| first + ((begin + u32::from(n)) % u32::from(count)) as u16);
+    let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::UNSPECIFIED, *port)).is_ok();
+    let found = ports.take(100).find(is_free);
+    let port = found.ok_or_else(|| Error::unavailable(ErrorCode::NoPort, format!("no free port for the group of {}", node.plan.name)))?;
+    Ok(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port))
+}
+
+/// After a start: the server does not begin another group, whatever happens to this one. What its binary logs do not tell when
+/// it is stopped is noted.
+pub(super) async fn started(node: &Node) -> Result<()> {
+    if !is_member(node) {
+        return Ok(());
+    }
+    let mut session = admin(node).await?;
+    session.run("joining its group", "SET GLOBAL group_replication_bootstrap_group = OFF").await?;
+    let copied = copied(node, &mut session).await?;
+    let note = private_file(node.paths.data.join(group_log::COPIED), format!("{copied}\n"));
+    node.put_files(vec![note]).await
+}
+
+/// Transactions that were never in a binary log of this server: of those that are in none now, all but the ones whose logs were
+/// deleted.
+async fn copied(node: &Node, session: &mut Session) -> Result<u64> {
+    loop {
+        let deleted = deleted(node).await?;
+        let purged = session.one("reading its position", "SELECT @@GLOBAL.gtid_purged").await?;
+        // Or a log was deleted in between.
+        if deleted == self::deleted(node).await? {
+            return Ok(transactions(&purged).saturating_sub(deleted));
+        }
+    }
+}
+
+async fn deleted(node: &Node) -> Result<u64> {
+    let data = node.paths.data.clone();
+    let count = tokio::task::spawn_blocking(move || group_log::deleted(&data)).await.map_err(Error::internal)?;
+    count.map_err(|e| unreadable(node, e))
+}
+
+fn unreadable(node: &Node, e: std::io::Error) -> Error {
+    Error::from(e).context(format!("reading the binary log of {}", node.plan.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::ClusterId;
+
+    fn member(own: &str, state: &str) -> Named {
+        [("own", own), ("state", state)].map(|(k, v)| (k.to_string(), v.to_string())).into()
+    }
+
+    #[test]
+    fn a_node_stands_with_a_majority_only() {
+        let with = |states: &[&str]| {
+            let members: Vec<_> = states.iter().enumerate().map(|(n, state)| member(if n == 0 { "1" } else { "0" }, state)).collect();
+            stands(&members)
+        };
+        assert!(with(&["ONLINE"]) && with(&["ONLINE", "ONLINE", "UNREACHABLE"]) && with(&["ONLINE", "RECOVERING"]));
+        assert!(!with(&["ONLINE", "UNREACHABLE"]) && !with(&["OFFLINE"]) && !with(&["RECOVERING", "ONLINE", "ONLINE"]) && !with(&[]));
+    }
+
+    #[test]
+    fn a_group_has_one_name() {
+        let cluster = ClusterId::new();
+        let name = group_name(&cluster);
+        assert_eq!((name.len(), name.matches('-').count()), (36, 4));
+        assert_eq!(name, group_name(&cluster));
+        assert_ne!(name, group_name(&ClusterId::new()));
+    }
+}

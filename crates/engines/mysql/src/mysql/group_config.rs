@@ -1,0 +1,55 @@
+//! What a node's configuration says of group replication.
+
+use super::events::uuid;
+use crate::{connect::literal, names::REPLICATION, parameters::Line};
+use mainstay_drivers::engine::{Exposure, Node};
+use mainstay_engine_support::arg as text;
+use mainstay_model::ClusterId;
+use sha2::{Digest, Sha256};
+use std::path::PathBuf;
+
+pub(super) const PLUGIN: &str = "group_replication.so";
+
+/// A UUID that is always the same for a cluster, and no server's.
+pub(super) fn group_name(cluster: &ClusterId) -> String {
+    uuid(&Sha256::digest(cluster.as_str().as_bytes())[..16])
+}
+
+pub(super) fn is_member(node: &Node) -> bool {
+    node.plan.peers.is_some() && node.exposure == Exposure::Served
+}
+
+pub(super) fn addresses(node: &Node) -> PathBuf {
+    node.paths.run.join("group.cnf")
+}
+
+/// Behind the chosen settings: some of these are not the user's to choose here.
+pub(super) fn lines(node: &Node) -> Vec<Line> {
+    if !is_member(node) {
+        return vec![];
+    }
+    vec![
+        ("plugin_load_add", PLUGIN.into()),
+        // It lists the nodes.
+        ("performance_schema", "ON".into()),
+        // The others fetch there what they lack.
+        ("report_host", node.plan.address.to_string()),
+        ("group_replication_group_name", group_name(&node.plan.cluster)),
+        ("group_replication_start_on_boot", "ON".into()),
+        ("group_replication_single_primary_mode", "OFF".into()),
+        ("group_replication_enforce_update_everywhere_checks", "ON".into()),
+        ("group_replication_recovery_use_ssl", "ON".into()),
+        // What the group says stays on the host.
+        ("group_replication_ssl_mode", "DISABLED".into()),
+    ]
+}
+
+pub(super) fn include(node: &Node) -> String {
+    if is_member(node) { format!("!include {}\n", text(&addresses(node))) } else { String::new() }
+}
+
+/// How a node logs in where it fetches what it lacks.
+pub(super) fn login(node: &Node) -> String {
+    let (user, password) = (literal(REPLICATION), literal(node.plan.accounts.replication.reveal()));
+    format!("CHANGE REPLICATION SOURCE TO SOURCE_USER = {user}, SOURCE_PASSWORD = {password} FOR CHANNEL 'group_replication_recovery'")
+}

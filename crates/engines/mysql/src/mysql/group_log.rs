@@ -1,0 +1,134 @@
+//! How many transactions a stopped server has, by the last of its binary logs: it begins with the set of all that came before,
+//! and each one after that has its events.
+//!
+//! The set lacks those that were never in a log of this server: what it was copied or restored with. Nodes of a group differ
+//! in that, so while a server runs it is noted how many these are.
+
+use super::{
+    events::{self, PREVIOUS, set},
+    gtid,
+};
+use crate::binlog::walk::{START, walk};
+use mainstay_drivers::files;
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+/// How many transactions were never in a log of this server.
+pub(super) const COPIED: &str = "mainstay-copied.txt";
+/// Behind each event.
+const CHECKSUM: usize = 4;
+
+const QUERY: u8 = 2;
+/// A transaction begins, without and with a tag.
+const GTID: [u8; 2] = [events::GTID, 42];
+/// It ends: committed, prepared, or packed into one event.
+const END: [u8; 3] = [16, 38, 40];
+
+pub(super) fn transactions(data: &Path) -> io::Result<u64> {
+    let noted = files::read_to_string(data.join(COPIED)).ok().and_then(|text| text.trim().parse::<u64>().ok());
+    let copied = noted.ok_or_else(|| invalid("it is not noted how many transactions the server was copied with"))?;
+    let last = log(data, index(data)?.lines().next_back())?;
+    Ok(copied + count(&last, Part::All)?)
+}
+
+/// How many transactions came before the first log that is still there, as far as they were in a log.
+pub(super) fn deleted(data: &Path) -> io::Result<u64> {
+    let first = log(data, index(data)?.lines().next())?;
+    count(&first, Part::Before)
+}
+
+fn index(data: &Path) -> io::Result<String> {
+    files::read_to_string(data.join("binlog.index"))
+}
+
+fn log(data: &Path, name: Option<&str>) -> io::Result<PathBuf> {
+    let name = name.ok_or_else(|| invalid("the server has no binary log"))?;
+    Ok(data.join(name.trim_start_matches("./")))
+}
+
+fn invalid(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what)
+}
+
+/// What of a log is counted.
+#[derive(Clone, Copy, PartialEq)]
+enum Part {
+    Before,
+    All,
+}
+
+/// A crash of the server leaves a piece of a transaction, which it takes back.
+fn count(log: &Path, part: Part) -> io::Result<u64> {
+    let (mut all, mut is_open) = (0, false);
+    walk(log, (START, files::metadata(log)?.len()), &[QUERY, PREVIOUS], |event| {
+        let body = &event.body[..event.body.len().saturating_sub(CHECKSUM)];
+        let has_ended = match event.kind {
+            QUERY => !body.ends_with(b"BEGIN"),
+            kind => END.contains(&kind),
+        };
+        if event.kind == PREVIOUS {
+            all += gtid::transactions(&set(body)?);
+            return Ok(part == Part::All);
+        }
+        if is_open && has_ended {
+            (all, is_open) = (all + 1, false);
+        }
+        is_open |= GTID.contains(&event.kind);
+        Ok(true)
+    })?;
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::events::written::numbers, *};
+    use crate::binlog::walk::written;
+
+    fn event(kind: u8, body: &[u8]) -> Vec<u8> {
+        written(kind, 0, 0, &[body, &[0; CHECKSUM]].concat())
+    }
+
+    fn log(events: &[Vec<u8>]) -> Vec<u8> {
+        [&b"\xfebin"[..], &events.concat()].concat()
+    }
+
+    fn counted(events: &[Vec<u8>]) -> u64 {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("binlog.000001");
+        std::fs::write(&path, log(events)).unwrap();
+        count(&path, Part::All).unwrap()
+    }
+
+    /// Else a node that was copied late would count as older than one that is down since long.
+    #[test]
+    fn what_a_server_was_copied_with_counts() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, content: &[u8]| std::fs::write(dir.path().join(name), content).unwrap();
+        let earlier = |to: u64| event(PREVIOUS, &[numbers(&[1]), vec![7; 16], numbers(&[1, 901, to + 1])].concat());
+        let one_more = [event(33, b"gtid"), event(QUERY, b"DROP TABLE t")];
+        write("binlog.000002", &log(&[&[earlier(903)][..], &one_more].concat()));
+        write("binlog.000003", &log(&[&[earlier(904)][..], &one_more].concat()));
+        write("binlog.index", b"./binlog.000002\n./binlog.000003\n");
+        assert_eq!(deleted(dir.path()).unwrap(), 3);
+        assert!(transactions(dir.path()).unwrap_err().to_string().contains("not noted"), "nobody guesses");
+        write(COPIED, b"900\n");
+        assert_eq!(transactions(dir.path()).unwrap(), 905);
+    }
+
+    #[test]
+    fn what_was_committed_counts() {
+        // One server with 1 to 7 and 10.
+        let earlier = [numbers(&[1]), vec![7; 16], numbers(&[2, 1, 8, 10, 11])].concat();
+        let mut log = vec![event(15, b"format"), event(PREVIOUS, &earlier)];
+        assert_eq!(counted(&log), 8);
+        log.extend([event(33, b"gtid"), event(QUERY, b"...BEGIN"), event(30, b"rows")]);
+        assert_eq!(counted(&log), 8, "it was not committed");
+        log.push(event(16, b"xid"));
+        log.extend([event(33, b"gtid"), event(QUERY, b"DROP TABLE t")]);
+        assert_eq!(counted(&log), 10);
+        log.push(event(33, b"gtid")[..20].to_vec());
+        assert_eq!(counted(&log), 10, "a crash left a piece");
+    }
+}

@@ -1,0 +1,92 @@
+//! Positions. What a server has is a set of transactions, `UUID:1-5,…`: each server numbers those that it took itself.
+//!
+//! A history is the reign of one primary: its UUID, and how many transactions of others there are. While it reigns only its
+//! own grow in number. Who takes over after it has other numbers of both, and so has two primaries that both took writes.
+
+use mainstay_model::node::{Position, TRANSACTION_BYTES};
+
+/// How many transactions are in a set, and how many of them are of one server.
+fn count(set: &str, server: &str) -> (u64, u64) {
+    let (mut all, mut own) = (0, 0);
+    for member in set.split(',') {
+        let mut parts = member.trim().split(':');
+        let uuid = parts.next().unwrap_or_default();
+        // Between the numbers there may be tags, which begin with a letter.
+        let transactions: u64 = parts.filter_map(numbers).sum();
+        all += transactions;
+        own += if uuid.eq_ignore_ascii_case(server) { transactions } else { 0 };
+    }
+    (all, own)
+}
+
+/// How many transactions are in a set.
+pub(super) fn transactions(set: &str) -> u64 {
+    count(set, "").0
+}
+
+/// A set without the line breaks that servers put into it.
+pub(super) fn written(set: &str) -> String {
+    set.split_whitespace().collect()
+}
+
+/// `7` or `7-9`
+fn numbers(text: &str) -> Option<u64> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let (first, last) = (first.parse::<u64>().ok()?, last.parse::<u64>().ok()?);
+    Some((last + 1).saturating_sub(first))
+}
+
+/// Histories have two parts everywhere: what a promotion leaves as it is, and what it changes.
+const SYSTEM: &str = "gtid";
+
+/// Where a server is that has this set, while `primary` takes the writes.
+pub(super) fn position(set: &str, primary: &str) -> Position {
+    let (all, own) = count(set, primary);
+    Position::in_transactions(format!("{SYSTEM}/{primary}:{}", all - own), written(set), all)
+}
+
+/// Where a log is after its last transaction, which is the `number`th of all.
+pub(super) fn place(last: String, number: u64) -> Position {
+    let server = last.split(':').next().unwrap_or_default();
+    Position::in_transactions(format!("{SYSTEM}/{server}"), last, number)
+}
+
+/// Bytes that a server lacks of a position, by the set of what is missing and by the set that it has.
+pub(super) fn missing(lacking: &str, held: &str, wanted: &Position) -> u64 {
+    let (lacking, held) = (count(lacking, "").0, count(held, "").0);
+    (lacking * TRANSACTION_BYTES).max(wanted.bytes.saturating_sub(held * TRANSACTION_BYTES))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const A: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
+    const B: &str = "4a6f2a67-87be-11e9-b3a1-000c292c8a5b";
+
+    #[test]
+    fn sets_are_counted() {
+        assert_eq!(count("", A), (0, 0));
+        assert_eq!(count(&format!("{A}:1-5:7:9-10,\n{B}:1-3:tag:1-2"), A), (13, 8));
+    }
+
+    #[test]
+    fn positions_compare_within_one_reign() {
+        let (first, later) = (position(&format!("{A}:1-5"), A), position(&format!("{A}:1-7"), A));
+        assert_eq!((first.text.as_str(), first.behind(&later)), (&*format!("{A}:1-5"), Some(2 * TRANSACTION_BYTES)));
+        // B took over after the seventh, and A wrote on.
+        let (promoted, old) = (position(&format!("{A}:1-7,\n{B}:1"), B), position(&format!("{A}:1-9"), A));
+        assert_eq!((promoted.behind(&old), old.behind(&promoted)), (None, None));
+        assert_eq!(position(&format!("{A}:1-7"), B).behind(&promoted), Some(TRANSACTION_BYTES), "its replica is one behind");
+        // And back again.
+        assert_ne!(position(&format!("{A}:1-9,{B}:1"), A).history, old.history);
+    }
+
+    #[test]
+    fn what_is_missing_is_what_a_set_lacks() {
+        let wanted = position(&format!("{A}:1-7"), A);
+        assert_eq!(missing("", &format!("{A}:1-7,{B}:1"), &wanted), 0);
+        assert_eq!(missing(&format!("{A}:6-7"), &format!("{A}:1-5,{B}:1-9"), &wanted), 2 * TRANSACTION_BYTES);
+        assert_eq!(missing("", &format!("{A}:1-7"), &Position { bytes: wanted.bytes + 5, ..wanted.clone() }), 5);
+    }
+}

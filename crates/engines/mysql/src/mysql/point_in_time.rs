@@ -1,0 +1,306 @@
+//! Point-in-time recovery: MariaDB's way, with what MySQL has otherwise.
+//!
+//! A transaction's place in the log is how many there were before it. A server does not log those that came with its data, so
+//! their set goes along with the archive, for each primary that the archive has logs of.
+//!
+//! The log notes to the microsecond when each transaction was committed. A replay ends before the first one that is later, and
+//! passes over what the backup has, as the server does by itself.
+
+use super::{
+    MySql,
+    accounts::administrator,
+    binary_log,
+    events::{self, Events, Transaction},
+    gtid::{place, transactions, written},
+};
+use crate::{
+    MariaDb,
+    binlog::{
+        self, Logs,
+        replay::{DOING, laid, logs, lost, missing, replayed},
+        spool::{Format, Span},
+        walk::START,
+    },
+    connect::{Session, admin, literal},
+    defaults,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    files,
+    wal_archive::{Archived, Keeper, Piece, Reach, WalArchive},
+};
+use mainstay_engine_support::remove_dir;
+use mainstay_model::{Error, ErrorCode, Time, backup::Check};
+use std::path::{Path, PathBuf};
+
+/// Files beside the logs whose names begin so have the sets of transactions that primaries have in no log, one on each line. Each
+/// primary has its own, as a spool may begin anew with another one.
+const UNLOGGED: &str = "unlogged";
+
+#[async_trait]
+impl WalArchive for MySql {
+    async fn keep(&self, node: &Node, spool: &Path, fresh: bool) -> Result<Option<Keeper>> {
+        MariaDb.keep(node, spool, fresh).await
+    }
+
+    async fn reach(&self, node: &Node, spool: &Path) -> Result<Reach> {
+        let mut session = admin(node).await?;
+        if let Some(position) = binlog::reached(spool)? {
+            // Asked first, as a transaction may end in between.
+            let owned = written(&session.one("reading its position", "SELECT @@GLOBAL.gtid_owned").await?);
+            let lacking = subtract(&mut session, &literal(&position.text), "@@GLOBAL.gtid_executed").await?;
+            if is_owned(&owned, &lacking) {
+                return Err(Error::unavailable(ErrorCode::PositionUnknown, "the server is still committing its last transaction"));
+            }
+            if !lacking.is_empty() {
+                return Ok(binlog::other_history(position));
+            }
+        }
+        let logs = Logs::of(&mut session).await?;
+        let unlogged = unlogged(node, &mut session, &logs).await?;
+        // The common file is the one that earlier versions read.
+        [format!("{UNLOGGED}-{}", node.plan.id), UNLOGGED.into()].iter().try_for_each(|name| note(spool, name, &unlogged))?;
+        binlog::take_over(node, spool, logs, Unlogged(transactions(&unlogged))).await
+    }
+
+    fn pieces(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<Piece>> {
+        let mut pieces = MariaDb.pieces(spool, from, to)?;
+        for name in unlogged_files(spool) {
+            let path = spool.join(&name);
+            let size = files::metadata(&path)?.len();
+            pieces.push(Piece { name, path, completed: None, range: None, valid: size, size });
+        }
+        Ok(pieces)
+    }
+
+    async fn resume(&self, node: &Node, spool: &Path, after: &Archived) -> Result<Option<String>> {
+        match after.position.text.is_empty() {
+            true => Ok(Some("the last transaction of the archive is unknown".into())),
+            false => MariaDb.resume(node, spool, after).await,
+        }
+    }
+
+    async fn release(&self, node: &Node) -> Result<()> {
+        MariaDb.release(node).await
+    }
+
+    async fn replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
+        MariaDb.replay(node, fetched, until).await
+    }
+
+    async fn replayed(&self, node: &Node, until: Time) -> Result<Check> {
+        replay(node, until).await
+    }
+}
+
+/// What one set has and the other has not. Both are expressions.
+async fn subtract(session: &mut Session, set: &str, other: &str) -> Result<String> {
+    Ok(written(&session.one("comparing transactions", &format!("SELECT GTID_SUBTRACT({set}, {other})")).await?))
+}
+
+/// Whether a session still has this transaction, which is in the log before it counts: on a slow disk for seconds. All that
+/// sessions have is `UUID:NUMBER#SESSION:NUMBER#SESSION`, and the next UUID right behind it.
+fn is_owned(owned: &str, gtid: &str) -> bool {
+    let Some((server, number)) = gtid.split_once(':') else { return false };
+    owned.split(server).skip(1).any(|theirs| theirs.contains(&format!(":{number}#")))
+}
+
+/// What came with the server's data. It is told together with what was in logs that the server has deleted, and the first log
+/// that is left has the set of those.
+async fn unlogged(node: &Node, session: &mut Session, logs: &Logs) -> Result<String> {
+    let Some(first) = logs.sources.first() else { return Ok(String::new()) };
+    // Asked first: if the server deletes that log meanwhile, it cannot be opened, and nothing wrong is counted.
+    let purged = session.one("reading its position", "SELECT @@GLOBAL.gtid_purged").await?;
+    let deleted = events::before(&node.paths.data.join(&first.file))?;
+    subtract(session, &literal(&purged), &literal(&deleted)).await
+}
+
+/// Those of earlier primaries stay, as their logs do. A reader finds the old file or the new one.
+fn note(spool: &Path, name: &str, unlogged: &str) -> Result<()> {
+    let (path, fresh) = (spool.join(name), spool.join("unlogged.new"));
+    let known = files::read_to_string(&path).unwrap_or_default();
+    if unlogged.is_empty() || known.lines().any(|set| set == unlogged) {
+        return Ok(());
+    }
+    files::write(&fresh, format!("{known}{unlogged}\n"))?;
+    Ok(files::rename(&fresh, &path)?)
+}
+
+fn unlogged_files(dir: &Path) -> Vec<String> {
+    let names = files::read_dir(dir).into_iter().flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    names.filter(|name| name.starts_with(UNLOGGED) && !name.ends_with(".new")).collect()
+}
+
+fn noted(dir: &Path) -> String {
+    let texts: Vec<String> = unlogged_files(dir).iter().filter_map(|name| files::read_to_string(dir.join(name)).ok()).collect();
+    texts.iter().flat_map(|text| text.lines()).collect::<Vec<_>>().join(",")
+}
+
+/// How many transactions are in no log of the server.
+struct Unlogged(u64);
+
+impl Format for Unlogged {
+    fn read(&self, log: &Path, from: u64, to: u64, before: Option<u64>) -> Result<Span> {
+        let Events { before: set, transactions: new } = events::read(log, from, to)?;
+        let Some(first) = before.or_else(|| Some(self.0 + transactions(set.as_deref()?))) else {
+            return Ok(Span { from: None, last: None });
+        };
+        let last = new.last().map(Transaction::gtid).or(set);
+        Ok(Span { from: Some(first), last: last.map(|text| place(text, first + new.len() as u64)) })
+    }
+}
+
+/// What is replayed of the logs that lie beside restored data.
+#[derive(Debug, Default, PartialEq)]
+struct Plan {
+    logs: Vec<PathBuf>,
+    /// Where the last one of them ends; `None` where all of it counts.
+    stop: Option<u64>,
+    /// The last transaction, and when it was committed.
+    last: Option<(String, Time)>,
+    /// All that the logs say to come before them, and all that is replayed, as sets.
+    before: String,
+    replayed: String,
+}
+
+async fn replay(node: &Node, until: Time) -> Result<Check> {
+    let mut session = admin(node).await?.patient();
+    defaults::try_to_ensure(node).await;
+    // A backup of a group ends with a log of its own. What does not come to a good end is thrown away.
+    binary_log::replay(node).await?;
+    // Either log may bring an old password back.
+    session.run_all(DOING, &administrator(node)).await?;
+    session.run(DOING, "SET GLOBAL innodb_flush_log_at_trx_commit = 0").await?;
+    let dir = laid(node);
+    let logs = logs(&dir)?;
+    let is_empty = logs.is_empty();
+    let plan = tokio::task::spawn_blocking(move || plan(logs, until)).await.map_err(Error::internal)??;
+    let held = written(&session.one(DOING, "SELECT @@GLOBAL.gtid_executed").await?);
+    if is_empty || !subtract(&mut session, &literal(&plan.before), &union(&[&held, &plan.replayed])).await?.is_empty() {
+        return Err(missing(&held));
+    }
+    let more = subtract(&mut session, &literal(&held), &union(&[&noted(&dir), &plan.before, &plan.replayed])).await?;
+    if !more.is_empty() {
+        return Err(lost(&more));
+    }
+    binary_log::apply(node, &plan.logs, plan.stop).await?;
+    session.run_all(DOING, &administrator(node)).await?;
+    let lacking = subtract(&mut session, &literal(&plan.replayed), "@@GLOBAL.gtid_executed").await?;
+    remove_dir(&dir).await?;
+    match lacking.is_empty() {
+        true => replayed(&mut session, until, plan.last).await,
+        false => Ok(Check::new("replay", false, format!("transactions of the log were not applied: {lacking}"))),
+    }
+}
+
+/// The sets together, as an expression.
+fn union(sets: &[&str]) -> String {
+    let all: Vec<&str> = sets.iter().copied().filter(|set| !set.is_empty()).collect();
+    literal(&all.join(","))
+}
+
+fn plan(logs: Vec<PathBuf>, until: Time) -> Result<Plan> {
+    let (mut plan, mut before, mut ranges) = (Plan::default(), vec![], Ranges::default());
+    for log in logs {
+        let events = events::read(&log, START, files::metadata(&log)?.len())?;
+        before.extend(events.before.filter(|set| !set.is_empty()));
+        let later = events.transactions.iter().position(|t| t.committed > until);
+        let replayed = &events.transactions[..later.unwrap_or(events.transactions.len())];
+        if let Some(last) = replayed.last() {
+            for transaction in replayed {
+                ranges.add(transaction);
+            }
+            (plan.last, plan.stop) = (Some((last.gtid(), last.committed)), later.map(|at| events.transactions[at].at));
+            plan.logs.push(log);
+        }
+        if later.is_some() {
+            break;
+        }
+    }
+    (plan.before, plan.replayed) = (before.join(","), ranges.written());
+    Ok(plan)
+}
+
+/// Transactions in the order of a log, where one server's mostly follow each other.
+#[derive(Default)]
+struct Ranges(Vec<([u8; 16], u64, u64)>);
+
+impl Ranges {
+    fn add(&mut self, t: &Transaction) {
+        match self.0.last_mut() {
+            Some((server, _, last)) if *server == t.server && *last + 1 == t.number => *last = t.number,
+            _ => self.0.push((t.server, t.number, t.number)),
+        }
+    }
+
+    fn written(&self) -> String {
+        let one = |(server, first, last): &([u8; 16], u64, u64)| format!("{}:{first}-{last}", events::uuid(server));
+        self.0.iter().map(one).collect::<Vec<_>>().join(",")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::events::written::log, *};
+
+    const A: &str = "01010101-0101-0101-0101-010101010101";
+    const B: &str = "02020202-0202-0202-0202-020202020202";
+
+    /// One primary takes transactions up to its sixth, and then another one goes on.
+    fn archive() -> tempfile::TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, bytes) in [("binlog.00000001", log(1, 2, 4)), ("binlog.00000002", log(2, 6, 3)), (UNLOGGED, vec![])] {
+            std::fs::write(dir.path().join(name), bytes).unwrap();
+        }
+        dir
+    }
+
+    #[test]
+    fn a_replay_ends_with_the_last_transaction_before_the_moment() {
+        let dir = archive();
+        let planned = |micros: i64| plan(logs(dir.path()).unwrap(), Time::from_micros(micros)).unwrap();
+        let all = planned(60_000_000);
+        assert_eq!((all.logs.len(), all.stop, all.last), (2, None, Some((format!("{B}:9"), Time::from_micros(9_000_000)))));
+        assert_eq!((all.before, all.replayed), (format!("{A}:1-2,{B}:1-6"), format!("{A}:3-6,{B}:7-9")));
+        let exact = planned(5_000_000);
+        assert_eq!((exact.logs.len(), exact.stop.is_some(), exact.replayed), (1, true, format!("{A}:3-5")));
+        assert_eq!(planned(4_999_999).replayed, format!("{A}:3-4"));
+        assert_eq!(planned(2_000_000).last, None);
+    }
+
+    #[test]
+    fn a_transaction_that_is_being_committed_is_not_lost() {
+        let owned = format!("{A}:7#12:101#15{B}:5#3");
+        for (gtid, is_its) in [(format!("{A}:101"), true), (format!("{B}:5"), true), (format!("{B}:7"), false), (String::new(), false)] {
+            assert_eq!(is_owned(&owned, &gtid), is_its, "{gtid}");
+        }
+        assert!(!is_owned("", &format!("{A}:101")));
+    }
+
+    #[test]
+    fn what_no_primary_has_logged_stays_known() {
+        let spool = tempfile::tempdir().unwrap();
+        assert_eq!(noted(spool.path()), "");
+        for set in ["", "a:1-5,b:1", "", "a:1-9", "a:1-5,b:1"] {
+            note(spool.path(), "unlogged-a", set).unwrap();
+        }
+        assert_eq!(noted(spool.path()), "a:1-5,b:1,a:1-9");
+        note(spool.path(), UNLOGGED, "c:1").unwrap();
+        assert!(noted(spool.path()).contains("c:1") && noted(spool.path()).contains("a:1-9"));
+    }
+
+    #[test]
+    fn transactions_are_counted_through_all_logs() {
+        let dir = archive();
+        let (path, size) = (dir.path().join("binlog.00000001"), log(1, 2, 4).len() as u64);
+        let whole = Unlogged(10).read(&path, START, size, None).unwrap();
+        assert_eq!((whole.from, whole.last), (Some(12), Some(place(format!("{A}:6"), 16))));
+        let nothing_new = Unlogged(10).read(&path, size, size, Some(16)).unwrap();
+        assert_eq!((nothing_new.from, nothing_new.last), (Some(16), None));
+        std::fs::write(&path, log(1, 2, 0)).unwrap();
+        let idle = Unlogged(0).read(&path, START, log(1, 2, 0).len() as u64, None).unwrap();
+        assert_eq!(idle.last, Some(place(format!("{A}:1-2"), 2)));
+    }
+}

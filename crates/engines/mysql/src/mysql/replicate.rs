@@ -1,0 +1,113 @@
+//! New nodes: an empty primary, and replicas that begin with a clone of their primary.
+
+use super::{
+    MySql,
+    clone::{Of, clone_to, scratch},
+    config::places,
+    role,
+    sums::LIST,
+};
+use crate::{
+    config::written,
+    connect::peer,
+    role::{file, is_replica},
+    tools::{succeeded, tool},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Node, Seeds, Upstream},
+    files,
+    progress::Progress,
+};
+use mainstay_engine_support::{arg as text, private_file, publish, remove_dir, remove_file, sibling, sync_file_system};
+use mainstay_model::{Error, ErrorCode};
+use std::path::{Path, PathBuf};
+
+/// Its accounts are made at the first start, before anybody can log in: the role says so.
+pub(super) async fn bootstrap(node: &Node) -> Result<()> {
+    let data = &node.paths.data;
+    if files::is_file(file(data)) {
+        return Ok(());
+    }
+    let fresh = sibling(data, ".new");
+    remove_dir(&fresh).await?;
+    for dir in [&node.paths.run, &fresh] {
+        node.put_dir(dir).await?;
+    }
+    let config = node.paths.run.join("bootstrap.cnf");
+    let mut lines = places(node);
+    lines.extend([("datadir", text(&fresh)), ("tmpdir", text(&node.paths.run)), ("skip_log_bin", "ON".into())]);
+    // All of it becomes durable at once before it gets its name.
+    lines.push(("innodb_flush_method", "nosync".into()));
+    node.put_files(vec![private_file(config.clone(), written(&lines))]).await?;
+    let args = vec![format!("--defaults-file={}", text(&config)), "--initialize-insecure".into()];
+    let made = node.runtime.exec(tool(node, "mysqld", args)?).await;
+    remove_file(&config).await?;
+    succeeded("mysqld --initialize-insecure", node, made?)?;
+    role::first(node, &fresh).await?;
+    publish(&fresh, data).await
+}
+
+pub(super) async fn join(node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+    let data = &node.paths.data;
+    let role = role::replica_of(node, upstream.address, upstream.port);
+    match is_replica(data) {
+        Some(true) => return role::follow_later(node, data, &role).await,
+        Some(false) => {
+            let sentence = format!("{} has the data of a primary; move that data away before {} can join", data.display(), node.plan.name);
+            return Err(Error::conflict(ErrorCode::DataPresent, sentence));
+        }
+        None => {}
+    }
+    let fresh = copy(node, upstream, progress).await?;
+    role::settle(node, &fresh, &role).await?;
+    publish(&fresh, data).await
+}
+
+#[async_trait]
+impl Seeds for MySql {
+    async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()> {
+        let data = &node.paths.data;
+        remove_file(&data.join(LIST)).await?;
+        role::settle(node, data, &role::replica_of(node, upstream.address, upstream.port)).await?;
+        sync_file_system(data).await
+    }
+}
+
+/// For a node that accepts writes like the others: it gets what came after the copy from them.
+pub(super) async fn join_group(node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
+    let fresh = copy(node, member, progress).await?;
+    role::copied(node, &fresh).await?;
+    publish(&fresh, &node.paths.data).await
+}
+
+/// A clone beside the data.
+async fn copy(node: &Node, upstream: &Upstream, progress: &Progress) -> Result<PathBuf> {
+    refuse_other_host(node, upstream).await?;
+    progress.say(&format!("copying the data of {}", upstream.name));
+    let (fresh, of) = (sibling(&node.paths.data, ".new"), Of::Upstream(upstream.clone()));
+    if node.isolation.sandbox.is_none() {
+        clone_to(node, &of, &fresh, progress).await?;
+    } else {
+        // The other server writes only in its own directory, which may be on another disk.
+        let theirs = scratch(&node.paths.root.with_file_name(upstream.node.as_str()));
+        let moved = async {
+            remove_dir(&fresh).await.and(clone_to(node, &of, &theirs, progress).await)?;
+            succeeded("mv", node, node.runtime.exec(node.tool("/bin/mv", ["-T", "--", &text(&theirs), &text(&fresh)])).await?)
+        };
+        moved.await.and(remove_dir(&theirs).await)?;
+    }
+    node.put_dir(&fresh).await.map(|()| fresh)
+}
+
+/// The primary writes the clone, so both are on one host.
+async fn refuse_other_host(node: &Node, upstream: &Upstream) -> Result<()> {
+    let source = peer(node, upstream).await?.one("looking for its data", "SELECT @@datadir").await?;
+    if files::is_file(file(Path::new(&source))) {
+        return Ok(());
+    }
+    let sentence =
+        format!("the data of {} is not on this host, although Mainstay has both nodes there; see `mainstay cluster show`", upstream.name);
+    Err(Error::conflict(ErrorCode::OtherHost, sentence))
+}

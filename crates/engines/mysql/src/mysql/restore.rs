@@ -1,0 +1,120 @@
+//! From the files of a clone to a directory that a node serves. The server repairs a clone when it first starts with it.
+
+use super::{
+    MySql,
+    accounts::administrator,
+    binary_log::{DIRECTORY, replay},
+    capture::{capture, restored},
+    failover::ASLEEP,
+    role,
+    sums::{LIST, compare},
+};
+use crate::{
+    config::isolated_files,
+    connect::admin,
+    defaults, events,
+    names::{ADMIN, USER},
+    prove::{is_alarm, read_all},
+    restore::{same_series, series, table_counts},
+    role::Role,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{AccountKeeper, Backups, Node, Seeds},
+    progress::Progress,
+    storage::Source,
+};
+use mainstay_engine_support::{give_to, remove_dir, remove_file};
+use mainstay_model::backup::{Check, Facts};
+use std::path::{Path, PathBuf};
+
+#[async_trait]
+impl Backups for MySql {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+        capture(node, None, progress).await
+    }
+
+    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        same_series(node, facts)?;
+        let data = node.paths.data.clone();
+        give_to(node, &data).await?;
+        let compared = tokio::task::spawn_blocking(move || compare(&data)).await;
+        Ok(vec![compared.map_err(mainstay_model::Error::internal)??])
+    }
+
+    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        let mut session = admin(node).await?;
+        defaults::try_to_ensure(node).await;
+        replay(node).await?;
+        // The log may have changed the password of this session.
+        session.run_all("setting up its accounts", &administrator(node)).await?;
+        // Of a primary that this data once had.
+        session.run("forgetting replication", "RESET REPLICA ALL").await?;
+        self.ensure(node).await?;
+        events::wake_all(&mut session, ASLEEP).await?;
+        let version = session.one("reading its version", "SELECT VERSION()").await?;
+        let started = Check::new("started", true, format!("MySQL {version} started and its accounts are set up"));
+        Ok(vec![started, table_counts(&mut session, facts).await?])
+    }
+
+    async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
+        read_all(node).await
+    }
+
+    fn seeds(&self) -> Option<&dyn Seeds> {
+        Some(self)
+    }
+
+    fn is_alarm(&self, line: &str) -> bool {
+        is_alarm(line)
+    }
+
+    async fn settle(&self, node: &Node) -> Result<()> {
+        let data = &node.paths.data;
+        remove_dir(&data.join(DIRECTORY)).await?;
+        for file in std::iter::once(data.join(LIST)).chain(isolated_files(node)) {
+            remove_file(&file).await?;
+        }
+        role::settle(node, data, &Role::Primary).await
+    }
+
+    fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
+        restored(captured).map(Path::to_owned)
+    }
+
+    fn manual_steps(&self, version: &str) -> Vec<String> {
+        vec![
+            format!("# MySQL {version} or a later {}; DIR is the folder to which the backup was restored", series(version)),
+            "chown -R mysql: DIR".into(),
+            "# mysql must be able to enter DIR and every folder above it.".into(),
+            "runuser -u mysql -- mysqld --no-defaults --datadir=DIR/data --socket=DIR/data/restored.sock --bind-address=127.0.0.1 \
+             --mysqlx=OFF --secure-file-priv=NULL"
+                .into(),
+            format!("# In a group backup, DIR/late/{DIRECTORY} has the last changes. Apply them with mysqlbinlog FILES | mysql, after"),
+            "# starting the server with --gtid-mode=ON --enforce-gtid-consistency=ON as well.".into(),
+            format!("# Accounts keep their old passwords; {ADMIN} is Mainstay's own. Add --skip-grant-tables to log in without one."),
+            format!("# The final backup of a deleted cluster has {USER} locked. To unlock it, add --skip-grant-tables and run"),
+            format!("# FLUSH PRIVILEGES; ALTER USER {USER} ACCOUNT UNLOCK;"),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn captured_files_come_back_to_one_directory() {
+        for (captured, place) in [
+            ("data/shop/a.ibd", Some("shop/a.ibd")),
+            ("late/mainstay-files", Some(LIST)),
+            ("late/binary-log", Some(DIRECTORY)),
+            ("data", None),
+            ("late", None),
+            ("mainstay.json", None),
+        ] {
+            assert_eq!(MySql.restored_path(Path::new(captured)), place.map(PathBuf::from), "{captured}");
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! The list of all files of a backup with their checksums. It is made while they are read, is the last file itself, and
+//! tells after a restore whether each is as it was.
+
+use mainstay_drivers::{Result, files};
+use mainstay_model::{Error, ErrorCode, backup::Check};
+use std::{
+    fs::File,
+    io::{self, Read},
+    path::Path,
+    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// No database is called like this: a `-` is written otherwise in names of files.
+pub(super) const LIST: &str = "mainstay-files";
+
+#[derive(Default)]
+pub(super) struct Sums {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    /// Files that are still to be read to their end.
+    open: usize,
+    lines: Vec<String>,
+    failure: Option<String>,
+}
+
+impl Sums {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Has to be read to its end, whoever gets it.
+    pub fn file(self: &Arc<Self>, path: &Path) -> Ticket {
+        self.state().open += 1;
+        Ticket { sums: self.clone(), path: path.to_string_lossy().into_owned(), is_done: false }
+    }
+
+    /// Whether all files were read; waits a moment for it.
+    pub fn is_complete(&self) -> Result<bool> {
+        let state = self.state();
+        let waiting = |state: &mut State| state.open > 0 && state.failure.is_none();
+        let (state, _) =
+            self.changed.wait_timeout_while(state, Duration::from_millis(200), waiting).unwrap_or_else(PoisonError::into_inner);
+        match &state.failure {
+            Some(why) => Err(Error::failed(ErrorCode::CaptureIncomplete, why)),
+            None => Ok(state.open == 0),
+        }
+    }
+
+    /// A line for each. The last one says how many there are.
+    pub fn list(&self) -> String {
+        let lines = self.state().lines.clone();
+        lines.iter().fold(String::new(), |all, line| all + line + "\n") + &format!("{} files\n", lines.len())
+    }
+}
+
+/// One file that is to be read.
+pub(super) struct Ticket {
+    sums: Arc<Sums>,
+    path: String,
+    is_done: bool,
+}
+
+impl Ticket {
+    fn done(&mut self, size: u64, sum: u32) {
+        let mut state = self.sums.state();
+        state.lines.push(line(sum, size, &self.path));
+        state.open -= 1;
+        self.is_done = true;
+        self.sums.changed.notify_all();
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        if !self.is_done {
+            let mut state = self.sums.state();
+            state.failure.get_or_insert_with(|| format!("{} was not read to its end", self.path));
+            self.sums.changed.notify_all();
+        }
+    }
+}
+
+fn line(sum: u32, size: u64, path: &str) -> String {
+    format!("{sum:08x} {size} {path}")
+}
+
+/// The first `size` bytes of a file, summed up on their way.
+pub(super) struct Summed {
+    file: io::Take<File>,
+    size: u64,
+    sum: u32,
+    ticket: Ticket,
+}
+
+impl Summed {
+    pub fn new(file: File, size: u64, ticket: Ticket) -> Summed {
+        let mut reader = Summed { file: file.take(size), size, sum: 0, ticket };
+        reader.end_if_read();
+        reader
+    }
+
+    fn end_if_read(&mut self) {
+        if self.file.limit() == 0 && !self.ticket.is_done {
+            self.ticket.done(self.size, self.sum);
+        }
+    }
+}
+
+impl Read for Summed {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        let read = self.file.read(buf)?;
+        if read == 0 && !buf.is_empty() && self.file.limit() > 0 {
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, format!("{} is shorter than it was", self.ticket.path)));
+        }
+        self.sum = crc32c::crc32c_append(self.sum, &buf[..read]);
+        self.end_if_read();
+        Ok(read)
+    }
+}
+
+/// Whether all files of the list are below `data` as they were.
+pub(super) fn compare(data: &Path) -> Result<Check> {
+    let list = files::read_to_string(data.join(LIST)).unwrap_or_default();
+    let lines: Vec<&str> = list.lines().collect();
+    let Some((last, files)) = lines.split_last().filter(|(last, files)| **last == format!("{} files", files.len())) else {
+        return Err(Error::integrity(format!("{} has no complete list of its files, so the backup is not complete", data.display())));
+    };
+    for listed in files {
+        let path = listed.splitn(3, ' ').nth(2).unwrap_or_default();
+        match sum_of(&data.join(path)) {
+            Ok((sum, size)) if line(sum, size, path) == **listed => {}
+            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(Error::from(e).context(format!("reading {path}"))),
+            _ => return Err(Error::integrity(format!("{path} is missing or not as it was when it was backed up"))),
+        }
+    }
+    Ok(Check::new("file_list", true, format!("{last} are as listed in the backup")))
+}
+
+fn sum_of(path: &Path) -> io::Result<(u32, u64)> {
+    let (mut file, mut piece) = (files::open(path)?, vec![0; 1 << 20]);
+    let (mut sum, mut size) = (0, 0);
+    loop {
+        let read = file.read(&mut piece)?;
+        if read == 0 {
+            return Ok((sum, size));
+        }
+        sum = crc32c::crc32c_append(sum, &piece[..read]);
+        size += read as u64;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_tells_what_became_of_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path();
+        let sums = Arc::new(Sums::default());
+        for (name, content) in [("b.ibd", "pages"), ("a b", ""), ("binlog", "events and more")] {
+            std::fs::write(data.join(name), content).unwrap();
+            let size = content.len().min(6) as u64;
+            let mut read = vec![];
+            Summed::new(File::open(data.join(name)).unwrap(), size, sums.file(Path::new(name))).read_to_end(&mut read).unwrap();
+            std::fs::write(data.join(name), &read).unwrap();
+        }
+        assert_eq!(sums.is_complete(), Ok(true));
+        std::fs::write(data.join(LIST), sums.list()).unwrap();
+        assert_eq!(compare(data).unwrap().detail, "3 files are as listed in the backup");
+        for damage in ["", "pageS", "pages "] {
+            std::fs::write(data.join("b.ibd"), damage).unwrap();
+            assert!(compare(data).is_err(), "{damage}");
+        }
+        std::fs::write(data.join("b.ibd"), "pages").unwrap();
+        assert!(compare(data).is_ok());
+        std::fs::write(data.join(LIST), sums.list().replace("3 files\n", "")).unwrap();
+        assert!(compare(data).is_err());
+    }
+
+    #[test]
+    fn a_file_that_is_not_read_to_its_end_is_told() {
+        let sums = Arc::new(Sums::default());
+        drop(sums.file(Path::new("a")));
+        assert!(sums.is_complete().unwrap_err().message.starts_with("a was not read"));
+    }
+}

@@ -1,0 +1,18 @@
+//! The names of a node's accounts and socket.
+
+use mainstay_drivers::engine::Node;
+use mainstay_engine_support::stem;
+use std::path::PathBuf;
+
+/// Mainstay's own user. It can log in on the private socket only.
+pub(super) const ADMIN: &str = "mainstay";
+
+/// What replicas log in as, and whoever copies the data.
+pub(super) const REPLICATION: &str = "mainstay_replication";
+
+/// The customer's user and database.
+pub(super) const USER: &str = "app";
+
+pub(super) fn socket(node: &Node) -> PathBuf {
+    node.paths.sockets.join(format!("{}.sock", stem(node)))
+}

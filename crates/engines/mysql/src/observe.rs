@@ -1,0 +1,58 @@
+//! Turns a server's answers into the state of its node.
+
+use crate::{
+    config::{pair, question},
+    connect::{Named, Session, cells},
+    dialect::dialect,
+    gtid, parameters,
+};
+use mainstay_drivers::engine::Node;
+use mainstay_model::{
+    Time,
+    engine::WaitingSetting,
+    node::{EngineState, NodeRole, Observed},
+};
+
+/// Settings that the server reads when it starts and has otherwise now.
+pub(crate) async fn waiting(node: &Node, session: &mut Session) -> sqlx::Result<Vec<WaitingSetting>> {
+    let mut wanted = parameters::wanted((dialect(node).parameters)(), &node.plan.settings).unwrap_or_default();
+    wanted.retain(|w| w.needs_restart);
+    let now = session.try_rows(&question(&wanted)).await?.iter().filter_map(|row| pair(cells(row))).collect();
+    Ok(wanted.iter().filter_map(|w| w.waiting(&now)).collect())
+}
+
+pub(super) fn observe(standing: &Named, following: Option<&Named>, idle: bool, now: Time) -> Observed {
+    let text = |key: &str| standing.get(key).map(String::as_str).unwrap_or_default();
+    let mut seen = Observed {
+        state: EngineState::Ready,
+        role: Some(if following.is_some() || idle { NodeRole::Replica } else { NodeRole::Primary }),
+        position: gtid::position(if following.is_some() { text("applied") } else { text("written") }),
+        connections: text("clients").parse().ok(),
+        detail: None,
+        ..Observed::unknown(now, "")
+    };
+    if idle {
+        seen.link_up = Some(false);
+        seen.detail = Some("this replica does not replicate; restart it, or rebuild it with `cluster resync`".into());
+    }
+    if let Some(status) = following {
+        let is_running = |thread: &str| status.get(thread).is_some_and(|said| said == "Yes");
+        let up = is_running("Slave_IO_Running") && is_running("Slave_SQL_Running");
+        seen.link_up = Some(up);
+        seen.apply_error = status.get("Last_SQL_Error").filter(|why| !why.is_empty() && !is_running("Slave_SQL_Running")).cloned();
+        seen.lag_seconds = status.get("Seconds_Behind_Master").and_then(|s| s.parse().ok());
+        seen.detail = (!up).then(|| trouble(status));
+    }
+    seen
+}
+
+/// Why a replica does not follow, the lasting reasons first.
+fn trouble(status: &Named) -> String {
+    let text = |key: &str| status.get(key).map(String::as_str).unwrap_or_default();
+    let primary = format!("{}:{}", text("Master_Host"), text("Master_Port"));
+    match (text("Last_SQL_Error"), text("Last_IO_Error")) {
+        ("", "") => format!("not connected to the primary {primary} yet"),
+        ("", why) => format!("disconnected from the primary {primary}: {why}"),
+        (why, _) => format!("a change of the primary {primary} could not be applied: {why}; rebuild this replica with `cluster resync`"),
+    }
+}

@@ -1,0 +1,185 @@
+//! What users may set: typed, bounded, and nothing that names files, loads code, opens the network or takes away the log
+//! that replicas rely on.
+
+use mainstay_drivers::Result;
+use mainstay_engine_support::Row;
+use mainstay_model::{
+    Error,
+    amount::{size, switch, write_size},
+    engine::{Parameter, ParameterKind, Unit, WaitingSetting},
+    error::shown,
+};
+use std::collections::BTreeMap;
+
+pub(super) const KB: u64 = 1 << 10;
+pub(super) const MB: u64 = 1 << 20;
+pub(super) const GB: u64 = 1 << 30;
+pub(super) const YEAR: i64 = 31_536_000;
+
+pub(super) fn count(min: i64, max: i64) -> ParameterKind {
+    ParameterKind::Integer { min, max, unit: None }
+}
+pub(super) fn seconds(min: i64, max: i64) -> ParameterKind {
+    ParameterKind::Integer { min, max, unit: Some(Unit::Seconds) }
+}
+pub(super) fn bytes(min: u64, max: u64) -> ParameterKind {
+    ParameterKind::Size { min, max }
+}
+pub(super) const ON_OFF: ParameterKind = ParameterKind::Boolean;
+
+pub(super) fn rows() -> Vec<Row> {
+    [memory(), sessions(), watching(), searching()].into_iter().flatten().collect()
+}
+
+fn memory() -> Vec<Row> {
+    vec![
+        Row("innodb_buffer_pool_size", bytes(64 * MB, 16 << 40), "128MB", true, "Memory for cached tables and indexes"),
+        Row("innodb_log_file_size", bytes(16 * MB, 512 * GB), "96MB", true, "Size of the redo log; larger means fewer checkpoints"),
+        Row("tmp_table_size", bytes(MB, 64 * GB), "16MB", false, "Largest temporary table in memory; larger ones go to disk"),
+        Row("max_heap_table_size", bytes(MB, 64 * GB), "16MB", false, "Maximum size of MEMORY tables"),
+        Row("sort_buffer_size", bytes(64 * KB, GB), "2MB", false, "Memory for one sort of one session"),
+        Row("join_buffer_size", bytes(16 * KB, GB), "256kB", false, "Memory for one join without an index"),
+        Row("max_allowed_packet", bytes(MB, GB), "16MB", false, "Largest statement, row or value"),
+        Row("innodb_io_capacity", count(100, 2000), "200", false, "Number of disk operations per second for background work"),
+    ]
+}
+
+fn sessions() -> Vec<Row> {
+    vec![
+        Row("max_connections", count(10, 100_000), "151", false, "Maximum number of client connections"),
+        Row("wait_timeout", seconds(1, YEAR), "28800", false, "Seconds after which idle clients are disconnected"),
+        Row("interactive_timeout", seconds(1, YEAR), "28800", false, "The same for interactive clients, such as the mariadb command"),
+        Row("idle_transaction_timeout", seconds(0, YEAR), "0", false, "Seconds after which idle transactions are ended; 0 turns it off"),
+        Row("net_read_timeout", seconds(1, YEAR), "30", false, "Seconds to wait for more data from a client"),
+        Row("net_write_timeout", seconds(1, YEAR), "60", false, "Seconds to wait for a client to take data"),
+        Row("innodb_lock_wait_timeout", seconds(0, 100_000_000), "50", false, "Seconds to wait for a row lock"),
+        Row("lock_wait_timeout", seconds(0, YEAR), "86400", false, "Seconds to wait for a table lock"),
+        Row(
+            "max_statement_time",
+            ParameterKind::Decimal { min: 0.0, max: YEAR as f64 },
+            "0",
+            false,
+            "Seconds after which statements are cancelled; 0 turns it off",
+        ),
+        Row("max_prepared_stmt_count", count(0, 4_294_967_295), "16382", false, "Maximum number of prepared statements of all clients"),
+        Row("event_scheduler", ON_OFF, "off", false, "Run scheduled events"),
+    ]
+}
+
+fn watching() -> Vec<Row> {
+    vec![
+        Row("slow_query_log", ON_OFF, "off", false, "Log slow statements"),
+        Row(
+            "long_query_time",
+            ParameterKind::Decimal { min: 0.0, max: YEAR as f64 },
+            "10",
+            false,
+            "Seconds after which a statement is slow",
+        ),
+        Row("log_queries_not_using_indexes", ON_OFF, "off", false, "Log statements that use no index, too"),
+        Row("innodb_print_all_deadlocks", ON_OFF, "off", false, "Log all deadlocks"),
+        Row("performance_schema", ON_OFF, "off", true, "Collect statistics of statements, waits and locks (takes memory)"),
+    ]
+}
+
+fn searching() -> Vec<Row> {
+    vec![
+        Row("group_concat_max_len", count(4, 4_294_967_295), "1048576", false, "Longest result of GROUP_CONCAT, in bytes"),
+        Row("innodb_ft_min_token_size", count(0, 16), "3", true, "Shortest word in full-text indexes of InnoDB"),
+        Row("ft_min_word_len", count(1, 84), "4", true, "Shortest word in full-text indexes of other tables"),
+    ]
+}
+
+pub(super) fn all(rows: Vec<Row>) -> Vec<Parameter> {
+    rows.into_iter().map(Parameter::from).collect()
+}
+
+/// One parameter as the server reads and shows it.
+pub(super) struct Wanted {
+    pub name: &'static str,
+    kind: ParameterKind,
+    /// What was chosen, or else the default.
+    pub value: String,
+    pub is_chosen: bool,
+    pub needs_restart: bool,
+}
+
+pub(super) fn wanted(rows: Vec<Row>, settings: &BTreeMap<String, String>) -> Result<Vec<Wanted>> {
+    let one = |Row(name, kind, default, needs_restart, _)| {
+        let chosen = settings.get(name);
+        let text = chosen.map_or(default, String::as_str);
+        let value = as_server_reads(&kind, text).ok_or_else(|| {
+            Error::invalid(name, format!("\"{}\" is not a valid value for {name}; the default is {default}", shown(text)))
+        })?;
+        Ok(Wanted { name, kind, value, is_chosen: chosen.is_some(), needs_restart })
+    };
+    rows.into_iter().map(one).collect()
+}
+
+/// The chosen values, as lines for the configuration file. What is not in the list, or is no value of its kind, never
+/// reaches the file, whoever let it into the plan.
+pub(super) fn chosen(rows: Vec<Row>, settings: &BTreeMap<String, String>) -> Vec<(&'static str, String)> {
+    rows.into_iter().filter_map(|row| Some((row.0, as_server_reads(&row.1, settings.get(row.0)?)?))).collect()
+}
+
+impl Wanted {
+    /// What the server reports, as people write it.
+    pub fn in_words(&self, reported: &str) -> String {
+        match self.kind {
+            ParameterKind::Size { .. } => reported.parse().map_or_else(|_| reported.into(), write_size),
+            ParameterKind::Boolean => reported.to_ascii_lowercase(),
+            ParameterKind::Decimal { .. } => reported.parse::<f64>().map_or_else(|_| reported.into(), |n| n.to_string()),
+            _ => reported.into(),
+        }
+    }
+
+    /// Where it is not what `now` says: that it waits.
+    pub fn waiting(&self, now: &BTreeMap<String, String>) -> Option<WaitingSetting> {
+        let reported = now.get(self.name).filter(|reported| **reported != self.value)?;
+        let (value, in_force) = (self.in_words(&self.value), self.in_words(reported));
+        Some(WaitingSetting { name: self.name.into(), value, in_force, primary_first: false })
+    }
+}
+
+fn as_server_reads(kind: &ParameterKind, value: &str) -> Option<String> {
+    match kind {
+        ParameterKind::Size { .. } => Some(size(value)?.to_string()),
+        ParameterKind::Integer { .. } => Some(value.trim().parse::<i64>().ok()?.to_string()),
+        ParameterKind::Boolean => switch(value).map(|on| if on { "ON" } else { "OFF" }.into()),
+        ParameterKind::OneOf { values } => values.iter().any(|v| v == value).then(|| value.into()),
+        ParameterKind::Decimal { .. } => value.trim().parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| format!("{n:.6}")),
+        ParameterKind::Duration { .. } | ParameterKind::Text { .. } => None,
+    }
+}
+
+pub(super) type Line = (&'static str, String);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mysql;
+
+    fn settings(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+        pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect()
+    }
+
+    #[test]
+    fn names_are_unique_and_harmless_and_defaults_are_values() {
+        for rows in [rows, mysql::parameters::rows] {
+            let all = all(rows());
+            let names: std::collections::HashSet<_> = all.iter().map(|p| p.name.as_str()).collect();
+            assert_eq!(names.len(), all.len());
+            for part in ["dir", "plugin", "bind", "port", "ssl", "init_file", "read_only", "log_bin", "slave", "gtid", "secure"] {
+                assert!(!names.iter().any(|n| n.contains(part)), "{part}");
+            }
+            assert_eq!(wanted(rows(), &BTreeMap::new()).unwrap().len(), all.len());
+        }
+    }
+
+    #[test]
+    fn what_is_not_listed_or_no_value_is_not_written() {
+        let given = settings(&[("sort_buffer_size", "4MB"), ("datadir", "/etc"), ("max_connections", "10\nread_only=0")]);
+        assert_eq!(chosen(rows(), &given), [("sort_buffer_size", (4 * MB).to_string())]);
+        assert_eq!(wanted(rows(), &settings(&[("wait_timeout", "soon")])).err().and_then(|e| e.field).as_deref(), Some("wait_timeout"));
+    }
+}

@@ -1,0 +1,48 @@
+//! What the server itself says of restored data, in restore tests.
+
+use crate::connect::{admin, ident};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_model::backup::Check;
+
+const TABLES: &str = "
+SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES
+ WHERE TABLE_TYPE = 'BASE TABLE' AND TABLE_SCHEMA NOT IN ('sys', 'information_schema', 'performance_schema')
+ ORDER BY TABLE_SCHEMA, TABLE_NAME";
+
+/// `CHECK TABLE` of each, and all rows counted, which reads them.
+pub(super) async fn read_all(node: &Node) -> Result<Vec<Check>> {
+    const DOING: &str = "checking its tables";
+    let mut session = admin(node).await?.patient();
+    let (mut tables, mut rows, mut wrong) = (0u64, 0u64, vec![]);
+    for table in session.rows(DOING, TABLES).await? {
+        let [Some(database), Some(name)] = table.as_slice() else { continue };
+        let table = format!("{}.{}", ident(database), ident(name));
+        let said = session.rows(DOING, &format!("CHECK TABLE {table}")).await?;
+        // Table, `check`, kind, text. Notes and warnings are none, but that a table is damaged is an error.
+        let errors = said.iter().filter(|row| row[2].as_deref().is_some_and(|kind| kind.eq_ignore_ascii_case("error")));
+        wrong.extend(errors.map(|row| format!("{database}.{name}: {}", row[3].as_deref().unwrap_or_default())));
+        let counted = session.one(DOING, &format!("SELECT COUNT(*) FROM {table}")).await;
+        match counted {
+            Ok(n) => rows += n.parse::<u64>().unwrap_or(0),
+            Err(e) if e.is_transient() => return Err(e),
+            Err(e) => wrong.push(format!("{database}.{name}: {}", e.message)),
+        }
+        tables += 1;
+    }
+    let detail = if wrong.is_empty() { format!("CHECK TABLE found no errors in {tables} tables") } else { wrong.join("; ") };
+    Ok(vec![Check::new("check_table", wrong.is_empty(), detail), Check::new("row_counts", true, format!("{rows} rows can be read"))])
+}
+
+/// Whether the server says with this line of its log that its data is damaged, or that it broke down.
+pub(super) fn is_alarm(line: &str) -> bool {
+    const DAMAGE: [&str; 7] = [
+        "got signal",
+        "Assertion failure",
+        "is corrupted",
+        "is marked as crashed",
+        "page corruption",
+        "Incorrect key file",
+        "checksum mismatch",
+    ];
+    DAMAGE.iter().any(|words| line.contains(words))
+}

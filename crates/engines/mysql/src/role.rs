@@ -1,0 +1,141 @@
+//! Whether a node is primary or replica, written down where it shares the data's fate: statements that the server runs
+//! before it lets anybody in. A server without that file does not start, and one that was told nothing takes no writes:
+//! whoever lost its data does not come up empty, and a replica is never writable for a moment.
+
+use crate::{
+    connect::{Session, literal},
+    names::REPLICATION,
+};
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    files::{self, unblocked},
+    runtime::FileSpec,
+};
+use mainstay_model::{Error, Secret};
+use std::{
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
+
+const REPLICA: &str = "-- replica";
+const WRITABLE: &str = "SET GLOBAL read_only = OFF";
+
+pub(super) enum Role<'a> {
+    Primary,
+    ReplicaOf { address: IpAddr, port: u16, password: &'a Secret },
+}
+
+pub(super) fn file(data: &Path) -> PathBuf {
+    data.join("mainstay-role.sql")
+}
+
+/// Ids are of one time only: see [`super::gtid`].
+fn new_id() -> u32 {
+    rand::random::<u32>().max(2)
+}
+
+impl Role<'_> {
+    /// What makes a running server have this role.
+    fn statements(&self) -> Vec<String> {
+        let id = format!("SET GLOBAL server_id = {}", new_id());
+        match self {
+            Role::Primary => vec![
+                "RESET SLAVE ALL".into(),
+                id,
+                "SET SESSION server_id = @@GLOBAL.server_id".into(),
+                // Nothing but a first transaction of this reign, so that its position is told apart from the last one's.
+                "FLUSH USER_RESOURCES".into(),
+                WRITABLE.into(),
+            ],
+            Role::ReplicaOf { address, port, password } => vec![
+                id,
+                // What is in its own log it has, whether it took it over or wrote it as a primary. One that was
+                // copied just now has no log yet.
+                "SET GLOBAL gtid_slave_pos = IF(@@gtid_binlog_pos = '', @@gtid_slave_pos, @@gtid_binlog_pos)".into(),
+                format!(
+                    "CHANGE MASTER TO MASTER_HOST = {}, MASTER_PORT = {port}, MASTER_USER = {}, MASTER_PASSWORD = {}, \
+                     MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 1, MASTER_SSL = 0, MASTER_SSL_VERIFY_SERVER_CERT = 0",
+                    literal(&address.to_string()),
+                    literal(REPLICATION),
+                    literal(password.reveal())
+                ),
+                "START SLAVE".into(),
+            ],
+        }
+    }
+
+    pub fn first_line(&self) -> &'static str {
+        match self {
+            Role::Primary => "-- primary",
+            Role::ReplicaOf { .. } => REPLICA,
+        }
+    }
+}
+
+/// Writes the role down in `data` and says what brings it about on a running server.
+pub(super) async fn write(node: &Node, data: &Path, role: &Role<'_>) -> Result<Vec<String>> {
+    let statements = role.statements();
+    let text = statements.iter().fold(format!("{}\n", role.first_line()), |all, s| all + s + ";\n");
+    put(node, data, text).await?;
+    Ok(statements)
+}
+
+pub(super) async fn put(node: &Node, data: &Path, text: String) -> Result<()> {
+    let spec = FileSpec { path: file(data), content: text.into_bytes(), mode: 0o600 };
+    node.put_files(vec![spec]).await
+}
+
+pub(super) async fn read(data: &Path) -> Result<String> {
+    let path = file(data);
+    unblocked::read_to_string(&path).await.map_err(|e| Error::from(e).context(format!("reading {}", path.display())))
+}
+
+/// Writes the role down and has the running server take it. Where the server refuses to become a primary, the old role stays
+/// written. One that was to be a replica never comes up writable again, whatever went wrong.
+pub(super) async fn take(node: &Node, session: &mut Session, doing: &str, role: &Role<'_>) -> Result<()> {
+    let former = read(&node.paths.data).await?;
+    let statements = write(node, &node.paths.data, role).await?;
+    let done = run(session, doing, &statements).await;
+    if matches!(role, Role::Primary) && done.as_ref().is_err_and(|e| !e.is_transient()) {
+        // Had it not answered at all, it might have done it.
+        put(node, &node.paths.data, former).await?;
+    }
+    done
+}
+
+/// A session keeps the server id that it began with. If one from before could write, the log would go back and forth between two
+/// reigns, and a copy made at such a moment would name the promotion as its position.
+async fn run(session: &mut Session, doing: &str, statements: &[String]) -> Result<()> {
+    for statement in statements {
+        if statement == WRITABLE {
+            wait_for_logins(session).await?;
+            session.end_clients().await?;
+        }
+        session.run(doing, statement).await?;
+    }
+    Ok(())
+}
+
+/// Until the logins that are under way have ended, for a second at most: whose they are is unknown before.
+async fn wait_for_logins(session: &mut Session) -> Result<()> {
+    const LOGGING_IN: &str = "FROM information_schema.PROCESSLIST WHERE USER = 'unauthenticated user'";
+    let last = session.one("looking for clients", &format!("SELECT COALESCE(MAX(ID), 0) {LOGGING_IN}")).await?;
+    for _ in 0..100 {
+        if last == "0" || session.one("looking for clients", &format!("SELECT COUNT(*) {LOGGING_IN} AND ID <= {last}")).await? == "0" {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    Ok(())
+}
+
+/// Whether it logs in at its primary with this password.
+pub(super) fn knows(data: &Path, password: &Secret) -> bool {
+    files::read_to_string(file(data)).is_ok_and(|text| text.contains(&literal(password.reveal())))
+}
+
+/// `None` where the file is not there.
+pub(super) fn is_replica(data: &Path) -> Option<bool> {
+    files::read_to_string(file(data)).ok().map(|text| text.starts_with(REPLICA))
+}

@@ -1,0 +1,128 @@
+//! Named time zones, from the host's zoneinfo into the server's tables.
+//!
+//! The id of a zone is a checksum of its rules. So a zone that is there already is not written again, and a name changes over to new
+//! rules with one statement, after all of them are there.
+
+use crate::connect::{Session, literal};
+use jiff::{Timestamp, tz::TimeZone};
+use mainstay_drivers::Result;
+use mainstay_model::Error;
+use std::collections::{BTreeMap, BTreeSet};
+
+const DOING: &str = "loading the time zones";
+/// From just before the first time that the servers convert, to where their own tools end: 2038.
+const SECONDS: (i64, i64) = (-2 * 86_400, i32::MAX as i64);
+const ROWS_AT_ONCE: usize = 5000;
+
+#[derive(Debug, Default, PartialEq)]
+struct Rules {
+    /// Seconds east of UTC, whether it is daylight saving time, and the abbreviation.
+    kinds: Vec<(i32, bool, String)>,
+    /// From which second on each of those counts.
+    changes: Vec<(i64, usize)>,
+}
+
+impl Rules {
+    fn read(zone: &TimeZone) -> Rules {
+        let begin = Timestamp::constant(SECONDS.0, 0);
+        let first = zone.to_offset_info(begin);
+        let mut rules = Rules::default();
+        rules.add(SECONDS.0, (first.offset().seconds(), first.dst().is_dst(), first.abbreviation().into()));
+        for change in zone.following(begin).take_while(|change| change.timestamp().as_second() < SECONDS.1) {
+            rules.add(change.timestamp().as_second(), (change.offset().seconds(), change.dst().is_dst(), change.abbreviation().into()));
+        }
+        rules
+    }
+
+    fn add(&mut self, second: i64, kind: (i32, bool, String)) {
+        let number = self.kinds.iter().position(|known| *known == kind).unwrap_or(self.kinds.len());
+        if number == self.kinds.len() {
+            self.kinds.push(kind);
+        }
+        self.changes.push((second, number));
+    }
+
+    fn checksum(&self) -> u32 {
+        let changes = self.changes.iter().flat_map(|(second, kind)| [*second, *kind as i64, self.kinds[*kind].0.into()]);
+        crc32c::crc32c(&changes.flat_map(i64::to_le_bytes).collect::<Vec<u8>>())
+    }
+}
+
+/// Those of this host. UTC is among them also where it has no zoneinfo.
+#[derive(Default)]
+struct Zones {
+    ids: BTreeMap<String, u32>,
+    rules: BTreeMap<u32, Rules>,
+}
+
+impl Zones {
+    fn read() -> Zones {
+        let is_zone = |name: &String| name.starts_with(|c: char| c.is_ascii_uppercase()) && name != "UTC";
+        let names = jiff::tz::db().available().map(|name| name.to_string()).filter(is_zone);
+        let mut zones = Zones::default();
+        zones.add("UTC".into(), &TimeZone::UTC);
+        for (zone, name) in names.filter_map(|name| Some((TimeZone::get(&name).ok()?, name))) {
+            zones.add(name, &zone);
+        }
+        zones
+    }
+
+    fn add(&mut self, name: String, zone: &TimeZone) {
+        let rules = Rules::read(zone);
+        // Far from the small numbers that the servers' own tools give.
+        let mut id = (rules.checksum() >> 2) + (1 << 20);
+        while self.rules.get(&id).is_some_and(|other| *other != rules) {
+            id += 1;
+        }
+        self.rules.insert(id, rules);
+        self.ids.insert(name, id);
+    }
+
+    /// What a server needs that has these names with these ids. The names come last.
+    fn statements(mut self, known: &BTreeMap<String, String>) -> Vec<String> {
+        self.ids.retain(|name, id| known.get(name) != Some(&id.to_string()));
+        let (mut zones, mut kinds, mut changes) = (vec![], vec![], vec![]);
+        for id in self.ids.values().collect::<BTreeSet<_>>() {
+            let rules = &self.rules[id];
+            zones.push(format!("({id},'N')"));
+            let kind =
+                |(n, (offset, is_dst, short)): (usize, &(i32, bool, String))| format!("({id},{n},{offset},{is_dst},{})", literal(short));
+            kinds.extend(rules.kinds.iter().enumerate().map(kind));
+            changes.extend(rules.changes.iter().map(|(second, kind)| format!("({id},{second},{kind})")));
+        }
+        let names = self.ids.iter().map(|(name, id)| format!("({},{id})", literal(name))).collect();
+        let tables =
+            [("time_zone", zones), ("time_zone_transition_type", kinds), ("time_zone_transition", changes), ("time_zone_name", names)];
+        let fill = |(table, rows): &(&str, Vec<String>)| -> Vec<String> {
+            rows.chunks(ROWS_AT_ONCE).map(|rows| format!("REPLACE INTO mysql.{table} VALUES {}", rows.join(","))).collect()
+        };
+        tables.iter().flat_map(fill).collect()
+    }
+}
+
+/// The session writes to no log.
+pub(super) async fn load(session: &mut Session) -> Result<()> {
+    let known = session.rows(DOING, "SELECT Name, Time_zone_id FROM mysql.time_zone_name").await?;
+    let known = known.into_iter().filter_map(super::config::pair).collect();
+    let statements = tokio::task::spawn_blocking(move || Zones::read().statements(&known)).await.map_err(Error::internal)?;
+    session.run_all(DOING, &statements).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_zones_with_other_rules_are_written() {
+        let zones = |rule: &str| {
+            let mut zones = Zones::default();
+            zones.add("UTC".into(), &TimeZone::UTC);
+            zones.add("Here".into(), &TimeZone::posix(rule).unwrap());
+            zones
+        };
+        let known = zones("CET-1CEST,M3.5.0,M10.5.0/3").ids.into_iter().map(|(name, id)| (name, id.to_string())).collect();
+        assert_eq!(zones("CET-1CEST,M3.5.0,M10.5.0/3").statements(&known), [""; 0]);
+        let changed = zones("CET-1").statements(&known);
+        assert!(changed[3].contains("time_zone_name VALUES ('Here',") && !changed[3].contains("UTC"), "{changed:?}");
+    }
+}

@@ -1,0 +1,101 @@
+//! To a later series, in place: a newer server takes over a copy of the data directory, whose role and binary logs are in
+//! it. MySQL upgrades its own tables at the first start, MariaDB has a tool for that.
+//!
+//! The old data may return and take writes of their own, so the copy gets another id: else both would number different
+//! writes alike.
+
+use crate::{
+    MariaDb, collations,
+    connect::admin,
+    login_file::LoginFile,
+    mysql::MySql,
+    role::{self, Role},
+    tools::{succeeded, tool},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{Result, engine::Node, progress::Progress, upgrade::Upgrades};
+use mainstay_engine_support::{copy_data, migrating::said, remove_file};
+use mainstay_model::{Error, ErrorCode, backup::Check};
+
+const TOOL: &str = "mariadb-upgrade";
+/// How many errors of the tool are shown.
+const NAMED: usize = 6;
+
+#[async_trait]
+impl Upgrades for MariaDb {
+    async fn obstacles(&self, _node: &Node, to: &Node) -> Result<Vec<String>> {
+        let missing = tool(to, TOOL, vec![]).err();
+        Ok(missing
+            .map(|_| format!("{TOOL} of version {} is missing; Debian has it in mariadb-server-core", to.installed.version))
+            .into_iter()
+            .collect())
+    }
+
+    async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()> {
+        copy_data(old, &new.paths.data, progress).await?;
+        collations::keep(old, new).await?;
+        role::write(new, &new.paths.data, &Role::Primary).await.map(drop)
+    }
+
+    async fn finish(&self, node: &Node, _progress: &Progress) -> Result<Vec<Check>> {
+        let login = LoginFile::write(node).await?;
+        let exec = tool(node, TOOL, vec![login.argument(), "--silent".into()])?;
+        let out = node.runtime.exec(exec).await?;
+        let found = complaints(&format!("{}\n{}", String::from_utf8_lossy(&out.stdout), out.stderr));
+        if let Some(found) = found.as_ref().filter(|_| out.status != 0) {
+            return Err(Error::failed(ErrorCode::ToolFailed, format!("{TOOL} for node {} failed: {found}", node.plan.name)));
+        }
+        succeeded(TOOL, node, out)?;
+        let mut checks = vec![Check::new("upgraded", true, "mariadb-upgrade checked all tables and upgraded the server's own")];
+        checks.extend(found.map(|found| Check::absent("tables", format!("{TOOL} reports errors; check these tables and views: {found}"))));
+        Ok(checks)
+    }
+}
+
+/// The server's first errors in what the tool prints. Those about a table follow a line with its name, and do not fail the tool.
+fn complaints(printed: &str) -> Option<String> {
+    let (mut table, mut found) = ("", vec![]);
+    for line in printed.lines().map(str::trim) {
+        let complaint = match line.split_once(':').map(|(kind, words)| (kind.trim(), words.trim())) {
+            Some(("error" | "Error", words)) => format!("{table}: {words}"),
+            Some(_) if line.starts_with("ERROR") || line.contains("Got error") => line.into(),
+            Some(_) => continue,
+            None => {
+                table = line;
+                continue;
+            }
+        };
+        if !found.contains(&said(&complaint)) {
+            found.push(said(&complaint));
+        }
+    }
+    let more = if found.len() > NAMED { format!("; and {} more", found.split_off(NAMED).len()) } else { String::new() };
+    (!found.is_empty()).then(|| found.join("; ") + &more)
+}
+
+#[async_trait]
+impl Upgrades for MySql {
+    async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()> {
+        copy_data(old, &new.paths.data, progress).await?;
+        // The server makes a new one.
+        remove_file(&new.paths.data.join("auto.cnf")).await
+    }
+
+    async fn finish(&self, node: &Node, _progress: &Progress) -> Result<Vec<Check>> {
+        let version = admin(node).await?.one("reading its version", "SELECT VERSION()").await?;
+        Ok(vec![Check::new("upgraded", true, format!("MySQL {version} started and upgraded its own tables"))])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_are_named_with_their_table() {
+        let printed = "app.fine\nnote     : all is well\napp.t\nerror    : Corrupt\nerror    : Corrupt\nstatus   : Operation failed\n\
+                       ERROR 1021 (HY000) at line 7: Disk full\nFATAL ERROR: Upgrade failed";
+        assert_eq!(complaints(printed).as_deref(), Some("app.t: Corrupt; ERROR 1021 (HY000) at line 7: Disk full"));
+        assert_eq!(complaints("Phase 1/8: Checking\napp.t  OK"), None);
+    }
+}

@@ -1,0 +1,138 @@
+//! Who still reads, and what was read. Every file handed out holds a [`Ticket`]; the late part of a
+//! backup begins only when the last one came back, and a ticket that comes back without its file
+//! having been read to the end fails the backup, whatever the reader's owner makes of that.
+
+use super::pieces::Line;
+use std::{
+    sync::{Arc, Condvar, Mutex, MutexGuard},
+    time::Duration,
+};
+
+#[derive(Default)]
+pub(super) struct Ledger {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    outstanding: usize,
+    lines: Vec<Line>,
+    failure: Option<String>,
+    /// The earlier backup is to blame for the failure.
+    differs: bool,
+    /// Bytes that nobody reads.
+    kept: u64,
+    damaged: Vec<Damaged>,
+}
+
+impl Ledger {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(|e| e.into_inner())
+    }
+
+    pub fn ticket(self: &Arc<Self>, what: &str) -> Ticket {
+        self.state().outstanding += 1;
+        Ticket { ledger: self.clone(), what: what.into(), done: false }
+    }
+
+    /// The first failure is the one that tells.
+    pub fn fail(&self, why: &str) {
+        self.state().failure.get_or_insert_with(|| why.to_string());
+    }
+
+    /// A file is not what it should be if it were unchanged.
+    pub fn differs(&self, path: &str) {
+        let mut state = self.state();
+        if state.failure.is_none() {
+            state.failure = Some(format!(
+                "{path} differs from the previous backup, but its size and time did not change: the disk or that backup is damaged"
+            ));
+            state.differs = true;
+        }
+    }
+
+    pub fn is_of_the_earlier(&self) -> bool {
+        self.state().differs
+    }
+
+    /// A file that is taken over as it was.
+    pub fn kept(&self, line: Line) {
+        let mut state = self.state();
+        state.kept += line.size;
+        state.lines.push(line);
+    }
+
+    /// Of a file that is read in part.
+    pub fn spared(&self, bytes: u64) {
+        self.state().kept += bytes;
+    }
+
+    pub fn kept_bytes(&self) -> u64 {
+        self.state().kept
+    }
+
+    pub fn damaged(&self, page: Damaged) {
+        self.state().damaged.push(page);
+    }
+
+    pub fn take_damaged(&self) -> Vec<Damaged> {
+        std::mem::take(&mut self.state().damaged)
+    }
+
+    pub fn failure(&self) -> Option<String> {
+        self.state().failure.clone()
+    }
+
+    /// Waits until nobody reads, or for `patience`; says whether nobody does.
+    pub fn idle_within(&self, patience: Duration) -> bool {
+        let waited = self.changed.wait_timeout_while(self.state(), patience, |s| s.outstanding > 0);
+        waited.unwrap_or_else(|e| e.into_inner()).0.outstanding == 0
+    }
+
+    pub fn take_lines(&self) -> Vec<Line> {
+        std::mem::take(&mut self.state().lines)
+    }
+}
+
+pub(super) struct Ticket {
+    pub ledger: Arc<Ledger>,
+    pub what: String,
+    pub done: bool,
+}
+
+impl Ticket {
+    /// The file was removed by the server, which the log will do again.
+    pub fn vanished(mut self) {
+        self.done = true;
+    }
+
+    pub(crate) fn complete(&mut self, line: Option<Line>) {
+        self.done = true;
+        self.ledger.state().lines.extend(line);
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let mut state = self.ledger.state();
+        state.outstanding -= 1;
+        if !self.done {
+            let what = &self.what;
+            state.failure.get_or_insert_with(|| format!("{what} was not read completely"));
+        }
+        drop(state);
+        self.ledger.changed.notify_all();
+    }
+}
+
+/// A page whose checksum does not fit it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Damaged {
+    /// Of its file, relative to the data directory.
+    pub path: String,
+    /// Its number in the relation.
+    pub page: u32,
+    /// The position in the log that it bears.
+    pub written_at: u64,
+}

@@ -1,0 +1,108 @@
+//! A backup of a running server from its own files.
+//!
+//! The server is told that a backup begins, the data directory is read while it changes, and the log
+//! between the two moments repairs what was read half old and half new. Entries come in two trees:
+//! `data/…`, and after its last file was read `late/…`, which holds what exists only then: the
+//! label, the list of files, the control file and the log.
+//!
+//! Where an earlier backup of the same directory is known, files that are surely the same are not read
+//! ([`earlier`]); the list of files has them all the same.
+//!
+//! One session of ours carries it all. It holds a temporary slot, which keeps the server from
+//! recycling the log; when the session ends, however it ends, the server forgets backup and slot.
+
+mod changed;
+mod damage;
+mod earlier;
+mod late;
+mod ledger;
+mod manifest;
+mod pages;
+mod pieces;
+mod place;
+mod readers;
+pub(crate) mod source;
+mod walk;
+
+use crate::{
+    connect::{Session, sql},
+    probe::Standing,
+    tools::{parse_lsn, position},
+};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_model::{
+    Error, ErrorCode, Time,
+    node::{NodeRole, Position},
+};
+
+/// The list of files, in the snapshot.
+pub(super) const MANIFEST: &str = "late/backup_manifest";
+pub(super) use pieces::PIECES;
+
+/// The pieces in which the repositories of this engine keep files.
+const PIECE: u64 = 64 << 10;
+
+pub(crate) async fn bytes(session: &Session) -> Result<u64> {
+    const SIZE: &str = "SELECT coalesce(sum(pg_database_size(oid)), 0)::bigint FROM pg_database";
+    let total: i64 = session.query_one_scalar(SIZE, &[]).await.map_err(sql("reading the size of the data"))?;
+    Ok(total.unsigned_abs())
+}
+
+/// The moment the server was told.
+struct Begun {
+    role: NodeRole,
+    system: String,
+    timeline: u32,
+    start: u64,
+    version: String,
+    segment_size: u64,
+    /// Whether pages bear checksums: `on` or `off`.
+    checksums: String,
+    block_bytes: u64,
+    /// Blocks in one file of a relation.
+    segment_blocks: u64,
+    /// In which pieces files are summed up, where the server can say which blocks change.
+    piece: Option<u64>,
+    slot: String,
+}
+
+impl Begun {
+    async fn now(node: &Node, session: &Session) -> Result<Begun> {
+        let doing = "starting a backup";
+        let standing = Standing::look(session).await.map_err(sql(doing))?;
+        let slot = format!("mainstay_backup_{:016x}", rand::random::<u64>());
+        const HOLD: &str = "SELECT FROM pg_create_physical_replication_slot($1, true, true)";
+        session.execute(HOLD, &[&slot]).await.map_err(sql(doing))?;
+        const BEGIN: &str = "SELECT pg_backup_start($1, true)::text, split_part(current_setting('server_version'), ' ', 1),
+                                    (SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size'),
+                                    current_setting('data_checksums'),
+                                    current_setting('summarize_wal', true) = 'on',
+                                    (SELECT setting::bigint FROM pg_settings WHERE name = 'block_size'),
+                                    (SELECT setting::bigint FROM pg_settings WHERE name = 'segment_size')";
+        let row = session.query_one(BEGIN, &[&format!("mainstay {}", node.plan.name)]).await.map_err(sql(doing))?;
+        let start = parse_lsn(row.get(0)).ok_or_else(|| Error::internal("pg_backup_start returned no log position"))?;
+        Ok(Begun {
+            role: if standing.recovering { NodeRole::Replica } else { NodeRole::Primary },
+            timeline: standing
+                .timeline
+                .ok_or_else(|| Error::unavailable(ErrorCode::PositionUnknown, "the server does not report its timeline yet"))?,
+            system: standing.system,
+            start,
+            version: row.get(1),
+            segment_size: row.get::<_, i64>(2).unsigned_abs(),
+            checksums: row.get(3),
+            piece: row.get::<_, Option<bool>>(4).unwrap_or(false).then_some(PIECE),
+            block_bytes: row.get::<_, i64>(5).unsigned_abs(),
+            segment_blocks: row.get::<_, i64>(6).unsigned_abs(),
+            slot,
+        })
+    }
+
+    fn position(&self, bytes: u64) -> Position {
+        position(&self.system, self.timeline, bytes)
+    }
+}
+
+pub(crate) fn now() -> Time {
+    jiff::Timestamp::now().into()
+}

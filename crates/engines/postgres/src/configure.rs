@@ -1,0 +1,97 @@
+//! Settings of a running node: write the files, tell the server, and ask it what it could not take
+//! over without a restart.
+
+use crate::{
+    config::config_files,
+    connect::{Session, admin, as_configured, sql},
+    edition,
+    in_force::{self, waiting},
+    replicate::drop_stale_slots,
+    standby_limits::startable,
+};
+use mainstay_drivers::{
+    Result,
+    engine::{Configured, Node},
+    files,
+    runtime::FileSpec,
+};
+use mainstay_model::Error;
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::{Instant, sleep};
+
+pub(super) async fn configure(node: &Node) -> Result<Configured> {
+    let session = admin(node).await?;
+    let changed: Vec<FileSpec> = config_files(&startable(node).await?).into_iter().filter(differs).collect();
+    let unchanged = changed.is_empty();
+    if !unchanged {
+        take_over(node, &session, changed).await?;
+    }
+    let waiting = waiting(&session, node).await.map_err(sql("reading which settings need a restart"))?;
+    match (!waiting.is_empty(), unchanged) {
+        (true, _) => Ok(Configured::RestartNeeded),
+        (false, true) => Ok(Configured::Unchanged),
+        (false, false) => Ok(Configured::Reloaded),
+    }
+}
+
+/// A value the server does not take it only writes into its log, goes on with the old one, and does
+/// not start with it any more. So it is asked, and the old files come back where it says no.
+async fn take_over(node: &Node, session: &Session, changed: Vec<FileSpec>) -> Result<()> {
+    let old = |f: &FileSpec| Some(FileSpec { content: files::read(&f.path).ok()?, ..f.clone() });
+    let before: Vec<FileSpec> = changed.iter().filter_map(old).collect();
+    node.put_files(changed).await?;
+    reload(session).await?;
+    let Some((name, value)) = refused(session).await? else { return Ok(()) };
+    node.put_files(before).await?;
+    reload(session).await?;
+    let sentence = format!("PostgreSQL {} does not accept {name} = {value}; nothing was changed", node.installed.version);
+    Err(Error::invalid(&name, sentence))
+}
+
+/// The first setting in the files that the server did not take, for another reason than that it
+/// waits for a restart.
+async fn refused(session: &Session) -> Result<Option<(String, String)>> {
+    const REFUSED: &str = "
+SELECT coalesce(f.name, f.sourcefile), coalesce(f.setting, f.error) FROM pg_file_settings f
+ WHERE f.error IS NOT NULL AND NOT EXISTS (SELECT FROM pg_settings s WHERE s.name = f.name AND s.pending_restart)
+ ORDER BY f.seqno LIMIT 1";
+    let row = session.query_opt(REFUSED, &[]).await.map_err(sql("reading which settings were rejected"))?;
+    Ok(row.map(|row| (row.get(0), row.get(1))))
+}
+
+fn differs(file: &FileSpec) -> bool {
+    files::read(&file.path).ok().as_ref() != Some(&file.content)
+}
+
+/// Returns when this session's own process has read the files, which then knows what is pending.
+async fn reload(session: &Session) -> Result<()> {
+    const LOADED: &str = "SELECT extract(epoch FROM pg_conf_load_time())::float8";
+    let doing = "reloading the configuration";
+    let before: f64 = session.query_one_scalar(LOADED, &[]).await.map_err(sql(doing))?;
+    session.batch_execute("SELECT pg_reload_conf()").await.map_err(sql(doing))?;
+    let deadline = Instant::now() + Duration::from_secs(5);
+    while Instant::now() < deadline {
+        let now: f64 = session.query_one_scalar(LOADED, &[]).await.map_err(sql(doing))?;
+        if now > before {
+            return Ok(());
+        }
+        sleep(Duration::from_millis(10)).await;
+    }
+    Err(Error::timed_out("PostgreSQL did not reload its configuration within 5 s; check its log"))
+}
+
+pub(super) async fn settings(node: &Node) -> Result<BTreeMap<String, String>> {
+    in_force::settings(&as_configured(node).await?, node).await.map_err(sql("reading its settings"))
+}
+
+/// After a start: a node that is a replica now has no replicas of its own, and gets an update of its edition from the
+/// primary.
+pub(super) async fn started(node: &Node) -> Result<()> {
+    let session = admin(node).await?;
+    let replica: bool = session.query_one_scalar("SELECT pg_is_in_recovery()", &[]).await.map_err(sql("reading the role of the server"))?;
+    match edition::of(node) {
+        _ if replica => drop_stale_slots(&session).await,
+        Some(edition) => edition.update(node).await,
+        None => Ok(()),
+    }
+}

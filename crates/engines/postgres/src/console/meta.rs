@@ -1,0 +1,57 @@
+//! What a terminal answers itself: how to leave it, and that it is not `psql`.
+
+use super::guard::loads;
+use mainstay_drivers::{Result, console::Listener};
+use mainstay_model::{
+    Error, ErrorCode,
+    console::{ConsoleDone, ConsoleSaid},
+};
+
+const HELP: &str = "\
+End each statement with a semicolon; it can span several lines.
+  BEGIN; … COMMIT;   one transaction; closing the terminal rolls back an open one
+  Ctrl-C             cancels the running statement, or clears the input
+  exit, quit, \\q     closes the terminal
+Tables:    SELECT schemaname, tablename FROM pg_tables WHERE schemaname NOT IN ('pg_catalog', 'information_schema');
+Columns:   SELECT column_name, data_type, is_nullable FROM information_schema.columns WHERE table_name = 'NAME';";
+
+/// A line of its own that is no SQL.
+pub(super) fn is_one(line: &str) -> bool {
+    let word = line.trim().trim_end_matches(';').trim();
+    word.starts_with('\\') || ["exit", "quit", "help"].iter().any(|w| word.eq_ignore_ascii_case(w))
+}
+
+pub(super) async fn answer(line: &str, cluster: &str, to: &mut dyn Listener) -> Result<()> {
+    let word = line.trim().trim_end_matches(';').trim().to_ascii_lowercase();
+    match word.as_str() {
+        "exit" | "quit" | "\\q" => Err(Error::conflict(ErrorCode::ConsoleQuit, "ended")),
+        "help" | "\\?" | "\\h" => {
+            to.say(ConsoleSaid::Text { text: HELP.into() }).await?;
+            to.say(ConsoleSaid::Done(ConsoleDone::default())).await
+        }
+        // The first and the last line of what `pg_dump` writes.
+        dump if dump.starts_with("\\restrict") || dump.starts_with("\\unrestrict") => to.say(ConsoleSaid::refused(loads(cluster))).await,
+        other => {
+            let shown = mainstay_model::error::shown(other.split_whitespace().next().unwrap_or_default());
+            to.say(ConsoleSaid::refused(format!(
+                "{shown} is a psql command, but a terminal accepts only SQL; `help` shows how to list tables"
+            )))
+            .await
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_one;
+
+    #[test]
+    fn commands_stand_alone_on_their_line() {
+        for one in ["\\d", " \\! id", "exit", "QUIT;", "help", "\\q"] {
+            assert!(is_one(one), "{one}");
+        }
+        for none in ["select 1; \\q", "exits", "select '\\d';", "", "help me"] {
+            assert!(!is_one(none), "{none}");
+        }
+    }
+}

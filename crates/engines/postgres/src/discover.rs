@@ -1,0 +1,62 @@
+//! Which PostgreSQL versions this machine has: Debian's layout, and the same layout below every
+//! folder into which somebody unpacked packages.
+
+use crate::edition::library;
+use mainstay_drivers::{
+    engine::Installed,
+    runtime::{Exec, Runtime},
+};
+use mainstay_engine_support::{host_files, newest_first, os_user, package_environment, roots, version_key};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+const OLDEST_MAJOR: u32 = 15;
+
+/// Only those that have the extension, if any.
+pub(super) async fn discover(runtime: &dyn Runtime, extra: &[PathBuf], extension: Option<&str>) -> Vec<Installed> {
+    let mut found = vec![];
+    for root in roots(extra) {
+        let env = package_environment(root);
+        for bin_dir in bin_dirs(root).into_iter().filter(|dir| extension.is_none_or(|name| host_files::is_file(library(dir, name)))) {
+            let Some(version) = version_of(runtime, &bin_dir, &env).await else { continue };
+            found.push(Installed { version, bin_dir, user: os_user("postgres"), env: env.clone() });
+        }
+    }
+    found.retain(|i| version_key(&i.version).first().is_some_and(|major| *major >= OLDEST_MAJOR));
+    newest_first(found)
+}
+
+fn bin_dirs(root: &Path) -> Vec<PathBuf> {
+    let Ok(versions) = host_files::read_dir(root.join("usr/lib/postgresql")) else { return vec![] };
+    let mut dirs: Vec<_> =
+        versions.flatten().map(|e| e.path().join("bin")).filter(|bin| host_files::is_file(bin.join("postgres"))).collect();
+    dirs.sort();
+    dirs
+}
+
+/// Asks the server itself: a folder's name is only somebody's intention.
+async fn version_of(runtime: &dyn Runtime, bin_dir: &Path, env: &BTreeMap<String, String>) -> Option<String> {
+    let exec = Exec { env: env.clone(), ..Exec::new(bin_dir.join("postgres"), ["--version"]) };
+    let out = runtime.exec(exec).await.ok().filter(|out| out.status == 0)?;
+    parse_version(&String::from_utf8_lossy(&out.stdout))
+}
+
+/// `postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)` -> `15.18`
+fn parse_version(text: &str) -> Option<String> {
+    let word = text.split("(PostgreSQL)").nth(1)?.split_whitespace().next()?;
+    word.starts_with(|c: char| c.is_ascii_digit()).then(|| word.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_server_names_its_version() {
+        assert_eq!(parse_version("postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)\n").as_deref(), Some("15.18"));
+        assert_eq!(parse_version("postgres (PostgreSQL) 17.2\n").as_deref(), Some("17.2"));
+        assert_eq!(parse_version("bash: no such file"), None);
+    }
+}

@@ -1,0 +1,170 @@
+//! What Mainstay sees of this engine: its facts, and which module does what.
+
+use crate::{Postgres, bootstrap, config, configure, connect, discover, edition, parameters, probe, replicate, sizing, standby_limits};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{
+        Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server, Service, Settings, Share, Upstream,
+        WireProtocol,
+    },
+    progress::Progress,
+    runtime::Runtime,
+};
+use mainstay_model::{
+    Time,
+    cluster::Mode,
+    engine::{EngineCategory, Parameter, RecommendedSetting},
+    node::Observed,
+    route::{ClientTls, EncryptionRequest},
+};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
+
+/// PostgreSQL itself first.
+pub fn all() -> impl Iterator<Item = Arc<dyn Engine>> {
+    std::iter::once(Postgres::PLAIN).chain(edition::ALL.iter().map(|edition| Postgres(Some(edition)))).map(|engine| Arc::new(engine) as _)
+}
+
+const WIRE: WireProtocol = WireProtocol { cancel_request_code: Some(80_877_102), refusal, client_tls };
+
+/// An `ErrorResponse` with the state `invalid_authorization_specification`, as `pg_hba.conf` causes it.
+fn refusal(why: &str) -> Vec<u8> {
+    let fields = format!("SFATAL\0VFATAL\0C28000\0M{why}\0\0").into_bytes();
+    [b"E", &(fields.len() as u32 + 4).to_be_bytes()[..], &fields].concat()
+}
+
+/// An `SSLRequest` is accepted. A `GSSENCRequest` is refused: the client then asks for TLS or goes on without.
+fn client_tls() -> ClientTls {
+    let request = |code: u32, answer: &[u8], accepted| EncryptionRequest {
+        message: [8, code].map(u32::to_be_bytes).concat(),
+        answer: answer.into(),
+        accepted,
+    };
+    ClientTls { requests: vec![request(80_877_103, b"S", true), request(80_877_104, b"N", false)], protocols: vec!["postgresql".into()] }
+}
+
+#[async_trait]
+impl Engine for Postgres {
+    fn info(&self) -> Info {
+        let plain = Info {
+            name: "postgres",
+            title: "PostgreSQL",
+            category: EngineCategory::Databases,
+            purpose: "Relational database for applications of every kind, with SQL, JSON and extensions.",
+            default_port: 5432,
+            modes: &[Mode::Single, Mode::PrimaryReplica],
+            install_hint: "install the package postgresql (15 or later) from your distribution or from apt.postgresql.org",
+            install_command: "sudo apt install postgresql",
+            // Pages of 8 KiB change in place: whole chunks of them stay equal between backups.
+            chunking: Chunking::Fixed(64 * 1024),
+            url_scheme: "postgresql",
+            tls_url: "postgresql://{}?sslmode=verify-full&sslrootcert=ca.pem",
+            experimental: self.0.and_then(|edition| edition.experimental),
+            // libpq would wait for minutes for a host that is switched off.
+            multi_host_options: Some("?connect_timeout=3"),
+            other_parameters: Some(
+                "parameters of a session, such as timezone, can be set with ALTER DATABASE … SET in `mainstay cluster connect`",
+            ),
+            sorts_by_locale: true,
+            wire: WIRE,
+            client_family: "postgres",
+            ..Info::DEFAULT
+        };
+        match self.0 {
+            Some(edition) => edition.info(plain),
+            None => plain,
+        }
+    }
+
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+        discover::discover(runtime, extra, self.0.map(|edition| edition.extension)).await
+    }
+
+    async fn probe(&self, node: &Node, now: Time) -> Observed {
+        probe::probe(node, now).await
+    }
+
+    async fn started(&self, node: &Node) -> Result<()> {
+        configure::started(node).await
+    }
+
+    fn abilities(&self) -> Abilities<'_> {
+        Abilities {
+            server: Some(self),
+            replicas: Some(self),
+            failover: Some(self),
+            backups: Some(self),
+            accounts: Some(self),
+            incremental: Some(self),
+            consistency: Some(self),
+            assertion_queries: Some(self),
+            wal_archive: Some(self),
+            console: Some(self),
+            extensions: Some(self),
+            extract: Some(self),
+            upgrades: Some(self),
+            upkeep: Some(self),
+            scripts: Some(self),
+            // Hydra's columnar tables would arrive as plain ones.
+            migration: self.0.is_none_or(|edition| edition.extension == "timescaledb").then_some(self),
+            synchronous: Some(self),
+            pooler: Some(self),
+            sessions: Some(self),
+            ..Abilities::default()
+        }
+    }
+}
+
+#[async_trait]
+impl Settings for Postgres {
+    fn parameters(&self, version: &str) -> Vec<Parameter> {
+        parameters::all(version)
+    }
+
+    fn needs(&self, version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
+        sizing::needs(version, settings)
+    }
+
+    fn recommended(&self, version: &str, share: &Share) -> Vec<RecommendedSetting> {
+        sizing::recommended(version, share)
+    }
+
+    async fn configure(&self, node: &Node) -> Result<Configured> {
+        configure::configure(node).await
+    }
+
+    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        configure::settings(node).await
+    }
+}
+
+#[async_trait]
+impl Server for Postgres {
+    async fn startable(&self, node: &Node) -> Result<Node> {
+        standby_limits::startable(node).await
+    }
+
+    fn service(&self, node: &Node) -> Service {
+        config::service(node)
+    }
+
+    async fn bootstrap(&self, node: &Node) -> Result<()> {
+        bootstrap::bootstrap(node).await
+    }
+
+    /// Most of what a shutdown waits for is this, and it can be done while clients still work.
+    async fn stopping(&self, node: &Node) -> Result<()> {
+        connect::admin(node).await?.batch_execute("CHECKPOINT").await.map_err(connect::sql("writing a checkpoint"))
+    }
+}
+
+#[async_trait]
+impl Replicas for Postgres {
+    async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+        replicate::join(node, upstream, progress).await
+    }
+
+    async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
+        replicate::leave(node, leaving).await
+    }
+}

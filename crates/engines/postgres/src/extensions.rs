@@ -1,0 +1,243 @@
+//! Extensions that a cluster's owner may have: those that read no files, reach no other host and run no
+//! code of their users as somebody else.
+//!
+//! PostgreSQL lets owners create some by themselves. For the others Mainstay does it as the superuser, whose
+//! script must not meet an object that a user made: they go into a schema of Mainstay's own.
+
+use crate::{
+    Postgres,
+    access::ADMIN,
+    connect::{Session, admin_in, ident, literal, sql},
+    edition::{self, library},
+    names::Name,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Extensions, Node},
+};
+use mainstay_engine_support::{host_files, version_key};
+use mainstay_model::{
+    Error, ErrorCode,
+    engine::{Extension, PRELOAD},
+    error::shown,
+};
+use std::collections::BTreeMap;
+
+/// Name, the Debian package that has it (with the major version for `{}`), and whether the server loads it at its start.
+const KNOWN: [(&str, &str, bool); 27] = [
+    ("btree_gin", CONTRIB, false),
+    ("btree_gist", CONTRIB, false),
+    ("citext", CONTRIB, false),
+    ("cube", CONTRIB, false),
+    ("earthdistance", CONTRIB, false),
+    ("fuzzystrmatch", CONTRIB, false),
+    ("hstore", CONTRIB, false),
+    ("intarray", CONTRIB, false),
+    ("isn", CONTRIB, false),
+    ("lo", CONTRIB, false),
+    ("ltree", CONTRIB, false),
+    ("pg_stat_statements", CONTRIB, true),
+    ("pg_trgm", CONTRIB, false),
+    ("pgcrypto", CONTRIB, false),
+    ("seg", CONTRIB, false),
+    ("tablefunc", CONTRIB, false),
+    ("tsm_system_rows", CONTRIB, false),
+    ("tsm_system_time", CONTRIB, false),
+    ("unaccent", CONTRIB, false),
+    ("uuid-ossp", CONTRIB, false),
+    ("hypopg", "postgresql-{}-hypopg", false),
+    ("ip4r", "postgresql-{}-ip4r", false),
+    ("pgrouting", "postgresql-{}-pgrouting", false),
+    ("postgis", "postgresql-{}-postgis-3", false),
+    ("postgis_topology", "postgresql-{}-postgis-3", false),
+    ("rum", "postgresql-{}-rum", false),
+    ("vector", "postgresql-{}-pgvector", false),
+];
+const CONTRIB: &str = "postgresql-{}";
+
+/// Where those go that only a superuser can create.
+const SCHEMA: &str = "extensions";
+
+/// The edition's library, and those of a plan that are known, and are there: a server does not start without one that it is
+/// to load.
+pub(super) fn preloaded(node: &Node) -> String {
+    let is_known = |name: &&str| KNOWN.iter().any(|(known, _, preload)| known == name && *preload);
+    let named = node.plan.settings.get(PRELOAD).map_or("", String::as_str).split(',').filter(is_known);
+    let there = named.filter(|name| host_files::is_file(library(&node.installed.bin_dir, name)));
+    edition::of(node).map(|edition| edition.extension).into_iter().chain(there).collect::<Vec<_>>().join(",")
+}
+
+struct Found {
+    version: String,
+    created: Option<String>,
+    about: String,
+    /// The owner of a database may create it.
+    is_trusted: bool,
+}
+
+async fn found(session: &Session) -> Result<BTreeMap<String, Found>> {
+    const AVAILABLE: &str = "
+SELECT e.name::text, e.default_version, e.installed_version, coalesce(e.comment, '') AS about, coalesce(v.trusted OR NOT v.superuser, false) AS trusted
+  FROM pg_available_extensions e
+  LEFT JOIN pg_available_extension_versions v ON v.name = e.name AND v.version = e.default_version";
+    let rows = session.query(AVAILABLE, &[]).await.map_err(sql("reading the available extensions"))?;
+    let one = |row: tokio_postgres::Row| {
+        let version = row.get::<_, Option<String>>("default_version").unwrap_or_default();
+        let (created, about, is_trusted) = (row.get("installed_version"), row.get("about"), row.get("trusted"));
+        (row.get("name"), Found { version, created, about, is_trusted })
+    };
+    Ok(rows.into_iter().map(one).collect())
+}
+
+async fn session(node: &Node) -> Result<Session> {
+    let database = node.plan.accounts.user.database.as_deref().unwrap_or("postgres");
+    let gone = || {
+        Error::conflict(ErrorCode::NoDatabase, format!("{} has no database {database}; it was dropped or renamed", node.plan.cluster_name))
+    };
+    admin_in(node, &Name::new(database.as_bytes())).await?.ok_or_else(gone)
+}
+
+#[async_trait]
+impl Extensions for Postgres {
+    async fn list(&self, node: &Node) -> Result<Vec<Extension>> {
+        let mut found = found(&session(node).await?).await?;
+        let major = version_key(&node.installed.version).first().copied().unwrap_or_default().to_string();
+        let one = |(name, package, preload): (&str, &str, bool)| {
+            let there = found.remove(name);
+            Extension {
+                name: name.into(),
+                about: there.as_ref().map(|f| f.about.clone()).unwrap_or_default(),
+                created: there.as_ref().and_then(|f| f.created.clone()),
+                install_hint: there.is_none().then(|| format!("install the package {}", package.replace("{}", &major))),
+                available: there.map(|f| f.version),
+                preload,
+            }
+        };
+        Ok(KNOWN.into_iter().map(one).collect())
+    }
+
+    async fn create(&self, node: &Node, name: &str) -> Result<()> {
+        let session = session(node).await?;
+        let found = found(&session).await?.remove(name).filter(|_| is_offered(name)).ok_or_else(|| not_installed(name))?;
+        if found.created.is_some() {
+            return Ok(());
+        }
+        let user = ident(&node.plan.accounts.user.user);
+        let create = format!("CREATE EXTENSION {}", ident(name));
+        let statements = match found.is_trusted {
+            true => format!("BEGIN; SET LOCAL ROLE {user}; SET LOCAL search_path = public; {create} CASCADE; COMMIT"),
+            false => {
+                own_schema(&session).await?;
+                format!("{create} SCHEMA {SCHEMA} CASCADE")
+            }
+        };
+        let doing = format!("creating extension {name}");
+        session.batch_execute(&statements).await.map_err(sql(&doing))?;
+        if found.is_trusted { Ok(()) } else { on_the_path(&session, node).await }
+    }
+
+    /// What depends on it stays, and with it the extension: the server says what that is.
+    async fn remove(&self, node: &Node, name: &str) -> Result<()> {
+        if !is_offered(name) {
+            return Err(Error::invalid("name", format!("Mainstay does not manage the extension {}", shown(name))));
+        }
+        let drop = format!("DROP EXTENSION IF EXISTS {}", ident(name));
+        session(node).await?.batch_execute(&drop).await.map_err(sql(&format!("removing extension {name}")))
+    }
+}
+
+/// Whether [`create_in`] creates it, where the host has it.
+pub(super) fn is_offered(name: &str) -> bool {
+    KNOWN.iter().any(|(known, ..)| *known == name)
+}
+
+/// For a migration, whose definitions name the schema that the extension had. That schema is created for the owner, and an
+/// extension that is in another one moves. Clients are kept away meanwhile, so nobody adds to a schema that was found clean.
+pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<()> {
+    const PLACE: &str = "SELECT n.nspname = $2::text, e.extrelocatable FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
+        WHERE e.extname = $1::text";
+    let (session, doing) = (session(node).await?, format!("creating extension {}", shown(name)));
+    let found = found(&session).await?.remove(name).filter(|_| is_offered(name)).ok_or_else(|| not_installed(name))?;
+    let (user, extension, place) = (ident(&node.plan.accounts.user.user), ident(name), ident(schema));
+    let row = session.query_opt(PLACE, &[&name, &schema]).await.map_err(sql(&doing))?;
+    let create = format!("CREATE EXTENSION {extension} SCHEMA {place} CASCADE");
+    let create = if found.is_trusted { format!("SET LOCAL ROLE {user}; {create}; RESET ROLE") } else { create };
+    let statements = match row.map(|row| (row.get(0), row.get(1))) {
+        Some((true, _)) => String::new(),
+        Some((false, true)) => format!("ALTER EXTENSION {extension} SET SCHEMA {place}"),
+        Some((false, false)) => format!("DROP EXTENSION {extension}; {create}"),
+        None => create.clone(),
+    };
+    if !found.is_trusted && statements.ends_with(&create) {
+        refuse_objects_of_users(&session, name, schema).await?;
+    }
+    // A name such as `pg_catalog` is refused even with IF NOT EXISTS.
+    let own_place =
+        if schema == "pg_catalog" { String::new() } else { format!("CREATE SCHEMA IF NOT EXISTS {place} AUTHORIZATION {user}") };
+    session.batch_execute(&format!("{own_place}; {statements}")).await.map_err(sql(&doing))?;
+    // Dumps have the rows that users added to the tables of an extension, such as PostGIS' `spatial_ref_sys`.
+    let grant = format!(
+        "DECLARE t regclass; BEGIN FOR t IN SELECT unnest(extconfig) FROM pg_extension WHERE extname = {} LOOP
+    EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE ON %s TO %I', t, {}); END LOOP; END",
+        literal(name),
+        literal(&node.plan.accounts.user.user)
+    );
+    session.batch_execute(&format!("DO {}", literal(&grant))).await.map_err(sql(&doing))
+}
+
+/// The script of an extension looks for names in its schema and in those of the extensions that it requires.
+async fn refuse_objects_of_users(session: &Session, name: &str, schema: &str) -> Result<()> {
+    const FIRST: &str = "
+WITH RECURSIVE required(name) AS (
+    SELECT $1::text::name COLLATE \"C\"
+    UNION SELECT unnest(v.requires) FROM required r JOIN pg_available_extension_versions v USING (name))
+SELECT pg_describe_object(d.classid, d.objid, 0) FROM pg_depend d
+  JOIN pg_namespace n ON d.refclassid = 'pg_namespace'::regclass AND d.refobjid = n.oid
+  JOIN pg_shdepend o ON (o.classid, o.objid, o.deptype) = (d.classid, d.objid, 'o')
+  JOIN pg_database b ON b.oid = o.dbid AND b.datname = current_database()
+  JOIN pg_roles r ON r.oid = o.refobjid AND NOT r.rolsuper
+ WHERE d.classid <> 'pg_extension'::regclass
+   AND (n.nspname = $2::text OR n.oid IN (SELECT extnamespace FROM pg_extension WHERE extname IN (SELECT name FROM required))) LIMIT 1";
+    let first: Option<String> = session.query_opt_scalar(FIRST, &[&name, &schema]).await.map_err(sql("looking at the schema"))?;
+    let Some(object) = first else { return Ok(()) };
+    let sentence = format!(
+        "extension {} needs a superuser, so it cannot be created in a schema that already has {}; create extensions before other objects",
+        shown(name),
+        shown(&object)
+    );
+    Err(Error::conflict(ErrorCode::SchemaInUse, sentence))
+}
+
+fn not_installed(name: &str) -> Error {
+    Error::conflict(ErrorCode::ExtensionNotInstalled, format!("extension {} is not installed on this host", shown(name)))
+}
+
+/// The schema is the superuser's, so that nobody can leave anything in it for a script to find.
+async fn own_schema(session: &Session) -> Result<()> {
+    const OWNER: &str = "SELECT nspowner::regrole::text FROM pg_namespace WHERE nspname = $1";
+    let doing = "setting up the schema for extensions";
+    let owner: Option<String> = session.query_opt_scalar(OWNER, &[&SCHEMA]).await.map_err(sql(doing))?;
+    match owner.as_deref() {
+        Some(ADMIN) => Ok(()),
+        Some(_) => {
+            let sentence = format!("the schema {SCHEMA} is used for something else; rename it, because Mainstay installs extensions there");
+            Err(Error::conflict(ErrorCode::SchemaTaken, sentence))
+        }
+        None => {
+            let statements = format!("CREATE SCHEMA {SCHEMA}; GRANT USAGE ON SCHEMA {SCHEMA} TO PUBLIC");
+            session.batch_execute(&statements).await.map_err(sql(doing))
+        }
+    }
+}
+
+/// New sessions find what is in the schema, unless the owner has chosen another path.
+async fn on_the_path(session: &Session, node: &Node) -> Result<()> {
+    const CHOSEN: &str = "SELECT EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase
+        WHERE d.datname = current_database() AND s.setrole = 0 AND array_to_string(s.setconfig, ' ') LIKE '%search_path=%')";
+    let doing = "adding the extensions schema to the search path";
+    let chosen: bool = session.query_one_scalar(CHOSEN, &[]).await.map_err(sql(doing))?;
+    let Some(database) = node.plan.accounts.user.database.as_deref().filter(|_| !chosen) else { return Ok(()) };
+    let statement = format!("ALTER DATABASE {} SET search_path = \"$user\", public, {SCHEMA}", ident(database));
+    session.batch_execute(&statement).await.map_err(sql(doing))
+}

@@ -1,0 +1,55 @@
+//! The tables of a database that users have.
+
+use super::super::connect::{Session, sql};
+use mainstay_drivers::Result;
+use mainstay_model::{Error, ErrorCode};
+
+pub(super) type Table = mainstay_engine_support::tables::Table<u32>;
+
+pub(super) fn find<'a>(typed: &str, all: &'a [Table]) -> Result<&'a Table> {
+    mainstay_engine_support::tables::find(typed, all, "public")
+}
+
+pub(super) async fn tables(session: &Session) -> Result<Vec<Table>> {
+    const TABLES: &str = "SELECT c.oid, n.nspname::text, c.relname::text, quote_ident(n.nspname::text), quote_ident(c.relname::text)
+        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+       WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_'
+       ORDER BY 2, 3";
+    let rows = session.query(TABLES, &[]).await.map_err(sql("listing the tables"))?;
+    let table =
+        |row: &tokio_postgres::Row| Table { id: row.get(0), schema: row.get(1), name: row.get(2), quoted: (row.get(3), row.get(4)) };
+    Ok(rows.iter().map(table).collect())
+}
+
+/// The ids of the table `$1` and of all that have rows of it: partitions, and tables that inherit.
+pub(super) const FAMILY: &str =
+    "WITH RECURSIVE family (id) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id) TABLE family";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Also with partitions.
+    Plain,
+    /// Other tables inherit from it.
+    Inherited,
+    Hypertable,
+}
+
+/// An error if the backup lacks rows of the table.
+pub(super) async fn kind(session: &Session, table: &Table) -> Result<Kind> {
+    let query = format!(
+        "SELECT min(c.oid::regclass::text) FILTER (WHERE c.relpersistence = 'u' AND c.relkind = 'r'), bool_or(c.oid <> $1 AND NOT c.relispartition),
+                bool_or(c.oid <> $1 AND c.relnamespace::regnamespace::text = '_timescaledb_internal')
+                OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = $1 AND tgname = 'ts_insert_blocker')
+           FROM pg_class c WHERE c.oid IN ({FAMILY})"
+    );
+    let row = session.query_one(&query, &[&table.id]).await.map_err(sql("looking at the table"))?;
+    match (row.get::<_, Option<&str>>(0), row.get(1), row.get(2)) {
+        (Some(unlogged), ..) => {
+            let why = format!("{unlogged} is unlogged, and backups do not contain the rows of such tables");
+            Err(Error::conflict(ErrorCode::NoRows, format!("table {} cannot be copied: {why}", table.full())))
+        }
+        (None, _, true) => Ok(Kind::Hypertable),
+        (None, true, false) => Ok(Kind::Inherited),
+        (None, false, false) => Ok(Kind::Plain),
+    }
+}

@@ -1,0 +1,65 @@
+//! PostgreSQL, every version from 15 on that is installed, alone or with an extension ([`edition`]).
+//!
+//! A primary streams its log to replicas through slots named after them. A hand-over is a clean
+//! stop, a look that nothing is missing, and a promotion; a backup is the data directory itself,
+//! read while it changes, with the log that makes it consistent; a restore is that directory
+//! brought up out of everybody's reach, judged by PostgreSQL's own tools, and only then served.
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests own their files"))]
+
+mod access;
+mod accounts;
+mod amcheck;
+mod assertion_queries;
+mod bootstrap;
+mod capture;
+mod collations;
+mod config;
+mod configure;
+mod connect;
+mod console;
+mod discover;
+mod edition;
+mod engine;
+mod extensions;
+mod extract;
+mod failover;
+mod hold;
+mod in_force;
+mod mask;
+mod migration;
+mod names;
+mod next_timeline;
+mod own;
+mod parameters;
+mod pooler;
+mod probe;
+mod prove;
+mod replicate;
+mod restore;
+mod roles;
+mod script;
+mod sessions;
+mod short_segment;
+mod sizing;
+mod standby_limits;
+mod survey;
+mod synchronous;
+mod take_log;
+mod tools;
+mod trouble;
+mod unlogged;
+mod upgrade;
+mod upkeep;
+mod views;
+mod wal_archive;
+mod wal_names;
+
+pub use connect::{as_owner, sql};
+use edition::Edition;
+pub use engine::all;
+
+pub struct Postgres(Option<&'static Edition>);
+
+impl Postgres {
+    pub const PLAIN: Postgres = Postgres(None);
+}

@@ -1,0 +1,135 @@
+//! What a user's script does not reach, and would show the original data or admit the original logins.
+
+use crate::{
+    access::{ADMIN, REPLICATION},
+    collations::databases,
+    connect::{Session, admin, admin_in, admin_named, as_owner, literal, sql},
+    names::Name,
+    views,
+};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_model::error::shown;
+
+/// Before the script, which may then give a role a password of its own.
+pub(super) async fn before_script(node: &Node, keep: &[String]) -> Result<Vec<String>> {
+    roll_back_prepared(node).await?;
+    let mut notes = drop_databases(node, keep).await?;
+    notes.extend(disable_logins(node).await?);
+    for database in databases(node).await? {
+        let Some(session) = admin_in(node, &database).await? else { continue };
+        notes.extend(drop_user_mappings(&session).await?);
+    }
+    Ok(notes)
+}
+
+/// Everything that was computed from the original rows is computed again.
+pub(super) async fn after_script(node: &Node) -> Result<Vec<String>> {
+    let session = admin_named(node, own_database(node)).await?;
+    let mut notes = refill_aggregates(node, &session).await?;
+    let emptied = views::refill(&session).await?;
+    notes.extend(emptied.iter().map(|(view, why)| format!("the materialized view {view} is empty, as it could not be refreshed: {why}")));
+    // ANALYZE alone keeps the statistics of a table that is empty now.
+    let forget = "DELETE FROM pg_statistic WHERE starelid >= 16384; DELETE FROM pg_statistic_ext_data";
+    session.batch_execute(forget).await.map_err(sql("deleting the statistics"))?;
+    if let Err(e) = session.batch_execute("ANALYZE").await.map_err(sql("updating the statistics")) {
+        notes.push(format!("{}; queries may be slow until you run ANALYZE", e.message));
+    }
+    Ok(notes)
+}
+
+fn own_database(node: &Node) -> &str {
+    let user = &node.plan.accounts.user;
+    user.database.as_deref().unwrap_or(&user.user)
+}
+
+fn names(rows: &[tokio_postgres::Row]) -> String {
+    rows.iter().map(|row| shown(&Name::new(row.get(0)).to_string())).collect::<Vec<_>>().join(", ")
+}
+
+/// Their rows would appear when somebody commits them.
+async fn roll_back_prepared(node: &Node) -> Result<()> {
+    let doing = "rolling back prepared transactions";
+    let all = "SELECT textsend(database::text), format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts";
+    for row in admin(node).await?.query(all, &[]).await.map_err(sql(doing))? {
+        if let Some(session) = admin_in(node, &Name::new(row.get(0))).await? {
+            session.batch_execute(row.get(1)).await.map_err(sql(doing))?;
+        }
+    }
+    Ok(())
+}
+
+async fn drop_databases(node: &Node, keep: &[String]) -> Result<Vec<String>> {
+    const OTHERS: &str =
+        "SELECT textsend(datname::text), oid FROM pg_database WHERE datname NOT IN ('postgres', 'template0', 'template1') ORDER BY 1";
+    let (session, doing) = (admin(node).await?, "deleting the other databases");
+    let all = session.query(OTHERS, &[]).await.map_err(sql(doing))?;
+    let is = |row: &tokio_postgres::Row, name: &str| row.get::<_, &[u8]>(0) == name.as_bytes();
+    let mut notes: Vec<String> = keep
+        .iter()
+        .filter(|name| *name != own_database(node))
+        .map(|name| match all.iter().any(|row| is(row, name)) {
+            true => format!("database {} is kept with its original data: the script does not run there", shown(name)),
+            false => format!("the backup has no database {} to keep", shown(name)),
+        })
+        .collect();
+    let others: Vec<_> = all.into_iter().filter(|row| !is(row, own_database(node)) && !keep.iter().any(|name| is(row, name))).collect();
+    for row in &others {
+        // A name need not be valid text, and DROP DATABASE cannot run in a block.
+        let (oid, stand_in) = (row.get::<_, u32>(1), format!("mainstay_dropped_{}", row.get::<_, u32>(1)));
+        let rename = format!("UPDATE pg_database SET datname = '{stand_in}', datistemplate = false WHERE oid = {oid}");
+        for statement in [rename, format!("DROP DATABASE {stand_in} WITH (FORCE)")] {
+            session.batch_execute(&statement).await.map_err(sql(doing))?;
+        }
+    }
+    if !others.is_empty() {
+        notes.push(format!("left out, as the script does not run there: database {}; --keep-database keeps one unchanged", names(&others)));
+    }
+    Ok(notes)
+}
+
+async fn disable_logins(node: &Node) -> Result<Option<String>> {
+    let user = literal(&node.plan.accounts.user.user);
+    let others =
+        format!("FROM pg_authid WHERE (rolcanlogin OR rolpassword IS NOT NULL) AND rolname NOT IN ({user}, '{ADMIN}', '{REPLICATION}')");
+    let (session, doing) = (admin(node).await?, "disabling the other logins");
+    let roles = session.query(&format!("SELECT textsend(rolname::text) {others} ORDER BY 1"), &[]).await.map_err(sql(doing))?;
+    let disable = format!(
+        "DO $disable$ DECLARE role text; BEGIN FOR role IN SELECT rolname {others} LOOP
+            EXECUTE format('ALTER ROLE %I NOLOGIN PASSWORD NULL', role); END LOOP; END $disable$"
+    );
+    session.batch_execute(&disable).await.map_err(sql(doing))?;
+    let way_out = "to enable one, add ALTER ROLE … LOGIN PASSWORD '…' to the script";
+    Ok((!roles.is_empty()).then(|| format!("the passwords of the source do not work on the copy: role {}; {way_out}", names(&roles))))
+}
+
+/// They have passwords of other servers, which have the original data.
+async fn drop_user_mappings(session: &Session) -> Result<Option<String>> {
+    const DROP: &str = "DO $$ DECLARE found record; BEGIN FOR found IN SELECT usename, srvname FROM pg_user_mappings LOOP
+        EXECUTE format('DROP USER MAPPING FOR %I SERVER %I', found.usename, found.srvname); END LOOP; END $$";
+    let doing = "deleting the logins to other servers";
+    let servers =
+        session.query("SELECT DISTINCT textsend(srvname::text) FROM pg_user_mappings ORDER BY 1", &[]).await.map_err(sql(doing))?;
+    session.batch_execute(DROP).await.map_err(sql(doing))?;
+    Ok((!servers.is_empty()).then(|| format!("left out: the user mappings of foreign server {}", names(&servers))))
+}
+
+/// TimescaleDB's continuous aggregates. Their queries and triggers are the user's, so the user does this.
+async fn refill_aggregates(node: &Node, admin: &Session) -> Result<Vec<String>> {
+    const HAS_THEM: &str = "SELECT EXISTS (SELECT FROM pg_extension WHERE extname = 'timescaledb')";
+    const ALL: &str =
+        "SELECT format('%I.%I', user_view_schema, user_view_name) FROM _timescaledb_catalog.continuous_agg ORDER BY mat_hypertable_id";
+    let doing = "refreshing the continuous aggregates";
+    if !admin.query_one_scalar::<bool, _>(HAS_THEM, &[]).await.map_err(sql(doing))? {
+        return Ok(vec![]);
+    }
+    let views: Vec<String> = admin.query(ALL, &[]).await.map_err(sql(doing))?.iter().map(|row| row.get(0)).collect();
+    let (owner, mut notes) = (as_owner(node).await?, vec![]);
+    for view in &views {
+        owner.batch_execute(&format!("TRUNCATE {view}")).await.map_err(sql(doing))?;
+        let refresh = format!("CALL refresh_continuous_aggregate({}, NULL, NULL)", literal(view));
+        if let Err(e) = owner.batch_execute(&refresh).await.map_err(sql("it could not be refreshed")) {
+            notes.push(format!("the continuous aggregate {} is empty: {}", shown(view), e.message));
+        }
+    }
+    Ok(notes)
+}

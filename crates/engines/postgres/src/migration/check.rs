@@ -1,0 +1,387 @@
+//! What is looked at before a migration. Each check says what to do about it.
+
+use super::{
+    Before, Keyless, OWN, able,
+    hypertables::Hypertables,
+    login::{self, ask, block},
+    policies, rest, settings,
+    target::{creatable, target},
+};
+use crate::{
+    Postgres,
+    connect::{ident, literal, sql},
+    edition,
+    extensions::is_offered,
+};
+use mainstay_drivers::{
+    Result,
+    engine::{Extensions, Node},
+    migration::{Source, Survey},
+};
+use mainstay_engine_support::{
+    migrating::{WITHIN, only, room, silent},
+    version_key,
+};
+use mainstay_model::{Error, ErrorCode, error::shown, migration::MigrationCheck, text::count};
+use serde::Deserialize;
+use tokio::time::timeout;
+
+/// The oldest version that the tools of today's servers read.
+const OLDEST: u32 = 10;
+
+/// Earlier tools can be made to run programs by the server that they read from.
+const SAFE_TOOLS: [(u32, u32); 4] = [(15, 20), (16, 16), (17, 12), (18, 7)];
+
+/// Sessions that this role may end: its own and those of roles it belongs to, and with `pg_signal_backend` all but a
+/// superuser's.
+pub(super) const MAY_END: &str = "(pg_has_role(a.usesysid, 'USAGE') OR pg_has_role('pg_signal_backend', 'USAGE')
+    AND NOT EXISTS (SELECT FROM pg_roles r WHERE r.oid = a.usesysid AND r.rolsuper))";
+
+/// Roles that may write and have a session that cannot be ended. Such a session does not become read-only. Managed services
+/// watch every database as a superuser of their own.
+pub(super) fn strangers() -> String {
+    format!(
+        "SELECT usename FROM (SELECT DISTINCT a.usename, a.usesysid FROM pg_stat_activity a
+  WHERE a.datname = current_database() AND a.pid <> pg_backend_pid() AND a.usesysid IS NOT NULL AND NOT {MAY_END}
+    AND a.usename NOT IN ('rdsadmin', 'cloudsqladmin', 'azuresu', 'azure_superuser', 'supabase_admin', 'cloud_admin')
+    AND a.application_name <> 'TimescaleDB Background Worker Scheduler' AND a.pid NOT IN (SELECT pid FROM pg_stat_replication)) s
+ WHERE EXISTS (SELECT {OWN} AND has_table_privilege(s.usesysid, c.oid, 'INSERT, UPDATE, DELETE')) LIMIT 10"
+    )
+}
+
+/// Tables, materialized views and sequences that a dump reads. Those of extensions come with the extensions.
+const FACTS: &str = "
+WITH mine AS (
+    SELECT c.oid, c.oid::regclass::text AS name, c.relkind,
+           has_table_privilege(c.oid, 'SELECT') AND has_schema_privilege(n.oid, 'USAGE') AS readable
+      FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+     WHERE c.relkind IN ('r', 'm', 'S') AND n.nspname !~ '^pg_' AND n.nspname <> 'information_schema'
+       AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'))
+SELECT json_build_object(
+    'bytes', pg_database_size(d.oid),
+    'encoding', pg_encoding_to_char(d.encoding),
+    'collation', d.datcollate,
+    'owned_by', CASE WHEN NOT pg_has_role(d.datdba, 'USAGE') THEN pg_get_userbyid(d.datdba) END,
+    'standby', pg_is_in_recovery(),
+    'tables', (SELECT count(*) FROM mine WHERE relkind = 'r' AND name !~ '^_timescaledb_internal[.]'),
+    'unreadable', (SELECT coalesce(json_agg(name), '[]') FROM (SELECT name FROM mine WHERE NOT readable ORDER BY name LIMIT 10) x),
+    'filtered', (SELECT coalesce(json_agg(name), '[]')
+                   FROM (SELECT name FROM mine WHERE relkind = 'r' AND row_security_active(oid) ORDER BY name LIMIT 10) x),
+    'prepared', (SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database()),
+    'strangers', (SELECT coalesce(json_agg(usename), '[]') FROM ({strangers}) x),
+    'before', (SELECT substr(s, 31) FROM pg_db_role_setting k, unnest(k.setconfig) s
+                WHERE k.setdatabase = d.oid AND k.setrole = 0 AND s LIKE 'default_transaction_read_only=%'),
+    'extensions', (SELECT coalesce(json_agg(json_build_object('name', e.extname, 'used', EXISTS (
+                        SELECT FROM pg_depend m JOIN pg_type t ON m.classid = 'pg_type'::regclass AND m.objid = t.oid
+                          JOIN pg_attribute a ON a.atttypid IN (t.oid, t.typarray) AND NOT a.attisdropped
+                          JOIN mine ON mine.oid = a.attrelid
+                         WHERE m.refclassid = 'pg_extension'::regclass AND m.refobjid = e.oid AND m.deptype = 'e'))), '[]')
+                     FROM pg_extension e WHERE e.extname <> 'plpgsql'))
+  FROM pg_database d WHERE d.datname = current_database();";
+
+#[derive(Debug, Default, Deserialize)]
+struct Facts {
+    bytes: u64,
+    encoding: String,
+    collation: String,
+    /// Only where the role may not change the database.
+    owned_by: Option<String>,
+    standby: bool,
+    tables: u64,
+    unreadable: Vec<String>,
+    /// Tables of which the role sees only some rows.
+    filtered: Vec<String>,
+    prepared: u64,
+    /// Roles whose sessions cannot be ended.
+    strangers: Vec<String>,
+    before: Option<String>,
+    extensions: Vec<Used>,
+    #[serde(default)]
+    is_live: bool,
+    /// Tables whose replica identity changes while the source is followed.
+    #[serde(default)]
+    keyless: Vec<Keyless>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Used {
+    name: String,
+    /// A column has one of its types.
+    used: bool,
+}
+
+pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey> {
+    let mut checks = vec![empty_target(node).await?, tools(&node.installed.version, source.is_some())];
+    let Some(source) = source else { return Ok(only(checks)) };
+    let facts = match timeout(WITHIN, facts(node, source, &mut checks)).await {
+        Ok(facts) => facts?,
+        Err(_) => {
+            checks.push(silent());
+            None
+        }
+    };
+    let Some(facts) = facts else { return Ok(only(checks)) };
+    let free = node.runtime.host(&node.paths.root).await?.disk_free_bytes;
+    checks.push(room(facts.bytes, free));
+    checks.extend(judge(&facts, source));
+    checks.extend(extensions(node, &facts.extensions).await?);
+    let before = serde_json::to_string(&Before { read_only: facts.before, keyless: facts.keyless }).map_err(Error::internal)?;
+    Ok(Survey { checks, bytes: facts.bytes, tables: facts.tables, before: Some(before), is_live: facts.is_live })
+}
+
+/// `None` where a check that failed already says why there are none.
+async fn facts(node: &Node, source: &Source, checks: &mut Vec<MigrationCheck>) -> Result<Option<Facts>> {
+    let login = login::source(node, source).await?;
+    let version = match ask(node, login.clone(), "the source", "SHOW server_version_num;").await {
+        Ok(version) => version,
+        Err(e) if e.code == ErrorCode::ToolMissing => return Err(e),
+        Err(e) => {
+            let fix = "check address, port, user and password, and pg_hba.conf at the source; for a server without TLS, turn encryption off (--tls off)";
+            checks.push(MigrationCheck::stop("login", e.message, fix));
+            return Ok(None);
+        }
+    };
+    checks.push(MigrationCheck::ok("login", format!("{} can log in", shown(&source.user))));
+    let major = version.parse::<u32>().unwrap_or_default() / 10_000;
+    let check = versions(major, version_key(&node.installed.version).first().copied().unwrap_or_default());
+    let fits = check.fix.is_none();
+    checks.push(check);
+    if !fits {
+        return Ok(None);
+    }
+    let answer = ask(node, login.clone(), "the source", &FACTS.replace("{strangers}", &strangers())).await?;
+    let unread = |e| Error::failed(ErrorCode::SourceUnreadable, "the answer of the source is not understood").with_inside(e);
+    let facts: Facts = serde_json::from_str(&answer).map_err(unread)?;
+    let hypertables = Hypertables::of(node, &login).await?;
+    let (live, is_live, keyless) = able::check(node, login, major, !hypertables.is_empty()).await?;
+    checks.extend(hypertables.checks(node).into_iter().chain(live));
+    Ok(Some(Facts { is_live, keyless, ..facts }))
+}
+
+fn versions(source: u32, target: u32) -> MigrationCheck {
+    let found = format!("PostgreSQL {source} to {target}");
+    if source < OLDEST {
+        MigrationCheck::stop("version", found, "upgrade the source to PostgreSQL 10 or later first")
+    } else if source > target {
+        MigrationCheck::stop("version", found, "the cluster is older than the source; create a cluster with a newer version")
+    } else {
+        MigrationCheck::ok("version", found)
+    }
+}
+
+/// A dump may be anybody's, but its owner chose it.
+fn tools(version: &str, has_source: bool) -> MigrationCheck {
+    let key = version_key(version);
+    let (major, minor) = (key.first().copied().unwrap_or_default(), key.get(1).copied().unwrap_or_default());
+    let since = SAFE_TOOLS.iter().find(|(of, _)| *of == major).map_or(0, |(_, since)| *since);
+    let update = format!("update the packages to {major}.{since} or later");
+    let found = format!("PostgreSQL's tools have version {version}");
+    let risk = "a manipulated source could use known weaknesses of this version to run programs on this host";
+    match (minor >= since, has_source) {
+        (true, _) => MigrationCheck::ok("tools", found),
+        (_, true) => MigrationCheck::stop("tools", format!("{found}; {risk}"), &format!("{update}, or trust the source: --trust-source")),
+        (_, false) => MigrationCheck::warning("tools", format!("{found}; {risk}"), &format!("{update}, or load only dumps you trust")),
+    }
+}
+
+fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
+    let (database, user) = (shown(&source.database), shown(&source.user));
+    let mut checks = vec![];
+    if facts.standby {
+        checks.push(MigrationCheck::stop("primary", "the source is a replica", "use the address of its primary"));
+    } else if let Some(owner) = &facts.owned_by {
+        let (found, owner) = (format!("{user} does not own the database {database}, so its writes cannot be stopped"), shown(owner));
+        checks.push(MigrationCheck::stop("owner", found, &format!("log in as {owner}, or run: GRANT {owner} TO {user}")));
+    }
+    if !facts.unreadable.is_empty() {
+        let found = format!("{user} may not read {}", facts.unreadable.join(", "));
+        checks.push(MigrationCheck::stop("privileges", found, &format!("log in as the owner, or run: GRANT pg_read_all_data TO {user}")));
+    }
+    if !facts.filtered.is_empty() {
+        let found = format!("row-level security hides rows from {user} in {}", facts.filtered.join(", "));
+        let fix = format!("at the source, run: ALTER ROLE {user} BYPASSRLS");
+        checks.push(MigrationCheck::stop("row-level security", found, &fix));
+    }
+    if facts.prepared > 0 {
+        let found = format!("{} could still change the source", count(facts.prepared, "prepared transaction"));
+        checks.push(MigrationCheck::stop(
+            "prepared transactions",
+            found,
+            "COMMIT PREPARED or ROLLBACK PREPARED those in pg_prepared_xacts",
+        ));
+    }
+    if facts.before.as_deref().is_some_and(|value| !["off", "false"].contains(&value)) {
+        let found = "the source is read-only by default_transaction_read_only; the cluster will take writes";
+        checks.push(MigrationCheck::warning("read-only", found, "set it in the cluster too if that is wanted"));
+    }
+    if !facts.strangers.is_empty() {
+        let found =
+            format!("{user} may not end the sessions of {}, so writes cannot be stopped while they are open", facts.strangers.join(", "));
+        checks.push(MigrationCheck::warning(
+            "sessions",
+            found,
+            &format!("close them first; unless they are superusers, run: GRANT pg_signal_backend TO {user}"),
+        ));
+    }
+    checks.push(match facts.encoding.as_str() {
+        "SQL_ASCII" => {
+            let found = "the source has no encoding (SQL_ASCII); the copy fails if a text is not valid UTF-8";
+            MigrationCheck::warning("encoding", found, "correct such texts at the source if it does")
+        }
+        encoding => {
+            MigrationCheck::ok("encoding", format!("{encoding}, sorted by {}; the cluster may sort text differently", facts.collation))
+        }
+    });
+    checks
+}
+
+async fn extensions(node: &Node, used: &[Used]) -> Result<Vec<MigrationCheck>> {
+    let (here, known) = (creatable(node).await?, Postgres::PLAIN.list(node).await?);
+    let hint = |name: &str| known.iter().find(|e| e.name == name).and_then(|e| e.install_hint.clone());
+    let one = |e: &Used| {
+        let name = shown(&e.name);
+        let edition = edition::ALL.iter().find(|edition| edition.extension == e.name);
+        let is_created = is_offered(&e.name) || edition.is_some_and(|edition| edition.name == node.plan.engine);
+        let (found, fix) = match here.get(&e.name).map(|by_user| *by_user || is_created) {
+            Some(true) if known.iter().any(|k| k.name == e.name && k.preload) => {
+                let fix = format!("after the migration, run `mainstay cluster extensions {} --create {name}`", node.plan.cluster_name);
+                return MigrationCheck::warning("extension", format!("{name} is created, but works only if the server loads it"), &fix);
+            }
+            Some(true) => return MigrationCheck::ok("extension", format!("{name} is created in the cluster")),
+            _ if e.name == "timescaledb" => {
+                (format!("extension {name} works only in a TimescaleDB cluster"), "create the cluster with --engine timescaledb".into())
+            }
+            None => {
+                (format!("extension {name} is not installed on this host"), hint(&e.name).unwrap_or_else(|| "install its package".into()))
+            }
+            Some(false) => {
+                (format!("extension {name} can be created only by a superuser"), format!("remove it at the source: DROP EXTENSION {name}"))
+            }
+        };
+        match e.used {
+            true => MigrationCheck::stop("extension", found, &fix),
+            false => MigrationCheck::warning("extension", format!("{found}; it is left out, as no table uses it"), &fix),
+        }
+    };
+    Ok(used.iter().map(one).collect())
+}
+
+const OBJECTS: &str = "
+SELECT count(*) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+ WHERE n.nspname !~ '^pg_' AND n.nspname <> 'information_schema' AND c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f')
+   AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')";
+
+/// An existing database is never overwritten.
+async fn empty_target(node: &Node) -> Result<MigrationCheck> {
+    let objects: i64 = target(node).await?.query_one_scalar(OBJECTS, &[]).await.map_err(sql("counting the tables of the cluster"))?;
+    Ok(match objects {
+        0 => MigrationCheck::ok("target", "the database of the cluster is empty"),
+        n => {
+            let found = format!("the database of the cluster is not empty: it has {}", count(n.unsigned_abs(), "object"));
+            MigrationCheck::stop("target", found, "create a new cluster for the migration")
+        }
+    })
+}
+
+/// Removes what a migration created. Extensions that Mainstay created for the owner stay.
+pub(super) async fn empty(node: &Node) -> Result<()> {
+    const DOING: &str = "emptying the database of the cluster";
+    const PUBLIC: &str = "CREATE SCHEMA IF NOT EXISTS public AUTHORIZATION pg_database_owner; GRANT USAGE ON SCHEMA public TO PUBLIC";
+    let (admin, user) = (target(node).await?, &node.plan.accounts.user.user);
+    // A statement goes on after its tool was killed, and holds its locks.
+    let end_statements = format!(
+        "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
+          WHERE datname = current_database() AND usename = {} AND backend_type = 'client backend' AND state <> 'idle'",
+        literal(user)
+    );
+    // TimescaleDB tidies its catalogue in an event trigger.
+    let with_triggers = "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name = 'event_triggers'".into();
+    for statement in [end_statements, with_triggers, drop_tables(user)] {
+        admin.batch_execute(&statement).await.map_err(sql(DOING))?;
+    }
+    rest::drop_large_objects(node).await?;
+    admin.batch_execute(&format!("DROP OWNED BY {} CASCADE; {PUBLIC}", ident(user))).await.map_err(sql(DOING))?;
+    policies::undo(node).await?;
+    settings::restore(node).await
+}
+
+/// One transaction for each, as the server has room for a few thousand locks. Chunks go with their hypertable. Rows that the user
+/// has added to the tables of extensions are deleted.
+fn drop_tables(user: &str) -> String {
+    let user = literal(user);
+    block(&format!(
+        "DECLARE statement text; BEGIN
+FOR statement IN (SELECT format('DROP TABLE IF EXISTS %I.%I CASCADE', n.nspname, c.relname) {OWN} AND pg_get_userbyid(c.relowner) = {user}
+                   ORDER BY c.relispartition DESC, c.oid DESC)
+    UNION ALL (SELECT format('DELETE FROM %s %s', c.oid::regclass, x.condition)
+                 FROM pg_extension e, unnest(e.extconfig, e.extcondition) x(id, condition) JOIN pg_class c ON c.oid = x.id
+                WHERE c.relkind = 'r' AND pg_get_userbyid(c.relowner) = current_user AND has_table_privilege({user}, c.oid, 'DELETE')
+                ORDER BY c.oid DESC) LOOP
+    SET LOCAL synchronous_commit = off;
+    EXECUTE statement;
+    COMMIT;
+END LOOP; END"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::{
+        Secret,
+        migration::{CheckResult, SourceTls},
+    };
+
+    fn source() -> Source {
+        Source {
+            host: "db.example.com".into(),
+            address: [192, 0, 2, 7].into(),
+            port: 5432,
+            database: "shop".into(),
+            user: "app".into(),
+            password: Secret::new("secret"),
+            tls: SourceTls::Verify,
+            ca: None,
+            max_retained: None,
+        }
+    }
+
+    fn results(facts: Facts) -> Vec<(String, CheckResult)> {
+        judge(&facts, &source()).into_iter().map(|c| (c.name, c.result)).collect()
+    }
+
+    #[test]
+    fn what_would_lose_rows_stops_a_migration() {
+        let good = || Facts { encoding: "UTF8".into(), ..Facts::default() };
+        assert_eq!(results(good()), [("encoding".to_string(), CheckResult::Ok)]);
+        for (facts, name) in [
+            (Facts { owned_by: Some("root".into()), ..good() }, "owner"),
+            (Facts { standby: true, ..good() }, "primary"),
+            (Facts { unreadable: vec!["public.a".into()], ..good() }, "privileges"),
+            (Facts { filtered: vec!["public.a".into()], ..good() }, "row-level security"),
+            (Facts { prepared: 1, ..good() }, "prepared transactions"),
+        ] {
+            assert_eq!(results(facts)[0], (name.to_string(), CheckResult::Stop));
+        }
+        assert_eq!(results(Facts { strangers: vec!["monitoring".into()], ..good() })[0].1, CheckResult::Warning);
+    }
+
+    #[test]
+    fn versions_and_disk_have_to_fit() {
+        let result = |source, target| versions(source, target).result;
+        assert_eq!(
+            [result(9, 17), result(10, 17), result(17, 17), result(18, 17)].map(|r| r == CheckResult::Ok),
+            [false, true, true, false]
+        );
+    }
+
+    #[test]
+    fn old_tools_read_only_from_those_who_are_trusted() {
+        let result = |version: &str, has_source| tools(version, has_source).result;
+        assert_eq!(
+            (result("17.12", true), result("17.11", true), result("17.11", false)),
+            (CheckResult::Ok, CheckResult::Stop, CheckResult::Warning)
+        );
+        assert_eq!(result("19.0", true), CheckResult::Ok);
+    }
+}

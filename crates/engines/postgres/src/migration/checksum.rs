@@ -1,0 +1,48 @@
+//! The checksum of a table's rows: the sum of a hash of each row as text. It does not depend on the order of rows and columns,
+//! the encoding or the version of the server, and the server computes it without holding the rows.
+
+use crate::connect::ident;
+use serde::Deserialize;
+
+/// What a session runs first, so that equal values are equal text.
+pub(crate) const SETTINGS: &str = "SET search_path = pg_catalog; SET datestyle = 'ISO, MDY'; SET intervalstyle = postgres;
+SET timezone = 'UTC'; SET extra_float_digits = 3; SET bytea_output = hex; SET lc_monetary = 'C'; SET quote_all_identifiers = off;
+SET row_security = off;";
+
+/// An expression for the [`Columns`] of the table `c` of `pg_class`, as JSON. Servers without `attgenerated` read the outer one.
+pub(crate) const COLUMNS: &str = "(SELECT (
+    SELECT json_build_object('written', coalesce(json_agg(attname) FILTER (WHERE attgenerated = ''), '[]'),
+                             'generated', coalesce(json_agg(attname) FILTER (WHERE attgenerated = 's'), '[]'))
+      FROM (SELECT attname, attgenerated FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped) present)
+  FROM (SELECT ''::text AS attgenerated) absent)";
+
+/// The columns that have values on disk.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Columns {
+    pub written: Vec<String>,
+    generated: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+pub(crate) struct Checksum {
+    pub rows: u64,
+    pub written: u64,
+    /// A copy computes these columns anew, and a function such as `upper` may give other results there.
+    pub generated: u64,
+}
+
+/// A query for the [`Checksum`] as JSON in one text. `from` is what follows `FROM`, such as `ONLY "public"."orders"`.
+pub(crate) fn query(from: &str, columns: &Columns) -> String {
+    let sum = |names: &[String]| {
+        let mut quoted: Vec<String> = names.iter().map(|name| ident(name)).collect();
+        quoted.sort();
+        if quoted.is_empty() { "0".into() } else { sum_of(&format!("ROW({})::text", quoted.join(", "))) }
+    };
+    format!("SELECT json_build_array(count(*), {}, {})::text FROM {from}", sum(&columns.written), sum(&columns.generated))
+}
+
+/// The sum of 64 bits of the hash of each text, modulo 2^64.
+pub(super) fn sum_of(text: &str) -> String {
+    const ALL: &str = "18446744073709551616";
+    format!("(coalesce(sum(('x' || left(md5(convert_to({text}, 'UTF8')), 16))::bit(64)::bigint), 0) % {ALL} + {ALL}) % {ALL}")
+}

@@ -1,0 +1,153 @@
+//! Implements `Migration` and `Live` with the modules beside this one.
+
+use super::{
+    Before, catalogue,
+    check::{self, MAY_END},
+    content::{self, Comparison},
+    copy,
+    cutover::{self, END_SESSIONS, ENDED, Mark, WRITTEN, refuse_strangers},
+    dialogue::Dialogue,
+    dump, live,
+    login::{self, Login, ask},
+    policies, publication, settings,
+};
+use crate::{
+    Postgres,
+    connect::{ident, literal},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    migration::{Arrived, Live, Migration, Source, Survey, Verified},
+    progress::Progress,
+};
+use mainstay_engine_support::migrating::{SOURCE, source_changed};
+use mainstay_model::Error;
+use std::path::Path;
+
+#[async_trait]
+impl Migration for Postgres {
+    async fn check(&self, node: &Node, source: Option<&Source>) -> Result<Survey> {
+        check::check(node, source).await
+    }
+
+    /// Sessions are ended twice: one that was logging in may have read the setting of before.
+    async fn stop_writes(&self, node: &Node, source: &Source) -> Result<String> {
+        let database = ident(&source.database);
+        let (refuse, end) = (refuse_strangers(), format!("{END_SESSIONS}{MAY_END};"));
+        let statements = format!(
+            "{refuse}\nALTER DATABASE {database} SET default_transaction_read_only = on;\n{end}\nSELECT pg_sleep(0.2);\n{end}\n\
+             SELECT pg_sleep({ENDED});\n{WRITTEN}"
+        );
+        let answer = ask(node, login::source(node, source).await?, SOURCE, &statements).await?;
+        Ok(answer.lines().last().unwrap_or_default().to_string())
+    }
+
+    async fn allow_writes(&self, node: &Node, source: &Source, before: Option<&str>) -> Result<()> {
+        let (by_hand, before) = (self.to_allow_writes(node, source, before), Before::read(before));
+        let allowed = allow_writes(node, source, before.read_only.as_deref()).await;
+        allowed.map_err(|e| e.context(format!("the source may still be read-only; to allow writes there, run: {by_hand}")))
+    }
+
+    /// For a session that may itself be read-only.
+    fn to_allow_writes(&self, _node: &Node, source: &Source, before: Option<&str>) -> String {
+        format!("BEGIN READ WRITE; {}; COMMIT;", writable(source, Before::read(before).read_only.as_deref()))
+    }
+
+    async fn copy(&self, node: &Node, source: &Source, progress: &Progress) -> Result<Vec<String>> {
+        copy::copy(node, source, progress).await
+    }
+
+    async fn load(&self, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
+        dump::load(node, dump, progress).await
+    }
+
+    async fn count(&self, node: &Node) -> Result<Arrived> {
+        let arrived = dump::count(node).await?;
+        settings::keep(node).await?;
+        Ok(arrived)
+    }
+
+    async fn empty(&self, node: &Node) -> Result<()> {
+        // Of a migration that was given up.
+        copy::Archive::of(node).remove().await?;
+        check::empty(node).await?;
+        settings::keep(node).await
+    }
+
+    fn live(&self) -> Option<&dyn Live> {
+        Some(self)
+    }
+
+    async fn compare(&self, node: &Node, source: &Source, mark: &str, quickly: bool) -> Result<Arrived> {
+        let (from, mark) = (login::source(node, source).await?, Mark::read(mark));
+        policies::bypass(node, true).await?;
+        let compared = compare(node, &from, &mark, quickly).await;
+        policies::bypass(node, false).await?;
+        let arrived = compared?;
+        settings::keep(node).await?;
+        Ok(arrived)
+    }
+}
+
+async fn compare(node: &Node, from: &Login, mark: &Mark, quickly: bool) -> Result<Arrived> {
+    let mut both = Comparison::open(node, from).await?;
+    both.tables(&if quickly { content::among(&mark.unverified) } else { "true".into() }).await?;
+    both.large_objects_and_sequences().await?;
+    if both.sides.source.ask(WRITTEN).await? != mark.written {
+        return Err(source_changed());
+    }
+    let mut arrived = both.result()?;
+    arrived.notes.extend(catalogue::notes(node, &mut both.sides, !(quickly && mark.is_as_verified)).await?);
+    Ok(arrived)
+}
+
+/// Sessions are ended only where they may be read-only: a cutover can fail before it has changed anything. They are ended before
+/// the commit too, as a repeated call finds nothing to do.
+async fn allow_writes(node: &Node, source: &Source, before: Option<&str>) -> Result<()> {
+    const SETTING: &str =
+        "SELECT substr(s, 31) FROM pg_db_role_setting k JOIN pg_database d ON d.oid = k.setdatabase, unnest(k.setconfig) s
+ WHERE d.datname = current_database() AND k.setrole = 0 AND s LIKE 'default_transaction_read_only=%';";
+    let mut session = Dialogue::open(node, login::source(node, source).await?, SOURCE).await?;
+    if session.ask(SETTING).await? == before.unwrap_or_default() {
+        return Ok(());
+    }
+    let end = format!("{END_SESSIONS}{MAY_END};");
+    session.ask(&format!("BEGIN; {}; {end} COMMIT; {end}", writable(source, before))).await.map(drop)
+}
+
+#[async_trait]
+impl Live for Postgres {
+    async fn follow(&self, node: &Node, source: &Source, name: &str, before: Option<&str>, progress: &Progress) -> Result<Vec<String>> {
+        live::follow(node, source, name, &Before::read(before), progress).await
+    }
+
+    async fn lag(&self, node: &Node, source: &Source, name: &str) -> Result<u64> {
+        live::lag(node, source, name).await
+    }
+
+    async fn verify(&self, node: &Node, source: &Source, name: &str, progress: &Progress) -> Result<Verified> {
+        cutover::verify(node, source, name, progress).await
+    }
+
+    async fn hand_over(&self, node: &Node, source: &Source, name: &str, verified: &str) -> Result<String> {
+        serde_json::to_string(&cutover::hand_over(node, source, name, verified).await?).map_err(Error::internal)
+    }
+
+    async fn detach(&self, node: &Node, name: &str) -> Result<()> {
+        live::detach(node, name).await
+    }
+
+    async fn clean(&self, node: &Node, source: &Source, name: &str, before: Option<&str>) -> Result<()> {
+        publication::remove(node, &login::source(node, source).await?, name, &Before::read(before)).await
+    }
+}
+
+fn writable(source: &Source, before: Option<&str>) -> String {
+    let database = ident(&source.database);
+    match before {
+        Some(value) => format!("ALTER DATABASE {database} SET default_transaction_read_only = {}", literal(value)),
+        None => format!("ALTER DATABASE {database} RESET default_transaction_read_only"),
+    }
+}

@@ -1,0 +1,64 @@
+//! Migration from a PostgreSQL server that runs elsewhere, or from a dump of one.
+//!
+//! The source becomes read-only with a setting of its database, which outlives everybody who set it. Whoever writes in
+//! spite of it, as a superuser can, is found by the statistics of the tables.
+
+mod able;
+mod catalogue;
+mod check;
+pub(super) mod checksum;
+mod content;
+mod copy;
+mod cutover;
+mod definitions;
+mod dialogue;
+mod driver;
+mod dump;
+mod hypertables;
+pub(crate) mod live;
+mod login;
+mod pipe;
+mod policies;
+mod publication;
+mod rest;
+mod script;
+mod settings;
+mod target;
+
+use serde::{Deserialize, Serialize};
+
+/// Whether the schema `n` is neither the server's nor that of TimescaleDB's chunks.
+const OWN_SCHEMA: &str = "n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', '_timescaledb_internal')";
+
+/// Whether the relation `c` is no part of an extension.
+const NOT_OF_EXTENSIONS: &str =
+    "NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')";
+
+/// The tables that meet both.
+const OWN: &str = "
+  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+ WHERE n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', '_timescaledb_internal')
+   AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')
+   AND c.relkind IN ('r', 'p')";
+
+/// The source as it was before, from the survey until the end.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Before {
+    /// The database's own setting for sessions that only read.
+    read_only: Option<String>,
+    keyless: Vec<Keyless>,
+}
+
+/// A table without a key, with its own replica identity.
+#[derive(Debug, Serialize, Deserialize)]
+struct Keyless {
+    schema: String,
+    name: String,
+    identity: String,
+}
+
+impl Before {
+    fn read(text: Option<&str>) -> Before {
+        text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+    }
+}

@@ -1,0 +1,57 @@
+//! `DISABLE TRIGGER ALL` without a superuser. The owner can disable the table's own triggers, but not those that check foreign
+//! keys. These rest while the session acts as a replica, which it does only for statements that write to such a table.
+
+use super::statement::{AS_REPLICA, Statement};
+use std::collections::BTreeMap;
+use tokio_postgres::{Client, Error};
+
+#[derive(Default)]
+pub(super) struct Triggers {
+    /// Tables whose triggers are disabled, by their ids.
+    disabled: BTreeMap<u32, String>,
+    /// The table that the last statement wrote to, and whether that was a `COPY`.
+    last: Option<(String, bool)>,
+    /// What the dump itself has set, while the session acts as a replica.
+    own_role: Option<String>,
+}
+
+impl Triggers {
+    pub async fn switch(&mut self, client: &Client, table: &str, is_off: bool) -> Result<(), Error> {
+        match client.query_one_scalar::<Option<u32>, _>("SELECT to_regclass($1::text)::oid", &[&table]).await? {
+            Some(id) if is_off => self.disabled.insert(id, table.into()),
+            id => id.and_then(|id| self.disabled.remove(&id)),
+        };
+        Ok(())
+    }
+
+    /// Before each statement. A replica would not apply rules either, so with those the foreign keys are checked.
+    pub async fn prepare(&mut self, client: &Client, statement: &Statement) -> Result<(), Error> {
+        const IS_OFF: &str =
+            "SELECT EXISTS (SELECT FROM pg_class WHERE oid = to_regclass($1::text) AND oid = ANY ($2) AND ($3 OR NOT relhasrules)),
+            current_setting('session_replication_role')";
+        let next = statement.target().filter(|_| !self.disabled.is_empty()).map(|table| (table.to_string(), statement.starts("COPY")));
+        if next == self.last {
+            return Ok(());
+        }
+        if let Some(role) = self.own_role.take() {
+            client.batch_execute(&format!("SET {AS_REPLICA} = {role}")).await?;
+        }
+        self.last = next;
+        let Some((table, is_copy)) = &self.last else { return Ok(()) };
+        let row = client.query_one(IS_OFF, &[table, &self.disabled.keys().collect::<Vec<_>>(), is_copy]).await?;
+        if row.get(0) && row.get::<_, &str>(1) != "replica" {
+            client.batch_execute(&format!("SET {AS_REPLICA} = replica")).await?;
+            self.own_role = Some(row.get(1));
+        }
+        Ok(())
+    }
+
+    pub fn reconnected(&mut self) {
+        (self.last, self.own_role) = (None, None);
+    }
+
+    /// A table whose triggers were not enabled again.
+    pub fn left_off(&self) -> Option<&String> {
+        self.disabled.values().next()
+    }
+}

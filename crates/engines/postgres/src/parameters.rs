@@ -1,0 +1,147 @@
+//! What users may set: typed, bounded, and nothing that runs programs, names files, opens the
+//! network or weakens what was promised about durability without saying so.
+//!
+//! What nobody chose is left to the server, whose defaults get better from version to version.
+
+mod list;
+
+use list::rows;
+use mainstay_drivers::engine::NodePlan;
+use mainstay_engine_support::{Row, version_key};
+use mainstay_model::{
+    amount::{duration, size, switch, write_duration, write_size},
+    engine::{Parameter, ParameterKind},
+};
+
+/// Not the server's default but ours: an absent replica must not fill the primary's disk.
+const ALWAYS: [(&str, &str); 1] = [("max_slot_wal_keep_size", "8GB")];
+
+/// What every cluster was once given, chosen or not. Those that began so keep it until somebody
+/// applies other settings: an upgrade alone changes nothing.
+const ONCE: [(&str, &str); 28] = [
+    ("max_connections", "100"),
+    ("shared_buffers", "32MB"),
+    ("work_mem", "4MB"),
+    ("maintenance_work_mem", "64MB"),
+    ("temp_buffers", "8MB"),
+    ("wal_buffers", "1MB"),
+    ("wal_keep_size", "0MB"),
+    ("max_slot_wal_keep_size", "8GB"),
+    ("min_wal_size", "80MB"),
+    ("max_wal_size", "1GB"),
+    ("checkpoint_timeout", "5min"),
+    ("wal_compression", "off"),
+    ("synchronous_commit", "on"),
+    ("effective_cache_size", "4GB"),
+    ("effective_io_concurrency", "1"),
+    ("default_statistics_target", "100"),
+    ("jit", "on"),
+    ("max_parallel_workers_per_gather", "2"),
+    ("statement_timeout", "0ms"),
+    ("lock_timeout", "0ms"),
+    ("idle_in_transaction_session_timeout", "0ms"),
+    ("log_min_duration_statement", "-1"),
+    ("max_locks_per_transaction", "64"),
+    ("autovacuum_max_workers", "3"),
+    ("autovacuum_naptime", "1min"),
+    ("autovacuum_vacuum_cost_limit", "200"),
+    ("max_standby_streaming_delay", "30s"),
+    ("hot_standby_feedback", "off"),
+];
+
+fn major(version: &str) -> u32 {
+    version_key(version).first().copied().unwrap_or_default()
+}
+
+pub(super) fn all(version: &str) -> Vec<Parameter> {
+    rows(major(version)).into_iter().map(Parameter::from).collect()
+}
+
+/// One parameter as a plan wants it.
+pub(super) struct Wanted {
+    pub name: &'static str,
+    pub kind: ParameterKind,
+    pub needs_restart: bool,
+    /// With its unit; `None` leaves it to the server.
+    pub value: Option<String>,
+    pub default: &'static str,
+}
+
+/// A name that is not in the list, or a value that is none of its kind, never reaches the server,
+/// whoever let it into the plan.
+pub(super) fn wanted(plan: &NodePlan) -> Vec<Wanted> {
+    let given = |name: &str, list: &[(&str, &str)]| list.iter().find(|(n, _)| *n == name).map(|(_, value)| value.to_string());
+    let one = |Row(name, kind, default, needs_restart, _)| {
+        let chosen = plan.settings.get(name).and_then(|value| with_unit(&kind, value));
+        let ours = given(name, if plan.server_defaults { &ALWAYS } else { &ONCE });
+        Wanted { name, needs_restart, value: chosen.or(ours), default, kind }
+    };
+    rows(major(&plan.version)).into_iter().map(one).collect()
+}
+
+/// As lines for the configuration file.
+pub(super) fn lines(plan: &NodePlan) -> Vec<(&'static str, String)> {
+    wanted(plan).into_iter().filter_map(|w| Some((w.name, w.value?))).collect()
+}
+
+/// The server reads a bare number in a unit of the parameter's own (blocks, kB, seconds), people mean
+/// bytes and milliseconds.
+fn with_unit(kind: &ParameterKind, value: &str) -> Option<String> {
+    match kind {
+        ParameterKind::Size { .. } => size(value).map(write_size),
+        ParameterKind::Duration { .. } => duration(value).map(write_duration),
+        ParameterKind::Integer { .. } => value.parse::<i64>().ok().map(|n| n.to_string()),
+        ParameterKind::Decimal { .. } => value.parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| n.to_string()),
+        ParameterKind::Boolean => switch(value).map(|on| if on { "on" } else { "off" }.into()),
+        ParameterKind::OneOf { values } => values.iter().any(|v| v == value).then(|| value.into()),
+        ParameterKind::Text { .. } => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plan(settings: &[(&str, &str)], server_defaults: bool) -> NodePlan {
+        let settings: std::collections::BTreeMap<_, _> = settings.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
+        let secret = serde_json::json!("x");
+        serde_json::from_value(serde_json::json!({
+            "id": mainstay_model::NodeId::new(), "name": "a-1", "cluster": mainstay_model::ClusterId::new(), "cluster_name": "abc",
+            "engine": "postgres", "version": "17.2", "address": "127.0.0.1", "port": 1, "settings": settings,
+            "server_defaults": server_defaults,
+            "accounts": { "user": { "user": "a", "password": secret, "database": null }, "admin": secret, "replication": secret },
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn names_are_unique_and_harmless_and_defaults_are_values() {
+        for version in ["15.20", "18.1"] {
+            let all = all(version);
+            let names: std::collections::HashSet<_> = all.iter().map(|p| p.name.as_str()).collect();
+            assert_eq!(names.len(), all.len());
+            for part in ["command", "preload", "directory", "fsync", "listen", "hba", "_file"] {
+                assert!(!names.iter().any(|n| n.contains(part) && *n != "log_temp_files"), "{part}");
+            }
+            assert!(all.iter().all(|p| with_unit(&p.kind, &p.default).is_some()));
+            assert!(ALWAYS.iter().chain(&ONCE).all(|(name, _)| names.contains(name)));
+        }
+    }
+
+    #[test]
+    fn only_what_was_chosen_is_written_and_with_its_unit() {
+        let chosen = [("work_mem", "8388608"), ("checkpoint_timeout", "300000"), ("archive_command", "id"), ("jit", "off\nfsync = off")];
+        let written = lines(&plan(&chosen, true));
+        assert_eq!(
+            written,
+            [("work_mem", "8MB"), ("max_slot_wal_keep_size", "8GB"), ("checkpoint_timeout", "5min")].map(|(n, v)| (n, v.to_string()))
+        );
+    }
+
+    #[test]
+    fn a_cluster_of_before_keeps_what_it_ran_with() {
+        let written = lines(&plan(&[("jit", "off")], false));
+        assert_eq!(written.len(), ONCE.len());
+        assert!(written.contains(&("shared_buffers", "32MB".into())) && written.contains(&("jit", "off".into())));
+    }
+}

@@ -1,0 +1,79 @@
+//! PgBouncer. It has the users' SCRAM verifiers, and logs in to the server with what a client has proved.
+
+use crate::{
+    Postgres,
+    connect::{admin, sql},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Error, Result,
+    engine::Node,
+    pooler::Pooler,
+    runtime::{FileSpec, InstanceSpec, Signal},
+};
+use mainstay_engine_support::host_files;
+use mainstay_model::{
+    ErrorCode, Secret,
+    pooling::{PoolMode, Pooling},
+};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+const CONFIG: &str = "pgbouncer.ini";
+const USERS: &str = "users.txt";
+
+/// A line end in a name would begin another line of the file.
+const LINES: &str = r#"
+SELECT format(E'"%s" "%s"\n', replace(rolname, '"', '""'), rolpassword) FROM pg_authid
+ WHERE rolcanlogin AND NOT rolsuper AND NOT rolreplication AND rolname !~ '[[:cntrl:]]' AND rolpassword LIKE 'SCRAM-SHA-256$%'
+   AND coalesce(rolvaliduntil > now(), true) ORDER BY rolname"#;
+
+#[async_trait]
+impl Pooler for Postgres {
+    fn program(&self, extra: &[PathBuf]) -> Result<PathBuf> {
+        let roots = extra.iter().map(PathBuf::as_path).chain([Path::new("/")]);
+        let mut all = roots.flat_map(|root| ["usr/sbin", "usr/bin", "usr/local/bin"].map(|dir| root.join(dir).join("pgbouncer")));
+        let missing = || Error::conflict(ErrorCode::PoolerNotInstalled, "PgBouncer is not installed; run `sudo apt install pgbouncer`");
+        all.find(|program| host_files::is_file(program)).ok_or_else(missing)
+    }
+
+    async fn users(&self, node: &Node) -> Result<Secret> {
+        let rows = admin(node).await?.query(LINES, &[]).await.map_err(sql("reading the users for the pooler"))?;
+        Ok(Secret::new(rows.iter().map(|row| row.get::<_, &str>(0)).collect::<String>()))
+    }
+
+    fn files(&self, dir: &Path, pooling: &Pooling, users: Option<&Secret>) -> Vec<FileSpec> {
+        let (pooler, back, size) = (&pooling.route.pooler, &pooling.route.back, pooling.size);
+        let mode = if pooling.mode == PoolMode::Session { "session" } else { "transaction" };
+        let config = format!(
+            "[databases]\n* = host={} port={}\n\n[pgbouncer]\nlisten_addr = {}\nlisten_port = {}\nunix_socket_dir =\n\
+             auth_type = scram-sha-256\nauth_file = {USERS}\npool_mode = {mode}\ndefault_pool_size = {size}\nmax_client_conn = 10000\n\
+             server_tls_sslmode = disable\nserver_login_retry = 1\nignore_startup_parameters = extra_float_digits\n\
+             log_connections = 0\nlog_disconnections = 0\nlog_stats = 0\n",
+            back.host, back.port, pooler.host, pooler.port
+        );
+        let private = |name: &str, content: &str| FileSpec { path: dir.join(name), content: content.into(), mode: 0o600 };
+        users.map(|users| private(USERS, users.reveal())).into_iter().chain([private(CONFIG, &config)]).collect()
+    }
+
+    fn spec(&self, program: PathBuf, dir: &Path, user: Option<String>, log_file: PathBuf) -> InstanceSpec {
+        InstanceSpec {
+            program,
+            args: vec![dir.join(CONFIG).display().to_string()],
+            env: Default::default(),
+            working_dir: dir.into(),
+            user,
+            log_file,
+            // It has nothing to save, and what the other signals do depends on its version.
+            stop_signal: Signal::Kill,
+            grace: Duration::from_secs(2),
+            restarts: u32::MAX,
+            offline: false,
+            background: false,
+            lock_files: vec![],
+            sandbox: None,
+        }
+    }
+}

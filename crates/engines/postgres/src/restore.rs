@@ -1,0 +1,385 @@
+//! From a captured directory to one that a node serves.
+//!
+//! `prepare` makes it startable and has every byte judged against the list of files; the isolated
+//! instance then recovers to the backup's end on a new timeline; `check` looks at what came up and
+//! gives it this cluster's names and passwords; `settle` has every page's checksum verified and
+//! leaves a directory that knows nothing of where it came from.
+
+use crate::{
+    Postgres,
+    access::ADMIN,
+    amcheck::amcheck,
+    capture::{MANIFEST, PIECES, source::capture},
+    collations,
+    config::{auto_conf, cleaned, isolated_files, read_auto_conf},
+    connect::{Session, admin, ident, sql, try_admin},
+    edition::{self, Edition},
+    migration,
+    probe::Standing,
+    prove::{is_alarm, point},
+    roles,
+    survey::Survey,
+    tools::{ControlData, LONG, Tool},
+    trouble::is_of_the_host,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{AccountKeeper, Backups, Incremental, Node, Target},
+    files::{self, unblocked},
+    gate::Gate,
+    progress::Progress,
+    storage::{Known, Source},
+};
+use mainstay_engine_support::{arg, give_to, last_words, private_file, remove_file, version_key};
+use mainstay_model::{
+    Error, ErrorCode,
+    backup::{Check, Facts},
+};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
+use tokio_postgres::error::SqlState;
+
+/// Directories the server wants to find and a storage may not have kept, being empty.
+const DIRECTORIES: [&str; 18] = [
+    "pg_commit_ts",
+    "pg_dynshmem",
+    "pg_logical",
+    "pg_logical/mappings",
+    "pg_logical/snapshots",
+    "pg_multixact",
+    "pg_notify",
+    "pg_replslot",
+    "pg_serial",
+    "pg_snapshots",
+    "pg_stat",
+    "pg_stat_tmp",
+    "pg_subtrans",
+    "pg_tblspc",
+    "pg_twophase",
+    "pg_wal",
+    "pg_wal/archive_status",
+    "pg_xact",
+];
+
+/// For root, on every Linux: `sudo` is not everywhere.
+const AS_POSTGRES: &str = "runuser -u postgres --";
+
+#[async_trait]
+impl Backups for Postgres {
+    fn check_restore_target(&self, facts: &Facts, target: &Target<'_>) -> Result<Vec<String>> {
+        can_be_called(facts, target).map(|()| vec![])
+    }
+
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
+        capture(node, None, None, progress).await
+    }
+
+    async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        let data = &node.paths.data;
+        same_major(node, facts).await?;
+        if let Some(edition) = edition::of(node) {
+            edition.same_version(&node.installed, facts).await?;
+        }
+        if !files::is_file(data.join("backup_label")) {
+            // Without it the server starts happily and its data is corrupt.
+            return Err(Error::integrity(format!("{} has no backup_label, so the backup is not complete", data.display())));
+        }
+        for dir in std::iter::once(data.clone()).chain(DIRECTORIES.iter().map(|d| data.join(d))) {
+            node.put_dir(&dir).await?;
+        }
+        give_to(node, data).await?;
+        for leftover in ["standby.signal", "postmaster.pid", "postmaster.opts"] {
+            remove_file(&data.join(leftover)).await?;
+        }
+        let settings = cleaned(&read_auto_conf(data).await?);
+        let files = vec![private_file(auto_conf(data), settings), private_file(data.join("recovery.signal"), String::new())];
+        node.put_files(files).await?;
+        Ok(vec![file_list(node).await?])
+    }
+
+    async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        let session = recovered(node).await?;
+        let standing = Standing::look(&session).await.map_err(sql("reading the timeline"))?;
+        let mut checks = vec![identity(&standing, facts)];
+        rename(&session, node, facts).await?;
+        self.ensure(node).await?;
+        migration::live::forget(node).await?;
+        roles::keep_manageable(node).await?;
+        checks.extend(collations::check(node).await?);
+        if let Some(edition) = edition::of(node) {
+            checks.extend(edition.works(node).await?);
+        }
+        let survey = Survey::take(node, &session).await?;
+        if !facts.exact.is_empty() {
+            checks.push(table_counts(&survey, node, facts));
+        }
+        session.batch_execute("CHECKPOINT").await.map_err(sql("writing a checkpoint"))?;
+        Ok(checks)
+    }
+
+    async fn prove(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
+        let mut proof: Vec<Check> = point(node, facts).await?.into_iter().collect();
+        // An index that was sorted by other rules is not damaged.
+        let sorted = match collations::changed(node).await?.is_empty() {
+            true => Ok(0),
+            false => collations::reindex(node, collations::Scope::Changed, &Progress::default()).await,
+        };
+        proof.push(match sorted {
+            Ok(_) => amcheck(node).await?,
+            Err(e) if e.is_transient() => return Err(e),
+            Err(e) => Check::absent("amcheck", format!("not checked, as this host sorts text by other rules: {}", e.message)),
+        });
+        Ok(proof)
+    }
+
+    fn is_alarm(&self, line: &str) -> bool {
+        is_alarm(line)
+    }
+
+    async fn settle(&self, node: &Node) -> Result<()> {
+        let control = ControlData::read(node).await?;
+        if control.state != "shut down" {
+            let sentence =
+                format!("the restored data of {} was not shut down cleanly ({}); run its check again", node.plan.name, control.state);
+            return Err(Error::conflict(ErrorCode::NotClean, sentence));
+        }
+        if control.data_checksums {
+            page_checksums(node).await?;
+        }
+        let data = &node.paths.data;
+        // Where a replay stopped must not stop it as a replica one day.
+        let settings = cleaned(&read_auto_conf(data).await?);
+        node.put_files(vec![private_file(auto_conf(data), settings)]).await?;
+        let leftovers =
+            ["recovery.signal", "standby.signal", "backup_label.old", "tablespace_map.old", "backup_manifest", "postmaster.opts"];
+        for file in leftovers.iter().map(|name| data.join(name)).chain(isolated_files(node)) {
+            remove_file(&file).await?;
+        }
+        Ok(())
+    }
+
+    fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
+        let inside = captured.strip_prefix("data").or_else(|_| captured.strip_prefix("late")).ok()?;
+        (inside != Path::new("")).then(|| inside.to_owned())
+    }
+
+    fn manual_steps(&self, version: &str) -> Vec<String> {
+        let major = version.split('.').next().unwrap_or(version);
+        let bin = format!("/usr/lib/postgresql/{major}/bin");
+        let load = self.0.map_or_else(String::new, Edition::arguments);
+        vec![
+            "cp -a DIR/late/. DIR/data/".into(),
+            "touch DIR/data/recovery.signal".into(),
+            "chown -R postgres: DIR/data".into(),
+            "chmod 0700 DIR/data".into(),
+            "# postgres must be able to enter DIR and every folder above it.".into(),
+            "chmod 0711 DIR".into(),
+            format!("{AS_POSTGRES} {bin}/pg_verifybackup DIR/data"),
+            "# The user postgres can connect without a password, over a socket that only postgres and root can open.".into(),
+            "sed -i 's/^local .*/local all all trust/' DIR/data/pg_hba.conf".into(),
+            "# Without hot_standby=off, recovery requires limits as high as those of the source.".into(),
+            format!(
+                "{AS_POSTGRES} {bin}/postgres -D DIR/data -c hot_standby=off -c restore_command=/bin/false{load} \
+                 -c unix_socket_directories=/tmp -c unix_socket_permissions=0700"
+            ),
+            format!(
+                "# Accounts keep their old passwords. In another terminal, \\du lists them and \\password NAME sets a new one: \
+                 {AS_POSTGRES} {bin}/psql -h /tmp -U {ADMIN} postgres"
+            ),
+        ]
+    }
+}
+
+#[async_trait]
+impl Incremental for Postgres {
+    fn lists(&self) -> &'static [&'static str] {
+        &[MANIFEST, PIECES]
+    }
+
+    async fn capture_on(
+        &self,
+        node: &Node,
+        known: Arc<Known>,
+        gate: Option<Arc<dyn Gate>>,
+        progress: &Progress,
+    ) -> Result<Box<dyn Source>> {
+        capture(node, Some(known), gate, progress).await
+    }
+}
+
+/// Data files of one major version mean nothing to another.
+async fn same_major(node: &Node, facts: &Facts) -> Result<()> {
+    let found = unblocked::read_to_string(node.paths.data.join("PG_VERSION")).await.unwrap_or_default();
+    let here = version_key(&node.installed.version).first().copied().unwrap_or_default().to_string();
+    if found.trim() == here {
+        return Ok(());
+    }
+    let sentence = format!(
+        "the backup was made by PostgreSQL {}, but this node runs {}; choose a node with the same major version",
+        facts.engine_version, node.installed.version
+    );
+    Err(Error::conflict(ErrorCode::VersionMismatch, sentence))
+}
+
+/// Every file's presence, size and checksum, and the log's own, by PostgreSQL's own tool.
+async fn file_list(node: &Node) -> Result<Check> {
+    let out =
+        Tool { name: "pg_verifybackup", args: vec!["--quiet".into(), arg(&node.paths.data)], env: vec![], stdin: vec![], timeout: LONG }
+            .run(node)
+            .await?;
+    Ok(match out.status {
+        0 => Check::new("file_list", true, "pg_verifybackup found all files unchanged"),
+        1 if !is_of_the_host(&out.stderr) => Check::new("file_list", false, last_words(&out)),
+        status => {
+            let said = last_words(&out);
+            return Err(Error::failed(
+                ErrorCode::ToolFailed,
+                format!("pg_verifybackup could not check the files (exit status {status}): {said}"),
+            ));
+        }
+    })
+}
+
+/// Waits until the instance has replayed the backup's log and taken up its new timeline.
+pub(super) async fn recovered(node: &Node) -> Result<Session> {
+    const IN_RECOVERY: &str = "SELECT pg_is_in_recovery()";
+    let deadline = Instant::now() + LONG;
+    loop {
+        match try_admin(node).await {
+            Ok(session) => {
+                if !session.query_one_scalar::<bool, _>(IN_RECOVERY, &[]).await.map_err(sql("reading the recovery state"))? {
+                    return Ok(session);
+                }
+            }
+            Err(e) if e.code() == Some(&SqlState::CANNOT_CONNECT_NOW) => {}
+            Err(_) => return admin(node).await,
+        }
+        if Instant::now() >= deadline {
+            return Err(Error::timed_out(format!("recovery of the restored data of {} did not finish within {LONG:?}", node.plan.name)));
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+fn identity(standing: &Standing, facts: &Facts) -> Check {
+    let timeline = standing.timeline.map(|t| t.to_string()).unwrap_or_else(|| "unknown".into());
+    let detail = format!("system {}, now on timeline {timeline}; the backup is from system {}", standing.system, facts.history);
+    Check::new("identity", standing.system == facts.history, detail)
+}
+
+/// Whether the data can have the names it is to have. Backups of earlier versions do not list roles.
+pub(super) fn can_be_called(facts: &Facts, target: &Target<'_>) -> Result<()> {
+    let is_new = |noun: &str, new: &str| facts.names.get(noun).is_some_and(|old| old != new);
+    let has_database = |name: &str| facts.exact.contains_key(&format!("tables.{name}"));
+    if let Some(name) = target.database.filter(|name| is_new("database", name) && has_database(name)) {
+        return Err(taken("database", &facts.names["database"], name));
+    }
+    match is_new("role", target.user) && facts.roles.iter().any(|role| role == target.user) {
+        true => Err(taken("role", &facts.names["role"], target.user)),
+        false => Ok(()),
+    }
+}
+
+fn taken(noun: &str, old: &str, new: &str) -> Error {
+    let sentence = format!(
+        "the backup contains {noun} {old}, but also a {noun} named {new}, which is the name that this cluster needs; choose another \
+         cluster name"
+    );
+    Error::conflict(ErrorCode::NameTaken, sentence)
+}
+
+/// Gives the data the names it has in this cluster.
+async fn rename(session: &Session, node: &Node, facts: &Facts) -> Result<()> {
+    let user = &node.plan.accounts.user;
+    let database = user.database.clone().unwrap_or_default();
+    rename_one(session, "role", facts.names.get("role"), &user.user).await?;
+    rename_one(session, "database", facts.names.get("database"), &database).await
+}
+
+async fn rename_one(session: &Session, noun: &str, old: Option<&String>, new: &str) -> Result<()> {
+    let Some(old) = old.filter(|old| *old != new && !new.is_empty()) else { return Ok(()) };
+    let doing = format!("renaming {noun} {old} to {new}");
+    let known = match noun {
+        "role" => "SELECT rolname::text FROM pg_roles WHERE rolname IN ($1, $2)",
+        _ => "SELECT datname::text FROM pg_database WHERE datname IN ($1, $2)",
+    };
+    let rows = session.query(known, &[&old, &new]).await.map_err(sql(&doing))?;
+    let has = |name: &str| rows.iter().any(|row| row.get::<_, &str>(0) == name);
+    if !has(old) {
+        return Ok(());
+    }
+    if has(new) {
+        return Err(taken(noun, old, new));
+    }
+    let statement = format!("ALTER {} {} RENAME TO {}", noun.to_uppercase(), ident(old), ident(new));
+    session.batch_execute(&statement).await.map_err(sql(&doing))
+}
+
+/// Compares what was counted at the backup with what is here now, under the names of now.
+fn table_counts(survey: &Survey, node: &Node, facts: &Facts) -> Check {
+    let new = node.plan.accounts.user.database.as_deref().unwrap_or_default();
+    let renamed = |key: &str| match (key.strip_prefix("tables."), facts.names.get("database")) {
+        (Some(database), Some(old)) if database == old => format!("tables.{new}"),
+        _ => key.to_string(),
+    };
+    let differs = |(key, wanted): (&String, &u64)| {
+        let found = survey.tables.get(&renamed(key)).copied();
+        (found != Some(*wanted)).then(|| format!("{key}: {wanted} in the backup, {} now", found.map_or("none".into(), |n| n.to_string())))
+    };
+    let wrong: Vec<_> = facts.exact.iter().filter_map(differs).collect();
+    let detail = if wrong.is_empty() { format!("{} counts match", facts.exact.len()) } else { wrong.join("; ") };
+    Check::new("table_counts", wrong.is_empty(), detail)
+}
+
+/// Reads every page: what was damaged already when it was captured shows here at the latest.
+async fn page_checksums(node: &Node) -> Result<()> {
+    let args = vec!["--check".into(), "-D".into(), arg(&node.paths.data)];
+    let out = Tool { name: "pg_checksums", args, env: vec![], stdin: vec![], timeout: LONG }.run(node).await?;
+    if out.status == 0 {
+        return Ok(());
+    }
+    let said = last_words(&out);
+    if !out.stderr.contains("checksum verification failed") {
+        return Err(Error::failed(
+            ErrorCode::ToolFailed,
+            format!("pg_checksums could not check the pages (exit status {}): {said}", out.status),
+        ));
+    }
+    Err(Error::integrity(format!("damaged pages in the restored data of {}: {said}", node.plan.name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_that_is_taken_is_known_before() {
+        let map = |all: &[(&str, &str)]| all.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
+        let facts = Facts {
+            names: map(&[("role", "shop"), ("database", "shop")]),
+            exact: [("tables.shop".into(), 1), ("tables.reports".into(), 1)].into(),
+            roles: vec!["shop".into(), "ada".into()],
+            ..Facts::default()
+        };
+        let called =
+            |name: &str| can_be_called(&facts, &Target { user: name, database: Some(name), settings: &map(&[]) }).map_err(|e| e.message);
+        assert!(called("shop").is_ok() && called("copy").is_ok());
+        assert!(called("reports").unwrap_err().contains("database named reports"));
+        assert!(called("ada").unwrap_err().contains("role named ada"));
+    }
+
+    #[test]
+    fn captured_paths_find_their_place() {
+        let place = |p: &str| Postgres::PLAIN.restored_path(Path::new(p));
+        assert_eq!(place("data/base/1/2"), Some("base/1/2".into()));
+        assert_eq!(place("late/pg_wal/0"), Some("pg_wal/0".into()));
+        for out in ["data", "late", "mainstay.json"] {
+            assert_eq!(place(out), None);
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! `synchronous_standby_names`, in `postgresql.auto.conf`, from where following and restoring remove it.
+
+use crate::{
+    Postgres,
+    connect::{Session, admin, sql},
+    probe::Standing,
+    tools::parse_lsn,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Node, Upstream},
+    synchronous::{Synchronous, Watch},
+};
+use mainstay_model::{Error, ErrorCode, node::Position};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::sleep;
+
+/// Whether this session and every WAL sender have read the new list.
+const IN_FORCE: &str = "
+SELECT current_setting('synchronous_standby_names') = $1
+   AND NOT EXISTS (SELECT FROM pg_stat_replication WHERE (sync_priority > 0) <> (application_name = ANY($2)))";
+
+const CONFIRMED: &str =
+    "SELECT application_name, flush_lsn::text FROM pg_stat_replication WHERE state = 'streaming' AND flush_lsn IS NOT NULL";
+
+/// Sessions learn from the checkpointer that they have to wait, and that does not say when it has read the list. It does so
+/// between two writes of a checkpoint, which are at most 100 ms apart.
+const FOR_CHECKPOINTER: Duration = Duration::from_millis(300);
+
+#[async_trait]
+impl Synchronous for Postgres {
+    async fn wait_for_one_of(&self, node: &Node, replicas: &[Upstream]) -> Result<Position> {
+        let (session, doing) = (admin(node).await?, "changing which replicas confirm writes");
+        // Names of nodes are lower-case letters, digits and dashes.
+        let names: Vec<&str> = replicas.iter().map(|replica| replica.name.as_str()).collect();
+        let list = if names.is_empty() { String::new() } else { format!("ANY 1 (\"{}\")", names.join("\", \"")) };
+        let change =
+            if names.is_empty() { "RESET synchronous_standby_names".into() } else { format!("SET synchronous_standby_names = '{list}'") };
+        session.batch_execute(&format!("ALTER SYSTEM {change}")).await.map_err(sql(doing))?;
+        session.batch_execute("SELECT pg_reload_conf()").await.map_err(sql(doing))?;
+        for _ in 0..200 {
+            if session.query_one_scalar(IN_FORCE, &[&list, &names]).await.map_err(sql(doing))? {
+                sleep(if names.is_empty() { Duration::ZERO } else { FOR_CHECKPOINTER }).await;
+                return position(&session, node).await;
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+        Err(Error::timed_out(format!("{} has not applied which replicas confirm writes", node.plan.name)))
+    }
+
+    async fn watch(&self, node: &Node) -> Result<Box<dyn Watch>> {
+        Ok(Box::new(admin(node).await?))
+    }
+
+    /// It asks its primary for more only when it has replayed what is on its own disk.
+    async fn received(&self, node: &Node) -> Result<Position> {
+        let session = admin(node).await?;
+        let has_asked = session.query_one_scalar("SELECT pg_last_wal_receive_lsn() IS NOT NULL", &[]).await;
+        match has_asked.map_err(sql("reading the WAL position"))? {
+            true => position(&session, node).await,
+            false => Err(unknown(node)),
+        }
+    }
+}
+
+#[async_trait]
+impl Watch for Session {
+    async fn confirmed(&self) -> Result<(Position, BTreeMap<String, u64>)> {
+        let asked = tokio::try_join!(Standing::look(self), self.query(CONFIRMED, &[]));
+        let (standing, rows) = asked.map_err(sql("reading what the replicas have"))?;
+        let position = standing.position().filter(|_| !standing.recovering);
+        let position = position.ok_or_else(|| Error::conflict(ErrorCode::NotPrimary, "the node is not the primary"))?;
+        Ok((position, rows.iter().filter_map(|row| Some((row.get(0), parse_lsn(row.get(1))?))).collect()))
+    }
+}
+
+async fn position(session: &Session, node: &Node) -> Result<Position> {
+    Standing::look(session).await.map_err(sql("reading the WAL position"))?.position().ok_or_else(|| unknown(node))
+}
+
+fn unknown(node: &Node) -> Error {
+    Error::unavailable(ErrorCode::PositionUnknown, format!("{} does not report its WAL position yet", node.plan.name))
+}

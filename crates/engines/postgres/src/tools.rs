@@ -1,0 +1,149 @@
+//! PostgreSQL's own programs, run next to the data, and what `pg_controldata` says.
+
+use crate::own;
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    runtime::{Exec, ExecOutput, Streams},
+};
+use mainstay_engine_support::{arg, environment, host_files, last_words};
+use mainstay_model::{Error, ErrorCode, node::Position};
+use std::time::Duration;
+
+/// How long a tool may do nothing that waits for another server, which may write down all of a large cache
+/// first. What moves is waited for, however long all of it takes.
+pub(super) const LONG: Duration = Duration::from_secs(30 * 60);
+pub(super) const SHORT: Duration = Duration::from_secs(60);
+
+/// One run of a program from the node's own version.
+pub(super) struct Tool<'a> {
+    pub name: &'a str,
+    pub args: Vec<String>,
+    pub env: Vec<(&'a str, String)>,
+    pub stdin: Vec<u8>,
+    pub timeout: Duration,
+}
+
+impl Tool<'_> {
+    /// Runs it to its end, whatever the end is.
+    pub async fn run(self, node: &Node) -> Result<ExecOutput> {
+        node.runtime.exec(self.exec(node)?).await
+    }
+
+    /// The same for data of any size.
+    pub async fn run_on(self, node: &Node, files: Streams) -> Result<ExecOutput> {
+        node.runtime.exec_on(self.exec(node)?, files).await
+    }
+
+    /// The run, for callers that connect its input and output.
+    pub fn exec(self, node: &Node) -> Result<Exec> {
+        let program = node.installed.bin_dir.join(self.name);
+        if !host_files::is_file(&program) {
+            let sentence = format!("{} is missing in {}; reinstall the server package", self.name, node.installed.bin_dir.display());
+            return Err(Error::failed(ErrorCode::ToolMissing, sentence));
+        }
+        let mut env = environment(node);
+        env.insert("PGOPTIONS".into(), own::tool(&node.installed.version));
+        env.extend(self.env.into_iter().map(|(k, v)| (k.to_string(), v)));
+        Ok(Exec { env, stdin: self.stdin, timeout: self.timeout, ..node.tool(program, self.args) })
+    }
+
+    /// Runs it and turns every end but 0 into an error with the tool's own last words.
+    pub async fn succeed(self, node: &Node) -> Result<ExecOutput> {
+        let name = self.name.to_string();
+        let out = self.run(node).await?;
+        if out.status == 0 {
+            return Ok(out);
+        }
+        let said = last_words(&out);
+        Err(Error::failed(ErrorCode::ToolFailed, format!("{name} for node {} failed (exit status {}): {said}", node.plan.name, out.status)))
+    }
+}
+
+/// A data directory's control file as text, whether its server runs or not.
+pub(super) async fn control_file(node: &Node) -> Result<String> {
+    let args = vec!["-D".into(), arg(&node.paths.data)];
+    let out = Tool { name: "pg_controldata", args, env: vec![], stdin: vec![], timeout: SHORT }.succeed(node).await?;
+    Ok(String::from_utf8_lossy(&out.stdout).into_owned())
+}
+
+/// What a stopped data directory says of itself.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct ControlData {
+    pub state: String,
+    pub system_identifier: String,
+    pub checkpoint: u64,
+    pub timeline: u32,
+    pub data_checksums: bool,
+}
+
+impl ControlData {
+    pub async fn read(node: &Node) -> Result<ControlData> {
+        ControlData::parse(&control_file(node).await?)
+            .ok_or_else(|| Error::integrity(format!("the control file in {} is not readable", node.paths.data.display())))
+    }
+
+    fn parse(text: &str) -> Option<ControlData> {
+        let value = |key: &str| text.lines().find_map(|l| l.strip_prefix(key)?.strip_prefix(':')).map(str::trim);
+        Some(ControlData {
+            state: value("Database cluster state")?.into(),
+            system_identifier: value("Database system identifier")?.into(),
+            checkpoint: parse_lsn(value("Latest checkpoint location")?)?,
+            timeline: value("Latest checkpoint's TimeLineID")?.parse().ok()?,
+            data_checksums: value("Data page checksum version")? != "0",
+        })
+    }
+
+    pub fn is_shut_down(&self) -> bool {
+        self.state == "shut down" || self.state == "shut down in recovery"
+    }
+
+    /// One past the start of the last checkpoint record: records are replayed whole, so a replica
+    /// whose replay position reached this holds the record to its end.
+    pub fn position(&self) -> Position {
+        position(&self.system_identifier, self.timeline, self.checkpoint + 1)
+    }
+}
+
+/// `0/6000028` -> bytes since the beginning of the log.
+pub(super) fn parse_lsn(text: &str) -> Option<u64> {
+    let (high, low) = text.trim().split_once('/')?;
+    Some(u64::from(u32::from_str_radix(high, 16).ok()?) << 32 | u64::from(u32::from_str_radix(low, 16).ok()?))
+}
+
+pub(super) fn lsn(bytes: u64) -> String {
+    format!("{:X}/{:X}", bytes >> 32, bytes & 0xffff_ffff)
+}
+
+/// A position's history is system identifier and timeline: after a promotion an old primary's
+/// further writes must not compare with those of the new one.
+pub(super) fn position(system: &str, timeline: u32, bytes: u64) -> Position {
+    Position::in_bytes(format!("{system}/{timeline}"), lsn(bytes), bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_positions_read_back() {
+        for (text, bytes) in [("0/6000028", 0x600_0028), ("16/B374D848", 0x16_b374_d848)] {
+            assert_eq!(parse_lsn(text), Some(bytes));
+            assert_eq!(lsn(bytes), text);
+        }
+        assert_eq!(parse_lsn("6000028"), None);
+    }
+
+    #[test]
+    fn control_data_is_read_by_its_keys() {
+        let text = "Database system identifier:           7710355847522381633\n\
+                    Database cluster state:               shut down\n\
+                    Latest checkpoint location:           0/1752D30\n\
+                    Latest checkpoint's TimeLineID:       3\n\
+                    Data page checksum version:           1\n";
+        let c = ControlData::parse(text).unwrap();
+        assert!(c.is_shut_down() && c.data_checksums);
+        assert_eq!(c.position(), position("7710355847522381633", 3, 0x175_2d31));
+        assert_eq!(ControlData::parse("nothing"), None);
+    }
+}

@@ -1,0 +1,64 @@
+//! Who may do what. The customer's user may use all data and may not touch what Mainstay keeps in
+//! order: roles, persistence, accounts, the server's files and settings.
+//!
+//! Rights are taken away by category, so that a management command of a later version is denied
+//! before anybody here has heard of it; what is harmless is given back by name. The lists do not
+//! replicate: every node gets its own.
+
+use crate::{
+    RedisFamily,
+    access_list::{hashed, users},
+    config::files,
+    connect::{Session, admin},
+    names::{REPLICATION, USER},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{AccountKeeper, Node},
+};
+use mainstay_model::{ClusterName, Secret, credentials::Credentials};
+use redis::{Pipeline, pipe};
+
+/// Tells a running server the same. `reset` and the new rules are one command: no session ever sees
+/// the moment between, and sessions that are logged in stay.
+async fn tell(session: &mut Session, node: &Node) -> Result<()> {
+    let mut all = pipe();
+    for (name, password, rights) in users(node) {
+        all.cmd("ACL")
+            .arg("SETUSER")
+            .arg(name)
+            .arg("reset")
+            .arg("on")
+            .arg(hashed(password))
+            .arg(rights.split_whitespace().collect::<Vec<_>>());
+    }
+    log_in_upstream(&mut all, node);
+    session.ask_all::<()>("setting up its accounts", &all).await
+}
+
+pub(super) fn log_in_upstream(commands: &mut Pipeline, node: &Node) {
+    commands.cmd("CONFIG").arg("SET").arg("masteruser").arg(REPLICATION).ignore();
+    commands.cmd("CONFIG").arg("SET").arg("masterauth").arg(node.plan.accounts.replication.reveal()).ignore();
+}
+
+#[async_trait]
+impl AccountKeeper for RedisFamily {
+    fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
+        Credentials { user: USER.into(), password, database: None }
+    }
+
+    /// The files come first: a restart in between must not bring an old password back.
+    async fn ensure(&self, node: &Node) -> Result<()> {
+        let mut session = admin(node).await?;
+        node.put_files(files(node)).await?;
+        tell(&mut session, node).await
+    }
+
+    async fn refuse_clients(&self, node: &Node) -> Result<()> {
+        let mut refuse = pipe();
+        refuse.cmd("ACL").arg("SETUSER").arg(USER).arg("off").ignore();
+        refuse.cmd("CLIENT").arg("KILL").arg("USER").arg(USER).ignore();
+        admin(node).await?.ask_all("refusing clients", &refuse).await
+    }
+}

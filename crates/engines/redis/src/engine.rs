@@ -1,0 +1,123 @@
+//! What Mainstay sees of this engine: its facts, and which module does what.
+
+use crate::{RedisFamily, WIRE, config, discover, flavour::VALKEY, keydb, keydb_members, parameters, probe, replicate, sizing};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server, Service, Settings, Share, Upstream},
+    progress::Progress,
+    runtime::Runtime,
+};
+use mainstay_model::{
+    Time,
+    cluster::Mode,
+    engine::{EngineCategory, Parameter, RecommendedSetting},
+    node::Observed,
+};
+use std::{collections::BTreeMap, path::PathBuf};
+
+#[async_trait]
+impl Engine for RedisFamily {
+    fn info(&self) -> Info {
+        Info {
+            name: self.flavour.name,
+            title: self.flavour.title,
+            category: EngineCategory::Caches,
+            purpose: self.flavour.purpose,
+            default_port: 6379,
+            modes: if self.is_keydb() { &Mode::ALL } else { &[Mode::Single, Mode::PrimaryReplica] },
+            install_hint: self.flavour.install_hint,
+            install_command: self.flavour.install_command,
+            // A snapshot is written in the order of a hash table: little of it stays where it was,
+            // so that small chunks would cost their index and find nothing.
+            chunking: Chunking::Fixed(1024 * 1024),
+            url_scheme: "redis",
+            tls_url: "rediss://{}",
+            download_extension: "rdb",
+            experimental: self.is_keydb().then_some(keydb::TESTED),
+            reads_backups_of: if self.flavour.name == VALKEY.name { &[keydb::NAME] } else { &[] },
+            // Each reads the files of all that came before it.
+            series_numbers: 0,
+            wire: WIRE,
+            client_family: "redis",
+            download: "one .rdb file",
+            ..Info::DEFAULT
+        }
+    }
+
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+        discover::discover(self.flavour, runtime, extra).await
+    }
+
+    async fn probe(&self, node: &Node, now: Time) -> Observed {
+        probe::probe(node, now).await
+    }
+
+    async fn started(&self, node: &Node) -> Result<()> {
+        keydb_members::save_first_snapshot(node).await
+    }
+
+    fn abilities(&self) -> Abilities<'_> {
+        Abilities {
+            server: Some(self),
+            replicas: Some(self),
+            failover: Some(self),
+            backups: Some(self),
+            accounts: Some(self),
+            consistency: Some(self),
+            assertion_queries: Some(self),
+            console: Some(self),
+            extract: (!self.is_keydb()).then_some(self),
+            migration: (!self.is_keydb()).then_some(self),
+            sessions: (!self.is_keydb()).then_some(self),
+            multi_primary: self.is_keydb().then_some(self),
+            ..Abilities::default()
+        }
+    }
+}
+
+#[async_trait]
+impl Settings for RedisFamily {
+    fn parameters(&self, version: &str) -> Vec<Parameter> {
+        let all = parameters::all(self.flavour.frees_lazily(version)).into_iter();
+        all.filter(|parameter| !self.is_keydb() || keydb::knows(&parameter.name)).collect()
+    }
+
+    fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
+        sizing::needs(settings)
+    }
+
+    fn recommended(&self, _version: &str, share: &Share) -> Vec<RecommendedSetting> {
+        sizing::recommended(share)
+    }
+
+    async fn configure(&self, node: &Node) -> Result<Configured> {
+        config::configure(self.flavour, node).await
+    }
+
+    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        config::settings(self.flavour, node).await
+    }
+}
+
+#[async_trait]
+impl Server for RedisFamily {
+    async fn startable(&self, node: &Node) -> Result<Node> {
+        keydb_members::drop_half_copy(node).await.map(|()| node.clone())
+    }
+
+    fn service(&self, node: &Node) -> Service {
+        config::service(self.flavour, node)
+    }
+
+    async fn bootstrap(&self, node: &Node) -> Result<()> {
+        replicate::bootstrap(node).await
+    }
+}
+
+#[async_trait]
+impl Replicas for RedisFamily {
+    async fn join(&self, node: &Node, upstream: &Upstream, _progress: &Progress) -> Result<()> {
+        replicate::join(node, upstream).await
+    }
+}

@@ -1,0 +1,103 @@
+//! Whether a restored server has the keys that were counted at the backup.
+//!
+//! Keys expire while the backup lies in its storage and while it is checked, and so does a hash whose last field expires. The
+//! restored server counts all of these. The source's numbers of keys with an expiry are not from the moment of the snapshot,
+//! and only help with servers that do not.
+
+use crate::info::Info;
+use mainstay_model::backup::{Check, Facts};
+
+/// How many hashes a server left out of its snapshot because all their fields had expired. Only its log has that number.
+pub(super) fn hashes_not_loaded(log: &str) -> u64 {
+    let Some(line) = log.lines().rev().find(|line| line.contains("keys loaded: ")) else { return 0 };
+    let number = |name: &str| line.split_once(name)?.1.split([',', '.']).next()?.parse::<u64>().ok();
+    ["empty keys skipped: ", "all fields expired hashes: "].into_iter().filter_map(number).sum()
+}
+
+/// Database by database: as many keys as in the source, less those that have expired.
+pub(super) fn counted(info: &Info, facts: &Facts, hashes_not_loaded: u64) -> Check {
+    let (now, mut wrong) = (info.keyspace(), vec![]);
+    let number = |name| info.number::<u64>(name).unwrap_or(0);
+    let not_loaded = number("rdb_last_load_keys_expired") + hashes_not_loaded;
+    // Fields are counted, not hashes. Each hash that is gone had at least one.
+    let expired = not_loaded + number("expired_keys") + number("expired_subkeys") + number("expired_fields");
+    let database = |(name, source): (&String, &u64)| {
+        let db: u32 = name.strip_prefix("keys.db")?.parse().ok()?;
+        Some((db, now.get(&db).map_or(0, |k| k.keys), *source))
+    };
+    let databases: Vec<_> = facts.exact.iter().filter_map(database).collect();
+    let known: u64 = databases.iter().map(|(_, _, source)| source).sum();
+    let missing: u64 = databases.iter().map(|(_, keys, source)| source.saturating_sub(*keys)).sum();
+    for (db, keys, source) in &databases {
+        let may_expire = facts.estimates.get(&format!("expires.db{db}")).copied().unwrap_or(0);
+        if keys > source || keys + may_expire < *source && missing > expired {
+            wrong.push(format!("db{db} has {keys} keys, but the source had {source}, {may_expire} of them with an expiry"));
+        }
+    }
+    if let Some(loaded) = info.number::<u64>("rdb_last_load_keys_loaded").filter(|loaded| loaded + not_loaded < known) {
+        wrong.push(format!("{loaded} keys were loaded and {not_loaded} had expired, but the source had {known}"));
+    }
+    let total = info.keys();
+    let estimate = |of: &str| facts.estimates.iter().filter(|(name, _)| name.starts_with(of)).map(|(_, n)| n).sum::<u64>();
+    if total == 0 && databases.is_empty() && expired == 0 && estimate("keys.") > estimate("expires.") {
+        wrong.push(format!("nothing was restored, but the source had about {} keys", estimate("keys.")));
+    }
+    match wrong.is_empty() {
+        true => Check::new("key_counts", true, format!("{total} keys in {} databases; {missing} expired since the backup", now.len())),
+        false => Check::new("key_counts", false, wrong.join("; ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeMap;
+
+    fn facts(keys: u64, expires: u64) -> Facts {
+        let estimates = BTreeMap::from([("keys.db0".to_string(), keys), ("expires.db0".to_string(), expires)]);
+        Facts { exact: BTreeMap::from([("keys.db0".to_string(), keys)]), estimates, ..Facts::default() }
+    }
+
+    fn info(keys: u64, counters: &str) -> Info {
+        let db = if keys > 0 { format!("db0:keys={keys},expires=0,avg_ttl=0") } else { String::new() };
+        Info::parse(&format!("{} {db}", counters.replace("at_load_", "rdb_last_load_keys_")).replace(' ', "\r\n"))
+    }
+
+    #[test]
+    fn expired_keys_are_allowed_and_lost_ones_are_not() {
+        for (keys, counters, hashes, expires, ok) in [
+            (8, "at_load_loaded:8 at_load_expired:2", 0, 2, true),
+            (8, "at_load_loaded:8 at_load_expired:1", 0, 2, false),
+            (7, "at_load_loaded:8 at_load_expired:2", 0, 2, false),
+            (11, "at_load_loaded:11", 0, 2, false),
+            // They expired at the source while the snapshot was sent.
+            (8, "at_load_loaded:8 at_load_expired:2", 0, 0, true),
+            (9, "at_load_loaded:10 expired_subkeys:3", 0, 0, true),
+            (8, "at_load_loaded:9 expired_subkeys:3", 0, 0, false),
+            (8, "at_load_loaded:9 expired_fields:1", 1, 0, true),
+            (8, "at_load_loaded:8", 1, 0, false),
+            (8, "", 0, 2, true),
+            (7, "", 0, 2, false),
+        ] {
+            let check = counted(&info(keys, counters), &facts(10, expires), hashes);
+            assert_eq!(check.ok, ok, "{keys} {counters} {hashes} {expires}: {}", check.detail);
+        }
+    }
+
+    #[test]
+    fn nothing_where_something_was_is_wrong() {
+        let vague = Facts { exact: BTreeMap::new(), ..facts(10, 2) };
+        assert!(!counted(&info(0, ""), &vague, 0).ok);
+        assert!(counted(&info(9, ""), &vague, 0).ok);
+        assert!(counted(&info(0, ""), &facts(2, 2), 0).ok);
+        let written_afterwards = Facts { exact: facts(0, 0).exact, ..facts(10, 0) };
+        assert!(counted(&info(0, "at_load_loaded:0"), &written_afterwards, 0).ok);
+    }
+
+    #[test]
+    fn only_the_last_load_of_a_log_counts() {
+        let line = |hashes: u64| format!("1:M * Done loading RDB, keys loaded: 5, keys expired: 1, all fields expired hashes: {hashes}.\n");
+        assert_eq!(hashes_not_loaded(&format!("{}{}1:M * Ready\n", line(7), line(12))), 12);
+        assert_eq!(hashes_not_loaded(&format!("{}1:M * Done loading RDB, keys loaded: 5, keys expired: 1.\n", line(7))), 0);
+    }
+}

@@ -1,0 +1,436 @@
+//! A session is at rest when every command has its reply, outside `MULTI` and `WATCH`. The commands that set it up (`AUTH`,
+//! `HELLO`, `SELECT`, some of `CLIENT`) are remembered as they were sent, and sent to the new primary again, and so are its [`scripts`].
+//! Its [`cursors`] cannot move.
+
+mod cursors;
+mod frames;
+mod scripts;
+
+use crate::RedisFamily;
+use async_trait::async_trait;
+use cursors::{Cursors, Issued};
+use frames::{Frames, words};
+use mainstay_drivers::sessions::{Duplex, Follower, Followers, LOGIN_REFUSED, NO_ANSWER, Obstacle, Sessions, Standing, UNKNOWN_PROTOCOL};
+use mainstay_model::route::Verifiers;
+use scripts::{Scripts, Shared};
+use std::collections::VecDeque;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// So much of each command is looked at.
+const HEAD_BYTES: usize = 1024;
+const MOST_SETUP_COMMANDS: usize = 32;
+const TOO_MUCH_SETUP: Obstacle = "session settings";
+
+#[async_trait]
+impl Sessions for RedisFamily {
+    fn followers(&self) -> Followers {
+        let (known, issued) = (Shared::default(), Issued::default());
+        Box::new(move || Box::new(Session::new(&known, &issued)))
+    }
+}
+
+/// What a command does to its session.
+#[derive(Debug, PartialEq)]
+enum Effect {
+    Nothing,
+    /// A later one with the same name takes its place.
+    Sets(&'static str),
+    LogsIn,
+    Resets,
+    Multi,
+    EndsMulti,
+    Watches(bool),
+    Blocks,
+    /// The word at this place is a script.
+    SendsScript(usize),
+    /// These words are SHAs of scripts.
+    NamesScripts(std::ops::Range<usize>),
+    /// The word at this place is a cursor.
+    Scans(usize),
+    /// The session cannot move, and has one reply for each command as before.
+    Tracks,
+    Binds(Obstacle),
+}
+
+fn effect(command: &[u8]) -> Option<Effect> {
+    let (mut words, mut buffers) = (words(command), ([0; 12], [0; 12]));
+    Some(match lowered(words.next()?, &mut buffers.0) {
+        b"auth" => Effect::LogsIn,
+        b"hello" if words.next().is_some() => Effect::LogsIn,
+        b"select" => Effect::Sets("database"),
+        b"eval" | b"eval_ro" => Effect::SendsScript(1),
+        b"evalsha" | b"evalsha_ro" => Effect::NamesScripts(1..2),
+        b"script" => match lowered(words.next().unwrap_or_default(), &mut buffers.1) {
+            b"load" => Effect::SendsScript(2),
+            b"exists" => Effect::NamesScripts(2..usize::MAX),
+            _ => Effect::Nothing,
+        },
+        b"scan" => Effect::Scans(1),
+        b"hscan" | b"sscan" | b"zscan" => Effect::Scans(2),
+        b"reset" => Effect::Resets,
+        b"multi" => Effect::Multi,
+        b"exec" | b"discard" => Effect::EndsMulti,
+        b"watch" => Effect::Watches(true),
+        b"unwatch" => Effect::Watches(false),
+        b"blpop" | b"brpop" | b"blmove" | b"brpoplpush" | b"blmpop" | b"bzpopmin" | b"bzpopmax" | b"bzmpop" => Effect::Blocks,
+        b"xread" | b"xreadgroup" if words.any(|word| word.eq_ignore_ascii_case(b"block")) => Effect::Blocks,
+        b"subscribe" | b"psubscribe" | b"ssubscribe" => Effect::Binds("subscriptions"),
+        // They have a reply for each channel.
+        b"unsubscribe" | b"punsubscribe" | b"sunsubscribe" if words.nth(1).is_some() => Effect::Binds("subscriptions"),
+        b"monitor" | b"sync" | b"psync" | b"replconf" => Effect::Binds("MONITOR or replication"),
+        b"client" => match lowered(words.next().unwrap_or_default(), &mut buffers.1) {
+            b"setname" => Effect::Sets("name"),
+            b"setinfo" if words.next().is_some_and(|word| word.eq_ignore_ascii_case(b"lib-name")) => Effect::Sets("library"),
+            b"setinfo" => Effect::Sets("version"),
+            b"no-evict" => Effect::Sets("no-evict"),
+            b"no-touch" => Effect::Sets("no-touch"),
+            b"capa" => Effect::Sets("capabilities"),
+            b"tracking" => Effect::Tracks,
+            b"reply" => Effect::Binds("CLIENT REPLY"),
+            _ => Effect::Nothing,
+        },
+        _ => Effect::Nothing,
+    })
+}
+
+/// Empty if it is longer than any word that is looked for.
+fn lowered<'a>(word: &[u8], buffer: &'a mut [u8; 12]) -> &'a [u8] {
+    let Some(room) = buffer.get_mut(..word.len()) else { return &[] };
+    room.copy_from_slice(word);
+    room.make_ascii_lowercase();
+    room
+}
+
+#[derive(Default)]
+struct Session {
+    commands: Frames,
+    replies: Frames,
+    /// The beginning of the command under way.
+    head: Vec<u8>,
+    /// The first byte of the reply under way.
+    reply_kind: u8,
+    sent: u64,
+    answered: u64,
+    /// Commands that count once they have succeeded, by their number.
+    unconfirmed: VecDeque<(u64, Effect, Vec<u8>)>,
+    setup: Vec<(Effect, Vec<u8>)>,
+    scripts: Scripts,
+    cursors: Cursors,
+    /// The commands that load them, during a move.
+    loads: Vec<Vec<u8>>,
+    is_in_multi: bool,
+    is_watching: bool,
+    /// The number of the last command that may wait without end.
+    blocking: u64,
+    /// An obstacle with which the session is still followed, for its cursors.
+    bound: Option<Obstacle>,
+    /// Once set, nothing more is looked at.
+    obstacle: Option<Obstacle>,
+}
+
+impl Session {
+    fn new(known: &Shared, issued: &Issued) -> Session {
+        Session { commands: Frames::of_client(), scripts: Scripts::new(known), cursors: Cursors::new(issued), ..Session::default() }
+    }
+
+    fn is_logged_in(&self) -> bool {
+        self.setup.iter().any(|(effect, _)| *effect == Effect::LogsIn)
+    }
+
+    fn is_between_transactions(&self) -> bool {
+        self.commands.is_between() && !self.is_in_multi && !self.is_watching
+    }
+
+    fn keep_head(&mut self, bytes: &[u8]) {
+        let (first, rest) = bytes.split_at(bytes.len().min(HEAD_BYTES.saturating_sub(self.head.len())));
+        self.head.extend_from_slice(first);
+        if !rest.is_empty() && matches!(effect(&self.head), Some(Effect::SendsScript(_) | Effect::Scans(_))) {
+            self.head.extend_from_slice(&rest[..rest.len().min(scripts::COMMAND_BYTES - self.head.len())]);
+        }
+    }
+
+    /// `bytes` have just been added to the head, at `from`. Redis answers "invalid cursor" to one that ends with a letter.
+    fn check_cursor(&mut self, bytes: &mut [u8], from: usize) {
+        let Some(Effect::Scans(place)) = effect(&self.head) else { return };
+        let Some((scan, cursor, end)) = cursors::find(&self.head, place) else { return };
+        if let Some(last_digit) = (end - 1).checked_sub(from).and_then(|at| bytes.get_mut(at))
+            && !self.cursors.admit(scan, cursor)
+        {
+            *last_digit = b'x';
+        }
+    }
+
+    fn note_command(&mut self) {
+        // An empty line has no reply.
+        let Some(effect) = effect(&self.head).or((self.head.len() == HEAD_BYTES).then_some(Effect::Nothing)) else { return };
+        self.sent += 1;
+        let scan = if let Effect::Scans(place) = effect { cursors::find(&self.head, place).map(|(scan, ..)| scan) } else { None };
+        match effect {
+            _ if !self.is_in_multi => self.cursors.sent(self.sent, scan),
+            Effect::EndsMulti | Effect::Resets => self.cursors.executed(self.sent),
+            Effect::Multi | Effect::Watches(true) => {}
+            _ => self.cursors.queued(scan),
+        }
+        match effect {
+            Effect::SendsScript(at) => {
+                let body = words(&self.head).nth(at).filter(|_| self.is_logged_in());
+                self.scripts.sent(body);
+            }
+            Effect::NamesScripts(at) => words(&self.head).take(at.end).skip(at.start).for_each(|sha| self.scripts.named(sha)),
+            Effect::Multi => self.is_in_multi = true,
+            Effect::EndsMulti if self.is_in_multi => (self.is_in_multi, self.is_watching) = (false, false),
+            Effect::Watches(is_watching) if !self.is_in_multi => self.is_watching = is_watching,
+            Effect::Blocks if !self.is_in_multi => self.blocking = self.sent,
+            Effect::Tracks => self.bound = Some("client-side caching"),
+            Effect::Binds(obstacle) => self.obstacle = Some(obstacle),
+            Effect::Sets(_) | Effect::LogsIn if self.is_in_multi || self.head.len() == HEAD_BYTES => self.bound = Some(TOO_MUCH_SETUP),
+            Effect::Sets(_) | Effect::LogsIn | Effect::Resets if self.unconfirmed.len() >= 32 * MOST_SETUP_COMMANDS => {
+                self.bound = Some(TOO_MUCH_SETUP);
+            }
+            Effect::Sets(_) | Effect::LogsIn => self.unconfirmed.push_back((self.sent, effect, self.head.clone())),
+            Effect::Resets => {
+                (self.is_in_multi, self.is_watching) = (false, false);
+                self.unconfirmed.push_back((self.sent, effect, vec![]));
+            }
+            _ => {}
+        }
+    }
+
+    fn note_reply(&mut self) {
+        self.answered += 1;
+        self.cursors.answered(self.answered);
+        if self.answered > self.sent {
+            self.obstacle = Some(UNKNOWN_PROTOCOL);
+        }
+        let Some((_, effect, command)) = self.unconfirmed.pop_front_if(|(number, ..)| *number == self.answered) else { return };
+        let last_login = self.setup.iter().rfind(|(effect, _)| *effect == Effect::LogsIn);
+        match effect {
+            _ if is_error(self.reply_kind) || last_login.is_some_and(|(_, last)| *last == command) => {}
+            Effect::Resets => self.setup.clear(),
+            _ if self.setup.len() == MOST_SETUP_COMMANDS => self.bound = Some(TOO_MUCH_SETUP),
+            _ => {
+                self.setup.retain(|(earlier, _)| *earlier != effect || effect == Effect::LogsIn);
+                self.setup.push((effect, command));
+            }
+        }
+    }
+}
+
+fn is_error(kind: u8) -> bool {
+    matches!(kind, b'-' | b'!')
+}
+
+#[async_trait]
+impl Follower for Session {
+    fn connected(&mut self, epoch: u64) {
+        self.cursors.connected(epoch);
+    }
+
+    fn client_sent(&mut self, bytes: &mut [u8], is_pausing: bool) -> usize {
+        let mut at = 0;
+        while at < bytes.len() && self.obstacle.is_none() {
+            if is_pausing && self.bound.is_none() && self.is_between_transactions() {
+                return at;
+            }
+            let Ok(taken) = self.commands.take(&bytes[at..]) else {
+                self.obstacle = Some(UNKNOWN_PROTOCOL);
+                break;
+            };
+            let from = self.head.len();
+            self.keep_head(&bytes[at..at + taken]);
+            self.check_cursor(&mut bytes[at..at + taken], from);
+            at += taken;
+            if self.commands.is_between() {
+                self.note_command();
+                self.head.clear();
+                self.head.shrink_to(HEAD_BYTES);
+            }
+        }
+        bytes.len()
+    }
+
+    fn node_sent(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() && self.obstacle.is_none() {
+            if self.replies.is_between() {
+                self.reply_kind = bytes[0];
+            }
+            let Ok(taken) = self.replies.take(bytes) else { return self.obstacle = Some(UNKNOWN_PROTOCOL) };
+            // A push of client-side caching answers no command.
+            if self.reply_kind != b'>' || self.bound.is_none() {
+                self.cursors.hear(self.answered + 1, &bytes[..taken]);
+                if self.replies.is_between() {
+                    self.note_reply();
+                }
+            }
+            bytes = &bytes[taken..];
+        }
+    }
+
+    fn standing(&self) -> Standing {
+        match self.bound.or(self.obstacle) {
+            Some(obstacle) => Standing::Bound(obstacle),
+            None if self.answered < self.blocking => Standing::Bound("blocking commands"),
+            None if self.answered == self.sent && self.replies.is_between() && self.is_between_transactions() => Standing::AtRest,
+            None => Standing::Busy,
+        }
+    }
+
+    async fn leave(&mut self, _: &mut dyn Duplex, _: &Verifiers) -> Result<(), Obstacle> {
+        self.scripts.commands().map(|loads| self.loads = loads)
+    }
+
+    async fn arrive(&mut self, node: &mut dyn Duplex) -> Result<(), Obstacle> {
+        let loads = std::mem::take(&mut self.loads);
+        let all = self.setup.iter().map(|(_, command)| &command[..]).chain(loads.iter().map(Vec::as_slice)).collect::<Vec<_>>().concat();
+        node.write_all(&all).await.and(node.flush().await).map_err(|_| NO_ANSWER)?;
+        let (mut replies, mut missing, mut buffer) = (Frames::default(), self.setup.len() + loads.len(), [0; 512]);
+        while missing > 0 {
+            let read = node.read(&mut buffer).await.ok().filter(|read| *read > 0).ok_or(NO_ANSWER)?;
+            let mut bytes = &buffer[..read];
+            while !bytes.is_empty() {
+                if replies.is_between() && (is_error(bytes[0]) || missing == 0) {
+                    return Err(if missing > loads.len() { LOGIN_REFUSED } else { "Lua scripts" });
+                }
+                bytes = &bytes[replies.take(bytes).map_err(|_| UNKNOWN_PROTOCOL)?..];
+                missing -= usize::from(replies.is_between());
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+    fn array(command: &str) -> String {
+        let words: Vec<_> = command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+        format!("*{}\r\n{}", words.len(), words.concat())
+    }
+
+    /// Commands and their replies, in pieces of this size.
+    fn after(talk: &[(&str, &str)], piece: usize) -> Session {
+        after_in(&Shared::default(), talk, piece)
+    }
+
+    fn after_in(cluster: &Shared, talk: &[(&str, &str)], piece: usize) -> Session {
+        let mut session = Session::new(cluster, &Issued::default());
+        for (command, reply) in talk {
+            let mut sent = if command.ends_with('\n') { command.to_string() } else { array(command) }.into_bytes();
+            sent.chunks_mut(piece).for_each(|bytes| assert_eq!(session.client_sent(bytes, false), bytes.len()));
+            reply.as_bytes().chunks(piece).for_each(|bytes| session.node_sent(bytes));
+        }
+        session
+    }
+
+    #[test]
+    fn every_kind_of_session_has_its_standing() {
+        use Standing::*;
+        let (ok, long) = ("+OK\r\n", format!("set k {}", "\r\n".repeat(2000) + "x"));
+        let rows: &[(&[(&str, &str)], Standing)] = &[
+            (&[], AtRest),
+            (&[("get k", "")], Busy),
+            (&[("get k", "$5\r\na\r\n")], Busy),
+            (&[("get k", "$5\r\na\r\n*3\r\n"), ("get k", "$-1\r\n"), (&long, ok), ("get k", "$0\r\n\r\n")], AtRest),
+            (&[("hgetall k", "|1\r\n+a\r\n:1\r\n%1\r\n$1\r\nk\r\n~2\r\n_\r\n*0\r\n")], AtRest),
+            (&[("\r\n", ""), ("PING\r\n", "+PONG\r\n"), ("$5 x\n", "-ERR unknown\r\n")], AtRest),
+            (&[("MULTI", ok), ("blpop k 0", "+QUEUED\r\n")], Busy),
+            (&[("watch k", ok), ("multi", ok), ("blpop k 0", "+QUEUED\r\n"), ("exec", "*1\r\n*-1\r\n")], AtRest),
+            (&[("watch k", ok), ("exec", "-ERR EXEC without MULTI\r\n")], Busy),
+            (&[("watch k", ok), ("unwatch", ok)], AtRest),
+            (&[("blpop k 0", "")], Bound("blocking commands")),
+            (&[("xread block 0 streams s $", "")], Bound("blocking commands")),
+            (&[("blpop k 1", "*-1\r\n")], AtRest),
+            (&[("subscribe a", "")], Bound("subscriptions")),
+            (&[("client tracking on", ok)], Bound("client-side caching")),
+            (&[("multi", ok), ("select 1", "+QUEUED\r\n")], Bound(TOO_MUCH_SETUP)),
+            (&[("ping", "+PONG\r\n+PONG\r\n")], Bound(UNKNOWN_PROTOCOL)),
+        ];
+        for (talk, standing) in rows {
+            for piece in [1, 3, 10_000] {
+                assert_eq!(after(talk, piece).standing(), *standing, "{:?}", talk.last());
+            }
+        }
+    }
+
+    #[test]
+    fn only_setup_that_succeeded_and_still_holds_is_repeated() {
+        let ok = "+OK\r\n";
+        let talk = [("auth old", ok), ("reset", ok), ("auth a b", ok), ("select 1", ok), ("auth x", "-WRONGPASS\r\n"), ("select 2", ok)];
+        let kept: Vec<_> = after(&[&talk[..], &[("auth a b", ok)]].concat(), 2).setup.into_iter().map(|(_, command)| command).collect();
+        assert_eq!(kept, ["auth a b", "select 2"].map(|command| array(command).into_bytes()));
+    }
+
+    #[test]
+    fn a_session_moves_only_with_the_scripts_that_it_calls() {
+        use sha1::Digest;
+        let body = "return'once'".to_string() + &"-".repeat(3 * HEAD_BYTES);
+        let call = format!("evalsha {} 0", hex::encode(sha1::Sha1::digest(&body)));
+        let (cluster, load) = (Shared::default(), format!("script load {body}"));
+        let logged_in = [("auth secret", "+OK\r\n"), (load.as_str(), "+sha\r\n")];
+        let caller = after_in(&cluster, &[(&call, ":1\r\n")], 7);
+        after(&logged_in, 700);
+        assert!(caller.scripts.commands().is_err(), "the script is another cluster's");
+        after_in(&cluster, &[("auth wrong", "-WRONGPASS\r\n"), (&load, "-NOAUTH\r\n")], 700);
+        assert!(caller.scripts.commands().is_err(), "its client had not logged in");
+        assert_eq!(after_in(&cluster, &logged_in, 700).standing(), Standing::AtRest);
+        assert_eq!(caller.scripts.commands(), Ok(vec![array(&format!("SCRIPT LOAD {body}")).into_bytes()]));
+    }
+
+    #[test]
+    fn only_cursors_of_an_earlier_process_are_spoiled() {
+        let page = |cursor: &str| format!("*2\r\n${}\r\n{cursor}\r\n*1\r\n$1\r\nk\r\n", cursor.len());
+        let long = format!("sscan {}", "k".repeat(2 * HEAD_BYTES));
+        for piece in [1, 3, 10_000] {
+            let issued = Issued::default();
+            // Each talk has a connection of its own. Returns whether the commands reached the node unchanged.
+            let passes = |epoch, talk: &[(&str, &str)]| {
+                let mut session = Session::new(&Shared::default(), &issued);
+                session.connected(epoch);
+                talk.iter().all(|(command, reply)| {
+                    let mut sent = array(command).into_bytes();
+                    sent.chunks_mut(piece).for_each(|bytes| _ = session.client_sent(bytes, false));
+                    reply.as_bytes().chunks(piece).for_each(|bytes| session.node_sent(bytes));
+                    sent == array(command).as_bytes()
+                })
+            };
+            let (ok, queued, executed) = ("+OK\r\n", "+QUEUED\r\n", format!("*2\r\n{}{}", page("5"), page("33")));
+            assert!(passes(0, &[("scan 0", &page("17")), ("scan 17 count 5", &page("240")), (&format!("{long} 0"), &page("9"))]));
+            assert!(passes(0, &[("multi", ok), ("lrange l 0 1", queued), ("zscan z 0", queued), ("exec", &executed)]));
+            assert!(passes(0, &[("client tracking on", ok), ("hscan h 0", &format!(">1\r\n+invalidate\r\n{}", page("64")))]));
+            assert!(passes(0, &[("scan 17", &page("240"))]), "a cursor may be used again");
+            for old in ["scan 17", "SCAN 240 match a*", "zscan z 33", "hscan h 64", &format!("{long} 9"), "scan 240"] {
+                assert!(!passes(1, &[(old, "")]), "{old:.20}");
+            }
+            for other in ["scan 0", "scan 24", "scan 2400", "zscan z 5", "hscan other 64", "get 240"] {
+                assert!(passes(1, &[(other, "")]), "{other}");
+            }
+            assert!(passes(1, &[("scan 0", &page("240"))]) && passes(1, &[("scan 240", &page("0"))]), "a new scan has the same number");
+            assert!(!passes(1, &[("scan 240", "")]), "the new scan is past it");
+        }
+    }
+
+    #[test]
+    fn a_pause_lets_only_the_transaction_under_way_pass() {
+        let mut session = after(&[("multi", "+OK\r\n")], 100);
+        let mut bytes = ["incr n", "exec", "incr n"].map(array).concat().into_bytes();
+        assert_eq!(session.client_sent(&mut bytes, true), bytes.len() - array("incr n").len());
+    }
+
+    #[test]
+    fn any_bytes_pass() {
+        const PARTS: &[&str] =
+            &["*", "$", "%", "|", "-", "1", "2", "0", "99999999999", "2147483647", "\r\n", "\n", "auth", "client", " ", "scan "];
+        for seed in 0..3000 {
+            let (mut rng, mut session) = (StdRng::seed_from_u64(seed), after(&[], 1));
+            for _ in 0..20 {
+                let mut bytes: Vec<u8> = (0..6).flat_map(|_| PARTS[rng.random_range(0..PARTS.len())].bytes()).collect();
+                match rng.random_bool(0.7) {
+                    true => assert_eq!(session.client_sent(&mut bytes, false), bytes.len(), "seed {seed}"),
+                    false => session.node_sent(&bytes),
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! What Mainstay sees of this engine: its facts, and which module does what.
+
+use super::{ClickHouse, NAME, api, config};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Abilities, AccountKeeper, Configured, Engine, Info, Installed, Node, Server, Service, Settings, WireProtocol},
+    files,
+    runtime::Runtime,
+};
+use mainstay_engine_support::{at_start, data_lost, private_file, programs, version_key};
+use mainstay_model::{
+    ClusterName, Secret, Time,
+    credentials::Credentials,
+    engine::{EngineCategory, Parameter},
+    node::Observed,
+};
+use std::{collections::BTreeMap, path::PathBuf};
+
+#[async_trait]
+impl Engine for ClickHouse {
+    fn info(&self) -> Info {
+        Info {
+            name: NAME,
+            title: "ClickHouse",
+            category: EngineCategory::Analytics,
+            purpose: "Columnar SQL database for fast analysis of events and logs, over HTTP.",
+            default_port: 8123,
+            install_hint: "install the package clickhouse-server, 24.8 or later, from packages.clickhouse.com; Debian's own is too old",
+            install_command: "sudo apt install clickhouse-server",
+            tls_url: "https://{}",
+            experimental: Some(
+                "Its real server was never run. Backups and restores were tested with ClickHouse's in-process engine (chdb) behind a stub of \
+             its HTTP interface, as were the rights of its user; the server's configuration was not.",
+            ),
+            other_parameters: Some("settings of a query or a table are set with its SETTINGS clause"),
+            // Each reads the files of all that came before it.
+            series_numbers: 0,
+            wire: WireProtocol::HTTP,
+            client_family: NAME,
+            download: "one .tar.zst file with a BACKUP directory",
+            ..Info::DEFAULT
+        }
+    }
+
+    async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+        let read = |said: &str| {
+            let version = said.strip_prefix("ClickHouse server version ")?.split_whitespace().next()?.trim_end_matches('.');
+            (version_key(version) >= vec![24, 8]).then(|| version.to_string())
+        };
+        programs(runtime, extra, (NAME, &["server", "--version"]), read).await
+    }
+
+    async fn probe(&self, node: &Node, now: Time) -> Observed {
+        api::probe(node, now).await
+    }
+
+    fn abilities(&self) -> Abilities<'_> {
+        Abilities { server: Some(self), backups: Some(self), accounts: Some(self), assertion_queries: Some(self), ..Abilities::default() }
+    }
+}
+
+#[async_trait]
+impl Settings for ClickHouse {
+    fn parameters(&self, _version: &str) -> Vec<Parameter> {
+        config::parameters()
+    }
+
+    async fn configure(&self, node: &Node) -> Result<Configured> {
+        at_start::configure(&config::parameters(), node).await
+    }
+
+    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        at_start::in_force(node).await
+    }
+}
+
+#[async_trait]
+impl Server for ClickHouse {
+    async fn startable(&self, node: &Node) -> Result<Node> {
+        let users = config::users_path(node);
+        if files::is_file(&users) { Ok(node.clone()) } else { Err(data_lost(node, &users)) }
+    }
+
+    fn service(&self, node: &Node) -> Service {
+        config::service(node)
+    }
+
+    /// The server makes its files itself.
+    async fn bootstrap(&self, node: &Node) -> Result<()> {
+        node.put_dir(&node.paths.data).await?;
+        write_users(node, true).await
+    }
+}
+
+#[async_trait]
+impl AccountKeeper for ClickHouse {
+    fn credentials_for(&self, _cluster: &ClusterName, password: Secret) -> Credentials {
+        Credentials { user: config::USER.into(), password, database: None }
+    }
+
+    async fn ensure(&self, node: &Node) -> Result<()> {
+        write_users(node, true).await?;
+        api::rows(node, "setting up its accounts", "SYSTEM RELOAD USERS").await.map(drop)
+    }
+
+    async fn refuse_clients(&self, node: &Node) -> Result<()> {
+        const DOING: &str = "refusing clients";
+        write_users(node, false).await?;
+        api::rows(node, DOING, "SYSTEM RELOAD USERS").await?;
+        let killed = api::rows(node, DOING, &format!("KILL QUERY WHERE user = '{}' SYNC", config::USER)).await;
+        killed.map(drop).or_else(|e| if e.message.contains("NOTHING_TO_KILL") { Ok(()) } else { Err(e) })
+    }
+}
+
+async fn write_users(node: &Node, with_clients: bool) -> Result<()> {
+    let file = private_file(config::users_path(node), config::users(node, with_clients));
+    node.put_files(vec![file]).await
+}

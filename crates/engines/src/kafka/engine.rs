@@ -1,0 +1,142 @@
+//! What Mainstay sees of this engine: its facts, and which module does what.
+
+use super::{Kafka, NAME, accounts, cluster, config, members};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{
+        Abilities, AssertionQueries, Chunking, Clients, Configured, Engine, Info, Installed, NOT_THERE, Need, Node, Resource, Server,
+        Service, Settings,
+    },
+    files,
+    runtime::Runtime,
+};
+use mainstay_engine_support::{
+    arg, at_start, data_lost, host_files, jar_version, newest_first, os_user, roots, verb_and_name, version_key,
+};
+use mainstay_model::{
+    Error, Time,
+    amount::size,
+    cluster::Mode,
+    engine::{EngineCategory, Parameter},
+    error::shown,
+    node::Observed,
+};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+
+#[async_trait]
+impl Engine for Kafka {
+    fn info(&self) -> Info {
+        Info {
+            name: NAME,
+            title: "Kafka",
+            category: EngineCategory::Messaging,
+            purpose: "A durable log of events that many consumers read at their own pace.",
+            default_port: 9092,
+            modes: &[Mode::Single, Mode::MultiPrimary],
+            install_hint: "no package has it: install Java 17 or later, and unpack Kafka 4.1 or later from kafka.apache.org to /opt/kafka",
+            // Old messages go at the beginning of a partition.
+            chunking: Chunking::ContentDefined,
+            url_scheme: "kafka",
+            tls_url: "kafka+ssl://{}",
+            login_note: Some("clients use security.protocol=SASL_PLAINTEXT (with TLS: SASL_SSL) and sasl.mechanism=SCRAM-SHA-512"),
+            other_parameters: Some("`mainstay engine show kafka` lists those that can; Kafka's own clients change those of one topic"),
+            clients: Clients::EveryNode,
+            client_family: NAME,
+            download: "one .tar.zst file with the segments and topics.json",
+            ..Info::DEFAULT
+        }
+    }
+
+    async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+        let homes = roots(extra).flat_map(|root| host_files::read_dir(root.join("opt")).into_iter().flatten().flatten());
+        let installed = |home: PathBuf| {
+            let version = jar_version(&home.join("libs"), "kafka-server-").filter(|version| version_key(version) >= vec![4, 1])?;
+            let (bin_dir, user) = (Some(PathBuf::from("/usr/bin")).filter(|dir| host_files::is_file(dir.join("java")))?, os_user(NAME));
+            Some(Installed { version, bin_dir, user: user.or_else(|| os_user("nobody")), env: [(config::HOME.into(), arg(&home))].into() })
+        };
+        newest_first(
+            homes.filter(|home| home.file_name().to_string_lossy().starts_with(NAME)).filter_map(|home| installed(home.path())).collect(),
+        )
+    }
+
+    async fn probe(&self, node: &Node, now: Time) -> Observed {
+        members::probe(node, now).await
+    }
+
+    async fn started(&self, node: &Node) -> Result<()> {
+        accounts::let_clients_in(node).await?;
+        members::spread(node).await
+    }
+
+    fn abilities(&self) -> Abilities<'_> {
+        Abilities {
+            server: Some(self),
+            backups: Some(self),
+            accounts: Some(self),
+            assertion_queries: Some(self),
+            multi_primary: Some(self),
+            ..Abilities::default()
+        }
+    }
+}
+
+#[async_trait]
+impl Settings for Kafka {
+    fn parameters(&self, _version: &str) -> Vec<Parameter> {
+        config::parameters()
+    }
+
+    fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
+        let heap = settings.get(config::HEAP).and_then(|heap| size(heap));
+        Vec::from_iter(heap.map(|bytes| Need { bytes, of: Resource::Memory, settings: vec![config::HEAP] }))
+    }
+
+    async fn configure(&self, node: &Node) -> Result<Configured> {
+        at_start::configure(&config::parameters(), node).await
+    }
+
+    async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        at_start::in_force(node).await
+    }
+}
+
+#[async_trait]
+impl Server for Kafka {
+    async fn startable(&self, node: &Node) -> Result<Node> {
+        let identity = config::logs(node).join(config::IDENTITY);
+        if files::is_file(&identity) { Ok(node.clone()) } else { Err(data_lost(node, &identity)) }
+    }
+
+    fn service(&self, node: &Node) -> Service {
+        config::service(node)
+    }
+
+    async fn bootstrap(&self, node: &Node) -> Result<()> {
+        if files::is_dir(config::logs(node)) { Ok(()) } else { config::format(node, None).await }
+    }
+
+    async fn stopping(&self, node: &Node) -> Result<()> {
+        members::stop_without_majority(node).await
+    }
+}
+
+#[async_trait]
+impl AssertionQueries for Kafka {
+    fn form(&self) -> &'static str {
+        "topics, or offsets TOPIC (how many offsets its partitions span; without transactions and compaction, its messages)"
+    }
+
+    async fn ask(&self, node: &Node, question: &str, _within: Duration) -> Result<String> {
+        let ((verb, topic), cluster) = (verb_and_name(question), cluster::Cluster::read(node).await?);
+        match &*verb {
+            "topics" if topic.is_empty() => Ok(cluster.of_customers().filter(|partition| partition.index == 0).count().to_string()),
+            "offsets" if !topic.is_empty() => {
+                let spans = cluster.spans(node, cluster.of_customers().filter(|partition| partition.topic == topic).collect()).await?;
+                let missing = || Error::failed(NOT_THERE, format!("there is no topic {}", shown(topic)));
+                Ok(spans.values().map(|span| span.end - span.start).reduce(|a, b| a + b).ok_or_else(missing)?.to_string())
+            }
+            _ => Err(Error::invalid("query", format!("must be {}", self.form()))),
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! What a backup says of its topics, partitions and groups.
+
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, ops::Range};
+
+pub(super) const PARTITIONS: &str = "partitions";
+
+pub(super) const MANIFEST: &str = "topics.json";
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    pub topics: BTreeMap<String, Topic>,
+    /// By their names.
+    pub partitions: BTreeMap<String, Log>,
+    pub groups: BTreeMap<String, Vec<Committed>>,
+    #[serde(default)]
+    pub share_groups: BTreeMap<String, Vec<Committed>>,
+    #[serde(default)]
+    pub group_settings: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Topic {
+    pub partitions: i32,
+    /// Those that were set for it.
+    pub settings: BTreeMap<String, String>,
+    /// In force, wherever it was set. `None` where messages are not deleted by their age.
+    pub retention_ms: Option<i64>,
+    #[serde(skip)]
+    pub index: Index,
+}
+
+/// Kafka does not start if the index that it builds for a segment is larger than the topic allows.
+#[derive(Default, Clone, Copy)]
+pub(super) struct Index {
+    pub entries: u64,
+    /// The bytes of a segment after which it gets an entry.
+    pub interval: u64,
+}
+
+impl Index {
+    pub(crate) fn has_room(self, batches: u64, bytes: u64) -> bool {
+        // Kafka keeps the last entry for the end of the segment.
+        batches.min(bytes / (self.interval + 1)) + 1 < self.entries
+    }
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(super) struct Log {
+    pub offsets: Range<i64>,
+    /// Their sizes by their names.
+    pub segments: BTreeMap<String, u64>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct Committed {
+    pub topic: String,
+    pub partition: i32,
+    /// Of a share group: the first message that it has not finished, or -1 where Kafka has stored none.
+    pub offset: i64,
+    pub metadata: Option<String>,
+}
+
+impl Committed {
+    pub fn partition_name(&self) -> String {
+        format!("{}-{}", self.topic, self.partition)
+    }
+
+    /// A consumer that is out of range, or that has no offset, skips to the end.
+    pub(crate) fn in_range(&self, manifest: &Manifest) -> Committed {
+        let start = manifest.partitions.get(&self.partition_name()).map_or(0, |log| log.offsets.start);
+        Committed { topic: self.topic.clone(), partition: self.partition, offset: self.offset.max(start), metadata: self.metadata.clone() }
+    }
+}

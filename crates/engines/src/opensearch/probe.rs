@@ -1,0 +1,65 @@
+//! Reads a node's state.
+
+use super::{api::admin, config, shards::Shards};
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node},
+};
+use mainstay_engine_support::{at_start, without_server};
+use mainstay_model::{
+    ErrorCode, Time,
+    node::{EngineState, NodeRole, Observed},
+};
+use reqwest::Method;
+use std::time::Duration;
+
+pub(crate) const NO_MAJORITY: &str = "it is starting, or not connected to a majority of the nodes";
+
+/// Both calls of a probe fit into its three seconds.
+const GLANCE: Duration = Duration::from_millis(1400);
+
+pub(crate) async fn probe(node: &Node, now: Time) -> Observed {
+    match look(node, now).await {
+        Ok(seen) => seen,
+        Err(e) if e.code == ErrorCode::NoServer => without_server(node, now).await,
+        Err(e) => Observed::unknown(now, e.message),
+    }
+}
+
+async fn look(node: &Node, now: Time) -> Result<Observed> {
+    const DOING: &str = "asking for its status";
+    let starting = |why: &str| Observed { state: EngineState::Starting, ..Observed::unknown(now, why) };
+    let api = admin(node)?.within(GLANCE);
+    // Mainstay's certificate gets in before the accounts are loaded.
+    if node.exposure == Exposure::Isolated && !api.answer(Method::GET, "/_plugins/_security/health", None).await?.status.is_success() {
+        return Ok(starting("it is loading its accounts"));
+    }
+    let health = api.answer(Method::GET, "/_cluster/health?local=true", None).await?;
+    if health.status == 503 || health.body["discovered_cluster_manager"] == false {
+        return Ok(Observed { link_up: Some(false), ..starting(NO_MAJORITY) });
+    }
+    if !health.status.is_success() {
+        return Err(api.refused(DOING, &health));
+    }
+    let mut blocked = is_full(node).await.then(|| "the disk has less free space than disk_free_limit; free some".to_string());
+    if health.body["status"] == "red" {
+        let shards = Shards::read(&api).await?;
+        if shards.are_opened_at(&node.plan.name) {
+            return Ok(starting("it is opening its indices"));
+        }
+        blocked = blocked.or(shards.missing());
+    }
+    Ok(Observed {
+        state: EngineState::Ready,
+        role: Some(NodeRole::Primary),
+        detail: None,
+        blocked,
+        waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
+        ..Observed::unknown(now, "")
+    })
+}
+
+async fn is_full(node: &Node) -> bool {
+    let free = rustix::fs::statvfs(&node.paths.data).map(|disk| disk.f_bavail * disk.f_frsize).ok();
+    free.zip(config::disk_free_limit(node).await).is_some_and(|(free, limit)| free < limit)
+}

@@ -1,0 +1,21 @@
+//! The user as which Mainstay calls the server's API.
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use mainstay_drivers::engine::Node;
+use mainstay_engine_support::derived;
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+pub(super) const OWN_USER: &str = "mainstay";
+
+pub(super) fn own_password(node: &Node) -> String {
+    hex::encode(derived(node, "management"))
+}
+
+/// As definitions. A broker that imports some at its start has no user `guest`.
+pub(super) fn own_user(node: &Node) -> String {
+    let salt = &derived(node, "salt")[..4];
+    let hash = STANDARD.encode([salt, &Sha256::digest([salt, own_password(node).as_bytes()].concat())].concat());
+    let algorithm = "rabbit_password_hashing_sha256";
+    json!({ "users": [{ "name": OWN_USER, "password_hash": hash, "hashing_algorithm": algorithm, "tags": ["administrator"] }] }).to_string()
+}

@@ -1,0 +1,104 @@
+//! What the migrations of all engines have in common.
+
+use crate::host_files;
+use flate2::read::MultiGzDecoder;
+use mainstay_drivers::{Result, migration::Survey, progress::Progress};
+use mainstay_model::{Error, ErrorCode, migration::MigrationCheck};
+use std::{
+    io::{self, BufRead, BufReader, Read},
+    path::Path,
+    time::Duration,
+};
+
+/// What the other server is called in errors. No node has this name.
+pub const SOURCE: &str = "the source";
+
+/// For all questions of the checks to a source together.
+pub const WITHIN: Duration = Duration::from_secs(60);
+
+pub const GZIP: [u8; 2] = [0x1f, 0x8b];
+
+/// Where distributions keep the certificates that everybody trusts.
+pub fn trusted_certificates() -> &'static str {
+    const FILES: [&str; 3] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
+    FILES.into_iter().find(|file| host_files::is_file(Path::new(file))).unwrap_or(FILES[0])
+}
+
+/// A message of another server, which may be anything.
+pub fn said(message: &str) -> String {
+    message.chars().filter(|c| !c.is_control()).take(500).collect()
+}
+
+/// Where there is no source, or nothing is known of it.
+pub fn only(checks: Vec<MigrationCheck>) -> Survey {
+    Survey { checks, bytes: 0, tables: 0, before: None, is_live: false }
+}
+
+pub fn silent() -> MigrationCheck {
+    let late = format!("the source did not answer within {} s", WITHIN.as_secs());
+    MigrationCheck::stop("login", late, "check the address, the port and the firewall")
+}
+
+pub fn no_login(e: Error) -> MigrationCheck {
+    let known = [
+        ("UnknownIssuer", "name the certificate of the source's CA with --ca-file"),
+        ("not valid for name", "use the host name that the certificate has, or --tls require"),
+        ("opening the database", "check the name of the database, and that the user has rights on it"),
+    ];
+    let fix = known.into_iter().find(|(said, _)| e.message.contains(said)).map(|(_, fix)| fix);
+    MigrationCheck::stop(
+        "login",
+        e.message,
+        fix.unwrap_or("check address, port, user and password; for a server without TLS, turn encryption off (--tls off)"),
+    )
+}
+
+pub fn room(bytes: u64, free: u64) -> MigrationCheck {
+    let needed = bytes / 10 * 13 + (1 << 30);
+    let found = format!("{} MB are needed, {} MB are free", needed >> 20, free >> 20);
+    match needed <= free {
+        true => MigrationCheck::ok("disk", found),
+        false => MigrationCheck::stop("disk", found, "free disk space, or use a host with a larger disk"),
+    }
+}
+
+pub fn source_changed() -> Error {
+    let sentence = "the source was written to although it was read-only; stop the applications that use it, and try again";
+    Error::conflict(ErrorCode::SourceChanged, sentence)
+}
+
+/// The content of a dump, which may be compressed with gzip.
+pub fn unpacked(dump: &Path) -> Result<Box<dyn Read + Send>> {
+    let mut file = BufReader::new(host_files::open(dump)?);
+    let is_packed = file.fill_buf()?.starts_with(&GZIP);
+    Ok(if is_packed { Box::new(MultiGzDecoder::new(file)) } else { Box::new(file) })
+}
+
+pub fn unreadable(e: io::Error) -> Error {
+    Error::invalid("file", format!("the dump cannot be read: {e}"))
+}
+
+/// Does the work until it ends or is cancelled, and reports it as `doing`.
+pub async fn cancellable<T>(progress: &Progress, doing: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let cancelled = async {
+        while !progress.is_cancelled() {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    progress.say(doing);
+    tokio::select! {
+        done = work => done,
+        () = cancelled => Err(Error::conflict(ErrorCode::Cancelled, format!("{doing} was cancelled"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::migration::CheckResult;
+
+    #[test]
+    fn a_copy_needs_more_room_than_its_source() {
+        assert_eq!([room(10 << 30, 14 << 30).result, room(10 << 30, 13 << 30).result], [CheckResult::Ok, CheckResult::Stop]);
+    }
+}

@@ -1,0 +1,72 @@
+//! What any engine knows of a node without asking its server.
+
+use aws_lc_rs::hmac;
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node},
+    files,
+    runtime::{InstanceId, InstanceState},
+};
+use mainstay_model::{
+    Error, ErrorCode, Time,
+    node::{EngineState, Observed},
+};
+use std::path::{Path, PathBuf};
+
+/// The instance that serves a node. (An isolated one has a name only its starter knows.)
+pub fn served_instance(node: &Node) -> InstanceId {
+    InstanceId(node.plan.id.to_string())
+}
+
+/// A secret for one purpose that all nodes of a cluster know, and that says nothing of the others.
+pub fn derived(node: &Node, purpose: &str) -> [u8; 32] {
+    let sum = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, node.plan.accounts.admin.reveal().as_bytes()), purpose.as_bytes());
+    std::array::from_fn(|at| sum.as_ref()[at])
+}
+
+/// The error of a node that must not start empty.
+pub fn data_lost(node: &Node, missing: &Path) -> Error {
+    let (name, cluster) = (&node.plan.name, &node.plan.cluster_name);
+    let way_out = match node.plan.peers.as_ref().is_some_and(|peers| !peers.is_empty()) {
+        true => format!("run `mainstay cluster resync {cluster} --node {name}`"),
+        false => "restore a backup".into(),
+    };
+    Error::failed(
+        ErrorCode::DataLost,
+        format!("{name} has lost its data ({} is missing) and does not start empty; {way_out}", missing.display()),
+    )
+}
+
+pub async fn without_server(node: &Node, now: Time) -> Observed {
+    by_process(node, Observed::unknown(now, "the server does not accept connections"), None).await
+}
+
+/// The state of a node on whose address nobody listens: the runtime knows whether there is a process. `role_file` is one without which
+/// the server does not start.
+pub async fn by_process(node: &Node, unseen: Observed, role_file: Option<PathBuf>) -> Observed {
+    let lost = role_file.filter(|file| !files::is_file(file)).map(|file| {
+        let why = "The node does not start empty, to protect the data of its replicas; promote a replica or restore a backup";
+        format!("{} is missing, which means that this node has lost its data. {why}", file.display())
+    });
+    let (state, detail) = match node.runtime.inspect(&served_instance(node)).await.map(|instance| instance.state) {
+        _ if node.exposure == Exposure::Isolated => return unseen,
+        Ok(InstanceState::Running) => (EngineState::Starting, Some("the process is running, but does not accept connections yet".into())),
+        Ok(InstanceState::Crashed { detail }) => (EngineState::Crashed, lost.or(Some(detail))),
+        Ok(InstanceState::Stopped) => (EngineState::Stopped, lost),
+        Err(_) => return unseen,
+    };
+    Observed { state, detail, ..unseen }
+}
+
+/// A session with a node that may rightly be stopped: `None` where there is no process.
+pub async fn unless_stopped<T>(node: &Node, session: Result<T>) -> Result<Option<T>> {
+    match session {
+        Err(_) if node.runtime.inspect(&served_instance(node)).await?.state != InstanceState::Running => Ok(None),
+        session => session.map(Some),
+    }
+}
+
+/// For the names of files, so that a check beside a served node overwrites nothing.
+pub fn stem(node: &Node) -> &'static str {
+    if node.exposure == Exposure::Served { "served" } else { "isolated" }
+}

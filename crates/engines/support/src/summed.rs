@@ -1,0 +1,184 @@
+//! Backups of files that carry no checksums of their own: a list in the format of `sha256sum` is stored after them.
+
+use mainstay_drivers::{
+    Result, files,
+    storage::{Entry, EntryKind, Keep, Opener, Source},
+};
+use mainstay_model::{
+    Error, ErrorCode,
+    backup::{Check, Facts},
+    error::shown,
+    text::count,
+};
+use sha2::{Digest, Sha256};
+use std::{
+    collections::BTreeMap,
+    io::{self, Cursor, Read},
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+};
+
+/// Its name sorts after those of the files.
+pub const SUMS: &str = "zz-sha256sums";
+
+pub enum Item {
+    Dir,
+    File { path: PathBuf, size: u64 },
+    Bytes(Vec<u8>),
+    Remote { open: Opener, size: u64 },
+}
+
+/// Everything below `root`, by its path there.
+pub fn below(root: &Path) -> Result<BTreeMap<PathBuf, Item>> {
+    let (mut found, mut open) = (BTreeMap::new(), vec![PathBuf::new()]);
+    while let Some(dir) = open.pop() {
+        for entry in files::read_dir(root.join(&dir))? {
+            let entry = entry?;
+            let (name, metadata) = (dir.join(entry.file_name()), entry.metadata()?);
+            if metadata.is_dir() {
+                open.push(name.clone());
+                found.insert(name, Item::Dir);
+            } else if metadata.is_file() && name.to_str().is_some_and(|name| !name.contains('\n')) {
+                found.insert(name, Item::File { path: entry.path(), size: metadata.len() });
+            } else {
+                let sentence = format!("{} is not a plain file or directory; move it out of the data directory", entry.path().display());
+                return Err(Error::failed(ErrorCode::UnexpectedFile, sentence));
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// `None` until a file was read to its end.
+type Sums = Arc<Mutex<BTreeMap<PathBuf, Option<String>>>>;
+
+pub struct Summed {
+    items: BTreeMap<PathBuf, Item>,
+    bytes: u64,
+    sums: Sums,
+    is_listed: bool,
+    /// Checks that the files still are what was read.
+    finish: Box<dyn FnMut() -> Result<Facts> + Send>,
+}
+
+impl Summed {
+    pub fn new(items: BTreeMap<PathBuf, Item>, finish: impl FnMut() -> Result<Facts> + Send + 'static) -> Summed {
+        let bytes = items.values().map(size).sum();
+        Summed { items, bytes, sums: Sums::default(), is_listed: false, finish: Box::new(finish) }
+    }
+
+    fn file(&self, name: &Path, item: Item) -> EntryKind {
+        let (size, name, sums) = (Some(size(&item)), name.to_owned(), self.sums.clone());
+        sums.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone(), None);
+        let open: Opener = Box::new(move || {
+            let inner: Box<dyn Read + Send> = match item {
+                Item::File { path, .. } => Box::new(files::open(&path)?),
+                Item::Bytes(bytes) => Box::new(Cursor::new(bytes)),
+                Item::Remote { open, .. } => open()?,
+                Item::Dir => Box::new(io::empty()),
+            };
+            Ok(Box::new(Summing { inner, sum: Sha256::new(), name, sums }))
+        });
+        EntryKind::File { size, may_vanish: false, open, keep: Keep::Nothing }
+    }
+
+    /// Storages read several files at once, so it waits for those before it.
+    fn list(&self) -> Result<EntryKind> {
+        while Arc::strong_count(&self.sums) > 1 {
+            std::thread::sleep(std::time::Duration::from_millis(2));
+        }
+        let line = |(name, sum): (&PathBuf, &Option<String>)| Some(format!("{}  {}\n", sum.as_ref()?, name.display()));
+        let lines: Option<String> = self.sums.lock().unwrap_or_else(PoisonError::into_inner).iter().map(line).collect();
+        let lines = lines.ok_or_else(|| Error::failed(ErrorCode::NotRead, "a file of the backup was not read"))?;
+        let size = Some(lines.len() as u64);
+        Ok(EntryKind::File { size, may_vanish: false, open: Box::new(|| Ok(Box::new(Cursor::new(lines)))), keep: Keep::Nothing })
+    }
+}
+
+fn size(item: &Item) -> u64 {
+    match item {
+        Item::Dir => 0,
+        Item::File { size, .. } | Item::Remote { size, .. } => *size,
+        Item::Bytes(bytes) => bytes.len() as u64,
+    }
+}
+
+impl Source for Summed {
+    fn next(&mut self) -> Option<Result<Entry>> {
+        let (path, mode, kind) = match self.items.pop_first() {
+            Some((name, Item::Dir)) => (name, 0o700, Ok(EntryKind::Dir)),
+            Some((name, item)) => (name.clone(), 0o600, Ok(self.file(&name, item))),
+            None if std::mem::replace(&mut self.is_listed, true) => return None,
+            None => (SUMS.into(), 0o600, self.list()),
+        };
+        Some(kind.map(|kind| Entry { path, mode, mtime: jiff::Timestamp::now().into(), kind }))
+    }
+
+    fn finish(&mut self) -> Result<Facts> {
+        (self.finish)()
+    }
+
+    fn expected_bytes(&self) -> Option<u64> {
+        Some(self.bytes)
+    }
+}
+
+struct Summing {
+    inner: Box<dyn Read + Send>,
+    sum: Sha256,
+    name: PathBuf,
+    sums: Sums,
+}
+
+impl Read for Summing {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.inner.read(buffer)?;
+        self.sum.update(&buffer[..read]);
+        Ok(read)
+    }
+}
+
+/// A storage that has read less than a file's size fails the backup by itself.
+impl Drop for Summing {
+    fn drop(&mut self) {
+        let sum = hex::encode(std::mem::take(&mut self.sum).finalize());
+        self.sums.lock().unwrap_or_else(PoisonError::into_inner).insert(std::mem::take(&mut self.name), Some(sum));
+    }
+}
+
+/// Of the first `bytes` of a file.
+pub fn sum_of(path: &Path, bytes: u64) -> io::Result<[u8; 32]> {
+    let (mut file, mut sum, mut buffer) = (files::open(path)?.take(bytes), Sha256::new(), vec![0; 1 << 20]);
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(sum.finalize().into()),
+            read => sum.update(&buffer[..read]),
+        }
+    }
+}
+
+/// Compares restored files with their list, and removes the list.
+pub async fn verify(root: &Path) -> Result<Check> {
+    let root = root.to_owned();
+    tokio::task::spawn_blocking(move || compare(&root)).await.map_err(Error::internal)?
+}
+
+fn compare(root: &Path) -> Result<Check> {
+    const NAME: &str = "checksums";
+    let mut files = below(root)?;
+    files.retain(|_, item| !matches!(item, Item::Dir));
+    if files.remove(Path::new(SUMS)).is_none() {
+        return Ok(Check::new(NAME, false, "the list of checksums is missing"));
+    }
+    let list = String::from_utf8_lossy(&files::read(root.join(SUMS))?).into_owned();
+    for (sum, name) in list.lines().map(|line| line.split_once("  ").unwrap_or(("", line))) {
+        if files.remove(Path::new(name)).is_none() || hex::encode(sum_of(&root.join(name), u64::MAX)?) != sum {
+            return Ok(Check::new(NAME, false, format!("{} is missing or differs from its checksum", shown(name))));
+        }
+    }
+    if let Some(name) = files.keys().next() {
+        return Ok(Check::new(NAME, false, format!("{} is not in the list of checksums", shown(&name.to_string_lossy()))));
+    }
+    files::remove_file(root.join(SUMS))?;
+    Ok(Check::new(NAME, true, format!("{} as they were backed up", count(list.lines().count(), "file"))))
+}

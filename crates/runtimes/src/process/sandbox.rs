@@ -1,0 +1,46 @@
+//! Limits the files that a process may use, with Landlock. That only has rules that allow, so what is beside a hidden directory and
+//! beside each of its parents is allowed one by one.
+
+use landlock::{ABI, Access, AccessFs, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetStatus, make_bitflags, path_beneath_rules};
+use mainstay_drivers::runtime::Sandbox;
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Once,
+};
+
+/// Rights that an older kernel does not know are left out.
+const ABI: ABI = ABI::V9;
+/// Programs expect to write there.
+const SHARED: [&str; 3] = ["/dev", "/tmp", "/var/tmp"];
+
+/// Restricts the calling thread, and the processes that it starts, for good.
+pub(super) fn enter(sandbox: &Sandbox) -> io::Result<()> {
+    let hidden: Vec<PathBuf> = sandbox.hidden.iter().filter_map(|dir| dir.canonicalize().ok()).collect();
+    let shared = SHARED.iter().filter_map(|dir| Path::new(dir).canonicalize().ok()).flat_map(|dir| visible(&dir, &hidden));
+    let (readable, writable) = (visible(Path::new("/"), &hidden), sandbox.writable.iter().cloned().chain(shared));
+    let rules = path_beneath_rules(["/"], AccessFs::ReadDir)
+        .chain(path_beneath_rules(readable.iter().chain(&sandbox.readable), make_bitflags!(AccessFs::{Execute | ReadFile | ResolveUnix})))
+        .chain(path_beneath_rules(writable, AccessFs::from_all(ABI)));
+    let restrict = || Ruleset::default().handle_access(AccessFs::from_all(ABI))?.create()?.add_rules(rules)?.restrict_self();
+    if restrict().map_err(io::Error::other)?.ruleset == RulesetStatus::NotEnforced {
+        static WARNED: Once = Once::new();
+        WARNED.call_once(|| tracing::warn!("this kernel has no Landlock, so engines can read Mainstay's keys and each other's files"));
+    }
+    Ok(())
+}
+
+/// What is below `dir` and has nothing hidden. Links are left out: their targets are judged where they are.
+fn visible(dir: &Path, hidden: &[PathBuf]) -> Vec<PathBuf> {
+    if !hidden.iter().any(|hidden| hidden.starts_with(dir)) {
+        return vec![dir.into()];
+    }
+    if hidden.iter().any(|hidden| hidden == dir) {
+        return vec![];
+    }
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    entries
+        .filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_symlink()))
+        .flat_map(|entry| visible(&entry.path(), hidden))
+        .collect()
+}
