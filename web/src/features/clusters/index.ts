@@ -17,7 +17,8 @@ export {
   type Planned,
 } from './queries';
 export { isAttached } from './catalogue';
-export { engineTitle, modeTitle, needsAttention, recoverabilityOf, toneOf } from './model';
+export { modeTitle, needsAttention, recoverabilityOf, toneOf, type EngineTitle } from './model';
 export { isLocal } from './reach';
 export { DialogContext, useDialog, type Dialog } from './ui/dialogContext';
 export { HostFailoverLine } from './ui/HostFailoverLine';
+export { useEngine, useEngineTitle } from './ui/useEngine';

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Cluster, Node } from '~/api/schema';
-import { byTrouble, engineTitle, filtered, needsAttention, newerVersions, nodesSentence, pitrStart, recoverabilityOf } from './model';
+import { byTrouble, filtered, needsAttention, newerVersions, nodesSentence, pitrStart, recoverabilityOf, titlesOf } from './model';
 
 const node = (status: Node['status']) => ({ name: `n-${status}`, status, observed_at: '2026-11-20T13:18:00Z' }) as Node;
 const cluster = (name: string, more: Partial<Cluster> = {}): Cluster =>
@@ -44,7 +44,7 @@ it('says why point-in-time recovery has not begun, and nothing where it has or i
 it('says how the nodes are in one line', () => {
   expect(nodesSentence(cluster('a', { nodes: [node('running'), node('running'), node('seeding')] }))).toBe('2 nodes running, 1 seeding');
   expect(nodesSentence(cluster('a', { nodes: [] }))).toBe('No nodes yet');
-  expect(engineTitle('constructor', '1')).toBe('constructor 1');
+  expect(['postgres', 'constructor'].map((name) => titlesOf([{ name: 'postgres', title: 'PostgreSQL' }])(name, '1'))).toEqual(['PostgreSQL 1', 'constructor 1']);
 });
 
 it('offers only newer versions', () => {

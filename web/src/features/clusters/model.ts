@@ -1,34 +1,15 @@
-import type { Backup, Cluster, Mode } from '~/api/schema';
+import type { Backup, Cluster, EngineEntry, Mode } from '~/api/schema';
 import { asSentence } from '~/shared/lib/localTimes';
 import { recoverability, type Said } from '~/shared/lib/recoverability';
 import { lookOf, trouble, type Tone } from '~/shared/lib/statuses';
 import type { Clock } from '~/shared/lib/time';
 import type { ClustersSearch } from '~/search';
 
-/** Names of engines as people write them; what is not listed is shown as it is called. */
-const engines: Record<string, string> = {
-  postgres: 'PostgreSQL',
-  timescaledb: 'TimescaleDB',
-  hydra: 'Hydra',
-  mysql: 'MySQL',
-  mariadb: 'MariaDB',
-  redis: 'Redis',
-  valkey: 'Valkey',
-  keydb: 'KeyDB',
-  dragonfly: 'Dragonfly',
-  clickhouse: 'ClickHouse',
-  opensearch: 'OpenSearch',
-  rabbitmq: 'RabbitMQ',
-  kafka: 'Kafka',
-  etcd: 'etcd',
-  keycloak: 'Keycloak',
-  rke2: 'rke2',
-  camunda: 'Camunda',
-};
+export type EngineTitle = (name: string, version?: string) => string;
 
-export function engineTitle(name: string, version?: string): string {
-  const title = Object.hasOwn(engines, name) ? engines[name] : name;
-  return version ? `${title} ${version}` : `${title}`;
+/** An engine that the catalogue does not have, or not yet, is shown by its name. */
+export function titlesOf(engines: readonly Pick<EngineEntry, 'name' | 'title'>[]): EngineTitle {
+  return (name, version) => [engines.find((e) => e.name === name)?.title ?? name, version].filter(Boolean).join(' ');
 }
 
 const modes: Record<string, string> = {
@@ -73,7 +54,7 @@ export function byTrouble(a: Cluster, b: Cluster): number {
   return Number(needsAttention(b)) - Number(needsAttention(a)) || trouble(toneOf(a)) - trouble(toneOf(b)) || a.name.localeCompare(b.name);
 }
 
-export function filtered(all: readonly Cluster[], search: ClustersSearch): Cluster[] {
+export function filtered(all: readonly Cluster[], search: ClustersSearch, engineTitle: EngineTitle = titlesOf([])): Cluster[] {
   const q = search.q?.toLowerCase();
   return all.filter(
     (c) =>

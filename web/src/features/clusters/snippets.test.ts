@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { guessed, HIDDEN, snippets } from './snippets';
 
 const login = { user: 'orders_db', password: 'a/b@c', host: '127.64.0.4', port: 5432, database: 'orders_db' };
-const of = (engine: string, kind: string, more = {}) => snippets(engine, { ...login, ...more }).find((s) => s.kind === kind)?.text;
+const of = (engine: string, kind: string, more = {}) => snippets({ name: engine, client_family: engine === 'mariadb' ? 'mysql' : ['valkey', 'keydb', 'dragonfly'].includes(engine) ? 'redis' : ['timescaledb', 'hydra'].includes(engine) ? 'postgres' : engine }, { ...login, ...more }).find((s) => s.kind === kind)?.text;
 
 it('escapes what a password may hold, and brackets IPv6', () => {
   expect(of('postgres', 'url')).toBe('postgresql://orders_db:a%2Fb%40c@127.64.0.4:5432/orders_db');
@@ -11,17 +11,15 @@ it('escapes what a password may hold, and brackets IPv6', () => {
 
 it('connects to MariaDB with its own scheme', () => {
   expect(of('mariadb', 'url', { user: 'app', database: 'app', port: 3306 })).toBe('mysql://app:a%2Fb%40c@127.64.0.4:3306/app');
-  expect(guessed('mariadb', 'orders-db', 'h', 1)).toMatchObject({ user: 'app', database: 'app' });
+  expect(guessed({ fixed_user: 'app' }, 'orders-db', 'h', 1)).toMatchObject({ user: 'app', database: 'app' });
   expect(of('mysql', 'shell')).toMatch(/^mysql --host=127.64.0.4 /);
 });
 
 it('shows dots until somebody looks', () => {
-  expect(guessed('postgres', 'orders-db', 'h', 1)).toMatchObject({ user: 'orders_db', password: HIDDEN, database: 'orders_db' });
-  expect(guessed('redis', 'orders-db', 'h', 1).user).toBe('default');
+  expect(guessed({ fixed_user: null }, 'orders-db', 'h', 1)).toMatchObject({ user: 'orders_db', password: HIDDEN, database: 'orders_db' });
 });
 
 it('connects to ClickHouse, Kafka and Keycloak', () => {
-  expect(['clickhouse', 'kafka', 'keycloak', 'dragonfly'].map((engine) => guessed(engine, 'shop', 'h', 1).user)).toEqual(['app', 'app', 'admin', 'default']);
   expect(of('clickhouse', 'shell', { user: 'app', port: 8123 })).toBe("curl 'http://app:a%2Fb%40c@127.64.0.4:8123/' --data-binary 'SELECT 1'");
   expect(of('kafka', 'java', { user: 'app' })).toContain('ScramLoginModule required username="app" password="a/b@c";');
   expect(of('keycloak', 'discovery', { port: 8080 })).toBe('http://127.64.0.4:8080/realms/master/.well-known/openid-configuration');

@@ -1,3 +1,4 @@
+import type { EngineEntry } from '~/api/schema';
 import type { Credentials } from '~/api/schema';
 
 /** How clients connect, in words they can paste. */
@@ -128,22 +129,15 @@ function keycloak({ user, password, host, port }: Login): Snippet[] {
 
 const bracketed = (host: string) => (host.includes(':') ? `[${host}]` : host);
 
-export function snippets(engine: string, login: Login): Snippet[] {
-  if (['redis', 'valkey', 'keydb', 'dragonfly'].includes(engine)) return redis(login);
-  if (['postgres', 'timescaledb', 'hydra'].includes(engine)) return sql(login);
-  if (['mysql', 'mariadb'].includes(engine)) return mysql(login, engine);
-  if (engine === 'rabbitmq') return amqp(login);
-  if (engine === 'opensearch') return opensearch(login);
-  if (engine === 'etcd') return etcd(login);
-  if (engine === 'clickhouse') return clickhouse(login);
-  if (engine === 'kafka') return kafka(login);
-  if (engine === 'keycloak') return keycloak(login);
-  return [{ kind: 'url', label: 'Address', text: `${bracketed(login.host)}:${login.port}` }];
+/** By the API's `client_family`. */
+const families = new Map<string, (login: Login, engine: string) => Snippet[]>(Object.entries({ postgres: sql, rabbitmq: amqp, redis, mysql, opensearch, etcd, clickhouse, kafka, keycloak }));
+
+export function snippets(engine: Pick<EngineEntry, 'name' | 'client_family'>, login: Login): Snippet[] {
+  return families.get(engine.client_family ?? '')?.(login, engine.name) ?? [{ kind: 'url', label: 'Address', text: `${bracketed(login.host)}:${login.port}` }];
 }
 
-/** The user and database before anybody looked: the role of PostgreSQL is named after the cluster, others are the same everywhere. */
-export function guessed(engine: string, cluster: string, host: string, port: number): Login {
-  const same = ['redis', 'valkey', 'keydb', 'dragonfly'].includes(engine) ? 'default' : ['mysql', 'mariadb', 'etcd', 'opensearch', 'clickhouse', 'kafka'].includes(engine) ? 'app' : ['rabbitmq', 'keycloak'].includes(engine) ? 'admin' : undefined;
-  const user = same ?? cluster.replaceAll('-', '_');
+/** The user and database before anybody has loaded the credentials. */
+export function guessed(engine: Pick<EngineEntry, 'fixed_user'>, cluster: string, host: string, port: number): Login {
+  const user = engine.fixed_user ?? cluster.replaceAll('-', '_');
   return { user, password: HIDDEN, host, port, database: user };
 }

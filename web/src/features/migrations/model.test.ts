@@ -31,8 +31,8 @@ it('shows first what is in the way', () => {
 it('knows when writes stop, and when a cutover is due', () => {
   expect(impact({ method: 'live', cluster: 'new' })).toContain('keep writing');
   expect(impact({ method: 'once', cluster: 'new' })).toContain('read-only');
-  expect(awaitsCutover({ status: 'running', sentence: 'the cluster follows the source, 0 MB behind; to cut over: mainstay migration cutover new' })).toBe(true);
-  expect(awaitsCutover({ status: 'running', sentence: 'waiting for the last 20 MB before the cutover' })).toBe(false);
+  expect(awaitsCutover({ cutover: { is_offered: true } })).toBe(true);
+  expect(awaitsCutover({ cutover: { is_offered: false } })).toBe(false);
 });
 
 it('reads what a migration has to say at its end', () => {

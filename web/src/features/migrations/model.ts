@@ -74,9 +74,9 @@ export const impact = (plan: Pick<MigrationPlan, 'method' | 'cluster'>): string 
     : `The source becomes read-only when the migration starts: applications that use it get errors until they connect to ${plan.cluster}.`;
 
 /** The cluster has all data, and follows until somebody decides. The server names the command only then: also after a cutover that failed. */
-export const awaitsCutover = (o: Pick<Operation, 'status' | 'sentence'>): boolean => o.status === 'running' && o.sentence.includes('migration cutover');
+export const awaitsCutover = (o: Pick<Operation, 'cutover'>): boolean => o.cutover?.is_offered === true;
 
-export const cutoverFailed = (o: Pick<Operation, 'sentence'>): boolean => o.sentence.startsWith('the cutover at ');
+export const cutoverFailed = (o: Pick<Operation, 'cutover'>): boolean => Boolean(o.cutover?.failed_at);
 
 export const isUnderWay = (o: Pick<Operation, 'kind' | 'status'>): boolean => o.kind === 'migrate' && ['queued', 'running', 'unwinding', 'stuck'].includes(o.status);
 

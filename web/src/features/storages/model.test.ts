@@ -41,10 +41,10 @@ it('has a way out for what fails, and none for what it does not know', () => {
 });
 
 it('says that a directory was made by adding its storage, until the next look', () => {
-  const storage = (detail: string, at: string, name = 'nas') =>
-    ({ name, created_at: '2026-11-20T12:00:00Z', last_check: { at, ok: true, rows: [{ name: 'path', ok: true, detail: '/mnt/created is an absolute path' }, { name: 'directory', ok: true, detail }] } }) as never;
-  expect(madeDirectory(storage('the directory was created', '2026-11-20T12:00:00.2Z'))).toBe(true);
-  expect(madeDirectory(storage('the directory was created', '2026-11-20T12:00:00.2Z', 'local'))).toBe(false);
-  expect(madeDirectory(storage('the directory exists', '2026-11-20T12:00:00.2Z'))).toBe(false);
-  expect(madeDirectory(storage('the directory was created', '2026-11-20T12:10:00Z'))).toBe(false);
+  const storage = (row: string, at: string, name = 'nas') =>
+    ({ name, created_at: '2026-11-20T12:00:00Z', last_check: { at, ok: true, rows: [{ name: 'path', ok: true, detail: '/mnt/created is an absolute path' }, { name: row, ok: true, detail: '' }] } }) as never;
+  expect(madeDirectory(storage('directory_created', '2026-11-20T12:00:00.2Z'))).toBe(true);
+  expect(madeDirectory(storage('directory_created', '2026-11-20T12:00:00.2Z', 'local'))).toBe(false);
+  expect(madeDirectory(storage('directory', '2026-11-20T12:00:00.2Z'))).toBe(false);
+  expect(madeDirectory(storage('directory_created', '2026-11-20T12:10:00Z'))).toBe(false);
 });

@@ -163,7 +163,7 @@ export const isHere = (s: Storage): boolean => s.kind === 'local' || s.kind === 
 export function madeDirectory(s: Storage): boolean {
   const { last_check: last } = s;
   const whenAdded = s.name !== OWN && last && Math.abs(Date.parse(last.at) - Date.parse(s.created_at)) < 5000;
-  return Boolean(whenAdded && last.rows.some((r) => r.ok && r.name === 'directory' && /\bcreated\b/.test(r.detail)));
+  return Boolean(whenAdded && last.rows.some((r) => r.name === 'directory_created'));
 }
 
 /** What of a project's backups lies in a storage. */

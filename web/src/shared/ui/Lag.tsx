@@ -6,14 +6,22 @@ interface Lagging {
   role: string;
   lag_bytes?: number | null;
   lag_seconds?: number | null;
+  lag?: number | null;
+  lag_unit?: string;
 }
 
-export function lagText({ lag_bytes: b, lag_seconds: s }: Lagging): string | undefined {
+/** In the unit that the engine counts: `64 kB`, `64 transactions`. */
+export function lagAmount({ lag_bytes: b, lag, lag_unit: unit = 'bytes' }: Lagging): string {
+  return unit === 'bytes' ? bytes(b ?? 0) : `${lag ?? 0} ${lag === 1 ? unit.slice(0, -1) : unit}`;
+}
+
+export function lagText(node: Lagging): string | undefined {
+  const { lag_bytes: b, lag_seconds: s } = node;
   if (b === null || b === undefined) return undefined;
-  return s === null || s === undefined ? bytes(b) : `${bytes(b)} · ${duration(s)}`;
+  return s === null || s === undefined ? lagAmount(node) : `${lagAmount(node)} · ${duration(s)}`;
 }
 
-/** How far behind, in bytes and seconds; a primary is behind nothing. */
+/** How far behind, as an amount and in seconds; a primary is behind nothing. */
 export function Lag({ node }: { node: Lagging }) {
   if (node.role === 'primary') return <Unknown why="Not applicable to the primary" />;
   const text = lagText(node);

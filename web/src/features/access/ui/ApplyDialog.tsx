@@ -62,7 +62,7 @@ export function ApplyDialog({ project, cluster, list, changed, tag, address, loc
           The list will be empty. {local ? 'Only this server can connect' : `Any IP address can connect to ${cluster}`}.
         </Sentence>
       ) : null}
-      {plan ? <PlanText plan={{ ...plan, warnings: plan.warnings.filter((w) => !/open to all|any IP(v4)? address can connect/.test(w)) }} steps={false} /> : null}
+      {plan ? <PlanText plan={{ ...plan, warnings: list.length === 0 ? [] : plan.warnings }} steps={false} /> : null}
       {lockedOut ? (
         <>
           <Sentence

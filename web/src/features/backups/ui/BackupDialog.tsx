@@ -4,7 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Backup } from '~/api/schema';
-import { storageNamesQuery } from '~/features/clusters';
+import { storageNamesQuery, useEngine } from '~/features/clusters';
 import { bytes } from '~/shared/lib/bytes';
 import { useClock } from '~/shared/lib/clock';
 import { serverNow } from '~/shared/lib/now';
@@ -95,22 +95,9 @@ function VerbDialog({ project, backup, verb, all, onClose }: Omit<Props, 'asked'
   );
 }
 
-const downloads = new Map([
-  ['mariadb', 'one .xb file, which mbstream unpacks'],
-  ['etcd', 'one .db file, which etcdutl restores'],
-  ['opensearch', 'one .tar.zst file with a snapshot repository'],
-  ['rabbitmq', 'one .tar.zst file with the definitions, or with the data directory'],
-  ['dragonfly', 'one .tar.zst file with the snapshot files'],
-  ['clickhouse', 'one .tar.zst file with a BACKUP directory'],
-  ['kafka', 'one .tar.zst file with the segments and topics.json'],
-  ['keycloak', 'one .tar.zst file of its PostgreSQL data directory'],
-  ['rke2', 'one .tar.zst file with the etcd snapshot and the server token'],
-  ['camunda', 'one .tar.zst file with Zeebe’s backup and the snapshots'],
-]);
-
 /** What leaves here is readable by whoever has it; said before, and in the audit log after. */
 function DownloadDialog({ project, backup: b, onClose }: Omit<Props, 'asked' | 'all'> & { backup: Backup }) {
-  const what = ['redis', 'valkey', 'keydb'].includes(b.engine) ? 'one .rdb file' : (downloads.get(b.engine) ?? 'one .tar.zst file of the data directory');
+  const what = useEngine(project, b)?.download ?? 'one file';
   const download = () => {
     location.assign(downloadAddress(project, b.id));
     onClose();

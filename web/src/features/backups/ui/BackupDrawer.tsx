@@ -2,7 +2,7 @@ import { Button, Group, Stack, Text } from '@mantine/core';
 import { IconCircleCheck, IconCircleX, IconAlertTriangle } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import type { Backup, BackupCopy, Check } from '~/api/schema';
-import { engineTitle } from '~/features/clusters';
+import { useEngineTitle } from '~/features/clusters';
 import { asSentence } from '~/shared/lib/localTimes';
 import { duration } from '~/shared/lib/time';
 import { Bytes } from '~/shared/ui/Bytes';
@@ -94,6 +94,7 @@ function Inside({ project, id, onRestore, onAct }: Omit<Props, 'onClose' | 'id'>
 }
 
 function About({ backup: b }: { backup: Backup }) {
+  const engineTitle = useEngineTitle();
   return (
     <Facts
       facts={[

@@ -4,7 +4,7 @@ import { useInfiniteQuery, useQuery } from '@tanstack/react-query';
 import { Link, useParams } from '@tanstack/react-router';
 import type { Backup, Cluster } from '~/api/schema';
 import { allBackupsQuery, backupKind } from '~/features/backups';
-import { engineTitle } from '~/features/clusters';
+import { useEngineTitle, type EngineTitle } from '~/features/clusters';
 import { serverNow, useNow } from '~/shared/lib/now';
 import { useTitle } from '~/shared/lib/title';
 import { DataTable, type Column } from '~/shared/ui/DataTable';
@@ -26,6 +26,7 @@ type Asked = { what: 'back' | 'purge'; cluster: Cluster };
 
 /** What was deleted and can be restored. */
 export function BinPage() {
+  const engineTitle = useEngineTitle();
   const { project } = useParams({ from: '/shell/p/$project/bin' });
   useTitle('Recycle bin', project);
   useNow(60_000);
@@ -66,7 +67,7 @@ export function BinPage() {
                   caption="Deleted clusters"
                   table="bin"
                   rows={deleted}
-                  columns={[...clusterColumns(known), { id: 'acts', head: 'Actions', cell: acts }]}
+                  columns={[...clusterColumns(known, engineTitle), { id: 'acts', head: 'Actions', cell: acts }]}
                   id={(c) => c.id}
                   name={(c) => c.name}
                   card={(c) => (
@@ -97,7 +98,7 @@ function Gone({ until }: { until: string | null | undefined }) {
   return tone === 'idle' ? <>{text}</> : <Sentence tone={tone}>{text}</Sentence>;
 }
 
-function clusterColumns(known: readonly Backup[]): Column<Cluster>[] {
+function clusterColumns(known: readonly Backup[], engineTitle: EngineTitle): Column<Cluster>[] {
   return [
     {
       id: 'name',

@@ -18,11 +18,12 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { RowsSkeleton, Waiting } from '~/shared/ui/Skeletons';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { clean, sortOf, sortText, type ClustersSearch } from '~/search';
-import { byTrouble, engineTitle, filtered, needsAttention } from '../model';
+import { byTrouble, filtered, needsAttention } from '../model';
 import { clustersQuery } from '../queries';
 import { clusterColumns, RecoverableTo } from './clusterColumns';
 import { useClusterMenu } from './useClusterMenu';
 import classes from './ClusterList.module.css';
+import { useEngineTitle } from './useEngine';
 
 /** Which of them needs me? */
 export function ClusterList() {
@@ -79,11 +80,12 @@ function NoClusters({ project }: { project: string }) {
 }
 
 function List({ project, clusters }: { project: string; clusters: readonly Cluster[] }) {
+  const engineTitle = useEngineTitle();
   const search = useSearch({ from: '/shell/p/$project/clusters' });
   const navigate = useNavigate({ from: '/p/$project/clusters' });
   const [chosen, setChosen] = useState<ReadonlySet<string>>(new Set());
   const { menu, dialogs, backUpAll } = useClusterMenu(project);
-  const rows = useMemo(() => filtered(clusters, search), [clusters, search]);
+  const rows = useMemo(() => filtered(clusters, search, engineTitle), [clusters, search, engineTitle]);
   const change = (part: Partial<ClustersSearch>) => void navigate({ search: (before) => clean({ ...before, ...part }), replace: true });
   const open = (c: Cluster) => void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: c.name } });
   const link = useCallback(
@@ -94,7 +96,7 @@ function List({ project, clusters }: { project: string; clusters: readonly Clust
     ),
     [project],
   );
-  const columns = useMemo(() => clusterColumns(link), [link]);
+  const columns = useMemo(() => clusterColumns(link, engineTitle), [link, engineTitle]);
   return (
     <Stack gap="sm">
       <Filters clusters={clusters} search={search} change={change} />
@@ -167,6 +169,7 @@ interface FiltersProps {
 }
 
 function Filters({ clusters, search, change }: FiltersProps) {
+  const engineTitle = useEngineTitle();
   const input = useRef<HTMLInputElement>(null);
   useKeys({ f: () => input.current?.focus() });
   const attention = clusters.filter(needsAttention).length;

@@ -7,7 +7,7 @@ import { isProblem } from '~/api/problem';
 import type { Cluster, Operation } from '~/api/schema';
 import { useCommands, type Command } from '~/app/palette';
 import { deletedClustersQuery, UndeleteDialog } from '~/features/bin';
-import { doneText, ObjectBar } from '~/features/operations';
+import { clusterOperationsQuery, doneText, ObjectBar } from '~/features/operations';
 import { useKeys } from '~/shared/lib/hotkeys';
 import { asSentence } from '~/shared/lib/localTimes';
 import { lookOf } from '~/shared/lib/statuses';
@@ -22,13 +22,13 @@ import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { LinkButton } from '~/shared/ui/LinkButton';
 import { Time } from '~/shared/ui/Time';
 import { clean, type RestoreSearch } from '~/search';
-import { engineTitle, heardAt, isKept, modeTitle } from '../model';
+import { heardAt, isKept, modeTitle } from '../model';
 import { clusterBackupsQuery, clusterQuery } from '../queries';
 import { ClusterActions } from './ClusterActions';
 import { ClusterTabs, useTabs } from './ClusterTabs';
 import { DialogContext, type Dialog } from './dialogContext';
 import { ClusterDialogs } from './dialogs';
-import { useCanAddNodes } from './useEngine';
+import { useCanAddNodes, useEngineTitle } from './useEngine';
 import classes from './ClusterPage.module.css';
 
 const RestoreDialog = lazy(async () => ({ default: (await import('~/features/restores')).RestoreDialog }));
@@ -148,7 +148,10 @@ function NotThere({ project, name }: { project: string; name: string }) {
 }
 
 function Head({ project, cluster: c, open }: { project: string; cluster: Cluster; open: (dialog: Dialog) => void }) {
+  const engineTitle = useEngineTitle();
   const heard = heardAt(c);
+  const { data: operations } = useQuery({ ...clusterOperationsQuery(project, c.name), enabled: c.status === 'updating' });
+  const isMigrating = c.status === 'updating' && operations?.items.some((o) => o.kind === 'migrate' && o.status === 'running');
   const tone = lookOf('cluster', c.status).tone;
   useShortcuts(project, c, open);
   return (
@@ -178,7 +181,7 @@ function Head({ project, cluster: c, open }: { project: string; cluster: Cluster
             tone={tone}
             banner
             action={
-              c.status_reason.includes('being migrated') ? (
+              isMigrating ? (
                 <ActButton needs="owner" size="compact-sm" variant="default" onClick={() => open({ what: 'migrate' })}>
                   Show migration
                 </ActButton>

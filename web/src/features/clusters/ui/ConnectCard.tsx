@@ -12,6 +12,7 @@ import { guessed, HIDDEN, snippets, type Kind } from '../snippets';
 import { useDialog } from './dialogContext';
 import { Section } from './Section';
 import classes from './Overview.module.css';
+import { useEngine } from './useEngine';
 
 /** Who can connect, and the way to change that: an endpoint that only this server reaches is opened first, any other restricted. */
 function Reach({ project, cluster: c }: { project: string; cluster: Cluster }) {
@@ -46,7 +47,8 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
   const [login, setLogin] = useState<Credentials>();
   const open = useDialog();
   const { read_write: rw, read_only: ro, nodes = [] } = c.endpoints;
-  const all = snippets(c.engine, login ?? guessed(c.engine, c.name, rw.host, rw.port));
+  const engine = useEngine(project, c);
+  const all = engine ? snippets(engine, login ?? guessed(engine, c.name, rw.host, rw.port)) : [];
   const snippet = all.find((s) => s.kind === kind) ?? all[0];
   const load = useCallback(async () => {
     const found = await loadCredentials(project, c.name);

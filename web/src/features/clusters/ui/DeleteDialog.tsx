@@ -47,7 +47,7 @@ export function DeleteDialog({ project, cluster, onClose }: { project: string; c
           {cluster.attached ? <p style={{ margin: 0 }}>Mainstay only stops backing up {cluster.name}. The cluster keeps running and keeps its data.</p> : null}
           {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} /> : <ActError error={error} />}
           <Lost project={project} cluster={cluster} skipFinal={skipFinal} deleteBackups={deleteBackups} />
-          {skipFinal || data?.plan.summary.some((line) => line.includes('nothing is deleted')) ? null : <p style={{ margin: 0 }}>If the final backup fails, nothing is deleted.</p>}
+          {skipFinal || data ? null : <p style={{ margin: 0 }}>If the final backup fails, nothing is deleted.</p>}
           <Checkbox label="Skip the final backup" checked={skipFinal} onChange={(event) => setSkipFinal(event.currentTarget.checked)} />
           {DELETES_BACKUPS ? <Checkbox label="Delete the earlier backups" checked={deleteBackups} onChange={(event) => setDeleteBackups(event.currentTarget.checked)} /> : null}
         </>

@@ -8,8 +8,9 @@ import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
-import { engineTitle, newerVersions } from '../model';
+import { newerVersions } from '../model';
 import { enginesQuery, undoUpgradePlanQuery, upgradePlanQuery, useUndoUpgrade, useUpgrade } from '../queries';
+import { useEngineTitle } from './useEngine';
 
 interface Props {
   project: string;
@@ -23,6 +24,7 @@ const actions: Record<When, string> = { now: 'Upgrade cluster', window: 'Rehears
 
 /** To a newer version that is installed: at once, in a window, or only as a rehearsal. */
 export function UpgradeDialog({ project, cluster, onClose }: Props) {
+  const engineTitle = useEngineTitle();
   const { data: engines } = useQuery(enginesQuery(project));
   const versions = newerVersions(engines?.items.find((e) => e.name === cluster.engine)?.versions ?? [], cluster.version);
   const [chosen, setChosen] = useState<string | null>(null);

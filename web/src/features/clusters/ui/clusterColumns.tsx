@@ -10,10 +10,10 @@ import type { Column } from '~/shared/ui/DataTable';
 import { Duration } from '~/shared/ui/Duration';
 import { StatusBadge, StatusIcon } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
-import { engineTitle, heardAt, nodesSentence, recoverabilityOf, toneOf } from '../model';
+import { heardAt, nodesSentence, recoverabilityOf, toneOf, type EngineTitle } from '../model';
 import classes from './ClusterList.module.css';
 
-export function clusterColumns(link: (c: Cluster) => ReactNode): Column<Cluster>[] {
+export function clusterColumns(link: (c: Cluster) => ReactNode, engineTitle: EngineTitle): Column<Cluster>[] {
   return [
     {
       id: 'name',

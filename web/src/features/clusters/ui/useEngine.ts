@@ -1,6 +1,9 @@
+import { useMemo } from 'react';
 import { useQuery } from '@tanstack/react-query';
+import { useParams } from '@tanstack/react-router';
 import type { Cluster, EngineEntry } from '~/api/schema';
 import { canAddNodes } from '../catalogue';
+import { titlesOf, type EngineTitle } from '../model';
 import { enginesQuery } from '../queries';
 
 /** The catalogue's entry for a cluster, once that has loaded. */
@@ -9,4 +12,10 @@ export const useEngine = (project: string, c: Pick<Cluster, 'engine'>): EngineEn
 export function useCanAddNodes(project: string, c: Cluster): boolean {
   const engine = useEngine(project, c);
   return !c.attached && (engine === undefined || canAddNodes(engine));
+}
+
+export function useEngineTitle(): EngineTitle {
+  const { project = 'default' } = useParams({ strict: false });
+  const { data } = useQuery(enginesQuery(project));
+  return useMemo(() => titlesOf(data?.items ?? []), [data]);
 }

@@ -2,7 +2,7 @@ import { Card, Group, Progress, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { Link } from '@tanstack/react-router';
 import type { Host, HostNode } from '~/api/schema';
-import { clustersQuery, engineTitle } from '~/features/clusters';
+import { clustersQuery, useEngineTitle } from '~/features/clusters';
 import { count } from '~/shared/lib/bytes';
 import { asSentence } from '~/shared/lib/localTimes';
 import { useStanding } from '~/shared/lib/role';
@@ -22,6 +22,7 @@ export type HostAsk = 'edit' | 'drain' | 'replace' | 'remove';
 const UNMEASURED = 'No current measurement';
 
 export function HostCard({ project, host: h, hosts, onAsk }: { project: string; host: Host; hosts: readonly Host[]; onAsk: (what: HostAsk) => void }) {
+  const engineTitle = useEngineTitle();
   const { administrator } = useStanding();
   const change = useChangeHost(project, h.id);
   const items: MenuItem[] = [

@@ -6,10 +6,10 @@ import { isProblem } from '~/api/problem';
 import type { Cluster, Node } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
 import { HostSelect, useHosts } from '~/features/hosts';
-import { bytes } from '~/shared/lib/bytes';
 import { isMultiPrimary } from '~/shared/lib/nodes';
 import { duration } from '~/shared/lib/time';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { lagAmount } from '~/shared/ui/Lag';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
@@ -27,7 +27,7 @@ const titles: Record<NodeVerb, string> = { add: 'Add a node to', move: 'Move', p
 
 function behind(node?: Node): string {
   if (!node || node.lag_bytes === null || node.lag_bytes === undefined) return 'The replication lag is unknown.';
-  const lag = `${bytes(node.lag_bytes)} (${duration(node.lag_seconds ?? 0)}) behind`;
+  const lag = `${lagAmount(node)} (${duration(node.lag_seconds ?? 0)}) behind`;
   return node.lag_bytes === 0 ? `The replica is ${lag}: no data is lost.` : `The replica is ${lag}. It catches up before it is promoted.`;
 }
 

@@ -1,7 +1,7 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, PointInTime } from '~/api/schema';
-import { engineTitle, enginesQuery } from '~/features/clusters';
+import { useEngineTitle, enginesQuery } from '~/features/clusters';
 import { inWords, momentsQuery, windowOf } from '~/features/restores';
 import { count } from '~/shared/lib/bytes';
 import { useClock } from '~/shared/lib/clock';
@@ -16,6 +16,7 @@ import classes from './Safeguards.module.css';
 
 /** Whether any moment can be restored to, and since when. */
 export function PointInTimeLine({ project, cluster }: { project: string; cluster: Cluster }) {
+  const engineTitle = useEngineTitle();
   const query = useQuery(momentsQuery(project, cluster.name, 10_000));
   const { data: engines } = useQuery(enginesQuery(project));
   const [open, setOpen] = useState(false);

@@ -2,7 +2,7 @@ import { useState } from 'react';
 import { Card, Radio, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Replication } from '~/api/schema';
-import { enginesQuery, engineTitle, usePatchCluster } from '~/features/clusters';
+import { enginesQuery, useEngineTitle, usePatchCluster } from '~/features/clusters';
 import { isMultiPrimary } from '~/shared/lib/nodes';
 import { useMay } from '~/shared/lib/role';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -13,6 +13,7 @@ import classes from './SettingsPage.module.css';
 
 /** Only with several hosts. It has a button, because arrow keys choose each mode that they pass. */
 export function ReplicationCard({ project, cluster: c }: { project: string; cluster: Cluster }) {
+  const engineTitle = useEngineTitle();
   const engine = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === c.engine);
   const patch = usePatchCluster(project, c.name);
   const admin = useMay('admin');
