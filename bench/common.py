@@ -11,7 +11,7 @@ def arguments(rounds, scale=20, named=()):
         p.add_argument(name)
     p.add_argument("--rounds", type=int, default=rounds)
     p.add_argument("--scale", type=int, default=scale, help="pgbench scale: about 15 MB each")
-    p.add_argument("--write", action="store_true", help="put the table into docs/benchmarks.md, where it has a mark for it")
+    p.add_argument("--write", action="store_true", help="put the table into docs/reference/benchmarks.md, where it has a mark for it")
     return p.parse_args()
 
 
@@ -123,11 +123,13 @@ def same(what, found, wanted):
 
 
 def publish(mark, title, lines, note):
-    """Prints a table. With --write it goes where docs/benchmarks.md has this mark, too."""
+    """Prints a table. With --write it goes where docs/reference/benchmarks.md has this mark, too."""
+    if "debug" in os.path.realpath(BIN).split(os.sep):
+        note = f"{note} Unoptimised build.".strip()
     print("\n".join([f"\n### {title}\n", *lines]) + (f"\n\n{note}" if note else ""), flush=True)
     if not mark or "--write" not in sys.argv:
         return
-    path, text = os.path.join(ROOT, "docs/benchmarks.md"), "\n".join([f"<!-- {mark} -->\n{title}. {note}".strip(), "", *lines, "", "<!-- end -->"])
+    path, text = os.path.join(ROOT, "docs/reference/benchmarks.md"), "\n".join([f"<!-- {mark} -->\n{title}. {note}".strip(), "", *lines, "", "<!-- end -->"])
     with open(path) as f:
         page, count = re.subn(f"<!-- {mark} -->.*?<!-- end -->", lambda _: text, f.read(), flags=re.DOTALL)
     same(f"marks {mark} in {path}", count, 1)

@@ -112,8 +112,8 @@ def main() -> None:
                 m.drop(f"live-{i}")
         finally:
             source.server.stop()
-    figures("Migration into a new cluster, writes stopped", copies, f"About {a.scale * 15} MB. Mainstay also stops writes and counts all rows; the backup after it is in its CPU time only.", "migrate")
-    note = f"Mainstay says {statistics.median(told):.2f} s."
+    figures("Migration into a new cluster, writes stopped", copies, f"About {a.scale * 15} MB. Mainstay also stops writes and compares checksums of all rows; the backup after it is in its CPU time only.", "migrate")
+    note = f"The migration itself reports {statistics.median(told):.2f} s."
     table("Pause of a live migration, seconds", {"longest time between two acknowledged writes": pauses}, note, "migrate-pause")
 
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Every benchmark with its peers in the same run; figures go to the screen and to bench/out.
-#   bench/run.sh [NAME] [--rounds N] [--scale N] [--write]      --write puts the newer tables into docs/benchmarks.md
+#   bench/run.sh [NAME] [--rounds N] [--scale N] [--write]      --write puts the newer tables into docs/reference/benchmarks.md
 # NAME: deploy promote failover load busy backup restore redis migrate catalogue, mariadb- or mysql- with deploy, backup or load,
 #       size-300mb size-3gb size-10gb
 set -euo pipefail

@@ -71,7 +71,7 @@ debian_package() {
   put 644 packaging/mainstay.default "$root/usr/share/mainstay/options"
   put 644 packaging/autoremove.conf "$root/etc/apt/apt.conf.d/01autoremove-mainstay"
   put 644 LICENSE "$root/usr/share/doc/mainstay/copyright"
-  put 644 docs/running-as-a-service.md "$root/usr/share/doc/mainstay/running-as-a-service.md"
+  put 644 docs/run/running-as-a-service.md "$root/usr/share/doc/mainstay/running-as-a-service.md"
   put_generated "$root/usr/share" zsh/vendor-completions
   install -d -m 711 "$root/var/lib/mainstay"
   control=$(<packaging/deb/control)
@@ -97,7 +97,7 @@ archive() {
   put 644 packaging/mainstay.service "$root/mainstay.service"
   put 644 packaging/mainstay.default "$root/mainstay.default"
   put 644 LICENSE "$root/LICENSE"
-  put 644 docs/running-as-a-service.md "$root/running-as-a-service.md"
+  put 644 docs/run/running-as-a-service.md "$root/running-as-a-service.md"
   put_generated "$root/share" zsh/site-functions
   (cd "$root" && find . -type f ! -name SHA256SUMS -print0 | sort -z | xargs -0 sha256sum >"$work/sums" && mv "$work/sums" SHA256SUMS)
   tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -C "$work" -c "$name" | gzip -n >"$file"

@@ -12,6 +12,7 @@ tests/tiers.toml says which test belongs to which tier. The output of each test 
 
 import argparse
 import os
+import pwd
 import random
 import signal
 import subprocess
@@ -150,6 +151,14 @@ def run_groups(groups: list[Group], args: argparse.Namespace) -> int:
     return int(bool(failures))
 
 
+def delete_users() -> None:
+    """Those of clusters that tests did not delete. Their home is the data directory, which was temporary."""
+    for user in pwd.getpwall():
+        is_of_test = user.pw_name.startswith("mainstay-") and user.pw_dir.startswith((tempfile.gettempdir(), "/var/tmp/", "/dev/shm/"))
+        if is_of_test and os.geteuid() == 0 and not os.path.exists(user.pw_dir):
+            subprocess.run(["userdel", user.pw_name], check=False, capture_output=True)
+
+
 def main() -> int:
     args = parse_arguments()
     os.chdir(ROOT)
@@ -160,7 +169,10 @@ def main() -> int:
     if args.list or args.no_run:
         return 0
     call("scripts/setup.sh", "test")
-    return run_groups(groups, args)
+    try:
+        return run_groups(groups, args)
+    finally:
+        delete_users()
 
 
 if __name__ == "__main__":

@@ -273,7 +273,7 @@ on() {
   in_ "$@"
 }
 
-# As docs/several-hosts.md says. It comes last, as its machines stay until the end.
+# As docs/hosts/several-hosts.md says. It comes last, as its machines stay until the end.
 test_hosts() {
   local n join began=$SECONDS
   ip netns add "mainstay-$$-switch"
