@@ -5,19 +5,24 @@ use crate::connect::{Session, ident, literal};
 use mainstay_drivers::Result;
 
 /// One whose only time is over has run, and would run again.
-const ASLEEP: &str = "SELECT db, name, definer FROM mysql.event
+const ASLEEP: &str = "SELECT db, name, definer, collation_connection FROM mysql.event
  WHERE status = 'SLAVESIDE_DISABLED' AND (execute_at IS NULL OR execute_at > UTC_TIMESTAMP())";
 
 pub(super) async fn wake(session: &mut Session) -> Result<()> {
     wake_all(session, ASLEEP).await
 }
 
-/// Those that the statement finds: database, name, definer.
+/// Those that the statement finds: database, name, definer, collation.
 pub(super) async fn wake_all(session: &mut Session, asleep: &str) -> Result<()> {
     const DOING: &str = "enabling its events";
     for row in session.rows(DOING, asleep).await? {
-        let [Some(database), Some(name), Some(definer)] = row.as_slice() else { continue };
-        session.run(DOING, &statement(database, name, definer)).await?;
+        let [Some(database), Some(name), Some(definer), collation] = row.as_slice() else { continue };
+        // An event compares texts by the collation of the session that last altered it.
+        let own = collation.as_deref().filter(|name| name.starts_with("utf8mb4")).map_or("@@collation_connection".into(), literal);
+        let before = format!("SET @mainstay_collation = @@collation_connection, collation_connection = {own}");
+        session
+            .run_all(DOING, &[before, statement(database, name, definer), "SET collation_connection = @mainstay_collation".into()])
+            .await?;
     }
     Ok(())
 }

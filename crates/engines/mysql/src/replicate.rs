@@ -42,7 +42,12 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     for file in [&config, &accounts] {
         remove_file(file).await?;
     }
-    succeeded("mariadb-install-db", node, made?)?;
+    // The script explains some failures only on its standard output.
+    let mut made = made?;
+    if made.stderr.trim().is_empty() {
+        made.stderr = String::from_utf8_lossy(&made.stdout).lines().filter(|line| line.contains("ERROR")).collect();
+    }
+    succeeded("mariadb-install-db", node, made)?;
     role::write(node, &fresh, &Role::Primary).await?;
     publish(&fresh, data).await
 }

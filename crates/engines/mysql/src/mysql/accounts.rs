@@ -51,11 +51,16 @@ fn others(node: &Node) -> Vec<String> {
     statements
 }
 
+/// The default of MySQL's own builds. Those of conda-forge have others, and one of them cannot store emoji.
+pub(super) const COLLATION: &str = "utf8mb4_0900_ai_ci";
+
 /// For the first start of a new directory, before anybody can log in: nobody can without a password.
 pub(super) fn first_statements(node: &Node) -> Vec<String> {
     let mut statements = administrator(node);
     statements.extend(others(node));
-    statements.extend(node.plan.accounts.user.database.iter().map(|name| format!("CREATE DATABASE IF NOT EXISTS {}", ident(name))));
+    // These statements run with the defaults that the server was built with, not with its settings.
+    let create = |name: &String| format!("CREATE DATABASE IF NOT EXISTS {} COLLATE {COLLATION}", ident(name));
+    statements.extend(node.plan.accounts.user.database.iter().map(create));
     statements.push("DROP USER IF EXISTS root@localhost".into());
     statements
 }

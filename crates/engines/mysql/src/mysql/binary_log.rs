@@ -1,5 +1,6 @@
 //! Applies binary logs to restored data, and has the part of them that leads from a clone to the point of a group backup.
 
+use super::create_select;
 use crate::{
     binlog::replay::has_memory_tables,
     connect::{LONG, Session, admin},
@@ -71,13 +72,16 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
     // The largest rows make the largest statements.
     let write = vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
     let (from, to) = io::pipe()?;
-    let (from, to) = (File::from(OwnedFd::from(from)), File::from(OwnedFd::from(to)));
+    let (filtered, into) = io::pipe()?;
+    let filtering = tokio::task::spawn_blocking(move || create_select::split(from, into));
+    let (from, to) = (File::from(OwnedFd::from(filtered)), File::from(OwnedFd::from(to)));
     let reading = run(node, "mysqlbinlog", read, Streams { input: None, output: Some(to) });
     let writing = run(node, "mysql", write, Streams { input: Some(from), output: None });
     let (read, written) = tokio::join!(reading, writing);
     // Where the second gives up, the first can write no more: what it says then says little.
     succeeded("mysql", node, written?)?;
-    succeeded("mysqlbinlog", node, read?).map(drop)
+    succeeded("mysqlbinlog", node, read?)?;
+    Ok(filtering.await.map_err(Error::internal)??)
 }
 
 /// Both wait for the server, which may take long for one statement.

@@ -57,7 +57,7 @@ pub(super) fn files(node: &Node) -> Vec<FileSpec> {
     files
 }
 
-/// Where an installation is, wherever it was unpacked.
+/// Where an installation is, wherever it was unpacked, and what must not depend on who built it.
 pub(super) fn places(node: &Node) -> Vec<Line> {
     let base = base_dir(node);
     let mut lines = vec![("basedir", text(&base))];
@@ -69,6 +69,7 @@ pub(super) fn places(node: &Node) -> Vec<Line> {
     // Some packages name a directory that only they have made.
     lines.push(("secure_file_priv", "NULL".into()));
     lines.push(("mysqlx", "OFF".into()));
+    lines.extend([("character_set_server", "utf8mb4".into()), ("collation_server", super::accounts::COLLATION.into())]);
     lines
 }
 

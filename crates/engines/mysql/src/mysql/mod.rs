@@ -12,6 +12,7 @@ mod binary_log;
 mod capture;
 mod clone;
 mod config;
+mod create_select;
 pub(super) mod discover;
 mod engine;
 mod events;
