@@ -13,6 +13,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("engines/mysql", &["checksums", "drivers", "engine-support", "model"]),
         ("engines/redis", &["checksums", "drivers", "engine-support", "model"]),
         ("engines", &["checksums", "drivers", "engine-support", "model", "mysql", "postgres", "redis"]),
+        ("builds", &["drivers", "model"]),
         ("runtimes", &["drivers", "model"]),
         ("storages", &["drivers", "model"]),
         ("notifiers", &["drivers", "model"]),
@@ -22,7 +23,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("rpc", &["drivers", "model"]),
         ("gateway", &["drivers", "model"]),
         ("coordination", &["model"]),
-        ("agent", &["coordination", "drivers", "rpc", "gateway", "model"]),
+        ("agent", &["builds", "coordination", "drivers", "rpc", "gateway", "model"]),
         ("control", &["store", "operations", "rpc", "drivers", "model"]),
         ("api-types", &["model"]),
         ("client", &["api-types", "model"]),
@@ -32,6 +33,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
             &[
                 "model",
                 "drivers",
+                "builds",
                 "engines",
                 "runtimes",
                 "storages",
@@ -47,7 +49,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
                 "client",
             ],
         ),
-        ("testkit", &["model", "drivers", "operations", "store", "control", "agent", "rpc", "gateway"]),
+        ("testkit", &["model", "builds", "drivers", "operations", "store", "control", "agent", "rpc", "gateway"]),
     ])
 }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     backup::{copies, group_barrier::Barriers, last_generation::LastGeneration},
-    host::{engines::InstalledEngines, files, installation::Installation},
+    host::{engine_cache::InstalledEngines, files, installation::Installation},
     lead::state::Leads,
     node::{
         consoles,
@@ -13,6 +13,7 @@ use crate::{
     restore::markers::Markers,
     wal::spool,
 };
+use mainstay_builds::{Catalogue, Installs};
 use mainstay_drivers::{
     endpoint::Endpoint,
     engine::Engine,
@@ -51,6 +52,7 @@ pub struct Parts {
     pub sockets_root: PathBuf,
     /// Directories of unpacked packages to search for engines too.
     pub engine_dirs: Vec<PathBuf>,
+    pub catalogue: Catalogue,
     /// The OS user that runs engines, instead of their package's.
     pub engine_user: Option<String>,
     pub clock: fn() -> Time,
@@ -67,6 +69,7 @@ pub struct Agent {
     pub(crate) markers: Markers,
     pub(crate) spools: spool::Spools,
     pub(crate) installed: InstalledEngines,
+    pub(crate) installs: Installs,
     pub(crate) locks: Locks,
     pub(crate) barriers: Barriers,
     pub(crate) copying: copies::Slots,
@@ -108,6 +111,7 @@ impl Agent {
             markers: Markers::open(own.join("beside"))?,
             spools: spool::Spools::open(own.join("logs"))?,
             installed: InstalledEngines::default(),
+            installs: Installs::open(parts.data_dir.join("engines")),
             locks: Locks::default(),
             barriers: Barriers::default(),
             copying: copies::Slots::default(),

@@ -11,7 +11,7 @@ use mainstay_rpc::{
     Call, Out, Performer,
     verbs::{
         self, Verb,
-        peers::{Meet, UseRepository},
+        peers::{Meet, ProvideBuild, SendPackage, UseRepository},
     },
 };
 
@@ -44,6 +44,8 @@ impl Agent {
             verb if verbs::peers::OF_EVERY_HOST.contains(&verb) => perform(self, &call, &act).await,
             _ if self.first_host.get().is_some() => Err(Error::forbidden("other hosts are not allowed to do that")),
             UseRepository::NAME => reply::<UseRepository>(Box::pin(self.use_repository(host, call.read()?, &act)).await),
+            ProvideBuild::NAME => reply::<ProvideBuild>(Box::pin(self.provide_build(call.read()?, &act)).await),
+            SendPackage::NAME => reply::<SendPackage>(self.send_package(call.read()?, &act).await),
             Meet::NAME => reply::<Meet>(self.meet_for_member(call.read()?, &act).await),
             _ => Err(Error::forbidden("other hosts are not allowed to do that")),
         }
@@ -79,6 +81,13 @@ table! {
     FindPort => find_port,
     LastActs => last_acts,
     CheckEngine => check_engine,
+    ListBuilds => list_builds,
+    BuildLacks => build_lacks,
+    InstallBuild => install_build,
+    VerifyBuild => verify_build,
+    RemoveBuild => remove_build,
+    StoreUpload => store_upload,
+    ImportUpload => import_upload,
     SetTunnels => set_tunnels,
     SetStandby => set_standby,
     SetWatch => set_watch,

@@ -49,6 +49,9 @@ pub struct Backup {
     pub engine: String,
     /// Version of the database server that the backup was made from.
     pub engine_version: String,
+    /// ID of the build of that server, as `build` of the cluster. `null` for a package of the machine.
+    #[serde(default)]
+    pub engine_build: Option<String>,
     /// What the backup contains, for engines whose backups differ in that, such as `definitions, no messages`. Otherwise `null`.
     #[serde(default)]
     pub contents: Option<String>,

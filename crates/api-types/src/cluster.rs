@@ -22,6 +22,10 @@ pub struct Cluster {
     pub engine: String,
     /// Version of the database engine.
     pub version: String,
+    /// ID of the build that the cluster runs on. If it needs several, such as Kafka and Java, their IDs are joined by `+`. `null` if it
+    /// runs on packages of the machine.
+    #[serde(default)]
+    pub build: Option<String>,
     /// `single` (one node), `primary-replica` or `multi-primary` (all nodes accept writes).
     pub mode: Mode,
     /// Plan that set the size of the nodes when the cluster was created. `null` if nodes share the whole machine.
@@ -176,9 +180,13 @@ pub struct CreateCluster {
     pub name: String,
     /// Database engine, as listed by `GET /engines`.
     pub engine: String,
-    /// Version of the engine. Default: the newest installed version.
+    /// Version of the engine. Default: the newest installed version. Extensions or the ID of a build may follow, as in `18+postgis`.
     #[serde(default)]
     pub version: Option<String>,
+    /// Whether to install a build of the engine if no installed version matches. Without it, the request fails and `install` of the error
+    /// names the build.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub install: bool,
     /// `single` (one node), `primary-replica` or `multi-primary` (all nodes accept writes; see `multi_primary_notes` of the
     /// engine). Default: `primary-replica` if `replicas` is greater than 0, otherwise `single`.
     #[serde(default)]

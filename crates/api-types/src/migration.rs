@@ -77,7 +77,7 @@ pub struct MigrationPlan {
     pub checks: Vec<MigrationCheck>,
 }
 
-/// A part of a dump. Upload the parts in order.
+/// A part of a dump or another uploaded file. Upload the parts in order.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DumpPart {

@@ -40,6 +40,9 @@ pub struct Recover {
     /// Name of the new cluster. Default: name of the backed-up cluster.
     #[serde(default, rename = "as")]
     pub name: Option<String>,
+    /// Whether a new cluster may get an installed version that reads the backup, if the build that made the backup is not installed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub use_installed: bool,
 }
 
 /// Backup repositories found in a backup storage.

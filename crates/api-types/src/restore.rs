@@ -67,6 +67,9 @@ pub struct RestoreRequest {
     /// must pass. The restore lists the differences.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_differences: bool,
+    /// Whether a new cluster may get an installed version that reads the backup, if the build that made the backup is not installed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub use_installed: bool,
 }
 
 /// One table, one database, or some keys, to copy from a backup to a running cluster. Give `backup`, `until` or both.

@@ -90,6 +90,7 @@ fn answer(error: &Error, request_id: &str) -> Response {
         field: error.field.as_deref().map(plain),
         operation: error.operation.clone(),
         choices: error.choices.iter().map(|c| plain(c)).collect(),
+        install: error.install.as_deref().cloned(),
     };
     let body = serde_json::to_vec(&problem).unwrap_or_default();
     let mut response = (status, Body::from(body)).into_response();

@@ -18,6 +18,7 @@ use mainstay_drivers::storage::{FoundBackup, FoundRepository, Place};
 use mainstay_model::{
     AuditEntry, BackupId, StorageId,
     backup::{Backup, BackupKind},
+    build::{plain, split},
     cluster::{PreviousVersion, SocketAddress},
     fleet::Host,
     group::Part,
@@ -47,7 +48,8 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         name: v.cluster.name.to_string(),
         project: v.project,
         engine: v.cluster.engine.clone(),
-        version: v.cluster.version.clone(),
+        version: plain(&v.cluster.version).into(),
+        build: split(&v.cluster.version).1.map(Into::into),
         mode: v.cluster.mode,
         plan: v.cluster.setup.plan.map(|plan| plan.name),
         status: v.status,
@@ -104,7 +106,7 @@ fn timeline(t: mainstay_control::plan::leader::Takeover) -> dto::FailoverTimelin
 }
 
 fn previous_version(old: PreviousVersion) -> dto::PreviousVersion {
-    dto::PreviousVersion { version: old.release.version, data_as_of: old.since, kept_until: old.until }
+    dto::PreviousVersion { version: plain(&old.release.version).into(), data_as_of: old.since, kept_until: old.until }
 }
 
 fn gap(s: Span) -> dto::Gap {
@@ -203,7 +205,8 @@ pub fn backup(b: Backup, why: Explained) -> dto::Backup {
         finished_at: b.finished_at,
         expires_at: why.expires_at,
         engine: b.engine,
-        engine_version: b.engine_version,
+        engine_version: plain(&b.engine_version).into(),
+        engine_build: split(&b.engine_version).1.map(Into::into),
         contents: b.facts.as_ref().and_then(|f| f.contents.clone()),
         position: b.facts.and_then(|f| f.stop).map(|p| p.text),
         data_bytes: b.data_bytes,
@@ -315,7 +318,7 @@ pub fn plan(p: Planned) -> dto::RestorePlan {
         target: p.plan.target,
         action,
         engine: p.plan.engine,
-        engine_version: p.plan.engine_version,
+        engine_version: plain(&p.plan.engine_version).into(),
         loses: p.plan.loses,
         steps: p.plan.steps,
         recovery_point: p.plan.recovery_point,

@@ -19,6 +19,7 @@ fn error(status: u16, body: &[u8]) -> Error {
             field: p.field,
             operation: p.operation,
             choices: p.choices,
+            install: p.install.map(Box::new),
             ..Error::new(kind(status, &p.code), p.code.as_str().into(), p.detail)
         },
         Err(_) => Error::new(

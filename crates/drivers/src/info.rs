@@ -1,7 +1,10 @@
 //! What does not change about an engine.
 
-use crate::upgrade::same_series;
-use mainstay_model::{cluster::Mode, engine::EngineCategory, node::PositionUnit, route::ClientTls};
+use crate::{
+    install::{Archive, Distribution, Packages},
+    upgrade::same_series,
+};
+use mainstay_model::{build::plain, cluster::Mode, engine::EngineCategory, node::PositionUnit, route::ClientTls};
 use serde::{Deserialize, Serialize};
 
 /// What does not change about an engine.
@@ -16,10 +19,10 @@ pub struct Info {
     pub purpose: &'static str,
     pub default_port: u16,
     pub modes: &'static [Mode],
-    /// One line: how to get it on a machine that lacks it.
+    /// One line: how to get it from its makers. With an `archive`, which file to download.
     pub install_hint: &'static str,
-    /// What installs it on Debian and Ubuntu, to be copied as it is. Empty where no package has it.
-    pub install_command: &'static str,
+    pub packages: Packages,
+    pub archive: Option<Archive>,
     /// How the storage should cut this engine's data.
     pub chunking: Chunking,
     /// URL scheme of `cluster credentials`: `postgresql`, `redis`.
@@ -66,7 +69,8 @@ impl Info {
         default_port: 0,
         modes: &[Mode::Single],
         install_hint: "",
-        install_command: "",
+        packages: Packages::NONE,
+        archive: None,
         chunking: Chunking::ContentDefined,
         url_scheme: "http",
         tls_url: "",
@@ -87,10 +91,29 @@ impl Info {
         download: "one .tar.zst file of the data directory",
     };
 
+    pub fn advice(&self, here: Option<Distribution>, has_builds: bool) -> Advice {
+        let own = has_builds.then(|| format!("mainstay engine install {}", self.name));
+        let commands: Vec<String> = own.into_iter().chain(self.packages.command(here)).collect();
+        let hint = match (commands.is_empty(), self.archive) {
+            (false, _) => format!("run `{}`", commands.join("` or `")),
+            (true, Some(_)) => format!("{}, and run `mainstay engine install --from FILE`", self.install_hint),
+            (true, None) => self.install_hint.into(),
+        };
+        Advice { command: commands.into_iter().next().unwrap_or_default(), hint }
+    }
+
     /// Whether a server of `to` serves the data of `from` as they are, so that a restart is the whole upgrade.
     pub fn serves_data_of(&self, from: &str, to: &str) -> bool {
-        if self.is_pinned { from == to } else { same_series(from, to, self.series_numbers) }
+        if self.is_pinned { plain(from) == plain(to) } else { same_series(from, to, self.series_numbers) }
     }
+}
+
+/// How to get an engine on one machine.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Advice {
+    /// To be copied as it is, or empty.
+    pub command: String,
+    pub hint: String,
 }
 
 /// What an endpoint has to know of an engine's protocol.
@@ -128,4 +151,25 @@ pub enum Clients {
     PrimaryOnly,
     /// The endpoint tells them of all nodes, each of which has an endpoint of its own.
     EveryNode,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_package_is_named_only_where_it_fits() {
+        let packages = Packages { names: "memo-server", on: &[Distribution::Debian13] };
+        let info = Info { name: "memo", install_hint: "download it", packages, archive: Some(Archive::DEFAULT), ..Info::DEFAULT };
+        let on = |os_release, has_builds| info.advice(Distribution::read(os_release), has_builds);
+        let debian13 = "NAME=\"Debian GNU/Linux\"\nVERSION_ID=\"13\"\nID=debian\n";
+        assert_eq!(on(debian13, false).command, "sudo apt install memo-server");
+        assert_eq!(on(debian13, true).hint, "run `mainstay engine install memo` or `sudo apt install memo-server`");
+        for other in ["VERSION_ID=\"12\"\nID=debian", "ID=\"rocky\"\nID_LIKE=debian\nVERSION_ID=13", "ID=debian", ""] {
+            assert_eq!(
+                on(other, false),
+                Advice { command: String::new(), hint: "download it, and run `mainstay engine install --from FILE`".into() }
+            );
+        }
+    }
 }

@@ -20,6 +20,7 @@ pub mod files;
 mod found;
 pub mod gate;
 mod info;
+pub mod install;
 pub mod migration;
 pub mod multi_primary;
 mod node;

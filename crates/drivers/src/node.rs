@@ -35,7 +35,7 @@ pub struct NodePlan {
     pub cluster: ClusterId,
     pub cluster_name: ClusterName,
     pub engine: String,
-    /// As chosen at deploy; matched against [`Installed::version`] by prefix.
+    /// As chosen at deploy, with its [builds](mainstay_model::build); matched against [`Installed::version`] by prefix.
     pub version: String,
     pub address: IpAddr,
     pub port: u16,

@@ -2,7 +2,8 @@
 
 use crate::{Result, node::Node, progress::Progress};
 use async_trait::async_trait;
-use mainstay_model::backup::Check;
+pub use mainstay_model::build::order;
+use mainstay_model::{backup::Check, build::numbers};
 use serde::{Deserialize, Serialize};
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -50,15 +51,6 @@ pub trait Upgrades: Send + Sync {
 pub fn same_series(from: &str, to: &str, count: usize) -> bool {
     let series = |version: &str| numbers(version).into_iter().take(count).collect::<Vec<_>>();
     series(from) == series(to) && order(from, to) != Ordering::Greater
-}
-
-/// By their numbers: `9.6` is less than `15.2`, and that is less than `15.18`.
-pub fn order(a: &str, b: &str) -> Ordering {
-    numbers(a).cmp(&numbers(b))
-}
-
-fn numbers(version: &str) -> Vec<u64> {
-    version.split('.').map(|part| part.parse().unwrap_or(0)).collect()
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ mod camunda;
 mod clickhouse;
 mod etcd;
 mod http;
+mod java;
 mod kafka;
 mod keycloak;
 mod opensearch;
@@ -17,6 +18,9 @@ mod signed;
 
 use mainstay_drivers::{attached::OpenBucket, engine::Engine};
 use std::sync::Arc;
+
+/// The builds that Mainstay installs, as `scripts/catalogue.py` writes them.
+pub const CATALOGUE: &str = include_str!("../catalogue.json");
 
 /// Every engine, in the order people see them.
 pub fn all() -> Vec<Arc<dyn Engine>> {
@@ -52,17 +56,11 @@ pub fn by_name(name: &str) -> Option<Arc<dyn Engine>> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_catalogue_has_a_line_and_a_command_for_every_engine() {
+    fn every_engine_has_a_purpose_and_advice_that_fits_anywhere() {
         for info in super::all().iter().map(|engine| engine.info()) {
-            let (purpose, command) = (info.purpose, info.install_command);
+            let (purpose, hint) = (info.purpose, info.advice(None, false).hint);
             assert!(purpose.ends_with('.') && (20..=100).contains(&purpose.len()), "{}: {purpose}", info.name);
-            assert_eq!(
-                command.is_empty(),
-                ["no package has it", "nothing to install"].iter().any(|why| info.install_hint.contains(why)),
-                "{}",
-                info.name
-            );
-            assert!(!command.contains('\n'), "{}: {command}", info.name);
+            assert!(!hint.is_empty() && !hint.contains("apt install") && !hint.contains("your distribution"), "{}: {hint}", info.name);
         }
     }
 }

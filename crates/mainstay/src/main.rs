@@ -13,6 +13,7 @@ mod process;
 mod progress;
 mod session;
 
+use args::engine::{Engine, EngineVerb, Install};
 use args::{Args, Command, Common, host::AgentVerb, named_dirs};
 use exit::{Exit, Failure, Outcome};
 use mainstay_model::Error;
@@ -69,7 +70,7 @@ async fn run(args: Args) -> Outcome {
             alone(&common, "up")?;
             process::log_to_stderr(&a.log)?;
             a.testing.set_backup_priority();
-            role::run(configured(a, common.data_dir)?).await?;
+            role::run(configured(*a, common.data_dir)?).await?;
         }
         Command::Down(a) => {
             alone(&common, "down")?;
@@ -89,6 +90,10 @@ async fn run(args: Args) -> Outcome {
         }
         Command::Demo(a) => return demo::run(a).await,
         Command::Recover(a) => return cli::recover::run(common, *a).await,
+        Command::Engine(Engine { verb: EngineVerb::Bundle(a) }) => return cli::bundle::bundle(&common, a).await,
+        Command::Engine(Engine { verb: EngineVerb::Install(ref a @ Install { into: Some(ref dir), .. }) }) => {
+            return cli::bundle::unpack(&common, a, dir).await;
+        }
         Command::Openapi => output::write(&serde_json::to_string_pretty(&mainstay_api::openapi()).map_err(Error::internal)?)?,
         Command::Completions { shell } => cli::completions::run(shell)?,
         Command::Man { dir } => cli::man::run(&dir)?,
@@ -112,6 +117,7 @@ async fn agent(verb: AgentVerb, data_dir: Option<PathBuf>) -> Result<(), Error> 
             member::require_joined(&data_dir)?;
             role::run(up::Config {
                 engine_user: a.engine_user,
+                catalogue: up::catalogue(&a.source)?,
                 is_of_agent: true,
                 lease_ms: a.testing.lease_ms,
                 tasks: a.testing.task_overrides(),
@@ -146,6 +152,7 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Con
         log_spool_bytes: a.log_spool,
         engine_user: a.engine_user,
         engine_dirs: named_dirs(&a.engine_dirs),
+        catalogue: up::catalogue(&a.source)?,
         public_url: a.public_url,
         tls: a.tls_cert.zip(a.tls_key),
         copy_again_after: a.copy_again_after,

@@ -4,15 +4,16 @@
 use crate::{
     args::Common,
     context::{self, Environment},
-    exit::{Failure, Outcome},
+    exit::{Exit, Failure, Outcome},
     follow,
     output::{self, Format, Show, note},
 };
-use mainstay_api_types::{Operation, Plan};
+use mainstay_api_types::{InstallEngines, Operation, Plan};
 use mainstay_client::{Client, With};
 use mainstay_model::{Error, Kind, Result, text};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
+    borrow::Cow,
     io::IsTerminal,
     path::Path,
     sync::{Arc, Mutex, PoisonError},
@@ -49,8 +50,7 @@ pub struct Ask {
 impl Ask {
     fn new<B: Serialize>(method: Method, path: String, body: &B) -> Ask {
         let body = serde_json::to_value(body).unwrap_or_default();
-        let key = format!("{:032x}", rand::random::<u128>());
-        Ask { method, path, body, if_match: None, key }
+        Ask { method, path, body, if_match: None, key: new_key() }
     }
     pub fn post<B: Serialize>(path: impl Into<String>, body: &B) -> Ask {
         Ask::new(Method::Post, path.into(), body)
@@ -67,6 +67,10 @@ impl Ask {
     pub fn if_match(self, hash: &str) -> Ask {
         Ask { if_match: Some(hash.into()), ..self }
     }
+}
+
+fn new_key() -> String {
+    format!("{:032x}", rand::random::<u128>())
 }
 
 /// The body of verbs that take nothing.
@@ -161,8 +165,49 @@ impl Session {
         *self.begun.lock().unwrap_or_else(PoisonError::into_inner) = Some(operation.into());
     }
 
+    /// If the server lacks an engine for the request, that is installed with the user's consent, and the request is repeated.
     pub async fn send<T: DeserializeOwned>(&self, ask: &Ask, dry_run: bool) -> Outcome<T> {
-        self.heard(self.answer(ask, dry_run).await)
+        let (mut ask, mut offers) = (Cow::Borrowed(ask), vec![]);
+        loop {
+            match self.answer(&ask, dry_run).await {
+                Err(e) if e.install.is_some() && !offers.contains(&e.install) => {
+                    offers.push(e.install.clone());
+                    Box::pin(self.install(e)).await?;
+                    ask.to_mut().key = new_key();
+                }
+                answer => return self.heard(answer),
+            }
+        }
+    }
+
+    /// Installs what a refusal offers. In a dry run it shows that, and the command ends.
+    pub async fn install(&self, refusal: Error) -> Outcome<()> {
+        let Some(offer) = refusal.install.clone().filter(|_| !self.common.no_install) else { return Err(refusal.into()) };
+        let engines = offer.builds.iter().map(|build| build.id.clone()).collect();
+        let ask = Ask::post("/engine-builds", &InstallEngines { engines, hosts: offer.hosts.clone() });
+        if self.common.dry_run {
+            let mut plan: Plan = self.heard(self.answer(&ask, true).await)?;
+            plan.warnings.push("the command needs this install first; its own plan can be shown only afterwards".into());
+            self.show(&plan)?;
+            return Err(Failure::new(Exit::Done, ""));
+        }
+        let (label, size) = (output::clean(&offer.label()), mainstay_model::amount::about(offer.download_bytes()));
+        match (offer.download_bytes() > 0, self.common.yes) {
+            (false, _) => note(format!("installing {label}")),
+            (true, true) => note(format!("installing {label} ({size} to download)")),
+            (true, false) if !can_ask() => return Err(refusal.with_hint("to install it now, repeat this command with --yes").into()),
+            (true, false) => {
+                let answer = asked(format!("{label} is not installed. Download {size} and install it? [y/N]")).await?;
+                if !["y", "yes"].contains(&answer.to_lowercase().as_str()) {
+                    return Err(Failure::usage(format!("{label} was not installed; nothing was changed")));
+                }
+            }
+        }
+        let operation: Operation = self.heard(self.answer(&ask, false).await)?;
+        self.remember(&operation.id);
+        let ended = follow::to_the_end(&self.client, operation).await?;
+        *self.begun.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        if ended.status == mainstay_api_types::OperationStatus::Succeeded { Ok(()) } else { Err(Failure::of_operation(&ended)) }
     }
 
     /// Returns the server's error unchanged, for callers that handle some errors themselves.
@@ -199,8 +244,11 @@ impl Session {
             return Ok(());
         }
         if !can_ask() {
+            // --yes would agree to a download too.
+            let offer = self.answer::<Plan>(ask, true).await.err().and_then(|e| e.install).filter(|offer| offer.download_bytes() > 0);
+            let also = offer.map(|offer| format!(", which also downloads and installs {}", offer.label())).unwrap_or_default();
             return Err(Failure::usage(format!(
-                "confirmation needed, but there is no terminal; to confirm {name}, repeat the command with --yes"
+                "confirmation needed, but there is no terminal; to confirm {name}, repeat the command with --yes{also}"
             )));
         }
         let plan: Plan = self.send(ask, true).await?;

@@ -180,6 +180,9 @@ pub struct Deleting {
 pub struct Facts {
     pub engine: String,
     pub engine_version: String,
+    /// The [builds](crate::build) that ran the server, where Mainstay installed it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub builds: Vec<String>,
     /// Identity of the history: system identifier, replication id.
     pub history: String,
     pub start: Option<Position>,
@@ -218,6 +221,13 @@ pub struct Facts {
     /// reads everything each time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub captured: Option<Captured>,
+}
+
+impl Facts {
+    /// The engine's version with its builds, as clusters and backups store it.
+    pub fn pinned_version(&self) -> String {
+        crate::build::pin(&self.engine_version, &self.builds)
+    }
 }
 
 /// A table or an index with pages whose checksums do not fit them.

@@ -1,6 +1,6 @@
 //! The catalogue entry of an engine as users see it.
 
-use crate::{amount, cluster::Mode};
+use crate::{amount, build::EngineBuild, cluster::Mode};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,9 +46,12 @@ pub struct EngineEntry {
     pub versions: Vec<String>,
     /// Whether at least one version is installed.
     pub available: bool,
+    /// Builds of the engine that Mainstay has installed or can install.
+    #[serde(default)]
+    pub builds: Vec<EngineBuild>,
     /// How to install the engine.
     pub install_hint: String,
-    /// Command that installs the engine on Debian and Ubuntu.
+    /// Command that installs the engine on this host. Empty if there is none.
     #[serde(default)]
     pub install_command: String,
     /// Supported modes: `single`, `primary-replica` and `multi-primary`.
@@ -75,6 +78,13 @@ pub struct EngineEntry {
 impl EngineEntry {
     pub fn is_attached(&self) -> bool {
         self.capabilities.iter().any(|capability| capability == "attached")
+    }
+
+    /// The installed versions as the API shows them: each once, and without [their builds](crate::build).
+    pub fn plain_versions(&self) -> Vec<String> {
+        let mut versions: Vec<String> = self.versions.iter().map(|version| crate::build::plain(version).into()).collect();
+        versions.dedup();
+        versions
     }
 
     pub fn experimental_note(&self) -> Option<String> {

@@ -2,7 +2,7 @@
 //!
 //! A [`Kind`] is all that HTTP statuses and exit codes are derived from, each in one place.
 
-use crate::ErrorCode;
+use crate::{ErrorCode, build::InstallOffer};
 use serde::{Deserialize, Serialize};
 
 /// What sort of thing went wrong. The list is short on purpose: a new kind needs an HTTP status
@@ -85,6 +85,9 @@ pub struct Error {
     /// What `field` may be, where a person has to choose.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub choices: Vec<String>,
+    /// What to install, after which the same call may succeed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub install: Option<Box<InstallOffer>>,
 }
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -105,7 +108,17 @@ impl<T> OptionalExtension<T> for Result<T> {
 
 impl Error {
     pub fn new(kind: Kind, code: ErrorCode, message: impl Into<String>) -> Self {
-        Error { kind, code, message: message.into(), inside: None, field: None, operation: None, retry_after: None, choices: vec![] }
+        Error {
+            kind,
+            code,
+            message: message.into(),
+            inside: None,
+            field: None,
+            operation: None,
+            retry_after: None,
+            choices: vec![],
+            install: None,
+        }
     }
     pub fn invalid(field: &str, message: impl Into<String>) -> Self {
         Error { field: Some(field.into()), ..Error::new(Kind::Invalid, ErrorCode::InvalidField, message) }

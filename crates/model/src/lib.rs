@@ -9,6 +9,7 @@ pub mod amount;
 pub mod assertion;
 pub mod audit;
 pub mod backup;
+pub mod build;
 pub mod cluster;
 pub mod console;
 pub mod contents;

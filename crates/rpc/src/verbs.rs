@@ -43,6 +43,7 @@ macro_rules! verbs {
 }
 
 mod backup;
+mod builds;
 mod console;
 mod endpoint;
 mod failover;
@@ -55,10 +56,13 @@ mod restore;
 mod upgrade;
 mod wal;
 
-pub use {backup::*, console::*, endpoint::*, failover::*, host::*, migration::*, node::*, recovery::*, restore::*, upgrade::*, wal::*};
+pub use {
+    backup::*, builds::*, console::*, endpoint::*, failover::*, host::*, migration::*, node::*, recovery::*, restore::*, upgrade::*, wal::*,
+};
 
 /// The verbs that a dry run may ask: they change nothing.
 pub const READ_ONLY: &[&str] = &[
+    BuildLacks::NAME,
     CheckAssertions::NAME,
     CheckEngine::NAME,
     CheckMigration::NAME,
@@ -70,6 +74,7 @@ pub const READ_ONLY: &[&str] = &[
     DiscoverStorage::NAME,
     Disks::NAME,
     ExamineAttached::NAME,
+    ListBuilds::NAME,
     ListExtensions::NAME,
     ListSnapshots::NAME,
     Measure::NAME,
@@ -82,6 +87,7 @@ pub const READ_ONLY: &[&str] = &[
     ShowSettings::NAME,
     SnapshotFacts::NAME,
     UnloggedTables::NAME,
+    VerifyBuild::NAME,
 ];
 
 /// The [`crate::PROTOCOL`] from which hosts perform this verb.
@@ -89,6 +95,7 @@ pub fn since(verb: &str) -> u32 {
     match verb {
         CheckAssertions::NAME | CountDatabase::NAME | MaskBeside::NAME | Reindex::NAME | VerifySource::NAME => 2,
         HoldLog::NAME | ResumeLog::NAME | SetWatch::NAME | TakeOwnUser::NAME => 2,
+        verb if builds::NAMES.contains(&verb) => 2,
         _ => 1,
     }
 }
@@ -97,6 +104,7 @@ pub fn since(verb: &str) -> u32 {
 pub fn all() -> Vec<&'static str> {
     [
         host::NAMES,
+        builds::NAMES,
         node::NAMES,
         failover::NAMES,
         console::NAMES,

@@ -172,6 +172,16 @@ pub async fn lie_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<boo
     Ok(missed.iter().flat_map(|b| &b.copies).any(|c| &c.storage == storage && c.snapshot.is_some()))
 }
 
+/// Those that were made with a build, have not failed and are not deleted, newest first.
+pub async fn made_with(conn: &mut AnyConnection, build: &str, limit: i64) -> Result<Vec<Backup>> {
+    let sql =
+        "SELECT doc FROM backups WHERE status NOT IN ('failed', 'deleted') AND doc LIKE $1 ORDER BY created_at DESC, id DESC LIMIT $2";
+    let rows = sqlx::query(sql).bind(format!("%+{build}%")).bind(limit).fetch_all(conn).await.map_err(error)?;
+    let mut backups: Vec<Backup> = doc::read_all(&rows)?;
+    backups.retain(|backup| mainstay_model::build::ids(&backup.engine_version).contains(&build));
+    Ok(backups)
+}
+
 /// The newest good one with a good copy in the storage.
 pub async fn last_good_in(conn: &mut AnyConnection, cluster: &ClusterId, storage: &StorageId) -> Result<Option<Backup>> {
     let sql = "SELECT b.doc FROM backups b JOIN backup_copies c ON c.backup = b.id AND c.storage = $2 AND c.status = 'completed' \

@@ -298,7 +298,6 @@ impl Engine for FakeEngine {
             default_port: if pausing { 7001 } else { 7002 },
             modes: if pausing { &Mode::ALL } else { &[Mode::Single, Mode::PrimaryReplica] },
             install_hint: "it comes with the testkit",
-            install_command: "cargo build -p mainstay-testkit",
             chunking: Chunking::Fixed(64 * 1024),
             url_scheme: self.name(),
             tls_url: "tls://{}",

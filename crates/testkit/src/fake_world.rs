@@ -231,6 +231,10 @@ fn walk(dir: &Path, top: &Path, all: &mut Snapshot) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         let name = path.strip_prefix(top).unwrap_or(&path).to_string_lossy().into_owned();
+        // A build that is complete stays when its operation fails later, so stories check builds by themselves.
+        if name == "data/engines" {
+            continue;
+        }
         if let Ok(db) = read_db(&path) {
             let role = db.upstream.as_ref().map_or("primary".to_string(), |u| format!("replica of {}", u.name));
             let users: Vec<_> = db.accounts.keys().collect();

@@ -8,6 +8,7 @@
 //!
 //! Real programs that tests talk to are in [`servers`].
 
+pub mod builds;
 pub mod disk;
 pub mod fake_endpoint;
 pub mod fake_engine;

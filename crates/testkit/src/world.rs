@@ -151,6 +151,7 @@ impl World {
             sealer: Arc::new(crate::FakeSealer),
             sockets_root: self.outside.sockets_root(),
             engine_dirs: vec![],
+            catalogue: Default::default(),
             engine_user: None,
             clock: crate::now,
             version: "0.0.0".into(),

@@ -9,6 +9,7 @@ pub mod free_space;
 pub mod group_barrier;
 pub mod lag_throttle;
 pub mod last_generation;
+pub mod pinned;
 pub mod pipe;
 pub mod snapshot_copy;
 pub mod stall_watchdog;

@@ -6,17 +6,23 @@ use crate::{
     host::files::blocking,
     text,
 };
-use mainstay_drivers::engine::{Engine, Installed, Target};
-use mainstay_model::{ClusterName, Error, ErrorCode, Result, Secret, engine::EngineEntry};
+use mainstay_drivers::{
+    engine::{Engine, Target},
+    install::Distribution,
+};
+use mainstay_model::{
+    ClusterName, Error, ErrorCode, Result, Secret,
+    build::{EngineBuild, Wanted},
+    engine::EngineEntry,
+};
 use mainstay_rpc::verbs::{
-    AccountNames, ActedLast, CheckEngine, CheckTarget, Describe, Description, Done, EngineFacts, FindPort, FoundPort, LastActs,
-    NameAccounts,
+    AccountNames, ActedLast, CheckTarget, Describe, Description, EngineFacts, FindPort, FoundPort, LastActs, NameAccounts,
 };
 use std::{
     io::ErrorKind,
     net::{IpAddr, SocketAddr, TcpListener},
-    sync::{Arc, PoisonError},
-    time::{Duration, Instant},
+    sync::Arc,
+    time::Duration,
 };
 
 /// How many ports are tried.
@@ -30,47 +36,9 @@ impl Agent {
         found.ok_or_else(|| Error::not_found("engine", name))
     }
 
-    /// The installed versions of an engine, newest first. The cache may be `at_most` this old.
-    pub(crate) async fn installed_of(&self, engine: &dyn Engine, at_most: Duration) -> Vec<Installed> {
-        let name = engine.info().name;
-        let known = self.installed.0.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
-        if let Some((_, found)) = known.filter(|(at, _)| at.elapsed() < at_most) {
-            return found;
-        }
-        let found = engine.discover(self.parts.runtime.as_ref(), &self.parts.engine_dirs).await;
-        let entry = (Instant::now(), found.clone());
-        self.installed.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name, entry);
-        found
-    }
-
-    /// The latest installed version that matches: `15` matches 15.18, `15.1` does not. Where a package was upgraded, the
-    /// newer version that serves the same data takes the place of the one that is gone.
-    pub(crate) async fn installed(&self, engine: &dyn Engine, version: &str) -> Result<Installed> {
-        for at_most in [Duration::MAX, Duration::ZERO] {
-            let mut found = self.installed_of(engine, at_most).await;
-            if let Some(at) = found.iter().position(|i| means(version, &i.version)) {
-                let mut chosen = found.swap_remove(at);
-                chosen.user = self.parts.engine_user.clone().or(chosen.user);
-                return Ok(chosen);
-            }
-        }
-        let successor =
-            self.installed_of(engine, Duration::MAX).await.into_iter().find(|i| engine.info().serves_data_of(version, &i.version));
-        if let Some(chosen) = successor {
-            return Ok(Installed { user: self.parts.engine_user.clone().or(chosen.user), ..chosen });
-        }
-        let info = engine.info();
-        let sentence =
-            format!("{} {} is not installed on this host; {}", info.title, mainstay_model::error::shown(version), info.install_hint);
-        Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence))
-    }
-
-    pub(crate) async fn check_engine(&self, verb: CheckEngine, _: &Act) -> Result<Done> {
-        self.installed(self.engine(&verb.engine)?.as_ref(), &verb.version).await.map(|_| Done {})
-    }
-
     pub(crate) async fn describe(&self, _: Describe, _: &Act) -> Result<Description> {
-        let engines = futures::future::join_all(self.parts.engines.iter().map(|e| self.entry(e.as_ref()))).await;
+        let (builds, here) = (self.build_entries(), Distribution::of_this_machine());
+        let engines = futures::future::join_all(self.parts.engines.iter().map(|e| self.entry(e.as_ref(), &builds, here))).await;
         Ok(Description {
             version: self.parts.version.clone(),
             protocol: mainstay_rpc::PROTOCOL,
@@ -85,24 +53,11 @@ impl Agent {
         })
     }
 
-    async fn entry(&self, engine: &dyn Engine) -> EngineEntry {
+    async fn entry(&self, engine: &dyn Engine, builds: &[EngineBuild], here: Option<Distribution>) -> EngineEntry {
         let (info, installed) = (engine.info(), self.installed_of(engine, LISTED_FOR).await);
-        let can = [
-            ("failover", engine.abilities().failover.is_some()),
-            ("synchronous", engine.abilities().synchronous.is_some()),
-            ("sessions", engine.abilities().sessions.is_some()),
-            ("pooling", engine.abilities().pooler.is_some()),
-            ("backups", engine.abilities().backups.is_some()),
-            ("stopped_backups", engine.abilities().backups.is_some_and(|backups| backups.while_stopped().is_some())),
-            ("accounts", engine.abilities().accounts.is_some()),
-            ("point_in_time", engine.abilities().wal_archive.is_some()),
-            ("terminal", engine.abilities().console.is_some()),
-            ("extract", engine.abilities().extract.is_some()),
-            ("locale", info.sorts_by_locale),
-            ("scripts", engine.abilities().scripts.is_some()),
-            ("migration", engine.abilities().migration.is_some()),
-            ("attached", engine.abilities().attached.is_some()),
-        ];
+        let builds: Vec<EngineBuild> = builds.iter().filter(|build| build.name == info.name).cloned().collect();
+        let advice = info.advice(here, !builds.is_empty());
+        let newest = installed.first().map(|found| &found.version).or(Wanted::default().best(&builds).map(|build| &build.version));
         EngineEntry {
             other_parameters: info.other_parameters.map(Into::into),
             name: info.name.into(),
@@ -114,8 +69,8 @@ impl Agent {
             purpose: info.purpose.into(),
             experimental: info.experimental.map(Into::into),
             available: !installed.is_empty(),
-            install_hint: info.install_hint.into(),
-            install_command: info.install_command.into(),
+            install_hint: advice.hint,
+            install_command: advice.command,
             modes: info.modes.to_vec(),
             multi_primary_notes: engine
                 .abilities()
@@ -126,9 +81,10 @@ impl Agent {
                 .map(String::from)
                 .collect(),
             backup_note: engine.abilities().backups.and_then(|backups| backups.note()).map(Into::into),
-            capabilities: can.into_iter().filter(|(_, can)| *can).map(|(name, _)| name.to_string()).collect(),
+            capabilities: capabilities(engine),
             default_port: info.default_port,
-            parameters: engine.parameters(installed.first().map_or("", |i| &i.version)),
+            parameters: engine.parameters(newest.map_or("", String::as_str)),
+            builds,
             versions: installed.into_iter().map(|i| i.version).collect(),
         }
     }
@@ -185,6 +141,26 @@ impl Agent {
     }
 }
 
+fn capabilities(engine: &dyn Engine) -> Vec<String> {
+    let can = [
+        ("failover", engine.abilities().failover.is_some()),
+        ("synchronous", engine.abilities().synchronous.is_some()),
+        ("sessions", engine.abilities().sessions.is_some()),
+        ("pooling", engine.abilities().pooler.is_some()),
+        ("backups", engine.abilities().backups.is_some()),
+        ("stopped_backups", engine.abilities().backups.is_some_and(|backups| backups.while_stopped().is_some())),
+        ("accounts", engine.abilities().accounts.is_some()),
+        ("point_in_time", engine.abilities().wal_archive.is_some()),
+        ("terminal", engine.abilities().console.is_some()),
+        ("extract", engine.abilities().extract.is_some()),
+        ("locale", engine.info().sorts_by_locale),
+        ("scripts", engine.abilities().scripts.is_some()),
+        ("migration", engine.abilities().migration.is_some()),
+        ("attached", engine.abilities().attached.is_some()),
+    ];
+    can.into_iter().filter(|(_, can)| *can).map(|(name, _)| name.to_string()).collect()
+}
+
 /// The user of every cluster, unless it is named after the cluster.
 fn fixed_user(engine: &dyn Engine) -> Option<String> {
     let cluster = ClusterName::parse("any-cluster").ok()?;
@@ -206,15 +182,10 @@ fn facts(engine: &dyn Engine) -> EngineFacts {
         questions: engine.abilities().assertion_queries.map(|q| q.form().to_string()),
         clients: info.clients,
         pinned: info.is_pinned,
+        series_numbers: info.series_numbers,
         reads_backups_of: info.reads_backups_of.iter().map(|name| name.to_string()).collect(),
         keeps: engine.abilities().attached.and_then(|attached| attached.keeps()),
     }
-}
-
-/// Whether `full` starts with the numbers of `chosen`.
-fn means(chosen: &str, full: &str) -> bool {
-    let (mut chosen, mut full) = (chosen.split('.'), full.split('.'));
-    chosen.all(|part| full.next() == Some(part))
 }
 
 fn find_port(address: IpAddr, wished: u16) -> Result<FoundPort> {
@@ -252,12 +223,6 @@ fn holder_of(address: SocketAddr) -> Option<String> {
 mod tests {
     use super::*;
     use crate::host::installation::Installation;
-
-    #[test]
-    fn versions_are_meant_by_whole_numbers() {
-        assert!(means("15", "15.18") && means("7.0", "7.0.15") && means("7.0.15", "7.0.15"));
-        assert!(!means("15.1", "15.18") && !means("1", "15.18") && !means("15.18.1", "15.18"));
-    }
 
     #[test]
     fn a_held_port_is_passed_over() {

@@ -1,10 +1,10 @@
 //! Small files that must survive a power failure, and work that blocks a thread.
 
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, ErrorCode, Result};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     fs::{DirBuilder, File, OpenOptions, Permissions},
-    io::{self, Write},
+    io::{self, Seek, SeekFrom, Write},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
     path::Path,
 };
@@ -40,6 +40,19 @@ pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<()> {
     write().map_err(|e| at(path, e))
 }
 
+/// Writes a part of an upload, in place of all that the file has from `offset` on.
+pub(crate) fn write_part(file: &Path, offset: u64, part: &[u8]) -> Result<()> {
+    let mut file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(file)?;
+    let length = file.metadata()?.len();
+    if offset > length {
+        let sentence = format!("a part of the upload is missing: it has {length} bytes so far, and this part begins at {offset}");
+        return Err(Error::conflict(ErrorCode::PartMissing, sentence));
+    }
+    file.set_len(offset)?;
+    file.seek(SeekFrom::Start(offset))?;
+    Ok(file.write_all(part)?)
+}
+
 /// `None` if there is no file.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     match std::fs::read(path) {
@@ -68,4 +81,21 @@ fn sync_parent(path: &Path) -> io::Result<()> {
 /// Adds the path to an I/O error.
 pub(crate) fn at(path: &Path, e: io::Error) -> Error {
     Error::from(e).context(path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_upload_is_whole_whatever_was_sent_twice() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("dump");
+        for (offset, piece) in [(0, "old, and longer"), (0, "abc"), (3, "dex"), (3, "def"), (6, "g")] {
+            write_part(&file, offset, piece.as_bytes()).unwrap();
+        }
+        assert_eq!(std::fs::read(&file).unwrap(), b"abcdefg");
+        assert_eq!(write_part(&file, 8, b"i").unwrap_err().code, "part_missing");
+        assert_eq!(std::fs::read(&file).unwrap(), b"abcdefg");
+    }
 }

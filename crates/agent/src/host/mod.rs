@@ -1,10 +1,12 @@
 //! The host: disks, memory, engines, ports.
 
+pub mod builds;
 pub mod calls;
 pub mod description;
 pub mod directories;
 pub mod disks;
 pub mod endpoint;
+pub mod engine_cache;
 pub mod engines;
 pub mod files;
 pub mod firewall;

@@ -76,7 +76,8 @@ impl Agent {
         let me = Some(geteuid()).filter(|me| !me.is_root())?;
         let private = User::from_uid(me).into_iter().flatten().flat_map(|me| [".config", ".ssh"].map(|name| me.dir.join(name)));
         let hidden = [self.parts.data_dir.clone(), self.parts.sockets_root.clone()].into_iter().chain(private).collect();
-        Some(Sandbox { hidden, readable: self.parts.engine_dirs.clone(), writable: vec![] })
+        let readable = self.parts.engine_dirs.iter().cloned().chain([self.installs.dir().into()]).collect();
+        Some(Sandbox { hidden, readable, writable: vec![] })
     }
 
     /// Creates the users of a node that is to have its own. Call it before the node's directory is created.

@@ -11,17 +11,32 @@ use crate::{
 use mainstay_drivers::runtime::{InstanceId, InstanceSpec, InstanceState, Signal, StopMode};
 use mainstay_gateway::Identity;
 use mainstay_model::{
-    Error, ErrorCode, Result,
+    Error, ErrorCode, Result, build,
     leader::{ETCD_PEER_PORT, ETCD_PORT},
 };
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 const INSTANCE: &str = "etcd";
 
 impl Agent {
     pub(crate) fn etcd_program(&self) -> Option<PathBuf> {
         let unpacked = self.parts.engine_dirs.iter().map(|dir| dir.join("usr/bin/etcd"));
-        unpacked.chain(["/usr/local/bin/etcd".into(), "/usr/bin/etcd".into()]).find(|program| program.is_file())
+        // Builds come last, oldest first, so that installing one for clusters does not change the program of a member.
+        let mut builds = self.installed_builds();
+        builds.sort_by(|a, b| build::order(&a.version, &b.version));
+        let builds = builds.iter().map(|build| self.installs.home(build).join("usr/bin/etcd"));
+        unpacked.chain(["/usr/local/bin/etcd".into(), "/usr/bin/etcd".into()]).chain(builds).find(|program| program.is_file())
+    }
+
+    /// Whether this host is a member, with the program in this directory.
+    pub(crate) fn runs_etcd_from(&self, dir: &Path) -> bool {
+        let setup = lock(&self.leads.setup).clone();
+        let is_member = setup.own.as_ref().is_some_and(|own| setup.coordination.etcd.contains(own));
+        is_member && self.etcd_program().is_some_and(|program| program.starts_with(dir))
     }
 
     /// Runs if this host is a member, and does not otherwise.
@@ -78,9 +93,9 @@ impl Agent {
         let fixed = "--auto-compaction-mode=periodic --auto-compaction-retention=10m --pre-vote --logger=zap --log-level=error";
         args.extend(fixed.split(' ').map(String::from));
         Ok(InstanceSpec {
-            program: self
-                .etcd_program()
-                .ok_or_else(|| Error::conflict(ErrorCode::NoEtcd, "etcd is not installed; install the package etcd-server"))?,
+            program: self.etcd_program().ok_or_else(|| {
+                Error::conflict(ErrorCode::NoEtcd, "etcd is not installed; `mainstay engine show etcd` says how to install it")
+            })?,
             args,
             env: Default::default(),
             working_dir: self.parts.data_dir.clone(),

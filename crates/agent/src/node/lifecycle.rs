@@ -19,7 +19,7 @@ use mainstay_drivers::{
     runtime::{Instance, InstanceId, InstanceState, StopMode},
 };
 use mainstay_model::{
-    Error, ErrorCode, NodeId, Result,
+    Error, ErrorCode, NodeId, Result, build,
     node::{NodeRole, Observed},
 };
 use mainstay_rpc::verbs::{
@@ -139,6 +139,7 @@ impl Agent {
         let Some(record) = self.registry.find(&verb.node)? else { return Ok(Done {}) };
         let wanted = record.wanted == Wanted::Running && record.initialised && !record.fenced && self.leads.may_run(&verb.node);
         if wanted && (!self.runs(&verb.node).await? || self.probe_one(&record.plan).await.trouble.is_some()) {
+            self.ensure_builds(&record.plan.version, &act.progress).await?;
             let node = self.complete(&record.plan).await?;
             self.run(&node, act, is_ready).await?;
         }
@@ -282,7 +283,7 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Locks the node and checks that the call is not older than the last one.
+    /// Locks the node, checks that the call is not older than the last one, and installs the node's builds if this host lacks them.
     pub(crate) async fn enter(&self, plan: &NodePlan, act: &Act, entry: Entry) -> Result<Held<'_>> {
         let held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
         let mut record = match self.registry.find(&plan.id)? {
@@ -302,6 +303,7 @@ impl Agent {
         record.plan = plan.clone();
         record.generation = act.generation;
         self.registry.put(record).await?;
+        Box::pin(self.ensure_builds(&plan.version, &act.progress)).await?;
         Ok(held)
     }
 
@@ -354,7 +356,7 @@ impl Agent {
         Ok(Node {
             plan: plan.clone(),
             paths: self.volumes.served(&plan.id),
-            installed: Installed { user, ..installed },
+            installed: Installed { user, version: build::plain(&installed.version).into(), ..installed },
             isolation,
             exposure: Exposure::Served,
             runtime: Arc::clone(&self.parts.runtime),

@@ -14,13 +14,7 @@ use mainstay_rpc::verbs::{
     AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase, Done, DropDump, EmptyDatabase, FollowSource,
     LeaveSource, SourceLag, StopSourceWrites, StoreDump, TakeOverSource, VerifySource,
 };
-use std::{
-    fs::OpenOptions,
-    io::{Seek, SeekFrom, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::PathBuf, time::Duration};
 
 /// A dump may not take the last space from the databases that live on the same disk.
 const KEPT_FREE: u64 = 2 << 30;
@@ -178,7 +172,7 @@ impl Agent {
         }
         blocking(move || {
             files::own_dir(&dir, 0o700)?;
-            write(&file, verb.offset, &verb.data)
+            files::write_part(&file, verb.offset, &verb.data)
         })
         .await?;
         Ok(Done {})
@@ -213,19 +207,6 @@ impl Agent {
     }
 }
 
-/// A piece that is sent again replaces itself.
-fn write(file: &Path, offset: u64, piece: &[u8]) -> Result<()> {
-    let mut file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(file)?;
-    let length = file.metadata()?.len();
-    if offset > length {
-        let sentence = format!("a part of the dump is missing: it has {length} bytes so far, and this part begins at {offset}");
-        return Err(Error::conflict(ErrorCode::PartMissing, sentence));
-    }
-    file.set_len(offset)?;
-    file.seek(SeekFrom::Start(offset))?;
-    Ok(file.write_all(piece)?)
-}
-
 /// Work that does not look at its progress by itself.
 async fn cancellable<T>(progress: &Progress, work: impl Future<Output = Result<T>>) -> Result<T> {
     const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -237,22 +218,5 @@ async fn cancellable<T>(progress: &Progress, work: impl Future<Output = Result<T
     tokio::select! {
         done = work => done,
         () = cancelled => Err(locks::cancelled()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_dump_is_whole_whatever_was_sent_twice() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("dump");
-        for (offset, piece) in [(0, "old, and longer"), (0, "abc"), (3, "dex"), (3, "def"), (6, "g")] {
-            write(&file, offset, piece.as_bytes()).unwrap();
-        }
-        assert_eq!(std::fs::read(&file).unwrap(), b"abcdefg");
-        assert_eq!(write(&file, 8, b"i").unwrap_err().code, "part_missing");
-        assert_eq!(std::fs::read(&file).unwrap(), b"abcdefg");
     }
 }

@@ -17,7 +17,7 @@ use mainstay_drivers::{
     tested::{self, TESTS, Tested},
     wal_archive,
 };
-use mainstay_model::{ClusterId, ClusterName, Error, ErrorCode, Kind, ProjectId, Result, Secret, Time, backup::BackupKind};
+use mainstay_model::{ClusterId, ClusterName, Error, ErrorCode, Kind, ProjectId, Result, Secret, Time, backup::BackupKind, build::is_id};
 use mainstay_rpc::verbs::{AdoptRepository, CheckKey, DiscoverStorage, Done, ExportKey};
 
 /// Clocks may differ by this much. A later date is not believed.
@@ -139,7 +139,7 @@ fn believable(snapshot: &Snapshot, d: Described, cluster: &ClusterId, now: Time)
         "this version does not know its kind"
     } else if d.label.created_at.seconds_since(now) > AHEAD_SECONDS {
         "its date is in the future"
-    } else if !word(&d.facts.engine, "-_") || !word(&d.facts.engine_version, ".-+_") {
+    } else if !word(&d.facts.engine, "-_") || !word(&d.facts.engine_version, ".-+_") || !d.facts.builds.iter().all(|id| is_id(id)) {
         "its engine is unknown"
     } else {
         return Ok(d);

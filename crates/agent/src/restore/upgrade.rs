@@ -17,13 +17,14 @@ use crate::{
     },
 };
 use mainstay_drivers::{
-    engine::{Engine, Exposure, Node, NodePlan},
+    engine::{Engine, Exposure, Installed, Node, NodePlan},
     runtime::{InstanceId, StopMode},
     upgrade::{UpgradePlan, Upgrades, order},
 };
 use mainstay_model::{
     Error, ErrorCode, Kind, Result,
     backup::{Check, Facts},
+    build::{ids, is_pinned},
     engine::PRELOAD,
 };
 use mainstay_rpc::verbs::{PlanUpgrade, RestoredBeside, UpgradeBeside};
@@ -53,7 +54,9 @@ impl Agent {
     pub(crate) async fn plan_upgrade(&self, verb: PlanUpgrade, _: &Act) -> Result<UpgradePlan> {
         let engine = self.engine(&verb.plan.engine)?;
         let version = self.target_version(engine.as_ref(), &verb).await?;
-        let restart_only = engine.info().serves_data_of(&verb.plan.version, &version);
+        // A build and a package sort text with different libraries, and have different extensions.
+        let changes_maker = engine.info().sorts_by_locale && is_pinned(&verb.plan.version) != is_pinned(&version);
+        let restart_only = engine.info().serves_data_of(&verb.plan.version, &version) && !changes_maker;
         let (settings, mut warnings) = known_settings(engine.as_ref(), &verb.plan, &version);
         if !restart_only {
             let upgrades = upgrades(engine.as_ref())?;
@@ -67,7 +70,8 @@ impl Agent {
 
     async fn target_version(&self, engine: &dyn Engine, verb: &PlanUpgrade) -> Result<String> {
         let from = &verb.plan.version;
-        let newest = self.installed_of(engine, Duration::ZERO).await.into_iter().find(|i| engine.info().serves_data_of(from, &i.version));
+        let is_successor = |found: &Installed| ids(&found.version) == ids(from) && engine.info().serves_data_of(from, &found.version);
+        let newest = self.installed_of(engine, Duration::ZERO).await.into_iter().find(is_successor);
         let to = match (&verb.version, newest) {
             (None, Some(newest)) => newest.version,
             (Some(wanted), _) => self.installed(engine, wanted).await?.version,

@@ -45,6 +45,7 @@ impl Host {
             sealer: Arc::new(mainstay_testkit::FakeSealer),
             sockets_root: self.world.sockets_root(),
             engine_dirs: vec![],
+            catalogue: Default::default(),
             engine_user: self.engine_user.clone(),
             clock: mainstay_testkit::now,
             version: "0.0.0".into(),

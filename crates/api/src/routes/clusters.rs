@@ -42,7 +42,7 @@ use mainstay_control::{
         engines,
     },
 };
-use mainstay_model::{AllowEntry, Error, ErrorCode, Kind, Result, cluster::Cluster, text::count};
+use mainstay_model::{AllowEntry, Error, ErrorCode, Kind, Result, build::plain, cluster::Cluster, text::count};
 
 pub fn routes() -> Noun {
     let verb = |path, id, summary, need| Endpoint::new(Post, path, id, summary, need).operation().dry().guarded();
@@ -119,6 +119,7 @@ async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Que
         name: b.name,
         engine: b.engine,
         version: b.version,
+        install: b.install,
         mode: b.mode,
         replicas: b.replicas,
         auto_failover: b.auto_failover,
@@ -134,7 +135,7 @@ async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Que
         let p = create::plan_create(&s.app, &c.project, &new).await?;
         let size = p.plan.as_ref().map(|plan| format!(", plan {}", plan.name)).unwrap_or_default();
         let replicas = count(p.replicas, "replica");
-        let summary = format!("{} {} cluster {}, mode {}, {replicas}{size}", p.engine, p.version, p.name, p.mode.as_str());
+        let summary = format!("{} {} cluster {}, mode {}, {replicas}{size}", p.engine, plain(&p.version), p.name, p.mode.as_str());
         let backups = create::plan_backups(&s.app, &c.project, &p, &new).await?;
         let fitting = create::for_new(&s.app, &p, &new).await?;
         let assumed = settings::assumed_units(&s.app, &p.engine, &new.settings).await?;

@@ -30,7 +30,7 @@ fn view(d: DrillRecord) -> dto::DrillRun {
         id: d.id.to_string(),
         backup: d.backup.to_string(),
         storage: d.storage.map(|(_, name)| name),
-        engine_version: d.engine_version,
+        engine_version: mainstay_model::build::plain(&d.engine_version).into(),
         at: d.at,
         result: d.result,
         seconds: d.seconds,

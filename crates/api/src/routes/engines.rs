@@ -22,10 +22,14 @@ pub fn routes() -> Noun {
         .route(Endpoint::new(Get, "/engines/{name}", "showEngine", "Show a database engine", VIEWER).reply::<dto::Engine>(), show)
 }
 
+fn view(engine: dto::Engine) -> dto::Engine {
+    dto::Engine { versions: engine.plain_versions(), ..engine }
+}
+
 async fn list(State(s): State<Shared>, q: Query) -> Answer {
-    Ok(part(&q, engines::list(&s.app).await?, |e| &e.name)?.into_response())
+    Ok(part(&q, engines::list(&s.app).await?.into_iter().map(view).collect(), |e| &e.name)?.into_response())
 }
 
 async fn show(State(s): State<Shared>, Path(name): Path<String>) -> Answer {
-    Ok(Json(engines::get(&s.app, &name).await?).into_response())
+    Ok(Json(view(engines::get(&s.app, &name).await?)).into_response())
 }

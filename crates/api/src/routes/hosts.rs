@@ -79,7 +79,12 @@ fn view(HostView { host, status, status_reason, seen, nodes }: HostView, actor: 
         region: host.region,
         labels: host.labels,
         capacity,
-        engines: engines.into_iter().flatten().filter(|engine| engine.available).map(|engine| (engine.name, engine.versions)).collect(),
+        engines: engines
+            .into_iter()
+            .flatten()
+            .filter(|engine| engine.available)
+            .map(|engine| (engine.name.clone(), engine.plain_versions()))
+            .collect(),
         version,
         protocol,
         node_count: nodes.len() as u64,

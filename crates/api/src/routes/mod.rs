@@ -7,6 +7,7 @@ pub mod attached;
 pub mod audit;
 pub mod audit_export;
 pub mod backups;
+mod builds;
 pub mod clusters;
 pub mod coordination;
 pub mod disks;
@@ -57,6 +58,7 @@ pub fn all() -> Vec<Noun> {
         members::routes(),
         users::routes(),
         engines::routes(),
+        builds::routes(),
         plans::routes(),
         clusters::routes(),
         attached::routes(),

@@ -21,7 +21,7 @@ use mainstay_control::{
     state,
     tasks::self_backup,
 };
-use mainstay_model::{Error, Result, secret::recovery_key};
+use mainstay_model::{Error, Result, amount::about, cluster::Mode, secret::recovery_key};
 
 pub fn routes() -> Noun {
     Noun::new("recoveries")
@@ -73,6 +73,7 @@ async fn look(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b):
 
 async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::Recover>) -> Answer {
     let request = Request {
+        use_installed: b.use_installed,
         from: from(&s, &c, b.storage, b.place).await?,
         key: recovery_key(&b.key)?,
         cluster: b.cluster,
@@ -87,7 +88,14 @@ async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Qu
             format!("backup {} of {}, made {}, is restored to a new cluster {name}", backup.backup, repository.name, backup.created_at);
         let also =
             format!("{} backups of that cluster are added to the project", repository.backups.iter().filter(|b| b.error.is_none()).count());
-        return Would::of::<RecoverCluster>(summary).also(also).planned(&s).await;
+        let (engine, version) = (&backup.facts.engine, backup.facts.pinned_version());
+        let install = match state::engines::choose_for_data(&s.app, engine, &version, Mode::Single, request.use_installed).await {
+            Ok(_) => None,
+            Err(e) => Some(e.install.clone().ok_or(e)?),
+        };
+        let install =
+            install.map(|offer| format!("{} must be installed first: {} to download", offer.label(), about(offer.download_bytes())));
+        return Would::of::<RecoverCluster>(summary).also(also).warning(Vec::from_iter(install)).planned(&s).await;
     }
     let (restore, operation) = recovery::recover(&s.app, &c.actor, &c.project.id, request).await?;
     c.on("cluster", restore.target.as_str(), &restore.target_name);

@@ -79,8 +79,8 @@ pub fn routes() -> Noun {
 }
 
 fn request(b: dto::RestoreRequest) -> RestoreRequest {
-    let dto::RestoreRequest { backup, until, from_cluster, to, new, storage, confirm, accept_differences } = b;
-    RestoreRequest { backup, until, from_cluster, to, new, storage, confirm, accept_differences, follow_version: false }
+    let dto::RestoreRequest { backup, until, from_cluster, to, new, storage, confirm, accept_differences, use_installed } = b;
+    RestoreRequest { backup, until, from_cluster, to, new, storage, confirm, accept_differences, follow_version: false, use_installed }
 }
 
 async fn plan(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::RestoreRequest>) -> Answer {

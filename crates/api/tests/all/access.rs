@@ -32,7 +32,8 @@ pub fn body(endpoint: &Endpoint) -> serde_json::Value {
         "extractTable" => json!({ "name": "x", "to": "nobody" }),
         "queryBackup" => json!({ "query": "x" }),
         "checkMigration" | "startMigration" => json!({ "cluster": "nobody" }),
-        "uploadDump" => json!({ "offset": 0, "data": "YQ==" }),
+        "installEngine" => json!({ "engines": ["none"] }),
+        "uploadDump" | "uploadEngine" => json!({ "offset": 0, "data": "YQ==" }),
         "copyBackup" => json!({ "storage": "local" }),
         "createToken" => json!({ "name": "x", "role": "viewer" }),
         "signIn" => json!({ "user": "x", "password": "x" }),
@@ -94,7 +95,7 @@ fn the_table_says_what_was_agreed() {
     let agreed = [
         (
             Need::Role(Role::Viewer),
-            "listClusters showCluster showActivity listBackups showBackup listSchedules showSchedule previewSchedule planRestore listOperations watchOperation \
+            "listEngineBuilds listClusters showCluster showActivity listBackups showBackup listSchedules showSchedule previewSchedule planRestore listOperations watchOperation \
              followChanges listPlans listStorages listNotifiers showNotifier listAlerts showAlert showThresholds listDisks listDrills listAssertions \
              showRestoreSteps listHosts showHost showCoordination listGroups showGroup listGroupBackups showGroupBackup listGroupSchedules previewGroupSchedule",
         ),
@@ -106,7 +107,7 @@ fn the_table_says_what_was_agreed() {
         ),
         (
             Need::Role(Role::Admin),
-            "createCluster reindexCluster createExtension removeExtension upgradeCluster cancelUpgrade undoUpgrade copyCluster refreshCopy stopCluster moveEndpoint rotateCredentials showCredentials setAllowList setPooling patchSettings patchThresholds addNode removeNode promoteNode \
+            "installEngine verifyEngine createCluster reindexCluster createExtension removeExtension upgradeCluster cancelUpgrade undoUpgrade copyCluster refreshCopy stopCluster moveEndpoint rotateCredentials showCredentials setAllowList setPooling patchSettings patchThresholds addNode removeNode promoteNode \
              moveNode resyncCluster createGroup setGroup deleteGroup setGroupSchedule setSchedule pauseSchedule resumeSchedule removeSchedule downloadBackup deleteBackup setBackupPolicy applyBackupPolicy undoRestore extractTable openBackup showBackupContents queryBackup exportTable setAssertions tryAssertions openTerminal \
              listAudit exportAudit",
         ),
@@ -116,7 +117,8 @@ fn the_table_says_what_was_agreed() {
         ),
         (
             Need::Administrator,
-            "createHostToken changeHost drainHost replaceHost removeHost changeCoordination rebuildCoordination attachCluster",
+            "createHostToken changeHost drainHost replaceHost removeHost changeCoordination rebuildCoordination attachCluster \
+             removeEngine uploadEngine importEngine",
         ),
         (Need::Known, "showMe patchMe changePassword listSessions endSession endOtherSessions signOut listProjects showCaCertificate"),
         (Need::Open, "signIn lookAtLink acceptLink"),

@@ -17,7 +17,7 @@ use mainstay_rpc::{
     Call, Out, Performer, Verb,
     verbs::{
         AccountNames, AdmitDirectory, CheckSettings, CheckStorage, Describe, Description, Disks, EngineFacts, GiveReserve, Given,
-        ListExtensions, NameAccounts, Probe, RecommendSettings, RouteStatuses, ShowSettings,
+        ImportUpload, ListBuilds, ListExtensions, NameAccounts, Probe, RecommendSettings, RouteStatuses, ShowSettings, StoreUpload,
     },
 };
 use mainstay_store::{Sealer, Store};
@@ -45,6 +45,7 @@ fn description() -> Description {
         available: true,
         install_hint: String::new(),
         install_command: String::new(),
+        builds: vec![],
         modes: Mode::ALL.to_vec(),
         multi_primary_notes: vec![],
         backup_note: None,
@@ -65,6 +66,7 @@ fn description() -> Description {
         questions: Some("a word".into()),
         clients: Default::default(),
         pinned: false,
+        series_numbers: 1,
         reads_backups_of: vec![],
         keeps: None,
     };
@@ -98,7 +100,9 @@ impl Performer for Yes {
             Describe::NAME => serde_json::to_string(&description()),
             NameAccounts::NAME => serde_json::to_string(&AccountNames { user: "u".into(), database: None }),
             AdmitDirectory::NAME | Probe::NAME | RouteStatuses::NAME | CheckSettings::NAME | ShowSettings::NAME => Ok("{}".into()),
-            RecommendSettings::NAME | ListExtensions::NAME | Disks::NAME => Ok("[]".into()),
+            RecommendSettings::NAME | ListBuilds::NAME | ListExtensions::NAME | Disks::NAME => Ok("[]".into()),
+            StoreUpload::NAME => Ok("{}".into()),
+            ImportUpload::NAME => Ok("[]".into()),
             GiveReserve::NAME => serde_json::to_string(&Given { bytes: 0 }),
             CheckStorage::NAME => serde_json::to_string(&StorageReport { rows: vec![], free_bytes: None, total_bytes: None }),
             _ => return Err(Error::failed(ErrorCode::Refused, "this agent does nothing")),
@@ -142,6 +146,7 @@ pub async fn serve_world() -> Served {
         sealer: Arc::new(mainstay_testkit::FakeSealer),
         sockets_root: world.sockets_root(),
         engine_dirs: vec![],
+        catalogue: Default::default(),
         engine_user: None,
         clock: mainstay_testkit::now,
         version: "0.0.0".into(),

@@ -304,7 +304,7 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     }
     if let Some(stored) = s.results.iter().find_map(|(_, r)| r.as_ref().ok()) {
         backup.data_bytes = Some(stored.data_bytes);
-        backup.engine_version.clone_from(&stored.facts.engine_version);
+        backup.engine_version = stored.facts.pinned_version();
         backup.checks.clone_from(&stored.checks);
         let doubt = suspicious::suspicious(stored.data_bytes, &stored.facts, previous.as_ref());
         let damage = damage::damaged(&stored.facts);

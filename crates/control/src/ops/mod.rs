@@ -13,6 +13,7 @@ pub mod create_cluster;
 pub mod delete;
 pub mod drill;
 pub mod extract;
+pub mod install_engine;
 pub mod members;
 pub mod migrate;
 pub mod move_endpoint;
@@ -25,6 +26,7 @@ pub mod readable;
 pub mod recover_cluster;
 pub mod reindex;
 pub mod rekey_storage;
+pub mod remove_engine;
 pub mod remove_node;
 pub mod restore_group;
 pub mod restore_in_place;
@@ -73,6 +75,7 @@ pub fn registry() -> Registry<App> {
         .with(expired::ExpireBackups)
         .with(extract::Extract)
         .with(forced::ForcePromote)
+        .with(install_engine::InstallEngine)
         .with(migrate::Migrate)
         .with(move_endpoint::MoveEndpoint)
         .with(move_node::MoveNode)
@@ -81,6 +84,7 @@ pub fn registry() -> Registry<App> {
         .with(purge::PurgeCluster)
         .with(recover_cluster::RecoverCluster)
         .with(rekey_storage::RekeyStorage)
+        .with(remove_engine::RemoveEngine)
         .with(remove_node::RemoveNode)
         .with(restart::RestartCluster)
         .with(restart_node::RestartNode)

@@ -43,7 +43,7 @@ pub fn why_not(cluster: &Cluster, nodes: &[&Node], has_etcd: bool) -> Option<&'s
     })
 }
 
-pub const NO_ETCD: &str = "it needs three hosts that have the package etcd-server";
+pub const NO_ETCD: &str = "it needs three hosts that have etcd; see `mainstay coordination show`";
 
 /// What happens if the primary's host is lost now.
 #[derive(Debug, Clone, PartialEq)]

@@ -2,6 +2,7 @@
 
 pub mod activity;
 pub mod base;
+pub mod builds;
 pub mod candidate;
 pub mod certificate;
 pub mod collations;

@@ -3,6 +3,7 @@
 use super::schedule;
 use mainstay_model::{
     Time,
+    build::is_pinned,
     cluster::{Cluster, Wanted},
 };
 
@@ -21,7 +22,8 @@ pub fn unscheduled(cluster: &Cluster) -> Option<String> {
 /// A package that was upgraded while the cluster ran.
 fn package(cluster: &Cluster, installed: &[String]) -> Option<String> {
     let (name, version) = (&cluster.name, &cluster.version);
-    if installed.is_empty() || installed.contains(version) {
+    let installed: Vec<&str> = installed.iter().map(String::as_str).filter(|version| !is_pinned(version)).collect();
+    if is_pinned(version) || installed.is_empty() || installed.contains(&version.as_str()) {
         return None;
     }
     let there = installed.join(", ");

@@ -4,6 +4,7 @@
 use crate::plan::pitr::Span;
 use mainstay_model::{
     BackupId, StorageId, Time,
+    build::is_pinned,
     cluster::{Cluster, Mode},
     node::Position,
 };
@@ -57,6 +58,14 @@ impl RestorePlan {
         }
         hex::encode(h.finalize())
     }
+}
+
+/// A warning if a build and a package of the machine take each other's place.
+pub fn other_build(made_by: &str, read_by: &str) -> Option<String> {
+    let kind = |version: &str| if is_pinned(version) { format!("the build {version}") } else { format!("a package of version {version}") };
+    let sentence =
+        || format!("the backup was made by {}, and is restored with {}, which may have other extensions", kind(made_by), kind(read_by));
+    (is_pinned(made_by) != is_pinned(read_by)).then(sentence)
 }
 
 /// What a new cluster inherits from the cluster that was backed up, if that is known.

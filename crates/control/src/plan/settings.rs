@@ -141,6 +141,7 @@ mod tests {
             available: true,
             install_hint: String::new(),
             install_command: String::new(),
+            builds: vec![],
             modes: vec![],
             multi_primary_notes: vec![],
             backup_note: None,

@@ -5,6 +5,7 @@ use crate::{
     app::lock,
     state::{hosts, leaders},
 };
+use mainstay_drivers::install::{Distribution, Packages};
 use mainstay_model::{
     Error, ErrorCode, Result,
     leader::{Coordination, DEFAULT_LEASE_MS, LONGEST_LEASE_MS},
@@ -56,7 +57,7 @@ pub async fn show(app: &App) -> Result<View> {
         }
         ([], _) if app.options.external_etcd.is_some() => "the external etcd is used as soon as there are two hosts and all answer".into(),
         ([], _) if lacking.is_empty() => format!("failover between hosts needs three hosts; there are {}", all.len()),
-        ([], _) => format!("failover between hosts needs etcd on three hosts; run `apt-get install etcd-server` on {}", lacking.join(", ")),
+        ([], _) => format!("failover between hosts needs etcd on three hosts; {}", how_to_install(&lacking)),
         (_, []) if is_available => {
             doubt.clone().unwrap_or(if external.is_empty() { "etcd runs on three hosts" } else { "the external etcd answers" }.into())
         }
@@ -120,4 +121,12 @@ fn require_all_hosts(app: &App) -> Result<()> {
         app.agent.agent(Some(&known.host.id)).map_err(|e| Error::conflict(ErrorCode::HostUnreachable, e.message).with_hint(hint))?;
     }
     Ok(())
+}
+
+/// Failover works with older versions of etcd than its clusters need.
+fn how_to_install(hosts: &[&str]) -> String {
+    match (Packages { names: "etcd-server", on: Distribution::ALL }).command(Distribution::of_this_machine()) {
+        Some(command) => format!("run `{command}` on {}", hosts.join(", ")),
+        None => format!("download it from etcd.io, and run `mainstay engine install --from FILE --host {}`", hosts.join(",")),
+    }
 }

@@ -5,6 +5,7 @@ pub mod activity;
 pub mod alerts;
 pub mod assertions;
 pub mod backups;
+pub mod builds;
 pub mod clusters;
 pub mod coordination;
 pub mod copies;

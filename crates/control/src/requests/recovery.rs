@@ -44,6 +44,7 @@ pub struct Request {
     pub backup: Option<String>,
     /// The name of the new cluster. Default: that of the old one.
     pub name: Option<String>,
+    pub use_installed: bool,
 }
 
 /// Lists the backups in the place. Nothing is saved.
@@ -62,12 +63,17 @@ async fn storage(app: &App, project: &ProjectId, from: From, edition: u32) -> Re
         From::Storage(row) => storage::place_of(row)?,
         From::Place(new) => new.place.clone(),
     };
-    for row in state::storages::list(app, project).await? {
-        if row.edition == edition && same_place(&row, &place)? {
-            return Ok(row);
+    let rows = state::storages::list(app, project).await?;
+    for row in &rows {
+        if row.edition == edition && same_place(row, &place)? {
+            return Ok(row.clone());
         }
     }
     let new = match from {
+        // Every installation has a storage `local`, and so has the kit of another one.
+        From::Place(new) if rows.iter().any(|row| row.name.as_str() == new.name) => {
+            NewStorage { name: format!("recovered-{:08x}", rand::random::<u32>()), ..*new }
+        }
         From::Place(new) => *new,
         // The storage does not know these repositories yet, or no longer.
         From::Storage(row) => {
@@ -91,7 +97,8 @@ pub async fn recover(app: &App, by: &Actor, project: &ProjectId, request: Reques
     if let Ok(there) = store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await {
         return repeated(app, &there, repository).await;
     }
-    let (entry, version) = engines::choose_for_data(app, &backup.facts.engine, &backup.facts.engine_version, Mode::Single).await?;
+    let (entry, version) =
+        engines::choose_for_data(app, &backup.facts.engine, &backup.facts.pinned_version(), Mode::Single, request.use_installed).await?;
     let storage = storage(app, project, request.from, repository.edition).await?;
     let project = projects::resolve(app, project.as_str()).await?;
     let deployment = clusters::Deployment {

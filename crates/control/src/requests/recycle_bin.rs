@@ -79,7 +79,7 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
     let name = name(app, deleted, wanted).await?;
     let backup = source(app, deleted).await?;
     let copy = backup.copies.iter().find(|c| c.is_good()).ok_or_else(|| backups::not_restorable(&backup))?;
-    let (entry, version) = engines::choose_for_data(app, &deleted.engine, &deleted.version, deleted.mode).await?;
+    let (entry, version) = engines::choose_for_data(app, &deleted.engine, &deleted.version, deleted.mode, false).await?;
     let count = deleted.bin.as_ref().map_or(1, |b| b.nodes.max(1));
     let mut cluster = Cluster { name, version, wanted: Wanted::Running, deleted_at: None, bin: None, ..deleted.clone() };
     (cluster.phase, cluster.phase_reason) = (Some(ClusterStatus::Restoring), Some("being restored from the recycle bin".into()));

@@ -167,7 +167,8 @@ fn prepare_into(app: &App, by: &Actor, planned: Planned, target: Cluster, group:
 
 async fn prepare_new(app: &App, by: &Actor, project: &ProjectId, planned: Planned, group: Option<&str>) -> Result<Prepared> {
     let project = projects::resolve(app, project.as_str()).await?;
-    let (entry, version) = engines::choose_for_data(app, &planned.backup.engine, &planned.backup.engine_version, Mode::Single).await?;
+    let (entry, version) =
+        engines::choose_for_data(app, &planned.backup.engine, &planned.backup.engine_version, Mode::Single, true).await?;
     let deployment = state::clusters::Deployment {
         hosts: vec![],
         name: ClusterName::parse(&planned.plan.target)?,

@@ -4,13 +4,16 @@ use crate::{
     Actor, App,
     ops::upgrade::{major, minor, rehearse, release_of, undo},
     requests::submit::{submit, submit_to, submit_with},
-    state::{clusters::running, engines, topology::Topology},
+    state::{builds, clusters::running, engines, topology::Topology},
 };
-use mainstay_drivers::upgrade::order;
+use mainstay_drivers::upgrade::{UpgradePlan, order, same_series};
 use mainstay_model::{
     Error, ErrorCode, NodeId, OperationId, Result,
     backup::Backup,
+    build::{OTHER_VERSIONS, Wanted, is_pinned, plain, summary},
     cluster::{Cluster, PreviousVersion, Release},
+    engine::EngineEntry,
+    error::shown,
     schedule::Window,
 };
 use mainstay_operations::{Filter, Lock, Operation, Status};
@@ -38,9 +41,9 @@ pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result
     running(cluster)?;
     let topology = Topology::load(app, &cluster.id).await?;
     let node = topology.primary()?.id.clone();
-    let found = app.agent.look(&PlanUpgrade { plan: topology.plan_of(&node)?, version: version.map(Into::into) }).await?;
+    let found = target(app, &topology, version).await?;
     if found.version == cluster.version {
-        return Err(same_version(cluster, &engines::get(app, &cluster.engine).await?.versions));
+        return Err(same_version(cluster, &engines::get(app, &cluster.engine).await?));
     }
     let how = match found.restart_only {
         true => How::Restart,
@@ -49,12 +52,61 @@ pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result
     Ok(Planned { to: Release { version: found.version, settings: found.settings }, warnings: found.warnings, how })
 }
 
-fn same_version(cluster: &Cluster, installed: &[String]) -> Error {
-    let (name, has) = (&cluster.name, &cluster.version);
+/// A cluster that runs on packages stays with packages wherever one matches.
+async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<UpgradePlan> {
+    let (cluster, plan) = (&topology.cluster, topology.primary_plan()?);
+    let ask = |version: Option<&str>| PlanUpgrade { plan: plan.clone(), version: version.map(Into::into) };
+    if !is_pinned(&cluster.version) && !typed.is_some_and(|typed| typed.contains('+')) {
+        match app.agent.look(&ask(typed)).await {
+            Err(e) if e.code == ErrorCode::EngineNotInstalled && typed.is_some() => {}
+            found => return found,
+        }
+    }
+    let entry = engines::get(app, &cluster.engine).await?;
+    let Some(version) = crate::plan::builds::for_upgrade(&entry, &cluster.version, typed) else {
+        if typed.is_some_and(|typed| typed.contains('+')) {
+            return Err(no_build(&entry, cluster, typed));
+        }
+        return app.agent.look(&ask(typed.or(Some(&cluster.version)))).await.map_err(|e| match e.code {
+            ErrorCode::EngineNotInstalled if !entry.builds.is_empty() => Error { message: no_build(&entry, cluster, typed).message, ..e },
+            _ => e,
+        });
+    };
+    if order(&version, &cluster.version).is_lt() {
+        let (to, from) = (plain(&version), plain(&cluster.version));
+        return Err(Error::invalid("to", format!("version {to} is older than {from}; only an upgrade can be undone")));
+    }
+    // Checked before the download that it would waste.
+    if engines::facts(app, &cluster.engine).await?.is_some_and(|facts| !same_series(&cluster.version, &version, facts.series_numbers)) {
+        newest_backup(app, cluster).await?;
+    }
+    builds::require(app, &version, &Vec::from_iter(topology.primary_first().map(|node| node.host.clone()))).await?;
+    app.agent.look(&ask(Some(&version))).await
+}
+
+fn no_build(entry: &EngineEntry, cluster: &Cluster, typed: Option<&str>) -> Error {
+    let Wanted { version, tags } = Wanted::parse(typed.unwrap_or_default());
+    let version = if version.is_empty() { cluster.version.split('.').next().unwrap_or_default() } else { &version };
+    let with = if tags.is_empty() { String::new() } else { format!(" with {}", shown(&tags.join(", "))) };
+    let hint = match entry.builds.is_empty() {
+        true => entry.install_hint.clone(),
+        false => format!("with --to you can choose from {}; a cluster keeps its extensions, and {OTHER_VERSIONS}", summary(&entry.builds)),
+    };
+    Error::invalid("to", format!("{} {}{with} is not installed, and Mainstay has no such build; {hint}", entry.title, shown(version)))
+}
+
+fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
+    let (name, has) = (&cluster.name, plain(&cluster.version));
+    let extensions = entry.builds.iter().find(|build| build.pinned() == cluster.version).map(|build| build.extensions.join(" and "));
+    let with = extensions.filter(|names| !names.is_empty()).map(|names| format!(" with {names}")).unwrap_or_default();
+    let mut installed = entry.plain_versions();
+    installed.extend(entry.builds.iter().map(|build| build.version.clone()));
+    installed.sort_by(|a, b| order(b, a));
+    installed.dedup();
     let newer: Vec<_> = installed.iter().filter(|version| order(version, has).is_gt()).map(|version| format!("`--to {version}`")).collect();
     let sentence = match newer.is_empty() {
-        true => format!("cluster {name} already has version {has}, and no newer one is installed"),
-        false => format!("cluster {name} has version {has}; to upgrade, choose a newer one: {}", newer.join(" or ")),
+        true => format!("cluster {name} already has version {has}{with}, and no newer one is installed"),
+        false => format!("cluster {name} has version {has}{with}; to upgrade, choose a newer one: {}", newer.join(" or ")),
     };
     Error::conflict(ErrorCode::SameVersion, sentence)
 }
@@ -123,7 +175,10 @@ pub async fn cancel(app: &App, cluster: &Cluster) -> Result<()> {
 pub async fn undoable(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
     running(cluster)?;
     let missing = || {
-        let sentence = format!("cluster {} has no upgrade that can be undone; its old data is kept for some days only", cluster.name);
+        let sentence = format!(
+            "cluster {} has no upgrade that can be undone: one that only restarts the nodes cannot, and others only for some days",
+            cluster.name
+        );
         Error::conflict(ErrorCode::NothingToUndo, sentence)
     };
     let previous = cluster.setup.previous_version.clone().ok_or_else(missing)?;
@@ -139,9 +194,14 @@ pub async fn undoable(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
 
 /// Clients would wait in vain for a version that was removed from the host.
 async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
+    if is_pinned(version) {
+        return builds::require(app, version, &[]).await;
+    }
     let entry = engines::get(app, engine).await?;
-    let is_pinned = engines::facts(app, engine).await?.is_some_and(|facts| facts.pinned);
-    let serves = |installed: &String| installed == version || !is_pinned && installed.split('.').next() == version.split('.').next();
+    let needs_same = engines::facts(app, engine).await?.is_some_and(|facts| facts.pinned);
+    let serves = |installed: &String| {
+        installed == version || !needs_same && !is_pinned(installed) && installed.split('.').next() == version.split('.').next()
+    };
     if entry.versions.iter().any(serves) {
         return Ok(());
     }

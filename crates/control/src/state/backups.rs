@@ -107,7 +107,7 @@ pub(crate) fn adopted(now: Time, source: &Cluster, kind: BackupKind, found: &Fou
         id: found.backup.clone(),
         status: BackupStatus::Completed,
         engine: found.facts.engine.clone(),
-        engine_version: found.facts.engine_version.clone(),
+        engine_version: found.facts.pinned_version(),
         created_at: found.created_at,
         finished_at: Some(found.created_at),
         data_bytes: Some(found.data_bytes),

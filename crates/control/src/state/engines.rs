@@ -1,10 +1,15 @@
 //! The engines of this machine and the versions a cluster can have.
 
-use crate::App;
+use crate::{
+    App,
+    plan::{self, builds::Choice},
+    state::builds,
+};
 use mainstay_drivers::engine::Clients;
 use mainstay_model::{
     Error, ErrorCode, Result,
     backup::Backup,
+    build::{self, OTHER_VERSIONS, Wanted},
     cluster::{Cluster, Mode},
     engine::EngineEntry,
     error::shown,
@@ -27,36 +32,69 @@ pub async fn get(app: &App, name: &str) -> Result<EngineEntry> {
     all.iter().find(is_named).cloned().ok_or(missing)
 }
 
-/// The engine, and its latest installed version that matches the request.
-pub async fn choose(app: &App, name: &str, version: Option<&str>, mode: Mode) -> Result<(EngineEntry, String)> {
-    let entry = get(app, name).await.map_err(|e| Error::invalid("engine", e.message))?;
-    if !entry.available {
-        return Err(Error::invalid("engine", format!("{} is not installed on this host: {}", entry.title, entry.install_hint)));
-    }
-    if !entry.modes.contains(&mode) {
-        let modes: Vec<&str> = entry.modes.iter().map(|m| m.as_str()).collect();
-        return Err(Error::invalid("mode", format!("{} supports the modes {}", entry.title, modes.join(", "))));
-    }
-    let fits = |v: &&String| version.is_none_or(|want| *v == want || v.starts_with(&format!("{want}.")));
-    let chosen = entry.versions.iter().find(fits).cloned();
-    let chosen = chosen.ok_or_else(|| {
-        let want = shown(version.unwrap_or_default());
-        Error::invalid(
-            "version",
-            format!("{} \"{want}\" is not installed on this host; installed versions: {}", entry.title, entry.versions.join(", ")),
-        )
-    })?;
-    Ok((entry, chosen))
+/// The engine, and its latest installed version that matches the request. With `install`, else a build that its nodes will install.
+pub async fn choose(app: &App, name: &str, version: Option<&str>, mode: Mode, install: bool) -> Result<(EngineEntry, String)> {
+    let entry = with_mode(app, name, mode).await?;
+    let version = match plan::builds::for_new(&entry, &Wanted::parse(version.unwrap_or_default())) {
+        Some(choice) if install => choice.version(),
+        choice => installed(&entry, version, choice)?,
+    };
+    Ok((entry, version))
 }
 
-/// The same for a new cluster that gets data of the version `made_by`.
-pub async fn choose_for_data(app: &App, name: &str, made_by: &str, mode: Mode) -> Result<(EngineEntry, String)> {
+/// The same for a new cluster that gets data of the version `made_by`. It needs the same builds, if they can be had at all, unless
+/// the user wants to `use_installed` ones.
+pub async fn choose_for_data(app: &App, name: &str, made_by: &str, mode: Mode, use_installed: bool) -> Result<(EngineEntry, String)> {
     if let Some(EngineEntry { title, .. }) = get(app, name).await.ok().filter(EngineEntry::is_attached) {
         let why = format!("Mainstay does not run {title}; get the backup with restic or Borg, and follow restore-steps.txt in it");
         return Err(Error::conflict(ErrorCode::Attached, why));
     }
+    let entry = with_mode(app, name, mode).await?;
+    if !use_installed {
+        builds::require(app, made_by, &[]).await?;
+    }
     let is_pinned = facts(app, name).await?.is_some_and(|facts| facts.pinned);
-    choose(app, name, if is_pinned { Some(made_by) } else { made_by.split('.').next() }, mode).await
+    let shown = if is_pinned { Some(build::plain(made_by)) } else { made_by.split('.').next() };
+    let version = installed(&entry, shown, plan::builds::for_data(&entry, made_by, is_pinned))?;
+    if let lost @ [_, ..] = plan::builds::lost_extensions(&entry, made_by, &version).as_slice() {
+        let sentence =
+            format!("the backup may need {}, which the installed build lacks; let Mainstay install the backup's build", lost.join(", "));
+        return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence));
+    }
+    Ok((entry, version))
+}
+
+async fn with_mode(app: &App, name: &str, mode: Mode) -> Result<EngineEntry> {
+    let entry = get(app, name).await.map_err(|e| Error::invalid("engine", e.message))?;
+    if !entry.modes.contains(&mode) {
+        let modes: Vec<&str> = entry.modes.iter().map(|m| m.as_str()).collect();
+        return Err(Error::invalid("mode", format!("{} supports the modes {}", entry.title, modes.join(", "))));
+    }
+    Ok(entry)
+}
+
+/// The chosen version, or what to do about the `wanted` one.
+fn installed(entry: &EngineEntry, wanted: Option<&str>, choice: Option<Choice>) -> Result<String> {
+    let refusal = match entry.available {
+        false => Error::invalid("engine", format!("{} is not installed on this host", entry.title)),
+        true => {
+            let (title, wanted, there) = (&entry.title, shown(wanted.unwrap_or_default()), entry.plain_versions().join(", "));
+            Error::invalid("version", format!("{title} \"{wanted}\" is not installed on this host; installed versions: {there}"))
+        }
+    };
+    match choice {
+        Some(Choice::Installed(version)) => Ok(version),
+        Some(Choice::Missing(build)) => Err(builds::offer(refusal, vec![build], vec![])),
+        None if !entry.builds.is_empty() => {
+            let wanted = shown(wanted.unwrap_or_default());
+            Err(refusal.with_hint(format!(
+                "Mainstay has no build of \"{wanted}\", but can install {}; {OTHER_VERSIONS}",
+                build::summary(&entry.builds)
+            )))
+        }
+        None if entry.available => Err(refusal),
+        None => Err(Error { message: format!("{refusal}: {}", entry.install_hint), ..refusal }),
+    }
 }
 
 /// Whether no node of such a cluster serves before a majority runs. These engines have no replicas.

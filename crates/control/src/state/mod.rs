@@ -3,6 +3,7 @@
 pub mod alerts;
 pub mod archive_wal;
 pub mod backups;
+pub mod builds;
 pub mod clusters;
 pub mod copies;
 pub mod engines;

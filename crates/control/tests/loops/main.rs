@@ -4,6 +4,7 @@
 mod able;
 mod backups;
 mod bin;
+mod builds;
 mod calendar;
 mod census;
 mod clusters;
@@ -137,6 +138,8 @@ loops! {
     set_recovery_keys: settings::Keys(MEMO);
     set_settings: settings::Configure(MEMOS);
     backup_open: extract::Open(MEMO);
+    engine_install: builds::Install;
+    engine_remove: builds::Remove;
     extract_row: extract::Extract(LEDGER);
     extension_create: tuned::Extend(LEDGERS, true);
     extension_remove: tuned::Extend(MEMO, false);

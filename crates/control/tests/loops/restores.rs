@@ -206,7 +206,7 @@ async fn request_recovery(app: &App) -> Result<recovery::Request> {
     let storage = storages::resolve(app, &project.id, storages::DEFAULT).await?;
     let key = projects::recovery_key(app, &project.id).await?;
     let from = recovery::From::Storage(Box::new(storage));
-    Ok(recovery::Request { from, key, cluster: "shop".into(), backup: None, name: Some("copy".into()) })
+    Ok(recovery::Request { from, key, cluster: "shop".into(), backup: None, name: Some("copy".into()), use_installed: false })
 }
 
 #[async_trait(?Send)]

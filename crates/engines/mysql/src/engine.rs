@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server, Service, Settings, Share, Upstream},
+    install::{Archive, Distribution, Packages},
     progress::Progress,
     runtime::Runtime,
 };
@@ -30,9 +31,15 @@ impl Engine for MariaDb {
             purpose: "Relational database for web applications, compatible with most software for MySQL.",
             default_port: 3306,
             modes: &Mode::ALL,
-            install_hint: "install the packages mariadb-server and mariadb-backup (10.11.8 or later) from your distribution or from \
-                           mariadb.org",
-            install_command: "sudo apt install mariadb-server mariadb-backup",
+            install_hint: "download the Linux .tar.gz of MariaDB 10.11.8 or later from mariadb.org",
+            packages: Packages { names: "mariadb-server mariadb-backup", on: Distribution::ALL },
+            archive: Some(Archive {
+                folder: "mariadb-",
+                home: "usr",
+                unused: &["mariadb-test", "mysql-test", "sql-bench"],
+                check: &["usr/bin/mariadbd", "--no-defaults", "--version"],
+                ..Archive::DEFAULT
+            }),
             // A stream in which tables grow and move.
             chunking: Chunking::ContentDefined,
             url_scheme: "mysql",

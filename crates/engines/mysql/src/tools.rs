@@ -25,7 +25,7 @@ pub(super) fn base_dir(node: &Node) -> PathBuf {
 }
 
 pub(super) fn tool(node: &Node, name: &str, args: Vec<String>) -> Result<Exec> {
-    let places = [base_dir(node).join("bin"), node.installed.bin_dir.clone()];
+    let places = [base_dir(node).join("bin"), node.installed.bin_dir.clone(), base_dir(node).join("scripts")];
     let Some(program) = places.iter().map(|dir| dir.join(name)).find(|program| host_files::is_file(program)) else {
         let sentence = format!("{name} is missing in {}; install the package that has it", places[0].display());
         return Err(Error::failed(ErrorCode::ToolMissing, sentence));

@@ -1,7 +1,6 @@
-//! Which PostgreSQL versions this machine has: Debian's layout, and the same layout below every
-//! folder into which somebody unpacked packages.
+//! Which PostgreSQL versions this machine has: packages in Debian's layout, also where somebody unpacked them, and builds.
 
-use crate::edition::library;
+use crate::edition::{is_build, library};
 use mainstay_drivers::{
     engine::Installed,
     runtime::{Exec, Runtime},
@@ -21,17 +20,23 @@ pub(super) async fn discover(runtime: &dyn Runtime, extra: &[PathBuf], extension
         let env = package_environment(root);
         for bin_dir in bin_dirs(root).into_iter().filter(|dir| extension.is_none_or(|name| host_files::is_file(library(dir, name)))) {
             let Some(version) = version_of(runtime, &bin_dir, &env).await else { continue };
-            found.push(Installed { version, bin_dir, user: os_user("postgres"), env: env.clone() });
+            found.push(Installed { version, bin_dir, user: os_user("postgres").or_else(|| os_user("nobody")), env: env.clone() });
         }
     }
     found.retain(|i| version_key(&i.version).first().is_some_and(|major| *major >= OLDEST_MAJOR));
     newest_first(found)
 }
 
+/// Whether the machine has the programs of a version that is new enough, without asking them.
+pub fn is_installed(extra: &[PathBuf]) -> bool {
+    let major = |bin_dir: &Path| bin_dir.parent()?.file_name()?.to_str()?.parse::<u32>().ok();
+    roots(extra).flat_map(bin_dirs).any(|dir| is_build(&dir) || major(&dir) >= Some(OLDEST_MAJOR))
+}
+
 fn bin_dirs(root: &Path) -> Vec<PathBuf> {
-    let Ok(versions) = host_files::read_dir(root.join("usr/lib/postgresql")) else { return vec![] };
-    let mut dirs: Vec<_> =
-        versions.flatten().map(|e| e.path().join("bin")).filter(|bin| host_files::is_file(bin.join("postgres"))).collect();
+    let packages = host_files::read_dir(root.join("usr/lib/postgresql")).into_iter().flatten().flatten().map(|e| e.path().join("bin"));
+    let build = Some(root.join("usr/bin")).filter(|dir| is_build(dir));
+    let mut dirs: Vec<_> = packages.chain(build).filter(|bin| host_files::is_file(bin.join("postgres"))).collect();
     dirs.sort();
     dirs
 }

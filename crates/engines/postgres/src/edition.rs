@@ -12,6 +12,7 @@ use crate::{
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Info, Installed, Node},
+    install::{Distribution, Packages},
 };
 use mainstay_engine_support::{arg, host_files};
 use mainstay_model::{
@@ -30,7 +31,7 @@ pub(crate) struct Edition {
     purpose: &'static str,
     pub experimental: Option<&'static str>,
     install_hint: &'static str,
-    install_command: &'static str,
+    packages: Packages,
     /// The server loads the library of that name at its start.
     pub extension: &'static str,
     /// What new databases get after the extension.
@@ -49,8 +50,8 @@ pub(super) static ALL: [Edition; 2] = [
         category: EngineCategory::Analytics,
         purpose: "PostgreSQL for time series, such as metrics, events and sensor data.",
         experimental: None,
-        install_hint: "on Debian 13: apt install postgresql-17-timescaledb; elsewhere: install TimescaleDB for PostgreSQL 15 or later",
-        install_command: "sudo apt install postgresql-17-timescaledb",
+        install_hint: "install PostgreSQL 15 or later from apt.postgresql.org, and TimescaleDB from its makers' repository",
+        packages: Packages { names: "postgresql-17-timescaledb", on: &[Distribution::Debian13] },
         extension: "timescaledb",
         set_up: "",
         settings: &[("timescaledb.telemetry_level", "off")],
@@ -64,7 +65,7 @@ pub(super) static ALL: [Edition; 2] = [
         purpose: "PostgreSQL with columnar tables, for analytics of many rows.",
         experimental: Some("It was tested once by hand, with an extension built from its source. No automatic test runs it."),
         install_hint: "no package has it: build Hydra's extension columnar for Debian's PostgreSQL 15 or 16",
-        install_command: "",
+        packages: Packages::NONE,
         extension: "columnar",
         set_up: NO_TRUNCATION,
         settings: &[],
@@ -97,8 +98,16 @@ pub(super) fn library(bin_dir: &Path, name: &str) -> PathBuf {
     bin_dir.with_file_name("lib").join(format!("{name}.so"))
 }
 
-/// The file that makes an extension available, in Debian's layout, which every installation here has.
+/// Whether the programs are those of a build, which has one version in `usr`. Packages have Debian's layout.
+pub(super) fn is_build(bin_dir: &Path) -> bool {
+    host_files::is_file(bin_dir.with_file_name("share").join("postgres.bki"))
+}
+
+/// The file that makes an extension available.
 pub(super) fn control(bin_dir: &Path, extension: &str) -> Option<PathBuf> {
+    if is_build(bin_dir) {
+        return Some(bin_dir.with_file_name("share").join(format!("extension/{extension}.control")));
+    }
     let (home, root) = (bin_dir.parent()?, bin_dir.ancestors().nth(4)?);
     Some(root.join("share/postgresql").join(home.file_name()?).join(format!("extension/{extension}.control")))
 }
@@ -112,7 +121,7 @@ impl Edition {
             category: self.category,
             purpose: self.purpose,
             install_hint: self.install_hint,
-            install_command: self.install_command,
+            packages: self.packages,
             ..plain
         }
     }

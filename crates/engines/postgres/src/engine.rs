@@ -8,6 +8,7 @@ use mainstay_drivers::{
         Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server, Service, Settings, Share, Upstream,
         WireProtocol,
     },
+    install::{Distribution, Packages},
     progress::Progress,
     runtime::Runtime,
 };
@@ -53,8 +54,8 @@ impl Engine for Postgres {
             purpose: "Relational database for applications of every kind, with SQL, JSON and extensions.",
             default_port: 5432,
             modes: &[Mode::Single, Mode::PrimaryReplica],
-            install_hint: "install the package postgresql (15 or later) from your distribution or from apt.postgresql.org",
-            install_command: "sudo apt install postgresql",
+            install_hint: "install PostgreSQL 15 or later from apt.postgresql.org",
+            packages: Packages { names: "postgresql", on: Distribution::ALL },
             // Pages of 8 KiB change in place: whole chunks of them stay equal between backups.
             chunking: Chunking::Fixed(64 * 1024),
             url_scheme: "postgresql",

@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Extensions, Node},
+    install::Distribution,
 };
 use mainstay_engine_support::{host_files, version_key};
 use mainstay_model::{
@@ -68,6 +69,22 @@ pub(super) fn preloaded(node: &Node) -> String {
     edition::of(node).map(|edition| edition.extension).into_iter().chain(there).collect::<Vec<_>>().join(",")
 }
 
+fn install_hint(node: &Node, name: &str, package: &str) -> String {
+    let major = version_key(&node.installed.version).first().copied().unwrap_or_default();
+    if edition::is_build(&node.installed.bin_dir) {
+        return match name.starts_with("postgis") {
+            true => format!("run `mainstay cluster upgrade {} --to {major} --with postgis`", node.plan.cluster_name),
+            false => "Mainstay's builds do not have it; it needs a cluster that runs on the packages of apt.postgresql.org".into(),
+        };
+    }
+    let package = package.replace("{}", &major.to_string());
+    match (Distribution::of_this_machine(), major) {
+        (Some(Distribution::Debian12), 15) if name != "vector" => format!("install the package {package}"),
+        (Some(Distribution::Debian13), 17) => format!("install the package {package}"),
+        _ => format!("install the package {package} from apt.postgresql.org"),
+    }
+}
+
 struct Found {
     version: String,
     created: Option<String>,
@@ -102,14 +119,13 @@ async fn session(node: &Node) -> Result<Session> {
 impl Extensions for Postgres {
     async fn list(&self, node: &Node) -> Result<Vec<Extension>> {
         let mut found = found(&session(node).await?).await?;
-        let major = version_key(&node.installed.version).first().copied().unwrap_or_default().to_string();
         let one = |(name, package, preload): (&str, &str, bool)| {
             let there = found.remove(name);
             Extension {
                 name: name.into(),
                 about: there.as_ref().map(|f| f.about.clone()).unwrap_or_default(),
                 created: there.as_ref().and_then(|f| f.created.clone()),
-                install_hint: there.is_none().then(|| format!("install the package {}", package.replace("{}", &major))),
+                install_hint: there.is_none().then(|| install_hint(node, name, package)),
                 available: there.map(|f| f.version),
                 preload,
             }

@@ -55,6 +55,7 @@ mod wal_archive;
 mod wal_names;
 
 pub use connect::{as_owner, sql};
+pub use discover::is_installed;
 use edition::Edition;
 pub use engine::all;
 

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Error, Result,
     engine::Node,
+    install::{Distribution, Packages},
     pooler::Pooler,
     runtime::{FileSpec, InstanceSpec, Signal},
 };
@@ -35,7 +36,11 @@ impl Pooler for Postgres {
     fn program(&self, extra: &[PathBuf]) -> Result<PathBuf> {
         let roots = extra.iter().map(PathBuf::as_path).chain([Path::new("/")]);
         let mut all = roots.flat_map(|root| ["usr/sbin", "usr/bin", "usr/local/bin"].map(|dir| root.join(dir).join("pgbouncer")));
-        let missing = || Error::conflict(ErrorCode::PoolerNotInstalled, "PgBouncer is not installed; run `sudo apt install pgbouncer`");
+        let missing = || {
+            let command = Packages { names: "pgbouncer", on: Distribution::ALL }.command(Distribution::of_this_machine());
+            let hint = command.map_or("install it from pgbouncer.org".into(), |command| format!("run `{command}`"));
+            Error::conflict(ErrorCode::PoolerNotInstalled, "PgBouncer is not installed").with_hint(hint)
+        };
         all.find(|program| host_files::is_file(program)).ok_or_else(missing)
     }
 

@@ -29,6 +29,8 @@ use std::{collections::BTreeSet, path::Path};
 
 /// The usual reason why a function works in queries, but not in an upgrade or with version 17.
 const QUALIFY: &str = "if a function names an object without its schema, add the schema, or run ALTER FUNCTION … SET search_path";
+/// A fix may add a parameter to all major versions at once.
+const LATER_MINOR: &str = "the cluster's minor version was probably released after the new version's; use a later minor version of that";
 
 #[async_trait]
 impl Upgrades for Postgres {
@@ -153,6 +155,7 @@ fn refused(new: &Node, out: &ExecOutput) -> Error {
     objections(&new.paths.data.join("pg_upgrade_output.d"), &mut lists, &mut errors);
     let why = match cause(errors) {
         _ if !lists.is_empty() => format!("{end}; it lists: {}", lists.join("; ")),
+        Some(error) if error.contains("unrecognized parameter") => format!("{error}; {LATER_MINOR}"),
         Some(error) if error.contains(STATEMENT_FAILED) => format!("{error}; {QUALIFY}"),
         Some(error) => error,
         None => end,

@@ -27,7 +27,7 @@ impl Engine for RedisFamily {
             default_port: 6379,
             modes: if self.is_keydb() { &Mode::ALL } else { &[Mode::Single, Mode::PrimaryReplica] },
             install_hint: self.flavour.install_hint,
-            install_command: self.flavour.install_command,
+            packages: self.flavour.packages,
             // A snapshot is written in the order of a hash table: little of it stays where it was,
             // so that small chunks would cost their index and find nothing.
             chunking: Chunking::Fixed(1024 * 1024),

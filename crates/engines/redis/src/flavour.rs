@@ -1,5 +1,6 @@
 //! What tells Redis, Valkey and KeyDB apart.
 
+use mainstay_drivers::install::{Distribution, Packages};
 use mainstay_engine_support::version_key;
 
 /// What tells the members of the family apart.
@@ -10,7 +11,7 @@ pub(crate) struct Flavour {
     pub title: &'static str,
     pub purpose: &'static str,
     pub install_hint: &'static str,
-    pub install_command: &'static str,
+    pub packages: Packages,
     /// The field of `INFO` that holds the member's own version.
     pub version_field: &'static str,
     /// OS users to run as, the first that exists.
@@ -23,8 +24,8 @@ pub(super) const REDIS: Flavour = Flavour {
     name: "redis",
     title: "Redis",
     purpose: "Data in memory with very fast access: caches, sessions, queues and counters.",
-    install_hint: "install the package redis-server (7.0 or later) from your distribution or from packages.redis.io",
-    install_command: "sudo apt install redis-server",
+    install_hint: "install Redis 7.0 or later from packages.redis.io",
+    packages: Packages { names: "redis-server", on: Distribution::ALL },
     version_field: "redis_version",
     users: &["redis", "valkey", "nobody"],
     oldest: [7, 0],
@@ -34,9 +35,8 @@ pub(super) const VALKEY: Flavour = Flavour {
     name: "valkey",
     title: "Valkey",
     purpose: "Open-source successor of Redis, for the same clients: caches, sessions, queues and counters.",
-    install_hint: "install the package valkey-server from your distribution (Debian 12: from backports), or unpack it and give Mainstay \
-                   its folder",
-    install_command: "sudo apt install valkey-server",
+    install_hint: "install Valkey 7.2 or later from valkey.io, with its programs in /usr/local/bin",
+    packages: Packages { names: "valkey-server", on: &[Distribution::Debian13, Distribution::Ubuntu2404] },
     version_field: "valkey_version",
     users: &["valkey", "redis", "nobody"],
     oldest: [7, 2],

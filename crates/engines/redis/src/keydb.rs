@@ -13,6 +13,7 @@ use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
     files,
+    install::Packages,
 };
 use mainstay_model::{
     Error,
@@ -30,8 +31,8 @@ pub(super) const FLAVOUR: Flavour = Flavour {
     name: NAME,
     title: "KeyDB",
     purpose: "A fork of Redis in which all nodes can accept writes. No longer maintained; prefer Valkey.",
-    install_hint: "install the packages keydb-server and keydb-tools, 6.3 or later, from the repository of keydb.dev",
-    install_command: "sudo apt install keydb-server keydb-tools",
+    install_hint: "install KeyDB 6.3 or later with its tools from the repository of keydb.dev",
+    packages: Packages::NONE,
     version_field: "redis_version",
     users: &["keydb", "nobody"],
     oldest: [6, 3],

@@ -6,6 +6,7 @@ use mainstay_drivers::{
     Result,
     engine::{Abilities, Chunking, Configured, Engine, Info, Installed, Node, Server, Service, Settings, WireProtocol},
     files::{self, unblocked},
+    install::{Archive, Distribution, Packages},
     runtime::{Exec, Runtime},
 };
 use mainstay_engine_support::{at_start, data_lost, host_files, newest_first, os_user, roots, version_key};
@@ -33,9 +34,9 @@ impl Engine for Etcd {
             purpose: "A consistent key-value store for configuration, locks and service discovery.",
             default_port: 2379,
             modes: &[Mode::Single, Mode::MultiPrimary],
-            install_hint: "install etcd 3.5.10 or later with etcdutl: the packages etcd-server and etcd-client (Debian 13), or the programs \
-                           of etcd's own release in /usr/local/bin",
-            install_command: "sudo apt install etcd-server etcd-client",
+            install_hint: "download the Linux .tar.gz of etcd 3.5.10 or later from etcd.io",
+            packages: Packages { names: "etcd-server etcd-client", on: &[Distribution::Debian13] },
+            archive: Some(Archive { folder: "etcd-v", home: "usr/bin", check: &["usr/bin/etcd", "--version"], ..Archive::DEFAULT }),
             // Pages stay where they are.
             chunking: Chunking::Fixed(256 * 1024),
             tls_url: "https://{}",

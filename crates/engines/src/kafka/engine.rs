@@ -1,6 +1,7 @@
 //! What Mainstay sees of this engine: its facts, and which module does what.
 
 use super::{Kafka, NAME, accounts, cluster, config, members};
+use crate::java;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -9,6 +10,7 @@ use mainstay_drivers::{
         Service, Settings,
     },
     files,
+    install::Archive,
     runtime::Runtime,
 };
 use mainstay_engine_support::{
@@ -34,7 +36,8 @@ impl Engine for Kafka {
             purpose: "A durable log of events that many consumers read at their own pace.",
             default_port: 9092,
             modes: &[Mode::Single, Mode::MultiPrimary],
-            install_hint: "no package has it: install Java 17 or later, and unpack Kafka 4.1 or later from kafka.apache.org to /opt/kafka",
+            install_hint: "download the binary .tgz of Kafka 4.1 or later from kafka.apache.org",
+            archive: Some(Archive { folder: "kafka_2.13-", home: "opt/kafka", lacks: java::lacking, ..Archive::DEFAULT }),
             // Old messages go at the beginning of a partition.
             chunking: Chunking::ContentDefined,
             url_scheme: "kafka",
@@ -50,14 +53,17 @@ impl Engine for Kafka {
 
     async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
         let homes = roots(extra).flat_map(|root| host_files::read_dir(root.join("opt")).into_iter().flatten().flatten());
-        let installed = |home: PathBuf| {
-            let version = jar_version(&home.join("libs"), "kafka-server-").filter(|version| version_key(version) >= vec![4, 1])?;
-            let (bin_dir, user) = (Some(PathBuf::from("/usr/bin")).filter(|dir| host_files::is_file(dir.join("java")))?, os_user(NAME));
-            Some(Installed { version, bin_dir, user: user.or_else(|| os_user("nobody")), env: [(config::HOME.into(), arg(&home))].into() })
-        };
-        newest_first(
-            homes.filter(|home| home.file_name().to_string_lossy().starts_with(NAME)).filter_map(|home| installed(home.path())).collect(),
-        )
+        let mut found = vec![];
+        for home in homes.filter(|home| home.file_name().to_string_lossy().starts_with(NAME)).map(|home| home.path()) {
+            let Some(version) = jar_version(&home.join("libs"), "kafka-server-").filter(|version| version_key(version) >= vec![4, 1])
+            else {
+                continue;
+            };
+            let (user, env) = (os_user(NAME).or_else(|| os_user("nobody")), BTreeMap::from([(config::HOME.into(), arg(&home))]));
+            let with = |bin_dir| Installed { version: version.clone(), bin_dir, user: user.clone(), env: env.clone() };
+            found.extend(java::bin_dirs(extra).into_iter().map(with));
+        }
+        newest_first(found)
     }
 
     async fn probe(&self, node: &Node, now: Time) -> Observed {

@@ -9,10 +9,10 @@ use mainstay_drivers::{
     progress::Progress,
     upgrade::Upgrades,
 };
-use mainstay_engine_support::{copy_data, derived, version_key};
+use mainstay_engine_support::{arg, copy_data, derived, version_key};
 use mainstay_model::{Secret, backup::Check, credentials::Credentials};
 use mainstay_postgres::Postgres;
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 pub(super) const POSTGRES: Postgres = Postgres::PLAIN;
 /// At each node's own address.
@@ -21,13 +21,14 @@ pub(super) const PORT: u16 = 25432;
 pub(super) const OWNER: &str = "keycloak";
 /// In [`Installed::env`].
 pub(super) const HOME: &str = "KEYCLOAK_HOME";
+pub(super) const JAVA: &str = "KEYCLOAK_JAVA";
 const POSTGRES_VERSION: &str = "POSTGRES_VERSION";
 const BETWEEN: &str = ".pg";
 const SCHEMA: &str = "Keycloak upgrades its schema when its server starts; a rehearsal neither tries that nor counts the time it takes";
 
-pub(super) fn pair(version: &str, home: &str, postgres: &Installed) -> Installed {
+pub(super) fn pair(version: &str, home: &Path, java: &Path, postgres: &Installed) -> Installed {
     let mut both = Installed { version: format!("{version}{BETWEEN}{}", version_key(&postgres.version)[0]), ..postgres.clone() };
-    both.env.extend([(HOME.into(), home.into()), (POSTGRES_VERSION.into(), postgres.version.clone())]);
+    both.env.extend([(HOME.into(), arg(home)), (JAVA.into(), arg(java)), (POSTGRES_VERSION.into(), postgres.version.clone())]);
     both
 }
 

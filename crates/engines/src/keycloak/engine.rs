@@ -6,6 +6,7 @@ use super::{
     database::{self, POSTGRES, database, upstream_database},
     server,
 };
+use crate::java;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -14,10 +15,11 @@ use mainstay_drivers::{
         Settings, Upstream, WireProtocol,
     },
     files,
+    install::Archive,
     progress::Progress,
     runtime::Runtime,
 };
-use mainstay_engine_support::{arg, at_start, data_lost, host_files, jar_version, newest_first, roots, version_key};
+use mainstay_engine_support::{at_start, data_lost, host_files, jar_version, newest_first, roots, version_key};
 use mainstay_model::{
     ClusterName, Secret, Time,
     amount::size,
@@ -26,6 +28,11 @@ use mainstay_model::{
     node::{EngineState, NodeRole, Observed},
 };
 use std::{collections::BTreeMap, path::PathBuf};
+
+fn lacks(extra: &[PathBuf]) -> Vec<&'static str> {
+    let database = (!mainstay_postgres::is_installed(extra)).then(|| POSTGRES.info().name);
+    java::lacking(extra).into_iter().chain(database).collect()
+}
 
 #[async_trait]
 impl Engine for Keycloak {
@@ -37,8 +44,8 @@ impl Engine for Keycloak {
             category: EngineCategory::Identity,
             purpose: "Single sign-on and user management with OpenID Connect and SAML, with its own PostgreSQL.",
             default_port: 8080,
-            install_hint: "no package has it: install PostgreSQL and Java, unpack Keycloak 26 or later from keycloak.org to \
-                           /opt/keycloak-VERSION, and run its `bin/kc.sh build --db=postgres` once",
+            install_hint: "download the .tar.gz of Keycloak 26 or later from keycloak.org",
+            archive: Some(Archive { folder: "keycloak-", home: "opt/keycloak", lacks, prepare: server::build, ..Archive::DEFAULT }),
             tls_url: "https://{}",
             modes: postgres.modes,
             chunking: postgres.chunking,
@@ -56,16 +63,19 @@ impl Engine for Keycloak {
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
         let homes = roots(extra).flat_map(|root| host_files::read_dir(root.join("opt")).into_iter().flatten().flatten());
         let homes = homes.filter(|home| home.file_name().to_string_lossy().starts_with(NAME)).map(|home| home.path());
-        let homes = homes.filter(|home| host_files::is_file(server::java(home)));
         let with_version = |home: PathBuf| Some((jar_version(&home.join("lib/lib/main"), "org.keycloak.keycloak-server-spi-")?, home));
         let servers: Vec<_> = homes.filter_map(with_version).filter(|(version, _)| version_key(version) >= vec![26]).collect();
         if servers.is_empty() {
             return vec![];
         }
         let databases = POSTGRES.discover(runtime, extra).await;
-        let pairs =
-            servers.iter().flat_map(|(version, home)| databases.iter().map(move |postgres| database::pair(version, &arg(home), postgres)));
-        newest_first(pairs.collect())
+        let mut found = vec![];
+        for (version, home) in &servers {
+            for java in server::javas(home, extra) {
+                found.extend(databases.iter().map(|postgres| database::pair(version, home, &java, postgres)));
+            }
+        }
+        newest_first(found)
     }
 
     /// The state is that of the database, which can be backed up and promoted whatever the server does.

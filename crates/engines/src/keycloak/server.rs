@@ -2,18 +2,21 @@
 
 use super::{
     admin::{self, Password},
-    database::{HOME, OWNER, PORT, database},
+    database::{HOME, JAVA, OWNER, PORT, database},
 };
-use crate::http::{Api, At};
+use crate::{
+    http::{Api, At},
+    java,
+};
 use mainstay_drivers::{
     Result,
     engine::{Isolation, Node, Server, Service},
-    runtime::{InstanceId, InstanceSpec, InstanceState, Sandbox, StopMode},
+    runtime::{Exec, InstanceId, InstanceSpec, InstanceState, Sandbox, StopMode},
 };
 use mainstay_engine_support::{
     arg,
     at_start::{self, parameter},
-    derived, host_files, private_file, remove_dir, served_instance,
+    derived, private_file, remove_dir, served_instance,
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -27,7 +30,6 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-const JAVA: &str = "usr/bin/java";
 pub(super) const HEAP: &str = "heap_size";
 const HOSTNAME: &str = "hostname";
 
@@ -51,10 +53,18 @@ fn home(node: &Node) -> String {
     node.installed.env.get(HOME).cloned().unwrap_or_default()
 }
 
-/// That of the engine directory whose `opt` has this server, or else the machine's.
-pub(super) fn java(home: &Path) -> PathBuf {
-    let own = home.ancestors().nth(2).map(|root| root.join(JAVA));
-    own.filter(|java| host_files::is_file(java)).unwrap_or_else(|| Path::new("/").join(JAVA))
+/// The programs that can run the server in `home`. One that was unpacked with it comes first.
+pub(super) fn javas(home: &Path, extra: &[PathBuf]) -> Vec<PathBuf> {
+    let mut dirs = java::bin_dirs(extra);
+    dirs.sort_by_key(|dir| dir.ancestors().nth(2) != home.ancestors().nth(2));
+    dirs.into_iter().map(|dir| dir.join("java")).collect()
+}
+
+/// A release starts only with the database that it was built for.
+pub(super) fn build(home: &Path, extra: &[PathBuf]) -> Option<Exec> {
+    let env = [("JAVA", arg(javas(home, extra).first()?)), ("PATH", "/usr/bin:/bin".into())];
+    let env = env.map(|(name, value)| (name.to_string(), value)).into();
+    Some(Exec { env, timeout: Duration::from_secs(120), ..Exec::new(home.join("bin/kc.sh"), ["build", "--db=postgres"]) })
 }
 
 fn instance(node: &Node) -> InstanceId {
@@ -162,7 +172,7 @@ fn service(node: &Node) -> Service {
         restarts: 2,
         offline: false,
         ..node.instance(
-            java(Path::new(&home(node))),
+            node.installed.env.get(JAVA).cloned().unwrap_or_default(),
             heap.iter().map(|(_, bytes)| format!("-Xmx{bytes}")).chain(arguments(node, &arg(&file.path))).collect::<Vec<_>>(),
             "",
         )

@@ -1,10 +1,12 @@
 //! What Mainstay sees of this engine: its facts, and which module does what.
 
 use super::{NAME, OpenSearch, accounts, capture, config, members::Standing, probe};
+use crate::java;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Abilities, Configured, Engine, Info, Installed, Need, Node, Server, Service, Settings, Share, WireProtocol},
+    install::Archive,
     runtime::Runtime,
 };
 use mainstay_engine_support::{arg, at_start, host_files, newest_first, os_user, roots, version_key};
@@ -32,8 +34,8 @@ impl Engine for OpenSearch {
             purpose: "Full-text search and analysis of logs and documents, over HTTP.",
             default_port: 9200,
             modes: &[Mode::Single, Mode::MultiPrimary],
-            install_hint: "install the package opensearch, 2.19 or later with its security plugin, from the repository of opensearch.org",
-            install_command: "sudo apt install opensearch",
+            install_hint: "download the Linux .tar.gz of OpenSearch 2.19 or later from opensearch.org",
+            archive: Some(Archive { folder: "opensearch-", home: "usr/share/opensearch", ..Archive::DEFAULT }),
             tls_url: "https://{}",
             other_parameters: Some("settings of an index are set with PUT /INDEX/_settings"),
             series_numbers: 2,
@@ -45,7 +47,7 @@ impl Engine for OpenSearch {
     }
 
     async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
-        newest_first(roots(extra).filter_map(installed_in).collect())
+        newest_first(roots(extra).filter_map(|root| installed_in(root, extra)).flatten().collect())
     }
 
     async fn probe(&self, node: &Node, now: Time) -> Observed {
@@ -114,12 +116,14 @@ impl Server for OpenSearch {
 }
 
 /// `bin_dir` is that of Java: the package's own, or the machine's. Without the security plugin anybody could read all data.
-fn installed_in(root: &Path) -> Option<Installed> {
+fn installed_in(root: &Path, extra: &[PathBuf]) -> Option<Vec<Installed>> {
     let home = Some(root.join("usr/share/opensearch")).filter(|home| host_files::is_dir(home.join("plugins/opensearch-security")))?;
     let version = host_files::read_dir(home.join("lib")).ok()?.flatten().find_map(|jar| {
         let version = jar.file_name().to_str()?.strip_prefix("opensearch-")?.strip_suffix(".jar")?.split('-').next()?.to_string();
         (version_key(&version) >= OLDEST.to_vec()).then_some(version)
     })?;
-    let bin_dir = [home.join("jdk/bin"), "/usr/bin".into()].into_iter().find(|dir| host_files::is_file(dir.join("java")))?;
-    Some(Installed { version, bin_dir, user: os_user(NAME).or_else(|| os_user("nobody")), env: [(config::HOME.into(), arg(&home))].into() })
+    let own = Some(home.join("jdk/bin")).filter(|dir| host_files::is_file(dir.join("java")));
+    let (user, env) = (os_user(NAME).or_else(|| os_user("nobody")), BTreeMap::from([(config::HOME.into(), arg(&home))]));
+    let with = |bin_dir| Installed { version: version.clone(), bin_dir, user: user.clone(), env: env.clone() };
+    Some(own.map_or_else(|| java::bin_dirs(extra), |own| vec![own]).into_iter().map(with).collect())
 }

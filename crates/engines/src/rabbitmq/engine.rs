@@ -5,6 +5,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Abilities, Configured, Engine, Info, Installed, Node, Server, Service, Settings, Share},
+    install::{Distribution, Packages},
     runtime::Runtime,
 };
 use mainstay_engine_support::{arg, at_start, host_files, newest_first, os_user, roots, version_key};
@@ -29,8 +30,8 @@ impl Engine for RabbitMq {
             purpose: "A message broker: work queues, routing and publish/subscribe over AMQP.",
             default_port: 5672,
             modes: &[Mode::Single, Mode::MultiPrimary],
-            install_hint: "install the package rabbitmq-server, 4.0 or later (Debian 13, or the repositories of rabbitmq.com)",
-            install_command: "sudo apt install rabbitmq-server",
+            install_hint: "install RabbitMQ 4.0 or later from the repositories of rabbitmq.com",
+            packages: Packages { names: "rabbitmq-server", on: &[Distribution::Debian13] },
             url_scheme: "amqp",
             tls_url: "amqps://{}",
             other_parameters: Some("limits of queues are policies, which the user admin sets in RabbitMQ's management page"),
@@ -116,9 +117,9 @@ impl Server for RabbitMq {
 fn installed_in(root: &Path) -> Vec<Installed> {
     let erlangs = ["usr/lib", "usr/lib64", "usr/local/lib"].map(|place| root.join(place).join("erlang/bin"));
     let Some(bin_dir) = erlangs.iter().find(|dir| host_files::is_file(dir.join("erl"))) else { return vec![] };
-    let one = |entry: std::fs::DirEntry| {
-        let version = entry.file_name().to_str()?.strip_prefix("rabbitmq_server-")?.to_string();
-        let home = Some(entry.path()).filter(|home| host_files::is_file(home.join("escript/rabbitmqctl")))?;
+    let one = |home: PathBuf| {
+        let plugins = host_files::read_dir(home.join("plugins")).ok().filter(|_| host_files::is_file(home.join("escript/rabbitmqctl")))?;
+        let version = plugins.flatten().find_map(|plugin| Some(plugin.file_name().to_str()?.strip_prefix("rabbit-")?.to_string()))?;
         let env = [
             (config::HOME, arg(&home)),
             ("ERL_LIBS", arg(&home.join("plugins"))),
@@ -128,5 +129,7 @@ fn installed_in(root: &Path) -> Vec<Installed> {
         let (env, user) = (env.map(|(name, value)| (name.to_string(), value)).into(), os_user(NAME).or_else(|| os_user("nobody")));
         Some(Installed { version, bin_dir: bin_dir.clone(), user, env })
     };
-    host_files::read_dir(root.join("usr/lib/rabbitmq/lib")).into_iter().flatten().flatten().filter_map(one).collect()
+    // Packages have a folder for each version, and a build is one version.
+    let packaged = host_files::read_dir(root.join("usr/lib/rabbitmq/lib")).into_iter().flatten().flatten().map(|entry| entry.path());
+    packaged.chain([root.join("usr/lib/rabbitmq")]).filter_map(one).collect()
 }

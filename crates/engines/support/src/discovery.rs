@@ -23,9 +23,10 @@ pub fn roots(extra: &[PathBuf]) -> impl Iterator<Item = &Path> {
     std::iter::once(Path::new("/")).chain(extra.iter().map(PathBuf::as_path))
 }
 
+/// Equal versions stay in their order, as they may be different builds.
 pub fn newest_first(mut found: Vec<Installed>) -> Vec<Installed> {
     found.sort_by_key(|installed| std::cmp::Reverse(version_key(&installed.version)));
-    found.dedup_by(|a, b| a.version == b.version);
+    found.dedup();
     found
 }
 

@@ -80,7 +80,7 @@ Example:
     Pooling(super::pooling::Pooling),
     Connect(Connect),
     Settings(Settings),
-    Extensions(Extensions),
+    Extensions(super::extensions::Extensions),
     Upgrade(super::upgrade::Upgrade),
     Copy(super::copy::Copy),
     Refresh(super::copy::Refresh),
@@ -242,9 +242,11 @@ pub struct Create {
     /// Database engine, as named by `mainstay engine list`
     #[arg(long, help = engine_help())]
     pub engine: String,
-    /// Engine version, such as 17 or 17.2 [default: the newest installed version]
+    /// Engine version, such as 17 or 17.2; Mainstay offers to install one that is missing [default: the newest installed version]
     #[arg(long)]
     pub version: Option<String>,
+    #[command(flatten)]
+    pub with: super::engine::With,
     /// Cluster mode; in multi-primary, all nodes accept writes [default: single, or primary-replica with --replicas]
     #[arg(long, value_parser = modes())]
     pub mode: Option<String>,
@@ -430,30 +432,6 @@ pub struct Settings {
     /// List the settings recommended for the cluster's plan or host; with --yes, apply them
     #[arg(long)]
     pub recommended: bool,
-}
-
-/// List, create or remove database extensions
-#[derive(Debug, Args)]
-#[command(
-    group = ArgGroup::new("extension"),
-    after_help = "\
-If an extension must be loaded when the database server starts, run `mainstay cluster restart` before you use it.
-
-Examples:
-  mainstay cluster extensions shop
-  mainstay cluster extensions shop --create NAME
-  mainstay cluster extensions shop --remove NAME"
-)]
-pub struct Extensions {
-    /// Cluster name or ID
-    #[arg(value_name = "CLUSTER")]
-    pub name: String,
-    /// Create this extension in the cluster's database
-    #[arg(long, value_name = "NAME", group = "extension")]
-    pub create: Option<String>,
-    /// Remove this extension, with its functions and types
-    #[arg(long, value_name = "NAME", group = "extension")]
-    pub remove: Option<String>,
 }
 
 /// Show or change the allow-list: the IP addresses that may connect to a cluster

@@ -155,6 +155,8 @@ pub struct Run {
     /// Additional directory with unpacked engine packages; may be repeated
     #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::listed_dir)]
     pub engine_dirs: Vec<PathBuf>,
+    #[command(flatten)]
+    pub source: super::engine::Source,
     /// Log filter, such as debug
     #[arg(long, value_name = "FILTER", default_value = "info")]
     pub log: String,
@@ -171,9 +173,7 @@ pub struct Coordination {
 #[derive(Debug, Subcommand)]
 pub enum CoordinationVerb {
     /// Show whether failover between hosts is possible, and where etcd runs
-    #[command(
-        after_help = "Mainstay starts etcd as soon as three hosts have the package etcd-server.\n\nExample:\n  mainstay coordination show"
-    )]
+    #[command(after_help = "Mainstay starts etcd as soon as three hosts have it installed.\n\nExample:\n  mainstay coordination show")]
     Show,
     /// Change how long a primary's host may be silent before a replica takes over
     #[command(after_help = "\

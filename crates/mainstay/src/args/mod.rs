@@ -7,6 +7,8 @@ pub mod backup;
 pub mod cluster;
 pub mod copy;
 pub mod disk;
+pub mod engine;
+pub mod extensions;
 pub mod group;
 pub mod host;
 pub mod migration;
@@ -70,7 +72,7 @@ pub struct Args {
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Start Mainstay on this machine
-    Up(process::Up),
+    Up(Box<process::Up>),
     /// Stop Mainstay; with --engines, also stop the databases
     Down(process::Down),
     #[command(hide = true)]
@@ -82,8 +84,8 @@ pub enum Command {
     /// Show clusters, active alerts and running operations
     #[command(after_help = "On a host that runs only an agent, it shows what that host knows by itself.\n\nExample:\n  mainstay status")]
     Status,
-    /// Show the available database engines
-    Engine(nouns::Engine),
+    /// List and install database engines
+    Engine(engine::Engine),
     /// Show the plans (node sizes) for new clusters
     Plan(nouns::Plan),
     /// Create and manage clusters
@@ -173,6 +175,9 @@ pub struct Common {
     /// Answer yes to all confirmation prompts
     #[arg(long, short)]
     pub yes: bool,
+    /// Never install a missing engine, not even with --yes; a restore then uses an installed version that reads the backup
+    #[arg(long)]
+    pub no_install: bool,
     /// Maximum time to wait, such as 90 (seconds), 15m or 2h
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub timeout: Option<Duration>,
@@ -192,6 +197,7 @@ impl Common {
             no_wait: self.no_wait || outer.no_wait,
             dry_run: self.dry_run || outer.dry_run,
             yes: self.yes || outer.yes,
+            no_install: self.no_install || outer.no_install,
             timeout: self.timeout.or(outer.timeout),
         }
     }

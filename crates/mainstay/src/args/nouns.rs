@@ -1,27 +1,8 @@
-//! The nouns with few verbs: engine, plan, storage, operation, project, token, audit.
+//! The nouns with few verbs: plan, storage, operation, project, token, audit.
 
 use clap::{Args, Subcommand, builder::PossibleValuesParser};
 use mainstay_model::role::Role;
 use std::path::PathBuf;
-
-#[derive(Debug, Args)]
-pub struct Engine {
-    #[command(subcommand)]
-    pub verb: EngineVerb,
-}
-
-#[derive(Debug, Subcommand)]
-pub enum EngineVerb {
-    /// List database engines, and whether they are installed
-    #[command(after_help = "Example:\n  mainstay engine list")]
-    List,
-    /// Show an engine: versions, modes, parameters
-    #[command(after_help = "Example:\n  mainstay engine show ENGINE")]
-    Show {
-        /// Engine name, as shown by `mainstay engine list`
-        engine: String,
-    },
-}
 
 #[derive(Debug, Args)]
 pub struct Plan {

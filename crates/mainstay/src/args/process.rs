@@ -76,6 +76,8 @@ pub struct Up {
     /// Additional directory with unpacked engine packages; may be repeated
     #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::listed_dir)]
     pub engine_dirs: Vec<PathBuf>,
+    #[command(flatten)]
+    pub source: super::engine::Source,
     /// Disk space per cluster for buffering WAL while a backup storage is unreachable
     ///
     /// When this space is full, the oldest WAL is deleted, and the WAL archive in that storage has a gap.

@@ -46,5 +46,7 @@ pub struct Recover {
     #[arg(long = "engine-dir", value_name = "DIR", env = "MAINSTAY_ENGINE_DIRS", value_delimiter = ':', value_parser = super::listed_dir)]
     pub engine_dirs: Vec<PathBuf>,
     #[command(flatten)]
+    pub source: super::engine::Source,
+    #[command(flatten)]
     pub place: Option<Place>,
 }

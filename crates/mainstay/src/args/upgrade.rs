@@ -5,7 +5,8 @@ use clap::Args;
 /// Upgrade a cluster to a newer engine version, or undo an upgrade
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
-Without --to, the nodes restart one by one with the newest installed minor version.
+Without --to, the nodes restart one by one with the newest minor version: of the installed packages, or of
+Mainstay's builds if the cluster runs on one.
 
 A major version upgrade is tested first (a rehearsal): the newest backup is restored, upgraded and checked in a
 temporary instance. The test shows the expected downtime. If the test fails, the cluster is not changed. After the
@@ -17,14 +18,17 @@ Examples:
   mainstay cluster upgrade shop --to 17 --rehearse
   mainstay cluster upgrade shop --to 17
   mainstay cluster upgrade shop --to 17 --window 'sun 03:00-05:00'
+  mainstay cluster upgrade shop --with postgis
   mainstay cluster upgrade shop --undo")]
 pub struct Upgrade {
     /// Cluster name or ID
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    /// Version to upgrade to, such as 17 or 17.2; it must be installed [default: the newest minor version]
+    /// Version to upgrade to, such as 17 or 17.2; Mainstay offers to install one that is missing [default: the newest minor version]
     #[arg(long, value_name = "VERSION")]
     pub to: Option<String>,
+    #[command(flatten)]
+    pub with: super::engine::With,
     /// Only test the upgrade on the newest backup; the cluster is not changed
     #[arg(long, requires = "to")]
     pub rehearse: bool,
@@ -35,9 +39,9 @@ pub struct Upgrade {
     #[arg(long, value_name = "ZONE", requires = "window")]
     pub time_zone: Option<String>,
     /// Cancel an upgrade that was scheduled with --window
-    #[arg(long, conflicts_with_all = ["to", "rehearse", "window"])]
+    #[arg(long, conflicts_with_all = ["to", "extensions", "rehearse", "window"])]
     pub cancel: bool,
     /// Undo the upgrade: return to the old version and the data from before the upgrade
-    #[arg(long, conflicts_with_all = ["to", "rehearse", "window", "cancel"])]
+    #[arg(long, conflicts_with_all = ["to", "extensions", "rehearse", "window", "cancel"])]
     pub undo: bool,
 }

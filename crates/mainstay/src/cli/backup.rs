@@ -151,7 +151,7 @@ impl Show for Backup {
             ("kind", format!("{} ({})", word(&self.kind), self.method)),
             ("status", word(&self.status)),
             ("verification", verification(&self.proof)),
-            ("engine", format!("{} {}", self.engine, self.engine_version)),
+            ("engine", super::engine::with_build(&self.engine, &self.engine_version, self.engine_build.as_deref())),
             ("position", self.position.clone().unwrap_or_else(|| "-".into())),
             ("size", or_dash(self.data_bytes, bytes)),
             ("data as of", or_dash(self.data_as_of, local)),

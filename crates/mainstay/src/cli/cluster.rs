@@ -119,7 +119,8 @@ async fn create(s: &Session, a: Create) -> Outcome {
     let body = CreateCluster {
         name: a.name.clone(),
         engine: a.engine,
-        version: a.version,
+        version: a.with.version(a.version),
+        install: false,
         mode: a.mode.as_deref().and_then(Mode::parse),
         replicas: a.replicas,
         auto_failover: a.no_auto_failover.then_some(false),
@@ -257,7 +258,7 @@ impl Show for Cluster {
             ("name", self.name.clone()),
             ("id", self.id.clone()),
             ("project", self.project.clone()),
-            ("engine", format!("{} {}", self.engine, self.version)),
+            ("engine", super::engine::with_build(&self.engine, &self.version, self.build.as_deref())),
             ("mode", self.mode.as_str().into()),
             ("status", format!("{}{reason}", word(&self.status))),
             ("read-write", self.endpoints.read_write.url.clone()),

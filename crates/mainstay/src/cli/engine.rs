@@ -1,7 +1,8 @@
 //! `mainstay engine …`
 
 use crate::{
-    args::nouns::EngineVerb,
+    args::engine::EngineVerb,
+    cli::builds,
     exit::{Exit, Outcome},
     output::{Format, Row, Show, card, grid, note, yes_no},
     session::Session,
@@ -15,15 +16,27 @@ use mainstay_model::{
 
 pub async fn run(s: &Session, verb: EngineVerb) -> Outcome {
     match verb {
-        EngineVerb::List => {
+        EngineVerb::Install(a) => builds::install(s, a).await?,
+        EngineVerb::Verify { engines } => return builds::verify(s, engines).await,
+        EngineVerb::Remove { engine } => builds::remove(s, &engine).await?,
+        EngineVerb::Bundle(a) => return super::bundle::bundle(&s.common, a).await,
+        EngineVerb::List { available: true } => builds::list(s).await?,
+        EngineVerb::List { available: false } => {
             let all = s.list::<Engine>("/engines", &[]).await?;
             s.show(&all)?;
             let notes = all.iter().filter_map(Engine::experimental_note).filter(|_| s.format() != Format::Json);
             notes.for_each(note);
         }
-        EngineVerb::Show { engine } => s.show(&s.get::<Engine>(format!("/engines/{}", segment(&engine))).await?)?,
+        EngineVerb::Show { engine } => {
+            s.show(&s.get::<Engine>(format!("/engines/{}", segment(mainstay_model::build::read_spec(&engine).0))).await?)?
+        }
     }
     Ok(Exit::Done)
+}
+
+/// `postgres 18.6 (build 3fa9c1d2e4b5)`
+pub fn with_build(engine: &str, version: &str, build: Option<&str>) -> String {
+    format!("{engine} {version}{}", build.map(|id| format!(" (build {id})")).unwrap_or_default())
 }
 
 fn modes(e: &Engine) -> String {
@@ -51,8 +64,8 @@ impl Show for Engine {
             ("purpose", self.purpose.clone()),
             ("available", yes_no(self.available)),
             ("versions", self.versions.join(", ")),
-            ("install", self.install_command.clone()),
-            ("other ways", self.install_hint.clone()),
+            ("builds", mainstay_model::build::summary(&self.builds)),
+            ("to install", self.install_hint.clone()),
             ("modes", modes(self)),
             ("capabilities", self.capabilities.join(", ")),
             ("default port", self.default_port.to_string()),

@@ -2,7 +2,7 @@
 
 use super::cluster;
 use crate::{
-    args::cluster::Extensions,
+    args::extensions::Extensions,
     exit::{Exit, Outcome},
     output::{Row, note, or_dash},
     session::{Ask, Session, nothing},

@@ -8,6 +8,8 @@ mod attached;
 mod audit;
 mod backup;
 mod bin;
+mod builds;
+pub mod bundle;
 mod cluster;
 pub mod completions;
 pub mod connect;

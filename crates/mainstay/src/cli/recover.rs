@@ -7,19 +7,21 @@ use crate::{
     process::{
         data_dir,
         recover::{self, Rebuilt, Server},
+        up,
     },
     session::{Ask, Begun, Session, choose},
 };
-use mainstay_api_types::{AddStorage, Found, LookForBackups, Operation, WhatIsThere};
+use mainstay_api_types::{AddStorage, Found, LookForBackups, Operation, Plan, WhatIsThere};
 use mainstay_control::requests::storages;
 use mainstay_drivers::storage::StorageSpec;
-use mainstay_model::{Error, ErrorCode, Secret};
+use mainstay_model::{Error, ErrorCode, Secret, amount::about};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 
 pub async fn run(common: Common, a: Recover) -> Outcome {
     let key = kit::read(&a.key)?;
     let server = if a.control_plane { None } else { asked(&common)? };
+    let config = up::Config { catalogue: up::catalogue(&a.source)?, ..up::Config::local(data_dir_of(&common), named_dirs(&a.engine_dirs)) };
     let sources = sources(a.from.as_deref(), a.place, key.storages, server.is_some())?;
     let wanted = Wanted { cluster: a.cluster, backup: a.backup, name: a.name };
     let looking = Looking { server: server.as_ref(), key: &key.key };
@@ -33,14 +35,13 @@ pub async fn run(common: Common, a: Recover) -> Outcome {
     {
         // Reading may take minutes, and is in vain without the engine.
         let known = key.engines.iter().find(|(cluster, ..)| cluster == name);
-        recover::refuse_missing_engine(known.map(|(_, engine, version)| (engine.as_str(), version.as_str())), &named_dirs(&a.engine_dirs))
-            .await?;
+        recover::refuse_missing_engine(known.map(|(_, engine, version)| (engine.as_str(), version.as_str())), &config).await?;
     }
     let from = looking.choose(sources, &what, wanted.backup.as_deref()).await?;
     match &server {
         _ if a.control_plane => control_plane(&common, spec(from)?, wanted.backup.as_deref(), &key.key).await,
         Some(s) => at_server(s, from, &wanted, &key.key).await,
-        None => here(common, from, &wanted, &key.key, named_dirs(&a.engine_dirs)).await,
+        None => here(common, from, &wanted, &key.key, config).await,
     }
 }
 
@@ -194,7 +195,8 @@ async fn at_server(s: &Session, from: Source, wanted: &Wanted, key: &Secret) -> 
     let key = key.reveal().to_string();
     let cluster = wanted.cluster.as_deref().unwrap_or_default();
     let (backup, name) = (wanted.backup.clone(), wanted.name.clone());
-    let body = mainstay_api_types::Recover { storage, place, key, cluster: cluster.into(), backup, name };
+    let body =
+        mainstay_api_types::Recover { storage, place, key, cluster: cluster.into(), backup, name, use_installed: s.common.no_install };
     let Some(operation) = begin(s, body).await? else { return Ok(Exit::Done) };
     for over in operation.output["passed_over"].as_array().into_iter().flatten() {
         let (id, why) = (over["backup"].as_str().unwrap_or_default(), over["doubt"].as_str().unwrap_or_default());
@@ -208,6 +210,7 @@ async fn at_server(s: &Session, from: Source, wanted: &Wanted, key: &Secret) -> 
 
 /// If the latest backup is suspicious, the user has to choose one.
 async fn begin(s: &Session, mut body: mainstay_api_types::Recover) -> Outcome<Option<Operation>> {
+    let mut installed = None;
     loop {
         let ask = Ask::post("/recoveries", &body);
         if s.is_dry_run() {
@@ -215,6 +218,12 @@ async fn begin(s: &Session, mut body: mainstay_api_types::Recover) -> Outcome<Op
         }
         match s.answer::<Operation>(&ask, false).await {
             Err(e) if e.code == ErrorCode::ChooseBackup && body.backup.is_none() => body.backup = Some(choose(e).await?),
+            Err(e) if e.install.is_some() && installed != e.install => {
+                installed.clone_from(&e.install);
+                // `engine install` needs a server, which may not run here.
+                let needs = e.install.iter().map(|offer| format!("{} ({} to download)", offer.label(), about(offer.download_bytes())));
+                s.install(Error { message: format!("the backup needs {}, which is not installed", String::from_iter(needs)), ..e }).await?;
+            }
             answer => return s.finish(s.heard(answer)?).await,
         }
     }
@@ -222,19 +231,27 @@ async fn begin(s: &Session, mut body: mainstay_api_types::Recover) -> Outcome<Op
 
 /// A Mainstay in this process brings it back and leaves it for the next `up`. Where nothing came back nothing of it
 /// goes on running.
-async fn here(common: Common, from: Source, wanted: &Wanted, key: &Secret, engine_dirs: Vec<PathBuf>) -> Outcome {
-    let dir = data_dir_of(&common);
-    let done = served(common, &dir, from, wanted, key, engine_dirs).await;
+async fn here(common: Common, from: Source, wanted: &Wanted, key: &Secret, mut config: up::Config) -> Outcome {
+    // A dry run creates no data directory.
+    let is_dry_run = common.dry_run;
+    let scratch = (is_dry_run && !config.data_dir.join("agent").exists()).then(tempfile::tempdir).transpose().map_err(Error::from)?;
+    if let Some(scratch) = &scratch {
+        config.data_dir = scratch.path().join("data");
+    }
+    let dir = config.data_dir.clone();
+    let done = served(common, from, wanted, key, config).await;
     if let Err(e) = recover::end_idle_gateway(&dir).await {
         note(format!("could not stop the gateway of {}: {e}; to stop it: mainstay down --engines --data-dir {0}", dir.display()));
     }
     let exit = done?;
-    note(format!("the database is running; to manage it: mainstay up --data-dir {}", dir.display()));
+    if !is_dry_run {
+        note(format!("the database is running; to manage it: mainstay up --data-dir {}", dir.display()));
+    }
     Ok(exit)
 }
 
-async fn served(common: Common, dir: &Path, from: Source, wanted: &Wanted, key: &Secret, engine_dirs: Vec<PathBuf>) -> Outcome {
-    let server = Server::start(dir, engine_dirs).await?;
+async fn served(common: Common, from: Source, wanted: &Wanted, key: &Secret, config: up::Config) -> Outcome {
+    let server = Server::start(config).await?;
     let common = Common { server: Some(server.address.clone()), token: Some(server.token.clone()), data_dir: None, ..common };
     let done = match Session::open(common, Begun::default()) {
         Ok(s) => at_server(&s, from, wanted, key).await,
@@ -247,6 +264,13 @@ async fn served(common: Common, dir: &Path, from: Source, wanted: &Wanted, key: 
 async fn control_plane(common: &Common, from: StorageSpec, backup: Option<&str>, key: &Secret) -> Outcome {
     if common.server.is_some() {
         return Err(Failure::usage("--control-plane restores Mainstay itself on this machine; use --data-dir instead of --server"));
+    }
+    if common.dry_run {
+        let dir = data_dir_of(common);
+        let found = recover::plan_rebuild(&from, key, backup, &dir).await?;
+        let summary = vec![format!("Mainstay's own backup {}, made {}, is restored to {}", found.backup, found.created_at, dir.display())];
+        let plan = Plan { kind: "immediate".into(), summary, steps: vec![], warnings: vec![], numbers: Default::default() };
+        return output::show(&plan, common.output.unwrap_or_default()).map(|()| Exit::Done);
     }
     let rebuilt = recover::rebuild(&from, key, backup, &data_dir_of(common)).await?;
     let (hosts, has_ca) = (rebuilt.settled.hosts.join(", "), rebuilt.has_ca);

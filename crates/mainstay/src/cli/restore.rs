@@ -13,8 +13,8 @@ use mainstay_client::segment;
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::Plan(a) => s.show(&plan(s, &request(a)?).await?)?,
-        Verb::Run(a) => restore(s, request(a)?).await?,
+        Verb::Plan(a) => s.show(&plan(s, &request(s, a)?).await?)?,
+        Verb::Run(a) => restore(s, request(s, a)?).await?,
         Verb::Extract(a) => extract::run(s, a).await?,
         Verb::Steps { backup } => super::attached::steps(s, &backup).await?,
         Verb::List { of } => {
@@ -36,10 +36,20 @@ async fn get(s: &Session, id: &str) -> Outcome<Restore> {
     s.get(path(id)).await
 }
 
-fn request(a: Wanted) -> Outcome<RestoreRequest> {
+fn request(s: &Session, a: Wanted) -> Outcome<RestoreRequest> {
     let Wanted { backup, until, from_cluster, to, new, storage, accept_differences } = a;
     let until = input::moment("--until", until)?;
-    Ok(RestoreRequest { backup, until, from_cluster, to, new, storage, confirm: None, accept_differences })
+    Ok(RestoreRequest {
+        backup,
+        until,
+        from_cluster,
+        to,
+        new,
+        storage,
+        confirm: None,
+        accept_differences,
+        use_installed: s.common.no_install,
+    })
 }
 
 async fn plan(s: &Session, request: &RestoreRequest) -> Outcome<RestorePlan> {

@@ -18,11 +18,12 @@ pub async fn run(s: &Session, a: UpgradeArgs) -> Outcome {
         return Ok(Exit::Done);
     }
     // A minor version only restarts the nodes.
-    let interrupts = a.undo || (a.to.is_some() && !a.rehearse);
+    let interrupts = a.undo || (a.with.version(a.to.clone()).is_some() && !a.rehearse);
     let ask = match a.undo {
         true => Ask::post(format!("{path}/undo-upgrade"), &Confirm { confirm }),
         false => {
-            let UpgradeArgs { to, rehearse, window, time_zone, .. } = a.clone();
+            let UpgradeArgs { to, with, rehearse, window, time_zone, .. } = a.clone();
+            let to = with.version(to);
             Ask::post(format!("{path}/upgrade"), &UpgradeCluster { to, rehearse_only: rehearse, window, time_zone, confirm })
         }
     };
@@ -35,9 +36,9 @@ pub async fn run(s: &Session, a: UpgradeArgs) -> Outcome {
         false => s.show(&cluster::get(s, &found.id).await?)?,
     }
     tell(&done);
-    match (&a.to, a.rehearse) {
+    match (a.with.version(a.to.clone()), a.rehearse) {
         (Some(to), true) => note(format!("to upgrade: mainstay cluster upgrade {} --to {to}", found.name)),
-        (Some(_), false) if a.window.is_some() => {}
+        (Some(_), false) if a.window.is_some() || done.kind == "update_cluster" => {}
         (Some(_), false) => note(format!("to return to the old version within 3 days: mainstay cluster upgrade {} --undo", found.name)),
         (None, _) => {}
     }

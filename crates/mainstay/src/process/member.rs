@@ -135,12 +135,7 @@ pub(super) fn step_back(data_dir: &Path, own: &Standby) -> Result<()> {
 }
 
 /// Serves until `shutdown`. Engines and the gateway go on after it.
-pub(super) async fn run(
-    data_dir: &Path,
-    engine_dirs: Vec<PathBuf>,
-    engine_user: Option<String>,
-    shutdown: tokio_util::sync::CancellationToken,
-) -> Result<()> {
+pub(super) async fn run(data_dir: &Path, config: &up::Config, shutdown: tokio_util::sync::CancellationToken) -> Result<()> {
     let data_dir = data_dir::prepare(data_dir)?;
     orphans::refuse(&data_dir).await?;
     let lock = data_dir::Lock::take(&data_dir)?;
@@ -153,7 +148,7 @@ pub(super) async fn run(
     TlsNotes { names: vec![], given: Some((chain, key)), clients: tls::of_clients() }.write(&tls::authority_dir(&data_dir))?;
     let silent = format!("host {name} cannot reach the first host on port {AGENT_PORT}");
     let first = mainstay_rpc::Agent::dialing(mainstay_agent::dial_first(&data_dir, (first_host, AGENT_PORT).into()), &silent);
-    let serving = up::serve_agent_of(Some(first), &data_dir, engine_dirs, engine_user, None).await?;
+    let serving = up::serve_agent_of(Some(first), &data_dir, config, None).await?;
     let agent = serving.agent.clone();
     let admit = move |peer: &Peer, _| {
         let other = || agent.peers().into_iter().find(|id| peer.is(Role::Host(id))).map(|host| Arc::new(ForHost(agent.clone(), host)) as _);

@@ -6,8 +6,10 @@
 
 use super::{data_dir, orphans, up};
 use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY, recovery};
+use mainstay_builds::{ARCH, Installs};
 use mainstay_control::requests::reconcile::{self, Origin, found::Settled};
 use mainstay_drivers::{
+    install::Distribution,
     progress::Progress,
     storage::{FileSink, FoundBackup, FoundRepository, Holds, Sink, SnapshotEntry, StorageSpec, Storages},
 };
@@ -53,6 +55,12 @@ pub struct Rebuilt {
     pub settled: Settled,
     /// Backups of earlier versions do not have it.
     pub has_ca: bool,
+}
+
+/// The backup that [`rebuild`] would use, or why it would refuse. Nothing is written.
+pub async fn plan_rebuild(spec: &StorageSpec, key: &Secret, backup: Option<&str>, dir: &Path) -> Result<FoundBackup> {
+    let chosen = choose(&look(spec, key).await?, backup)?.1.clone();
+    refuse_another(dir).map(|()| chosen)
 }
 
 /// Brings the control plane back into a data directory that has none.
@@ -227,9 +235,11 @@ impl Sink for Files {
     }
 }
 
-/// Refuses where the engine of a cluster is not installed here, as `up` would find it; where it is not known
+/// Refuses where the engine of a cluster is not installed here, as `up` would find it, and cannot be installed; where it is not known
 /// which one that is, where there is none at all.
-pub async fn refuse_missing_engine(wanted: Option<(&str, &str)>, engine_dirs: &[PathBuf]) -> Result<()> {
+pub async fn refuse_missing_engine(wanted: Option<(&str, &str)>, config: &up::Config) -> Result<()> {
+    let uploaded = Installs::cache_in(&config.data_dir.join("engines")).entries();
+    let builds: Vec<_> = config.catalogue.builds.iter().chain(&uploaded).filter(|build| build.arch == ARCH).collect();
     let scratch = tempfile::Builder::new().prefix("mainstay-engines-").tempdir()?;
     let runtime = up::open_runtime(scratch.path())?;
     let mut missing = vec![];
@@ -238,14 +248,19 @@ pub async fn refuse_missing_engine(wanted: Option<(&str, &str)>, engine_dirs: &[
         if wanted.is_some_and(|(name, _)| name != info.name) {
             continue;
         }
-        let found: Vec<String> = engine.discover(runtime.as_ref(), engine_dirs).await.into_iter().map(|i| i.version).collect();
+        let found: Vec<String> = engine.discover(runtime.as_ref(), &config.engine_dirs).await.into_iter().map(|i| i.version).collect();
         let major = |version: &str| version.split('.').next().map(String::from);
-        if found.iter().any(|here| wanted.is_none_or(|(_, version)| major(here) == major(version))) {
+        let installable = builds.iter().filter(|build| build.name == info.name).map(|build| &build.version);
+        if found.iter().chain(installable).any(|here| wanted.is_none_or(|(_, version)| major(here) == major(version))) {
             return Ok(());
         }
         let version = wanted.and_then(|(_, version)| major(version)).map(|v| format!(" {v}")).unwrap_or_default();
         let others = if found.is_empty() { String::new() } else { format!(" (installed: {})", found.join(", ")) };
-        missing.push(format!("{}{version} is not installed on this host{others}: {}", info.title, info.install_hint));
+        missing.push(format!(
+            "{}{version} is not installed on this host{others}: {}",
+            info.title,
+            info.advice(Distribution::of_this_machine(), false).hint
+        ));
     }
     let why = format!("{}. For unpacked packages, use --engine-dir or MAINSTAY_ENGINE_DIRS", missing.join("; "));
     // An engine that only another version of Mainstay knows is refused with its name, later.
@@ -273,8 +288,8 @@ pub struct Server {
 }
 
 impl Server {
-    pub async fn start(dir: &Path, engine_dirs: Vec<PathBuf>) -> Result<Server> {
-        let config = up::Config::local(dir.into(), engine_dirs);
+    pub async fn start(config: up::Config) -> Result<Server> {
+        let dir = &config.data_dir.clone();
         let shutdown = CancellationToken::new();
         let (tell, told) = oneshot::channel();
         let serving = up::serve(config, shutdown.clone(), move |ready| {

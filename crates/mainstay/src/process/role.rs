@@ -45,7 +45,7 @@ pub async fn run(config: up::Config) -> Result<()> {
         (seat, _) => {
             seat.map_or(Ok(()), |seat| member::step_back(&dir, &seat.own))?;
             tokio::select! {
-                served = member::run(&dir, config.engine_dirs, config.engine_user, shutdown) => return served,
+                served = member::run(&dir, &config, shutdown) => return served,
                 Begun { term, at } = stand_by(&dir) => ("no control plane leads; this host takes over", format!("{term} {at}")),
             }
         }

@@ -6,8 +6,12 @@ use super::{
     seat::{BothKeys, Seat},
     tls,
 };
-use crate::output::{self, note};
+use crate::{
+    args::engine::Source,
+    output::{self, note},
+};
 use mainstay_agent::{Agent, BorrowedStorages, Gateway, ensure_gateway};
+use mainstay_builds::Catalogue;
 use mainstay_control::{
     App, Options, Parts,
     plan::{certificate::Certificate, plans_file},
@@ -45,6 +49,7 @@ pub struct Config {
     pub log_spool_bytes: u64,
     pub engine_user: Option<String>,
     pub engine_dirs: Vec<PathBuf>,
+    pub catalogue: Catalogue,
     pub public_url: Option<String>,
     /// Certificate and key, where HTTPS is served with one's own.
     pub tls: Option<(PathBuf, PathBuf)>,
@@ -70,6 +75,7 @@ impl Config {
             log_spool_bytes: 4 << 30,
             engine_user: None,
             engine_dirs,
+            catalogue: catalogue(&Source::default()).unwrap_or_default(),
             public_url: None,
             tls: None,
             copy_again_after: 600,
@@ -78,6 +84,17 @@ impl Config {
             tasks: tasks::Overrides::default(),
         }
     }
+}
+
+/// The builds of this version of Mainstay, and those of the user's file.
+pub fn catalogue(source: &Source) -> Result<Catalogue> {
+    let mut catalogue = Catalogue { builds: vec![], mirror: source.mirror.clone() };
+    catalogue.add(mainstay_engines::CATALOGUE.as_bytes())?;
+    if let Some(file) = &source.catalogue {
+        let json = std::fs::read(file).map_err(|e| Error::invalid("engine_catalogue", e.to_string()));
+        json.and_then(|json| catalogue.add(&json)).map_err(|e| e.context(format!("cannot use the catalogue {}", file.display())))?;
+    }
+    Ok(catalogue)
 }
 
 /// How long after a signal the process waits for what it is doing before it leaves it to be adopted.
@@ -250,15 +267,14 @@ impl Drop for Serving {
 
 /// Opens the agent and serves it; what runs already is found again, never restarted.
 pub(super) async fn serve_agent(config: &Config, data_dir: &Path, seat: Option<&Seat>) -> Result<Serving> {
-    serve_agent_of(None, data_dir, config.engine_dirs.clone(), config.engine_user.clone(), seat).await
+    serve_agent_of(None, data_dir, config, seat).await
 }
 
 /// With `first`, that of a host that joined.
 pub(super) async fn serve_agent_of(
     first: Option<mainstay_rpc::Agent>,
     data_dir: &Path,
-    engine_dirs: Vec<PathBuf>,
-    engine_user: Option<String>,
+    config: &Config,
     seat: Option<&Seat>,
 ) -> Result<Serving> {
     let runtime = open_runtime(data_dir)?;
@@ -284,8 +300,9 @@ pub(super) async fn serve_agent_of(
             store: seat.map_or_else(|| data_dir::sealer(data_dir), Seat::sealer)?,
         }),
         sockets_root: data_dir::sockets_root()?,
-        engine_dirs,
-        engine_user,
+        engine_dirs: config.engine_dirs.clone(),
+        catalogue: config.catalogue.clone(),
+        engine_user: config.engine_user.clone(),
         clock: now,
         version: env!("CARGO_PKG_VERSION").into(),
     })

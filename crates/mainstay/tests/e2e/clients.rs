@@ -78,6 +78,7 @@ pub enum Kind {
     Log,
     Columns,
     Cache,
+    MySql,
 }
 
 #[derive(Clone)]
@@ -94,6 +95,7 @@ impl Client {
             Some("kafka") => Kind::Log,
             Some("clickhouse") => Kind::Columns,
             Some("etcd") => Kind::Keys,
+            Some("mysql" | "mariadb") => Kind::MySql,
             _ => Kind::Cache,
         };
         Client { kind, login: m.credentials(cluster) }
@@ -120,6 +122,26 @@ impl Client {
         Some(said(client.output().unwrap())).filter(|said| said.code == 0).map(|said| said.out.trim().into())
     }
 
+    pub fn mysql(&self, sql: &str) -> Option<String> {
+        let (Credentials { user, password, host, port, database }, mut client) =
+            (&self.login, Command::new(project().join(".deps/mysql/usr/bin/mysql")));
+        client.args([
+            "--no-defaults",
+            "-N",
+            "--get-server-public-key",
+            "-u",
+            user,
+            "-h",
+            host,
+            "-P",
+            &port.to_string(),
+            database,
+            "-e",
+            sql,
+        ]);
+        Some(said(client.env("MYSQL_PWD", password).output().unwrap())).filter(|said| said.code == 0).map(|said| said.out)
+    }
+
     pub fn write(&self, n: u64) -> bool {
         match self.kind {
             Kind::Search => self.http("PUT", &format!("/numbers/_doc/{n}?refresh=true"), "{}").is_some(),
@@ -127,6 +149,9 @@ impl Client {
             Kind::Columns => {
                 self.sql("CREATE TABLE IF NOT EXISTS numbers (n UInt64) ENGINE MergeTree ORDER BY n");
                 self.sql(&format!("INSERT INTO numbers VALUES ({n})")).is_some()
+            }
+            Kind::MySql => {
+                self.mysql(&format!("CREATE TABLE IF NOT EXISTS numbers (n INT PRIMARY KEY); REPLACE INTO numbers VALUES ({n})")).is_some()
             }
             Kind::Cache => self.login.redis(&["SET", &n.to_string(), "x"]).out.trim() == "OK",
             Kind::Broker => self.amqp(&["declare numbers", &format!("publish numbers {n}")]).is_some(),
@@ -145,6 +170,7 @@ impl Client {
             Kind::Cache => {
                 Some(self.login.redis(&["KEYS", "*"])).filter(|said| said.code == 0 && !said.out.contains(' ')).map(|said| said.out)
             }
+            Kind::MySql => self.mysql("SELECT n FROM numbers"),
             Kind::Broker => self.amqp(&["read numbers"]),
             Kind::Keys => etcdctl(&self.login, "http", &["get", "n/", "--prefix", "--print-value-only"]),
         };
@@ -157,6 +183,7 @@ impl Client {
             Kind::Log => self.kafka(&["delete numbers"]).is_some(),
             Kind::Columns => self.sql("DROP TABLE numbers").is_some(),
             Kind::Cache => self.login.redis(&["FLUSHALL"]).out.trim() == "OK",
+            Kind::MySql => self.mysql("DROP TABLE numbers").is_some(),
             Kind::Broker => self.amqp(&["delete numbers"]).is_some(),
             Kind::Keys => etcdctl(&self.login, "http", &["del", "", "--from-key"]).is_some(),
         });

@@ -7,6 +7,7 @@
 mod access;
 mod attached;
 mod background;
+mod builds;
 mod candidates;
 mod checked;
 mod clients;

@@ -66,6 +66,8 @@ fn everything_from_a_storage_and_a_key() {
     copied(&m);
     lose(&mut m);
 
+    let planned = kept.recovered(&m.data(), &["--control-plane", "--dry-run"]);
+    assert!(planned.code == 0 && !m.data().exists(), "{planned:?}");
     let found = kept.recovered(&m.data(), &[]);
     assert_eq!(found.code, 0, "{}", found.err);
     let found = found.json();
@@ -284,4 +286,16 @@ fn killed_before_anything_that_counts_a_recovery_is_none_or_whole() {
         }
     }
     assert!(fired >= 4, "it was killed {fired} times");
+}
+
+#[test]
+fn a_kit_recovers_from_the_default_storage_of_another_data_directory() {
+    let (old, new) = (Mainstay::start(), Mainstay::start());
+    old.cli(&["cluster", "create", "kv-one", "--engine", old.kv()]);
+    old.redis("kv-one", &["set", "a", "kept"]);
+    old.cli(&["backup", "create", "kv-one"]);
+    let kit = old.dir.join("recovery.kit");
+    old.cli(&["project", "recovery-key", "default", "--with-storages", "--file", kit.to_str().unwrap()]);
+    new.cli(&["recover", "--key", kit.to_str().unwrap(), "--cluster", "kv-one"]);
+    assert_eq!(new.redis("kv-one", &["get", "a"]), "kept");
 }

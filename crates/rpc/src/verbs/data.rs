@@ -210,6 +210,9 @@ pub struct EngineFacts {
     /// Whether a backup is restored only with the very version that made it.
     #[serde(default)]
     pub pinned: bool,
+    /// As in [`mainstay_drivers::engine::Info`].
+    #[serde(default)]
+    pub series_numbers: usize,
     /// Other engines whose backups it restores too.
     #[serde(default)]
     pub reads_backups_of: Vec<String>,

@@ -37,7 +37,7 @@ verbs! {
     /// What this agent has done last, by its own records.
     LastActs {} -> ActedLast;
 
-    /// An error unless this version of the engine is installed, or one that serves its data.
+    /// An error unless this version of the engine is installed, or one that serves its data, or this host can install its builds.
     CheckEngine { engine: String, version: String } -> Done;
     /// The gateway reaches nodes on other hosts, and lets those reach the nodes here, by this table.
     SetTunnels { tunnels: Tunnels } -> TunnelProblems;

@@ -2,7 +2,7 @@
 
 use super::{Done, GroupBarrier, Verb};
 use mainstay_drivers::storage::{RepositoryRef, SnapshotLabel};
-use mainstay_model::{BackupId, HostId, Secret, Time};
+use mainstay_model::{BackupId, HostId, Secret, Time, build::Build};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
@@ -13,6 +13,10 @@ verbs! {
     UseRepository { ticket: Secret, work: RepositoryWork } -> Done;
     /// A capture on another host takes part in a group's barrier, for as long as its input is open.
     Meet { barrier: GroupBarrier, waits_for_transactions: bool } -> Done;
+    /// The entry of a build. With `install`, the first host installs it first, and then has its packages.
+    ProvideBuild { id: String, install: bool } -> Build;
+    /// The chunks are a package of a build.
+    SendPackage { sha256: String } -> Done;
 }
 
 pub const ALL: &[&str] = NAMES;

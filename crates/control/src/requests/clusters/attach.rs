@@ -43,7 +43,7 @@ pub struct Attachment {
 /// The rows as they would be, after the cluster has answered; and whether they are new.
 pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<(Topology, bool)> {
     let name = ClusterName::parse(&wish.name)?;
-    let (entry, version) = engines::choose(app, &wish.engine, None, Mode::Single).await?;
+    let (entry, version) = engines::choose(app, &wish.engine, None, Mode::Single, false).await?;
     if !entry.is_attached() {
         return Err(Error::invalid("engine", format!("Mainstay runs {} itself; use `mainstay cluster create`", entry.title)));
     }

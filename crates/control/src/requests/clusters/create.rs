@@ -12,6 +12,8 @@ use crate::{
 };
 use mainstay_model::{
     AllowEntry, ClusterName, Error, ErrorCode, OperationId, Result,
+    amount::about,
+    build::EngineBuild,
     cluster::{Cluster, Mode},
     engine::RecommendedSetting,
     locale,
@@ -28,6 +30,8 @@ pub struct NewCluster {
     pub name: String,
     pub engine: String,
     pub version: Option<String>,
+    /// Whether a build is installed, if no installed version matches.
+    pub install: bool,
     pub mode: Option<Mode>,
     pub replicas: Option<u32>,
     pub auto_failover: Option<bool>,
@@ -44,8 +48,8 @@ pub struct NewCluster {
     pub pitr: pitr::Wanted,
 }
 
-pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Result<Deployment> {
-    let name = ClusterName::parse(&new.name)?;
+/// The mode and the number of replicas.
+async fn shape(app: &App, new: &NewCluster) -> Result<(Mode, u32)> {
     let usual = match new.mode {
         None | Some(Mode::Single) => 0,
         Some(Mode::PrimaryReplica) => 1,
@@ -70,7 +74,13 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
     if mode != Mode::Single && replicas == 0 {
         return Err(Error::invalid("replicas", format!("the mode {} needs at least one node besides the first", mode.as_str())));
     }
-    let (entry, version) = engines::choose(app, &new.engine, new.version.as_deref(), mode).await?;
+    Ok((mode, replicas))
+}
+
+pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Result<Deployment> {
+    let name = ClusterName::parse(&new.name)?;
+    let (mode, replicas) = shape(app, new).await?;
+    let (entry, version) = engines::choose(app, &new.engine, new.version.as_deref(), mode, true).await?;
     if new.locale.is_some() && !entry.capabilities.iter().any(|c| c == "locale") {
         return Err(Error::invalid("locale", format!("{} sorts by bytes and does not support a locale", entry.title)));
     }
@@ -81,11 +91,22 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
     }
     let plan = plans::choose(app, new.plan.as_deref()).await?;
     let experimental = entry.experimental_note();
-    let mut deployment =
-        Deployment { name, engine: entry.name, version, mode, replicas, port: entry.default_port, plan, hosts: vec![], warnings: vec![] };
+    let download = entry.builds.iter().find(|build| !build.installed && build.pinned() == version);
+    let mut deployment = Deployment {
+        name,
+        engine: entry.name.clone(),
+        version,
+        mode,
+        replicas,
+        port: entry.default_port,
+        plan,
+        hosts: vec![],
+        warnings: vec![],
+    };
     let Placement { mut warnings, hosts, .. } = hosts(app, project, &deployment, new).await?;
     requests::settings::check(app, (&deployment.engine, &deployment.version), &hosts, &set, &set).await?;
     deployment.hosts = hosts;
+    warnings.extend(installs(app, new, mode, download).await?);
     if app.agent.is_alone() {
         let host = app.description().await?.host;
         warnings.extend(deployment.plan.as_ref().and_then(|p| sizes::together(p, replicas + 1, &host)));
@@ -98,6 +119,18 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
     warnings.extend(entry.backup_note.into_iter().chain(experimental));
     deployment.warnings = warnings;
     Ok(deployment)
+}
+
+/// What is said of a build that is missing. It is offered only after all other checks, so that no download is in vain.
+async fn installs(app: &App, new: &NewCluster, mode: Mode, missing: Option<&EngineBuild>) -> Result<Option<String>> {
+    let Some(build) = missing else { return Ok(None) };
+    engines::choose(app, &new.engine, new.version.as_deref(), mode, new.install).await?;
+    Ok(Some(format!(
+        "{} is installed first: {} to download, {} on disk",
+        build.label(),
+        about(build.download_bytes),
+        about(build.disk_bytes)
+    )))
 }
 
 /// Where its nodes would be.

@@ -7,6 +7,7 @@ use crate::{
         together::{GATHER, MEET},
     },
     plan::{
+        builds::lost_extensions,
         damage,
         restore::{self, Action, RestorePlan},
     },
@@ -20,6 +21,7 @@ use mainstay_drivers::{storage::SNAPSHOT, upgrade::order};
 use mainstay_model::{
     ClusterName, Error, ErrorCode, HostId, Kind, OptionalExtension, ProjectId, Result, Time,
     backup::{Backup, Copy},
+    build::plain,
     cluster::{Cluster, Mode, Release, Wanted},
 };
 use mainstay_operations::Operation;
@@ -52,7 +54,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
     let copy = source::choose_copy(app, project, &source.backup, request.storage.as_deref()).await?;
     let mut planned = match (&request.to, &request.new) {
         (Some(to), None) => plan_into(app, project, source, copy, to, request.follow_version).await,
-        (None, Some(new)) => plan_new(app, project, source, copy, new).await,
+        (None, Some(new)) => plan_new(app, project, source, copy, new, request.use_installed).await,
         _ => Err(neither_nor_both()),
     }?;
     if request.accept_differences {
@@ -129,7 +131,7 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     match engines::facts(app, &target.engine).await? {
         _ if upgrade.is_some() => {}
         Some(facts) if facts.reads_backups_of.contains(&backup.engine) => {}
-        Some(facts) if facts.pinned && backup.engine == target.engine && backup.engine_version != target.version => {
+        Some(facts) if facts.pinned && backup.engine == target.engine && plain(&backup.engine_version) != plain(&target.version) => {
             let (made, has) = (&backup.engine_version, &target.version);
             let can_undo = target.setup.previous_version.as_ref().is_some_and(|previous| previous.release.version == *made);
             let or = if can_undo { ", or run `cluster upgrade --undo` first" } else { "" };
@@ -138,12 +140,14 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
         }
         _ => check_engine(backup, &target.engine, &target.version)?,
     }
+    refuse_lost_extensions(app, backup, &target, upgrade.as_ref()).await?;
     let action = if target.id == backup.cluster { Action::InPlace } else { Action::OtherCluster };
     let mut plan = base(&source, &copy, target.name.as_str(), action, restore_in_place::RestoreInPlace::STEPS);
     plan.loses.push(format!("all changes to {} since {} are lost", target.name, plan.recovery_point));
     plan.loses.extend(source.emptied());
     let contents = backup.facts.as_ref().and_then(|facts| facts.contents.as_ref());
     plan.loses.extend(contents.map(|contents| format!("only what the backup has remains: {contents}")));
+    plan.warnings.extend(restore::other_build(&backup.engine_version, upgrade.as_ref().map_or(&target.version, |to| &to.version)));
     if action == Action::OtherCluster {
         plan.loses.push(format!("all data of {} is replaced by the data of {}", target.name, backup.cluster_name));
     }
@@ -170,31 +174,46 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     Ok(Planned { hash, plan, until, copy_kind: copy.kind, backup, target, origin: None, accept_differences: false, upgrade })
 }
 
+/// The restore would succeed, and the tables that use the extension could not be read.
+async fn refuse_lost_extensions(app: &App, backup: &Backup, target: &Cluster, upgrade: Option<&Release>) -> Result<()> {
+    let version = upgrade.map_or(&target.version, |to| &to.version);
+    let lost = lost_extensions(&engines::get(app, &target.engine).await?, &backup.engine_version, version).join(",");
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let name = &target.name;
+    let why = format!("the backup may need {lost}, which {name} lacks; run `mainstay cluster upgrade {name} --with {lost}` first");
+    Err(Error::invalid("to", why).with_hint("or restore it to a new cluster").with_code(ErrorCode::WrongVersion))
+}
+
 /// The version and the settings that the cluster needs for the data of a backup, if it has an older major version.
 async fn newer_release(app: &App, topology: &Topology, backup: &Backup) -> Result<Option<Release>> {
     let (cluster, made) = (&topology.cluster, &backup.engine_version);
     if backup.engine != cluster.engine || order(made, &cluster.version).is_le() {
         return Ok(None);
     }
-    let (_, version) = engines::choose_for_data(app, &backup.engine, made, Mode::Single).await?;
+    let (_, version) = engines::choose_for_data(app, &backup.engine, made, Mode::Single, false).await?;
     if version == cluster.version {
         return Ok(None);
     }
+    state::builds::require(app, &version, &[topology.primary()?.host.clone()]).await?;
     let found = app.agent.look(&PlanUpgrade { plan: topology.primary_plan()?, version: Some(version) }).await?;
     Ok(Some(Release { version: found.version, settings: found.settings }))
 }
 
-async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, new: &str) -> Result<Planned> {
+async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, new: &str, use_installed: bool) -> Result<Planned> {
     let name = ClusterName::parse(new).map_err(|e| e.with_field("new"))?;
     if store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await.is_ok() {
         return Err(
             Error::conflict(ErrorCode::NameTaken, format!("a cluster {name} already exists; restore into it with --to")).with_field("new")
         );
     }
-    let (_, version) = engines::choose_for_data(app, &source.backup.engine, &source.backup.engine_version, Mode::Single).await?;
+    let (_, version) =
+        engines::choose_for_data(app, &source.backup.engine, &source.backup.engine_version, Mode::Single, use_installed).await?;
     check_engine(&source.backup, &source.backup.engine, &version)?;
     let mut plan = base(&source, &copy, name.as_str(), Action::NewCluster, restore_new::RestoreNew::STEPS);
     plan.warnings.extend(source.emptied());
+    plan.warnings.extend(restore::other_build(&source.backup.engine_version, &version));
     let origin = store::clusters::get(&mut *app.store.read().await?, &source.backup.cluster).await.optional()?;
     plan.warnings.push(restore::heritage(source.backup.cluster_name.as_str(), origin.as_ref()));
     let names = app.agent.look(&NameAccounts { engine: source.backup.engine.clone(), cluster: name }).await?;
@@ -236,7 +255,7 @@ pub(super) fn check_engine(backup: &Backup, engine: &str, version: &str) -> Resu
 
 /// Whether both have the same major version.
 fn compatible(made_by: &str, read_by: &str) -> bool {
-    let parts = |v: &str| -> Vec<u32> { v.split('.').map_while(|p| p.parse().ok()).collect() };
+    let parts = |v: &str| -> Vec<u32> { plain(v).split('.').map_while(|p| p.parse().ok()).collect() };
     let (made, read) = (parts(made_by), parts(read_by));
     !made.is_empty() && made.first() == read.first()
 }

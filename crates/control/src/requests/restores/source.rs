@@ -36,6 +36,8 @@ pub struct RestoreRequest {
     pub accept_differences: bool,
     /// Whether the cluster `to` gets the version of the backup, if that is a newer one. Its data is then not kept.
     pub follow_version: bool,
+    /// Whether a new cluster may get another build than the one that made the backup.
+    pub use_installed: bool,
 }
 
 /// What is restored: a backup, and for a point in time the WAL to replay after it.

@@ -44,8 +44,7 @@ impl Engine for MySql {
             title: "MySQL",
             category: EngineCategory::Databases,
             purpose: "Relational database that most web applications and shops support.",
-            install_command: "sudo apt install mysql-server",
-            install_hint: "install the package mysql-server (8.4 or later) from your distribution or from mysql.com",
+            install_hint: "install MySQL 8.4 or later from the repositories of mysql.com",
             // Files of pages that are written in place.
             chunking: Chunking::Fixed(64 * 1024),
             default_port: 3306,

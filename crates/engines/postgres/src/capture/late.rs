@@ -125,6 +125,7 @@ impl Late {
             contents: None,
             engine: node.plan.engine.clone(),
             engine_version: begun.version.clone(),
+            builds: vec![],
             history: begun.system.clone(),
             start: Some(begun.position(begun.start)),
             stop: Some(begun.position(self.stop)),

@@ -167,10 +167,10 @@ fn mysql(engine: Engine, home: &Path, dir: &Path, port: u16) -> [Command; 2] {
         command
     };
     let is_mysql = engine == Engine::Mysql;
-    let [mut initialize, mut serve] = if is_mysql { ["sbin/mysqld"; 2] } else { ["bin/mariadb-install-db", "sbin/mariadbd"] }.map(program);
+    let [mut initialize, mut serve] = if is_mysql { ["bin/mysqld"; 2] } else { ["bin/mariadb-install-db", "sbin/mariadbd"] }.map(program);
     if is_mysql {
         initialize.args(["--initialize-insecure", "--secure-file-priv=NULL"]);
-        serve.args(["--mysqlx=OFF", "--secure-file-priv=NULL"]);
+        serve.args(["--mysqlx=OFF", "--secure-file-priv=NULL", "--character-set-server=utf8mb4", "--collation-server=utf8mb4_0900_ai_ci"]);
     } else {
         initialize.arg("--skip-test-db");
     }

@@ -1,0 +1,284 @@
+//! Installs, verifies and removes builds of engines. The first host downloads their packages, and the other hosts get them from it.
+
+use crate::{
+    agent::{Act, Agent},
+    backup::pipe::CHUNK,
+    host::files::blocking,
+    peers::{borrowed::next, lent::sender},
+    text::clean,
+};
+use mainstay_builds::{ARCH, refuse_unsupported};
+use mainstay_drivers::{engine::Info, install::Archive, progress::Progress, runtime::Exec};
+use mainstay_model::{
+    Error, ErrorCode, Kind, Result,
+    build::{self, Build, EngineBuild},
+};
+use mainstay_rpc::verbs::{
+    BuildLacks, CheckEngine, Done, ImportUpload, InstallBuild, ListBuilds, RemoveBuild, StoreUpload, VerifyBuild,
+    peers::{ProvideBuild, SendPackage},
+};
+use std::{io::Read, time::Duration};
+
+/// One lock for all builds, as they share packages.
+const LOCK: &str = "builds";
+
+impl Agent {
+    /// The catalogue in its order, and then what was uploaded or came from another catalogue.
+    fn known_builds(&self) -> Vec<Build> {
+        let (listed, mut others) = (&self.parts.catalogue.builds, self.installs.cache.entries());
+        others.retain(|build| listed.iter().all(|listed| listed.id != build.id));
+        listed.iter().cloned().chain(others).filter(|build| build.arch == ARCH).collect()
+    }
+
+    pub(crate) fn installed_builds(&self) -> Vec<Build> {
+        self.known_builds().into_iter().filter(|build| self.installs.has(build)).collect()
+    }
+
+    pub(crate) fn build_entries(&self) -> Vec<EngineBuild> {
+        self.known_builds().iter().map(|build| self.build_entry(build)).collect()
+    }
+
+    fn build_entry(&self, build: &Build) -> EngineBuild {
+        build.entry(self.installs.has(build), self.installs.cache.missing_bytes(build))
+    }
+
+    fn build(&self, id: &str) -> Result<Build> {
+        self.known_builds().into_iter().find(|build| build.id == id).ok_or_else(|| {
+            let hint = "install it with `mainstay engine install --from FILE`, or use the version of Mainstay that lists it";
+            Error::not_found("build", id).with_hint(hint)
+        })
+    }
+
+    fn archive_of(&self, build: &Build) -> Result<Option<Archive>> {
+        match build.is_archive {
+            true => self.engine(&build.name)?.info().archive.map(Some).ok_or_else(|| Error::not_found("archive of", &build.name)),
+            false => Ok(None),
+        }
+    }
+
+    pub(crate) async fn list_builds(&self, _: ListBuilds, _: &Act) -> Result<Vec<EngineBuild>> {
+        Ok(self.build_entries())
+    }
+
+    pub(crate) async fn build_lacks(&self, verb: BuildLacks, _: &Act) -> Result<Vec<String>> {
+        let archive = self.archive_of(&self.entry_for(&verb.id, false, &Progress::default()).await?)?;
+        Ok(archive.map_or(vec![], |archive| (archive.lacks)(&self.engine_dirs())).into_iter().map(String::from).collect())
+    }
+
+    pub(crate) async fn check_engine(&self, verb: CheckEngine, act: &Act) -> Result<Done> {
+        let missing = self.missing_builds(&verb.version);
+        for id in &missing {
+            refuse_unsupported(&self.entry_for(id, false, &act.progress).await?, self.installs.dir())?;
+        }
+        if missing.is_empty() {
+            self.installed(self.engine(&verb.engine)?.as_ref(), &verb.version).await?;
+        }
+        Ok(Done {})
+    }
+
+    /// What the engine needs comes before the engine.
+    fn missing_builds<'a>(&self, version: &'a str) -> Vec<&'a str> {
+        let mut ids = build::ids(version);
+        if !ids.is_empty() {
+            let installed = self.installed_builds();
+            ids.retain(|id| installed.iter().all(|build| build.id != *id));
+        }
+        ids.into_iter().rev().collect()
+    }
+
+    /// Installs what a node of this version lacks here. A failure says nothing about the node's data.
+    pub(crate) async fn ensure_builds(&self, version: &str, progress: &Progress) -> Result<()> {
+        for id in self.missing_builds(version) {
+            self.ensure_build(id, false, progress).await.map_err(|e| match e.code {
+                ErrorCode::Cancelled | ErrorCode::NoSpace | ErrorCode::AgentUnreachable => e,
+                _ => Error::conflict(ErrorCode::EngineNotInstalled, e.message),
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn install_build(&self, verb: InstallBuild, act: &Act) -> Result<u64> {
+        self.ensure_build(&verb.id, true, &act.progress).await
+    }
+
+    async fn ensure_build(&self, id: &str, repair: bool, progress: &Progress) -> Result<u64> {
+        progress.say("waiting for another install");
+        let _held = self.locks.hold(LOCK, progress).await?;
+        progress.say("checking the engine");
+        let build = self.entry_for(id, false, progress).await?;
+        let (installs, same) = (self.installs.clone(), build.clone());
+        let is_there = self.installs.has(&build);
+        let changed = if is_there && repair { blocking(move || installs.differences(&same)).await?.len() } else { 0 };
+        if is_there && changed == 0 {
+            return Ok(0);
+        }
+        let installed = self.install(&build, progress).await;
+        self.installed.forget();
+        if let Err(e) = &installed
+            && !self.installs.has(&build)
+        {
+            let is_useless = build.is_archive && (e.kind == Kind::Invalid || e.code == ErrorCode::BuildDoesNotRun);
+            let installs = self.installs.clone();
+            blocking(move || installs.discard(&build).and_then(|()| if is_useless { installs.cache.forget(&build) } else { Ok(()) }))
+                .await?;
+        }
+        installed.map(|()| changed as u64)
+    }
+
+    async fn install(&self, build: &Build, progress: &Progress) -> Result<()> {
+        let (archive, dirs) = (self.archive_of(build)?, self.engine_dirs());
+        if let Some(lacking @ [_, ..]) = archive.map(|archive| (archive.lacks)(&dirs)).as_deref() {
+            let sentence = format!("{} needs {} on this host", build.label(), lacking.join(" and "));
+            let hint = format!("run `mainstay engine install {} --host HOST`", lacking.join(" "));
+            return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence).with_hint(hint));
+        }
+        let (installs, same) = (self.installs.clone(), build.clone());
+        blocking(move || installs.cache.drop_damaged(&same).and_then(|()| installs.admit(&same))).await?;
+        self.get_packages(build, progress).await?;
+        let (installs, same, counted) = (self.installs.clone(), build.clone(), progress.clone());
+        blocking(move || installs.unpack(&same, archive.as_ref(), &counted)).await?;
+        let home = self.installs.home(build);
+        if let Some(prepare) = archive.and_then(|archive| (archive.prepare)(&home.join(archive.home), &dirs)) {
+            progress.say(&format!("preparing {}", build.label()));
+            self.run_for(build, prepare).await?;
+        }
+        progress.say(&format!("checking {}", build.label()));
+        self.check_build(build).await?;
+        let (installs, same) = (self.installs.clone(), build.clone());
+        blocking(move || installs.mark(&same)).await
+    }
+
+    /// Runs the build's program as engines run, and looks whether its engine finds it.
+    async fn check_build(&self, build: &Build) -> Result<()> {
+        if let [program, args @ ..] = build.check.as_slice() {
+            let user = self.parts.engine_user.clone().or(Some("nobody".into()));
+            crate::host::owner::Owner::of(user.as_deref())?.map_or(Ok(()), |owner| owner.reaches(self.installs.dir()))?;
+            let exec = Exec::new(self.installs.home(build).join(program), args);
+            let env = [("PATH".to_string(), "/usr/bin:/bin".to_string())].into();
+            self.run_for(build, Exec { user, env, sandbox: self.sandbox(), timeout: Duration::from_secs(60), ..exec }).await?;
+        }
+        let Ok(engine) = self.engine(&build.name) else { return Ok(()) };
+        let mut builds = self.installed_builds();
+        builds.push(build.clone());
+        if self.discover(engine.as_ref(), &builds).await.iter().any(|found| build::ids(&found.version).contains(&build.id.as_str())) {
+            return Ok(());
+        }
+        let sentence = format!("{} is too old, or is not a complete release; {}", build.label(), engine.info().install_hint);
+        Err(Error::conflict(ErrorCode::BuildDoesNotRun, sentence))
+    }
+
+    async fn run_for(&self, build: &Build, exec: Exec) -> Result<()> {
+        let program = exec.program.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let why = match self.parts.runtime.exec(exec).await {
+            Ok(out) if out.status == 0 => return Ok(()),
+            Ok(out) => {
+                let said = format!("{}\n{}", String::from_utf8_lossy(&out.stdout), out.stderr);
+                format!("{program} ended with {}: {}", out.status, said.trim().lines().last().unwrap_or_default())
+            }
+            Err(e) => e.message,
+        };
+        let sentence = format!("{} does not run on this host ({})", build.label(), clean(&why));
+        let hint = format!("it must be a release for Linux on {ARCH}, and the libraries that it names must be installed");
+        Err(Error::conflict(ErrorCode::BuildDoesNotRun, sentence).with_hint(hint))
+    }
+
+    async fn entry_for(&self, id: &str, install: bool, progress: &Progress) -> Result<Build> {
+        match (self.build(id), self.first_host.get()) {
+            (Ok(known), _) if !install => Ok(known),
+            (_, Some(first)) => first.perform("", 0, &ProvideBuild { id: id.into(), install }, |seen| progress.show(&seen)).await,
+            (known, None) => known,
+        }
+    }
+
+    async fn get_packages(&self, build: &Build, progress: &Progress) -> Result<()> {
+        let cache = &self.installs.cache;
+        let Some(first) = self.first_host.get() else {
+            return mainstay_builds::download(build, cache, self.parts.catalogue.mirror.as_ref(), progress).await;
+        };
+        if cache.missing(build).is_empty() {
+            return Ok(());
+        }
+        self.entry_for(&build.id, true, progress).await?;
+        progress.say(&format!("copying {} from the first host", build.label()));
+        progress.total(cache.missing_bytes(build));
+        for package in cache.missing(build) {
+            let (mut chunks, mut file) = (first.chunks(&SendPackage { sha256: package.sha256.clone() }).await?, cache.begin()?);
+            while let Some(chunk) = next(&mut chunks, progress).await? {
+                file.write(&chunk)?;
+                progress.add(chunk.len() as u64);
+            }
+            file.finish(package)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn provide_build(&self, verb: ProvideBuild, act: &Act) -> Result<Build> {
+        let build = self.build(&verb.id)?;
+        if verb.install {
+            self.ensure_build(&verb.id, false, &act.progress).await?;
+            // Packages may have been lost since the install.
+            let _held = self.locks.hold(LOCK, &act.progress).await?;
+            let (cache, same) = (self.installs.cache.clone(), build.clone());
+            blocking(move || cache.drop_damaged(&same)).await?;
+            self.get_packages(&build, &act.progress).await?;
+        }
+        Ok(build)
+    }
+
+    pub(crate) async fn send_package(&self, verb: SendPackage, act: &Act) -> Result<Done> {
+        let (mut file, send) = (self.installs.cache.open(&verb.sha256)?, sender(&act.out));
+        blocking(move || {
+            loop {
+                let mut chunk = vec![];
+                match file.by_ref().take(CHUNK as u64).read_to_end(&mut chunk)? {
+                    0 => return Ok(Done {}),
+                    _ => send(chunk)?,
+                }
+            }
+        })
+        .await
+    }
+
+    pub(crate) async fn verify_build(&self, verb: VerifyBuild, _: &Act) -> Result<Vec<String>> {
+        let (installs, build) = (self.installs.clone(), self.build(&verb.id)?);
+        blocking(move || installs.differences(&build)).await
+    }
+
+    pub(crate) async fn remove_build(&self, verb: RemoveBuild, act: &Act) -> Result<Done> {
+        let _held = self.locks.hold(LOCK, &act.progress).await?;
+        let Ok(build) = self.build(&verb.id) else { return Ok(Done {}) };
+        let node = self.registry.all().into_iter().find(|record| build::ids(&record.plan.version).contains(&build.id.as_str()));
+        let etcd = self.runs_etcd_from(&self.installs.home(&build)).then(|| "failover between hosts".into());
+        if let Some(user) = node.map(|record| format!("node {}", record.plan.name)).or(etcd) {
+            return Err(Error::conflict(ErrorCode::BuildInUse, format!("{} cannot be removed: {user} runs with it", build.label())));
+        }
+        let installs = self.installs.clone();
+        let removed = blocking(move || installs.discard(&build).and_then(|()| installs.cache.forget(&build))).await;
+        self.installed.forget();
+        removed.map(|()| Done {})
+    }
+
+    pub(crate) async fn store_upload(&self, verb: StoreUpload, _: &Act) -> Result<Done> {
+        let file = self.installs.cache.upload(&verb.upload)?;
+        blocking(move || {
+            let written = crate::host::files::write_part(&file, verb.offset, &verb.data);
+            written.inspect_err(|_| drop(std::fs::remove_file(&file))).map(|()| Done {})
+        })
+        .await
+    }
+
+    pub(crate) async fn import_upload(&self, verb: ImportUpload, act: &Act) -> Result<Vec<EngineBuild>> {
+        let (file, cache) = (self.installs.cache.upload(&verb.upload)?, self.installs.cache.clone());
+        if !file.exists() {
+            return Err(Error::not_found("upload", &verb.upload));
+        }
+        let _held = self.locks.hold(LOCK, &act.progress).await?;
+        let engines: Vec<Info> = self.parts.engines.iter().map(|engine| engine.info()).collect();
+        let builds = blocking(move || {
+            let builds = mainstay_builds::import(&file, &engines, &cache);
+            let _ = std::fs::remove_file(file);
+            builds
+        });
+        Ok(builds.await?.iter().map(|build| self.build_entry(build)).collect())
+    }
+}

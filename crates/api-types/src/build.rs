@@ -1,0 +1,91 @@
+//! Builds of engines that Mainstay installs.
+
+pub use mainstay_model::build::{EngineBuild, InstallOffer};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A build of an engine, and the hosts that have it.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct BuildOnHosts {
+    /// ID of the build. It stands for exactly these files.
+    pub id: String,
+    /// Name of the engine, or `java`.
+    pub name: String,
+    /// Display name.
+    pub title: String,
+    /// Version of the engine.
+    pub version: String,
+    /// Extensions that the build includes, besides the engine's own.
+    pub extensions: Vec<String>,
+    /// License of the engine, as an SPDX expression. Empty for an uploaded archive.
+    pub license: String,
+    /// Bytes that must be downloaded to install the build. `0` if the first host has its files.
+    pub download_bytes: u64,
+    /// Bytes that the build takes on a host. An estimate for an uploaded archive.
+    pub disk_bytes: u64,
+    /// Whether the build is installed on the first host.
+    pub installed: bool,
+    /// Names of the hosts that have installed the build.
+    pub hosts: Vec<String>,
+    /// Names of the hosts that could not be asked.
+    pub unknown_hosts: Vec<String>,
+}
+
+impl BuildOnHosts {
+    pub fn new(build: EngineBuild, hosts: Vec<String>, unknown_hosts: Vec<String>) -> BuildOnHosts {
+        let EngineBuild { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed } = build;
+        BuildOnHosts { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed, hosts, unknown_hosts }
+    }
+
+    pub fn build(&self) -> EngineBuild {
+        let BuildOnHosts { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed, .. } = self.clone();
+        EngineBuild { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed }
+    }
+}
+
+/// Builds to install. One that is installed is verified, and repaired if its files were changed.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct InstallEngines {
+    /// Each is the ID of a build, or `NAME`, `NAME@VERSION` or `NAME@VERSION+EXTENSION` for the newest build that matches.
+    pub engines: Vec<String>,
+    /// Hosts to install on, besides the first host. Other hosts get a build when a node needs it.
+    #[serde(default)]
+    pub hosts: Vec<String>,
+}
+
+/// `intact`: the files are as they were installed. `changed`: they are not. `unknown`: they could not be checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BuildState {
+    Intact,
+    Changed,
+    Unknown,
+}
+
+/// The result of verifying a build on one host.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct BuildCheck {
+    /// The build, as `NAME@VERSION+ID`.
+    pub build: String,
+    /// Name of the host.
+    pub host: String,
+    /// Whether the files are as they were installed.
+    pub state: BuildState,
+    /// The first 100 differences, or why the files could not be checked, one sentence each.
+    pub details: Vec<String>,
+}
+
+/// The results of verifying a build.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct BuildChecks {
+    /// One result for each host that has the build or could not be asked.
+    pub items: Vec<BuildCheck>,
+}
+
+/// The builds in an uploaded file.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ImportedBuilds {
+    /// The builds, which can now be installed without a download.
+    pub items: Vec<EngineBuild>,
+}

@@ -1,0 +1,150 @@
+//! Builds of engines that Mainstay installs.
+
+use crate::{
+    auth::Caller,
+    body::{Json as Body, Query},
+    endpoint::{ADMIN, Endpoint, Method::*, Need, Noun, VIEWER},
+    problem::Answer,
+    routes::answers::{Would, accepted, part, warned},
+    shared::Shared,
+};
+use axum::{
+    Extension, Json,
+    extract::{Path, State},
+    http::StatusCode,
+    response::IntoResponse,
+};
+use mainstay_api_types as dto;
+use mainstay_control::{
+    ops::{install_engine::InstallEngine, remove_engine::RemoveEngine},
+    requests::builds::{self, Placed},
+};
+use mainstay_model::{
+    amount::about,
+    build::EngineBuild,
+    {Error, ErrorCode},
+};
+
+const MAX_DETAILS: usize = 100;
+
+/// Whoever may create a cluster may install what the catalogue lists. An upload brings programs of its own to all hosts.
+pub fn routes() -> Noun {
+    let of_administrator = |method, path, id, summary| Endpoint::new(method, path, id, summary, Need::Administrator);
+    Noun::new("builds")
+        .route(Endpoint::new(Get, "/engine-builds", "listEngineBuilds", "List builds of engines", VIEWER).list::<dto::BuildOnHosts>(), list)
+        .route(
+            Endpoint::new(Post, "/engine-builds", "installEngine", "Install builds of engines", ADMIN)
+                .body::<dto::InstallEngines>()
+                .operation()
+                .dry(),
+            install,
+        )
+        .route(
+            Endpoint::new(Post, "/engine-builds/{id}/verify", "verifyEngine", "Verify the files of an installed build", ADMIN)
+                .reply::<dto::BuildChecks>(),
+            verify,
+        )
+        .route(of_administrator(Delete, "/engine-builds/{id}", "removeEngine", "Remove a build from all hosts").operation().dry(), remove)
+        .route(
+            of_administrator(Put, "/engine-uploads/{id}", "uploadEngine", "Upload part of a bundle or archive, under an ID of your choice")
+                .body::<dto::DumpPart>()
+                .status(204)
+                .discreet()
+                .silent(),
+            upload,
+        )
+        .route(
+            of_administrator(Post, "/engine-uploads/{id}/import", "importEngine", "Add the builds of an uploaded file")
+                .reply::<dto::ImportedBuilds>(),
+            import,
+        )
+}
+
+async fn list(State(s): State<Shared>, q: Query) -> Answer {
+    let view = |Placed { build, hosts, unknown }| {
+        dto::BuildOnHosts::new(
+            build,
+            hosts.into_iter().map(|host| host.name).collect(),
+            unknown.into_iter().map(|(host, _)| host.name).collect(),
+        )
+    };
+    Ok(part(&q, builds::list(&s.app).await?.into_iter().map(view).collect(), |build| &build.id)?.into_response())
+}
+
+async fn install(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::InstallEngines>) -> Answer {
+    let planned = builds::plan_install(&s.app, &b.engines, &b.hosts).await?;
+    let specs: Vec<String> = planned.builds.iter().map(EngineBuild::spec).collect();
+    c.on("build", &specs.join(" "), &specs.join(" "));
+    if q.is_true("dry_run") {
+        let hosts: String = planned.hosts.iter().map(|(_, name)| format!(" and on {name}")).collect();
+        let would = Would::of::<InstallEngine>(format!("install on the first host{hosts}"));
+        let would = planned.builds.iter().fold(would, |would, build| would.also(describe(build)));
+        return would.without(if hosts.is_empty() { &["copy"] } else { &[] }).planned(&s).await;
+    }
+    accepted(&s, &builds::install(&s.app, &c.actor, &c.project.id, planned).await?, None).await
+}
+
+fn describe(build: &EngineBuild) -> String {
+    let size = match build.installed {
+        true => "installed already; its files are checked, and repaired if they were changed".into(),
+        false => format!("{} to download, {} on disk", about(build.download_bytes), about(build.disk_bytes)),
+    };
+    let license = if build.license.is_empty() { String::new() } else { format!(", license {}", build.license) };
+    format!("{} (build {}{license}): {size}", build.label(), build.id)
+}
+
+async fn find(s: &Shared, c: &Caller, id: &str) -> Answer<Placed> {
+    let placed = builds::resolve(&s.app, id).await?;
+    c.on("build", &placed.build.id, &placed.build.spec());
+    Ok(placed)
+}
+
+async fn verify(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+    let (placed, mut items) = (find(&s, &c, &id).await?, vec![]);
+    if placed.hosts.is_empty() && placed.unknown.is_empty() {
+        let sentence = format!(
+            "{} is not installed, or its directory was moved; run `mainstay engine install {}`",
+            placed.build.label(),
+            placed.build.spec()
+        );
+        return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence).into());
+    }
+    for (host, found) in builds::verify(&s.app, &placed).await {
+        let (state, details) = match found {
+            Ok(differences) if differences.is_empty() => (dto::BuildState::Intact, differences),
+            Ok(differences) => (dto::BuildState::Changed, differences.into_iter().take(MAX_DETAILS).collect()),
+            Err(why) => (dto::BuildState::Unknown, vec![why]),
+        };
+        items.push(dto::BuildCheck { build: placed.build.spec(), host: host.name, state, details });
+    }
+    Ok(Json(dto::BuildChecks { items }).into_response())
+}
+
+async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+    let placed = find(&s, &c, &id).await?;
+    let warnings: Vec<String> =
+        placed.unknown.iter().map(|(host, why)| format!("host {} keeps the build if it has it: {why}", host.name)).collect();
+    if q.is_true("dry_run") {
+        builds::refuse_in_use(&s.app, &placed.build).await?;
+        let summary = format!(
+            "{} (build {}) is removed, which frees {} on each host",
+            placed.build.label(),
+            placed.build.id,
+            about(placed.build.disk_bytes)
+        );
+        return Would::of::<RemoveEngine>(summary).warning(warnings).planned(&s).await;
+    }
+    Ok(warned(accepted(&s, &builds::remove(&s.app, &c.actor, &c.project.id, placed).await?, None).await?, warnings))
+}
+
+async fn upload(State(s): State<Shared>, Path(id): Path<String>, Body(b): Body<dto::DumpPart>) -> Answer {
+    builds::store_upload(&s.app, &id, b.offset, b.data).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+async fn import(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+    let items = builds::import_upload(&s.app, &id).await?;
+    let specs = items.iter().map(EngineBuild::spec).collect::<Vec<_>>().join(" ");
+    c.on("build", &specs, &specs);
+    Ok(Json(dto::ImportedBuilds { items }).into_response())
+}

@@ -1,0 +1,117 @@
+//! Files that bring builds to a machine without internet: bundles, and the archives of engines' makers.
+//!
+//! A bundle is a tar file with the entries of its builds first, and then each package under its SHA-256.
+
+use crate::{
+    cache::{Cache, each_chunk},
+    catalogue::{self, ARCH},
+    tree::{decompressed, inside, unreadable},
+};
+use mainstay_drivers::engine::Info;
+use mainstay_model::{
+    Error, Result,
+    build::{Build, Package},
+};
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{Read, Write},
+    path::Path,
+};
+
+const ENTRIES: &str = "builds.json";
+const MAX_ENTRIES_BYTES: u64 = 16 << 20;
+
+/// The cache must have all packages.
+pub fn write_bundle(builds: &[Build], cache: &Cache, to: impl Write) -> Result<()> {
+    let mut tar = tar::Builder::new(to);
+    let mut append = |name: &str, size: u64, content: &mut dyn Read| {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(size);
+        header.set_mode(0o644);
+        tar.append_data(&mut header, name, content)
+    };
+    let entries = serde_json::to_vec_pretty(builds).map_err(Error::internal)?;
+    append(ENTRIES, entries.len() as u64, &mut &entries[..])?;
+    for (sha256, package) in packages(builds) {
+        append(sha256, package.size, &mut cache.open(sha256)?)?;
+    }
+    Ok(tar.into_inner()?.flush()?)
+}
+
+fn packages(builds: &[Build]) -> BTreeMap<&str, &Package> {
+    builds.iter().flat_map(|build| &build.files).map(|package| (package.sha256.as_str(), package)).collect()
+}
+
+/// Takes the builds of a bundle or an archive into the cache. `file` may be moved there.
+pub fn import(file: &Path, engines: &[Info], cache: &Cache) -> Result<Vec<Build>> {
+    let mut tar = tar::Archive::new(decompressed(File::open(file)?)?);
+    let mut entries = tar.entries().map_err(unreadable)?;
+    let builds = loop {
+        let first = entries.next().and_then(|entry| entry.ok()).ok_or_else(|| unknown(engines))?;
+        let path = inside(&first.path().map_err(unreadable)?)?;
+        match path.iter().next().and_then(|top| top.to_str()) {
+            None | Some("pax_global_header") => {}
+            Some(top) if top.starts_with("._") => {}
+            Some(ENTRIES) => {
+                let mut json = vec![];
+                first.take(MAX_ENTRIES_BYTES).read_to_end(&mut json).map_err(unreadable)?;
+                break import_packages(catalogue::read(&json)?, entries, cache)?;
+            }
+            Some(folder) => break vec![import_archive(file, folder, engines, cache)?],
+        }
+    };
+    builds.iter().try_for_each(|build| cache.remember(build)).map(|()| builds)
+}
+
+fn import_packages(mut builds: Vec<Build>, entries: tar::Entries<'_, impl Read>, cache: &Cache) -> Result<Vec<Build>> {
+    let other = builds.first().map_or("no".into(), |build| build.arch.clone());
+    builds.retain(|build| build.arch == ARCH);
+    if builds.is_empty() {
+        return Err(Error::invalid("from", format!("the bundle is for {other} processors; make one with `--arch {ARCH}`")));
+    }
+    let (mut wanted, mut received) = (packages(&builds), vec![]);
+    for entry in entries {
+        let entry = entry.map_err(unreadable)?;
+        if let Some(package) = wanted.remove(&*String::from_utf8_lossy(&entry.path_bytes())) {
+            let mut file = cache.begin()?;
+            each_chunk(entry, |chunk| file.write(chunk))?;
+            received.push((file, package));
+        }
+    }
+    if let Some(package) = wanted.values().next() {
+        return Err(unreadable(format!("{} is missing", package.path)));
+    }
+    received.into_iter().try_for_each(|(file, package)| file.finish(package).map_err(|e| unreadable(e.message)))?;
+    Ok(builds)
+}
+
+fn import_archive(file: &Path, folder: &str, engines: &[Info], cache: &Cache) -> Result<Build> {
+    let read = |info: &Info| {
+        let rest = folder.strip_prefix(info.archive?.folder)?;
+        let version = rest.split(|c: char| !c.is_ascii_digit() && c != '.').next().filter(|version| version.contains('.'))?;
+        Some((info.clone(), info.archive?, version.to_string()))
+    };
+    let (info, archive, version) = engines.iter().find_map(read).ok_or_else(|| unknown(engines))?;
+    let package = cache.adopt(file, "archive")?;
+    catalogue::checked(Build {
+        id: String::new(),
+        name: info.name.into(),
+        title: info.title.into(),
+        version,
+        arch: ARCH.into(),
+        extensions: vec![],
+        license: String::new(),
+        disk_bytes: package.size * 2,
+        check: archive.check.iter().map(|word| word.to_string()).collect(),
+        is_archive: true,
+        files: vec![package],
+    })
+}
+
+fn unknown(engines: &[Info]) -> Error {
+    let titles: Vec<&str> = engines.iter().filter(|info| info.archive.is_some()).map(|info| info.title).collect();
+    let sentence =
+        format!("the file is neither a bundle of `mainstay engine bundle` nor the .tar.gz of a release of {}", titles.join(", "));
+    Error::invalid("from", sentence)
+}

@@ -1,0 +1,62 @@
+//! Reads and checks entries of builds. Their names become paths, so none is used before it came through here.
+
+use crate::download::Mirror;
+use mainstay_model::{
+    Error, Result,
+    build::{Build, ID_LENGTH},
+    error::shown,
+};
+use sha2::{Digest, Sha256};
+
+/// Of this machine, by Debian's name.
+pub const ARCH: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+
+/// The builds that can be downloaded, and from where.
+#[derive(Debug, Clone, Default)]
+pub struct Catalogue {
+    pub builds: Vec<Build>,
+    pub mirror: Option<Mirror>,
+}
+
+impl Catalogue {
+    /// Adds the entries of a JSON list that are not there yet.
+    pub fn add(&mut self, json: &[u8]) -> Result<()> {
+        for build in read(json)? {
+            if self.builds.iter().all(|known| known.id != build.id) {
+                self.builds.push(build);
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn read(json: &[u8]) -> Result<Vec<Build>> {
+    let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+    let builds: Vec<Build> = serde_json::from_slice(json).map_err(|e| Error::invalid("catalogue", format!("not a list of builds: {e}")))?;
+    builds.into_iter().map(checked).collect()
+}
+
+/// The entry with its ID.
+pub(crate) fn checked(build: Build) -> Result<Build> {
+    let is_word = |text: &str| {
+        let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
+        text.len() <= 40 && text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.bytes().all(is_allowed)
+    };
+    let is_below = |path: &str| path.split('/').all(|part| !["", ".", ".."].contains(&part) && !part.contains(['?', '#', '%', '\\']));
+    let fault = if ![&build.name, &build.version, &build.arch].into_iter().chain(&build.extensions).all(|text| is_word(text)) {
+        "name, version, architecture and extensions must be single words"
+    } else if build.files.is_empty() || !build.files.iter().all(|file| is_sha256(&file.sha256)) {
+        "every file needs its SHA-256"
+    } else if !build.files.iter().map(|file| &file.path).chain(build.check.first()).all(|path| is_below(path)) {
+        "a path leaves its directory"
+    } else {
+        let files: String = build.files.iter().map(|file| format!("{}\n", file.sha256)).collect();
+        let hash = hex::encode(Sha256::digest(format!("{} {}\n{files}", build.name, build.version)));
+        return Ok(Build { id: hash[..ID_LENGTH].into(), ..build });
+    };
+    Err(Error::invalid("catalogue", format!("the entry of {} {} is invalid: {fault}", shown(&build.name), shown(&build.version))))
+}
+
+pub(crate) fn is_sha256(text: &str) -> bool {
+    text.len() == 64 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
+}

@@ -1,0 +1,86 @@
+//! Unpacks a `.conda` package: a zip file with one `.tar.zst` of metadata and one of content.
+
+use crate::tree::{Tree, inside, unreadable};
+use mainstay_model::{Error, ErrorCode, Result};
+use memchr::memmem;
+use rattler_conda_types::package::{FileMode, PackageFile, PathsJson};
+use std::{fs::File, io::Read, os::unix::ffi::OsStrExt, path::Path};
+use zip::ZipArchive;
+
+/// Where packages go below a build's directory, which makes it look like the root of a machine.
+const PREFIX: &str = "usr";
+
+/// Packages name their own directory in some files, so `home` is where the tree will be in the end.
+pub(crate) fn unpack(package: File, tree: &mut Tree<'_>, home: &Path) -> Result<()> {
+    let mut zip = ZipArchive::new(package).map_err(unreadable)?;
+    let paths = paths(member(&mut zip, "info-")?)?;
+    tree.unpack(member(&mut zip, "pkg-")?, &|path| Ok(Some(Path::new(PREFIX).join(path))))?;
+    let prefix = home.join(PREFIX);
+    for entry in paths.paths {
+        let Some(found) = entry.prefix_placeholder.filter(|found| !found.placeholder.is_empty()) else { continue };
+        let (old, new) = (found.placeholder.as_bytes(), prefix.as_os_str().as_bytes());
+        tree.rewrite(&Path::new(PREFIX).join(inside(&entry.relative_path)?), |content| match found.file_mode {
+            FileMode::Text => Ok(replace(&content, old, new)),
+            FileMode::Binary if new.len() <= old.len() => Ok(replace_in_c_strings(content, old, new)),
+            FileMode::Binary => {
+                let sentence = format!("the path {} is longer than {} bytes; use a shorter data directory", prefix.display(), old.len());
+                Err(Error::conflict(ErrorCode::BuildUnsupported, sentence))
+            }
+        })?;
+    }
+    Ok(())
+}
+
+fn member<'a>(zip: &'a mut ZipArchive<File>, start: &str) -> Result<impl Read + 'a> {
+    let is_wanted = |name: &str| name.starts_with(start) && name.ends_with(".tar.zst");
+    let index =
+        (0..zip.len()).find(|index| zip.by_index_raw(*index).is_ok_and(|file| is_wanted(&String::from_utf8_lossy(file.name_raw()))));
+    let index = index.ok_or_else(|| unreadable(format!("no {start}*.tar.zst")))?;
+    Ok(zstd::Decoder::new(zip.by_index(index).map_err(unreadable)?)?)
+}
+
+fn paths(info: impl Read) -> Result<PathsJson> {
+    for entry in tar::Archive::new(info).entries().map_err(unreadable)? {
+        let entry = entry.map_err(unreadable)?;
+        if entry.path().is_ok_and(|path| path == PathsJson::package_path()) {
+            return PathsJson::from_reader(entry).map_err(unreadable);
+        }
+    }
+    Err(unreadable("no info/paths.json"))
+}
+
+fn replace(content: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
+    let (mut replaced, mut copied) = (Vec::with_capacity(content.len()), 0);
+    for at in memmem::find_iter(content, old) {
+        replaced.extend_from_slice(&content[copied..at]);
+        replaced.extend_from_slice(new);
+        copied = at + old.len();
+    }
+    replaced.extend_from_slice(&content[copied..]);
+    replaced
+}
+
+/// Each string is padded with NULs to its old length, so that nothing in the file moves.
+fn replace_in_c_strings(mut content: Vec<u8>, old: &[u8], new: &[u8]) -> Vec<u8> {
+    let mut from = 0;
+    while let Some(start) = memmem::find(&content[from..], old).map(|at| from + at) {
+        let after = start + old.len();
+        from = memchr::memchr(0, &content[after..]).map_or(content.len(), |at| after + at);
+        let mut string = replace(&content[start..from], old, new);
+        string.resize(from - start, 0);
+        content[start..from].copy_from_slice(&string);
+    }
+    content
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_binary_keeps_its_length_and_offsets() {
+        let replaced = replace_in_c_strings(b"a\0x=/old_/lib:/old_/bin\0next\0/old_".to_vec(), b"/old_", b"/n");
+        assert_eq!(replaced, b"a\0x=/n/lib:/n/bin\0\0\0\0\0\0\0next\0/n\0\0\0");
+        assert_eq!(replace(b"#!/old_/bin/x /old_", b"/old_", b"/much/longer"), b"#!/much/longer/bin/x /much/longer");
+    }
+}

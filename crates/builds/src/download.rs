@@ -1,0 +1,180 @@
+//! Downloads the packages of a build from its channel, or from a mirror of it.
+
+use crate::cache::{Cache, Incoming};
+use futures::{StreamExt, TryStreamExt, stream};
+use mainstay_drivers::progress::Progress;
+use mainstay_model::{
+    Error, ErrorCode, Result,
+    build::{Build, Package},
+};
+use rattler_conda_types::{Channel, ChannelConfig};
+use reqwest::{Certificate, Client, Response, Url, header::RANGE};
+use std::{fmt, str::FromStr, time::Duration};
+
+const CHANNEL: &str = "conda-forge";
+const AT_ONCE: usize = 4;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// Attempts in a row that bring no new byte.
+const ATTEMPTS: u32 = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The address of a copy of the channel, or of a server that has the channel below its name. It may hold a password.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Mirror(Url);
+
+impl FromStr for Mirror {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Mirror, String> {
+        let url = Url::parse(&format!("{}/", text.trim().trim_end_matches('/'))).ok();
+        let url = url.filter(|url| ["http", "https"].contains(&url.scheme()) && url.query().is_none() && url.fragment().is_none());
+        url.map(Mirror).ok_or_else(|| "must be a URL such as https://mirror.example.com/conda-forge".into())
+    }
+}
+
+/// Without user, password and path, in which some servers have a token.
+impl fmt::Debug for Mirror {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.origin().ascii_serialization())
+    }
+}
+
+/// The addresses to try for the channel, in order.
+fn channel_urls(mirror: Option<&Mirror>) -> Vec<Url> {
+    let mut config = ChannelConfig::default_with_root_dir("/".into());
+    if let Some(Mirror(url)) = mirror {
+        if url.path().ends_with(&format!("/{CHANNEL}/")) {
+            return vec![url.clone()];
+        }
+        config.channel_alias = url.clone();
+    }
+    let by_name = Url::from(Channel::from_name(CHANNEL, &config).base_url);
+    std::iter::once(by_name).chain(mirror.map(|mirror| mirror.0.clone())).collect()
+}
+
+/// Brings the build's missing files into the cache. Proxy variables and the machine's CA certificates apply.
+pub async fn download(build: &Build, cache: &Cache, mirror: Option<&Mirror>, progress: &Progress) -> Result<()> {
+    let missing = cache.missing(build);
+    if missing.is_empty() {
+        return Ok(());
+    }
+    if build.is_archive {
+        let sentence = format!("the archive of {} is no longer there; run `mainstay engine install --from FILE` with it", build.label());
+        return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence));
+    }
+    progress.say(&format!("downloading {}", build.label()));
+    progress.total(cache.missing_bytes(build));
+    let source = Source { client: client()?, channels: channel_urls(mirror), progress };
+    let downloads: Vec<_> = missing.into_iter().map(|package| source.fetch(package, cache)).collect();
+    let from = source.channels[0].origin().ascii_serialization();
+    let done = stream::iter(downloads).buffer_unordered(AT_ONCE).try_collect().await;
+    done.map_err(|e: Error| match e.code {
+        ErrorCode::DownloadFailed | ErrorCode::Integrity => e.context(format!("cannot download {} from {from}", build.label())).with_hint(
+            "check the network and the proxy variables of Mainstay, or start it with --engine-mirror; without internet, see `mainstay \
+             engine bundle --help`",
+        ),
+        _ => e,
+    })
+}
+
+/// A minimal system has no CA certificates, and then those of browsers are used.
+fn client() -> Result<Client> {
+    let builder = || Client::builder().connect_timeout(CONNECT_TIMEOUT).read_timeout(READ_TIMEOUT).user_agent("mainstay");
+    let roots = || webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().filter_map(|der| Certificate::from_der(der).ok());
+    builder().build().or_else(|_| builder().tls_certs_only(roots()).build()).map_err(|e| failed(&e.without_url()))
+}
+
+struct Source<'a> {
+    client: Client,
+    channels: Vec<Url>,
+    progress: &'a Progress,
+}
+
+impl Source<'_> {
+    /// A download that is cut goes on where it was.
+    async fn fetch(&self, package: &Package, cache: &Cache) -> Result<()> {
+        let (mut file, mut attempts) = (cache.begin()?, 0);
+        loop {
+            let before = file.size();
+            match self.rest(package, &mut file).await {
+                Ok(()) => return file.finish(package),
+                Err(e) if e.is_transient() => {
+                    attempts = if file.size() > before { 1 } else { attempts + 1 };
+                    if attempts == ATTEMPTS {
+                        return Err(Error::failed(ErrorCode::DownloadFailed, e.message));
+                    }
+                    tokio::time::sleep(RETRY_DELAY * attempts).await;
+                }
+                Err(e) => return Err(e),
+            }
+        }
+    }
+
+    async fn rest(&self, package: &Package, file: &mut Incoming) -> Result<()> {
+        let mut response = self.request(package, file.size()).await?;
+        // A server that knows no ranges sends the whole file again.
+        let mut skip = if response.status().as_u16() == 206 { 0 } else { file.size() };
+        while let Some(chunk) = response.chunk().await.map_err(|e| failed(&e.without_url()))? {
+            if self.progress.is_cancelled() {
+                return Err(Error::conflict(ErrorCode::Cancelled, "the download was cancelled"));
+            }
+            let skipped = skip.min(chunk.len() as u64);
+            skip -= skipped;
+            file.write(&chunk[skipped as usize..])?;
+            self.progress.add(chunk.len() as u64 - skipped);
+            if file.size() > package.size {
+                return Err(Error::integrity(format!("{} is larger than its build lists", package.path)));
+            }
+        }
+        match file.size() < package.size {
+            true => Err(Error::unavailable(ErrorCode::DownloadFailed, format!("{} ends before its end", package.path))),
+            false => Ok(()),
+        }
+    }
+
+    async fn request(&self, package: &Package, from: u64) -> Result<Response> {
+        let mut status = 0;
+        for channel in &self.channels {
+            let request = self.client.get(format!("{channel}{}", package.path));
+            let request = if from == 0 { request } else { request.header(RANGE, format!("bytes={from}-")) };
+            let response = request.send().await.map_err(|e| failed(&e.without_url()))?;
+            status = response.status().as_u16();
+            match status {
+                200 | 206 => return Ok(response),
+                403 | 404 => {}
+                _ => break,
+            }
+        }
+        let sentence = format!("the server answered {status} for {}", package.path);
+        Err(if status == 429 || status >= 500 {
+            Error::unavailable(ErrorCode::DownloadFailed, sentence)
+        } else {
+            Error::failed(ErrorCode::DownloadFailed, sentence)
+        })
+    }
+}
+
+fn failed(e: &(dyn std::error::Error + 'static)) -> Error {
+    let cause = std::iter::successors(Some(e), |e| e.source()).last().unwrap_or(e);
+    Error::unavailable(ErrorCode::DownloadFailed, cause.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mirror_is_the_channel_or_has_it() {
+        let urls = |text: &str| channel_urls(Some(&text.parse().unwrap())).iter().map(Url::to_string).collect::<Vec<_>>();
+        assert_eq!(urls(" https://m.example/a/conda-forge// "), ["https://m.example/a/conda-forge/"]);
+        assert_eq!(urls("http://m.example/a"), ["http://m.example/a/conda-forge/", "http://m.example/a/"]);
+        assert!(channel_urls(None)[0].path().ends_with("/conda-forge/"));
+        assert!(["m.example", "ftp://m.example", "", "http://m.example/?a"].iter().all(|text| text.parse::<Mirror>().is_err()));
+    }
+
+    #[test]
+    fn its_password_is_not_shown() {
+        assert_eq!(format!("{:?}", "https://ann:secret@m.example/t/token".parse::<Mirror>().unwrap()), "https://m.example");
+    }
+}

@@ -1,0 +1,178 @@
+//! The directory of installed builds. Each has a folder `NAME-VERSION-ID`, which counts only once its marker was written.
+
+use crate::{
+    cache::{Cache, at},
+    catalogue::ARCH,
+    conda, manifest,
+    tree::{Tree, decompressed, unsafe_entry},
+};
+use mainstay_drivers::{install::Archive, progress::Progress};
+use mainstay_model::{Error, ErrorCode, Kind, Result, build::Build};
+use rustix::fs::{StatVfsMountFlags, statvfs, syncfs};
+use std::{
+    fs::{self, File},
+    io::ErrorKind,
+    os::unix::{ffi::OsStrExt, fs::PermissionsExt},
+    path::{Path, PathBuf},
+};
+
+/// It holds the folder's own path, because a build that was moved does not work.
+const MARKER: &str = ".installed";
+const CACHE: &str = ".cache";
+/// An install must not take the last space from the databases on the same disk.
+const KEPT_FREE: u64 = 64 << 20;
+const LOADER: &str = if cfg!(target_arch = "aarch64") { "/lib/ld-linux-aarch64.so.1" } else { "/lib64/ld-linux-x86-64.so.2" };
+
+#[derive(Debug, Clone)]
+pub struct Installs {
+    dir: PathBuf,
+    pub cache: Cache,
+}
+
+impl Installs {
+    /// Deletes what an interrupted install or removal left. The directory is created by the first install.
+    pub fn open(dir: PathBuf) -> Installs {
+        let installs = Installs { cache: Installs::cache_in(&dir), dir };
+        installs.cache.sweep();
+        for build in installs.cache.entries() {
+            let _ = remove_tree(&beside(&installs.home(&build)));
+            if !installs.home(&build).join(MARKER).exists() {
+                let _ = installs.discard(&build);
+            }
+        }
+        installs
+    }
+
+    pub fn cache_in(dir: &Path) -> Cache {
+        Cache::at(dir.join(CACHE))
+    }
+
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    pub fn home(&self, build: &Build) -> PathBuf {
+        self.dir.join(format!("{}-{}-{}", build.name, build.version, build.id))
+    }
+
+    pub fn has(&self, build: &Build) -> bool {
+        let home = self.home(build);
+        fs::read(home.join(MARKER)).is_ok_and(|marked| marked == home.as_os_str().as_bytes())
+    }
+
+    /// Creates the directory. An error if the build cannot run there, or does not fit.
+    pub fn admit(&self, build: &Build) -> Result<()> {
+        refuse_unsupported(build, &self.dir)?;
+        self.cache.create()?;
+        fs::set_permissions(&self.dir, fs::Permissions::from_mode(0o755)).map_err(|e| at(&self.dir, e))?;
+        let disk = statvfs(&self.dir).map_err(std::io::Error::from)?;
+        let (free, needed) =
+            (disk.f_bavail * disk.f_frsize, self.cache.missing_bytes(build).saturating_add(build.disk_bytes).saturating_add(KEPT_FREE));
+        if free < needed {
+            let (label, dir, mib) = (build.label(), self.dir.display(), |bytes: u64| bytes.div_ceil(1 << 20));
+            let sentence = format!("{label} needs {} MiB in {dir}, but only {} MiB are free; free some space", mib(needed), mib(free));
+            return Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, sentence));
+        }
+        self.cache.remember(build)
+    }
+
+    /// Puts the files in place of those that may be there, without the marker. The cache must have all packages.
+    pub fn unpack(&self, build: &Build, archive: Option<&Archive>, progress: &Progress) -> Result<()> {
+        unpack_to(build, archive, &self.cache, &self.home(build), progress)
+    }
+
+    /// From now on the build is installed.
+    pub fn mark(&self, build: &Build) -> Result<()> {
+        let home = self.home(build);
+        manifest::make_readable(&home).map_err(|e| at(&home, e))?;
+        manifest::write(&home)?;
+        let mark = || {
+            let new = home.join(MARKER).with_extension("new");
+            fs::write(&new, home.as_os_str().as_bytes())?;
+            syncfs(File::open(&home)?)?;
+            fs::rename(new, home.join(MARKER))?;
+            File::open(&home)?.sync_all()
+        };
+        mark().map_err(|e| at(&home, e))
+    }
+
+    /// What was changed since the install, one sentence each.
+    pub fn differences(&self, build: &Build) -> Result<Vec<String>> {
+        manifest::differences(&self.home(build))
+    }
+
+    /// Deletes the build's folder, and keeps its packages.
+    pub fn discard(&self, build: &Build) -> Result<()> {
+        let home = self.home(build);
+        remove_tree(&beside(&home))?;
+        match fs::rename(&home, beside(&home)) {
+            Err(e) if e.kind() != ErrorKind::NotFound => Err(at(&home, e)),
+            _ => remove_tree(&beside(&home)),
+        }
+    }
+}
+
+/// An error if the build's programs would not start from `dir` on this machine.
+pub fn refuse_unsupported(build: &Build, dir: &Path) -> Result<()> {
+    let is_noexec = dir.ancestors().find_map(|dir| statvfs(dir).ok()).is_some_and(|disk| disk.f_flag.contains(StatVfsMountFlags::NOEXEC));
+    let why = if build.arch != ARCH {
+        format!("it is for {} processors, and this host has {ARCH}", build.arch)
+    } else if !Path::new(LOADER).exists() {
+        "it needs the GNU C library, which this host does not have; use the packages of your distribution".into()
+    } else if is_noexec {
+        format!("{0} is on a file system that is mounted with noexec; mount it without, or mount another one at {0}", dir.display())
+    } else {
+        return Ok(());
+    };
+    Err(Error::conflict(ErrorCode::BuildUnsupported, format!("{} cannot be installed: {why}", build.label())))
+}
+
+/// Unpacks beside `home`, which is replaced only when all files are there.
+pub fn unpack_to(build: &Build, archive: Option<&Archive>, cache: &Cache, home: &Path, progress: &Progress) -> Result<()> {
+    progress.say(&format!("unpacking {}", build.label()));
+    progress.total(build.disk_bytes);
+    let new = beside(home);
+    let unpack = || {
+        remove_tree(&new)?;
+        let mut tree = Tree::create(&new, progress)?;
+        for package in &build.files {
+            let file = cache.open(&package.sha256)?;
+            match archive {
+                None => conda::unpack(file, &mut tree, home)?,
+                Some(archive) => tree.unpack(decompressed(file)?, &|path| place(archive, path))?,
+            }
+        }
+        tree.finish()?;
+        // Servers that run keep the files that they have open.
+        let flags = if home.exists() { rustix::fs::RenameFlags::EXCHANGE } else { rustix::fs::RenameFlags::empty() };
+        Ok(rustix::fs::renameat_with(rustix::fs::CWD, &new, rustix::fs::CWD, home, flags).map_err(std::io::Error::from)?)
+    };
+    let unpacked = unpack().map_err(|e: Error| e.context(format!("cannot unpack {} to {}", build.label(), home.display())));
+    unpacked.and(remove_tree(&new))
+}
+
+/// Where an entry of the makers' archive goes.
+fn place(archive: &Archive, path: &Path) -> Result<Option<PathBuf>> {
+    let mut parts = path.components();
+    let top = parts.next().map(|top| top.as_os_str().as_bytes()).unwrap_or_default();
+    // What macOS adds when it packs a folder.
+    if path.file_name().is_some_and(|name| name.as_bytes().starts_with(b"._")) {
+        return Ok(None);
+    }
+    if !top.starts_with(archive.folder.as_bytes()) {
+        return Err(unsafe_entry(path, "is outside of the release's folder"));
+    }
+    let rest = parts.as_path();
+    Ok((!archive.unused.iter().any(|unused| rest.starts_with(unused))).then(|| Path::new(archive.home).join(rest)))
+}
+
+fn beside(home: &Path) -> PathBuf {
+    home.with_file_name(format!(".{}.partial", home.file_name().unwrap_or_default().to_string_lossy()))
+}
+
+fn remove_tree(path: &Path) -> Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(e) if e.kind() != ErrorKind::NotFound => Err(at(path, e)),
+        _ => Ok(()),
+    }
+}

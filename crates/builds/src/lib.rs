@@ -1,0 +1,18 @@
+//! Builds of engines on one machine: the catalogue, downloads, bundles, and the directories that builds are unpacked to.
+//!
+//! Nothing here runs a program, and callers do not work on one directory at the same time.
+
+mod bundle;
+mod cache;
+mod catalogue;
+mod conda;
+mod download;
+mod installs;
+mod manifest;
+mod tree;
+
+pub use bundle::{import, write_bundle};
+pub use cache::{Cache, Incoming};
+pub use catalogue::{ARCH, Catalogue};
+pub use download::{Mirror, download};
+pub use installs::{Installs, refuse_unsupported, unpack_to};

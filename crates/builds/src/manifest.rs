@@ -1,0 +1,71 @@
+//! The list of a build's files as they were installed, to compare them with later.
+
+use crate::cache::{at, sha256};
+use mainstay_model::{Error, Result};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    os::unix::fs::PermissionsExt,
+    path::Path,
+};
+
+const FILE: &str = ".files.json";
+
+/// What each path is: its mode and checksum, or where it links to.
+type Manifest = BTreeMap<String, String>;
+
+pub(crate) fn write(dir: &Path) -> Result<()> {
+    fs::write(dir.join(FILE), serde_json::to_vec(&scan(dir)?).map_err(Error::internal)?).map_err(|e| at(dir, e))
+}
+
+/// One sentence for each path that differs.
+pub(crate) fn differences(dir: &Path) -> Result<Vec<String>> {
+    let listed = match fs::read(dir.join(FILE)) {
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(at(dir, e)),
+        read => read.ok().and_then(|json| serde_json::from_slice::<Manifest>(&json).ok()),
+    };
+    let Some(listed) = listed else { return Ok(vec![format!("{FILE} is missing or damaged")]) };
+    let found = scan(dir)?;
+    let differs = |path: &String| match (listed.get(path), found.get(path)) {
+        (Some(_), None) => Some(format!("{path} is missing")),
+        (None, Some(_)) => Some(format!("{path} was added")),
+        (was, is) => (was != is).then(|| format!("{path} was changed")),
+    };
+    Ok(BTreeSet::from_iter(listed.keys().chain(found.keys())).into_iter().filter_map(differs).collect())
+}
+
+/// Names with a dot at the top are Mainstay's own.
+fn scan(dir: &Path) -> Result<Manifest> {
+    let (mut manifest, mut folders) = (Manifest::new(), vec![dir.to_path_buf()]);
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(&folder).map_err(|e| at(&folder, e))? {
+            let path = entry?.path();
+            let name = path.strip_prefix(dir).unwrap_or(&path).to_string_lossy().into_owned();
+            if !name.starts_with('.') {
+                let found = path.symlink_metadata().map_err(|e| at(&path, e))?;
+                manifest.insert(name, describe(&path, &found).map_err(|e| at(&path, e))?);
+                folders.extend(found.is_dir().then_some(path));
+            }
+        }
+    }
+    Ok(manifest)
+}
+
+fn describe(path: &Path, found: &fs::Metadata) -> std::io::Result<String> {
+    let mode = found.permissions().mode();
+    Ok(match found.file_type() {
+        kind if kind.is_symlink() => format!("-> {}", fs::read_link(path)?.display()),
+        kind if kind.is_file() => format!("{mode:o} {}", sha256(File::open(path)?)?),
+        _ => format!("{mode:o}"),
+    })
+}
+
+/// Lets everybody read what a build's own program has written, whatever the umask was.
+pub(crate) fn make_readable(path: &Path) -> std::io::Result<()> {
+    let found = path.symlink_metadata()?;
+    let (mode, wanted) = (found.permissions().mode() & 0o7777, if found.permissions().mode() & 0o100 == 0 { 0o644 } else { 0o755 });
+    if !found.is_symlink() && mode != wanted {
+        fs::set_permissions(path, fs::Permissions::from_mode(wanted))?;
+    }
+    if found.is_dir() { fs::read_dir(path)?.try_for_each(|entry| make_readable(&entry?.path())) } else { Ok(()) }
+}

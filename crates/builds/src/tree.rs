@@ -1,0 +1,165 @@
+//! Unpacks tar archives into a directory that no entry can leave.
+//!
+//! Files belong to this process and are writable only by it, whatever owners and modes the archive has.
+
+use cap_std::{
+    ambient_authority,
+    fs::{Dir, OpenOptions, Permissions, PermissionsExt},
+};
+use mainstay_drivers::progress::Progress;
+use mainstay_model::{Error, ErrorCode, Kind, Result, error::shown};
+use std::{
+    fs::File,
+    io::{self, BufRead, BufReader, Read},
+    path::{Component, Path, PathBuf},
+};
+use tar::EntryType;
+
+pub(crate) struct Tree<'a> {
+    dir: Dir,
+    links: Vec<PathBuf>,
+    progress: &'a Progress,
+}
+
+/// Where an entry goes below the directory; `None` leaves it out.
+pub(crate) type Place<'a> = &'a dyn Fn(&Path) -> Result<Option<PathBuf>>;
+
+impl<'a> Tree<'a> {
+    pub fn create(path: &Path, progress: &'a Progress) -> Result<Tree<'a>> {
+        std::fs::create_dir(path)?;
+        std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+        Ok(Tree { dir: Dir::open_ambient_dir(path, ambient_authority())?, links: vec![], progress })
+    }
+
+    pub fn unpack(&mut self, tar: impl Read, place: Place<'_>) -> Result<()> {
+        let mut archive = tar::Archive::new(tar);
+        for entry in archive.entries().map_err(unreadable)? {
+            if self.progress.is_cancelled() {
+                return Err(Error::conflict(ErrorCode::Cancelled, "the install was cancelled"));
+            }
+            let mut entry = entry.map_err(unreadable)?;
+            let name = inside(&entry.path().map_err(unreadable)?)?;
+            if !name.as_os_str().is_empty()
+                && entry.header().entry_type() != EntryType::XGlobalHeader
+                && let Some(path) = place(&name)?
+            {
+                self.entry(&mut entry, &name, &path, place)?;
+            }
+        }
+        // A compressor's own checksum follows the end of the tar.
+        io::copy(&mut archive.into_inner(), &mut io::sink()).map(drop).map_err(unreadable)
+    }
+
+    fn entry(&mut self, entry: &mut tar::Entry<'_, impl Read>, name: &Path, path: &Path, place: Place<'_>) -> Result<()> {
+        let (kind, mode) = (entry.header().entry_type(), entry.header().mode().map_err(unreadable)?);
+        if kind == EntryType::Directory {
+            return self.make_dirs(path, name);
+        }
+        self.make_dirs(path.parent().unwrap_or(Path::new("")), name)?;
+        // A later package replaces a file of an earlier one.
+        let _ = self.dir.remove_file(path);
+        let target = entry.link_name().map_err(unreadable)?.unwrap_or_default().into_owned();
+        match kind {
+            EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
+                let mut file = self.dir.open_with(path, OpenOptions::new().write(true).create_new(true))?;
+                let written = crate::cache::each_chunk(Checked(entry), |chunk| {
+                    self.progress.add(chunk.len() as u64);
+                    io::Write::write_all(&mut file, chunk)
+                });
+                written.map_err(|e| if e.kind() == io::ErrorKind::InvalidData { unreadable(e) } else { e.into() })?;
+                Ok(file.set_permissions(Permissions::from_mode(if mode & 0o111 == 0 { 0o644 } else { 0o755 }))?)
+            }
+            EntryType::Symlink if stays_inside(path, &target) => {
+                self.links.push(path.into());
+                Ok(self.dir.symlink(target, path)?)
+            }
+            EntryType::Link => {
+                let is_file = |source: &PathBuf| self.dir.symlink_metadata(source).is_ok_and(|found| found.is_file());
+                let source =
+                    place(&inside(&target)?)?.filter(is_file).ok_or_else(|| unsafe_entry(name, "is a hard link to no file of it"))?;
+                Ok(self.dir.hard_link(source, &self.dir, path)?)
+            }
+            EntryType::Symlink => Err(unsafe_entry(name, "is a link that leaves its directory")),
+            _ => Err(unsafe_entry(name, "is neither a file, a folder nor a link")),
+        }
+    }
+
+    /// Nothing is written through a link, so every entry is where its path says.
+    fn make_dirs(&self, path: &Path, name: &Path) -> Result<()> {
+        let mut below = PathBuf::new();
+        for part in path.components() {
+            below.push(part);
+            match self.dir.symlink_metadata(&below) {
+                Ok(found) if found.is_dir() => {}
+                Ok(_) => return Err(unsafe_entry(name, "lies below a link or a file")),
+                Err(_) => {
+                    self.dir.create_dir(&below)?;
+                    self.dir.set_permissions(&below, Permissions::from_mode(0o755))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes the content of a file. Anything else at that path stays.
+    pub fn rewrite(&self, path: &Path, change: impl FnOnce(Vec<u8>) -> Result<Vec<u8>>) -> Result<()> {
+        match self.dir.symlink_metadata(path) {
+            Ok(found) if found.is_file() => Ok(self.dir.write(path, change(self.dir.read(path)?)?)?),
+            _ => Ok(()),
+        }
+    }
+
+    /// Links that each stay inside may leave it together.
+    pub fn finish(self) -> Result<()> {
+        let leaves = |link: &&PathBuf| self.dir.metadata(link).is_err_and(|e| e.kind() == io::ErrorKind::PermissionDenied);
+        self.links.iter().find(leaves).map_or(Ok(()), |link| Err(unsafe_entry(link, "is a link that leaves its directory")))
+    }
+}
+
+/// Marks errors of reading, to tell them from those of writing.
+struct Checked<R>(R);
+
+impl<R: Read> Read for Checked<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
+    }
+}
+
+/// The tar in a file that may be compressed with gzip or zstd.
+pub(crate) fn decompressed(file: File) -> Result<Box<dyn Read>> {
+    let mut file = BufReader::with_capacity(128 << 10, file);
+    Ok(match file.fill_buf()? {
+        [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(file)),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd::Decoder::with_buffer(file)?),
+        [b'P', b'K', 3, 4, ..] => return Err(Error::invalid("from", "this is a .zip file; use the .tar.gz of the same release")),
+        _ => Box::new(file),
+    })
+}
+
+/// The path without `.`, if it is relative and has no `..`.
+pub(crate) fn inside(path: &Path) -> Result<PathBuf> {
+    let parts = path.components().filter(|part| *part != Component::CurDir);
+    match parts.clone().all(|part| matches!(part, Component::Normal(_))) {
+        true => Ok(parts.collect()),
+        false => Err(unsafe_entry(path, "leaves its directory")),
+    }
+}
+
+fn stays_inside(link: &Path, target: &Path) -> bool {
+    let step = |depth: usize, part| match part {
+        Component::Normal(_) => Some(depth + 1),
+        Component::CurDir => Some(depth),
+        Component::ParentDir => depth.checked_sub(1),
+        Component::RootDir | Component::Prefix(_) => None,
+    };
+    target.components().try_fold(link.components().count().saturating_sub(1), step).is_some()
+}
+
+pub(crate) fn unsafe_entry(path: &Path, why: &str) -> Error {
+    Error::new(Kind::Invalid, ErrorCode::UnsafeArchive, format!("the archive is refused: {} {why}", shown(&path.to_string_lossy())))
+}
+
+pub(crate) fn unreadable(e: impl std::fmt::Display) -> Error {
+    let why: String = e.to_string().chars().filter(|c| !c.is_control()).take(200).collect();
+    Error::invalid("from", format!("the archive is damaged or incomplete ({why}); get it again"))
+}

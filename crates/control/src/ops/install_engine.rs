@@ -1,0 +1,71 @@
+//! Install builds of engines: on the first host, which downloads them, and then on other hosts.
+
+use crate::{App, app::act_on};
+use mainstay_model::{HostId, Result};
+use mainstay_operations::{Cx, Lock, Operation, Step, Undo, steps};
+use mainstay_rpc::verbs::InstallBuild;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    /// IDs, in the order in which they need each other.
+    pub builds: Vec<String>,
+    /// Besides the first one, with their names.
+    pub hosts: Vec<(HostId, String)>,
+    /// How many files of installed builds were changed, and are as they should be again.
+    #[serde(default)]
+    pub repaired: u64,
+}
+
+steps! {
+    enum Steps {
+        Install = Step::effect("install", "Download, unpack and check the engine", Undo::Nothing("a build is complete or absent")),
+        Copy = Step::effect("copy", "Install the engine on the other hosts", Undo::Nothing("a build is complete or absent")),
+    }
+}
+
+pub struct InstallEngine;
+
+impl Operation for InstallEngine {
+    type World = App;
+    type State = State;
+    const KIND: &'static str = "install_engine";
+    const VERSION: i64 = 1;
+    const STEPS: &'static [Step] = Steps::ALL;
+    const LOCK: Lock = Lock::None;
+
+    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match Steps::named(step)? {
+            Steps::Install => {
+                let installed = install(cx, None, &s.builds).await;
+                cx.world.forget_description();
+                s.repaired += installed?;
+                Ok(())
+            }
+            Steps::Copy => {
+                for (host, name) in &s.hosts {
+                    s.repaired += install(cx, Some(host), &s.builds)
+                        .await
+                        .map_err(|e| e.context(format!("the first host has it, but host {name} not")))?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    fn needs(&self, step: &str, s: &State) -> bool {
+        !matches!(Steps::named(step), Ok(Steps::Copy)) || !s.hosts.is_empty()
+    }
+
+    fn output(&self, s: &State) -> serde_json::Value {
+        serde_json::json!({ "builds": s.builds, "repaired": s.repaired })
+    }
+}
+
+async fn install(cx: &Cx<App>, host: Option<&HostId>, builds: &[String]) -> Result<u64> {
+    let mut repaired = 0;
+    for id in builds {
+        repaired += act_on(cx, host, InstallBuild { id: id.clone() }).await?;
+    }
+    Ok(repaired)
+}

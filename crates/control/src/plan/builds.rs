@@ -1,0 +1,168 @@
+//! Which version of an engine a cluster gets, among the installed ones and those that Mainstay can install.
+
+use mainstay_model::{
+    build::{EngineBuild, Wanted, ids, is_pinned, order, plain},
+    engine::EngineEntry,
+};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Choice {
+    Installed(String),
+    Missing(EngineBuild),
+}
+
+impl Choice {
+    pub fn version(&self) -> String {
+        match self {
+            Choice::Installed(version) => version.clone(),
+            Choice::Missing(build) => build.pinned(),
+        }
+    }
+}
+
+/// What is installed comes first, so nothing is downloaded that is not needed.
+pub fn for_new(engine: &EngineEntry, wanted: &Wanted) -> Option<Choice> {
+    let installed = engine.versions.iter().find(|version| wanted.matches(version, &engine.builds));
+    installed.cloned().map(Choice::Installed).or_else(|| missing(engine, wanted))
+}
+
+fn missing(engine: &EngineEntry, wanted: &Wanted) -> Option<Choice> {
+    wanted.best(&engine.builds).filter(|build| !build.installed).cloned().map(Choice::Missing)
+}
+
+/// For data that the version `made_by` wrote: the same builds, else a package for the data of a package, else any that reads it.
+pub fn for_data(engine: &EngineEntry, made_by: &str, needs_same_version: bool) -> Option<Choice> {
+    let version = if needs_same_version { plain(made_by) } else { major(made_by) };
+    let wanted = Wanted { version: version.into(), tags: vec![] };
+    let same = engine.versions.iter().find(|version| wanted.has_version(version) && ids(version) == ids(made_by));
+    let with_extensions = Wanted { tags: extensions(engine, made_by), ..wanted.clone() };
+    let is_installed = |choice: &Choice| matches!(choice, Choice::Installed(_));
+    let others = [for_new(engine, &with_extensions), for_new(engine, &wanted)].into_iter().flatten();
+    same.cloned().map(Choice::Installed).or_else(|| others.min_by_key(|choice| !is_installed(choice)))
+}
+
+/// The extensions that the builds of `made_by` have, and those of `read_by` lack. What a package has is not known.
+pub fn lost_extensions(engine: &EngineEntry, made_by: &str, read_by: &str) -> Vec<String> {
+    let kept = extensions(engine, read_by);
+    extensions(engine, made_by).into_iter().filter(|name| is_pinned(read_by) && !kept.contains(name)).collect()
+}
+
+/// A pinned version for the upgrade of a cluster that has `current`. It keeps its extensions, and without a number its major version.
+pub fn for_upgrade(engine: &EngineEntry, current: &str, typed: Option<&str>) -> Option<String> {
+    let mut wanted = Wanted::parse(typed.unwrap_or_default());
+    wanted.tags.extend(extensions(engine, current));
+    let names_version = !wanted.version.is_empty();
+    if !names_version {
+        wanted.version = major(current).into();
+    }
+    let is_newer = |version: &&String| is_pinned(version) && wanted.matches(version, &engine.builds) && order(version, current).is_gt();
+    let newer: Vec<&String> = engine.versions.iter().filter(is_newer).collect();
+    // Of one version, that which changes the fewest other builds, such as Java.
+    let shared = |version: &&&String| ids(version).iter().filter(|id| ids(current).contains(id)).count();
+    let installed = newer.iter().rev().filter(|version| order(version, newer[0]).is_eq()).max_by_key(shared).map(|v| v.to_string());
+    match (installed, wanted.best(&engine.builds)) {
+        (Some(installed), Some(best)) if !names_version && order(&best.version, &installed).is_gt() => Some(best.pinned()),
+        (Some(installed), _) => Some(installed),
+        (None, Some(best)) if ids(current).contains(&best.id.as_str()) || order(&best.version, current).is_lt() && !names_version => {
+            Some(current.into())
+        }
+        (None, best) => best.map(EngineBuild::pinned),
+    }
+}
+
+fn major(version: &str) -> &str {
+    plain(version).split('.').next().unwrap_or_default()
+}
+
+fn extensions(engine: &EngineEntry, version: &str) -> Vec<String> {
+    let own = engine.builds.iter().filter(|build| ids(version).contains(&build.id.as_str()));
+    own.flat_map(|build| build.extensions.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `18.4a` stands for 18.4 with the build `aaaaaaaaaaaa`.
+    fn full(short: &str) -> String {
+        match short.strip_suffix(|c: char| c.is_ascii_lowercase()) {
+            Some(version) => format!("{version}+{}", short[version.len()..].repeat(12)),
+            None => short.into(),
+        }
+    }
+
+    /// The builds `c` and `e` have the extension `maps`.
+    fn engine(installed: &[&str]) -> EngineEntry {
+        let build = |short: &str| EngineBuild {
+            id: ids(&full(short))[0].into(),
+            version: plain(&full(short)).into(),
+            extensions: Vec::from_iter(short.ends_with(['c', 'e']).then(|| "maps".into())),
+            installed: installed.contains(&short),
+            ..EngineBuild::default()
+        };
+        let builds = ["17.10a", "18.4b", "18.4c", "18.6d", "18.6e"].map(build);
+        let versions: Vec<String> = installed.iter().map(|short| full(short)).collect();
+        let entry = serde_json::json!({
+            "name": "memo", "title": "Memo", "versions": versions, "builds": builds, "available": true, "install_hint": "", "modes": [],
+            "capabilities": [], "default_port": 1, "parameters": [],
+        });
+        serde_json::from_value(entry).unwrap()
+    }
+
+    fn short(choice: Option<Choice>) -> String {
+        match choice {
+            None => "none".into(),
+            Some(Choice::Installed(version)) => format!("{}{}", plain(&version), ids(&version).first().map_or("", |id| &id[..1])),
+            Some(Choice::Missing(build)) => format!("get {}{}", build.version, &build.id[..1]),
+        }
+    }
+
+    #[test]
+    fn a_new_cluster_downloads_only_what_nothing_installed_matches() {
+        for (installed, wanted, chosen) in [
+            (&["15.18"][..], "", "15.18"),
+            (&["17.2"], "17", "17.2"),
+            (&["18.4b"], "18", "18.4b"),
+            (&[], "", "get 18.6d"),
+            (&["15.18"], "17", "get 17.10a"),
+            (&["18.6d", "18.1"], "18+maps", "get 18.6e"),
+            (&["18.6d", "18.4c"], "+maps", "18.4c"),
+            (&["15.18"], "16", "none"),
+            (&["15.18"], "15.1", "none"),
+        ] {
+            assert_eq!(short(for_new(&engine(installed), &Wanted::parse(wanted))), chosen, "{wanted} with {installed:?}");
+        }
+    }
+
+    #[test]
+    fn data_goes_to_what_wrote_it() {
+        for (installed, made_by, chosen) in [
+            (&["17.12", "17.10a"][..], "17.10a", "17.10a"),
+            (&["17.10a", "17.2"], "17.12", "17.2"),
+            (&["18.6d", "18.4c"], "18.6e", "18.4c"),
+            (&["17.12"], "17.10a", "17.12"),
+            (&["15.18"], "17.12", "get 17.10a"),
+            (&[], "18.6e", "get 18.6e"),
+            (&[], "15.18", "none"),
+        ] {
+            assert_eq!(short(for_data(&engine(installed), &full(made_by), false)), chosen, "{made_by} with {installed:?}");
+        }
+        assert_eq!(short(for_data(&engine(&["18.6d"]), "18.5", true)), "none");
+    }
+
+    #[test]
+    fn an_upgrade_keeps_the_extensions() {
+        for (installed, current, typed, chosen) in [
+            (&["18.4b"][..], "18.4b", None, Some("18.6d")),
+            (&["18.6d", "18.4c"], "18.4c", None, Some("18.6e")),
+            (&["18.6e", "18.6d"], "18.6d", None, Some("18.6d")),
+            (&["18.6d"], "18.6d", Some("+maps"), Some("18.6e")),
+            (&["18.4b", "17.10a"], "17.10a", Some("18"), Some("18.4b")),
+            (&["15.18"], "15.18", Some("18"), Some("18.6d")),
+            (&["18.4c"], "18.4c", Some("18.6+dddddddddddd"), None),
+            (&["18.9f"], "18.9f", None, Some("18.9f")),
+        ] {
+            assert_eq!(for_upgrade(&engine(installed), &full(current), typed), chosen.map(full), "{current} to {typed:?}");
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! `mainstay engine …`
+
+use super::{List, names};
+use clap::{Args, Subcommand, builder::PossibleValuesParser};
+use mainstay_builds::Mirror;
+use std::path::PathBuf;
+
+#[derive(Debug, Args)]
+pub struct Engine {
+    #[command(subcommand)]
+    pub verb: EngineVerb,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum EngineVerb {
+    /// List database engines, and whether they are installed
+    #[command(after_help = "Examples:\n  mainstay engine list\n  mainstay engine list --available")]
+    List {
+        /// List the builds that Mainstay can install or has installed, with their sizes
+        #[arg(long)]
+        available: bool,
+    },
+    /// Show an engine: versions, modes, parameters
+    #[command(after_help = "Example:\n  mainstay engine show ENGINE")]
+    Show {
+        /// Engine name, as shown by `mainstay engine list`
+        engine: String,
+    },
+    /// Install engines into Mainstay's data directory, without root
+    ///
+    /// Versions are installed side by side, and existing clusters keep theirs. For a build that is installed, the command repairs files
+    /// that were changed.
+    #[command(after_help = "Examples:\n  mainstay engine install postgres@18 --with postgis\n  \
+        mainstay engine install --from engines.tar\n  mainstay engine install --from kafka_2.13-4.1.0.tgz")]
+    Install(Install),
+    /// Check that the files of installed builds are unchanged, on all hosts
+    #[command(after_help = "The exit code is 8 if a file was changed, and 1 if a host could not be checked.\n\n\
+        Example:\n  mainstay engine verify postgres@18")]
+    Verify {
+        /// NAME, NAME@VERSION or the ID of a build [default: all installed builds]
+        #[arg(value_name = "ENGINE")]
+        engines: Vec<String>,
+    },
+    /// Remove a build from all hosts, unless a cluster or a backup needs it
+    #[command(after_help = "Example:\n  mainstay engine remove postgres@18.6")]
+    Remove {
+        /// NAME, NAME@VERSION or the ID of a build
+        engine: String,
+    },
+    /// Download engines into one file, for a machine without internet; needs no server
+    #[command(after_help = "Example:\n  mainstay engine bundle postgres@18 valkey@9 --file engines.tar\n\n\
+        Then, on the other machine:\n  mainstay engine install --from engines.tar")]
+    Bundle(Bundle),
+}
+
+#[derive(Debug, Args)]
+pub struct Install {
+    /// NAME or NAME@VERSION, as shown by `mainstay engine list --available` [default with --from: all in the file]
+    #[arg(value_name = "ENGINE", required_unless_present = "from", value_parser = names)]
+    pub engines: Vec<List>,
+    #[command(flatten)]
+    pub with: With,
+    /// A bundle, or the makers' .tar.gz of etcd, Kafka, Keycloak, MariaDB or OpenSearch; only administrators can use this
+    #[arg(long, value_name = "FILE")]
+    pub from: Option<PathBuf>,
+    /// Also install on this host now; otherwise a host gets the build when a node needs it
+    #[arg(long = "host", value_name = "HOST", value_parser = names)]
+    pub hosts: Vec<List>,
+    /// Only unpack one engine to this new directory, for --engine-dir; needs no server
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["from", "hosts"])]
+    pub into: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub struct Bundle {
+    /// NAME or NAME@VERSION
+    #[arg(value_name = "ENGINE", required = true, value_parser = names)]
+    pub engines: Vec<List>,
+    #[command(flatten)]
+    pub with: With,
+    /// File to write
+    #[arg(long, value_name = "FILE")]
+    pub file: PathBuf,
+    /// Processor of the other machine
+    #[arg(long, default_value = mainstay_builds::ARCH, hide_default_value = true, value_parser = PossibleValuesParser::new(["amd64", "arm64"]))]
+    pub arch: String,
+    #[command(flatten)]
+    pub source: Source,
+}
+
+// No doc comments on flattened arguments: they would become the description of the command.
+#[derive(Debug, Clone, Default, Args)]
+pub struct With {
+    /// Extension that the engine's build must include, such as postgis; may be repeated
+    #[arg(long = "with", value_name = "EXTENSION", value_parser = names)]
+    pub extensions: Vec<List>,
+}
+
+impl With {
+    /// The version as the API takes it: `18+postgis`.
+    pub fn version(&self, version: Option<String>) -> Option<String> {
+        let tags: String = self.extensions.iter().flatten().map(|name| format!("+{name}")).collect();
+        if tags.is_empty() { version } else { Some(version.unwrap_or_default() + &tags) }
+    }
+}
+
+#[derive(Debug, Clone, Default, Args)]
+pub struct Source {
+    /// URL of a mirror of the conda-forge channel, to download engines from
+    #[arg(long = "engine-mirror", value_name = "URL", env = MIRROR, hide_env_values = true)]
+    pub mirror: Option<Mirror>,
+    /// JSON file with further builds of engines, such as fixes between releases of Mainstay
+    #[arg(long = "engine-catalogue", alias = "catalogue", value_name = "FILE", env = CATALOGUE)]
+    pub catalogue: Option<PathBuf>,
+}
+
+const MIRROR: &str = "MAINSTAY_ENGINE_MIRROR";
+const CATALOGUE: &str = "MAINSTAY_ENGINE_CATALOGUE";
+
+impl Source {
+    /// For a command that has no flags for it.
+    pub fn of_environment() -> Result<Source, String> {
+        let mirror = std::env::var(MIRROR).ok().map(|url| url.parse().map_err(|why| format!("{MIRROR} {why}"))).transpose()?;
+        Ok(Source { mirror, catalogue: std::env::var_os(CATALOGUE).map(PathBuf::from) })
+    }
+}

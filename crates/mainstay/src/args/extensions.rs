@@ -1,0 +1,27 @@
+//! `mainstay cluster extensions`
+
+use clap::{ArgGroup, Args};
+
+/// List, create or remove database extensions
+#[derive(Debug, Args)]
+#[command(
+    group = ArgGroup::new("extension"),
+    after_help = "\
+If an extension must be loaded when the database server starts, run `mainstay cluster restart` before you use it.
+
+Examples:
+  mainstay cluster extensions shop
+  mainstay cluster extensions shop --create NAME
+  mainstay cluster extensions shop --remove NAME"
+)]
+pub struct Extensions {
+    /// Cluster name or ID
+    #[arg(value_name = "CLUSTER")]
+    pub name: String,
+    /// Create this extension in the cluster's database
+    #[arg(long, value_name = "NAME", group = "extension")]
+    pub create: Option<String>,
+    /// Remove this extension, with its functions and types
+    #[arg(long, value_name = "NAME", group = "extension")]
+    pub remove: Option<String>,
+}

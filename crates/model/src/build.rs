@@ -1,0 +1,295 @@
+//! Builds of engines that Mainstay installs, and versions that name them.
+//!
+//! A version is *pinned* if the IDs of its builds follow it: `18.6+3fa9c1d2e4b5`. Clusters and backups store that form, so whatever
+//! carries a version carries its build. A version without an ID means a package of the machine.
+
+use crate::{Error, Result, error::shown};
+use serde::{Deserialize, Serialize};
+use std::{cmp::Ordering, collections::BTreeSet};
+
+pub const ID_LENGTH: usize = 12;
+pub const OTHER_VERSIONS: &str = "other versions must be installed as packages of the machine";
+
+/// An entry of the catalogue: all that is needed to install the same files on any host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Build {
+    /// Follows from name, version and files, and is computed wherever an entry is read.
+    #[serde(default)]
+    pub id: String,
+    /// Of an engine, or of what engines need.
+    pub name: String,
+    pub title: String,
+    pub version: String,
+    pub arch: String,
+    #[serde(default)]
+    pub extensions: Vec<String>,
+    #[serde(default)]
+    pub license: String,
+    pub disk_bytes: u64,
+    /// A program in the build and its arguments, which must succeed after the install.
+    #[serde(default)]
+    pub check: Vec<String>,
+    /// Whether its one file is an archive of the engine's makers. Otherwise its files are packages of the channel.
+    #[serde(default)]
+    pub is_archive: bool,
+    pub files: Vec<Package>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Package {
+    /// Below the channel's address.
+    pub path: String,
+    pub size: u64,
+    pub sha256: String,
+}
+
+impl Build {
+    /// `PostgreSQL 18.6`
+    pub fn label(&self) -> String {
+        format!("{} {}", self.title, self.version)
+    }
+
+    pub fn entry(&self, installed: bool, download_bytes: u64) -> EngineBuild {
+        let Build { id, name, title, version, extensions, license, disk_bytes, .. } = self.clone();
+        EngineBuild { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed }
+    }
+}
+
+/// A build of an engine that Mainstay has installed or can install.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct EngineBuild {
+    /// ID of the build. It stands for exactly these files.
+    pub id: String,
+    /// Name of the engine, or `java`.
+    pub name: String,
+    /// Display name.
+    pub title: String,
+    /// Version of the engine.
+    pub version: String,
+    /// Extensions that the build includes, besides the engine's own.
+    pub extensions: Vec<String>,
+    /// License of the engine, as an SPDX expression. Empty for an uploaded archive.
+    pub license: String,
+    /// Bytes that must be downloaded to install the build. `0` if the first host has its files.
+    pub download_bytes: u64,
+    /// Bytes that the build takes on a host. An estimate for an uploaded archive.
+    pub disk_bytes: u64,
+    /// Whether the build is installed on the first host.
+    pub installed: bool,
+}
+
+impl EngineBuild {
+    pub fn pinned(&self) -> String {
+        pin(&self.version, [&self.id])
+    }
+
+    /// What names exactly this build in a command.
+    pub fn spec(&self) -> String {
+        format!("{}@{}", self.name, self.pinned())
+    }
+
+    /// `PostgreSQL 18.6 with pgvector`
+    pub fn label(&self) -> String {
+        let with = if self.extensions.is_empty() { String::new() } else { format!(" with {}", self.extensions.join(" and ")) };
+        format!("{} {}{with}", self.title, self.version)
+    }
+}
+
+/// What must be installed before a request can succeed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct InstallOffer {
+    /// The missing builds. Send their IDs as `engines` to `POST /engine-builds`.
+    pub builds: Vec<EngineBuild>,
+    /// Names of the hosts that need the builds, besides the first host.
+    pub hosts: Vec<String>,
+}
+
+impl InstallOffer {
+    pub fn download_bytes(&self) -> u64 {
+        self.builds.iter().map(|build| build.download_bytes).sum()
+    }
+
+    pub fn label(&self) -> String {
+        self.builds.iter().map(EngineBuild::label).collect::<Vec<_>>().join(", ")
+    }
+
+    pub fn command(&self) -> String {
+        let hosts = self.hosts.iter().map(|host| format!("--host {host}"));
+        format!("mainstay engine install {}", self.builds.iter().map(EngineBuild::spec).chain(hosts).collect::<Vec<_>>().join(" "))
+    }
+}
+
+pub fn is_id(text: &str) -> bool {
+    text.len() == ID_LENGTH && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// The version as its server says it, and the IDs behind it. Other text behind a `+` is a part of the version.
+pub fn split(version: &str) -> (&str, Option<&str>) {
+    match version.split_once('+') {
+        Some((plain, ids)) if ids.split('+').all(is_id) => (plain, Some(ids)),
+        _ => (version, None),
+    }
+}
+
+pub fn plain(version: &str) -> &str {
+    split(version).0
+}
+
+pub fn ids(version: &str) -> Vec<&str> {
+    split(version).1.map_or(vec![], |ids| ids.split('+').collect())
+}
+
+pub fn is_pinned(version: &str) -> bool {
+    split(version).1.is_some()
+}
+
+pub fn pin(version: &str, ids: impl IntoIterator<Item: AsRef<str>>) -> String {
+    ids.into_iter().fold(version.into(), |pinned, id| format!("{pinned}+{}", id.as_ref()))
+}
+
+/// By their numbers: `9.6` is less than `15.2`, and that is less than `15.18`.
+pub fn order(a: &str, b: &str) -> Ordering {
+    numbers(a).cmp(&numbers(b))
+}
+
+pub fn numbers(version: &str) -> Vec<u64> {
+    plain(version).split('.').map(|part| part.parse().unwrap_or(0)).collect()
+}
+
+/// A version as people ask for it: `18`, `18.6`, `18+postgis`, `18.6+3fa9c1d2e4b5`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Wanted {
+    /// The first numbers; empty for any version.
+    pub version: String,
+    /// Extensions and IDs.
+    pub tags: Vec<String>,
+}
+
+impl Wanted {
+    pub fn parse(text: &str) -> Wanted {
+        let mut parts = text.split('+').map(|part| part.trim().to_ascii_lowercase());
+        let version = parts.next().filter(|version| version != "latest").unwrap_or_default();
+        Wanted { version: version.trim_start_matches('v').into(), tags: parts.filter(|tag| !tag.is_empty()).collect() }
+    }
+
+    /// `15` matches 15.18, and `15.1` does not.
+    pub fn has_version(&self, version: &str) -> bool {
+        let mut parts = plain(version).split('.');
+        self.version.is_empty() || self.version.split('.').all(|part| parts.next() == Some(part))
+    }
+
+    /// Whether an installed version matches. `builds` tell which extensions its IDs stand for.
+    pub fn matches(&self, version: &str, builds: &[EngineBuild]) -> bool {
+        let ids = ids(version);
+        let extensions: Vec<&String> = builds.iter().filter(|build| ids.contains(&build.id.as_str())).flat_map(|b| &b.extensions).collect();
+        // An extension's project may have a prefix that its name in SQL lacks.
+        let is_extension = |tag: &String| extensions.iter().any(|name| *name == tag || name.strip_prefix("pg") == Some(tag));
+        self.has_version(version) && self.tags.iter().all(|tag| ids.contains(&tag.as_str()) || is_extension(tag))
+    }
+
+    /// The newest version that matches, with the fewest extensions. Of equal ones the last, which was built last.
+    pub fn best<'a>(&self, builds: &'a [EngineBuild]) -> Option<&'a EngineBuild> {
+        let candidates = builds.iter().filter(|build| self.matches(&build.pinned(), builds));
+        candidates.max_by(|a, b| order(&a.version, &b.version).then(b.extensions.len().cmp(&a.extensions.len())))
+    }
+}
+
+/// The builds that `postgres`, `postgres@18+postgis` or an ID may mean, in the order of `builds`.
+pub fn matching(spec: &str, builds: &[EngineBuild]) -> Vec<EngineBuild> {
+    let (name, wanted) = read_spec(spec);
+    builds.iter().filter(|build| is_named(build, name) && wanted.matches(&build.pinned(), builds)).cloned().collect()
+}
+
+/// The build to install for `spec`, or what there is instead.
+pub fn choose(spec: &str, builds: &[EngineBuild]) -> Result<EngineBuild> {
+    if let Some(best) = Wanted::default().best(&matching(spec, builds)) {
+        return Ok(best.clone());
+    }
+    let (name, wanted) = read_spec(spec);
+    let same: Vec<EngineBuild> = builds.iter().filter(|build| is_named(build, name)).cloned().collect();
+    let names: BTreeSet<&str> = builds.iter().map(|build| build.name.as_str()).collect();
+    let hint = match builds.iter().find(|build| build.extensions.iter().any(|extension| extension.eq_ignore_ascii_case(name))) {
+        Some(build) => format!("it comes with an engine: `mainstay engine install {} --with {name}`", build.name),
+        None if name.contains('/') || name.contains(".t") => "for a file, use --from".into(),
+        None if names.is_empty() => "it has no builds for this kind of processor".into(),
+        None if same.is_empty() => format!("it has builds of {}, and uses packages for the rest", Vec::from_iter(names).join(", ")),
+        None if wanted.tags.is_empty() => format!("it has {}; {OTHER_VERSIONS}", summary(&same)),
+        None => format!("it has {}; extensions that are a part of the engine need no --with", summary(&same)),
+    };
+    Err(Error::invalid("engines", format!("Mainstay has no build of {}; {hint}", shown(spec))))
+}
+
+/// `17.10, 18.6 (extensions: pgvector, postgis)`
+pub fn summary(builds: &[EngineBuild]) -> String {
+    let mut versions: Vec<&str> = builds.iter().map(|build| build.version.as_str()).collect();
+    versions.sort_by(|a, b| order(a, b));
+    versions.dedup();
+    let extensions: BTreeSet<&str> = builds.iter().flat_map(|build| &build.extensions).map(String::as_str).collect();
+    match extensions.is_empty() {
+        true => versions.join(", "),
+        false => format!("{} (extensions: {})", versions.join(", "), Vec::from_iter(extensions).join(", ")),
+    }
+}
+
+/// The name, and what is wanted of it.
+pub fn read_spec(spec: &str) -> (&str, Wanted) {
+    let (name, rest) = spec.trim().split_at(spec.trim().find(['@', ':', '=', ' ', '+']).unwrap_or(spec.trim().len()));
+    (name, Wanted::parse(rest.trim_start_matches(['@', ':', '=', ' '])))
+}
+
+fn is_named(build: &EngineBuild, name: &str) -> bool {
+    [&build.name, &build.title, &build.id].iter().any(|known| known.eq_ignore_ascii_case(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn builds() -> Vec<EngineBuild> {
+        let one = |id: char, version: &str, extensions: &[&str]| EngineBuild {
+            id: id.to_string().repeat(ID_LENGTH),
+            name: "memo".into(),
+            title: "MemoDB".into(),
+            version: version.into(),
+            extensions: extensions.iter().map(|name| name.to_string()).collect(),
+            ..EngineBuild::default()
+        };
+        vec![one('a', "9.10", &[]), one('b', "18.6", &[]), one('c', "18.6", &["maps"]), one('d', "18.6", &[]), one('e', "18.4", &[])]
+    }
+
+    #[test]
+    fn only_ids_pin_a_version() {
+        assert_eq!(split("18.6+0123456789ab+ba9876543210"), ("18.6", Some("0123456789ab+ba9876543210")));
+        assert_eq!(split("1.31.2+rke2r1"), ("1.31.2+rke2r1", None));
+        assert_eq!(ids(&pin("4.1", ["0123456789ab"])), ["0123456789ab"]);
+        assert_eq!(order("18.6+0123456789ab", "18.4"), Ordering::Greater);
+    }
+
+    #[test]
+    fn a_build_is_chosen_as_people_name_it() {
+        for (spec, id) in [
+            ("memo", 'd'),
+            (" MemoDB@18 ", 'd'),
+            ("memo:latest", 'd'),
+            ("memo=18.4", 'e'),
+            ("memo 9", 'a'),
+            ("memo@v9.10", 'a'),
+            ("memo+Maps", 'c'),
+            ("memo@18+maps", 'c'),
+            ("memo@18.6+bbbbbbbbbbbb", 'b'),
+            ("eeeeeeeeeeee", 'e'),
+        ] {
+            assert!(choose(spec, &builds()).unwrap().id.starts_with(id), "{spec}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_says_what_there_is() {
+        for spec in ["memo@9.1", "memo@1", "memo@9+maps", "memo@18.6.1"] {
+            assert!(choose(spec, &builds()).unwrap_err().message.contains("it has 9.10, 18.4, 18.6 (extensions: maps)"), "{spec}");
+        }
+        for (spec, hint) in [("other", "it has builds of memo"), ("maps", "install memo --with maps"), ("engines.tar", "--from")] {
+            assert!(choose(spec, &builds()).unwrap_err().message.contains(hint), "{spec}");
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Small builds for tests, and a mirror that fails as networks do.
+
+use mainstay_builds::{ARCH, Cache, Catalogue, write_bundle};
+use mainstay_model::build::Build;
+use sha2::{Digest, Sha256};
+use std::{
+    collections::BTreeMap,
+    io::{BufRead, BufReader, Cursor, Write},
+    net::{TcpListener, TcpStream},
+    sync::{Arc, Mutex},
+};
+
+/// What packages have in the place of their directory.
+pub const PLACEHOLDER: &str = "/placeholder";
+
+pub enum Item<'a> {
+    File(&'a str, &'a [u8]),
+    Symlink(&'a str, &'a str),
+    HardLink(&'a str, &'a str),
+    Fifo(&'a str),
+}
+
+/// Paths are written as they are, also those that no tool would write. Files have the mode 6777.
+pub fn tar(items: &[Item<'_>]) -> Vec<u8> {
+    let mut tar = tar::Builder::new(vec![]);
+    for item in items {
+        let (kind, path, target, content) = match *item {
+            Item::File(path, content) => (tar::EntryType::Regular, path, "", content),
+            Item::Symlink(path, target) => (tar::EntryType::Symlink, path, target, &[][..]),
+            Item::HardLink(path, target) => (tar::EntryType::Link, path, target, &[][..]),
+            Item::Fifo(path) => (tar::EntryType::Fifo, path, "", &[][..]),
+        };
+        let mut header = tar::Header::new_gnu();
+        header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
+        header.as_old_mut().linkname[..target.len()].copy_from_slice(target.as_bytes());
+        header.set_entry_type(kind);
+        header.set_size(content.len() as u64);
+        header.set_mode(0o6777);
+        header.set_cksum();
+        tar.append(&header, content).unwrap();
+    }
+    tar.into_inner().unwrap()
+}
+
+/// A `.conda` file. Its file `etc/home`, if it has one, is text with the placeholder.
+pub fn package(items: &[Item<'_>]) -> Vec<u8> {
+    let home = serde_json::json!({ "_path": "etc/home", "path_type": "hardlink", "file_mode": "text", "prefix_placeholder": PLACEHOLDER });
+    let paths = serde_json::json!({ "paths": [home], "paths_version": 1 }).to_string();
+    let mut zip = zip::ZipWriter::new(Cursor::new(vec![]));
+    for (name, content) in [("info-a.tar.zst", tar(&[Item::File("info/paths.json", paths.as_bytes())])), ("pkg-a.tar.zst", tar(items))] {
+        zip.start_file(name, zip::write::SimpleFileOptions::default()).unwrap();
+        zip.write_all(&zstd::encode_all(&content[..], 1).unwrap()).unwrap();
+    }
+    zip.finish().unwrap().into_inner()
+}
+
+/// The build `tool` of one package, which is at `noarch/tool.conda`.
+pub fn build(package: &[u8]) -> Build {
+    let file = serde_json::json!({ "path": "noarch/tool.conda", "size": package.len(), "sha256": hex::encode(Sha256::digest(package)) });
+    let entry = serde_json::json!([{ "name": "tool", "title": "Tool", "version": "1.0", "arch": ARCH, "disk_bytes": 1, "files": [file] }]);
+    let mut catalogue = Catalogue::default();
+    catalogue.add(entry.to_string().as_bytes()).unwrap();
+    catalogue.builds.remove(0)
+}
+
+/// Puts the package into the cache.
+pub fn cached(package: &[u8], cache: &Cache) -> Build {
+    let (build, mut file) = (build(package), cache.begin().unwrap());
+    file.write(package).unwrap();
+    file.finish(&build.files[0]).unwrap();
+    build
+}
+
+pub fn bundle(package: &[u8]) -> Vec<u8> {
+    let (dir, mut bundle) = (tempfile::tempdir().unwrap(), vec![]);
+    let cache = Cache::at(dir.path().into());
+    write_bundle(&[cached(package, &cache)], &cache, &mut bundle).unwrap();
+    bundle
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    None,
+    /// Each answer ends after half of the file's size.
+    Cut,
+    /// The same, and ranges are not known: no attempt gets further.
+    CutWithoutRanges,
+    /// Half of the file, and then nothing for as long as the client waits.
+    Stall,
+    WrongByte,
+    Status(u16),
+}
+
+/// Serves files below `/conda-forge/`, also as a proxy is asked for them.
+pub struct Mirror {
+    pub url: String,
+    state: Arc<Mutex<(Fault, Vec<String>)>>,
+}
+
+impl Mirror {
+    pub fn serve(files: BTreeMap<String, Vec<u8>>) -> Mirror {
+        let (listener, files) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(files));
+        let mirror =
+            Mirror { url: format!("http://{}", listener.local_addr().unwrap()), state: Arc::new(Mutex::new((Fault::None, vec![]))) };
+        let state = mirror.state.clone();
+        std::thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let (files, state) = (files.clone(), state.clone());
+                std::thread::spawn(move || answer(client, &files, &state));
+            }
+        });
+        mirror
+    }
+
+    pub fn set(&self, fault: Fault) {
+        self.state.lock().unwrap().0 = fault;
+    }
+
+    /// The first line of each.
+    pub fn requests(&self) -> Vec<String> {
+        self.state.lock().unwrap().1.clone()
+    }
+}
+
+fn answer(mut client: TcpStream, files: &BTreeMap<String, Vec<u8>>, state: &Mutex<(Fault, Vec<String>)>) -> Option<()> {
+    let head: Vec<String> = BufReader::new(&client).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    state.lock().unwrap().1.push(head.first()?.clone());
+    let fault = state.lock().unwrap().0;
+    let file = head[0].split(' ').nth(1)?.split_once("/conda-forge/").and_then(|(_, path)| files.get(path));
+    let range = head.iter().find_map(|line| line.strip_prefix("range: bytes=")?.strip_suffix('-')?.parse::<usize>().ok());
+    let (status, mut body) = match (fault, file, range.filter(|_| fault != Fault::CutWithoutRanges)) {
+        (Fault::Status(status), ..) => (status, vec![]),
+        (_, None, _) => (404, vec![]),
+        (_, Some(file), Some(from)) => (206, file[from..].to_vec()),
+        (_, Some(file), None) => (200, file.clone()),
+    };
+    write!(client, "HTTP/1.1 {status} X\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", body.len()).ok()?;
+    match fault {
+        Fault::Cut | Fault::CutWithoutRanges | Fault::Stall => body.truncate(file?.len() / 2),
+        Fault::WrongByte => *body.last_mut()? ^= 1,
+        Fault::None | Fault::Status(_) => {}
+    }
+    client.write_all(&body).ok()?;
+    (fault == Fault::Stall).then(|| std::io::Read::read(&mut client, &mut [0]).map(drop).unwrap_or_default())
+}
