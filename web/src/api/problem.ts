@@ -1,4 +1,4 @@
-import type { Problem } from './schema';
+import type { InstallOffer, Problem } from './schema';
 
 /** What the server said when it said no. */
 export class ApiProblem extends Error {
@@ -9,6 +9,8 @@ export class ApiProblem extends Error {
   readonly field?: string;
   /** The operation that holds the lock. */
   readonly operation?: string;
+  /** What to install before the request can succeed. */
+  readonly install?: InstallOffer;
   readonly requestId?: string;
   /** Seconds. */
   readonly retryAfter?: number;
@@ -24,6 +26,7 @@ export class ApiProblem extends Error {
     this.detail = this.message;
     this.field = said.field ?? undefined;
     this.operation = said.operation ?? undefined;
+    this.install = said.install ?? undefined;
     this.requestId = said.request_id;
     this.retryAfter = retryAfter;
   }

@@ -1,4 +1,5 @@
-import type { EngineCategory, EngineEntry, Mode } from '~/api/schema';
+import type { EngineBuild, EngineCategory, EngineEntry, Mode } from '~/api/schema';
+import { engineBytes } from '~/shared/lib/bytes';
 import type { CreateSearch } from '~/search';
 import { modeTitle } from './model';
 
@@ -23,14 +24,35 @@ export function categoriesOf(engines: readonly EngineEntry[]): string[] {
   return [...known, ...[...there].filter((c) => !isKnown(c))];
 }
 
-/** What the search and the category leave; what is not installed comes last. */
+/** Installed, or Mainstay can install it. */
+export const canChoose = (engine: EngineEntry): boolean => engine.available || (engine.builds ?? []).length > 0;
+
+/** The installed versions, and then those that Mainstay can install; each group newest first. */
+export function versionsOf(engine: EngineEntry): string[] {
+  const others = (engine.builds ?? []).map((b) => b.version).toSorted((a, b) => b.localeCompare(a, 'en', { numeric: true }));
+  return [...new Set([...engine.versions, ...others])];
+}
+
+/** The build that is installed for a version that the machine lacks. */
+export function missingBuild(engine: EngineEntry, version: string): EngineBuild | undefined {
+  if (engine.versions.includes(version)) return undefined;
+  return engine.builds?.filter((b) => b.version === version).toSorted((a, b) => b.extensions.length - a.extensions.length).at(-1);
+}
+
+/** "18.6 (41 MB download)". */
+export function versionText(engine: EngineEntry, version: string): string {
+  const download = missingBuild(engine, version)?.download_bytes;
+  return download ? `${version} (${engineBytes(download)} download)` : version;
+}
+
+/** What the search and the category leave; what cannot be chosen comes last. */
 export function found(engines: readonly EngineEntry[], { q = '', category }: Pick<CreateSearch, 'q' | 'category'>): EngineEntry[] {
   const words = q.toLowerCase().split(/\s+/).filter(Boolean);
   const fits = (e: EngineEntry) => {
     const text = [e.name, e.title, e.purpose, categoryTitle(e.category ?? '')].join(' ').toLowerCase();
     return (!category || e.category === category) && words.every((word) => text.includes(word));
   };
-  return engines.filter(fits).toSorted((a, b) => Number(b.available) - Number(a.available));
+  return engines.filter(fits).toSorted((a, b) => Number(canChoose(b)) - Number(canChoose(a)));
 }
 
 /** Its clusters run without Mainstay, which only backs them up. */

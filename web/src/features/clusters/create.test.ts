@@ -14,6 +14,15 @@ it('names what is taken, and lets the rest be', () => {
   expect(nameFault('shop-2', ['shop'], 'default')).toBeUndefined();
 });
 
+it('chooses an engine that Mainstay can install like any other, and asks for the install', () => {
+  const builds = ['9.1', '10.0'].map((version) => ({ version, extensions: [], download_bytes: 1 }));
+  const installable = { ...engine('valkey', false), builds } as unknown as EngineEntry;
+  expect(chosen({}, [installable, engine('postgres')])?.engine.name).toBe('postgres');
+  const wish = (engines: EngineEntry[]) => planOf(chosen({}, engines)!, true);
+  expect(wish([installable])).toMatchObject({ engine: 'valkey', version: '10.0', install: true });
+  expect(wish([{ ...installable, available: true, versions: ['9.1'] }])).not.toHaveProperty('install');
+});
+
 it('never chooses what is not available, and forgives an address that does', () => {
   const engines = [engine('mysql', false), engine('postgres')];
   const choice = chosen({ engine: 'mysql', version: '99', mode: 'sharded' }, engines)!;

@@ -2,7 +2,7 @@ import type { AttachCluster, CreateCluster, EngineEntry, Host, Mode, SetSchedule
 import { count, engineBytes } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import type { CreateSearch } from '~/search';
-import { canAddNodes, isAttached } from './catalogue';
+import { canAddNodes, canChoose, isAttached, missingBuild, versionsOf } from './catalogue';
 
 /** Why the name cannot be, or nothing. */
 export function nameFault(name: string, taken: readonly string[], project: string): string | undefined {
@@ -23,9 +23,10 @@ export interface Choice {
 
 /** What the address says, with what there is for the rest. */
 export function chosen(search: CreateSearch, engines: readonly EngineEntry[], plans?: readonly SizePlan[], hosts: readonly Host[] = []): Choice | undefined {
-  const engine = engines.find((e) => e.name === search.engine && e.available) ?? engines.find((e) => e.available && !isAttached(e));
+  const own = engines.filter((e) => !isAttached(e));
+  const engine = engines.find((e) => e.name === search.engine && canChoose(e)) ?? own.find((e) => e.available) ?? own.find(canChoose);
   if (!engine) return undefined;
-  const version = engine.versions.find((v) => v === search.version) ?? engine.versions[0] ?? '';
+  const version = versionsOf(engine).find((v) => v === search.version) ?? versionsOf(engine)[0] ?? '';
   const usual = engine.modes.find((m) => m === 'primary-replica') ?? engine.modes[0] ?? 'single';
   const mode = engine.modes.find((m) => m === search.mode) ?? usual;
   // A plan is taken at its word until it is known which there are.
@@ -42,6 +43,7 @@ export function planOf(choice: Choice, failover: boolean): Omit<CreateCluster, '
   return {
     engine: choice.engine.name,
     version: choice.version,
+    ...(missingBuild(choice.engine, choice.version) ? { install: true } : {}),
     mode: choice.mode,
     auto_failover: failover,
     ...(choice.mode === 'single' ? {} : { replicas: choice.replicas }),

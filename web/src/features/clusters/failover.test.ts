@@ -4,7 +4,7 @@ import { failoverText, hostFailoverLook, PROMISE } from './failover';
 it('promises nothing that is switched off, or that nobody is there for', () => {
   expect(failoverText(true, 1)).toBe(PROMISE);
   expect(failoverText(true, 2)).toBe(`${PROMISE} 2 replicas can take over.`);
-  expect(failoverText(true, 1, true)).toBe(`${PROMISE} Failover between hosts needs three hosts with the package etcd-server.`);
+  expect(failoverText(true, 1, true)).toBe(`${PROMISE} Failover between hosts needs three hosts with etcd installed.`);
   expect(failoverText(false, 2)).toBe('If the primary fails, promote a replica.');
   expect(failoverText(true, 0)).toBe('No replica can take over.');
 });

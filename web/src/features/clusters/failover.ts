@@ -5,7 +5,7 @@ import type { Tone } from '~/shared/lib/statuses';
 
 export const PROMISE = 'If the primary does not come back, a replica takes over automatically.';
 
-const NEEDS_ETCD = 'Failover between hosts needs three hosts with the package etcd-server.';
+const NEEDS_ETCD = 'Failover between hosts needs three hosts with etcd installed.';
 
 /** Where all nodes accept writes. */
 export const SENT_PAST = 'If a node fails, clients are sent to another one automatically.';

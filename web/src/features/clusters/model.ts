@@ -74,7 +74,7 @@ export function nodesSentence(c: Cluster): string {
   return [...counts].map(([status, n], i) => `${n}${i === 0 ? (n === 1 ? ' node' : ' nodes') : ''} ${lookOf('node', status).word.toLowerCase()}`).join(', ');
 }
 
-/** Installed versions that the cluster can be upgraded to, newest first. */
+/** Versions that the cluster can be upgraded to, newest first. */
 export function newerVersions(installed: readonly string[], version: string): string[] {
   const order = (a: string, b: string) => a.localeCompare(b, 'en', { numeric: true });
   return installed.filter((v) => order(v, version) > 0).toSorted((a, b) => order(b, a));

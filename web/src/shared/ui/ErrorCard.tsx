@@ -2,6 +2,7 @@ import { Anchor, Button, Card, Group, Stack, Text } from '@mantine/core';
 import { Link } from '@tanstack/react-router';
 import { isProblem, Unreachable } from '~/api/problem';
 import { CopyButton } from './CopyField';
+import { InstallButton } from './InstallButton';
 import { Sentence } from './Sentence';
 
 interface Props {
@@ -22,6 +23,7 @@ export function ErrorCard({ error, things, project, retry }: Props) {
         <Sentence tone={error instanceof Unreachable ? 'unknown' : 'bad'}>
           Could not load {things}. {detail}
         </Sentence>
+        {problem?.install ? <InstallButton offer={problem.install} /> : null}
         <Group gap="sm">
           {retry ? (
             <Button variant="default" onClick={retry}>
@@ -62,6 +64,7 @@ export function ActError({ error }: { error: unknown }) {
           </details>
         ) : null}
       </Sentence>
+      {problem?.install ? <InstallButton offer={problem.install} /> : null}
     </div>
   );
 }

@@ -4,7 +4,7 @@ import type { EngineEntry, SizePlan } from '~/api/schema';
 import { useKeys } from '~/shared/lib/hotkeys';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import type { CreateSearch } from '~/search';
-import { categoriesOf, categoryTitle, found } from '../catalogue';
+import { canChoose, categoriesOf, categoryTitle, found } from '../catalogue';
 import type { Choice } from '../create';
 import { AbsentCard, EngineCard } from './EngineCard';
 import type { Part } from './createParts';
@@ -20,12 +20,12 @@ interface Props {
   change: Part['change'];
 }
 
-/** What there is to run; what is not installed comes last, with the command that installs it. */
+/** What there is to run; what Mainstay cannot install comes last, with how to get it. */
 export function Catalogue({ engines, plans, search, choice, change }: Props) {
   const shown = found(engines, search);
   return (
     <Stack gap="md">
-      <Filters engines={engines} search={search} change={change} first={shown.find((e) => e.available)} />
+      <Filters engines={engines} search={search} change={change} first={shown.find(canChoose)} />
       {shown.length === 0 ? (
         <EmptyState
           action={
@@ -39,7 +39,7 @@ export function Catalogue({ engines, plans, search, choice, change }: Props) {
       ) : (
         <Radio.Group aria-label="Service" value={choice?.engine.name ?? ''} onChange={(engine) => change({ engine: String(engine), version: undefined })}>
           <div className={classes.services}>
-            {shown.map((e) => (e.available ? <EngineCard key={e.name} engine={e} plans={plans} choice={choice} change={change} /> : <AbsentCard key={e.name} engine={e} />))}
+            {shown.map((e) => (canChoose(e) ? <EngineCard key={e.name} engine={e} plans={plans} choice={choice} change={change} /> : <AbsentCard key={e.name} engine={e} />))}
           </div>
         </Radio.Group>
       )}

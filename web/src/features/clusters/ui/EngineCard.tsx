@@ -4,7 +4,7 @@ import type { EngineEntry, SizePlan } from '~/api/schema';
 import { asSentence } from '~/shared/lib/localTimes';
 import { CopyField } from '~/shared/ui/CopyField';
 import { Badge } from '~/shared/ui/StatusBadge';
-import { isAttached, modesText } from '../catalogue';
+import { isAttached, modesText, versionsOf, versionText } from '../catalogue';
 import { planText, type Choice } from '../create';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
@@ -23,6 +23,7 @@ const runsAs = (e: EngineEntry) => (isAttached(e) ? 'Runs without Mainstay, whic
 /** A service that can be chosen. */
 export function EngineCard({ engine: e, plans, choice, change }: Props) {
   const on = choice?.engine.name === e.name;
+  const versions = versionsOf(e);
   const purpose = `purpose-${e.name}`;
   return (
     <div className={classes.service} data-on={on || undefined}>
@@ -37,17 +38,17 @@ export function EngineCard({ engine: e, plans, choice, change }: Props) {
       </p>
       {e.experimental ? <div>{EXPERIMENTAL}</div> : null}
       {e.experimental && on ? <p className={classes.dim}>{e.experimental}</p> : null}
-      {isAttached(e) ? null : e.versions.length > 1 ? (
+      {isAttached(e) ? null : versions.length > 1 ? (
         <Select
           aria-label={`Version of ${e.title}`}
           size="xs"
-          data={e.versions}
-          value={on ? choice.version : (e.versions[0] ?? null)}
+          data={versions.map((value) => ({ value, label: versionText(e, value) }))}
+          value={on ? choice.version : (versions[0] ?? null)}
           allowDeselect={false}
           onChange={(version) => change({ engine: e.name, version: version ?? undefined })}
         />
       ) : (
-        <span className={classes.dim}>Version {e.versions[0]}</span>
+        <span className={classes.dim}>Version {versionText(e, versions[0] ?? '')}</span>
       )}
       <span className={classes.dim}>{runsAs(e)}</span>
       {isAttached(e) ? null : <Sizes of={e.title} plans={plans.filter((p) => !p.unavailable)} />}
@@ -82,16 +83,11 @@ export function AbsentCard({ engine: e }: { engine: EngineEntry }) {
       {e.experimental ? <div>{EXPERIMENTAL}</div> : null}
       <span className={classes.dim}>{runsAs(e)}</span>
       <span className={classes.dim}>Not installed on this machine. It appears here once installed:</span>
-      {e.install_command ? <CopyField command value={e.install_command} what={`command that installs ${e.title}`} /> : null}
-      {e.install_hint ? (
-        <details>
-          <summary>
-            {e.install_command ? 'Other ways' : 'How'}
-            <span className="ms-visually-hidden"> to install {e.title}</span>
-          </summary>
-          <p className={classes.dim}>{asSentence(e.install_hint)}</p>
-        </details>
-      ) : null}
+      {e.install_command ? (
+        <CopyField command value={e.install_command} what={`command that installs ${e.title}`} />
+      ) : (
+        <p className={classes.dim}>{asSentence(e.install_hint)}</p>
+      )}
     </div>
   );
 }

@@ -8,6 +8,7 @@ import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
+import { versionsOf, versionText } from '../catalogue';
 import { newerVersions } from '../model';
 import { enginesQuery, undoUpgradePlanQuery, upgradePlanQuery, useUndoUpgrade, useUpgrade } from '../queries';
 import { useEngineTitle } from './useEngine';
@@ -22,15 +23,17 @@ type When = 'now' | 'window' | 'rehearse';
 
 const actions: Record<When, string> = { now: 'Upgrade cluster', window: 'Rehearse and schedule upgrade', rehearse: 'Rehearse upgrade' };
 
-/** To a newer version that is installed: at once, in a window, or only as a rehearsal. */
+/** To a newer version: at once, in a window, or only as a rehearsal. */
 export function UpgradeDialog({ project, cluster, onClose }: Props) {
   const engineTitle = useEngineTitle();
   const { data: engines } = useQuery(enginesQuery(project));
-  const versions = newerVersions(engines?.items.find((e) => e.name === cluster.engine)?.versions ?? [], cluster.version);
+  const engine = engines?.items.find((e) => e.name === cluster.engine);
+  const versions = newerVersions(engine ? versionsOf(engine) : [], cluster.version);
+  const choices = versions.map((value) => ({ value, label: engine ? versionText(engine, value) : value }));
   const [chosen, setChosen] = useState<string | null>(null);
   const [when, setWhen] = useState<When>('now');
   const [span, setSpan] = useState('sun 03:00-05:00');
-  const to = chosen ?? versions[0];
+  const to = chosen ?? versions.find((v) => engine?.versions.includes(v)) ?? versions[0];
   const { data, error, isLoading, refetch } = useQuery(upgradePlanQuery(project, cluster.name, to, when === 'rehearse'));
   const act = useUpgrade(project, cluster.name);
   const [key] = useState(newKey);
@@ -50,7 +53,7 @@ export function UpgradeDialog({ project, cluster, onClose }: Props) {
       blocked={missing ?? (error ? error.message : data ? undefined : 'Checking what will change…')}
       onConfirm={() => act.mutate({ ...wanted, key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
     >
-      {to === undefined ? null : <Select label="New version" data={versions} value={to} onChange={setChosen} allowDeselect={false} />}
+      {to === undefined ? null : <Select label="New version" data={choices} value={to} onChange={setChosen} allowDeselect={false} />}
       {minor ? null : (
         <Radio.Group label="When" value={when} onChange={(next) => setWhen(next as When)}>
           <Stack gap="xs" mt={4}>

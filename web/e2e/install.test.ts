@@ -1,0 +1,22 @@
+import { join } from 'node:path';
+import { expect, it } from 'vitest';
+import { seededWorld, SHOTS } from './world';
+
+const world = seededWorld();
+
+it('creates a cluster of a version that must be installed first', async () => {
+  const page = await world.newPage();
+  await page.goto('/p/default/clusters/new?engine=valkey');
+  await page.getByRole('combobox', { name: 'Version of Valkey' }).click();
+  await page.getByRole('option', { name: /^9\.[\d.]+ \([\d.]+.MB download\)$/ }).click();
+  await page.getByRole('region', { name: 'Summary' }).getByText(/is installed first/).waitFor();
+  await page.screenshot({ path: join(SHOTS, 'install-wizard.png') });
+  await page.getByRole('button', { name: 'Continue' }).click();
+  await page.getByRole('button', { name: 'Continue' }).click();
+  await page.getByRole('textbox', { name: 'Name' }).fill('fresh');
+  await page.getByRole('button', { name: 'Create cluster' }).click();
+  await page.waitForURL(/clusters\/fresh/);
+  await page.getByRole('main').getByText('Running', { exact: true }).first().waitFor({ timeout: 120_000 });
+  expect(await page.getByText(/^Valkey 9\./).count()).toBeGreaterThan(0);
+  await world.close(page);
+});
