@@ -65,9 +65,8 @@ check-web: web
 	npm --prefix web run --silent check
 
 bench:
+	@$(MAKE) --no-print-directory build
 	@scripts/setup.sh bench
-	@$(MAKE) --no-print-directory web
-	$(CARGO) build --release --locked -p mainstay
 	bench/run.sh
 	@scripts/test.sh --bench
 

@@ -9,18 +9,17 @@ set -euo pipefail
 fetch() {
   case $name in
   valkey) debian trixie 'valkey-server valkey-tools' usr/bin/valkey-{server,cli,benchmark,check-aof,check-rdb} ;;
-  valkey9) debian sid 'valkey-server valkey-tools' usr/bin/valkey-{server,cli,benchmark,check-aof,check-rdb} ;;
-  redis8) conda redis-server=8.8 ;;
+  valkey9) build valkey@9 ;;
+  redis8) build redis@8 ;;
   postgresql17) debian trixie 'postgresql-17 postgresql-17-timescaledb' \
     usr/{lib,share}/postgresql/17 usr/lib/postgresql/17/lib/timescaledb.so ;;
-  postgresql18) debian sid postgresql-18 usr/{lib,share}/postgresql/18 ;;
+  postgresql18) build postgres@18 ;;
   mariadb) debian trixie 'mariadb-server mariadb-backup galera-4 socat' usr/share/mariadb usr/lib/{mysql,galera,libgalera_smm.so} usr/sbin/mariadbd \
     usr/bin/{mariadb{,-admin,-backup,-binlog,-check,-dump,-install-db,-upgrade},mbstream,my_print_defaults,resolveip,socat1,wsrep_sst_{common,mariabackup}}
     ln -sf socat1 "$dir/usr/bin/socat" ;;
-  mysql) debian sid mysql-server usr/{lib,share}/mysql usr/sbin/mysqld usr/bin/mysql{,admin,binlog,check,dump} ;;
+  mysql) build mysql@9 ;;
   etcd) debian trixie 'etcd-server etcd-client' usr/bin/etcd{,ctl,utl} ;;
-  rabbitmq) debian trixie 'rabbitmq-server libsctp1' usr/lib/{erlang,rabbitmq}
-    sed -i "s#ROOTDIR=/usr/lib/erlang#ROOTDIR=$dir/usr/lib/erlang#" "$dir"/usr/lib/erlang/{bin,erts-*/bin}/{erl,start} ;;
+  rabbitmq) build rabbitmq@4 ;;
   opensearch) opensearch 2.19.1 ;;
   kafka) kafka 4.4.0 ;;
   keycloak) keycloak 26.7.3 ;;
@@ -34,11 +33,14 @@ fetch() {
 
 say() { printf 'fetch %s: %s\n' "$name" "$*"; }
 
-# A package of conda-forge, whose programs find their libraries beside them.
-conda() {
-  begin usr micromamba
-  micromamba create -q -y --always-copy -p "$work" -c conda-forge "$1" >/dev/null
-  finish "$work"
+# One of Mainstay's own builds, by the program that was compiled last.
+build() {
+  [[ ! -d $dir/library ]] || rm -r "$dir" # packages of Debian, which tests used before
+  [[ ! -e $dir/usr ]] || exit 0
+  local program newest=''
+  for program in "$here"/../target/{debug,release}/mainstay; do [[ ! $program -nt $newest ]] || newest=$program; done
+  [[ -n $newest ]] || { say "it needs Mainstay; run: cargo build -p mainstay" >&2; exit 1; }
+  "$newest" engine install "$1" --into "$dir" >/dev/null
 }
 
 # conda-forge's build lacks the security plugin, which the official packages have. It runs on the machine's Java.
@@ -185,8 +187,6 @@ bring_libraries() {
   for file in "${files[@]}"; do
     "$loader" --library-path "$libraries" --list "$file" 2>/dev/null || true
   done | awk '$2 == "=>" && $3 ~ "^/" { print $3 }' | sort -u | xargs cp -Lt "$new/library"
-  # Erlang opens this one when it runs, so nothing names it.
-  cp -L "$libraries"/libsctp.so.1 "$new/library" 2>/dev/null || true
   "${patchelf[@]}" --force-rpath --set-rpath "$dir/library" "${files[@]}"
   "${patchelf[@]}" --set-interpreter "$dir/library/${loader##*/}" "${programs[@]}"
 }

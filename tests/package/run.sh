@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Installs, upgrades, removes and purges Mainstay's packages in a fresh Debian that is booted as a container.
 #
-#   tests/package/run.sh [package|adoption|trouble|archive|hosts]...    all of them by default
+#   tests/package/run.sh [package|adoption|trouble|archive|engines|hosts]...    all of them by default
 #
 #   MAINSTAY_BINARY    the program to pack [default: target/release/mainstay]
 #   DEBIAN_SUITE       [default: bookworm]
 #   DEBIAN_MIRROR      [default: the one this machine's apt uses]
 #   DEBIAN_SYSTEM      a folder for the system that containers begin with; kept, so that the next run is faster
 #
-# Needs root, debootstrap, systemd-nspawn and overlayfs. The containers have no network but that between them.
+# Needs root, debootstrap, systemd-nspawn and overlayfs. Only the container of `engines` has this machine's network.
 # shellcheck disable=SC2016
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -267,6 +267,60 @@ test_archive() {
   end
 }
 
+# An ordinary user has only Mainstay's archive, and the machine has no engine.
+test_engines() {
+  network=--resolv-conf=copy-host begin engines
+  cp /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/"
+  cp /etc/hosts "$root/etc/"
+  in_ useradd --create-home ada
+  ada() { in_ runuser -u ada -- env HOME=/home/ada PATH=/home/ada/mainstay:/usr/bin:/bin "$@"; }
+  ada sh -c 'mkdir ~/mainstay && tar xf /srv/mainstay.tar.gz -C ~/mainstay --strip-components 1'
+  start() {
+    ada sh -c 'setsid mainstay up --listen 127.0.0.1:18420 >>~/up.log 2>&1 &'
+    for _ in $(seq 60); do ada mainstay status >/dev/null 2>&1 && break; sleep 1; done
+  }
+  field() { sed -n "s/^  \"$1\": \"\{0,1\}\([^\",]*\).*/\1/p"; }
+  # Runs a statement with the build's own client.
+  query() {
+    local login url
+    login=$(ada mainstay cluster credentials "$2" --output json)
+    url=$(field url <<<"$login")
+    set -- "$1" "$(echo "$root"/home/ada/.local/share/mainstay/engines/"$1"-*/usr/bin)" "$3"
+    # shellcheck disable=SC2086
+    case $1 in
+    postgres) ada "${2#"$root"}/psql" -qAt "$url" -c "$3" ;;
+    valkey) ada "${2#"$root"}/valkey-cli" --no-auth-warning -u "$url" $3 ;;
+    mysql) ada env "MYSQL_PWD=$(field password <<<"$login")" "${2#"$root"}/mysql" -N --get-server-public-key -u "$(field user <<<"$login")" \
+      -h "$(field host <<<"$login")" -P "$(field port <<<"$login")" "$(field database <<<"$login")" -e "$3" ;;
+    esac
+  }
+  start
+  ada mainstay storage add second --kind local --path /home/ada/second >/dev/null 2>&1
+  ada mainstay project recovery-key default --file /home/ada/key >/dev/null 2>&1
+  local engine version write read expected began backup
+  while IFS='|' read -r -u 3 engine version write read expected; do
+    began=$SECONDS
+    says "$engine $version is created with a replica" running ada mainstay cluster create "$engine-one" --engine "$engine" --version "$version" --replicas 1 --yes
+    [ "$engine" != postgres ] || says "with pgvector" vector ada mainstay cluster extensions postgres-one --create vector
+    query "$engine" "$engine-one" "$write" >/dev/null
+    is "its first query ran within a minute ($((SECONDS - began)) s)" "$((SECONDS - began < 60))" 1
+    backup=$(ada mainstay backup create "$engine-one" --storage second --output json 2>/dev/null | field id)
+    says "it is restored" completed ada mainstay restore run "$backup" --new "$engine-copy"
+    is "with its data" "$(query "$engine" "$engine-copy" "$read")" "$expected"
+  done 3<<'END'
+postgres|18|CREATE TABLE t AS SELECT '[1,2]'::vector AS v|SELECT v FROM t|[1,2]
+valkey|9|set a 7|get a|7
+mysql|8.4|CREATE TABLE t (i int PRIMARY KEY); INSERT INTO t VALUES (7)|SELECT i FROM t|7
+END
+  ada mainstay down --engines >/dev/null 2>&1
+  ada rm -r /home/ada/.local/share/mainstay
+  says "recover installs the engine" "installing PostgreSQL 18" ada mainstay recover --from /home/ada/second --key /home/ada/key --cluster postgres-one --yes
+  start
+  is "and brings the rows back" "$(query postgres postgres-one 'SELECT v FROM t')" "[1,2]"
+  ada mainstay down --engines >/dev/null 2>&1
+  end
+}
+
 on() {
   local leader=${leaders[$1]}
   shift
@@ -315,7 +369,7 @@ for build in 1 2; do
 done
 mv "$work/dist/mainstay-$version.2"-*.tar.gz "$work/mainstay.tar.gz"
 rm -r "$work/dist"
-[ $# -gt 0 ] || set -- package adoption trouble archive hosts
+[ $# -gt 0 ] || set -- package adoption trouble archive engines hosts
 for name; do "test_$name"; done
 echo
 echo "package test passed: $*"
