@@ -1,4 +1,4 @@
-//! Delete one backup: from every storage first, from the list last.
+//! Delete one backup: from every storage first, from the list last. The deletion of its cluster may take it away meanwhile.
 
 use crate::{
     App,
@@ -9,7 +9,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, Result,
+    BackupId, OptionalExtension, Result,
     backup::{BackupStatus, Deleting},
 };
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
@@ -59,7 +59,7 @@ impl Operation for DeleteBackup {
                 set_status(tx, s, BackupStatus::Deleting, None).await
             }
             "forget" => {
-                let backup = store::backups::get(tx, &s.backup).await?;
+                let Some(backup) = store::backups::get(tx, &s.backup).await.optional()? else { return Ok(()) };
                 undeletable::forget(tx, &backup, &s.stays, cx.world.now()).await
             }
             _ => Err(unknown_step(Self::KIND, step)),
@@ -79,13 +79,13 @@ impl Operation for DeleteBackup {
 }
 
 async fn set_status(tx: &mut Tx, s: &State, status: BackupStatus, deleting: Option<Deleting>) -> Result<()> {
-    let mut backup = store::backups::get(tx, &s.backup).await?;
+    let Some(mut backup) = store::backups::get(tx, &s.backup).await.optional()? else { return Ok(()) };
     (backup.status, backup.deleting) = (status, deleting);
     store::backups::update(tx, &backup).await
 }
 
 async fn remove(cx: &Cx<App>, s: &mut State) -> Result<()> {
-    let backup = backups::get(&cx.world, &s.backup).await?;
+    let Some(backup) = backups::get(&cx.world, &s.backup).await.optional()? else { return Ok(()) };
     let copies: Vec<_> = backup.copies.iter().map(|copy| (&backup, copy)).collect();
     snapshots::delete_copies(cx, &copies, &mut s.stays).await
 }
