@@ -16,6 +16,10 @@ const BIN: &str = env!("CARGO_BIN_EXE_mainstay");
 const VERBS: &[&str] = &[
     "engine list",
     "engine show x",
+    "engine list --available",
+    "engine install x@1 --with y",
+    "engine verify",
+    "engine remove x",
     "plan list",
     "cluster create abc --engine x",
     "cluster list",
@@ -234,7 +238,8 @@ fn the_list_of_verbs_is_whole() {
     let nouns = commands(&run(&["--help"]).out);
     assert!(nouns.len() > 12, "{nouns:?}");
     for noun in nouns.iter().filter(|noun| *noun != "agent") {
-        for verb in commands(&run(&[noun, "--help"]).out) {
+        for verb in commands(&run(&[noun, "--help"]).out).into_iter().filter(|verb| (noun.as_str(), verb.as_str()) != ("engine", "bundle"))
+        {
             assert!(VERBS.iter().any(|l| l.starts_with(&format!("{noun} {verb}"))), "{noun} {verb} is not tried here");
         }
     }
@@ -246,6 +251,9 @@ fn wrong_usage_is_2_and_says_so_on_standard_error() {
         "",
         "cluster",
         "cluster lst",
+        "engine install",
+        "engine bundle x",
+        "engine bundle x --file x.tar",
         "cluster list --bogus",
         "cluster create abc",
         "cluster create abc --engine x --mode bogus",
