@@ -1,5 +1,6 @@
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
+import { expectComplaints } from './complaints';
 import { seededWorld, SHOTS } from './world';
 
 const world = seededWorld();
@@ -18,5 +19,21 @@ it('creates a cluster of a version that must be installed first', async () => {
   await page.waitForURL(/clusters\/fresh/);
   await page.getByRole('main').getByText('Running', { exact: true }).first().waitFor({ timeout: 120_000 });
   expect(await page.getByText(/^Valkey 9\./).count()).toBeGreaterThan(0);
+  await world.close(page);
+});
+
+it('installs what an upgrade lacks from its dialog', async () => {
+  world.cli('cluster', 'create', 'older', '--engine', 'redis', '--version', '7.0');
+  const page = await world.newPage();
+  expectComplaints(page, /409.*\/upgrade\?/);
+  await page.goto('/p/default/clusters/older');
+  await page.getByRole('button', { name: /^More/ }).first().click();
+  await page.getByRole('menuitem', { name: 'Upgrade…' }).click();
+  await page.getByRole('button', { name: /^Install Redis 8\./ }).waitFor();
+  await page.screenshot({ path: join(SHOTS, 'install-upgrade.png') });
+  await page.getByRole('button', { name: /^Install Redis 8\./ }).click();
+  await page.getByRole('button', { name: 'Restart with new version' }).click({ timeout: 120_000 });
+  await page.getByText(/^Redis 8\./).first().waitFor({ timeout: 60_000 });
+  expect(world.cli('cluster', 'show', 'older')).toMatch(/redis 8\.[\d.]+ \(build \w+\)/);
   await world.close(page);
 });

@@ -48,6 +48,14 @@ export function ErrorCard({ error, things, project, retry }: Props) {
 export function ActError({ error }: { error: unknown }) {
   if (!error) return null;
   const problem = isProblem(error) ? error : undefined;
+  if (problem?.install) {
+    return (
+      <div role="alert">
+        <Sentence tone="warn">This needs a version that is not installed yet.</Sentence>
+        <InstallButton offer={problem.install} />
+      </div>
+    );
+  }
   const text = error instanceof Error ? error.message : 'An error occurred on this page. No request was sent to Mainstay.';
   const stale = problem?.status === 412 ? 'This item changed after you opened it. Review the current state and apply again. ' : '';
   return (
@@ -64,7 +72,6 @@ export function ActError({ error }: { error: unknown }) {
           </details>
         ) : null}
       </Sentence>
-      {problem?.install ? <InstallButton offer={problem.install} /> : null}
     </div>
   );
 }
