@@ -65,15 +65,20 @@ impl Installs {
         refuse_unsupported(build, &self.dir)?;
         self.cache.create()?;
         fs::set_permissions(&self.dir, fs::Permissions::from_mode(0o755)).map_err(|e| at(&self.dir, e))?;
-        let disk = statvfs(&self.dir).map_err(std::io::Error::from)?;
-        let (free, needed) =
-            (disk.f_bavail * disk.f_frsize, self.cache.missing_bytes(build).saturating_add(build.disk_bytes).saturating_add(KEPT_FREE));
-        if free < needed {
-            let (label, dir, mib) = (build.label(), self.dir.display(), |bytes: u64| bytes.div_ceil(1 << 20));
-            let sentence = format!("{label} needs {} MiB in {dir}, but only {} MiB are free; free some space", mib(needed), mib(free));
-            return Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, sentence));
-        }
+        self.require_space(&build.label(), self.cache.missing_bytes(build).saturating_add(build.disk_bytes))?;
         self.cache.remember(build)
+    }
+
+    /// An error unless so many more bytes fit into the directory, which must exist.
+    pub fn require_space(&self, what: &str, bytes: u64) -> Result<()> {
+        let disk = statvfs(&self.dir).map_err(std::io::Error::from)?;
+        let (free, needed) = (disk.f_bavail * disk.f_frsize, bytes.saturating_add(KEPT_FREE));
+        if free >= needed {
+            return Ok(());
+        }
+        let (dir, mib) = (self.dir.display(), |bytes: u64| bytes.div_ceil(1 << 20));
+        let sentence = format!("{what} needs {} MiB in {dir}, but only {} MiB are free; free some space", mib(needed), mib(free));
+        Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, sentence))
     }
 
     /// Puts the files in place of those that may be there, without the marker. The cache must have all packages.

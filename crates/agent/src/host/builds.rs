@@ -259,9 +259,10 @@ impl Agent {
     }
 
     pub(crate) async fn store_upload(&self, verb: StoreUpload, _: &Act) -> Result<Done> {
-        let file = self.installs.cache.upload(&verb.upload)?;
+        let (file, installs) = (self.installs.cache.upload(&verb.upload)?, self.installs.clone());
         blocking(move || {
-            let written = crate::host::files::write_part(&file, verb.offset, &verb.data);
+            let fits = installs.require_space("the upload", verb.data.len() as u64);
+            let written = fits.and_then(|()| crate::host::files::write_part(&file, verb.offset, &verb.data));
             written.inspect_err(|_| drop(std::fs::remove_file(&file))).map(|()| Done {})
         })
         .await

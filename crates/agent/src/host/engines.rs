@@ -35,7 +35,7 @@ impl Agent {
         found
     }
 
-    /// Of equal versions a build comes before a package, and one with more extensions first: somebody asked for it.
+    /// Of equal versions a build comes before a package, and one with more extensions first, as it was installed on purpose.
     pub(crate) async fn discover(&self, engine: &dyn Engine, builds: &[Build]) -> Vec<Installed> {
         let dirs: Vec<PathBuf> = self.parts.engine_dirs.iter().cloned().chain(builds.iter().map(|b| self.installs.home(b))).collect();
         let (name, mut found) = (engine.info().name, vec![]);

@@ -250,6 +250,13 @@ fn a_full_or_noexec_disk_is_named() {
     let Some(disk) = Disk::mount("btrfs", 400) else { return };
     let m = Mainstay::start_in(&disk.path());
     refused(m.say(&words("engine install postgres --with postgis")), 1, "MiB are free");
+    // An upload stops before it takes the last space from the databases.
+    let (filler, large) = (disk.path().join("filler"), tempfile::NamedTempFile::new().unwrap());
+    let all_but_some = (disk.free() - (50 << 20)).to_string();
+    assert!(Command::new("fallocate").args(["-l", &all_but_some]).arg(&filler).status().unwrap().success());
+    large.as_file().set_len(1 << 20).unwrap();
+    refused(m.say(&["engine", "install", "--from", large.path().to_str().unwrap()]), 1, "the upload needs");
+    fs::remove_file(filler).unwrap();
     assert!(Command::new("mount").args(["-o", "remount,noexec"]).arg(disk.path()).status().unwrap().success());
     refused(m.say(&words("engine install valkey")), 1, "noexec");
     assert_eq!(directories(&m.data()), [""; 0]);
