@@ -8,7 +8,7 @@ it('generates the secret of a webhook that is given none, and shows it once', as
   const page = await world.newPage();
   await new Clusters(page).list();
   // Only what the form sends is of interest: the channel would end the set-up of the next test.
-  let sent: { secret?: string } = {};
+  let sent: { secret?: string; events?: string[] } = {};
   await page.route('**/api/v1/notifiers?*', (route) => {
     if (route.request().method() !== 'POST') return route.fallback();
     sent = route.request().postDataJSON() as typeof sent;
@@ -21,6 +21,7 @@ it('generates the secret of a webhook that is given none, and shows it once', as
   await ask.button('Add channel').click();
   const shown = new Asking(page, 'Secret of chat');
   await shown.dialog.waitFor();
+  expect(sent.events).toEqual(['problems']);
   expect(sent.secret).toMatch(/^[0-9a-f]{40}$/);
   expect(await shown.dialog.innerHTML()).toContain(sent.secret);
 });

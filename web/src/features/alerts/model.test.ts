@@ -19,12 +19,17 @@ it('finds what is wrong, and sends what its kind takes', () => {
   expect(Object.keys(notifierFaults({ ...emptyNotifier, kind: 'email', name: 'mail' }))).toEqual(['smtp', 'from', 'to']);
   const hook = { ...emptyNotifier, name: 'ops', url: 'https://hooks.example.org/x', smtp: 'left over' };
   expect(notifierFaults({ ...hook, secret: 'short' }).secret).toContain('16 to 256');
-  expect(notifierBody(hook)).toEqual({ kind: 'webhook', name: 'ops', url: 'https://hooks.example.org/x' });
+  expect(notifierBody(hook)).toEqual({ kind: 'webhook', name: 'ops', url: 'https://hooks.example.org/x', events: ['problems'] });
+  const ntfy = { ...hook, kind: 'ntfy' as const, secret: 'short' };
+  expect(notifierFaults(ntfy)).toEqual({});
+  expect(notifierBody(ntfy)).toMatchObject({ kind: 'ntfy', secret: 'short' });
+  expect(Object.keys(notifierFaults({ ...emptyNotifier, kind: 'slack', name: 'ops' }))).toEqual(['url']);
   const mail = { ...emptyNotifier, kind: 'email' as const, name: 'mail', smtp: 'smtps://m', from: 'a@b.c', to: 'x@y.z, u@v.w', events: ['failover'] };
   expect(notifierBody(mail)).toEqual({ kind: 'email', name: 'mail', smtp: 'smtps://m', from: 'a@b.c', to: ['x@y.z', 'u@v.w'], events: ['failover'] });
 });
 
 it('says what is passed on', () => {
+  expect(eventsText(['problems'])).toBe('Problems only');
   expect(eventsText(['all'])).toContain('All events');
   expect(eventsText(['backup_failed', 'new_thing'])).toBe('Backup failed, New thing');
   expect(eventsText([])).toBe('No events');

@@ -28,6 +28,7 @@ const kinds: Record<string, string> = {
   node_slow: 'Node responds slowly',
   backups_on_first_host: 'Backups depend on the first host',
   unknown_nodes: 'Unknown nodes',
+  slot_behind: 'Replication slot behind',
   notifier_unwell: 'Notification channel unhealthy',
   control_plane_late: 'Mainstay’s own backup overdue',
 };
@@ -56,12 +57,15 @@ export const events: readonly { value: string; label: string }[] = [
   { value: 'storage_unwell', label: 'Storage unhealthy' },
 ];
 
-/** A channel with this event has no other. */
+/** A channel with one of these has no other event. */
+export const PROBLEMS = 'problems';
+export const ALL = 'all';
 export const HEARTBEAT = 'heartbeat';
 
 export function eventsText(chosen: readonly string[]): string {
   if (chosen.includes(HEARTBEAT)) return 'A heartbeat every minute';
-  if (chosen.includes('all')) return 'All events, including future types';
+  if (chosen.includes(PROBLEMS)) return 'Problems only';
+  if (chosen.includes(ALL)) return 'All events, including future types';
   if (chosen.length === 0) return 'No events';
   return chosen.map((e) => events.find((known) => known.value === e)?.label ?? alertKind(e)).join(', ');
 }
@@ -74,8 +78,20 @@ export function notifierLook(n: Pick<Notifier, 'enabled' | 'failing_since' | 'la
   return { word: 'Working', tone: 'good', icon: IconCircleCheck };
 }
 
+/** The kinds of channels, with an example of the address and where to get it. */
+export const channels = {
+  webhook: { label: 'Webhook', example: 'https://hooks.example.org/mainstay', hint: 'Signed JSON messages are posted to this URL' },
+  email: { label: 'E-mail', example: 'smtps://mail.example.org', hint: 'smtps:// for TLS, smtp:// for STARTTLS' },
+  slack: { label: 'Slack', example: 'https://hooks.slack.com/services/…', hint: 'The URL of an incoming webhook of a Slack app' },
+  discord: { label: 'Discord', example: 'https://discord.com/api/webhooks/…', hint: 'The URL of a webhook of the channel' },
+  teams: { label: 'Microsoft Teams', example: 'https://…', hint: 'The URL of a workflow that posts webhook requests to a channel' },
+  ntfy: { label: 'ntfy', example: 'https://ntfy.sh/my-topic', hint: 'The URL of the topic' },
+};
+
+export const channelTitle = (kind: string): string => (Object.hasOwn(channels, kind) ? channels[kind as keyof typeof channels].label : kind);
+
 export interface NotifierDraft {
-  kind: 'webhook' | 'email';
+  kind: keyof typeof channels;
   name: string;
   url: string;
   secret: string;
@@ -90,15 +106,15 @@ export interface NotifierDraft {
 /** 160 random bits. */
 export const generateSecret = (): string => Array.from(crypto.getRandomValues(new Uint8Array(20)), (byte) => byte.toString(16).padStart(2, '0')).join('');
 
-export const emptyNotifier: NotifierDraft = { kind: 'webhook', name: '', url: '', secret: '', smtp: '', from: '', to: '', username: '', password: '', events: [] };
+export const emptyNotifier: NotifierDraft = { kind: 'webhook', name: '', url: '', secret: '', smtp: '', from: '', to: '', username: '', password: '', events: [PROBLEMS] };
 
 export function notifierFaults(d: NotifierDraft): Partial<Record<keyof NotifierDraft, string>> {
   const out: ReturnType<typeof notifierFaults> = {};
   const name = nameWrong(d.name);
   if (name) out.name = name;
-  if (d.kind === 'webhook') {
-    if (!/^https?:\/\/\S+$/.test(d.url)) out.url = 'Use an address that starts with https:// or http://.';
-    if (d.secret && (d.secret.length < 16 || d.secret.length > 256)) out.secret = 'Use 16 to 256 characters, or leave it empty to generate one.';
+  if (d.kind !== 'email') {
+    if (!/^https?:\/\/\S+$/.test(d.url.trim())) out.url = 'Use an address that starts with https:// or http://.';
+    if (d.kind === 'webhook' && d.secret && (d.secret.length < 16 || d.secret.length > 256)) out.secret = 'Use 16 to 256 characters, or leave it empty to generate one.';
   } else {
     if (!/^smtps?:\/\/\S+$/.test(d.smtp)) out.smtp = 'Use smtps://host or smtp://host.';
     if (!/^\S+@\S+$/.test(d.from)) out.from = 'Enter an e-mail address.';
@@ -114,8 +130,7 @@ export const addresses = (text: string): string[] =>
     .filter(Boolean);
 
 export function notifierBody(d: NotifierDraft): AddNotifier {
-  const passed = d.events.length > 0 ? { events: d.events } : {};
-  if (d.kind === 'webhook') return { kind: d.kind, name: d.name, url: d.url.trim(), ...(d.secret ? { secret: d.secret } : {}), ...passed } as AddNotifier;
+  if (d.kind !== 'email') return { kind: d.kind, name: d.name, url: d.url.trim(), ...(d.secret ? { secret: d.secret } : {}), events: d.events } as AddNotifier;
   const login = d.username ? { username: d.username.trim(), ...(d.password ? { password: d.password } : {}) } : {};
-  return { kind: d.kind, name: d.name, smtp: d.smtp.trim(), from: d.from.trim(), to: addresses(d.to), ...login, ...passed } as AddNotifier;
+  return { kind: d.kind, name: d.name, smtp: d.smtp.trim(), from: d.from.trim(), to: addresses(d.to), ...login, events: d.events } as AddNotifier;
 }

@@ -1,17 +1,17 @@
 import { useState } from 'react';
-import { PasswordInput, SegmentedControl, Stack, TextInput } from '@mantine/core';
+import { NativeSelect, PasswordInput, Stack, TextInput } from '@mantine/core';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { CopyField } from '~/shared/ui/CopyField';
 import { Sentence } from '~/shared/ui/Sentence';
-import { emptyNotifier, generateSecret, notifierBody, notifierFaults, type NotifierDraft } from '../model';
+import { channels, emptyNotifier, generateSecret, HEARTBEAT, notifierBody, notifierFaults, PROBLEMS, type NotifierDraft } from '../model';
 import { useAddNotifier } from '../queries';
 import { EventsField } from './EventsField';
 
 const show = { 'aria-label': 'Show value', tabIndex: 0 };
 
-/** An e-mail address or a webhook, and what it is told. */
+/** An e-mail address, a chat channel or a webhook, and what it is told. */
 export function AddNotifierDialog({ project, onClose }: { project: string; onClose: () => void }) {
   const [draft, setDraft] = useState<NotifierDraft>(emptyNotifier);
   const [tried, setTried] = useState(false);
@@ -29,6 +29,8 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
     setDraft((before) => ({ ...before, ...part }));
     setKey(newKey());
   };
+  // A secret and a heartbeat belong to one kind.
+  const changeKind = (kind: NotifierDraft['kind']) => change({ kind, secret: '', events: draft.events.includes(HEARTBEAT) ? [PROBLEMS] : draft.events });
   const send = () => {
     if (drawn) return onClose();
     setTried(true);
@@ -38,6 +40,10 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
   const input = (name: keyof NotifierDraft & ('name' | 'url' | 'smtp' | 'from' | 'to' | 'username'), label: string, placeholder: string, description?: string) => (
     <TextInput label={label} placeholder={placeholder} description={description} value={draft[name]} onChange={(e) => change({ [name]: e.currentTarget.value })} error={faultOf(name)} autoComplete="off" spellCheck={false} />
   );
+  const secret = (label: string, description: string) => (
+    <PasswordInput label={label} description={description} value={draft.secret} onChange={(e) => change({ secret: e.currentTarget.value })} error={faultOf('secret')} autoComplete="off" visibilityToggleButtonProps={show} />
+  );
+  const { example, hint } = channels[draft.kind];
   if (drawn) {
     return (
       <ConfirmDialog opened onClose={onClose} title={`Secret of ${draft.name}`} action="I have copied it" onConfirm={onClose} focus="action">
@@ -49,24 +55,17 @@ export function AddNotifierDialog({ project, onClose }: { project: string; onClo
   return (
     <ConfirmDialog opened onClose={onClose} title="Add a notification channel" action="Add channel" size={600} busy={add.isPending} error={named ? undefined : add.error} focus="action" onConfirm={send}>
       <Stack gap="md">
-        <SegmentedControl
-          aria-label="Channel type"
-          value={draft.kind}
-          onChange={(kind) => change({ kind: kind as NotifierDraft['kind'] })}
-          data={[
-            { value: 'webhook', label: 'Webhook' },
-            { value: 'email', label: 'E-mail' },
-          ]}
-        />
+        <NativeSelect label="Channel type" value={draft.kind} onChange={(e) => changeKind(e.currentTarget.value as NotifierDraft['kind'])} data={Object.entries(channels).map(([value, { label }]) => ({ value, label }))} />
         {input('name', 'Name', 'ops')}
-        {draft.kind === 'webhook' ? (
+        {draft.kind !== 'email' ? (
           <>
-            {input('url', 'Address', 'https://hooks.example.org/mainstay', 'Signed JSON messages are posted to this URL')}
-            <PasswordInput label="Secret" description="Used to sign messages. Leave empty to generate one" value={draft.secret} onChange={(e) => change({ secret: e.currentTarget.value })} error={faultOf('secret')} autoComplete="off" visibilityToggleButtonProps={show} />
+            {input('url', 'Address', example, hint)}
+            {draft.kind === 'webhook' ? secret('Secret', 'Used to sign messages. Leave empty to generate one') : null}
+            {draft.kind === 'ntfy' ? secret('Access token', 'Only for a protected topic. Stored encrypted') : null}
           </>
         ) : (
           <>
-            {input('smtp', 'Mail server', 'smtps://mail.example.org', 'smtps:// for TLS, smtp:// for STARTTLS')}
+            {input('smtp', 'Mail server', example, hint)}
             {input('from', 'Sender', 'mainstay@example.org')}
             {input('to', 'Recipients', 'ops@example.org, ann@example.org')}
             {input('username', 'User name', 'mainstay')}

@@ -1,22 +1,22 @@
-import { Checkbox, SimpleGrid, Stack } from '@mantine/core';
-import { events, HEARTBEAT } from '../model';
+import { Checkbox, Radio, SimpleGrid, Stack } from '@mantine/core';
+import { ALL, events, HEARTBEAT, PROBLEMS } from '../model';
 
-/** Switches for each kind; none means everything, also what is yet to come. */
+const SOME = 'some';
+
+/** A set of events that has a name, or a switch for each kind. */
 export function EventsField({ value, webhook, onChange }: { value: string[]; webhook: boolean; onChange: (next: string[]) => void }) {
-  const all = value.length === 0;
-  const heartbeat = value.includes(HEARTBEAT);
+  const set = [PROBLEMS, ALL, HEARTBEAT].find((name) => value.includes(name)) ?? SOME;
   return (
-    <Stack gap="sm" role="group" aria-label="Events to send">
-      <Checkbox label="All events, including future types" checked={all} onChange={(e) => onChange(e.currentTarget.checked ? [] : ['backup_failed', 'backup_overdue', 'drill_failed', 'alert_raised'])} />
-      {webhook || heartbeat ? (
-        <Checkbox
-          label="Only a heartbeat"
-          description="A request every minute, for a monitoring service that warns when the requests stop."
-          checked={heartbeat}
-          onChange={(e) => onChange(e.currentTarget.checked ? [HEARTBEAT] : [])}
-        />
-      ) : null}
-      {all || heartbeat ? null : (
+    <Stack gap="sm">
+      <Radio.Group label="Events to send" value={set} onChange={(next) => onChange(next === SOME ? ['backup_failed', 'backup_overdue', 'drill_failed', 'alert_raised'] : [next])}>
+        <Stack gap="xs" mt={4}>
+          <Radio value={PROBLEMS} label="Problems only" description="Failures and alerts, and a message when an alert is resolved." />
+          <Radio value={ALL} label="All events, including future types" description="Also every successful backup." />
+          {webhook || set === HEARTBEAT ? <Radio value={HEARTBEAT} label="Only a heartbeat" description="A request every minute, for a monitoring service that warns when the requests stop." /> : null}
+          <Radio value={SOME} label="Selected events" />
+        </Stack>
+      </Radio.Group>
+      {set !== SOME ? null : (
         <SimpleGrid cols={{ base: 1, xs: 2 }} spacing="sm" pl={28}>
           {events.map((e) => (
             <Checkbox

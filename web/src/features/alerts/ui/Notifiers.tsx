@@ -14,7 +14,7 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Badge } from '~/shared/ui/StatusBadge';
 import { Time } from '~/shared/ui/Time';
-import { eventsText, notifierLook } from '../model';
+import { channelTitle, eventsText, notifierLook } from '../model';
 import { notifiersQuery, usePatchNotifier, useRemoveNotifier, useTestNotifier } from '../queries';
 import { AddNotifierDialog } from './AddNotifierDialog';
 import { EventsDialog } from './EventsDialog';
@@ -36,7 +36,7 @@ export function Notifiers({ project }: { project: string }) {
         <Loaded query={query} things="the notification channels">
           {({ items }) =>
             items.length === 0 ? (
-              <Sentence tone="warn">No one is notified yet. Add an e-mail address or a webhook.</Sentence>
+              <Sentence tone="warn">No one is notified yet. Add an e-mail address, a chat channel or a webhook.</Sentence>
             ) : (
               <ul className={classes.list} aria-label="Notification channels">
                 {items.map((n) => (
@@ -67,7 +67,7 @@ function Row({ project, notifier: n }: { project: string; notifier: Notifier }) 
         <Badge look={notifierLook(n)} />
       </span>
       <div className={classes.text}>
-        <strong>{n.name}</strong> · {n.kind === 'email' ? 'E-mail' : 'Webhook'} · {n.target}
+        <strong>{n.name}</strong> · {channelTitle(n.kind)} · {n.target}
         <span className={classes.detail}>{eventsText(n.events)}</span>
         <span className={classes.detail}>
           {n.last_delivered_at ? (
