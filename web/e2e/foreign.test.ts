@@ -154,7 +154,7 @@ const FORMS: [string, ((page: Page) => Promise<void>)?][] = [
   ['/p/default/clusters/kept/backups', press('Change rules…')],
   ['/p/default/clusters/kept/backups', press('Add checks…')],
   ['/p/default/clusters/kept/access'],
-  ['/p/default/clusters/kept/settings'],
+  ['/p/default/clusters/kept/settings', press(/^Memory/)],
   ['/p/default/storages', press('Add storage')],
   ['/p/default/groups', press('Create group')],
   ['/p/default/audit'],

@@ -108,6 +108,7 @@ it('tells the other tab when one signs out, and when one signs in again', async 
   await page.getByRole('row', { name: /kept/ }).waitFor();
   const other = await page.context().newPage();
   await other.goto('/p/default/clusters/kept/settings');
+  await other.getByRole('textbox', { name: 'Search parameters' }).fill('work_mem');
   await other.getByRole('textbox', { name: 'work_mem', exact: true }).fill('9MB');
   await page.getByRole('button', { name: /^You:/ }).click();
   await page.getByRole('menuitem', { name: 'Sign out' }).click();

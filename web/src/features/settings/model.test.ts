@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Parameter } from '~/api/schema';
-import { changed, fault, rangeOf } from './model';
+import { changed, fault, grouped, matches, rangeOf } from './model';
 
 const parameter = (kind: Parameter['kind'], name = 'p', value = '100'): Parameter => ({ name, kind, default: value, needs_restart: true, description: '' });
 const number = parameter({ type: 'integer', min: 10, max: 10_000 });
@@ -34,4 +34,22 @@ it.each([
 it('tells a change from what is the same, and what goes back', () => {
   const all = [number, { ...size, name: 'q', default: '4MB' }];
   expect(changed(all, { q: '8MB' }, { p: '100', q: null }).map((c) => [c.parameter.name, c.from, c.to, c.reset])).toEqual([['q', '8MB', '4MB', true]]);
+});
+
+it('takes SQL modes and time zones, and no mode at all', () => {
+  expect(['ANSI,NO_ZERO_DATE', 'Europe/Berlin', '+02:00', ''].map((value) => fault(text, value))).toEqual([undefined, undefined, undefined, undefined]);
+  expect(changed([text], {}, { p: '' })).toMatchObject([{ to: '', reset: false }]);
+});
+
+it('puts every parameter into one group, and finds it by any words', () => {
+  const all = ['log_connections', 'work_mem', 'sql_mode', 'max_connections', 'wal_buffers', 'a_new_one'].map((name) => parameter({ type: 'text' }, name));
+  expect(grouped(all).map((g) => `${g.title}: ${g.parameters.map((p) => p.name).join()}`)).toEqual([
+    'Connections and timeouts: max_connections',
+    'Memory: work_mem',
+    'Queries: sql_mode',
+    'Durability and replication: wal_buffers',
+    'Logging and monitoring: log_connections',
+    'Other: a_new_one',
+  ]);
+  expect(all.filter((p) => matches(p, ' Logging conn')).map((p) => p.name)).toEqual(['log_connections']);
 });

@@ -58,3 +58,29 @@ export function changed(parameters: readonly Parameter[], settings: Readonly<Rec
     return from === to ? [] : [{ parameter, from, to, reset: wanted === null }];
   });
 }
+
+/** A parameter belongs to the first group that fits its name. The order in which they are shown is `SHOWN`. */
+const GROUPS: [title: string, names: RegExp][] = [
+  ['Autovacuum', /vacuum/],
+  ['Logging and monitoring', /^(log_|track_|slow|latency-)|long_query_time|performance_schema|print_all/],
+  ['Durability and replication', /wal_|checkpoint|commit|standby|^append|aof|^save$|log_file|redo_log/],
+  ['Connections and timeouts', /connections|clients|timeout|keepalive|packet|statement_time|execution_time|^busy-|^client-|^proto-/],
+  ['Memory', /mem|buffer|cache_size|huge_pages|table_size|^lazyfree|^lfu-|expire/],
+  ['Queries', /cost|plan_|collapse|statistics|^jit|parallel|locks_per|prepared|sql_mode|time_?zone|concat|ft_min/],
+  ['Data structures', /^(hash|list|z?set|stream)-|rehashing/],
+];
+const OTHER = 'Other';
+const SHOWN = ['Connections and timeouts', 'Memory', 'Queries', 'Data structures', 'Durability and replication', 'Autovacuum', 'Logging and monitoring', OTHER];
+
+export const groupOf = (p: Parameter): string => GROUPS.find(([, names]) => names.test(p.name))?.[0] ?? OTHER;
+
+/** The groups that have any of these parameters. */
+export function grouped(parameters: readonly Parameter[]): { title: string; parameters: Parameter[] }[] {
+  return SHOWN.map((title) => ({ title, parameters: parameters.filter((p) => groupOf(p) === title) })).filter((g) => g.parameters.length > 0);
+}
+
+/** Whether each word is in the parameter's name, description or group. */
+export function matches(p: Parameter, search: string): boolean {
+  const text = `${p.name} ${p.description} ${groupOf(p)}`.toLowerCase();
+  return search.toLowerCase().split(/\s+/).every((word) => text.includes(word));
+}

@@ -49,8 +49,8 @@ export function ReviewDialog({ project, cluster, changes, tag, onClose, onDone, 
               <Table.Td>
                 <code>{c.parameter.name}</code>
               </Table.Td>
-              <Table.Td>{c.from}</Table.Td>
-              <Table.Td>{c.to}</Table.Td>
+              <Table.Td style={{ overflowWrap: 'anywhere' }}>{c.from || '(empty)'}</Table.Td>
+              <Table.Td style={{ overflowWrap: 'anywhere' }}>{c.to || '(empty)'}</Table.Td>
               <Table.Td>{c.parameter.needs_restart ? 'Requires restart' : 'Applies immediately'}</Table.Td>
             </Table.Tr>
           ))}

@@ -1,5 +1,7 @@
 import { useState } from 'react';
-import { Button, Group, Stack, Switch, Text, TextInput } from '@mantine/core';
+import { flushSync } from 'react-dom';
+import { Button, Group, Stack, Switch, Text, TextInput, UnstyledButton } from '@mantine/core';
+import { IconChevronDown, IconChevronRight } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import type { Parameter } from '~/api/schema';
@@ -15,8 +17,9 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { useLeaveGuard } from '~/shared/ui/useLeaveGuard';
-import { changed, fault } from '../model';
+import { changed, fault, grouped, groupOf, matches } from '../model';
 import { settingsQuery } from '../queries';
+import { ExtensionsCard } from './ExtensionsCard';
 import { ParameterRow } from './ParameterRow';
 import { PoolingCard } from './PoolingCard';
 import { ReplicationCard } from './ReplicationCard';
@@ -39,6 +42,7 @@ export function SettingsPage() {
         </Sentence>
       ))}
       <Editor project={project} cluster={cluster} {...query.data} reload={() => void query.refetch()} />
+      {it ? <ExtensionsCard key={`extensions ${it.id}`} project={project} cluster={it} /> : null}
       {it ? <ReplicationCard key={it.id} project={project} cluster={it} /> : null}
       {it ? <PoolingCard key={`pooling ${it.id}`} project={project} cluster={it} /> : null}
       {it ? <SafeguardsCard project={project} cluster={it} /> : null}
@@ -55,32 +59,37 @@ interface Props {
   reload: () => void;
 }
 
+/** So many parameters are shown without a click. */
+const FEW = 12;
+
 function Editor({ project, cluster, parameters, settings, tag, reload }: Props) {
   const [draft, setDraft] = useState<Readonly<Record<string, string | null>>>({});
-  const [text, setText] = useState('');
-  const [only, setOnly] = useState(false);
+  // A new filter forgets which groups were opened or closed.
+  const [{ text = '', only = false, toggled }, setView] = useState<{ text?: string; only?: boolean; toggled?: Record<string, boolean> }>({});
   const [reviewing, setReviewing] = useState(false);
   const admin = useMay('admin');
   const changes = changed(parameters, settings, draft);
   const faults = changes.filter((c) => !c.reset && fault(c.parameter, c.to));
   const restarts = changes.filter((c) => c.parameter.needs_restart).length;
   const guard = useLeaveGuard(reviewing ? 0 : changes.length);
-  const q = text.toLowerCase();
-  const shown = parameters.filter(
-    (p) => (!q || `${p.name} ${p.description}`.toLowerCase().includes(q)) && (!only || p.name in settings || changes.some((c) => c.parameter === p)),
-  );
+  const isChanged = (p: Parameter) => p.name in settings || changes.some((c) => c.parameter === p);
+  const shown = parameters.filter((p) => matches(p, text) && (!only || isChanged(p)));
+  const groups = grouped(shown);
+  const isOpen = (title: string) => toggled?.[title] ?? (text.trim() !== '' || only || groups.length === 1 || parameters.length <= FEW);
   const summary = faults.length > 0 ? `${count(faults.length, 'field')} ${faults.length === 1 ? 'is' : 'are'} invalid` : `${count(changes.length, 'change')}${restarts > 0 ? `, ${restarts} ${restarts === 1 ? 'needs' : 'need'} a restart` : ''}`;
   const review = () => {
     const [first] = faults;
-    if (first) document.getElementById(`parameter-${first.parameter.name}`)?.focus();
-    else setReviewing(true);
+    if (!first) return setReviewing(true);
+    const title = groupOf(first.parameter);
+    if (!shown.includes(first.parameter) || !isOpen(title)) flushSync(() => setView({ toggled: { [title]: true } }));
+    return document.getElementById(`parameter-${first.parameter.name}`)?.focus();
   };
   return (
     <Stack gap="md">
       <Group justify="space-between" gap="sm" className={classes.bar}>
         <Group gap="sm">
-          <TextInput aria-label="Search parameters" placeholder="Search parameters" value={text} onChange={(e) => setText(e.currentTarget.value)} w={240} />
-          <Switch label="Changed only" checked={only} onChange={(e) => setOnly(e.currentTarget.checked)} />
+          <TextInput aria-label="Search parameters" placeholder="Search parameters" value={text} onChange={(e) => setView({ text: e.currentTarget.value, only })} w={240} />
+          <Switch label="Changed only" checked={only} onChange={(e) => setView({ text, only: e.currentTarget.checked })} />
         </Group>
         {changes.length > 0 ? (
           <Group gap="sm">
@@ -99,13 +108,7 @@ function Editor({ project, cluster, parameters, settings, tag, reload }: Props) 
       {shown.length === 0 ? (
         <EmptyState
           action={
-            <Button
-              variant="default"
-              onClick={() => {
-                setText('');
-                setOnly(false);
-              }}
-            >
+            <Button variant="default" onClick={() => setView({})}>
               Clear filters
             </Button>
           }
@@ -113,11 +116,33 @@ function Editor({ project, cluster, parameters, settings, tag, reload }: Props) 
           No parameters match.
         </EmptyState>
       ) : (
-        <ul className={classes.list} aria-label="Parameters">
-          {shown.map((p) => (
-            <ParameterRow key={p.name} parameter={p} set={settings[p.name]} draft={draft[p.name]} readOnly={!admin} change={(value) => setDraft({ ...draft, [p.name]: value })} />
-          ))}
-        </ul>
+        <div className={classes.groups}>
+          {groups.map(({ title, parameters: members }) => {
+            const Chevron = isOpen(title) ? IconChevronDown : IconChevronRight;
+            const differing = members.filter(isChanged).length;
+            return (
+              <div key={title}>
+                <h2 className={classes.title}>
+                  <UnstyledButton className={classes.group} aria-expanded={isOpen(title)} onClick={() => setView({ text, only, toggled: { ...toggled, [title]: !isOpen(title) } })}>
+                    <Chevron size={16} stroke={1.75} aria-hidden />
+                    {title}
+                    <span className={classes.dim}>
+                      {count(members.length, 'parameter')}
+                      {differing > 0 ? `, ${differing} changed` : ''}
+                    </span>
+                  </UnstyledButton>
+                </h2>
+                {isOpen(title) ? (
+                  <ul className={classes.list} aria-label={title}>
+                    {members.map((p) => (
+                      <ParameterRow key={p.name} parameter={p} set={settings[p.name]} draft={draft[p.name]} readOnly={!admin} change={(value) => setDraft({ ...draft, [p.name]: value })} />
+                    ))}
+                  </ul>
+                ) : null}
+              </div>
+            );
+          })}
+        </div>
       )}
       {reviewing ? (
         <ReviewDialog
