@@ -16,7 +16,7 @@ it('shows no reason as good', () => {
 it('draws no bar for what was not measured', () => {
   const capacity = { cpus: 2, memory_bytes: 8 * 2 ** 30, memory_used_bytes: 2 * 2 ** 30, memory_planned_bytes: 0, disk_total_bytes: 100e9, disk_free_bytes: 40e9 };
   expect(memoryUse(capacity)).toEqual({ percent: 25, text: '2 GB of 8 GB used' });
-  expect(diskUse(capacity)).toEqual({ percent: 60, text: '60 GB of 100 GB used' });
+  expect(diskUse(capacity)).toEqual({ percent: 60, text: '55.9 GB of 93.1 GB used' });
   expect(memoryUse({ ...capacity, memory_used_bytes: null })).toBeUndefined();
   expect(diskUse({ ...capacity, disk_total_bytes: 0 })).toBeUndefined();
 });

@@ -1,5 +1,5 @@
 import type { ChangeHost, Host, HostCapacity } from '~/api/schema';
-import { bytes, engineBytes } from '~/shared/lib/bytes';
+import { engineBytes } from '~/shared/lib/bytes';
 import { lookOf, type Tone } from '~/shared/lib/statuses';
 
 /** "host-a · eu-west", for a host that is known by its name. */
@@ -20,15 +20,15 @@ export interface Use {
   text: string;
 }
 
-function used(part: number | null | undefined, total: number, format: (n: number) => string): Use | undefined {
+/** Counted as plans count it. */
+function used(part: number | null | undefined, total: number): Use | undefined {
   if (part === null || part === undefined || total <= 0) return undefined;
-  return { percent: Math.min(100, (part / total) * 100), text: `${format(part)} of ${format(total)} used` };
+  return { percent: Math.min(100, (part / total) * 100), text: `${engineBytes(part)} of ${engineBytes(total)} used` };
 }
 
-/** Counted as plans count it. */
-export const memoryUse = (c: HostCapacity): Use | undefined => used(c.memory_used_bytes, c.memory_bytes, engineBytes);
+export const memoryUse = (c: HostCapacity): Use | undefined => used(c.memory_used_bytes, c.memory_bytes);
 
-export const diskUse = (c: HostCapacity): Use | undefined => used(Math.max(0, c.disk_total_bytes - c.disk_free_bytes), c.disk_total_bytes, bytes);
+export const diskUse = (c: HostCapacity): Use | undefined => used(Math.max(0, c.disk_total_bytes - c.disk_free_bytes), c.disk_total_bytes);
 
 /** Hosts to choose from for a node, which may be on `current` now. The server has the last word. */
 export function hostOptions(hosts: readonly Host[], current?: string): { value: string; label: string; disabled: boolean }[] {

@@ -1,5 +1,5 @@
 import type { Curves, NodeCurves } from '~/api/schema';
-import { bytes, percent } from '~/shared/lib/bytes';
+import { bytes, engineBytes, percent } from '~/shared/lib/bytes';
 import { duration } from '~/shared/lib/time';
 
 /** Values over time, on one axis: unknown is `null`, which is drawn as a gap and never as a zero. */
@@ -27,7 +27,7 @@ const pace = (n: number) => `${bytes(n)}/s`;
 
 export const metrics: readonly Metric[] = [
   { name: 'cpu_percent', title: 'CPU', format: percent, max: 100 },
-  { name: 'memory_bytes', title: 'Memory', format: bytes, least: 1000 },
+  { name: 'memory_bytes', title: 'Memory', format: engineBytes, least: 1000 },
   { name: 'disk_percent', title: 'Disk used', format: percent, max: 100 },
   { name: 'connections', title: 'Connections', format: number, least: 10 },
   { name: 'disk_read_bytes_per_second', title: 'Disk read', format: pace, least: 1000 },

@@ -1,5 +1,5 @@
 import type { Curves, SizePlan } from '~/api/schema';
-import { bytes, count, percent } from '~/shared/lib/bytes';
+import { count, engineBytes, percent } from '~/shared/lib/bytes';
 import { latest } from './model';
 
 /** What a whole cluster uses of something, over the last hour and now. */
@@ -32,8 +32,8 @@ export function usageOf(curves: Curves, machine?: SizePlan, connections?: number
   const disk = machine?.storage_bytes;
   return [
     one('CPU', 'cpu_percent', sum, percent, machine && count(machine.cpus, 'CPU'), 10),
-    one('Memory', 'memory_bytes', sum, bytes, machine && bytes(machine.memory_bytes), 1000),
-    one('Disk', 'disk_percent', most, (n) => (disk ? bytes((n / 100) * disk) : percent(n)), disk ? bytes(disk) : undefined, 100),
+    one('Memory', 'memory_bytes', sum, engineBytes, machine && engineBytes(machine.memory_bytes), 1000),
+    one('Disk', 'disk_percent', most, (n) => (disk ? engineBytes((n / 100) * disk) : percent(n)), disk ? engineBytes(disk) : undefined, 100),
     one('Connections', 'connections', sum, String, connections ? String(connections * curves.nodes.length) : undefined, 10),
   ];
 }

@@ -1,9 +1,9 @@
 const UNITS = ['B', 'kB', 'MB', 'GB', 'TB', 'PB'];
 
-/** Decimal, as disks are sold, with three digits at most: 980 B, 1.2 MB, 12.4 GB. */
+/** Decimal, with three digits at most: 980 B, 1.2 MB, 12.4 GB. */
 export const bytes = (value: number): string => inUnits(value, 1000);
 
-/** As engines and plans count, in powers of 1024: a plan with "2GB" has 2 GB. */
+/** For memory and disks. As engines and plans count, in powers of 1024: a plan with "2GB" has 2 GB. */
 export const engineBytes = (value: number): string => inUnits(value, 1024);
 
 function inUnits(value: number, thousand: number): string {

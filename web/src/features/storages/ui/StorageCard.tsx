@@ -3,7 +3,7 @@ import { Link } from '@tanstack/react-router';
 import { IconAlertTriangle, IconCircleCheck, IconCircleX } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import type { Check, Storage } from '~/api/schema';
-import { bytes, count } from '~/shared/lib/bytes';
+import { bytes, count, engineBytes } from '~/shared/lib/bytes';
 import { useMay } from '~/shared/lib/role';
 import { RowMenu, type MenuItem } from '~/shared/ui/DataTable';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -114,7 +114,7 @@ function Space({ free, total }: { free: number; total: number }) {
   return (
     <div>
       <Text size="sm">
-        {bytes(free)} of {bytes(total)} free
+        {engineBytes(free)} of {engineBytes(total)} free
       </Text>
       <Progress value={used} size={6} mt={4} aria-label={`${Math.round(used)} percent used`} />
     </div>
