@@ -17,6 +17,17 @@ export const restoresQuery = (project: string, cluster: string) =>
     meta: { belongs: (r: Restore) => r.target_cluster === cluster },
   });
 
+/** Restores of single tables or keys are operations only: they cannot be undone. */
+export const tableRestoresQuery = (project: string, cluster: string) =>
+  queryOptions({
+    queryKey: keys.list(project, 'operations', { cluster, kind: 'extract' }),
+    queryFn: () => ask(api.GET('/api/v1/operations', { params: { query: { project, cluster, kind: 'extract', limit: '100' } } })),
+    // What is begun in this browser gets into every list of the cluster's operations.
+    select: (page) => page.items.filter((o) => o.kind === 'extract'),
+    refetchInterval: pace(),
+    meta: { belongs: (o: Operation) => o.cluster === cluster && o.kind === 'extract' },
+  });
+
 export const restoreQuery = (project: string, id: string) =>
   queryOptions({
     queryKey: keys.one(project, NOUN, id),

@@ -82,7 +82,7 @@ export function BackupTable({ project, backups, search, change, onRestore, clust
               </Group>
               <Text size="sm" c="dimmed">
                 {clusters ? `${b.cluster} · ` : ''}
-                {trouble(b) ?? <Kept backup={b} />}
+                {trouble(b) ?? <Kept backup={b} labelled />}
               </Text>
             </>
           )}

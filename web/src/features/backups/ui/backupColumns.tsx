@@ -28,8 +28,8 @@ export function Copies({ backup }: { backup: Backup }) {
   );
 }
 
-/** Until when, and which rule says so. */
-export function Kept({ backup: b }: { backup: Backup }) {
+/** Until when, and which rule says so. `labelled` is for where no heading says what the date is. */
+export function Kept({ backup: b, labelled }: { backup: Backup; labelled?: boolean }) {
   if (isGoing(b)) {
     return (
       <>
@@ -41,6 +41,7 @@ export function Kept({ backup: b }: { backup: Backup }) {
   if (b.status !== 'completed' && b.status !== 'partial') return <Unknown why={b.keep_reason || 'This backup is not kept'} />;
   return (
     <>
+      {labelled && b.expires_at ? 'Expires ' : ''}
       {b.expires_at ? <Time at={b.expires_at} /> : 'Kept until deleted'} <span className={classes.why}>{keptBecause(b) || 'no reason given'}</span>
     </>
   );

@@ -15,11 +15,13 @@ import { Elapsed } from '~/shared/ui/Duration';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Loaded } from '~/shared/ui/Loaded';
 import { ActButton } from '~/shared/ui/RoleGate';
+import { Waiting } from '~/shared/ui/Skeletons';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
 import { inWords } from '../moment';
 import { undoable } from '../model';
-import { restoresQuery } from '../queries';
+import { restoresQuery, tableRestoresQuery } from '../queries';
+import { TableRestores } from './TableRestores';
 import { UndoDialog } from './UndoDialog';
 import classes from './Restores.module.css';
 
@@ -32,6 +34,7 @@ export function RestoresPage() {
   useTitle(name, 'Restores');
   const query = useInfiniteQuery(restoresQuery(project, cluster));
   const { data: backups } = useInfiniteQuery(backupsOfQuery(project, cluster));
+  const tables = useQuery(tableRestoresQuery(project, cluster));
   const [undoing, setUndoing] = useState<Restore>();
   const known = backups?.pages.flatMap((p) => p.items) ?? [];
   const button = c?.status === 'deleted' ? null : (
@@ -49,36 +52,40 @@ export function RestoresPage() {
     <Loaded query={query} things="the restores">
       {({ pages }) => {
         const rows = pages.flatMap((p) => p.items);
-        return rows.length === 0 ? (
+        if (tables.isPending) return <Waiting />;
+        return rows.length === 0 && !tables.data?.length ? (
           <EmptyState action={button}>No restores yet. Run a restore test to check that your backups can be restored.</EmptyState>
         ) : (
           <Stack gap="md">
             <Group justify="flex-end">{button}</Group>
-            <DataTable
-              caption={`Restores into ${name}`}
-              table="restores"
-              rows={rows}
-              columns={columns(known, undo)}
-              id={(r) => r.id}
-              name={(r) => `the restore ${r.id}`}
-              flashOn={(r) => r.status}
-              card={(r) => (
-                <>
-                  <Group justify="space-between" wrap="nowrap" gap="sm">
-                    <Time at={r.started_at} />
-                    <StatusBadge noun="restore" status={r.status} />
-                  </Group>
-                  <Text size="sm" c="dimmed" component="div">
-                    {r.error ?? <OldData restore={r} />} {undo(r)}
-                  </Text>
-                </>
-              )}
-            />
+            {rows.length === 0 ? null : (
+              <DataTable
+                caption={`Restores into ${name}`}
+                table="restores"
+                rows={rows}
+                columns={columns(known, undo)}
+                id={(r) => r.id}
+                name={(r) => `the restore ${r.id}`}
+                flashOn={(r) => r.status}
+                card={(r) => (
+                  <>
+                    <Group justify="space-between" wrap="nowrap" gap="sm">
+                      <Time at={r.started_at} />
+                      <StatusBadge noun="restore" status={r.status} />
+                    </Group>
+                    <Text size="sm" c="dimmed" component="div">
+                      {r.error ?? <OldData restore={r} />} {undo(r)}
+                    </Text>
+                  </>
+                )}
+              />
+            )}
             {query.hasNextPage ? (
               <Button variant="default" loading={query.isFetchingNextPage} onClick={() => void query.fetchNextPage()} style={{ alignSelf: 'flex-start' }}>
                 Load more
               </Button>
             ) : null}
+            {tables.data?.length ? <TableRestores operations={tables.data} /> : null}
             {undoing ? <UndoDialog project={project} restore={undoing} onClose={() => setUndoing(undefined)} /> : null}
           </Stack>
         );

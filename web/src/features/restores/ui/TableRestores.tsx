@@ -1,0 +1,49 @@
+import { Group, Text, Title } from '@mantine/core';
+import type { Operation } from '~/api/schema';
+import { count } from '~/shared/lib/bytes';
+import { DataTable, type Column } from '~/shared/ui/DataTable';
+import { Elapsed } from '~/shared/ui/Duration';
+import { StatusBadge } from '~/shared/ui/StatusBadge';
+import { Time } from '~/shared/ui/Time';
+
+function resultOf(o: Operation): string {
+  const copied = (o.output as { copied?: { name: string; rows: number } | null } | null)?.copied;
+  return o.error?.message ?? (copied ? `${copied.name}: ${count(copied.rows, 'row or key', 'rows or keys')}` : o.sentence);
+}
+
+const columns: Column<Operation>[] = [
+  { id: 'started', head: 'Started', width: 130, cell: (o) => <Time at={o.created_at} /> },
+  { id: 'status', head: 'Status', cell: (o) => <StatusBadge noun="operation" status={o.status} /> },
+  { id: 'result', head: 'Result', cell: resultOf },
+  { id: 'took', head: 'Duration', number: true, cell: (o) => <Elapsed from={o.created_at} to={o.finished_at} /> },
+];
+
+export function TableRestores({ operations }: { operations: readonly Operation[] }) {
+  return (
+    <>
+      <Title order={2} fz="md">
+        Single tables and keys
+      </Title>
+      <DataTable
+        caption="Restores of single tables and keys"
+        table="table-restores"
+        rows={operations}
+        columns={columns}
+        id={(o) => o.id}
+        name={(o) => `the restore ${o.id}`}
+        flashOn={(o) => o.status}
+        card={(o) => (
+          <>
+            <Group justify="space-between" wrap="nowrap" gap="sm">
+              <Time at={o.created_at} />
+              <StatusBadge noun="operation" status={o.status} />
+            </Group>
+            <Text size="sm" c="dimmed" style={{ overflowWrap: 'anywhere' }}>
+              {resultOf(o)}
+            </Text>
+          </>
+        )}
+      />
+    </>
+  );
+}
