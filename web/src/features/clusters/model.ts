@@ -7,15 +7,18 @@ import type { ClustersSearch } from '~/search';
 
 export type EngineTitle = (name: string, version?: string) => string;
 
+/** These are extensions of PostgreSQL: their clusters have its version, not their own. */
+export const hasPostgresVersion = (engine: string): boolean => engine === 'timescaledb' || engine === 'hydra';
+
 /** An engine that the catalogue does not have, or not yet, is shown by its name. */
 export function titlesOf(engines: readonly Pick<EngineEntry, 'name' | 'title'>[]): EngineTitle {
-  return (name, version) => [engines.find((e) => e.name === name)?.title ?? name, version].filter(Boolean).join(' ');
+  return (name, version) => [engines.find((e) => e.name === name)?.title ?? name, version && hasPostgresVersion(name) && 'on PostgreSQL', version].filter(Boolean).join(' ');
 }
 
 const modes: Record<string, string> = {
   single: 'single',
   'primary-replica': 'primary and replicas',
-  'multi-primary': 'several primaries',
+  'multi-primary': 'multi-primary',
   sharded: 'sharded',
   replicated: 'replicated',
 };
@@ -29,7 +32,7 @@ export function heardAt(c: Cluster): number | undefined {
 }
 
 export function recoverabilityOf(c: Cluster, now: number, clock: Clock = {}): Said {
-  const context = { alerts: c.alerts ?? [], heardAt: heardAt(c), unreachable: c.status === 'unreachable', attached: c.attached };
+  const context = { alerts: c.alerts ?? [], heardAt: heardAt(c), unreachable: c.status === 'unreachable', attached: c.attached, deleted: c.status === 'deleted' };
   return recoverability(c.recoverability, now, context, clock);
 }
 

@@ -23,8 +23,10 @@ it('warns of a copy that is missing, a restore test that never was or was long a
   expect(said({ last_drill_at: '2026-11-01T09:00:00Z' })).toMatchObject({ tone: 'warn', way: 'drill' });
 });
 
-it('is bad without a backup and when one is late', () => {
-  expect(said({ to: null })).toEqual({ tone: 'bad', text: 'Not recoverable: no good backup yet.', way: 'back_up' });
+it('offers a new cluster its first backup, and is bad when one is late or has failed', () => {
+  expect(said({ to: null })).toEqual({ tone: 'idle', text: 'No backup yet.', way: 'back_up' });
+  expect(said({ to: null }, { alerts: [{ kind: 'backup_failed', sentence: '' }] })).toMatchObject({ tone: 'bad', way: 'back_up' });
+  expect(said({ to: null }, { deleted: true })).toEqual({ tone: 'bad', text: 'No good backup is left.' });
   const late = said({}, { alerts: [{ kind: 'backup_overdue', sentence: 'No backup since Tue.' }] });
   expect(late).toMatchObject({ tone: 'bad', text: 'You can restore only to 03:14 today: no backup since Tue.' });
 });

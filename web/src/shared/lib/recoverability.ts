@@ -21,6 +21,7 @@ export interface Context {
   unreachable?: boolean;
   /** Mainstay does not run the cluster, so it cannot test a restore. */
   attached?: boolean;
+  deleted?: boolean;
 }
 
 export type Way = 'back_up' | 'drill' | 'look' | 'check_storage';
@@ -37,13 +38,17 @@ const WEEK = 8 * 24 * 3_600_000;
 /** The sentence, with its times in the reader's zone. It is good only when every part of it is. */
 export function recoverability(facts: Facts, now: number, context: Context = {}, clock: Clock = {}): Said {
   const to = parse(facts.to);
-  if (to === undefined) return { tone: 'bad', text: 'Not recoverable: no good backup yet.', way: 'back_up' };
+  const alert = (kind: string) => context.alerts?.find((a) => a.kind === kind);
+  const late = alert('backup_overdue') ?? alert('backup_failed');
+  if (to === undefined) {
+    if (context.deleted) return { tone: 'bad', text: 'No good backup is left.' };
+    // A new cluster has done nothing wrong.
+    return late || alert('copy_unreadable') ? { tone: 'bad', text: 'No good backup, so the cluster cannot be restored.', way: 'back_up' } : { tone: 'idle', text: 'No backup yet.', way: 'back_up' };
+  }
   const point = moment(to, now, clock) + (facts.contents ? ` (${facts.contents})` : '');
   if (context.unreachable && context.heardAt !== undefined) {
     return { tone: 'unknown', text: `You can restore to ${point}. Mainstay has not reached the cluster for ${duration((now - context.heardAt) / 1000)}.`, way: 'look' };
   }
-  const alert = (kind: string) => context.alerts?.find((a) => a.kind === kind);
-  const late = alert('backup_overdue') ?? alert('backup_failed');
   if (late) return { tone: 'bad', text: `You can restore only to ${point}: ${lower(late.sentence)}`, way: 'look' };
   const copies = facts.copies === 1 && facts.copies_verified === 1 ? 'Backup verified' : `${facts.copies_verified} of ${facts.copies} ${facts.copies === 1 ? 'copy' : 'copies'} verified`;
   const start = `You can restore to ${point}. ${copies}`;

@@ -202,7 +202,7 @@ function Filters({ clusters, search, change }: FiltersProps) {
         options={unique((c) => c.engine).map((e) => ({ value: e, label: engineTitle(e) }))}
         onChange={(engine) => change({ engine })}
       />
-      {chip('unrecoverable', 'Not recoverable')}
+      {chip('unrecoverable', 'Without backup')}
     </Group>
   );
 }

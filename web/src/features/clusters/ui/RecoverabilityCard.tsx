@@ -38,15 +38,18 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
     .filter((s) => s.enabled)
     .flatMap((s) => s.next_runs.slice(0, 1))
     .toSorted()[0];
+  const isFirst = way === 'back_up' && tone !== 'bad';
+  const isRunning = backups?.items.some((b) => b.status === 'running');
   return (
     <Section title="Recovery" order={1}>
       <Stack gap="sm">
-        <Sentence tone={tone} large>
+        <Sentence tone={isFirst && schedules && !next && !isRunning ? 'warn' : tone} large>
           {text}
-          {way === 'back_up' && next ? (
+          {isFirst && isRunning ? ' The first backup is running.' : null}
+          {isFirst && !isRunning && next ? (
             <>
               {' '}
-              The first backup runs at <Time at={next} />.
+              The first scheduled backup is due at <Time at={next} />.
             </>
           ) : null}
         </Sentence>
@@ -65,14 +68,14 @@ export function RecoverabilityCard({ project, cluster }: { project: string; clus
                 Restore…
               </Button>
             ) : null}
-            {way === 'back_up' && !deleted ? (
+            {way === 'back_up' ? (
               <Button variant="default" onClick={() => open({ what: 'backup' })}>
                 Back up now
               </Button>
             ) : null}
           </RoleGate>
           <Text size="sm" c="dimmed">
-            {next ? (
+            {isFirst && next ? null : next ? (
               <>
                 Next backup: <Time at={next} />
               </>
