@@ -17,7 +17,10 @@ it('shows how to install what is missing, finds a service by keyboard, and keeps
   await page.goto('/p/default/clusters/new');
   const service = (name: string) => page.getByRole('radio', { name, exact: true });
   await service('PostgreSQL').waitFor();
-  await page.getByText('Not installed on this machine.').first().waitFor();
+  expect(await page.getByRole('radio').first().getAttribute('aria-label')).toBe('PostgreSQL');
+  const next = await page.getByRole('button', { name: 'Continue' }).boundingBox();
+  expect((next?.y ?? Infinity) + (next?.height ?? 0), 'Continue is in view').toBeLessThanOrEqual(900);
+  await page.getByText('How to install MariaDB').click();
   expect(await service('MariaDB').count()).toBe(0);
   await page.getByRole('button', { name: 'Copy command that installs MariaDB' }).click();
   const copied = () => page.evaluate(() => navigator.clipboard.readText());

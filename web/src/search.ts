@@ -60,6 +60,7 @@ export interface CreateSearch {
   category?: string;
   engine?: string;
   version?: string;
+  postgis?: true;
   plan?: string;
   host?: string;
   mode?: string;
@@ -83,6 +84,7 @@ export function create(raw: Raw): CreateSearch {
     category: text(raw['category'], 40),
     engine: text(raw['engine'], 40),
     version: text(raw['version'], 40),
+    postgis: raw['postgis'] === true ? (true as const) : undefined,
     plan: text(raw['plan'], 40),
     host: text(raw['host'], 63),
     mode: text(raw['mode'], 40),

@@ -1,17 +1,17 @@
 import { expect, it } from 'vitest';
 import type { EngineEntry } from '~/api/schema';
-import { categoriesOf, categoryTitle, found, modesText } from './catalogue';
+import { categoriesOf, categoryTitle, found, modesText, versionText } from './catalogue';
 
 const engine = (title: string, category: string, purpose: string, available = true) => ({ name: title.toLowerCase(), title, category, purpose, available }) as unknown as EngineEntry;
 
 const engines = [
   engine('Redis', 'caches', 'Data in memory: caches and queues.', false),
   engine('Valkey', 'caches', 'Open-source successor of Redis.'),
-  engine('PostgreSQL', 'databases', 'Relational database with SQL.'),
+  { ...engine('PostgreSQL', 'databases', 'Relational database with SQL.'), name: 'postgres' },
 ];
 
 it.each([
-  [{}, 'Valkey PostgreSQL Redis'],
+  [{}, 'PostgreSQL Valkey Redis'],
   [{ category: 'caches' }, 'Valkey Redis'],
   [{ q: 'redis' }, 'Valkey Redis'],
   [{ q: '  SQL relational ' }, 'PostgreSQL'],
@@ -22,6 +22,15 @@ it.each([
   expect(found(engines, search).map((e) => e.title).join(' ')).toBe(titles);
 });
 
+it('puts experimental engines last, even after what is not installed', () => {
+  const all = [{ ...engine('ClickHouse', 'analytics', ''), experimental: 'Not tested.' }, engine('etcd', 'infrastructure', ''), ...engines];
+  expect(found(all, {}).map((e) => e.title).join(' ')).toBe('PostgreSQL Valkey etcd Redis ClickHouse');
+});
+
+it('says whose version TimescaleDB has', () => {
+  expect(versionText({ ...engine('TimescaleDB', 'analytics', ''), versions: ['17.5'] }, '17.5')).toBe('PostgreSQL 17.5');
+});
+
 it('offers the categories that have anything, in one order', () => {
   expect(categoriesOf(engines)).toEqual(['databases', 'caches']);
   expect(categoriesOf([engine('New', 'robots', ''), ...engines])).toEqual(['databases', 'caches', 'robots']);
@@ -29,6 +38,7 @@ it('offers the categories that have anything, in one order', () => {
 });
 
 it('says the modes in words', () => {
-  expect(modesText(['single', 'primary-replica'])).toBe('Single node, with replicas');
+  expect(modesText(['single', 'primary-replica'])).toBe('Single node or primary with replicas');
+  expect(modesText(['single', 'multi-primary'])).toBe('Single node or multi-primary');
   expect(modesText(['single'])).toBe('Single node');
 });

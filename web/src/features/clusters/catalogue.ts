@@ -1,7 +1,7 @@
 import type { EngineBuild, EngineCategory, EngineEntry, Mode } from '~/api/schema';
 import { engineBytes } from '~/shared/lib/bytes';
 import type { CreateSearch } from '~/search';
-import { modeTitle } from './model';
+import { hasPostgresVersion, modeTitle } from './model';
 
 /** In the order in which they are shown. */
 const CATEGORIES: Record<EngineCategory, string> = {
@@ -42,17 +42,33 @@ export function missingBuild(engine: EngineEntry, version: string): EngineBuild 
 /** "18.6 (41 MB download)". */
 export function versionText(engine: EngineEntry, version: string): string {
   const download = missingBuild(engine, version)?.download_bytes;
-  return download ? `${version} (${engineBytes(download)} download)` : version;
+  const text = hasPostgresVersion(engine.name) ? `PostgreSQL ${version}` : version;
+  return download ? `${text} (${engineBytes(download)} download)` : text;
 }
 
-/** What the search and the category leave; what cannot be chosen comes last. */
+export const POSTGIS = 'postgis';
+
+/** The build of a version that includes PostGIS, if there is one. */
+export const postgisBuild = (engine: EngineEntry, version: string): EngineBuild | undefined => engine.builds?.findLast((b) => b.version === version && b.extensions.includes(POSTGIS));
+
+const COMMON = ['postgres', 'mysql', 'mariadb', 'valkey', 'redis'];
+
+export const isCommon = (engine: EngineEntry): boolean => COMMON.includes(engine.name);
+
+const placeOf = (e: EngineEntry) => (isCommon(e) ? COMMON.indexOf(e.name) : COMMON.length);
+
+/** The common ones first and the experimental ones last. Within both, what cannot be chosen comes after the rest. */
+export const ordered = (engines: readonly EngineEntry[]): EngineEntry[] =>
+  engines.toSorted((a, b) => Number(Boolean(a.experimental)) - Number(Boolean(b.experimental)) || Number(canChoose(b)) - Number(canChoose(a)) || placeOf(a) - placeOf(b));
+
+/** What the search and the category leave. */
 export function found(engines: readonly EngineEntry[], { q = '', category }: Pick<CreateSearch, 'q' | 'category'>): EngineEntry[] {
   const words = q.toLowerCase().split(/\s+/).filter(Boolean);
   const fits = (e: EngineEntry) => {
     const text = [e.name, e.title, e.purpose, categoryTitle(e.category ?? '')].join(' ').toLowerCase();
     return (!category || e.category === category) && words.every((word) => text.includes(word));
   };
-  return engines.filter(fits).toSorted((a, b) => Number(canChoose(b)) - Number(canChoose(a)));
+  return ordered(engines.filter(fits));
 }
 
 /** Its clusters run without Mainstay, which only backs them up. */
@@ -60,10 +76,10 @@ export const isAttached = (engine: EngineEntry | undefined): boolean => engine?.
 
 export const canAddNodes = (engine: EngineEntry): boolean => engine.modes.some((m) => m !== 'single');
 
-const MODES: Record<string, string> = { single: 'single node', 'primary-replica': 'with replicas' };
+const MODES: Record<string, string> = { single: 'single node', 'primary-replica': 'primary with replicas' };
 
-/** "Single node, with replicas". */
+/** "Single node or multi-primary". */
 export function modesText(modes: readonly Mode[]): string {
-  const text = modes.map((m) => MODES[m] ?? modeTitle(m)).join(', ');
+  const text = new Intl.ListFormat('en-GB', { type: 'disjunction' }).format(modes.map((m) => MODES[m] ?? modeTitle(m)));
   return text.replace(/^./, (c) => c.toUpperCase());
 }

@@ -23,6 +23,19 @@ it('chooses an engine that Mainstay can install like any other, and asks for the
   expect(wish([{ ...installable, available: true, versions: ['9.1'] }])).not.toHaveProperty('install');
 });
 
+it('takes an experimental engine only when it is asked for', () => {
+  const trial = { ...engine('clickhouse'), experimental: 'Not tested.' };
+  expect(chosen({}, [trial, engine('etcd'), engine('valkey'), engine('postgres')])?.engine.name).toBe('postgres');
+  expect(chosen({}, [trial])).toBeUndefined();
+  expect(chosen({ engine: 'clickhouse' }, [trial])?.engine).toBe(trial);
+});
+
+it('asks for PostGIS only with a version that has such a build', () => {
+  const postgres = { ...engine('postgres'), builds: [{ version: '17', extensions: ['pgvector', 'postgis'] }] } as unknown as EngineEntry;
+  expect(planOf(chosen({ postgis: true }, [postgres])!, true)).toMatchObject({ version: '17+postgis', install: true });
+  expect(planOf(chosen({ postgis: true, version: '15' }, [postgres])!, true).version).toBe('15');
+});
+
 it('never chooses what is not available, and forgives an address that does', () => {
   const engines = [engine('mysql', false), engine('postgres')];
   const choice = chosen({ engine: 'mysql', version: '99', mode: 'sharded' }, engines)!;

@@ -2,7 +2,7 @@ import type { AttachCluster, CreateCluster, EngineEntry, Host, Mode, SetSchedule
 import { count, engineBytes } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import type { CreateSearch } from '~/search';
-import { canAddNodes, canChoose, isAttached, missingBuild, versionsOf } from './catalogue';
+import { canAddNodes, canChoose, isAttached, isCommon, missingBuild, ordered, POSTGIS, postgisBuild, versionsOf } from './catalogue';
 
 /** Why the name cannot be, or nothing. */
 export function nameFault(name: string, taken: readonly string[], project: string): string | undefined {
@@ -12,6 +12,7 @@ export function nameFault(name: string, taken: readonly string[], project: strin
 export interface Choice {
   engine: EngineEntry;
   version: string;
+  postgis: boolean;
   mode: Mode;
   replicas: number;
   /** Without one, the nodes share the whole machine. */
@@ -23,8 +24,8 @@ export interface Choice {
 
 /** What the address says, with what there is for the rest. */
 export function chosen(search: CreateSearch, engines: readonly EngineEntry[], plans?: readonly SizePlan[], hosts: readonly Host[] = []): Choice | undefined {
-  const own = engines.filter((e) => !isAttached(e));
-  const engine = engines.find((e) => e.name === search.engine && canChoose(e)) ?? own.find((e) => e.available) ?? own.find(canChoose);
+  const own = ordered(engines).filter((e) => !isAttached(e) && !e.experimental);
+  const engine = engines.find((e) => e.name === search.engine && canChoose(e)) ?? own.find((e) => e.available && isCommon(e)) ?? own.find(canChoose);
   if (!engine) return undefined;
   const version = versionsOf(engine).find((v) => v === search.version) ?? versionsOf(engine)[0] ?? '';
   const usual = engine.modes.find((m) => m === 'primary-replica') ?? engine.modes[0] ?? 'single';
@@ -35,15 +36,16 @@ export function chosen(search: CreateSearch, engines: readonly EngineEntry[], pl
   const usually = mode === 'multi-primary' ? 2 : 1;
   // So is a host.
   const host = hosts.length === 0 || hosts.some((h) => h.name === search.host) ? search.host : undefined;
-  return { engine, version, mode, replicas: mode === 'single' ? 0 : (search.replicas ?? usually), plan, host, severalHosts: hosts.length > 1 };
+  const postgis = search.postgis === true && postgisBuild(engine, version) !== undefined;
+  return { engine, version, postgis, mode, replicas: mode === 'single' ? 0 : (search.replicas ?? usually), plan, host, severalHosts: hosts.length > 1 };
 }
 
 /** What is wanted, whatever it is called. */
 export function planOf(choice: Choice, failover: boolean): Omit<CreateCluster, 'name'> {
   return {
     engine: choice.engine.name,
-    version: choice.version,
-    ...(missingBuild(choice.engine, choice.version) ? { install: true } : {}),
+    version: choice.postgis ? `${choice.version}+${POSTGIS}` : choice.version,
+    ...(choice.postgis || missingBuild(choice.engine, choice.version) ? { install: true } : {}),
     mode: choice.mode,
     auto_failover: failover,
     ...(choice.mode === 'single' ? {} : { replicas: choice.replicas }),

@@ -17,7 +17,7 @@ export function promoteBlocked(c: Cluster, n: Node): string | undefined {
 }
 
 /** Why a node cannot go to another host, or nothing. */
-export const moveBlocked = (c: Cluster): string | undefined => (isMultiPrimary(c) ? 'All nodes of a cluster with several primaries must be on one host.' : undefined);
+export const moveBlocked = (c: Cluster): string | undefined => (isMultiPrimary(c) ? 'All nodes of a multi-primary cluster must be on one host.' : undefined);
 
 const list = new Intl.ListFormat('en', { type: 'conjunction' });
 

@@ -20,7 +20,7 @@ interface Props {
   change: Part['change'];
 }
 
-/** What there is to run; what Mainstay cannot install comes last, with how to get it. */
+/** What there is to run, and how to get what Mainstay cannot install. */
 export function Catalogue({ engines, plans, search, choice, change }: Props) {
   const shown = found(engines, search);
   return (

@@ -2,7 +2,7 @@ import { Button, Group, Stack } from '@mantine/core';
 import type { EngineEntry, SizePlan } from '~/api/schema';
 import { Sentence } from '~/shared/ui/Sentence';
 import type { CreateSearch } from '~/search';
-import { found } from '../catalogue';
+import { canChoose, found } from '../catalogue';
 import type { Choice } from '../create';
 import { Catalogue } from './Catalogue';
 import type { Part } from './createParts';
@@ -20,7 +20,7 @@ export function CreateService({ engines, plans, search, choice, change }: Props)
   const isHidden = choice && !found(engines, search).some((e) => e.name === choice.engine.name);
   return (
     <Stack gap="lg">
-      {choice ? null : <Sentence tone="idle">No service is installed on this machine yet. Run the install command of the service that you want.</Sentence>}
+      {choice ? null : <Sentence tone="idle">{engines.some(canChoose) ? 'Choose a service.' : 'No service is installed on this machine yet. Run the install command of the service that you want.'}</Sentence>}
       <Catalogue engines={engines} plans={plans} search={search} choice={choice} change={change} />
       {choice ? (
         <Group justify="flex-end" gap="sm" className={classes.buttons}>

@@ -3,6 +3,7 @@ import { count } from '~/shared/lib/bytes';
 import { asSentence } from '~/shared/lib/localTimes';
 import { Sentence } from '~/shared/ui/Sentence';
 import { dailyText, modeNotes, nodesOf, nodesText, planWords, priceText, type Choice, type Kept } from '../create';
+import { titlesOf } from '../model';
 import { plansQuery } from '../queries';
 import { useCreatePlan } from './useCreatePlan';
 import classes from './CreateWizard.module.css';
@@ -22,7 +23,8 @@ export function CreateSummary({ project, choice, kept, name }: { project: string
   return (
     <section className={classes.summary} aria-label="Summary">
       <strong>
-        {choice.engine.title} {choice.version}
+        {titlesOf([choice.engine])(choice.engine.name, choice.version)}
+        {choice.postgis ? ' with PostGIS' : ''}
       </strong>
       {name ? <span>{name}</span> : null}
       <span>{nodesText(choice)}</span>

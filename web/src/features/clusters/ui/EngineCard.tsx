@@ -1,10 +1,11 @@
-import { Group, Radio, Select } from '@mantine/core';
+import { Checkbox, Group, Radio, Select, Stack } from '@mantine/core';
 import { IconFlask } from '@tabler/icons-react';
 import type { EngineEntry, SizePlan } from '~/api/schema';
+import { engineBytes } from '~/shared/lib/bytes';
 import { asSentence } from '~/shared/lib/localTimes';
 import { CopyField } from '~/shared/ui/CopyField';
 import { Badge } from '~/shared/ui/StatusBadge';
-import { isAttached, modesText, versionsOf, versionText } from '../catalogue';
+import { isAttached, modesText, postgisBuild, versionsOf, versionText } from '../catalogue';
 import { planText, type Choice } from '../create';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
@@ -20,39 +21,60 @@ const EXPERIMENTAL = <Badge look={{ word: 'Experimental', tone: 'warn', icon: Ic
 
 const runsAs = (e: EngineEntry) => (isAttached(e) ? 'Runs without Mainstay, which only backs it up' : modesText(e.modes));
 
-/** A service that can be chosen. */
+/** A service that can be chosen. Only the chosen one shows its options. */
 export function EngineCard({ engine: e, plans, choice, change }: Props) {
   const on = choice?.engine.name === e.name;
-  const versions = versionsOf(e);
   const purpose = `purpose-${e.name}`;
   return (
     <div className={classes.service} data-on={on || undefined}>
       <Radio.Card value={e.name} className={classes.card} aria-label={e.title} aria-describedby={purpose}>
-        <Group wrap="nowrap" gap="sm">
+        <Group gap="xs">
           <Radio.Indicator />
           <span className={classes.title}>{e.title}</span>
+          {e.experimental ? EXPERIMENTAL : null}
         </Group>
+        <span id={purpose} className={classes.dim}>
+          {e.purpose}
+        </span>
       </Radio.Card>
-      <p id={purpose} className={classes.dim}>
-        {e.purpose}
-      </p>
-      {e.experimental ? <div>{EXPERIMENTAL}</div> : null}
-      {e.experimental && on ? <p className={classes.dim}>{e.experimental}</p> : null}
-      {isAttached(e) ? null : versions.length > 1 ? (
+      {on ? (
+        <>
+          {e.experimental ? <p className={classes.dim}>{e.experimental}</p> : null}
+          {isAttached(e) ? null : <Version choice={choice} change={change} />}
+          <span className={classes.dim}>{runsAs(e)}</span>
+          {isAttached(e) ? null : <Sizes of={e.title} plans={plans.filter((p) => !p.unavailable)} />}
+        </>
+      ) : null}
+    </div>
+  );
+}
+
+function Version({ choice: { engine: e, version, postgis }, change }: Part) {
+  const versions = versionsOf(e);
+  const build = postgisBuild(e, version);
+  return (
+    <>
+      {versions.length > 1 ? (
         <Select
           aria-label={`Version of ${e.title}`}
           size="xs"
           data={versions.map((value) => ({ value, label: versionText(e, value) }))}
-          value={on ? choice.version : (versions[0] ?? null)}
+          value={version}
           allowDeselect={false}
-          onChange={(version) => change({ engine: e.name, version: version ?? undefined })}
+          onChange={(next) => change({ engine: e.name, version: next ?? undefined })}
         />
       ) : (
-        <span className={classes.dim}>Version {versionText(e, versions[0] ?? '')}</span>
+        <span className={classes.dim}>Version: {versionText(e, version)}</span>
       )}
-      <span className={classes.dim}>{runsAs(e)}</span>
-      {isAttached(e) ? null : <Sizes of={e.title} plans={plans.filter((p) => !p.unavailable)} />}
-    </div>
+      {build ? (
+        <Checkbox
+          label="With PostGIS"
+          description={build.download_bytes > 0 ? `${engineBytes(build.download_bytes)} download` : undefined}
+          checked={postgis}
+          onChange={(event) => change({ engine: e.name, postgis: event.currentTarget.checked || undefined })}
+        />
+      ) : null}
+    </>
   );
 }
 
@@ -78,16 +100,19 @@ function Sizes({ of, plans }: { of: string; plans: readonly SizePlan[] }) {
 export function AbsentCard({ engine: e }: { engine: EngineEntry }) {
   return (
     <div className={classes.service} data-absent>
-      <span className={classes.title}>{e.title}</span>
+      <Group gap="xs">
+        <span className={classes.title}>{e.title}</span>
+        {e.experimental ? EXPERIMENTAL : null}
+      </Group>
       <p className={classes.dim}>{e.purpose}</p>
-      {e.experimental ? <div>{EXPERIMENTAL}</div> : null}
-      <span className={classes.dim}>{runsAs(e)}</span>
-      <span className={classes.dim}>Not installed on this machine. It appears here once installed:</span>
-      {e.install_command ? (
-        <CopyField command value={e.install_command} what={`command that installs ${e.title}`} />
-      ) : (
-        <p className={classes.dim}>{asSentence(e.install_hint)}</p>
-      )}
+      <details className={classes.dim}>
+        <summary>How to install {e.title}</summary>
+        <Stack gap="xs" mt="xs">
+          <span>Not installed on this machine. It can be chosen once it is installed:</span>
+          {e.install_command ? <CopyField command value={e.install_command} what={`command that installs ${e.title}`} /> : <span>{asSentence(e.install_hint)}</span>}
+          <span>{runsAs(e)}</span>
+        </Stack>
+      </details>
     </div>
   );
 }
