@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { awaitsCutover, empty, faults, impact, pasted, requestOf, resultOf, sorted } from './model';
+import { awaitsCutover, empty, faults, impact, partsOf, pasted, requestOf, resultOf, sorted } from './model';
 
 const draft = { ...empty, host: ' db.example.com ', database: 'shop', user: 'app', password: ' p ' };
 
@@ -21,6 +21,19 @@ it('sends a password as it was typed, and nothing for what is empty', () => {
     trust_source: false,
     source: { host: 'db.example.com', port: null, database: 'shop', user: 'app', password: ' p ', tls: 'verify', ca: null },
   });
+});
+
+it('cuts a dump into parts that give its bytes again', async () => {
+  const parts = async (file: Blob) => {
+    const all = [];
+    for await (const part of partsOf(file, 10_000)) all.push(part);
+    return all;
+  };
+  const bytes = Uint8Array.from({ length: 20_000 }, (_, n) => n % 256);
+  const cut = await parts(new Blob([bytes]));
+  expect(cut.map((p) => p.offset)).toEqual([0, 10_000]);
+  expect(Uint8Array.from(cut.map((p) => atob(p.data)).join(''), (c) => c.charCodeAt(0))).toEqual(bytes);
+  expect(await parts(new Blob([]))).toEqual([{ offset: 0, data: '' }]);
 });
 
 it('shows first what is in the way', () => {

@@ -1,4 +1,4 @@
-import type { MigrationCheck, MigrationPlan, MigrationRequest, Operation } from '~/api/schema';
+import type { DumpPart, MigrationCheck, MigrationPlan, MigrationRequest, Operation } from '~/api/schema';
 import type { Tone } from '~/shared/lib/statuses';
 
 /** A source as it is typed. */
@@ -57,6 +57,17 @@ export function requestOf(cluster: string, d: Draft): MigrationRequest {
     ca: d.ca.trim() || null,
   };
   return { cluster, source, trust_source: d.trusted };
+}
+
+/** A file in the parts that the server takes, so that it is never held as a whole. An empty file has one part: it replaces an earlier upload. */
+export async function* partsOf(file: Blob, size = 512 * 1024): AsyncGenerator<DumpPart> {
+  for (let offset = 0; offset === 0 || offset < file.size; offset += size) {
+    const part = new Uint8Array(await file.slice(offset, offset + size).arrayBuffer());
+    let text = '';
+    // A call takes only so many arguments.
+    for (let at = 0; at < part.length; at += 8192) text += String.fromCharCode(...part.subarray(at, at + 8192));
+    yield { offset, data: btoa(text) };
+  }
 }
 
 export const tones: Record<MigrationCheck['result'], Tone> = { ok: 'good', warning: 'warn', stop: 'bad' };

@@ -1,8 +1,10 @@
+import { useEffect, useRef, useState } from 'react';
 import { useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
 import type { MigrationRequest, Operation } from '~/api/schema';
 import { began } from '~/features/operations';
+import { partsOf } from './model';
 
 /** What is sent has a password: nothing of it is kept. */
 export function useCheckMigration(project: string) {
@@ -10,6 +12,26 @@ export function useCheckMigration(project: string) {
     mutationFn: (body: MigrationRequest) => ask(api.POST('/api/v1/migrations/check', { params: { query: { project } }, body })),
     gcTime: 0,
   });
+}
+
+/** `sent` counts bytes. The upload ends with the component that began it. */
+export function useUploadDump(project: string, cluster: string) {
+  const [sent, setSent] = useState(0);
+  const running = useRef<AbortController>(undefined);
+  useEffect(() => () => running.current?.abort(), []);
+  const upload = useMutation({
+    mutationFn: async (file: Blob) => {
+      running.current = new AbortController();
+      const { signal } = running.current;
+      for await (const body of partsOf(file)) {
+        setSent(body.offset);
+        await api.PUT('/api/v1/clusters/{id}/dump', { params: { path: { id: cluster }, query: { project } }, body, signal });
+      }
+      setSent(file.size);
+    },
+    gcTime: 0,
+  });
+  return { upload, sent };
 }
 
 export function useCutOver(project: string, cluster: string) {

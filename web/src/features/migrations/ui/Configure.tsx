@@ -1,23 +1,22 @@
 import { useState, type FormEvent } from 'react';
 import { Button, Checkbox, Group, NativeSelect, PasswordInput, Stack, Textarea, TextInput } from '@mantine/core';
 import { isProblem } from '~/api/problem';
-import { CopyField } from '~/shared/ui/CopyField';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Sentence } from '~/shared/ui/Sentence';
 import { encryptions, faults, pasted, type Draft } from '../model';
 
 interface Props {
-  cluster: string;
   /** Whether the engine has named databases. */
   named: boolean;
   draft: Draft;
   error: unknown;
   busy: boolean;
   onCheck: (draft: Draft) => void;
+  onDump: () => void;
   onClose: () => void;
 }
 
-export function Configure({ cluster, named, draft, error, busy, onCheck, onClose }: Props) {
+export function Configure({ named, draft, error, busy, onCheck, onDump, onClose }: Props) {
   const [d, setDraft] = useState(draft);
   const [tried, setTried] = useState(false);
   const wrong = tried ? faults(d, named) : {};
@@ -51,8 +50,16 @@ export function Configure({ cluster, named, draft, error, busy, onCheck, onClose
           <Textarea label="CA certificate" description="In PEM format. Leave empty to use the CA certificates installed on the host of the primary." value={d.ca} onChange={(e) => change({ ca: e.currentTarget.value })} autosize minRows={1} maxRows={6} spellCheck={false} />
         ) : null}
         <Checkbox label="Continue even if the dump and restore tools on the host of the primary have known vulnerabilities. Use this only if you trust the source server." checked={d.trusted} onChange={(e) => change({ trusted: e.currentTarget.checked })} />
-        <Sentence tone="idle">The checks change nothing. To load a dump instead, use the command line:</Sentence>
-        <CopyField command value={`mainstay migration start ${cluster} --file ${named ? 'dump.sql.gz' : 'dump.rdb'}`} what="the command" />
+        <Sentence
+          tone="idle"
+          action={
+            <Button variant="default" size="compact-sm" onClick={onDump}>
+              Import a dump instead
+            </Button>
+          }
+        >
+          The checks change nothing.
+        </Sentence>
         {problem?.field && ['host', 'port', 'database', 'user'].includes(problem.field) ? null : <ActError error={error} />}
         <Group justify="flex-end" gap="sm">
           <Button variant="default" onClick={onClose}>

@@ -10,11 +10,13 @@ import { empty, isUnderWay, requestOf, type Draft } from '../model';
 import { useCheckMigration, useStartMigration } from '../queries';
 import { Configure } from './Configure';
 import { Progress } from './Progress';
+import { Upload } from './Upload';
 import { Validation } from './Validation';
 
 /** Where the data comes from, what speaks against it, and how far it is. */
-export function MigrateDialog({ project, cluster, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
+export function MigrateDialog({ project, cluster, dump = false, onClose }: { project: string; cluster: Cluster; dump?: boolean; onClose: () => void }) {
   const small = useMediaQuery('(max-width: 767px)') ?? false;
+  const [isDump, setIsDump] = useState(dump);
   const [draft, setDraft] = useState<Draft>(empty);
   const [key, setKey] = useState(newKey);
   // What was found stays while it is looked for anew.
@@ -26,30 +28,41 @@ export function MigrateDialog({ project, cluster, onClose }: { project: string; 
   if (operation !== begun) setBegun(operation);
   const check = useCheckMigration(project);
   const start = useStartMigration(project);
+  const named = !cluster.endpoints.read_write.url.startsWith('redis:');
+  // Without a source, the server loads the uploaded dump.
+  const request = (d: Draft) => (isDump ? { cluster: cluster.name } : requestOf(cluster.name, d));
+  const toDump = () => {
+    check.reset();
+    setIsDump(true);
+  };
   const look = (next: Draft) => {
     setDraft(next);
     // Another result is another order.
     setKey(newKey());
     start.reset();
-    check.mutate(requestOf(cluster.name, next), { onSuccess: setPlan, onError: () => setPlan(undefined) });
+    check.mutate(request(next), { onSuccess: setPlan, onError: () => setPlan(undefined) });
   };
   const begin = () => {
     if (!plan) return;
-    const order = { key, hash: plan.hash, body: requestOf(cluster.name, draft) };
+    const order = { key, hash: plan.hash, body: request(draft) };
     // 412: the checks have another result by now, which has to be read first.
     start.mutate(order, { onSuccess: (o) => setBegun((o as Operation).id), onError: (e) => void (isProblem(e, 412) && look(draft)) });
   };
   const step = operation ? 2 : plan ? 1 : 0;
   return (
-    <Modal opened onClose={onClose} title={`Migrate a database into ${cluster.name}`} size={720} fullScreen={small} closeOnClickOutside={false} closeButtonProps={{ 'aria-label': 'Close' }} data-modal-content>
+    <Modal opened onClose={onClose} title={`${isDump ? 'Import a dump' : 'Migrate a database'} into ${cluster.name}`} size={720} fullScreen={small} closeOnClickOutside={false} closeButtonProps={{ 'aria-label': 'Close' }} data-modal-content>
       <Stepper active={step} size="sm" allowNextStepsSelect={false}>
-        <Stepper.Step label="Configure">
-          <Configure cluster={cluster.name} named={!cluster.endpoints.read_write.url.startsWith('redis:')} draft={draft} error={check.error} busy={check.isPending} onCheck={look} onClose={onClose} />
+        <Stepper.Step label={isDump ? 'Upload' : 'Configure'}>
+          {isDump ? (
+            <Upload project={project} cluster={cluster.name} named={named} error={check.error} busy={check.isPending} onUploaded={() => look(draft)} onClose={onClose} />
+          ) : (
+            <Configure named={named} draft={draft} error={check.error} busy={check.isPending} onCheck={look} onDump={toDump} onClose={onClose} />
+          )}
         </Stepper.Step>
         <Stepper.Step label="Validation">
-          {plan ? <Validation plan={plan} error={start.error} busy={check.isPending || start.isPending} onBack={() => setPlan(undefined)} onAgain={() => look(draft)} onStart={begin} /> : null}
+          {plan ? <Validation plan={plan} isDump={isDump} error={start.error} busy={check.isPending || start.isPending} onBack={() => setPlan(undefined)} onAgain={() => look(draft)} onStart={begin} /> : null}
         </Stepper.Step>
-        <Stepper.Step label="Migration">{operation ? <Progress project={project} cluster={cluster.name} id={operation} onClose={onClose} /> : null}</Stepper.Step>
+        <Stepper.Step label={isDump ? 'Import' : 'Migration'}>{operation ? <Progress project={project} cluster={cluster.name} id={operation} onClose={onClose} /> : null}</Stepper.Step>
       </Stepper>
     </Modal>
   );

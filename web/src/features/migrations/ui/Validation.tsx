@@ -7,6 +7,7 @@ import { impact, sorted, tones } from '../model';
 
 interface Props {
   plan: MigrationPlan;
+  isDump: boolean;
   error: unknown;
   busy: boolean;
   onBack: () => void;
@@ -14,7 +15,7 @@ interface Props {
   onStart: () => void;
 }
 
-export function Validation({ plan, error, busy, onBack, onAgain, onStart }: Props) {
+export function Validation({ plan, isDump, error, busy, onBack, onAgain, onStart }: Props) {
   return (
     <Stack gap="md">
       {sorted(plan.checks).map((check) => (
@@ -29,7 +30,7 @@ export function Validation({ plan, error, busy, onBack, onAgain, onStart }: Prop
       ))}
       {plan.possible ? (
         <Sentence tone={plan.method === 'live' ? 'good' : 'warn'} banner>
-          {plan.tables} tables, {bytes(plan.bytes)}. {impact(plan)}
+          {isDump ? `${plan.cluster} accepts no connections during the import. If the import fails, the cluster stays empty.` : `${plan.tables} tables, ${bytes(plan.bytes)}. ${impact(plan)}`}
         </Sentence>
       ) : null}
       <ActError error={error} />
@@ -41,7 +42,7 @@ export function Validation({ plan, error, busy, onBack, onAgain, onStart }: Prop
           Check again
         </Button>
         <Button onClick={onStart} disabled={!plan.possible} loading={busy}>
-          Start migration
+          {isDump ? 'Start import' : 'Start migration'}
         </Button>
       </Group>
     </Stack>

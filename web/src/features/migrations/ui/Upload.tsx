@@ -1,0 +1,61 @@
+import { useState, type FormEvent } from 'react';
+import { Button, FileInput, Group, Progress, Stack, Text } from '@mantine/core';
+import { bytes } from '~/shared/lib/bytes';
+import { ActError } from '~/shared/ui/ErrorCard';
+import { Sentence } from '~/shared/ui/Sentence';
+import { useUploadDump } from '../queries';
+
+interface Props {
+  project: string;
+  cluster: string;
+  /** Whether the engine has named databases. */
+  named: boolean;
+  error: unknown;
+  busy: boolean;
+  onUploaded: () => void;
+  onClose: () => void;
+}
+
+export function Upload({ project, cluster, named, error, busy, onUploaded, onClose }: Props) {
+  const [file, setFile] = useState<File | null>(null);
+  const [tried, setTried] = useState(false);
+  const { upload, sent } = useUploadDump(project, cluster);
+  const submit = (event: FormEvent) => {
+    event.preventDefault();
+    setTried(true);
+    if (file) upload.mutate(file, { onSuccess: onUploaded });
+  };
+  return (
+    <form onSubmit={submit}>
+      <Stack gap="md">
+        <FileInput
+          label="Dump file"
+          description={named ? 'Plain SQL, also with gzip. PostgreSQL also takes the archives of pg_dump -Fc and -Ft.' : 'An RDB file, also with gzip.'}
+          placeholder="Choose a file"
+          value={file}
+          onChange={setFile}
+          disabled={upload.isPending}
+          error={tried && !file ? 'Choose a file.' : undefined}
+        />
+        <Sentence tone="idle">{cluster} must be empty. Nothing is loaded until you start the import.</Sentence>
+        {upload.isPending && file ? (
+          <div>
+            <Progress value={(sent / Math.max(file.size, 1)) * 100} aria-label="Upload, percent done" />
+            <Text size="sm" c="dimmed" mt={4}>
+              Uploaded {bytes(sent)} of {bytes(file.size)}. Closing this dialog cancels the upload.
+            </Text>
+          </div>
+        ) : null}
+        <ActError error={upload.error ?? error} />
+        <Group justify="flex-end" gap="sm">
+          <Button variant="default" onClick={onClose}>
+            Cancel
+          </Button>
+          <Button type="submit" loading={upload.isPending || busy}>
+            Upload and check
+          </Button>
+        </Group>
+      </Stack>
+    </form>
+  );
+}
