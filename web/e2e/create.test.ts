@@ -2,7 +2,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { Clusters } from './pages/clusters';
+import { Asking, Clusters } from './pages/clusters';
+import { Mouse } from './pages/mouse';
 import { ownWorld, SHOTS } from './world';
 
 const world = ownWorld();
@@ -47,5 +48,43 @@ it('creates a cluster with its backups as they were chosen, although their stora
   rmSync(far);
   await recovery.getByText(/^You can restore to/).waitFor({ timeout: 180_000 });
   await recovery.getByText(/^Point-in-time recovery/).waitFor({ state: 'detached', timeout: 60_000 });
+  await world.close(page);
+});
+
+it('imports a dump, makes a masked copy of it and refreshes that, on a phone', async () => {
+  world.cli('cluster', 'create', 'shop', '--engine', 'postgres', '--mode', 'single');
+  const page = await world.newPage({ width: 390 });
+  const [mouse, clusters] = [new Mouse(page), new Clusters(page)];
+  await clusters.open('shop');
+  await mouse.menu('More actions for shop', 'Import a dump…');
+  const upload = new Asking(page, 'Import a dump into shop');
+  // More than one part of the upload.
+  const dump = `CREATE TABLE people (email text);\nCOPY people FROM stdin;\n${'ann@example.org\n'.repeat(40_000)}\\.\n`;
+  await upload.dialog.locator('input[type=file]').setInputFiles({ name: 'dump.sql', mimeType: 'text/plain', buffer: Buffer.from(dump) });
+  await upload.button('Upload and check').click();
+  await upload.button('Start import').click();
+  await upload.dialog.getByText('Tables: 1. Rows: 40000.').waitFor({ timeout: 180_000 });
+  await page.screenshot({ path: join(SHOTS, 'dump.png') });
+  await upload.button('Close').first().click();
+  await clusters.idle();
+
+  await mouse.menu('More actions for shop', 'Create staging copy…');
+  const copy = new Asking(page, 'Create a staging copy of shop');
+  await copy.dialog.getByRole('textbox', { name: 'Masking script' }).fill('UPDATE people SET email = NULL;');
+  await page.screenshot({ path: join(SHOTS, 'staging-copy.png') });
+  await copy.confirm('Create copy');
+  await page.getByRole('heading', { level: 1, name: /staging copy of shop/ }).waitFor();
+  await clusters.status('Running').waitFor({ timeout: 180_000 });
+  await clusters.idle();
+  const counted = () => world.sql('shop-staging', 'select count(*), count(email) from people');
+  expect(counted()).toBe('40000|0');
+
+  world.sql('shop-staging', 'delete from people');
+  await mouse.menu('More actions for shop-staging', 'Refresh copy…');
+  const refresh = new Asking(page, 'Refresh shop-staging');
+  await refresh.type('shop-staging');
+  await refresh.confirm('Refresh copy');
+  await page.getByRole('region', { name: /^Operation: Restore in place/ }).getByText(/^Restored shop-staging/).waitFor({ timeout: 180_000 });
+  expect(counted()).toBe('40000|0');
   await world.close(page);
 });

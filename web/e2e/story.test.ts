@@ -76,7 +76,7 @@ describe('the story of a cluster', () => {
     await page.getByRole('button', { name: 'Create cluster' }).click();
     await page.getByRole('heading', { level: 1, name: /orders-db/ }).waitFor();
     await clusters.status('Running').waitFor({ timeout: 180_000 });
-    await page.getByText('Not recoverable: no good backup yet.').waitFor();
+    await page.getByRole('region', { name: 'Recovery', exact: true }).getByText(/^No backup yet\. The first|^You can restore to/).waitFor();
     const turnedDown = await page.evaluate(async () => (await (await fetch('/api/v1/audit?action=createCluster&result=refused')).json()) as { items: unknown[] });
     expect(turnedDown.items).toEqual([]);
     await page.screenshot({ path: join(SHOTS, 'ready.png') });
@@ -167,16 +167,34 @@ describe('the story of a cluster', () => {
 
   it('changes a setting with its review', async () => {
     await clusters.open('orders-db', 'settings');
+    await page.getByRole('button', { name: /^Connections and timeouts/ }).click();
     const limit = page.getByRole('textbox', { name: 'max_connections', exact: true });
     const before = await limit.inputValue();
     await limit.fill('1');
     await page.keyboard.press('Tab');
     await page.getByText(/^Must be between \d+ and \d+/).waitFor();
     await limit.fill(before);
+    await page.getByRole('textbox', { name: 'Search parameters' }).fill('work_mem');
     await page.getByRole('textbox', { name: 'work_mem', exact: true }).fill('8MB');
     await page.getByRole('button', { name: 'Review…' }).click();
     await new Asking(page, /Change settings/).confirm('Apply');
     await until(async () => saw(psql('show work_mem')) === '8MB');
+    await clusters.idle();
+  });
+
+  it('adds an extension and removes it', async () => {
+    const card = page.getByRole('region', { name: 'Extensions' });
+    await card.getByRole('button', { name: 'Add extension…', exact: true }).click();
+    const add = new Asking(page, 'Add an extension to orders-db');
+    await add.dialog.getByRole('combobox', { name: 'Extension' }).selectOption('pg_trgm');
+    await add.confirm('Add extension');
+    await clusters.idle();
+    expect(psql("select similarity('a', 'a')")).toBe('1');
+    await card.getByRole('button', { name: 'Remove pg_trgm' }).click();
+    const remove = new Asking(page, 'Remove pg_trgm');
+    await remove.type('pg_trgm');
+    await remove.confirm('Remove extension');
+    await card.getByText('pg_trgm', { exact: true }).waitFor({ state: 'detached' });
     await clusters.idle();
   });
 

@@ -4,7 +4,7 @@ import { useQuery, useQueryClient } from '@tanstack/react-query';
 import { connection } from '~/api/connection';
 import type { Operation } from '~/api/schema';
 import { clustersQuery } from '~/features/clusters';
-import { hasBar, isMine, recentOperationsQuery, title } from '~/features/operations';
+import { endedQuietly, hasBar, isMine, recentOperationsQuery, title } from '~/features/operations';
 import { duration } from '~/shared/lib/time';
 import { lookOf } from '~/shared/lib/statuses';
 import { setTrouble } from '~/shared/lib/title';
@@ -22,7 +22,7 @@ export function useWatch(project: string) {
       if (active(o)) running.current.add(o.id);
       else if (running.current.delete(o.id)) {
         over = true;
-        if (isMine(o.id) && !hasBar(o)) tell(o);
+        if (isMine(o.id) && !hasBar(o) && !endedQuietly(o)) tell(o);
       }
     }
     // Settings and lists that hang on a cluster have no events of their own.

@@ -2,7 +2,7 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, ask, askTagged, askWarned } from '~/api/client';
 import { connection } from '~/api/connection';
 import { keys } from '~/api/keys';
-import type { AttachCluster, Backup, Cluster, CreateBackup, CreateCluster, DeleteCluster, Operation, PatchCluster, Plan, Schedule, UpgradeCluster } from '~/api/schema';
+import type { AttachCluster, Backup, Cluster, CopyCluster, CreateBackup, CreateCluster, DeleteCluster, Operation, PatchCluster, Plan, Schedule, UpgradeCluster } from '~/api/schema';
 import { began } from '~/features/operations';
 
 const NOUN = 'clusters';
@@ -61,6 +61,20 @@ export function useCreateCluster(project: string) {
   });
 }
 
+export function useCopyCluster(project: string, name: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: ({ key, body }: { key: string; body: CopyCluster }) =>
+      ask(api.POST('/api/v1/clusters/{id}/copy', { params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key } }, body })),
+    // The script may hold secrets.
+    gcTime: 0,
+    onSuccess: (operation) => {
+      began(client, project, operation as Operation);
+      return client.invalidateQueries({ queryKey: keys.lists(project, NOUN) });
+    },
+  });
+}
+
 export function useAttachCluster(project: string) {
   const client = useQueryClient();
   return useMutation({
@@ -91,7 +105,7 @@ export interface Planned {
   tag?: string;
 }
 
-export type Verb = 'start' | 'stop' | 'restart' | 'rotate';
+export type Verb = 'start' | 'stop' | 'restart' | 'rotate' | 'refresh' | 'reindex';
 
 async function tagOf(project: string, name: string): Promise<string | undefined> {
   return (await askTagged(api.GET('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project } } }))).tag;

@@ -1,49 +1,60 @@
 import type { Operation } from '~/api/schema';
 import { kindTitle } from '~/shared/lib/kinds';
 
-/** What was done to a cluster, once it is. */
-const done: Record<string, (cluster: string) => string> = {
-  add_node: (c) => `Added a node to ${c}`,
-  attach_cluster: (c) => `Attached ${c}`,
-  back_up: (c) => `Backed up ${c}`,
-  configure: (c) => `Applied the settings of ${c}`,
-  copy_backup: (c) => `Copied a backup of ${c}`,
-  create_cluster: (c) => `Created ${c}`,
-  delete_backup: (c) => `Deleted a backup of ${c}`,
-  delete_cluster: (c) => `Deleted ${c}`,
-  drill: (c) => `Tested a restore of ${c}`,
-  extract: (c) => `Restored a table to ${c}`,
-  migrate: (c) => `Migrated a database into ${c}`,
-  move_endpoint: (c) => `Moved the endpoint of ${c}`,
-  move_node: (c) => `Moved a node of ${c}`,
-  open_backup: (c) => `Closed a backup of ${c}`,
-  promote: (c) => `Promoted a replica of ${c}`,
-  recover_cluster: (c) => `Recovered ${c}`,
-  rehearse_upgrade: (c) => `Rehearsed the upgrade of ${c}`,
-  remove_node: (c) => `Removed a node from ${c}`,
-  restart_cluster: (c) => `Restarted ${c}`,
-  restart_node: (c) => `Restarted a node of ${c}`,
-  restore_in_place: (c) => `Restored ${c}`,
-  restore_new: (c) => `Restored to the new cluster ${c}`,
-  resync: (c) => `Resynced ${c}`,
-  resync_node: (c) => `Resynced a node of ${c}`,
-  rotate_credentials: (c) => `Rotated the credentials of ${c}`,
-  set_allow_list: (c) => `Applied the allow-list of ${c}`,
-  set_log: (c) => `Changed PITR of ${c}`,
-  reindex: (c) => `Rebuilt the indexes of ${c}`,
-  set_pooling: (c) => `Changed the connection pooling of ${c}`,
-  start_cluster: (c) => `Started ${c}`,
-  stop_cluster: (c) => `Stopped ${c}`,
-  undelete_cluster: (c) => `Restored ${c}`,
-  undo_restore: (c) => `Undid the restore of ${c}`,
-  undo_upgrade: (c) => `Undid the upgrade of ${c}`,
-  update_cluster: (c) => `Updated ${c}`,
-  upgrade_cluster: (c) => `Upgraded ${c}`,
-  verify: (c) => `Verified a backup of ${c}`,
+/** The verb while it runs, the verb once it is done, and what stands between the verb and the cluster's name. */
+const words: Record<string, [doing: string, done: string, object?: string]> = {
+  add_node: ['Adding', 'Added', 'a node to'],
+  attach_cluster: ['Attaching', 'Attached'],
+  back_up: ['Backing', 'Backed', 'up'],
+  configure: ['Applying', 'Applied', 'the settings of'],
+  copy_backup: ['Copying', 'Copied', 'a backup of'],
+  create_cluster: ['Creating', 'Created'],
+  delete_backup: ['Deleting', 'Deleted', 'a backup of'],
+  delete_cluster: ['Deleting', 'Deleted'],
+  drill: ['Testing', 'Tested', 'a restore of'],
+  extract: ['Restoring', 'Restored', 'a table to'],
+  migrate: ['Migrating', 'Migrated', 'a database into'],
+  move_endpoint: ['Moving', 'Moved', 'the endpoint of'],
+  move_node: ['Moving', 'Moved', 'a node of'],
+  open_backup: ['Browsing', 'Closed', 'a backup of'],
+  promote: ['Promoting', 'Promoted', 'a replica of'],
+  recover_cluster: ['Recovering', 'Recovered'],
+  rehearse_upgrade: ['Rehearsing', 'Rehearsed', 'the upgrade of'],
+  reindex: ['Rebuilding', 'Rebuilt', 'the indexes of'],
+  remove_node: ['Removing', 'Removed', 'a node from'],
+  resize: ['Resizing', 'Resized'],
+  restart_cluster: ['Restarting', 'Restarted'],
+  restart_node: ['Restarting', 'Restarted', 'a node of'],
+  restore_in_place: ['Restoring', 'Restored'],
+  restore_new: ['Restoring', 'Restored', 'to the new cluster'],
+  resync: ['Resyncing', 'Resynced'],
+  resync_node: ['Resyncing', 'Resynced', 'a node of'],
+  rotate_credentials: ['Rotating', 'Rotated', 'the credentials of'],
+  set_allow_list: ['Applying', 'Applied', 'the allow-list of'],
+  set_database: ['Changing', 'Changed', 'the databases of'],
+  set_db_user: ['Changing', 'Changed', 'a user of'],
+  set_extension: ['Changing', 'Changed', 'an extension of'],
+  set_log: ['Changing', 'Changed', 'PITR of'],
+  set_pooling: ['Changing', 'Changed', 'the connection pooling of'],
+  start_cluster: ['Starting', 'Started'],
+  stop_cluster: ['Stopping', 'Stopped'],
+  undelete_cluster: ['Restoring', 'Restored'],
+  undo_restore: ['Undoing', 'Undid', 'the restore of'],
+  undo_upgrade: ['Undoing', 'Undid', 'the upgrade of'],
+  update_cluster: ['Updating', 'Updated'],
+  upgrade_cluster: ['Upgrading', 'Upgraded'],
+  verify: ['Verifying', 'Verified', 'a backup of'],
 };
 
+function phrase({ kind, cluster }: Operation, tense: 0 | 1): string | undefined {
+  const found = Object.hasOwn(words, kind) ? words[kind] : undefined;
+  return cluster && found ? [found[tense], found[2], cluster].filter(Boolean).join(' ') : undefined;
+}
+
+/** "Backing up orders-db", if the kind is known. */
+export const doingText = (o: Operation): string | undefined => phrase(o, 0);
+
 /** "Backed up orders-db.": the result of an operation that succeeded. */
-export function doneText({ kind, cluster }: Operation): string {
-  const say = Object.hasOwn(done, kind) ? done[kind] : undefined;
-  return cluster && say ? `${say(cluster)}.` : `${kindTitle(kind)}${cluster ? `, ${cluster}` : ''}: succeeded.`;
+export function doneText(o: Operation): string {
+  return `${phrase(o, 1) ?? `${kindTitle(o.kind)}${o.cluster ? `, ${o.cluster}` : ''}: succeeded`}.`;
 }

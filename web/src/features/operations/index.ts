@@ -1,5 +1,5 @@
 export { activeOperationsQuery, began, clusterOperationsQuery, hasBar, isMine, operationQuery, recentOperationsQuery, useChoose } from './queries';
-export { barsOf, choices, title, tray } from './model';
+export { barsOf, choices, endedQuietly, title, tray } from './model';
 export { doneText } from './done';
-export { ObjectBar } from './ui/ObjectBar';
+export { ObjectBar, type Banner } from './ui/ObjectBar';
 export { OperationSteps } from './ui/OperationSteps';

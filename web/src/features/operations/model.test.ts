@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Operation } from '~/api/schema';
-import { doneText } from './done';
+import { doingText, doneText } from './done';
 import { barsOf, choices, filteredOperations, merged, tray } from './model';
 
 const now = Date.parse('2026-11-20T13:21:00Z');
@@ -10,6 +10,7 @@ const none = new Set<string>();
 
 it('says what was done, also of what it does not know', () => {
   expect(doneText({ kind: 'back_up', cluster: 'shop' } as Operation)).toBe('Backed up shop.');
+  expect(doingText({ kind: 'back_up', cluster: 'shop' } as Operation)).toBe('Backing up shop');
   expect(doneText({ kind: 'rekey_storage' } as Operation)).toBe('Change encryption key: succeeded.');
   expect(doneText({ kind: 'a_new_one', cluster: 'shop' } as Operation)).toBe('A new one, shop: succeeded.');
 });
@@ -43,6 +44,13 @@ it('shows the act that was asked for, not what it does on the way nor what came 
   expect(bars([drill, restored], ['restore'], new Set(['restore', 'drill']))).toEqual([]);
   // The part of a group's backup: the whole is no operation of this cluster.
   expect(bars([{ ...op('part', 'running'), parent: 'group' }])).toEqual(['part']);
+});
+
+it('shows the restored table, not that the backup was closed after it', () => {
+  const browsed = (status: Operation['status']) => ({ ...op('browse', status, '2026-11-20T13:20:59Z'), kind: 'open_backup' });
+  const table = op('table', 'succeeded', '2026-11-20T13:20:00Z');
+  expect(bars([browsed('cancelled'), table], ['browse', 'table'])).toEqual(['table']);
+  expect(bars([browsed('failed')], ['browse'])).toEqual(['browse']);
 });
 
 it('offers to cancel only while that undoes it', () => {

@@ -46,12 +46,15 @@ export function tray(all: readonly Operation[], now: number): { running: Operati
 
 const DAY = 24 * HOUR;
 
+/** Browsing a backup ends by being cancelled, which is no news. */
+export const endedQuietly = (o: Operation): boolean => o.kind === 'open_backup' && (o.status === 'cancelled' || o.status === 'succeeded' || o.status === 'unwinding');
+
 /**
  * What the bars of a cluster show. First the act that was asked for in this browser: while it runs, and its result until that was
  * read. Then what else runs. What an operation does on the way, such as the safety backup of a restore, is in its steps.
  */
 export function barsOf(all: readonly Operation[], now: number, read: ReadonlySet<string>, asked: (id: string) => boolean): Operation[] {
-  const whole = all.filter((o) => !o.parent || !all.some((p) => p.id === o.parent));
+  const whole = all.filter((o) => !endedQuietly(o) && !all.some((p) => p.id === o.parent));
   const since = (o: Operation) => (o.finished_at && !read.has(o.id) ? now - Date.parse(o.finished_at) : Number.POSITIVE_INFINITY);
   const mine = whole.find((o) => asked(o.id) && (active(o) || since(o) < DAY));
   const running = whole.find((o) => active(o) && o !== mine);

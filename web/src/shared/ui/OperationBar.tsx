@@ -12,12 +12,16 @@ export const active = (o: Operation) => ['queued', 'running', 'unwinding', 'stuc
 /** Without those that were not needed from the beginning. A step that a user skipped has an end time. */
 export const neededSteps = (o: Operation) => o.steps.filter((s) => s.status !== 'skipped' || s.finished_at);
 
-/** Step 3 of 7, by the steps that are over. */
-export function progress(o: Operation): string {
+/** By the steps that are over. */
+function position(o: Operation): [step: number, total: number] | undefined {
   const total = neededSteps(o).length;
-  if (total === 0 || !active(o)) return '';
-  const over = o.steps.filter((s) => s.finished_at).length;
-  return `step ${Math.min(over + 1, total)} of ${total}`;
+  return total === 0 || !active(o) ? undefined : [Math.min(o.steps.filter((s) => s.finished_at).length + 1, total), total];
+}
+
+/** "step 3 of 7". */
+export function progress(o: Operation): string {
+  const at = position(o);
+  return at ? `step ${at.join(' of ')}` : '';
 }
 
 /** The title of the step that is being done. */
@@ -41,28 +45,33 @@ function useAnnounced(o: Operation, title: string) {
 interface Props {
   operation: Operation;
   title: string;
+  /** What is being done, in place of the title while it runs. */
+  doing?: string;
   /** What was done, in place of the title where it succeeded. */
   result?: ReactNode;
   actions?: ReactNode;
 }
 
 /** What is being done to the object of this page, in one line. */
-export function OperationBar({ operation, title, result, actions }: Props) {
+export function OperationBar({ operation, title, doing, result, actions }: Props) {
   const o = operation;
   useAnnounced(o, title);
   const tone = lookOf('operation', o.status).tone;
   const running = active(o);
+  const at = position(o);
+  const detail = running && (o.sentence || currentStep(o));
   return (
     <section className={classes.bar} data-tone={tone} aria-label={`Operation: ${title}`} tabIndex={-1}>
       <div className={classes.line}>
         <StatusIcon noun="operation" status={o.status} />
         <div className={classes.text}>
-          {o.status === 'succeeded' && result ? result : <strong>{title}</strong>}
-          {running ? <span className={classes.step}> {[progress(o), o.sentence || currentStep(o)].filter(Boolean).join(': ')}</span> : null}
+          {o.status === 'succeeded' && result ? result : <strong>{(o.status === 'running' && doing) || title}</strong>}
+          {at ? ` (${at.join('/')})` : null}
+          {detail ? <span className={classes.step}> · {detail}</span> : null}
           {!running && o.error ? <span className={classes.error}> {o.error.message}</span> : null}
           {!running && !o.error && !(o.status === 'succeeded' && result) ? <span className={classes.step}> {lookOf('operation', o.status).word.toLowerCase()}</span> : null}
         </div>
-        <Group gap="sm" wrap="nowrap" className={classes.end}>
+        <Group gap="sm" className={classes.end}>
           {running && o.percent > 0 ? <span className={classes.number}>{o.percent} %</span> : null}
           <span className={classes.number}>
             <Elapsed from={o.created_at} to={o.finished_at} />

@@ -1,5 +1,5 @@
 import { ActionIcon, Menu } from '@mantine/core';
-import { IconArrowBackUp, IconArrowUp, IconDatabaseImport, IconDots, IconKey, IconPlayerPlay, IconPlayerStop, IconRefresh, IconReload, IconTrash } from '@tabler/icons-react';
+import { IconArrowBackUp, IconArrowUp, IconCopy, IconDatabaseImport, IconDots, IconKey, IconPlayerPlay, IconPlayerStop, IconRefresh, IconReload, IconTrash } from '@tabler/icons-react';
 import type { Cluster } from '~/api/schema';
 import { useMay } from '~/shared/lib/role';
 import { Item } from '~/shared/ui/DataTable';
@@ -57,6 +57,9 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
                     }}
                   />
                 ) : null}
+                {owner && migrates ? <Item item={{ label: 'Import a dump…', icon: <IconDatabaseImport {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'dump' }) }} /> : null}
+                <Item item={{ label: 'Create staging copy…', icon: <IconCopy {...icon} />, onClick: () => open({ what: 'copy' }) }} />
+                {c.copy_of ? <Item item={{ label: 'Refresh copy…', icon: <IconRefresh {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'refresh' }) }} /> : null}
                 <Item item={{ label: 'Rotate credentials…', icon: <IconKey {...icon} />, onClick: () => open({ what: 'rotate' }) }} />
                 <Item
                   item={{

@@ -4,36 +4,30 @@ import { useQuery, useQueryClient } from '@tanstack/react-query';
 import { Outlet, useChildMatches, useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import { lazy, Suspense, useCallback, useEffect, useState } from 'react';
 import { isProblem } from '~/api/problem';
-import type { Cluster, Operation } from '~/api/schema';
+import type { Cluster } from '~/api/schema';
 import { useCommands, type Command } from '~/app/palette';
-import { deletedClustersQuery, UndeleteDialog } from '~/features/bin';
-import { clusterOperationsQuery, doneText, ObjectBar } from '~/features/operations';
+import { deletedClustersQuery } from '~/features/bin';
 import { useKeys } from '~/shared/lib/hotkeys';
-import { asSentence } from '~/shared/lib/localTimes';
-import { lookOf } from '~/shared/lib/statuses';
 import { useMay } from '~/shared/lib/role';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { PageHead } from '~/shared/ui/PageHead';
-import { ActButton } from '~/shared/ui/RoleGate';
-import { Sentence } from '~/shared/ui/Sentence';
 import { CardsSkeleton, Waiting } from '~/shared/ui/Skeletons';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { LinkButton } from '~/shared/ui/LinkButton';
-import { Time } from '~/shared/ui/Time';
 import { clean, type RestoreSearch } from '~/search';
-import { heardAt, isKept, modeTitle } from '../model';
-import { clusterBackupsQuery, clusterQuery } from '../queries';
+import { heardAt, modeTitle } from '../model';
+import { clusterQuery, clustersQuery } from '../queries';
+import { Banners } from './Banners';
 import { ClusterActions } from './ClusterActions';
 import { ClusterTabs, useTabs } from './ClusterTabs';
 import { DialogContext, type Dialog } from './dialogContext';
-import { ClusterDialogs } from './dialogs';
+import { ClusterDialogs } from './lazyDialogs';
 import { useCanAddNodes, useEngineTitle } from './useEngine';
 import classes from './ClusterPage.module.css';
 
 const RestoreDialog = lazy(async () => ({ default: (await import('~/features/restores')).RestoreDialog }));
 const AttachedRestore = lazy(async () => ({ default: (await import('~/features/restores')).AttachedRestore }));
-const RestoreResult = lazy(async () => ({ default: (await import('~/features/restores')).RestoreResult }));
 
 /** What stands around every tab of a cluster: its name, its state, what is being done to it. */
 export function ClusterPage() {
@@ -150,9 +144,7 @@ function NotThere({ project, name }: { project: string; name: string }) {
 function Head({ project, cluster: c, open }: { project: string; cluster: Cluster; open: (dialog: Dialog) => void }) {
   const engineTitle = useEngineTitle();
   const heard = heardAt(c);
-  const { data: operations } = useQuery({ ...clusterOperationsQuery(project, c.name), enabled: c.status === 'updating' });
-  const isMigrating = c.status === 'updating' && operations?.items.some((o) => o.kind === 'migrate' && o.status === 'running');
-  const tone = lookOf('cluster', c.status).tone;
+  const source = useQuery({ ...clustersQuery(project), enabled: Boolean(c.copy_of) }).data?.items.find((other) => other.id === c.copy_of);
   useShortcuts(project, c, open);
   return (
     <div className={classes.head}>
@@ -166,6 +158,7 @@ function Head({ project, cluster: c, open }: { project: string; cluster: Cluster
             <span className={classes.engine}>
               {engineTitle(c.engine, c.version)} · {c.attached ? 'attached' : modeTitle(c.mode)}
               {c.plan ? ` · plan ${c.plan}` : ''}
+              {c.copy_of ? ` · staging copy${source ? ` of ${source.name}` : ''}` : ''}
             </span>
           </>
         }
@@ -173,80 +166,9 @@ function Head({ project, cluster: c, open }: { project: string; cluster: Cluster
         {c.status === 'deleted' ? null : <ClusterActions project={project} cluster={c} open={open} />}
       </PageHead>
       <div className={classes.news}>
-        {c.status === 'deleted' ? (
-          <Deleted project={project} cluster={c} />
-        ) : null}
-        {c.status_reason && c.status !== 'running' && c.status !== 'deleted' && c.status !== 'stopped' ? (
-          <Sentence
-            tone={tone}
-            banner
-            action={
-              isMigrating ? (
-                <ActButton needs="owner" size="compact-sm" variant="default" onClick={() => open({ what: 'migrate' })}>
-                  Show migration
-                </ActButton>
-              ) : undefined
-            }
-          >
-            {c.status_reason}
-          </Sentence>
-        ) : null}
-        {(c.alerts ?? [])
-          .filter((a) => a.state !== 'cleared')
-          .map((a) => (
-            <Sentence key={a.id} tone="warn" banner>
-              {asSentence(a.sentence)}
-            </Sentence>
-          ))}
-        <ObjectBar project={project} cluster={c.name} id={c.status === 'deleted' ? c.id : undefined} result={(o) => restored(project, c.name, o)} />
+        <Banners project={project} cluster={c} />
       </div>
     </div>
-  );
-}
-
-/** A restore in place says to when, and can be undone. */
-function restored(project: string, cluster: string, o: Operation) {
-  const id = (o.output as { restore?: string } | null)?.restore;
-  if (o.kind !== 'restore_in_place' || o.status !== 'succeeded' || !id) return undefined;
-  return (
-    <Suspense fallback={doneText(o)}>
-      <RestoreResult project={project} cluster={cluster} id={id} />
-    </Suspense>
-  );
-}
-
-/** A deleted cluster has one next step. */
-function Deleted({ project, cluster: c }: { project: string; cluster: Cluster }) {
-  const [asked, setAsked] = useState(false);
-  const { data: backups } = useQuery(clusterBackupsQuery(project, c.id));
-  const none = c.recoverability.to ? undefined : `No good backup of ${c.name} is left.`;
-  if (c.attached) {
-    return (
-      <Sentence tone="idle" banner>
-        {c.name} was deleted from Mainstay at <Time at={c.deleted_at} /> and is no longer backed up. To restore a backup, choose “Restore…” in the backup’s menu.
-      </Sentence>
-    );
-  }
-  return (
-    <>
-      <Sentence
-        tone="idle"
-        banner
-        action={
-          <ActButton needs="owner" size="compact-md" blocked={none} onClick={() => setAsked(true)}>
-            Restore cluster
-          </ActButton>
-        }
-      >
-        {c.name} was deleted at <Time at={c.deleted_at} />.{' '}
-        {c.deleted_until ? (
-          <>
-            You can restore it until <Time at={c.deleted_until} />.
-          </>
-        ) : null}
-      </Sentence>
-      {asked ? <UndeleteDialog project={project} cluster={c} backups={(backups?.items ?? []).filter(isKept)} onClose={() => setAsked(false)} /> : null}
-    </>
   );
 }
 
@@ -274,6 +196,7 @@ function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => voi
     ...c.nodes.filter((n) => n.role !== 'primary').map((n) => command(`promote-${n.id}`, `Promote ${n.name}…`, { what: 'promote', node: n.name })),
     ...c.nodes.map((n) => command(`reboot-${n.id}`, `Restart ${n.name}…`, { what: 'reboot', node: n.name }, operator)),
     c.nodes.length > 1 && command('resync', `Resync ${c.name}…`, { what: 'resync' }),
+    command('copy', `Create a staging copy of ${c.name}…`, { what: 'copy' }),
     command('rotate', `Rotate credentials of ${c.name}…`, { what: 'rotate' }),
     c.status === 'stopped' ? command('start', `Start ${c.name}`, { what: 'start' }) : command('stop', `Stop ${c.name}…`, { what: 'stop' }),
     command('restart', `Restart ${c.name}…`, { what: 'restart' }),

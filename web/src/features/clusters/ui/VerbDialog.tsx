@@ -6,10 +6,8 @@ import type { Cluster } from '~/api/schema';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Waiting } from '~/shared/ui/Skeletons';
-import { useVerb, verbPlanQuery } from '../queries';
+import { useVerb, verbPlanQuery, type Verb } from '../queries';
 import { PlanText } from '~/shared/ui/PlanText';
-
-type Verb = 'start' | 'stop' | 'restart' | 'rotate';
 
 const words: Record<Verb, { title: string; action: string; says: (name: string) => string }> = {
   start: { title: 'Start', action: 'Start cluster', says: (n) => `The nodes of ${n} start, the primary first.` },
@@ -20,9 +18,15 @@ const words: Record<Verb, { title: string; action: string; says: (name: string) 
     action: 'Rotate password',
     says: () => 'Open sessions stay connected. New connections need the new password.',
   },
+  refresh: {
+    title: 'Refresh',
+    action: 'Refresh copy',
+    says: (n) => `The data of ${n} is replaced by the latest backup of the original cluster, so changes made in ${n} are lost. Its address and credentials stay, and its script runs again.`,
+  },
+  reindex: { title: 'Rebuild the indexes of', action: 'Rebuild indexes', says: (n) => `The affected indexes of ${n} are rebuilt with the current rules for sorting text.` },
 };
 
-/** Start, stop, restart, rotate: each with what the server would do. */
+/** An act without options, with what the server would do. */
 export function VerbDialog({ project, cluster, verb, onClose }: { project: string; cluster: Cluster; verb: Verb; onClose: () => void }) {
   const { data, error, isPending, refetch } = useQuery(verbPlanQuery(project, cluster.name, verb));
   const act = useVerb(project, cluster.name);
@@ -36,6 +40,8 @@ export function VerbDialog({ project, cluster, verb, onClose }: { project: strin
       onClose={onClose}
       title={`${title} ${cluster.name}`}
       action={action}
+      typed={verb === 'refresh' ? cluster.name : undefined}
+      danger={verb === 'refresh'}
       busy={act.isPending}
       error={act.error}
       blocked={error ? error.message : data ? undefined : 'Checking what will change…'}

@@ -2,9 +2,11 @@ import type { Cluster } from '~/api/schema';
 import { MigrateDialog } from '~/features/migrations';
 import { NodeDialog, ResyncDialog } from '~/features/nodes';
 import { BackUpDialog } from './BackUpDialog';
+import { CopyDialog } from './CopyDialog';
 import { DeleteDialog } from './DeleteDialog';
 import type { Dialog } from './dialogContext';
 import { NetworkDialog } from './NetworkDialog';
+import { ReleaseDialog } from './ReleaseDialog';
 import { UndoUpgradeDialog, UpgradeDialog } from './UpgradeDialog';
 import { VerbDialog } from './VerbDialog';
 
@@ -30,6 +32,12 @@ export function ClusterDialogs({ project, cluster, dialog, onClose }: { project:
       return <UpgradeDialog {...common} />;
     case 'undo-upgrade':
       return <UndoUpgradeDialog {...common} />;
+    case 'release':
+      return <ReleaseDialog project={project} onClose={onClose} />;
+    case 'copy':
+      return <CopyDialog {...common} />;
+    case 'dump':
+      return <MigrateDialog {...common} dump />;
     case 'migrate':
       return <MigrateDialog {...common} />;
     default:

@@ -12,9 +12,7 @@ import type { MenuItem } from '~/shared/ui/DataTable';
 import { useOffline } from '~/shared/ui/RoleGate';
 import { protection } from '../model';
 import { enginesQuery } from '../queries';
-import { BackUpDialog } from './BackUpDialog';
-import { DeleteDialog } from './DeleteDialog';
-import { VerbDialog } from './VerbDialog';
+import { ClusterDialogs } from './lazyDialogs';
 
 const icon = { size: 16, stroke: 1.75, 'aria-hidden': true };
 
@@ -65,14 +63,6 @@ export function useClusterMenu(project: string): { menu: (c: Cluster) => MenuIte
     ];
     return items.filter((i) => i !== false);
   };
-  const close = () => setOpen(undefined);
-  const dialogs =
-    open?.what === 'delete' ? (
-      <DeleteDialog project={project} cluster={open.cluster} onClose={close} />
-    ) : open?.what === 'backup' ? (
-      <BackUpDialog project={project} cluster={open.cluster} onClose={close} />
-    ) : open ? (
-      <VerbDialog project={project} cluster={open.cluster} verb={open.what} onClose={close} />
-    ) : null;
+  const dialogs = open ? <ClusterDialogs project={project} cluster={open.cluster} dialog={{ what: open.what }} onClose={() => setOpen(undefined)} /> : null;
   return { menu, dialogs, backUpAll: (all) => void Promise.all(all.map(backUp)) };
 }

@@ -1,0 +1,35 @@
+import { expect, it } from 'vitest';
+import type { Cluster } from '~/api/schema';
+import { problemsOf, withoutCommands } from './problems';
+
+const nodes = [
+  { id: 'n1', name: 'shop-1', role: 'primary', status: 'failed' },
+  { id: 'n2', name: 'shop-2', role: 'replica', status: 'running' },
+];
+const alert = (kind: string, object = '') => ({ id: kind, kind, object, state: 'open', sentence: kind });
+const cluster = (part: object) => ({ name: 'shop', status: 'running', nodes, ...part }) as Cluster;
+const buttons = (part: object) => problemsOf(cluster(part), false).map((p) => p.remedies.map((r) => r.label).join(', '));
+
+it('leaves out the commands that have a button, and no others', () => {
+  expect(withoutCommands('shop-1 is down: exit code 1; for details, run `mainstay node logs shop shop-1`. To start it, run `mainstay cluster start shop`')).toBe('shop-1 is down: exit code 1');
+  expect(withoutCommands('CPU above 90.5 %; `mainstay node metrics` shows the use. Add resources')).toBe('CPU above 90.5 %. Add resources');
+  const full = 'the disk is full; databases stop: `mainstay disk release` frees 1GB; table `orders` is large';
+  expect(withoutCommands(full)).toBe(full);
+  expect(problemsOf(cluster({ alerts: [{ ...alert('disk_full'), sentence: full }] }), false)[0]?.text).toContain('`Release reserve` frees 1GB');
+});
+
+it('puts an outage before the status, and that before other alerts', () => {
+  const alerts = [alert('drill_overdue'), alert('node_down', 'n1'), { ...alert('cpu_high'), state: 'cleared' }];
+  const all = problemsOf(cluster({ status: 'failed', status_reason: 'down', alerts }), false);
+  expect(all.map((p) => `${p.key} ${p.tone}`)).toEqual(['node_down bad', 'status bad', 'drill_overdue warn']);
+});
+
+it('offers what fits the node and the cluster', () => {
+  expect(buttons({ alerts: [alert('node_down', 'n1'), alert('node_down', 'n2'), alert('a_new_kind')] })).toEqual(['View logs, Start cluster…, Promote replica…', 'View logs, Resync…', '']);
+  expect(buttons({ attached: true, alerts: [alert('node_down', 'n1'), alert('run_missed')] })).toEqual(['', 'Back up now']);
+});
+
+it('does not repeat what the operation says', () => {
+  const busy = cluster({ status: 'updating', status_reason: 'restarting' });
+  expect([problemsOf(busy, true).length, problemsOf(busy, false).length]).toEqual([0, 1]);
+});

@@ -1,0 +1,114 @@
+import { lazy, Suspense, useState, type ReactNode } from 'react';
+import { Group } from '@mantine/core';
+import { useQuery } from '@tanstack/react-query';
+import type { Cluster, Operation } from '~/api/schema';
+import { UndeleteDialog } from '~/features/bin';
+import { clusterOperationsQuery, doneText, ObjectBar, type Banner } from '~/features/operations';
+import { asSentence } from '~/shared/lib/localTimes';
+import { LinkButton } from '~/shared/ui/LinkButton';
+import { active } from '~/shared/ui/OperationBar';
+import { ActButton } from '~/shared/ui/RoleGate';
+import { Sentence } from '~/shared/ui/Sentence';
+import { Time } from '~/shared/ui/Time';
+import { isKept } from '../model';
+import { problemsOf, type Problem, type Remedy } from '../problems';
+import { clusterBackupsQuery } from '../queries';
+import { useDialog } from './dialogContext';
+
+const RestoreResult = lazy(async () => ({ default: (await import('~/features/restores')).RestoreResult }));
+
+interface Props {
+  project: string;
+  cluster: Cluster;
+}
+
+/** What stands above the tabs: one banner, and the others on request. */
+export function Banners({ project, cluster: c }: Props) {
+  const id = c.status === 'deleted' ? c.id : undefined;
+  const { data: operations } = useQuery(clusterOperationsQuery(project, c.name, id));
+  const button = (remedy: Remedy) => <RemedyButton key={remedy.label} project={project} cluster={c} remedy={remedy} />;
+  const banner = (p: Problem): Banner => ({
+    key: p.key,
+    urgent: p.tone === 'bad' || p.tone === 'unknown',
+    render: (more) => (
+      <Sentence tone={p.tone} banner action={p.remedies.length > 0 || more ? <Group gap="xs">{p.remedies.map(button)}{more}</Group> : undefined}>
+        {asSentence(p.text)}
+      </Sentence>
+    ),
+  });
+  const others = problemsOf(c, operations?.items.some(active) ?? true).map(banner);
+  if (id) others.unshift({ key: 'deleted', urgent: true, render: (more) => <Deleted project={project} cluster={c} more={more} /> });
+  const action = (o: Operation) => {
+    if (o.kind === 'migrate' && o.status === 'running') return button({ label: 'Show migration', dialog: { what: 'migrate' }, needs: 'owner' });
+    return awaitsRestart(o) ? button({ label: 'Restart…', dialog: { what: 'restart' }, needs: 'admin' }) : null;
+  };
+  return <ObjectBar project={project} cluster={c.name} id={id} result={(o) => resultOf(project, c.name, o)} action={action} others={others} />;
+}
+
+function RemedyButton({ project, cluster, remedy: r }: Props & { remedy: Remedy }) {
+  const open = useDialog();
+  if ('dialog' in r) {
+    return (
+      <ActButton needs={r.needs} size="compact-sm" variant="default" onClick={() => open(r.dialog)}>
+        {r.label}
+      </ActButton>
+    );
+  }
+  return (
+    <LinkButton size="compact-sm" to={`/p/${project}${r.page.startsWith('/') ? '' : `/clusters/${cluster.name}/`}${r.page}`} search={r.search}>
+      {r.label}
+    </LinkButton>
+  );
+}
+
+const awaitsRestart = (o: Operation) => o.kind === 'set_extension' && o.status === 'succeeded' && (o.output as { restart_needed?: boolean } | null)?.restart_needed === true;
+
+/** A restore in place says to when, and can be undone. */
+function resultOf(project: string, cluster: string, o: Operation) {
+  if (awaitsRestart(o)) return `${doneText(o)} The change takes effect after a restart.`;
+  const id = (o.output as { restore?: string } | null)?.restore;
+  if (o.kind !== 'restore_in_place' || o.status !== 'succeeded' || !id) return undefined;
+  return (
+    <Suspense fallback={doneText(o)}>
+      <RestoreResult project={project} cluster={cluster} id={id} />
+    </Suspense>
+  );
+}
+
+/** A deleted cluster has one next step. */
+function Deleted({ project, cluster: c, more }: Props & { more: ReactNode }) {
+  const [asked, setAsked] = useState(false);
+  const { data: backups } = useQuery(clusterBackupsQuery(project, c.id));
+  const none = c.recoverability.to ? undefined : `No good backup of ${c.name} is left.`;
+  if (c.attached) {
+    return (
+      <Sentence tone="idle" banner action={more}>
+        {c.name} was deleted from Mainstay at <Time at={c.deleted_at} /> and is no longer backed up. To restore a backup, choose “Restore…” in the backup’s menu.
+      </Sentence>
+    );
+  }
+  return (
+    <>
+      <Sentence
+        tone="idle"
+        banner
+        action={
+          <Group gap="xs">
+            <ActButton needs="owner" size="compact-md" blocked={none} onClick={() => setAsked(true)}>
+              Restore cluster
+            </ActButton>
+            {more}
+          </Group>
+        }
+      >
+        {c.name} was deleted at <Time at={c.deleted_at} />.{' '}
+        {c.deleted_until ? (
+          <>
+            You can restore it until <Time at={c.deleted_until} />.
+          </>
+        ) : null}
+      </Sentence>
+      {asked ? <UndeleteDialog project={project} cluster={c} backups={(backups?.items ?? []).filter(isKept)} onClose={() => setAsked(false)} /> : null}
+    </>
+  );
+}

@@ -1,0 +1,67 @@
+import { useState } from 'react';
+import { NativeSelect, Textarea, TextInput } from '@mantine/core';
+import { useQuery } from '@tanstack/react-query';
+import { useNavigate } from '@tanstack/react-router';
+import { newKey } from '~/api/client';
+import { isProblem } from '~/api/problem';
+import type { Cluster } from '~/api/schema';
+import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { Sentence } from '~/shared/ui/Sentence';
+import { nameFault } from '../create';
+import { clustersQuery, useCopyCluster } from '../queries';
+import { useEngine } from './useEngine';
+
+const REFRESH = [
+  { value: 'off', label: 'Only on request' },
+  { value: 'daily', label: 'Every day' },
+  { value: 'weekly', label: 'Every week' },
+];
+
+/** A new cluster from the latest backup, masked by a script where the engine runs one. */
+export function CopyDialog({ project, cluster: c, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
+  const [draft, setDraft] = useState({ name: `${c.name.slice(0, 32)}-staging`, script: '', databases: '', refresh: 'off' });
+  const [key, setKey] = useState(newKey);
+  const [tried, setTried] = useState(false);
+  const { data: clusters } = useQuery(clustersQuery(project));
+  const runsScripts = useEngine(project, c)?.capabilities.includes('scripts');
+  const act = useCopyCluster(project, c.name);
+  const navigate = useNavigate();
+  const field = (name: keyof typeof draft) => ({
+    value: draft[name],
+    onChange: ({ currentTarget: { value } }: { currentTarget: { value: string } }) => {
+      setDraft({ ...draft, [name]: value });
+      setKey(newKey());
+    },
+  });
+  const { name, script, refresh } = draft;
+  const masked = script.trim() !== '';
+  // The new cluster is in the list before the dialog closes.
+  const fault = act.isPending ? undefined : nameFault(name, clusters?.items.map((other) => other.name) ?? [], project);
+  const refused = isProblem(act.error) && act.error.field === 'name' ? act.error.detail : undefined;
+  const confirm = () => {
+    setTried(true);
+    if (fault) return;
+    const databases = draft.databases.split(',').flatMap((d) => d.trim() || []);
+    const onSuccess = () => {
+      onClose();
+      void navigate({ to: '/p/$project/clusters/$cluster', params: { project, cluster: name } });
+    };
+    act.mutate({ key, body: { name, refresh, ...(masked ? { script, keep_databases: databases } : {}) } }, { onSuccess });
+  };
+  const none = c.recoverability.to ? undefined : `${c.name} has no backup to copy yet. Back it up first.`;
+  return (
+    <ConfirmDialog opened onClose={onClose} title={`Create a staging copy of ${c.name}`} action="Create copy" size={600} busy={act.isPending} error={refused ? undefined : act.error} blocked={none} onConfirm={confirm}>
+      <Sentence tone={none ? 'warn' : 'idle'}>{none ?? `The copy is a new cluster with the data of the latest backup. ${c.name} is not changed.`}</Sentence>
+      <TextInput label="Name" {...field('name')} error={(tried && fault) || refused} autoComplete="off" spellCheck={false} />
+      {runsScripts ? (
+        <Textarea label="Masking script" description="Optional SQL that runs before anybody can connect, and again after each refresh. If it fails, the data is not used." placeholder="UPDATE users SET email = NULL;" {...field('script')} autosize minRows={3} maxRows={10} spellCheck={false} />
+      ) : null}
+      {masked ? (
+        <TextInput label="Other databases to keep" description="Separated by commas. All others are left out, and other logins are disabled." {...field('databases')} autoComplete="off" spellCheck={false} />
+      ) : (
+        <Sentence tone="warn">The copy is not masked: it has all data of {c.name}, including personal data.</Sentence>
+      )}
+      <NativeSelect label="Refresh from the latest backup" description="A refresh discards changes that were made in the copy." data={REFRESH} {...field('refresh')} />
+    </ConfirmDialog>
+  );
+}
