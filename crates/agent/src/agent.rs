@@ -3,6 +3,7 @@
 use crate::{
     backup::{copies, group_barrier::Barriers, last_generation::LastGeneration},
     host::{engine_cache::InstalledEngines, files, installation::Installation},
+    inspect::samplers::Samplers,
     lead::state::Leads,
     node::{
         consoles,
@@ -78,6 +79,7 @@ pub struct Agent {
     pub(crate) leads: Leads,
     pub(crate) findings: crate::node::upkeep::Findings,
     pub(crate) answers: crate::node::slow::Answers,
+    pub(crate) samplers: Samplers,
     /// Nodes on other hosts whose addresses the gateway listens on.
     pub(crate) far_nodes: Mutex<Vec<FarNode>>,
     pub(crate) calls: crate::host::calls::Calls,
@@ -120,6 +122,7 @@ impl Agent {
             leads: Leads::open(own.join("lead"))?,
             findings: Default::default(),
             answers: Default::default(),
+            samplers: Samplers::new(own.join("queries")),
             far_nodes: Mutex::default(),
             calls: Default::default(),
             first_host: OnceLock::new(),

@@ -9,6 +9,7 @@ mod agent;
 mod backup;
 mod dispatch;
 mod host;
+mod inspect;
 mod lead;
 mod node;
 mod peers;

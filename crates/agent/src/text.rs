@@ -9,7 +9,16 @@ const LINE_CHARS: usize = 2_000;
 
 /// Removes terminal commands, control characters and characters that change the direction of text.
 pub(crate) fn clean(line: &str) -> String {
-    let mut out = String::with_capacity(line.len().min(LINE_CHARS));
+    clean_up_to(line, LINE_CHARS)
+}
+
+/// The same for a text that keeps its lines and its length.
+pub(crate) fn clean_lines(text: &str) -> String {
+    text.lines().map(|line| clean_up_to(line, usize::MAX)).collect::<Vec<_>>().join("\n")
+}
+
+fn clean_up_to(line: &str, most: usize) -> String {
+    let mut out = String::with_capacity(line.len().min(most));
     let mut chars = line.chars();
     while let Some(c) = chars.next() {
         match c {
@@ -18,7 +27,7 @@ pub(crate) fn clean(line: &str) -> String {
             c if c.is_control() || reorders(c) => {}
             c => out.push(c),
         }
-        if out.len() >= LINE_CHARS {
+        if out.len() >= most {
             out.push('…');
             break;
         }
@@ -86,7 +95,7 @@ mod tests {
     #[test]
     fn every_secret_of_a_call_is_taken_out_of_its_error() {
         let user = Credentials { user: "app".into(), password: Secret::new("user-secret"), database: None };
-        let accounts = Accounts { user, admin: Secret::new("admin-secret"), replication: Secret::new("link-secret") };
+        let accounts = Accounts { user, admin: Secret::new("admin-secret"), replication: Secret::new("link-secret"), users: vec![] };
         let keys = RepositoryKeys { own: Secret::new("own-secret"), recovery: vec![Secret::new("recovery-secret")] };
         let arguments =
             serde_json::json!({"plan": {"accounts": accounts}, "repository": {"keys": keys, "storage": {"secret": "storage-secret"}}})

@@ -28,9 +28,18 @@ pub struct Cluster {
     pub build: Option<String>,
     /// `single` (one node), `primary-replica` or `multi-primary` (all nodes accept writes).
     pub mode: Mode,
-    /// Plan that set the size of the nodes when the cluster was created. `null` if nodes share the whole machine.
+    /// Name of the plan that sets the size of the nodes, or `custom`. `null` if nodes share the whole machine.
     #[serde(default)]
     pub plan: Option<String>,
+    /// Size of the nodes. Absent if nodes share the whole machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size: Option<crate::SizePlan>,
+    /// Planned restart or resize. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<crate::Maintenance>,
+    /// ID of the cluster that this one is a staging copy of. Absent if it is no copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<String>,
     /// Current status of the cluster, such as `running`.
     pub status: ClusterStatus,
     /// Why the cluster has this status and what to do about it. `null` if the status needs no explanation.
@@ -362,6 +371,9 @@ pub struct Credentials {
     pub port: u16,
     /// Connection URL with user and password.
     pub url: String,
+    /// Connection URL through the connection pooler. Absent if pooling is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pooled_url: Option<String>,
     /// Connection URL with TLS. The client needs the CA certificate (`GET /ca-certificate`) in the file `ca.pem`. Absent if the endpoint
     /// does not offer TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -26,6 +26,9 @@ pub struct Node {
     pub status_reason: Option<String>,
     /// Name of the machine that the node runs on.
     pub host: String,
+    /// Name of the plan that sets the size of this node, or `custom`. Absent if it shares the whole machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<String>,
     /// IP address or host name that the database server listens on.
     pub address: String,
     /// TCP port that the database server listens on.
@@ -91,10 +94,23 @@ pub struct NodeMetrics {
 pub struct Curves {
     /// Time between two values in seconds.
     pub step_seconds: i64,
-    /// Times of the values as Unix timestamps in seconds, oldest first. The last entry is the current time.
+    /// Times of the values as Unix timestamps in seconds, oldest first.
     pub times: Vec<i64>,
     /// Values of each node.
     pub nodes: Vec<NodeCurves>,
+    /// What happened to the cluster in this time, oldest first.
+    #[serde(default)]
+    pub marks: Vec<CurveMark>,
+}
+
+/// An event that graphs mark.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct CurveMark {
+    /// When it began.
+    #[schema(value_type = String, format = DateTime)]
+    pub at: Time,
+    /// `backup`, `promotion`, `restart`, `restore`, `resize` or `crash`.
+    pub kind: String,
 }
 
 /// Resource usage of a node over time.
@@ -107,8 +123,10 @@ pub struct NodeCurves {
     /// `primary` or `replica`.
     pub role: NodeRole,
     /// Values by metric: `cpu_percent`, `memory_percent`, `memory_bytes`, `disk_percent`, `connections`,
-    /// `disk_read_bytes_per_second`, `disk_written_bytes_per_second`, `lag_bytes` and `lag_seconds`. Each list has one
-    /// value for each entry of `times`; `null` means unknown. Percentages refer to the whole machine.
+    /// `disk_read_bytes_per_second`, `disk_written_bytes_per_second`, `lag_bytes`, `lag_seconds`, `host_cpu_percent`,
+    /// `host_memory_percent`, `network_received_bytes_per_second`, `network_sent_bytes_per_second`, `operations_per_second`,
+    /// `cache_hit_percent`, `evictions_per_second` and `data_bytes`. Each list has one value for each entry of `times`; `null` means
+    /// unknown. Percentages of CPU, memory and disk refer to the whole machine.
     pub series: BTreeMap<String, Vec<Option<f64>>>,
     /// Maximum values by metric. Only for ranges of a day or more, for which `series` contains averages.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -122,6 +140,15 @@ pub struct NodeCurves {
 pub struct Logs {
     /// Name of the node.
     pub node: String,
-    /// Latest lines of the log, oldest first.
+    /// Lines of `entries`, oldest first. Without a filter, no more lines than were requested.
     pub lines: Vec<String>,
+    /// Latest entries that match, oldest first.
+    #[serde(default)]
+    pub entries: Vec<mainstay_model::server_log::LogEntry>,
+    /// Number of entries that match in the whole log. If it is higher than the number of `entries`, older ones were left out.
+    #[serde(default)]
+    pub matches: u64,
+    /// Send this as `cursor` to get the entries that were written since.
+    #[serde(default)]
+    pub cursor: String,
 }

@@ -11,7 +11,7 @@ pub struct Notifier {
     pub id: String,
     /// Name of the notification channel.
     pub name: String,
-    /// `email` or `webhook`.
+    /// `email`, `webhook`, or the chat service that a webhook posts to: `slack`, `discord`, `teams` or `ntfy`.
     pub kind: String,
     /// Where notifications are sent, without secrets.
     pub target: String,
@@ -58,18 +58,19 @@ pub struct Undelivered {
     pub error: Option<String>,
 }
 
-/// A new notification channel. `email` requires `smtp`, `from` and `to`; `webhook` requires `url` and `secret`.
+/// A new notification channel. `email` requires `smtp`, `from` and `to`; `webhook` requires `url` and `secret`;
+/// the chat services require `url`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddNotifier {
     /// Name of the notification channel.
     pub name: String,
-    /// `email` or `webhook`.
+    /// `email`, `webhook`, or the chat service that a webhook posts to: `slack`, `discord`, `teams` or `ntfy`.
     pub kind: String,
-    /// For `webhook`: URL that notifications are posted to, `http://` or `https://`.
+    /// URL that notifications are posted to, `http://` or `https://`. For `ntfy`, it ends with the topic. Not for `email`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
-    /// For `webhook`: secret for signing notifications, 16 to 256 bytes. It is never returned.
+    /// For `webhook`: secret for signing notifications, 16 to 256 bytes. For `ntfy`: optional access token. It is never returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
     /// For `email`: mail server as `smtps://host[:port]`, or `smtp://host[:port]` for STARTTLS.
@@ -90,7 +91,8 @@ pub struct AddNotifier {
     /// CA certificates in PEM format to trust in addition to the system's CA certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
-    /// Events to send, such as `backup_failed`. Default: `all`, which includes event types added in future versions.
+    /// Events to send, such as `backup_failed`. `all` includes event types added in future versions. Default: `problems`, which is
+    /// everything that needs attention, and the end of alerts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub events: Option<Vec<String>>,
 }

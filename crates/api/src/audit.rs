@@ -146,7 +146,8 @@ fn detail(act: &Act<'_>, response: &Response) -> Value {
         put("code", json!(e.code));
         put("message", json!(e.message));
     }
-    put("node", json!(act.named.get(1)));
+    let placeholders = act.endpoint.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+    placeholders.zip(&act.named).skip(1).for_each(|(placeholder, name)| put(placeholder, json!(name)));
     put("cluster", json!(act.object.get().and_then(|o| o.cluster.as_deref())));
     put("asked", act.asked.clone());
     if let Some(begun) = response.extensions().get::<Begun>() {

@@ -27,6 +27,11 @@ impl Caller {
         Ok(permitted(&self.actor, Need::Role(role))?)
     }
 
+    /// Viewers do not see queries and keys, which can hold secrets.
+    pub fn is_viewer(&self) -> bool {
+        self.require(Role::Operator).is_err()
+    }
+
     /// Sets the object for the audit log. The first call wins: an action on a node is recorded for its cluster.
     pub fn on(&self, kind: &'static str, id: &str, name: &str) {
         let _ = self.object.set(Object { kind, id: id.into(), name: name.into(), cluster: None });

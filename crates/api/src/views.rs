@@ -51,7 +51,14 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         version: plain(&v.cluster.version).into(),
         build: split(&v.cluster.version).1.map(Into::into),
         mode: v.cluster.mode,
-        plan: v.cluster.setup.plan.map(|plan| plan.name),
+        plan: v.cluster.setup.plan.as_ref().map(|plan| plan.name.clone()),
+        size: v.cluster.setup.plan,
+        maintenance: v.cluster.setup.maintenance.map(|m| dto::Maintenance {
+            size: m.size,
+            begins_at: v.maintenance_at,
+            problem: m.problem,
+        }),
+        copy_of: v.cluster.setup.copy.map(|copy| copy.source.to_string()),
         status: v.status,
         status_reason: v.status_reason,
         protected: v.cluster.protected,
@@ -169,6 +176,7 @@ fn host_name<'a>(node: &mainstay_model::node::Node, hosts: &'a [Host]) -> &'a st
 pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
     dto::Node {
         host: host_name(&v.node, hosts).into(),
+        plan: v.plan,
         id: v.node.id.to_string(),
         name: v.node.name,
         role: v.role,

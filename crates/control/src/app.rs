@@ -13,6 +13,7 @@ pub mod outages;
 pub mod start_attempts;
 pub mod task_results;
 pub mod terminals;
+pub mod traffic;
 pub mod write_queue;
 
 use crate::plan::{candidate::LastKnown, certificate, pending};
@@ -78,6 +79,8 @@ pub struct Options {
     pub control_plane_quiet_seconds: f64,
     /// The addresses of the control plane itself: notifications are not sent there.
     pub own_addresses: Vec<SocketAddr>,
+    /// For links in notifications.
+    pub dashboard_url: Option<String>,
     /// The certificate of the control plane's HTTPS server, if there is one.
     pub certificate: Option<certificate::Certificate>,
     /// The certificate of the installation's CA in PEM format. Clients use it to verify the clusters' endpoints.
@@ -101,6 +104,7 @@ impl Default for Options {
             promote_max_lag_bytes: 64 * 1024 * 1024,
             catch_up_ms: 30_000,
             previous_days: 3,
+            dashboard_url: None,
             final_backup_days: 15,
             backup_lag_bytes: 256 << 20,
             backup_lag_seconds: 60.0,
@@ -184,6 +188,7 @@ pub struct App {
     pub machines: machine::Machines,
     /// What nodes used in the last hour.
     pub measures: measures::Measures,
+    pub traffic: traffic::Meters,
     /// Who writes to which storage, and who waits.
     pub write_queue: write_queue::WriteQueue,
     pub terminals: terminals::Terminals,
@@ -261,6 +266,7 @@ impl App {
             disks: disks::Disks::default(),
             machines: machine::Machines::default(),
             measures: measures::Measures::default(),
+            traffic: Default::default(),
             write_queue: write_queue::WriteQueue::default(),
             terminals: terminals::Terminals::default(),
             tasks: task_results::TaskResults::default(),

@@ -4,9 +4,24 @@
 //! An engine decides nothing about a cluster: the control plane names the verbs and their order.
 
 use crate::{
-    Result, attached::Attached, console::Console, extract::Extract, migration::Migration, multi_primary::MultiPrimary, pooler::Pooler,
-    runtime::Runtime, script::Scripts, sessions::Sessions, synchronous::Synchronous, upgrade::Upgrades, upkeep::Upkeep,
+    Result,
+    attached::Attached,
+    browse::Browse,
+    console::Console,
+    extract::Extract,
+    migration::Migration,
+    multi_primary::MultiPrimary,
+    pooler::Pooler,
+    runtime::Runtime,
+    script::Scripts,
+    server_log::LogFormat,
+    sessions::Sessions,
+    synchronous::Synchronous,
+    upgrade::Upgrades,
+    upkeep::Upkeep,
+    users::{Databases, Slots, Users},
     wal_archive::WalArchive,
+    workload::Workload,
 };
 pub use crate::{
     abilities::{ANSWER_BYTES, AccountKeeper, AssertionQueries, Consistency, Extensions, Held, Incremental, NOT_THERE},
@@ -66,6 +81,12 @@ pub struct Abilities<'a> {
     pub sessions: Option<&'a dyn Sessions>,
     pub attached: Option<&'a dyn Attached>,
     pub multi_primary: Option<&'a dyn MultiPrimary>,
+    pub users: Option<&'a dyn Users>,
+    pub databases: Option<&'a dyn Databases>,
+    pub slots: Option<&'a dyn Slots>,
+    pub workload: Option<&'a dyn Workload>,
+    pub browse: Option<&'a dyn Browse>,
+    pub log_format: Option<&'a dyn LogFormat>,
 }
 
 impl dyn Engine + '_ {

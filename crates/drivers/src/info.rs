@@ -40,6 +40,8 @@ pub struct Info {
     pub multi_host_options: Option<&'static str>,
     /// How users set parameters that are not listed, for one database or role.
     pub other_parameters: Option<&'static str>,
+    /// Settings that all nodes of a cluster must have alike, whatever their size.
+    pub shared_settings: &'static [&'static str],
     /// Whether a backup is restored only with the very version that made it.
     pub is_pinned: bool,
     /// Other engines whose backups it restores too.
@@ -79,6 +81,7 @@ impl Info {
         login_note: None,
         multi_host_options: None,
         other_parameters: None,
+        shared_settings: &[],
         is_pinned: false,
         reads_backups_of: &[],
         has_companion: false,

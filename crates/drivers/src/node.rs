@@ -138,6 +138,7 @@ impl Node {
             offline: self.exposure == Exposure::Isolated,
             background: false,
             lock_files: vec![],
+            slow_log_file: None,
             sandbox: self.isolation.sandbox.clone().map(|sandbox| Sandbox { writable, ..sandbox }),
         }
     }

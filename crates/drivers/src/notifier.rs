@@ -15,7 +15,7 @@ use std::{net::SocketAddr, sync::Arc};
 pub struct NotifierSpec {
     pub name: String,
     pub channel: Channel,
-    /// The password of `email`, what the messages of `webhook` are signed with.
+    /// The password of `email`, what the messages of `webhook` are signed with, the access token of `ntfy`.
     pub secret: Option<Secret>,
 }
 
@@ -43,13 +43,39 @@ pub struct Webhook {
     pub url: String,
     /// PEM certificates to trust beside the system's.
     pub ca: Option<String>,
+    /// `None` is Mainstay's own signed JSON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chat: Option<Chat>,
+}
+
+/// A service whose format a webhook posts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Chat {
+    Slack,
+    Discord,
+    Teams,
+    Ntfy,
+}
+
+impl Chat {
+    pub const ALL: [Chat; 4] = [Chat::Slack, Chat::Discord, Chat::Teams, Chat::Ntfy];
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Chat::Slack => "slack",
+            Chat::Discord => "discord",
+            Chat::Teams => "teams",
+            Chat::Ntfy => "ntfy",
+        }
+    }
 }
 
 impl Channel {
     pub fn kind(&self) -> &'static str {
         match self {
             Channel::Email(_) => "email",
-            Channel::Webhook(_) => "webhook",
+            Channel::Webhook(webhook) => webhook.chat.map_or("webhook", Chat::as_str),
         }
     }
 }

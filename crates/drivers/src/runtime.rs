@@ -46,6 +46,9 @@ pub struct InstanceSpec {
     pub user: Option<String>,
     /// Engine output is appended here and rotated by copy and truncate.
     pub log_file: PathBuf,
+    /// A slow log that the program writes by itself. It is rotated in the same way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slow_log_file: Option<PathBuf>,
     pub stop_signal: Signal,
     /// How long an instance that was asked to stop may do nothing before it is killed. As long as it writes
     /// it is waited for.
@@ -86,6 +89,10 @@ pub struct Sandbox {
 pub struct Limits {
     pub cpus: u64,
     pub memory_bytes: u64,
+}
+
+impl Limits {
+    pub const NONE: Limits = Limits { cpus: u64::MAX, memory_bytes: u64::MAX };
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

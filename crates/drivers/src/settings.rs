@@ -52,6 +52,14 @@ pub trait Settings: Send + Sync {
         vec![]
     }
 
+    /// An error for a value of the right kind that the server would not start with.
+    fn validate(&self, _settings: &BTreeMap<String, String>) -> Result<()> {
+        Ok(())
+    }
+    /// The size of the running node's data, where all of it must fit into memory.
+    async fn resident_bytes(&self, _node: &Node) -> Result<Option<u64>> {
+        Ok(None)
+    }
     /// Brings the running instance's settings to `node.plan.settings` (already validated).
     async fn configure(&self, node: &Node) -> Result<Configured>;
 

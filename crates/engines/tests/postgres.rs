@@ -80,6 +80,7 @@ impl Bed {
             peers: None,
             endpoint: None,
             accounts: Accounts {
+                users: vec![],
                 user: keeper.credentials_for(&name, Secret::new(USER_PASSWORD)),
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl:\\secret"),

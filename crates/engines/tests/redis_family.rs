@@ -89,6 +89,7 @@ impl Bed {
             peers: None,
             endpoint: None,
             accounts: Accounts {
+                users: vec![],
                 user: self.engine.abilities().accounts.unwrap().credentials_for(&name, Secret::new(USER_PASSWORD)),
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl \"secret\\"),

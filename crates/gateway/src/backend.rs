@@ -4,31 +4,94 @@ use crate::{
     session::{connect_here, reset},
     tunnels::Network,
 };
-use mainstay_model::cluster::SocketAddress;
-use std::{net::SocketAddr, time::Duration};
+use mainstay_model::{cluster::SocketAddress, route::Traffic};
+use std::{
+    collections::HashMap,
+    io,
+    net::SocketAddr,
+    pin::Pin,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 use tokio::{
-    io::{AsyncBufReadExt, BufReader},
+    io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, ReadBuf},
     net::TcpStream,
     time::timeout,
 };
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-pub(crate) type Backend = Either<TcpStream, Box<BufReader<TlsStream<TcpStream>>>>;
+type Stream = Either<TcpStream, Box<BufReader<TlsStream<TcpStream>>>>;
+
+pub(crate) struct Backend {
+    stream: Stream,
+    meter: Arc<Meter>,
+}
+
+/// Counts the bytes of all sessions with one node.
+#[derive(Default)]
+struct Meter {
+    received: AtomicU64,
+    sent: AtomicU64,
+}
+
+#[derive(Default)]
+pub(crate) struct Meters(Mutex<HashMap<SocketAddress, Arc<Meter>>>);
+
+impl Meters {
+    fn get(&self, node: &SocketAddress) -> Arc<Meter> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(node.clone()).or_default().clone()
+    }
+
+    pub(crate) fn traffic(&self, node: &SocketAddress) -> Traffic {
+        let meter = self.get(node);
+        Traffic { received: meter.received.load(Relaxed), sent: meter.sent.load(Relaxed) }
+    }
+}
+
+impl AsyncRead for Backend {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        self.meter.sent.fetch_add((buffer.filled().len() - before) as u64, Relaxed);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Backend {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
+        self.meter.received.fetch_add(written as u64, Relaxed);
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
 
 /// `None` if the node does not take the connection, wherever it runs.
 pub(crate) async fn connect(network: &Network, at: &SocketAddress, limit: Duration) -> Option<Backend> {
     if address(at).is_some_and(|address| !network.gates.is_open(address)) {
         return None;
     }
-    match address(at).and_then(|address| network.far(address)) {
-        None => connect_here((at.host.as_str(), at.port), limit).await.map(Either::Left),
+    let stream = match address(at).and_then(|address| network.far(address)) {
+        None => Either::Left(connect_here((at.host.as_str(), at.port), limit).await?),
         Some(far) => {
             let stream = timeout(limit, Box::pin(network.dial(&far))).await.ok()?.ok()?;
             // Only for `speaks`: larger reads go past it.
-            Some(Either::Right(Box::new(BufReader::with_capacity(1, stream))))
+            Either::Right(Box::new(BufReader::with_capacity(1, stream)))
         }
-    }
+    };
+    Some(Backend { stream, meter: network.meters.get(at) })
 }
 
 fn address(at: &SocketAddress) -> Option<SocketAddr> {
@@ -45,14 +108,14 @@ pub(crate) async fn fenced(network: &Network, at: &SocketAddress) {
 
 /// Returns when the node has said something or hung up. Nothing is taken.
 pub(crate) async fn speaks(backend: &mut Backend) {
-    match backend {
+    match &mut backend.stream {
         Either::Left(stream) => drop(stream.peek(&mut [0]).await),
         Either::Right(stream) => drop(stream.fill_buf().await),
     }
 }
 
 pub(crate) fn cut(backend: Backend) {
-    match backend {
+    match backend.stream {
         Either::Left(stream) => reset(stream),
         Either::Right(stream) => reset(stream.into_inner().into_inner().0),
     }

@@ -128,6 +128,7 @@ impl Cluster {
             problem: (!problems.is_empty()).then(|| problems.join("; ")),
             peers: Some(locked(&self.peers).clone()).filter(|all| all.len() <= MOST_PEERS),
             tls: self.certificates.are_there(),
+            traffic: policy.route.targets().map(|node| (node.to_string(), self.network.meters.traffic(node))).collect(),
         }
     }
 

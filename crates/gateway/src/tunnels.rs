@@ -57,6 +57,7 @@ pub(crate) struct Network {
     changing: tokio::sync::Mutex<()>,
     strangers: Semaphore,
     pub(crate) gates: Gates,
+    pub(crate) meters: crate::backend::Meters,
 }
 
 impl Network {
@@ -66,7 +67,15 @@ impl Network {
         let saved = options.as_ref().and_then(|o| serde_json::from_slice(&std::fs::read(&o.file).ok()?).ok());
         let table = watch::Sender::new(Arc::new(saved.unwrap_or_default()));
         let (listeners, changing) = Default::default();
-        Ok(Arc::new(Network { options, table, listeners, changing, strangers: Semaphore::new(MOST_STRANGERS), gates }))
+        Ok(Arc::new(Network {
+            options,
+            table,
+            listeners,
+            changing,
+            strangers: Semaphore::new(MOST_STRANGERS),
+            meters: Default::default(),
+            gates,
+        }))
     }
 
     fn options(&self) -> io::Result<&TunnelOptions> {

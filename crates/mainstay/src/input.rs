@@ -95,6 +95,23 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
     }
 }
 
+/// `since` and `until` as the server reads them. A duration alone is that long ago.
+pub fn period(period: crate::args::inspect::Period) -> Outcome<[(&'static str, Option<String>); 2]> {
+    let read = |flag: &str, text: Option<String>| {
+        let has_unit = |text: &&str| text.ends_with(char::is_alphabetic);
+        match text.as_deref().filter(has_unit).and_then(mainstay_model::amount::duration) {
+            Some(ms) => Ok(Some(mainstay_model::Time::from(jiff::Timestamp::now()).plus_seconds(-(ms / 1000).cast_signed()).to_string())),
+            None => moment(flag, text),
+        }
+    };
+    Ok([("since", read("--since", period.since)?), ("until", read("--until", period.until)?)])
+}
+
+/// The parameters of a query that have a value.
+pub fn pairs<'a>(all: &'a [(&'static str, Option<String>)]) -> Vec<(&'static str, &'a str)> {
+    all.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

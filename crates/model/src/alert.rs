@@ -77,6 +77,8 @@ pub enum AlertKind {
     BackupsOnFirstHost,
     /// Nodes run that belong to no cluster in Mainstay's own database.
     UnknownNodes,
+    /// A replication slot holds back much WAL, or is lost.
+    SlotBehind,
 }
 
 impl AlertKind {
@@ -115,6 +117,7 @@ impl AlertKind {
             AlertKind::NodeSlow => "node_slow",
             AlertKind::BackupsOnFirstHost => "backups_on_first_host",
             AlertKind::UnknownNodes => "unknown_nodes",
+            AlertKind::SlotBehind => "slot_behind",
         }
     }
 

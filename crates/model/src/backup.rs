@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Why a backup was made: `manual`; `scheduled`; `promotion` (after a replica became the primary); `final` (before the
-/// cluster was deleted); `pre_restore` (before a restore replaced the data).
+/// cluster was deleted); `pre_restore` (before a restore replaced the data, or before a database was deleted).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupKind {
@@ -199,6 +199,9 @@ pub struct Facts {
     /// Roles beside those. A cluster that this is restored to cannot be called like one of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
+    /// The database users that Mainstay managed at that time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub users: Vec<crate::db_user::DbUser>,
     /// What the data took of the server's memory, where it has to fit in there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,

@@ -106,6 +106,21 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Whether a user chose the value of this setting, and not Mainstay.
+    pub fn is_chosen(&self, setting: &str) -> bool {
+        self.settings.contains_key(setting) && !self.setup.reasons.contains_key(setting)
+    }
+
+    pub fn settings_of(&self, node: &NodeId) -> BTreeMap<String, String> {
+        let mut settings = self.settings.clone();
+        let own = self.setup.node_sizes.get(node).into_iter().flat_map(|size| &size.settings);
+        for (name, value) in own.filter(|(name, _)| !self.is_chosen(name)) {
+            settings.remove(name);
+            settings.extend(value.clone().map(|value| (name.clone(), value)));
+        }
+        settings
+    }
+
     /// Whether all of its nodes accept writes.
     pub fn is_multi_primary(&self) -> bool {
         self.mode == Mode::MultiPrimary
@@ -156,6 +171,14 @@ pub struct Setup {
     /// An upgrade that was rehearsed and waits for its window.
     #[serde(default)]
     pub planned_upgrade: Option<PlannedUpgrade>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<Maintenance>,
+    /// Nodes that were added with another size than `plan`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub node_sizes: BTreeMap<NodeId, NodeSize>,
+    /// While this is set, the resize sets the limits of the nodes itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_resizing: bool,
     /// Where nodes are on several hosts. `None`: the safest that the engine has without waiting for a lost replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<crate::leader::Replication>,
@@ -170,6 +193,37 @@ pub struct Setup {
     /// By the name of the node, where clients connect to every node themselves.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_endpoints: BTreeMap<String, SocketAddress>,
+}
+
+impl Setup {
+    /// For a cluster that gets new nodes and new addresses: without what belongs to the old ones, or was planned for them.
+    pub fn for_new_nodes(self) -> Setup {
+        let Setup { server_defaults, reasons, locale, plan, replication, attached, .. } = self;
+        Setup { server_defaults, reasons, locale, plan, replication, attached, ..Setup::default() }
+    }
+
+    /// `None` if the node shares the machine.
+    pub fn size_of(&self, node: &NodeId) -> Option<&SizePlan> {
+        self.node_sizes.get(node).map(|size| &size.plan).or(self.plan.as_ref()).filter(|plan| !plan.shared)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NodeSize {
+    pub plan: SizePlan,
+    /// What differs from the cluster's settings, unless a user chose those. `None` is the default.
+    pub settings: BTreeMap<String, Option<String>>,
+}
+
+/// A restart or resize that waits for its window.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Maintenance {
+    pub window: Window,
+    /// `None` is a restart.
+    pub size: Option<SizePlan>,
+    pub requested_by: String,
+    /// Why it did not start in the last window.
+    pub problem: Option<String>,
 }
 
 /// What a cluster gets its data from, and how.

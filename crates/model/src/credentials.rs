@@ -1,6 +1,6 @@
 //! What a client needs to log in, and the accounts Mainstay itself uses on a node.
 
-use crate::Secret;
+use crate::{Secret, db_user::Account};
 use serde::{Deserialize, Serialize};
 
 /// The cluster's own user, the one `cluster credentials` shows.
@@ -18,4 +18,23 @@ pub struct Accounts {
     pub user: Credentials,
     pub admin: Secret,
     pub replication: Secret,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub users: Vec<Account>,
+}
+
+impl Accounts {
+    pub fn find(&self, name: &str) -> Option<&Account> {
+        self.users.iter().find(|account| account.user.name == name)
+    }
+
+    /// `None` removes the user of that name.
+    pub fn set(&mut self, name: &str, account: Option<Account>) {
+        self.users.retain(|other| other.user.name != name);
+        self.users.extend(account);
+        self.users.sort_by(|a, b| a.user.name.cmp(&b.user.name));
+    }
+
+    pub fn has_replication_user(&self) -> bool {
+        self.users.iter().any(|account| account.user.replicates())
+    }
 }

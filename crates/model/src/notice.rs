@@ -74,12 +74,15 @@ impl NoticeKind {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Events {
-    #[default]
     All,
+    /// What needs somebody's attention, and the end of that.
+    #[default]
+    Problems,
     Only(BTreeSet<NoticeKind>),
 }
 
 const ALL: &str = "all";
+const PROBLEMS: &str = "problems";
 
 impl Events {
     pub fn parse(names: &[String]) -> Result<Events> {
@@ -93,12 +96,17 @@ impl Events {
         if names.iter().any(|n| n == ALL) {
             return Ok(Events::All);
         }
+        if names.iter().any(|n| n == PROBLEMS) {
+            let alone =
+                || Error::invalid("events", format!("\"{PROBLEMS}\" cannot be combined with other events; list each event instead"));
+            return (names.len() == 1).then_some(Events::Problems).ok_or_else(alone);
+        }
         let kind = |name: &String| {
-            NoticeKind::SWITCHES.into_iter().find(|k| k.as_str() == name).ok_or_else(|| {
+            NoticeKind::SWITCHES.into_iter().find(|k| k.as_str() == name.replace("unhealthy", "unwell")).ok_or_else(|| {
                 let known: Vec<_> = NoticeKind::SWITCHES.iter().map(|k| k.as_str()).collect();
                 Error::invalid(
                     "events",
-                    format!("\"{}\" is not an event; available events: {ALL}, {}, heartbeat", shown(name), known.join(", ")),
+                    format!("\"{}\" is not an event; available events: {PROBLEMS}, {ALL}, {}, heartbeat", shown(name), known.join(", ")),
                 )
             })
         };
@@ -108,13 +116,20 @@ impl Events {
     pub fn names(&self) -> Vec<String> {
         match self {
             Events::All => vec![ALL.into()],
+            Events::Problems => vec![PROBLEMS.into()],
             Events::Only(kinds) => kinds.iter().map(|k| k.as_str().into()).collect(),
         }
     }
 
+    pub fn includes(&self, notice: &Notice) -> bool {
+        let is_routine = notice.good && !matches!(notice.kind, NoticeKind::AlertCleared | NoticeKind::Test);
+        self.wants(notice.kind) && !(*self == Events::Problems && is_routine)
+    }
+
+    /// Whether any notice of this kind may be wanted.
     pub fn wants(&self, kind: NoticeKind) -> bool {
         match self {
-            Events::All => kind != NoticeKind::Heartbeat,
+            Events::All | Events::Problems => kind != NoticeKind::Heartbeat,
             Events::Only(kinds) => kind == NoticeKind::Test || kinds.contains(&kind),
         }
     }
@@ -138,6 +153,9 @@ pub struct Notice {
     pub title: String,
     /// A few sentences. Plain text, whatever names and messages are in it.
     pub text: String,
+    /// The page of the dashboard that shows it. Set when it is sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<String>,
 }
 
 #[cfg(test)]

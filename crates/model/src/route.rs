@@ -134,9 +134,27 @@ pub struct RouteStatus {
     /// Whether clients may speak TLS. A gateway of an older version does not say, and does not offer it.
     #[serde(default)]
     pub tls: bool,
+    /// By the address of each node that clients are sent to.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub traffic: BTreeMap<String, Traffic>,
+}
+
+/// Bytes that a node has received from the clients of one gateway, and has sent to them, since that gateway started.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Traffic {
+    pub received: u64,
+    pub sent: u64,
 }
 
 impl ClusterRoute {
+    /// The nodes that clients are sent to.
+    pub fn targets(&self) -> impl Iterator<Item = &SocketAddress> {
+        std::iter::once(&self.read_write).chain(&self.read_only).chain(&self.nodes).flat_map(|route| match &route.target {
+            Target::To(nodes) => nodes.as_slice(),
+            _ => &[],
+        })
+    }
+
     pub fn listens(&self) -> Vec<SocketAddress> {
         let pooled = self.pooled.iter().flat_map(|pooled| [&pooled.listen, &pooled.back]);
         std::iter::once(&self.read_write)

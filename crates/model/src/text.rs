@@ -84,6 +84,8 @@ pub fn operation_title(kind: &str) -> String {
         "purge_cluster" => "delete cluster permanently".into(),
         "rekey_storage" => "start new repositories".into(),
         "restore_new" => "restore to a new cluster".into(),
+        "set_database" => "create or delete database".into(),
+        "set_db_user" => "change database user".into(),
         "set_log" => "change point-in-time recovery".into(),
         "verify" => "verify backup".into(),
         _ => kind.replace('_', " "),

@@ -139,7 +139,9 @@ impl EmailNotifier {
         }
         let about = notice.cluster.as_ref().map(|c| format!("Cluster: {c}\r\n")).unwrap_or_default();
         let text = with_times(&notice.text, Time::in_utc).replace("\r\n", "\n").replace('\n', "\r\n");
-        let body = format!("{text}\r\n\r\n{about}{}: {}\r\nTime: {}\r\n", capital(&notice.object_kind), notice.object, notice.at.in_utc());
+        let link = notice.link.as_ref().map(|link| format!("{link}\r\n")).unwrap_or_default();
+        let body =
+            format!("{text}\r\n\r\n{link}{about}{}: {}\r\nTime: {}\r\n", capital(&notice.object_kind), notice.object, notice.at.in_utc());
         builder.body(body).map_err(|e| Error::failed(ErrorCode::MailNotMade, format!("could not create the message: {e}")))
     }
 
@@ -292,6 +294,7 @@ mod tests {
     #[test]
     fn a_title_stays_in_its_header() {
         let notice = Notice {
+            link: None,
             id: NoticeId::new(),
             project: ProjectId::new(),
             kind: NoticeKind::BackupFailed,

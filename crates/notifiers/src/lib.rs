@@ -1,16 +1,17 @@
-//! The channels that tell people: e-mail and signed webhook.
+//! The channels that tell people: e-mail, signed webhook, and webhooks of chat services.
 //!
 //! What a user names here is where this machine connects to, so every address is looked at after it
 //! was resolved, and exactly that address is connected to ([`mainstay_drivers::outgoing`]). Names and messages that
-//! come from users are text in both channels and nothing else.
+//! come from users are text in every channel and nothing else.
 
+mod chat;
 mod email;
 mod webhook;
 
 pub use webhook::{DELIVERY, EVENT, SIGNATURE, sign};
 
 use mainstay_drivers::{
-    notifier::{Channel, Notifier, NotifierSpec, Notifiers},
+    notifier::{Channel, Chat, Notifier, NotifierSpec, Notifiers},
     outgoing::Outgoing,
 };
 use mainstay_model::Result;
@@ -27,7 +28,7 @@ pub struct OpenNotifiers;
 
 impl Notifiers for OpenNotifiers {
     fn kinds(&self) -> Vec<&'static str> {
-        vec!["email", "webhook"]
+        ["email", "webhook"].into_iter().chain(Chat::ALL.map(Chat::as_str)).collect()
     }
 
     fn open(&self, spec: &NotifierSpec, own: Vec<SocketAddr>) -> Result<Arc<dyn Notifier>> {

@@ -4,15 +4,15 @@
 //! HMAC-SHA256(secret, "<t>.<body>")>`. A receiver refuses old times, and drops a
 //! `Mainstay-Delivery` it has seen before: messages come at least once.
 
-use crate::{MAX_TEXT, TIMEOUT};
+use crate::{MAX_TEXT, TIMEOUT, chat};
 use async_trait::async_trait;
 use aws_lc_rs::hmac;
 use mainstay_drivers::{
-    notifier::{Notifier, Webhook},
+    notifier::{Chat, Notifier, Webhook},
     outgoing::Outgoing,
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret, Time, host, notice::Notice, text::with_times};
-use reqwest::{Certificate, Client, ClientBuilder, Url, redirect::Policy};
+use reqwest::{Certificate, Client, ClientBuilder, RequestBuilder, Url, redirect::Policy};
 use serde::Serialize;
 use std::net::{IpAddr, SocketAddr};
 
@@ -26,7 +26,8 @@ pub(crate) struct WebhookNotifier {
     host: String,
     port: u16,
     certificates: Vec<Certificate>,
-    secret: Secret,
+    chat: Option<Chat>,
+    secret: Option<Secret>,
     outgoing: Outgoing,
 }
 
@@ -44,6 +45,8 @@ struct Body<'a> {
     good: bool,
     title: &'a str,
     text: &'a str,
+    /// The page of the dashboard that shows it.
+    link: Option<&'a str>,
 }
 
 /// The value of [`SIGNATURE`] for a body sent at a time.
@@ -58,10 +61,7 @@ pub fn sign(secret: &str, at: Time, body: &[u8]) -> String {
 impl WebhookNotifier {
     pub fn new(name: &str, spec: &Webhook, secret: Option<Secret>, outgoing: Outgoing) -> Result<Self> {
         let (url, host, port) = address(&spec.url)?;
-        let secret = secret.ok_or_else(|| Error::invalid("secret", "a webhook needs a secret to sign its messages"))?;
-        if !(16..=256).contains(&secret.reveal().len()) {
-            return Err(Error::invalid("secret", "the secret of a webhook must have 16 to 256 bytes"));
-        }
+        check_login(spec.chat, &url, secret.as_ref().map(Secret::reveal))?;
         let certificates = match &spec.ca {
             None => vec![],
             Some(pem) => match Certificate::from_pem_bundle(pem.as_bytes()) {
@@ -69,7 +69,7 @@ impl WebhookNotifier {
                 _ => return Err(Error::invalid("ca", "this is not a PEM certificate")),
             },
         };
-        Ok(WebhookNotifier { name: name.into(), url, host, port, certificates, secret, outgoing })
+        Ok(WebhookNotifier { name: name.into(), url, host, port, certificates, chat: spec.chat, secret, outgoing })
     }
 
     /// A client that reaches these addresses and no others, whatever the environment says.
@@ -89,6 +89,27 @@ impl WebhookNotifier {
     async fn addresses(&self) -> Result<Vec<SocketAddr>> {
         self.outgoing.resolve("url", &self.host, self.port).await
     }
+}
+
+fn check_login(chat: Option<Chat>, url: &Url, secret: Option<&str>) -> Result<()> {
+    let refused = |sentence: &str| Err(Error::invalid("secret", sentence));
+    match (chat, secret) {
+        (None, None) => refused("a webhook needs a secret to sign its messages"),
+        (None, Some(secret)) if !(16..=256).contains(&secret.len()) => refused("the secret of a webhook must have 16 to 256 bytes"),
+        (Some(Chat::Ntfy), _) if topic(url).is_empty() => {
+            Err(Error::invalid("url", "the URL must end with the topic: https://ntfy.sh/TOPIC"))
+        }
+        (Some(Chat::Ntfy), Some(token)) if !token.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            refused("this is not an access token of ntfy")
+        }
+        (Some(Chat::Slack | Chat::Discord | Chat::Teams), Some(_)) => refused("this service needs no secret besides its URL"),
+        _ => Ok(()),
+    }
+}
+
+/// The last part of the path.
+fn topic(url: &Url) -> &str {
+    url.path().trim_end_matches('/').rsplit('/').next().unwrap_or_default()
 }
 
 /// The address in its parts. It is not quoted back: it may hold a secret.
@@ -136,31 +157,46 @@ impl Notifier for WebhookNotifier {
     }
 
     async fn send(&self, notice: &Notice, now: Time) -> Result<String> {
-        let body = serde_json::to_vec(&Body {
-            delivery: notice.id.as_str(),
-            event: notice.kind.as_str(),
-            at: notice.at,
-            project: notice.project.as_str(),
-            cluster: notice.cluster.as_deref(),
-            object_kind: &notice.object_kind,
-            object: &notice.object,
-            good: notice.good,
-            title: &notice.title,
-            text: &with_times(&notice.text, Time::in_utc),
-        })
-        .map_err(Error::internal)?;
-        let request = self
-            .client(&self.addresses().await?)?
-            .post(self.url.clone())
-            .header("content-type", "application/json")
-            .header(DELIVERY, notice.id.as_str())
-            .header(EVENT, notice.kind.as_str())
-            .header(SIGNATURE, sign(self.secret.reveal(), now, &body))
-            .body(body);
+        let (client, secret) = (self.client(&self.addresses().await?)?, self.secret.as_ref().map(Secret::reveal));
+        let request = match self.chat {
+            None => signed(client.post(self.url.clone()), notice, secret.unwrap_or_default(), now)?,
+            Some(chat) => {
+                let mut url = self.url.clone();
+                if chat == Chat::Ntfy {
+                    // JSON goes to the root of the server.
+                    url.set_path(self.url.path().trim_end_matches('/').strip_suffix(topic(&self.url)).unwrap_or_default());
+                }
+                let request = client.post(url).body(chat::payload(chat, notice, topic(&self.url)).to_string());
+                secret.into_iter().fold(request, RequestBuilder::bearer_auth)
+            }
+        };
+        let request = request.header("content-type", "application/json");
         // The body of the response is ignored: it could reveal internal services to the user who entered the address.
         let status = request.send().await.map_err(|e| broken(&self.target(), e))?.status();
         judged(&self.target(), status.as_u16(), &status.to_string())
     }
+}
+
+fn signed(request: RequestBuilder, notice: &Notice, secret: &str, now: Time) -> Result<RequestBuilder> {
+    let body = serde_json::to_vec(&Body {
+        delivery: notice.id.as_str(),
+        event: notice.kind.as_str(),
+        at: notice.at,
+        project: notice.project.as_str(),
+        cluster: notice.cluster.as_deref(),
+        object_kind: &notice.object_kind,
+        object: &notice.object,
+        good: notice.good,
+        title: &notice.title,
+        text: &with_times(&notice.text, Time::in_utc),
+        link: notice.link.as_deref(),
+    })
+    .map_err(Error::internal)?;
+    Ok(request
+        .header(DELIVERY, notice.id.as_str())
+        .header(EVENT, notice.kind.as_str())
+        .header(SIGNATURE, sign(secret, now, &body))
+        .body(body))
 }
 
 fn judged(target: &str, code: u16, said: &str) -> Result<String> {
@@ -195,7 +231,7 @@ mod tests {
     use super::*;
 
     fn opened(url: &str) -> Result<WebhookNotifier> {
-        let spec = Webhook { url: url.into(), ca: None };
+        let spec = Webhook { url: url.into(), ca: None, chat: None };
         WebhookNotifier::new("ops", &spec, Some(Secret::new("0123456789abcdef")), Outgoing::default())
     }
 

@@ -48,34 +48,44 @@ mod console;
 mod endpoint;
 mod failover;
 mod host;
+mod inspect;
 mod migration;
 mod node;
 pub mod peers;
 mod recovery;
 mod restore;
 mod upgrade;
+mod users;
 mod wal;
 
 pub use {
-    backup::*, builds::*, console::*, endpoint::*, failover::*, host::*, migration::*, node::*, recovery::*, restore::*, upgrade::*, wal::*,
+    backup::*, builds::*, console::*, endpoint::*, failover::*, host::*, inspect::*, migration::*, node::*, recovery::*, restore::*,
+    upgrade::*, users::*, wal::*,
 };
 
 /// The verbs that a dry run may ask: they change nothing.
 pub const READ_ONLY: &[&str] = &[
     BuildLacks::NAME,
     CheckAssertions::NAME,
+    CheckDatabase::NAME,
     CheckEngine::NAME,
     CheckMigration::NAME,
     CheckPart::NAME,
     CheckPooler::NAME,
     CheckSettings::NAME,
+    CheckSize::NAME,
     CheckTarget::NAME,
+    CheckUser::NAME,
+    CheckUserRemoval::NAME,
     Describe::NAME,
     DiscoverStorage::NAME,
     Disks::NAME,
     ExamineAttached::NAME,
     ListBuilds::NAME,
+    ListDatabases::NAME,
     ListExtensions::NAME,
+    ListSessions::NAME,
+    ListSlots::NAME,
     ListSnapshots::NAME,
     Measure::NAME,
     NameAccounts::NAME,
@@ -95,7 +105,7 @@ pub fn since(verb: &str) -> u32 {
     match verb {
         CheckAssertions::NAME | CountDatabase::NAME | MaskBeside::NAME | Reindex::NAME | VerifySource::NAME => 2,
         HoldLog::NAME | ResumeLog::NAME | SetWatch::NAME | TakeOwnUser::NAME => 2,
-        verb if builds::NAMES.contains(&verb) => 2,
+        verb if [builds::NAMES, inspect::NAMES, users::NAMES].iter().any(|names| names.contains(&verb)) => 2,
         _ => 1,
     }
 }
@@ -115,6 +125,8 @@ pub fn all() -> Vec<&'static str> {
         recovery::NAMES,
         restore::NAMES,
         upgrade::NAMES,
+        users::NAMES,
+        inspect::NAMES,
     ]
     .concat()
 }

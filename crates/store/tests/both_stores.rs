@@ -607,7 +607,7 @@ async fn secret_queries(p: Place) {
     drop(conn);
 
     let user = Credentials { user: "shop".into(), password: secret("user"), database: Some("shop".into()) };
-    let all = Accounts { user, admin: secret("admin"), replication: secret("replication") };
+    let all = Accounts { user, users: vec![], admin: secret("admin"), replication: secret("replication") };
     write!(p.store, |tx| {
         secrets::delete_owner(&mut tx, "a").await.unwrap();
         secrets::delete_owner(&mut tx, "a").await.unwrap();
@@ -1087,6 +1087,7 @@ async fn stored_notifier(store: &Store, name: &str) -> notifiers::NotifierRow {
 
 fn notice(project: &ProjectId) -> Notice {
     Notice {
+        link: None,
         id: NoticeId::new(),
         project: project.clone(),
         kind: NoticeKind::BackupFailed,

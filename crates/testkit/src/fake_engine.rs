@@ -22,6 +22,7 @@ mod script;
 mod shelves;
 mod upgrade;
 mod upkeep;
+mod users;
 pub mod voters;
 mod wal_archive;
 
@@ -283,7 +284,8 @@ fn listen(address: std::net::IpAddr, port: u16) -> String {
 /// Accounts of a new database of this plan.
 fn accounts_of(node: &Node) -> BTreeMap<String, String> {
     let a = &node.plan.accounts;
-    [(a.user.user.as_str(), &a.user.password), ("admin", &a.admin)].map(|(u, p)| (u.into(), p.reveal().into())).into()
+    let others = a.users.iter().filter(|other| !other.user.disabled).map(|other| (other.user.name.as_str(), &other.password));
+    others.chain([(a.user.user.as_str(), &a.user.password), ("admin", &a.admin)]).map(|(u, p)| (u.into(), p.reveal().into())).collect()
 }
 
 #[async_trait]
@@ -341,6 +343,8 @@ impl Engine for FakeEngine {
             extract: Some(self),
             upgrades: Some(self),
             upkeep: Some(self),
+            users: Some(self),
+            databases: Some(self),
             scripts: Some(self),
             migration: Some(self),
             attached: self.is_attached().then_some(self),
@@ -404,6 +408,7 @@ impl mainstay_drivers::engine::Server for FakeEngine {
             offline: node.exposure == Exposure::Isolated,
             background: false,
             lock_files: vec![],
+            slow_log_file: None,
             sandbox: None,
         };
         Service { files: vec![settings_file(node)], spec, ready_within: Duration::from_secs(5) }

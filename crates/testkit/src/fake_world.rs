@@ -130,7 +130,7 @@ impl FakeWorld {
             address: IpAddr::V4(Ipv4Addr::new(127, 99, 0, number)),
             port: 7000,
             settings: BTreeMap::new(),
-            accounts: Accounts { user, admin: Secret::new("admins-password"), replication: Secret::new("links-password") },
+            accounts: Accounts { user, users: vec![], admin: Secret::new("admins-password"), replication: Secret::new("links-password") },
             keeps_log: false,
             server_defaults: true,
             locale: None,

@@ -1,17 +1,21 @@
-//! Records in a backup which builds ran its server. Engines know nothing of builds.
+//! Records in a backup which builds ran its server, and which users Mainstay managed.
 
-use mainstay_drivers::storage::{Entry, Keeper, Source};
-use mainstay_model::{Result, backup::Facts, build};
+use mainstay_drivers::{
+    engine::NodePlan,
+    storage::{Entry, Keeper, Source},
+};
+use mainstay_model::{Result, backup::Facts, build, db_user::DbUser};
 use std::sync::Arc;
 
 struct Pinned {
     source: Box<dyn Source>,
     builds: Vec<String>,
+    users: Vec<DbUser>,
 }
 
-/// `version` is that of the node.
-pub(crate) fn with_builds(source: Box<dyn Source>, version: &str) -> Box<dyn Source> {
-    Box::new(Pinned { source, builds: build::ids(version).into_iter().map(String::from).collect() })
+pub(crate) fn with_plan(source: Box<dyn Source>, plan: &NodePlan) -> Box<dyn Source> {
+    let users = plan.accounts.users.iter().map(|account| account.user.clone()).collect();
+    Box::new(Pinned { source, builds: build::ids(&plan.version).into_iter().map(String::from).collect(), users })
 }
 
 impl Source for Pinned {
@@ -19,7 +23,7 @@ impl Source for Pinned {
         self.source.next()
     }
     fn finish(&mut self) -> Result<Facts> {
-        Ok(Facts { builds: self.builds.clone(), ..self.source.finish()? })
+        Ok(Facts { builds: self.builds.clone(), users: self.users.clone(), ..self.source.finish()? })
     }
     fn expected_bytes(&self) -> Option<u64> {
         self.source.expected_bytes()

@@ -7,7 +7,7 @@ use crate::{
     text,
 };
 use mainstay_drivers::{
-    engine::{Engine, Target},
+    engine::{Abilities, Engine, NodePlan, Target},
     install::Distribution,
 };
 use mainstay_model::{
@@ -34,6 +34,13 @@ impl Agent {
     pub(crate) fn engine(&self, name: &str) -> Result<&Arc<dyn Engine>> {
         let found = self.parts.engines.iter().find(|e| e.info().name == name);
         found.ok_or_else(|| Error::not_found("engine", name))
+    }
+
+    /// `what` is what users want it for.
+    pub(crate) fn ability<'a, T>(&'a self, plan: &NodePlan, what: &str, get: impl FnOnce(Abilities<'a>) -> Option<T>) -> Result<T> {
+        let engine = self.engine(&plan.engine)?;
+        let missing = || Error::conflict(ErrorCode::NotSupported, format!("Mainstay does not support {what} for {}", engine.info().title));
+        get(engine.abilities()).ok_or_else(missing)
     }
 
     pub(crate) async fn describe(&self, _: Describe, _: &Act) -> Result<Description> {
@@ -153,6 +160,13 @@ fn capabilities(engine: &dyn Engine) -> Vec<String> {
         ("point_in_time", engine.abilities().wal_archive.is_some()),
         ("terminal", engine.abilities().console.is_some()),
         ("extract", engine.abilities().extract.is_some()),
+        ("extensions", engine.abilities().extensions.is_some()),
+        ("users", engine.abilities().users.is_some()),
+        ("databases", engine.abilities().databases.is_some()),
+        ("slots", engine.abilities().slots.is_some()),
+        ("workload", engine.abilities().workload.is_some()),
+        ("browse", engine.abilities().browse.is_some()),
+        ("log_filters", engine.abilities().log_format.is_some()),
         ("locale", engine.info().sorts_by_locale),
         ("scripts", engine.abilities().scripts.is_some()),
         ("migration", engine.abilities().migration.is_some()),
@@ -168,7 +182,7 @@ fn fixed_user(engine: &dyn Engine) -> Option<String> {
 }
 
 fn facts(engine: &dyn Engine) -> EngineFacts {
-    let info = engine.info();
+    let (info, replication_settings) = (engine.info(), engine.abilities().slots.map_or(&[][..], |slots| slots.settings()));
     EngineFacts {
         chunking: info.chunking,
         url_scheme: info.url_scheme.into(),
@@ -177,6 +191,9 @@ fn facts(engine: &dyn Engine) -> EngineFacts {
         multi_host_options: info.multi_host_options.map(Into::into),
         position_unit: info.position_unit,
         download_extension: info.download_extension.into(),
+        users_in_data: engine.abilities().users.is_some_and(|users| users.are_in_data()),
+        replication_settings: replication_settings.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        shared_settings: info.shared_settings.iter().map(|name| name.to_string()).collect(),
         consistent: engine.abilities().consistency.is_some(),
         votes: engine.abilities().multi_primary.is_some_and(|members| members.bootstrap().is_none()),
         questions: engine.abilities().assertion_queries.map(|q| q.form().to_string()),

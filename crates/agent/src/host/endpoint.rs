@@ -130,6 +130,7 @@ pub async fn ensure_gateway(runtime: &dyn Runtime, exe: PathBuf, data_dir: &Path
         offline: false,
         background: false,
         lock_files: vec![],
+        slow_log_file: None,
         sandbox: None,
     };
     runtime.ensure(&id, &spec).await.map(drop)

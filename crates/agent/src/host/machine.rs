@@ -1,12 +1,16 @@
 //! Checks settings against this machine's resources, and recommends some.
 
-use crate::agent::{Act, Agent};
+use crate::{
+    agent::{Act, Agent},
+    host::files::blocking,
+    node::probe::tree_bytes,
+};
 use mainstay_drivers::{
     engine::{Need, Resource, Share},
     runtime::HostFacts,
 };
 use mainstay_model::{Error, ErrorCode, Result, amount::about, engine::RecommendedSetting, size_plan::SizePlan};
-use mainstay_rpc::verbs::{CheckSettings, Done, RecommendSettings, ShowSettings};
+use mainstay_rpc::verbs::{CheckSettings, CheckSize, Done, RecommendSettings, ShowSettings};
 use std::collections::BTreeMap;
 
 /// The most that all nodes together may use of the machine's memory and disk, in tenths.
@@ -14,10 +18,36 @@ const AT_MOST_TENTHS: u64 = 9;
 
 impl Agent {
     pub(crate) async fn check_settings(&self, verb: CheckSettings, _: &Act) -> Result<Done> {
+        self.engine(&verb.engine)?.validate(&verb.settings)?;
         let needs = self.engine(&verb.engine)?.needs(&verb.version, &verb.settings);
         let host = self.parts.runtime.host(&self.parts.data_dir).await?;
         let concerned = |need: &&Need| need.settings.iter().any(|name| verb.changed.iter().any(|c| c == name));
         needs.iter().filter(concerned).try_for_each(|need| fits(need, &host, &verb.settings)).map(|()| Done {})
+    }
+
+    pub(crate) async fn check_size(&self, CheckSize { plan, size }: CheckSize, _: &Act) -> Result<Done> {
+        let (engine, node) = (self.engine(&plan.engine)?, self.running_node(&plan).await?);
+        let refused = |what: String, has: u64, most: u64| {
+            let sentence = format!("{what}, but a node with {} can use only {}; choose a larger size", about(has), about(most));
+            Err(Error::invalid("plan", sentence).with_code(ErrorCode::DoesNotFit))
+        };
+        let (data, usable) = (node.paths.data.clone(), |has: u64| has / 10 * AT_MOST_TENTHS);
+        let on_disk = blocking(move || Ok(tree_bytes(&data))).await?;
+        if on_disk > usable(size.storage_bytes) {
+            return refused(format!("the data takes {} of disk space", about(on_disk)), size.storage_bytes, usable(size.storage_bytes));
+        }
+        // A snapshot needs the rest, for what changes while it is written.
+        let for_data = size.memory_bytes / 4 * 3;
+        if let Some(resident) = engine.resident_bytes(&node).await?.filter(|resident| *resident > for_data) {
+            return refused(format!("the data takes {} of memory", about(resident)), size.memory_bytes, for_data);
+        }
+        for need in engine.needs(&plan.version, &plan.settings) {
+            let (has, what) = if need.of == Resource::Memory { (size.memory_bytes, "memory") } else { (size.storage_bytes, "disk space") };
+            if need.bytes > usable(has) {
+                return refused(format!("the setting {} needs {} of {what}", need.settings[0], about(need.bytes)), has, usable(has));
+            }
+        }
+        Ok(Done {})
     }
 
     /// For the size that the plan gives a node, or for equal shares of all nodes and one more.

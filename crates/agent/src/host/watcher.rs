@@ -120,11 +120,11 @@ fn notice(Watch { first, own, .. }: &Watch, channel: &WatchChannel, is_open: boo
         false => (
             NoticeKind::AlertCleared,
             format!("{first}: first host unreachable (resolved)"),
-            format!("Resolved: host {own} hears from Mainstay again"),
+            format!("Host {own} hears from Mainstay on {first} again"),
         ),
     };
     let (project, object_kind, object) = (channel.project.clone(), "host".into(), first.clone());
-    Notice { id: NoticeId::new(), project, kind, at, cluster: None, object_kind, object, good: !is_open, title, text }
+    Notice { id: NoticeId::new(), project, kind, at, cluster: None, object_kind, object, good: !is_open, title, text, link: None }
 }
 
 /// Whether the channel accepted it.

@@ -107,6 +107,7 @@ impl Agent {
             offline: false,
             background: false,
             lock_files: vec![],
+            slow_log_file: None,
             sandbox: None,
         })
     }

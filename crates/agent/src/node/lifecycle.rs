@@ -238,6 +238,7 @@ impl Agent {
         let (volumes, record, node) = (self.volumes.clone(), self.registry.find(&id)?, id.clone());
         let cluster = record.as_ref().map(|record| record.plan.cluster.clone());
         files::blocking(move || volumes.remove(&node, record.as_ref().map(|r| &r.plan))).await?;
+        self.samplers.forget(&id).await?;
         self.registry.remove(&id).await?;
         if let Some(cluster) = cluster {
             self.delete_users(&cluster, &[Runs::Nodes, Runs::Companion]).await?;

@@ -18,4 +18,5 @@ pub mod slow;
 pub mod switchover;
 pub mod terminal;
 pub mod upkeep;
+mod users;
 pub mod volumes;

@@ -13,7 +13,7 @@ use mainstay_drivers::{
     runtime::InstanceState,
 };
 use mainstay_model::{
-    NodeId, Result,
+    Error, ErrorCode, NodeId, Result,
     backup::UnloggedTable,
     node::{EngineState, Observed},
 };
@@ -109,13 +109,28 @@ impl Agent {
                 nodes.insert(node.to_string(), measured);
             }
         }
-        Ok(Measured { nodes, protocol: mainstay_rpc::PROTOCOL, host: self.parts.runtime.host(&self.parts.data_dir).await.ok() })
+        let routes = if verb.with_traffic { self.parts.endpoint.statuses().await.unwrap_or_default() } else { Default::default() };
+        let traffic = routes.into_values().flat_map(|route| route.traffic).collect();
+        Ok(Measured { nodes, protocol: mainstay_rpc::PROTOCOL, host: self.parts.runtime.host(&self.parts.data_dir).await.ok(), traffic })
     }
 
     async fn measure_one(&self, node: &NodeId) -> Result<NodeMeasured> {
-        self.registry.get(node)?;
+        let record = self.registry.get(node)?;
         let usage = self.parts.runtime.usage(&served(node)).await?;
-        Ok(NodeMeasured { usage, host: self.parts.runtime.host(&self.volumes.root_path(node)).await? })
+        let (engine, (rates, should_sample)) = (self.engine(&record.plan.engine)?, self.samplers.rates(node, (self.parts.clock)()));
+        if should_sample && record.initialised && engine.abilities().workload.is_some() {
+            self.samplers.sample(engine.clone(), self.node(&record.plan).await?, self.parts.clock);
+        }
+        Ok(NodeMeasured { usage, host: self.parts.runtime.host(&self.volumes.root_path(node)).await?, rates })
+    }
+
+    /// A node of this host whose server runs.
+    pub(crate) async fn running_node(&self, plan: &NodePlan) -> Result<Node> {
+        self.known(&plan.id)?;
+        match self.runs(&plan.id).await? {
+            true => self.node(plan).await,
+            false => Err(Error::unavailable(ErrorCode::NodeNotRunning, format!("{} is not running", plan.name))),
+        }
     }
 
     pub(crate) async fn node_logs(&self, verb: NodeLogs, _: &Act) -> Result<Vec<String>> {

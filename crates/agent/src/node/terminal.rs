@@ -15,13 +15,9 @@ use tokio::sync::mpsc;
 impl Agent {
     pub(crate) async fn open_console(&self, verb: OpenConsole, act: &Act) -> Result<Done> {
         let (plan, engine) = (&verb.plan, self.engine(&verb.plan.engine)?);
-        self.registry.get(&plan.id)?;
-        if !self.runs(&plan.id).await? {
-            return Err(Error::unavailable(ErrorCode::NodeNotRunning, format!("{} is not running", plan.name)));
-        }
+        let node = self.running_node(plan).await?;
         let none = || Error::conflict(ErrorCode::NoTerminal, format!("{} does not support terminals", engine.info().title));
         let console = engine.abilities().console.ok_or_else(none)?;
-        let node = self.node(plan).await?;
         let late = |_| Error::unavailable(ErrorCode::EngineUnreachable, format!("{} does not answer", plan.name));
         let conversation = tokio::time::timeout(OPEN_WITHIN, console.open(&node)).await.map_err(late)??;
         let (lines, inbox) = mpsc::channel(WAITING_LINES);

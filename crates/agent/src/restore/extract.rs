@@ -88,12 +88,4 @@ impl Agent {
         self.extract(&verb.target.engine)?.place(&target, &verb.part, verb.placing).await?;
         Ok(Done {})
     }
-
-    async fn running_node(&self, plan: &NodePlan) -> Result<Node> {
-        self.registry.get(&plan.id)?;
-        if !self.runs(&plan.id).await? {
-            return Err(Error::unavailable(ErrorCode::NodeNotRunning, format!("{} is not running", plan.name)));
-        }
-        self.node(plan).await
-    }
 }

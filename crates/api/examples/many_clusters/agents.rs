@@ -66,7 +66,7 @@ pub fn measured() -> NodeMeasured {
         memory_used_bytes: Some(1 << 39),
         processors: None,
     };
-    NodeMeasured { usage: Usage { memory_bytes: 1 << 27, ..Usage::default() }, host }
+    NodeMeasured { usage: Usage { memory_bytes: 1 << 27, ..Usage::default() }, host, rates: Default::default() }
 }
 
 fn observed(name: &str) -> Observed {
@@ -96,7 +96,7 @@ impl Performer for Simulated {
             "Probe" => to_string(&BTreeMap::from_iter(call.read::<Probe>()?.plans.iter().map(|plan| (&plan.id, observed(&plan.name))))),
             "Measure" => {
                 let nodes = call.read::<Measure>()?.nodes.iter().map(|node| (node.to_string(), measured())).collect();
-                to_string(&Measured { nodes, protocol: mainstay_rpc::PROTOCOL, host: Some(measured().host) })
+                to_string(&Measured { traffic: Default::default(), nodes, protocol: mainstay_rpc::PROTOCOL, host: Some(measured().host) })
             }
             "Describe" => {
                 let engine = json!({

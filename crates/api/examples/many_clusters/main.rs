@@ -82,7 +82,7 @@ fn address(n: usize) -> SocketAddress {
 async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Placed>> {
     let (project, password) = (projects::resolve(app, projects::DEFAULT).await?.id, Secret::new("x".repeat(28)));
     let user = Credentials { user: "app".into(), password: password.clone(), database: Some("app".into()) };
-    let accounts = Accounts { user, admin: password.clone(), replication: password };
+    let accounts = Accounts { user, users: vec![], admin: password.clone(), replication: password };
     let (mut tx, mut all) = (app.store.begin_write().await?, vec![]);
     for n in 0..count {
         let placed = Placed { cluster: ClusterId::new(), nodes: [0, 1, 2].map(|i| (NodeId::new(), (n + i) % hosts.len())) };

@@ -10,11 +10,11 @@ use utoipa::openapi::{RefOr, Schema, schema::ArrayItems};
 type Words = Vec<Value>;
 
 const STORAGES: [&str; 5] = ["local", "s3", "sftp", "borg", "snapshot"];
-const CHANNELS: [&str; 2] = ["email", "webhook"];
+const CHANNELS: [&str; 6] = ["email", "webhook", "slack", "discord", "teams", "ntfy"];
 
 /// Schema, field and words. For a list, the words are those of its items.
 fn rows() -> Vec<(&'static str, &'static str, Words)> {
-    let events = || [words(["all"]), words(NoticeKind::SWITCHES), words([NoticeKind::Heartbeat])].concat();
+    let events = || [words(["all", "problems"]), words(NoticeKind::SWITCHES), words([NoticeKind::Heartbeat])].concat();
     let told = [words(NoticeKind::SWITCHES), words([NoticeKind::Heartbeat, NoticeKind::Test])].concat();
     let mut operations: Vec<&str> = ops::registry().kinds().collect();
     operations.sort_unstable();
@@ -28,6 +28,7 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
         ("Change", "action", words(["put", "remove"])),
         ("ClusterEvent", "noun", words(["operation", "alert", "node"])),
         ("ConsoleEnded", "code", words(["closed", "idle", "not_allowed", "node_gone", "server_stops", "too_large", "failed"])),
+        ("CurveMark", "kind", words(["backup", "promotion", "restart", "restore", "resize", "crash"])),
         (
             "EngineEntry",
             "capabilities",
@@ -46,6 +47,13 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
                 "locale",
                 "migration",
                 "scripts",
+                "extensions",
+                "users",
+                "databases",
+                "slots",
+                "workload",
+                "browse",
+                "log_filters",
             ]),
         ),
         ("Found", "holds", words(["cluster", "control_plane", "nothing"])),

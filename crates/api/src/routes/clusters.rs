@@ -335,8 +335,12 @@ async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
 
 async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
-    let clusters::Login { user, endpoint, url, tls_url, addresses, all_hosts_url, note } = clusters::credentials(&s.app, &cluster).await?;
-    let shown = dto::Credentials {
+    Ok(Json(shown_credentials(clusters::credentials(&s.app, &cluster).await?)).into_response())
+}
+
+pub(crate) fn shown_credentials(login: clusters::Login) -> dto::Credentials {
+    let clusters::Login { user, endpoint, url, tls_url, addresses, all_hosts_url, note, pooled_url } = login;
+    dto::Credentials {
         addresses: addresses.iter().map(ToString::to_string).collect(),
         all_hosts_url,
         user: user.user,
@@ -347,8 +351,8 @@ async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, P
         url,
         tls_url,
         note,
-    };
-    Ok(Json(shown).into_response())
+        pooled_url,
+    }
 }
 
 async fn ca_certificate(State(s): State<Shared>) -> Answer {

@@ -55,7 +55,11 @@ fn view(HostView { host, status, status_reason, seen, nodes }: HostView, actor: 
         cpus: facts.cpus,
         memory_bytes: facts.memory_bytes,
         memory_used_bytes: facts.memory_used_bytes,
-        memory_planned_bytes: nodes.iter().filter_map(|(cluster, _)| cluster.setup.plan.as_ref()).map(|plan| plan.memory_bytes).sum(),
+        memory_planned_bytes: nodes
+            .iter()
+            .filter_map(|(cluster, node)| cluster.setup.size_of(&node.id))
+            .map(|plan| plan.memory_bytes)
+            .sum(),
         disk_total_bytes: facts.disk_total_bytes,
         disk_free_bytes: facts.disk_free_bytes,
     });

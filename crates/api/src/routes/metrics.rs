@@ -16,25 +16,37 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{app::measures::NodeCurves, plan::metrics::Range, requests};
-use mainstay_model::node::NodeRole;
+use mainstay_model::{Error, Time, node::NodeRole};
 use std::collections::BTreeMap;
 
 pub fn routes() -> Noun {
     Noun::new("metrics").route(
         Endpoint::new(Get, "/clusters/{id}/metrics", "showCurves", "Show resource usage of a cluster", VIEWER)
             .reply::<dto::Curves>()
-            .query(&[(
-                "range",
-                "`15m` (one value every 5 s), `1h` (every 15 s), `24h` (every 5 min), `7d` or `30d` (every hour). Default: `1h`.",
-            )]),
+            .query(&[
+                (
+                    "range",
+                    "`15m` (one value every 5 s), `1h` (every 15 s), `24h` (every 5 min), `7d` or `30d` (every hour). Default: `1h`.",
+                ),
+                ("since", "Start of any period in the last 31 days, instead of `range`."),
+                ("until", "End of that period. Default: now."),
+            ]),
         show,
     )
 }
 
 async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
-    let range = Range::parse(q.get("range").unwrap_or("1h"))?;
-    let found = requests::measures::of_cluster(&s.app, &cluster, range).await?;
+    let (now, seconds) = (s.app.now(), |at: Time| at.micros().div_euclid(1_000_000));
+    let until = q.time("until", now)?.unwrap_or(now);
+    let range = match (q.time("since", now)?, q.get("range")) {
+        (Some(since), None) => Range::between(seconds(since), seconds(until), seconds(now))?,
+        (None, range) if q.get("until").is_none() => Range::parse(range.unwrap_or("1h"))?,
+        _ => return Err(Error::invalid("since", "give either range, or since with an optional until").into()),
+    };
+    let found = requests::measures::until(&s.app, &cluster, range, until).await?;
+    let marks = requests::activity::marks(&s.app, &cluster, until.min(now).plus_seconds(-range.seconds)..=until).await?;
+    let marks = marks.into_iter().map(|(at, kind)| dto::CurveMark { at, kind: kind.into() }).collect();
     let by_name = |series: BTreeMap<&str, Vec<Option<f64>>>| series.into_iter().map(|(name, values)| (name.to_owned(), values)).collect();
     let node = |n: NodeCurves| dto::NodeCurves {
         id: n.node.to_string(),
@@ -45,5 +57,5 @@ async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id)
         days_to_full: n.days_to_full,
     };
     let nodes = found.nodes.into_iter().map(node).collect();
-    Ok(Json(dto::Curves { step_seconds: found.step_seconds, times: found.times, nodes }).into_response())
+    Ok(Json(dto::Curves { step_seconds: found.step_seconds, times: found.times, nodes, marks }).into_response())
 }

@@ -10,6 +10,8 @@ pub mod backups;
 mod builds;
 pub mod clusters;
 pub mod coordination;
+mod databases;
+mod db_users;
 pub mod disks;
 pub mod drills;
 pub mod engines;
@@ -22,6 +24,7 @@ pub mod me;
 pub mod members;
 pub mod metrics;
 pub mod migrations;
+mod node_logs;
 pub mod nodes;
 pub mod notifiers;
 pub mod on_cluster;
@@ -30,6 +33,7 @@ pub mod operations;
 pub mod plans;
 pub mod projects;
 pub mod recovery;
+mod resize;
 pub mod restores;
 pub mod retention;
 pub mod schedules;
@@ -41,6 +45,7 @@ pub mod terminal;
 pub mod tokens;
 pub mod upgrades;
 pub mod users;
+mod workload;
 
 pub(crate) use members::view as member;
 pub(crate) use notifiers::view as notifier;
@@ -64,10 +69,15 @@ pub fn all() -> Vec<Noun> {
         attached::routes(),
         settings::routes(),
         extensions::routes(),
+        databases::routes(),
+        db_users::routes(),
+        workload::routes(),
+        resize::routes(),
         upgrades::routes(),
         staging::routes(),
         log::routes(),
         nodes::routes(),
+        node_logs::routes(),
         hosts::routes(),
         coordination::routes(),
         metrics::routes(),

@@ -26,12 +26,13 @@ use mainstay_control::{
         remove_node,
         start_stop::restart_node,
     },
-    plan::{candidate::Loss, damage, leader::spans_hosts},
+    plan::{candidate::Loss, damage, leader::spans_hosts, resize::in_words},
     requests::{
         impact,
         nodes::{self, Promotion},
+        resize,
     },
-    state::{clusters::running, members, topology::Topology, unlogged},
+    state::{clusters::running, members, slots, topology::Topology, unlogged},
 };
 use mainstay_model::{Error, ErrorCode, Result, cluster::Cluster, leader::Replication, node::Node};
 
@@ -39,7 +40,7 @@ pub fn routes() -> Noun {
     let verb = |path, id, summary, need| Endpoint::new(Post, path, id, summary, need).operation().dry().guarded();
     Noun::new("nodes")
         .route(Endpoint::new(Get, "/clusters/{id}/nodes", "listNodes", "List nodes", VIEWER).list::<dto::Node>(), list)
-        .route(verb("/clusters/{id}/nodes", "addNode", "Add a node", ADMIN).body::<dto::PlaceNode>(), add)
+        .route(verb("/clusters/{id}/nodes", "addNode", "Add a node", ADMIN).body::<dto::AddNode>(), add)
         .route(Endpoint::new(Get, "/clusters/{id}/nodes/{node}", "showNode", "Show a node", VIEWER).reply::<dto::Node>(), show)
         .route(
             Endpoint::new(Delete, "/clusters/{id}/nodes/{node}", "removeNode", "Remove a node", ADMIN)
@@ -55,12 +56,6 @@ pub fn routes() -> Noun {
         )
         .route(verb("/clusters/{id}/nodes/{node}/move", "moveNode", "Move a node to another host", ADMIN).body::<dto::PlaceNode>(), move_to)
         .route(verb("/clusters/{id}/nodes/{node}/reboot", "rebootNode", "Restart a node", OPERATOR).body::<dto::Confirm>(), reboot)
-        .route(
-            Endpoint::new(Get, "/clusters/{id}/nodes/{node}/logs", "showLogs", "Show the log of a node", VIEWER)
-                .reply::<dto::Logs>()
-                .query(&[("lines", "Number of lines, 1 to 5000. Default: 100.")]),
-            logs,
-        )
         .route(
             Endpoint::new(Get, "/clusters/{id}/nodes/{node}/metrics", "showMetrics", "Show current resource usage of a node", VIEWER)
                 .reply::<dto::NodeMetrics>(),
@@ -110,19 +105,23 @@ async fn add(
     Path(id): Path<String>,
     q: Query,
     headers: HeaderMap,
-    Body(b): Body<dto::PlaceNode>,
+    Body(b): Body<dto::AddNode>,
 ) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     still(&headers, &[&tag(&cluster)])?;
+    let size = resize::of_new_node(&s.app, &cluster, &super::resize::wish(b.size.unwrap_or_default())).await?;
     if q.is_true("dry_run") {
-        let placed = nodes::plan_add(&s.app, &cluster, b.host.as_deref()).await?;
+        let placed = nodes::plan_add(&s.app, &cluster, b.host.as_deref(), size.as_ref()).await?;
         let votes = mainstay_control::state::engines::votes(&s.app, &cluster.engine).await?;
         let kind = if cluster.is_multi_primary() || votes { "node that accepts writes" } else { "replica" };
         let would = Would::of::<add_node::AddNode>(format!("a {kind} is added to {}", cluster.name));
+        let would = size.iter().fold(would, |would, size| {
+            would.also(format!("it has {}, and keeps that size if it becomes the primary", in_words(&size.plan)))
+        });
         let would = if s.app.agent.is_alone() { would } else { would.also(format!("it runs on host {}", placed.names.join(", "))) };
         return would.warning(placed.warnings).locking(cluster.id.as_str()).planned(&s).await;
     }
-    let (node, operation) = nodes::add_on(&s.app, &c.actor, &cluster, b.host.as_deref()).await?;
+    let (node, operation) = nodes::add_on(&s.app, &c.actor, &cluster, b.host.as_deref(), size).await?;
     accepted(&s, &operation, Some(("node", node.as_str()))).await
 }
 
@@ -207,8 +206,9 @@ async fn promote(
             }
         };
         let emptied = damage::emptied(&unlogged::unlogged(&s.app, &topology).await);
-        let would =
-            would.warning(emptied.into_iter().collect()).number("connections_cut", impact::sessions(&s.app, &cluster.id, true).await);
+        let would = would
+            .warning(emptied.into_iter().chain(slots::lost_by_promotion(&s.app, &topology).await).collect())
+            .number("connections_cut", impact::sessions(&s.app, &cluster.id, true).await);
         return would.locking(cluster.id.as_str()).planned(&s).await;
     }
     let operation = nodes::promote(&s.app, &c.actor, &cluster, &node, b.allow_data_loss, b.confirm.as_deref()).await?;
@@ -260,13 +260,6 @@ async fn reboot(
         return Would::of::<restart_node::RestartNode>(format!("{} restarts", node.name)).locking(cluster.id.as_str()).planned(&s).await;
     }
     accepted(&s, &nodes::reboot(&s.app, &c.actor, &cluster, &node).await?, None).await
-}
-
-async fn logs(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, node)): Named, q: Query) -> Answer {
-    let cluster = find(&s, &c, &id).await?;
-    let name = nodes::find(&topology(&s, &cluster).await?, &node)?.name.clone();
-    let lines = nodes::logs(&s.app, &cluster, &node, q.number("lines")?.unwrap_or(100)).await?;
-    Ok(Json(dto::Logs { node: name, lines }).into_response())
 }
 
 async fn metrics(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, node)): Named) -> Answer {

@@ -17,7 +17,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::requests::notifiers::{self, Changes, NewNotifier, NotifierView};
-use mainstay_drivers::notifier::{Channel, Email, Webhook};
+use mainstay_drivers::notifier::{Channel, Chat, Email, Webhook};
 use mainstay_model::{Error, Kind, Result, Secret, error::shown, notice::Events};
 use mainstay_store::{
     notifiers::NotifierRow,
@@ -103,8 +103,9 @@ fn channel(b: &dto::AddNotifier) -> Result<Channel> {
         Some((field, _)) => Err(Error::invalid(field, format!("a notification channel of kind {} has no {field}", shown(&b.kind)))),
         None => Ok(()),
     };
+    let chat = Chat::ALL.into_iter().find(|chat| chat.as_str() == b.kind);
     match b.kind.as_str() {
-        "webhook" => {
+        kind if kind == "webhook" || chat.is_some() => {
             foreign(&[
                 ("smtp", b.smtp.is_some()),
                 ("from", b.from.is_some()),
@@ -112,7 +113,7 @@ fn channel(b: &dto::AddNotifier) -> Result<Channel> {
                 ("username", b.username.is_some()),
                 ("password", b.password.is_some()),
             ])?;
-            Ok(Channel::Webhook(Webhook { url: b.url.clone().ok_or_else(|| needs("url"))?, ca: b.ca.clone() }))
+            Ok(Channel::Webhook(Webhook { url: b.url.clone().ok_or_else(|| needs("url"))?, ca: b.ca.clone(), chat }))
         }
         "email" => {
             foreign(&[("url", b.url.is_some()), ("secret", b.secret.is_some())])?;
@@ -127,7 +128,8 @@ fn channel(b: &dto::AddNotifier) -> Result<Channel> {
         other => Err(Error::invalid(
             "kind",
             format!(
-                "\"{}\" is not a kind of notification channel; use email or webhook (for a heartbeat: a webhook with the event heartbeat)",
+                "\"{}\" is not a kind of notification channel; use email, webhook, slack, discord, teams or ntfy (for a \
+                 heartbeat: a webhook with the event heartbeat)",
                 shown(other)
             ),
         )),

@@ -68,6 +68,12 @@ impl OnCluster {
         self.query.is_true("dry_run")
     }
 
+    /// An error if it has changed since the caller read it.
+    pub async fn cluster(&self) -> Answer<Cluster> {
+        let cluster = find(&self.shared, &self.caller, &self.path.id).await?;
+        still(&self.headers, &[&tag(&cluster)]).map(|()| cluster)
+    }
+
     /// `check` also runs for a dry run, so that it fails like the request itself.
     pub async fn run<O, C, A>(&self, summary: &str, check: C, act: A) -> Answer
     where
@@ -85,8 +91,7 @@ impl OnCluster {
         C: AsyncFnOnce(&Cluster) -> Result<Numbers>,
         A: AsyncFnOnce(&Cluster) -> Result<OperationId>,
     {
-        let cluster = find(&self.shared, &self.caller, &self.path.id).await?;
-        still(&self.headers, &[&tag(&cluster)])?;
+        let cluster = self.cluster().await?;
         let numbers = check(&cluster).await?;
         if self.is_dry_run() {
             let would = Would::of::<O>(format!("{}: {summary}", cluster.name)).locking(cluster.id.as_str());

@@ -189,7 +189,7 @@ async fn undo(
         let (from, since) =
             if restore.status == RestoreStatus::Undone { ("before the undo", "the undo") } else { ("before the restore", "the restore") };
         let summary = format!("{} returns to the data it had {from}", restore.target_name);
-        let aside = format!("data written since {since} is kept for some days; undo again to return to it");
+        let aside = format!("data written since {since} is kept for {} days; undo again to return to it", s.app.options.previous_days);
         let would = Would::of::<undo_restore::UndoRestore>(summary).also(aside);
         return would.locking(restore.target.as_str()).planned(&s).await;
     }

@@ -33,6 +33,7 @@ pub fn routes() -> Noun {
                     "`true`: ask for confirmation before a statement that deletes a whole table, schema or database, such as \
                      `DROP TABLE`, `TRUNCATE`, `DELETE` without `WHERE`, or `FLUSHALL`.",
                 ),
+                ("database", "Database to connect to. Default: the one in the cluster's connection URL."),
                 ("full", "`true`: send results in full, and the output of `COPY … TO STDOUT` as `data`."),
             ])
             .status(101)
@@ -64,7 +65,7 @@ async fn open(
         return Err(too_many_openings(wait).into());
     }
     let wanted = terminals::Use { asks: q.is_true("confirm"), full: q.is_true("full") };
-    let terminal = terminals::open(&s.app, &c.actor, &cluster, &node, wanted).await?;
+    let terminal = terminals::open(&s.app, &c.actor, &cluster, &node, q.get("database"), wanted).await?;
     let held = Held { app: s.app.clone(), shutdown: s.shutdown.clone(), caller: c, cluster, peer: v.peer, full: wanted.full, terminal };
     let tracker = s.app.terminals.held.clone();
     let upgrade = upgrade.protocols([PROTOCOL]).max_message_size(MESSAGE).max_frame_size(MESSAGE);

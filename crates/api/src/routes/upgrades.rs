@@ -66,7 +66,7 @@ async fn upgrade(
     accepted(&s, &operation, None).await
 }
 
-fn read_window(window: &str, time_zone: Option<&str>) -> Result<Window> {
+pub(crate) fn read_window(window: &str, time_zone: Option<&str>) -> Result<Window> {
     let zone = time_zone.map_or_else(|| schedules::default_timing().time_zone, Into::into);
     schedule::zone(&zone)?;
     Window::parse(window, &zone)
@@ -76,7 +76,7 @@ async fn would_upgrade(s: &Shared, cluster: &Cluster, planned: Planned, rehearse
     let (name, from, to) = (&cluster.name, &cluster.version, &planned.to.version);
     // After a rehearsal, the upgrade waits until the cluster is free.
     let is_refused = matches!(planned.how, How::Restart);
-    let summary = format!("{name} changes from version {from} to {to}");
+    let summary = format!("upgrade {name} from {from} to {to}");
     let would = match planned.how {
         How::Restart if rehearse_only || window.is_some() => return Err(upgrades::nothing_to_rehearse(&planned.to).into()),
         How::Restart => Would::of::<UpdateCluster>(summary).also("the nodes restart one by one"),
@@ -115,7 +115,10 @@ async fn undo(
     if q.is_true("dry_run") {
         let since = old.since;
         let summary = format!("{} returns to version {} with its data from {since}", cluster.name, old.release.version);
-        let lost = format!("the cluster loses all data written since {since}; it is kept for some days, undo again to return to it");
+        let lost = format!(
+            "the cluster loses all data written since {since}; it is kept for {} days, undo again to return to it",
+            s.app.options.previous_days
+        );
         return Would::of::<UndoUpgrade>(summary).warning(vec![lost]).locking(cluster.id.as_str()).planned(&s).await;
     }
     confirmed(b.confirm.as_deref(), "name", cluster.name.as_str())?;

@@ -16,6 +16,9 @@ fn concrete(endpoint: &Endpoint) -> String {
         .replace("{name}", "nothing")
         .replace("{user}", "nobody")
         .replace("{invitation}", "nothing")
+        .replace("{database}", "nothing")
+        .replace("{slot}", "nothing")
+        .replace("{session}", "1")
 }
 
 /// A body that reads, for routes that refuse an empty one before they look further.
@@ -28,7 +31,9 @@ pub fn body(endpoint: &Endpoint) -> serde_json::Value {
         "recoverCluster" => json!({ "storage": "nobody", "key": "x", "cluster": "abc" }),
         "addNotifier" => json!({ "name": "x", "kind": "pigeon" }),
         "addStorage" => json!({ "name": "x", "kind": "tape" }),
-        "createExtension" | "copyCluster" => json!({ "name": "nothing" }),
+        "createDbUser" => json!({ "name": "x", "access": "read-only" }),
+        "planMaintenance" => json!({ "window": "sun 03:00-05:00" }),
+        "createExtension" | "copyCluster" | "createDatabase" => json!({ "name": "nothing" }),
         "extractTable" => json!({ "name": "x", "to": "nobody" }),
         "queryBackup" => json!({ "query": "x" }),
         "checkMigration" | "startMigration" => json!({ "cluster": "nobody" }),
@@ -121,6 +126,13 @@ fn the_table_says_what_was_agreed() {
              removeEngine uploadEngine importEngine",
         ),
         (Need::Known, "showMe patchMe changePassword listSessions endSession endOtherSessions signOut listProjects showCaCertificate"),
+        (Need::Role(Role::Viewer), "listDbUsers listDatabases listSlots listDbSessions showTopQueries showLargest showLogs downloadLogs"),
+        (Need::Role(Role::Operator), "cancelQuery terminateSession planMaintenance cancelMaintenance"),
+        (
+            Need::Role(Role::Admin),
+            "createDbUser showDbUserCredentials rotateDbUser disableDbUser enableDbUser deleteDbUser createDatabase deleteDatabase \
+             deleteSlot browseData browseRows resizeCluster",
+        ),
         (Need::Open, "signIn lookAtLink acceptLink"),
         (Need::Administrator, "listUsers showUser patchUser deleteUser createPasswordLink createFirstLink createProject addMember"),
         (Need::Administrator, "verifyAudit listControlPlaneBackups backUpControlPlane"),

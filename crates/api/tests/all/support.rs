@@ -30,6 +30,29 @@ use tokio_util::sync::CancellationToken;
 /// Knows one engine, has no nodes, and refuses every effect: what is tested here comes before it.
 struct Yes;
 
+fn facts() -> EngineFacts {
+    EngineFacts {
+        users_in_data: true,
+        replication_settings: Default::default(),
+        shared_settings: vec![],
+        chunking: Chunking::ContentDefined,
+        url_scheme: "ledger".into(),
+        tls_url: "ledgers://{}".into(),
+        login_note: None,
+        multi_host_options: None,
+        position_unit: Default::default(),
+        download_extension: "tar.zst".into(),
+        consistent: true,
+        votes: false,
+        questions: Some("a word".into()),
+        clients: Default::default(),
+        pinned: false,
+        series_numbers: 1,
+        reads_backups_of: vec![],
+        keeps: None,
+    }
+}
+
 fn description() -> Description {
     let entry = EngineEntry {
         client_family: None,
@@ -53,23 +76,6 @@ fn description() -> Description {
         default_port: 7000,
         parameters: vec![],
     };
-    let facts = EngineFacts {
-        chunking: Chunking::ContentDefined,
-        url_scheme: "ledger".into(),
-        tls_url: "ledgers://{}".into(),
-        login_note: None,
-        multi_host_options: None,
-        position_unit: Default::default(),
-        download_extension: "tar.zst".into(),
-        consistent: true,
-        votes: false,
-        questions: Some("a word".into()),
-        clients: Default::default(),
-        pinned: false,
-        series_numbers: 1,
-        reads_backups_of: vec![],
-        keeps: None,
-    };
     Description {
         version: "0".into(),
         protocol: mainstay_rpc::PROTOCOL,
@@ -89,7 +95,7 @@ fn description() -> Description {
         block: "127.99.99.0".parse().unwrap(),
         runtime: "none".into(),
         storage_kinds: vec!["local".into()],
-        facts: BTreeMap::from([("ledger".to_string(), facts)]),
+        facts: BTreeMap::from([("ledger".to_string(), facts())]),
     }
 }
 

@@ -41,7 +41,7 @@ impl Machines {
     }
 }
 
-fn busy(before: ProcessorTime, last: ProcessorTime) -> Option<f64> {
+pub(super) fn busy(before: ProcessorTime, last: ProcessorTime) -> Option<f64> {
     let total = last.total.checked_sub(before.total).filter(|total| *total > 0)?;
     Some(last.busy.checked_sub(before.busy)? as f64 * 100.0 / total as f64)
 }

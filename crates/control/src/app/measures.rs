@@ -1,6 +1,7 @@
 //! What nodes used in the last hour: one sample a step, kept in memory. Longer ago, averages are stored.
 
 use crate::plan::metrics::{BUCKET_SECONDS, RECENT_SECONDS, Range, STEP_SECONDS, average, maximum, usage};
+use mainstay_drivers::runtime::ProcessorTime;
 use mainstay_model::{NodeId, Time, metrics::Bucket, node::Observed};
 use mainstay_rpc::verbs::NodeMeasured;
 use std::{
@@ -14,14 +15,14 @@ use std::{
 /// Between measurements that lie further apart nothing is known of the rate.
 const LONGEST_GAP: f64 = 30.0;
 /// So many nodes are measured at every step. More are measured less often, which limits the memory that the last hour takes.
-const NODES_A_STEP: usize = 5_000;
+const NODES_A_STEP: usize = 2_500;
 /// A forecast of when a disk will be full needs at least this much history.
 const TREND_SECONDS: f64 = 1800.0;
 const LONGEST_FORECAST_DAYS: f64 = 3650.0;
 
 /// Names of the series, in the order of a sample's values. Averages are stored in this order, so new ones go to the
 /// end. Percents are of the whole machine: of all its processors, its memory, the file system that the data lie on.
-pub const SERIES: [&str; 9] = [
+pub const SERIES: [&str; 17] = [
     "cpu_percent",
     "memory_percent",
     "memory_bytes",
@@ -31,8 +32,18 @@ pub const SERIES: [&str; 9] = [
     "disk_written_bytes_per_second",
     "lag_bytes",
     "lag_seconds",
+    "host_cpu_percent",
+    "host_memory_percent",
+    "network_received_bytes_per_second",
+    "network_sent_bytes_per_second",
+    "operations_per_second",
+    "cache_hit_percent",
+    "evictions_per_second",
+    "data_bytes",
 ];
 const DISK: usize = 3;
+const HOST_CPU: usize = 9;
+const NETWORK: usize = 11;
 
 /// One measurement, with the counters that rates are computed from.
 #[derive(Debug, Clone)]
@@ -42,6 +53,7 @@ pub struct Sample {
     cpus: u32,
     read: Option<u64>,
     written: Option<u64>,
+    host: Option<ProcessorTime>,
     /// In the order of [`SERIES`]. NaN is unknown, and so are rates without a previous measurement.
     values: [f32; SERIES.len()],
 }
@@ -61,6 +73,14 @@ impl Sample {
             f32::NAN,
             known(seen.lag_bytes.map(|n| n as f64)),
             known(seen.lag_seconds),
+            f32::NAN,
+            host.memory_used_bytes.map_or(f32::NAN, |used| percent(used, host.memory_bytes)),
+            f32::NAN,
+            f32::NAN,
+            known(found.rates.operations_per_second),
+            known(found.rates.cache_hit_percent),
+            known(found.rates.evictions_per_second),
+            known(found.rates.data_bytes.map(|bytes| bytes as f64)),
         ];
         Sample {
             at,
@@ -68,8 +88,15 @@ impl Sample {
             cpus: host.cpus,
             read: usage.disk_read_bytes,
             written: usage.disk_written_bytes,
+            host: host.processors,
             values,
         }
+    }
+
+    /// With the bytes that the node receives and sends in a second.
+    pub fn with_traffic(mut self, rates: Option<&[f32; 2]>) -> Self {
+        self.values[NETWORK..NETWORK + 2].copy_from_slice(rates.unwrap_or(&[f32::NAN; 2]));
+        self
     }
 
     /// Computes the rates since the previous measurement. A counter that decreased belongs to a new process.
@@ -85,6 +112,8 @@ impl Sample {
         }
         self.values[5] = bytes(self.read, before.read);
         self.values[6] = bytes(self.written, before.written);
+        self.values[HOST_CPU] =
+            before.host.zip(self.host).and_then(|(before, now)| super::machine::busy(before, now)).unwrap_or(f64::NAN) as f32;
         self
     }
 }
@@ -303,7 +332,7 @@ mod tests {
             processors: None,
         };
         let time = Time::from_micros(second * 1_000_000);
-        Sample::of(time, &NodeMeasured { usage, host }, &Observed::unknown(time, "not probed"))
+        Sample::of(time, &NodeMeasured { usage, host, rates: Default::default() }, &Observed::unknown(time, "not probed"))
     }
 
     fn curves(m: &Measures, node: &NodeId, now: i64) -> Series {

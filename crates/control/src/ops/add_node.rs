@@ -11,7 +11,7 @@ use crate::{
 };
 use mainstay_model::{
     ClusterId, HostId, NodeId, Result,
-    cluster::{Mode, SocketAddress},
+    cluster::{Mode, NodeSize, SocketAddress},
     node::{Node, NodeStatus},
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
@@ -31,6 +31,9 @@ pub struct State {
     /// The cluster's previous mode, for an undo.
     pub mode_before: Mode,
     pub had_read_only: bool,
+    /// `None` is the cluster's.
+    #[serde(default)]
+    pub size: Option<NodeSize>,
 }
 
 pub struct AddNode;
@@ -106,6 +109,7 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     s.placing.take(cx, tx, &s.cluster, s.default_port, endpoints).await?;
     let number = cluster.next_node;
     cluster.next_node += 1;
+    cluster.setup.node_sizes.extend(s.size.clone().map(|size| (s.node.clone(), size)));
     if !cluster.is_multi_primary() {
         cluster.mode = if engines::votes(&cx.world, &cluster.engine).await? { Mode::MultiPrimary } else { Mode::PrimaryReplica };
     }
@@ -185,6 +189,7 @@ async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
     store::nodes::delete(tx, &s.node).await?;
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
     cluster.mode = s.mode_before;
+    cluster.setup.node_sizes.remove(&s.node);
     if !s.had_read_only {
         cluster.read_only = None::<SocketAddress>;
     }

@@ -116,7 +116,7 @@ impl Operation for Migrate {
     const VERSION: i64 = 1;
     const STEPS: &'static [Step] = &[
         Step::db("mark", "Mark the cluster as updating", Undo::With),
-        Step::effect("close_endpoint", "Keep clients away from the cluster", Undo::With),
+        Step::effect("close_endpoint", "Block connections", Undo::With),
         Step::effect("check", "Check the source and the cluster", Undo::Nothing("only looks")),
         Step::effect("follow", "Copy the data and follow the source", Undo::With),
         Step::effect(WAIT, "Wait for the cutover", Undo::Nothing("only waits")),

@@ -28,6 +28,7 @@ pub mod reindex;
 pub mod rekey_storage;
 pub mod remove_engine;
 pub mod remove_node;
+pub mod resize;
 pub mod restore_group;
 pub mod restore_in_place;
 pub mod restore_new;
@@ -36,6 +37,8 @@ pub mod resync_node;
 pub mod rotate;
 pub mod serving;
 pub mod set_allow_list;
+pub mod set_database;
+pub mod set_db_user;
 pub mod set_extension;
 pub mod set_pitr;
 pub mod set_pooling;
@@ -86,6 +89,7 @@ pub fn registry() -> Registry<App> {
         .with(rekey_storage::RekeyStorage)
         .with(remove_engine::RemoveEngine)
         .with(remove_node::RemoveNode)
+        .with(resize::Resize)
         .with(restart::RestartCluster)
         .with(restart_node::RestartNode)
         .with(restore_group::RestoreGroup)
@@ -96,6 +100,8 @@ pub fn registry() -> Registry<App> {
         .with(reindex::Reindex)
         .with(rotate::Rotate)
         .with(set_allow_list::SetAllowList)
+        .with(set_database::SetDatabase)
+        .with(set_db_user::SetDbUser)
         .with(set_pooling::SetPooling)
         .with(set_extension::SetExtension)
         .with(set_pitr::SetLog)

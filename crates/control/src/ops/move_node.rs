@@ -104,6 +104,7 @@ async fn add(cx: &Cx<App>, s: &State) -> Result<()> {
             placing: Default::default(),
             mode_before: s.mode,
             had_read_only: s.had_read_only,
+            size: Topology::load(&cx.world, &s.cluster).await?.cluster.setup.node_sizes.remove(&one.old),
         };
         child::<AddNode>(cx, &format!("add-{}", one.new), &state).await?;
     }

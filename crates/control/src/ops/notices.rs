@@ -3,9 +3,9 @@
 use crate::{
     App,
     ops::{
-        back_up, back_up_group, drill, migrate,
+        back_up, back_up_group, drill, extract, migrate,
         promote::{self, forced},
-        recover_cluster, restore_in_place, restore_new, resync, resync_node, undo_restore,
+        recover_cluster, resize, restore_in_place, restore_new, resync, resync_node, undo_restore,
         upgrade::major,
         verify,
     },
@@ -88,6 +88,12 @@ async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
         promote::Promote::KIND | forced::ForcePromote::KIND => {
             plan::notices::verb(NoticeKind::PromotionDone, cluster, id, &promotion(ended, tx).await?, end)
         }
+        extract::Extract::KIND => {
+            let what =
+                format!("restore of {}", ended.state["part"]["name"].as_str().map_or("a database".into(), mainstay_model::error::shown));
+            plan::notices::verb(NoticeKind::RestoreDone, cluster, id, &what, end)
+        }
+        resize::Resize::KIND => plan::notices::verb(NoticeKind::UpgradeDone, cluster, id, "resize", end),
         migrate::Migrate::KIND => plan::notices::verb(NoticeKind::MigrationDone, cluster, id, "migration", end),
         resync::Resync::KIND | resync_node::ResyncNode::KIND => plan::notices::verb(NoticeKind::ResyncDone, cluster, id, "resync", end),
         major::UpgradeCluster::KIND => plan::notices::verb(NoticeKind::UpgradeDone, cluster, id, &upgrade(ended.state), end),

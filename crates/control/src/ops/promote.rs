@@ -16,6 +16,7 @@ use crate::{
     state::{
         probe,
         routes::{self, Lead},
+        slots,
         topology::Topology,
         unlogged,
     },
@@ -48,6 +49,9 @@ pub struct State {
     pub paused_on: Vec<Option<HostId>>,
     #[serde(default)]
     pub sessions: Option<MovedSessions>,
+    /// A sentence about replication slots that the new primary lacks.
+    #[serde(default)]
+    pub lost_slots: Option<String>,
 }
 
 impl State {
@@ -63,6 +67,7 @@ impl State {
             emptied: None,
             paused_on: vec![],
             sessions: None,
+            lost_slots: None,
         }
     }
 }
@@ -137,7 +142,7 @@ impl Operation for Promote {
         let gap = new_primary::gap_seconds(s.held_at, s.opened_at);
         serde_json::json!({
             "cluster": s.cluster, "node": s.node, "gap_seconds": gap, "backup": s.backup, "emptied": s.emptied,
-            "sessions": s.sessions, "connections": s.sessions.as_ref().map(MovedSessions::sentence),
+            "lost_slots": s.lost_slots, "sessions": s.sessions, "connections": s.sessions.as_ref().map(MovedSessions::sentence),
         })
     }
 }
@@ -146,6 +151,8 @@ async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     is_ready_for(&cx.world, &topology, &s.node).await?;
     s.emptied = damage::emptied(&unlogged::unlogged(&cx.world, &topology).await);
+    slots::wait_for_copies(&cx.world, &topology, &s.node).await?;
+    s.lost_slots = slots::lost_by_promotion(&cx.world, &topology).await;
     Ok(())
 }
 

@@ -63,6 +63,7 @@ impl Operation for RemoveNode {
                     let cluster = store::clusters::get(tx, &s.cluster).await?;
                     store::clusters::update(tx, &Cluster { read_only: None, ..cluster }).await?;
                 }
+                crate::ops::resize::change(tx, &s.cluster, |setup| drop(setup.node_sizes.remove(&s.node))).await?;
                 store::restores::forget_aside(tx, &s.node).await?;
                 store::nodes::delete(tx, &s.node).await
             }

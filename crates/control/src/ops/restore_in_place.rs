@@ -15,7 +15,7 @@ use crate::{
     },
     plan::damage,
     state::{
-        backups, hosts, probe,
+        backups, db_users, hosts, probe,
         routes::{self, Lead},
         topology::Topology,
         wal_archive,
@@ -26,6 +26,7 @@ use mainstay_model::{
     BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time,
     backup::{BackupKind, ReadFrom},
     cluster::{Cluster, ClusterStatus, Release, Wanted},
+    db_user::DbUser,
     node::Node,
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
@@ -74,6 +75,9 @@ pub struct State {
     /// From and to, if a copy gets the newer version of its source together with the data.
     #[serde(default)]
     pub upgrade: Option<(Release, Release)>,
+    /// Database users that come with the data, and that the cluster did not have.
+    #[serde(default)]
+    pub returning: Vec<DbUser>,
 }
 
 pub struct RestoreInPlace;
@@ -139,6 +143,7 @@ impl Operation for RestoreInPlace {
             "mark" => {
                 let sentence = "a backup is being restored; client connections are paused";
                 s.was_stopped = serving::set_wanted(tx, &s.cluster, Wanted::Running).await? == Wanted::Stopped;
+                db_users::add(&cx.world, tx, &s.cluster, &mut s.returning).await?;
                 serving::set_phase(tx, &s.cluster, Some((ClusterStatus::Restoring, sentence))).await
             }
             "finish" => finish(cx, tx, s).await,
@@ -177,9 +182,10 @@ impl Operation for RestoreInPlace {
         }
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             "mark" => {
+                db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
                 if s.was_stopped {
                     serving::set_wanted(tx, &s.cluster, Wanted::Stopped).await?;
                 }
@@ -254,6 +260,8 @@ async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()>
     .await;
     s.refused = Refused::by(&done, &s.storage, s.until);
     s.notes = restore_new::findings(done?.checks, &mut s.accepted);
+    s.returning = db_users::returning(&cx.world, &backup, s.until, &topology.accounts).await?;
+    s.notes.extend(crate::plan::db_users::returning(topology.cluster.name.as_str(), &s.returning));
     s.notes.extend(s.refresh.then(|| format!("the data is that of the newest good backup, from {}", backup.data_as_of())));
     s.notes.extend(restore_new::run_script(cx, topology, &backup, plan, label("restored", &cx.operation)).await?);
     Ok(())

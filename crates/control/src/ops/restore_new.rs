@@ -11,7 +11,7 @@ use crate::{
         together::{self, MEET},
     },
     plan::damage,
-    state::{backups, routes, topology::Topology, wal_archive},
+    state::{backups, db_users, routes, topology::Topology, wal_archive},
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
@@ -89,7 +89,10 @@ impl Operation for RestoreNew {
     async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             "take_addresses" => create_cluster::take(cx, tx, &mut s.create).await,
-            "record_addresses" => create_cluster::record(tx, &s.create).await,
+            "record_addresses" => {
+                inherit_users(&cx.world, tx, s).await?;
+                create_cluster::record(tx, &s.create).await
+            }
             "ready" => create_cluster::ready(tx, &s.create).await,
             _ => Err(unknown_step(Self::KIND, step)),
         }
@@ -163,6 +166,15 @@ impl State {
     pub fn until(self, until: Option<Time>) -> Self {
         State { until, ..self }
     }
+}
+
+/// With new passwords. On a masked copy they are disabled: it is meant for other people.
+async fn inherit_users(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
+    let (backup, cluster) = (store::backups::get(tx, &s.backup).await?, store::clusters::get(tx, &s.create.cluster).await?);
+    let accounts = store::accounts::get(tx, app.store.sealer(), &cluster.id).await?;
+    let users = db_users::of_backup(app, tx, &backup, s.until, &accounts).await?;
+    let is_masked = cluster.setup.copy.is_some_and(|copy| copy.script.is_some());
+    db_users::add(app, tx, &cluster.id, &mut if is_masked { db_users::disabled(users) } else { users }).await
 }
 
 const LABEL: &str = "restored";

@@ -50,7 +50,7 @@ impl Operation for ResyncNode {
         Step::effect("open_endpoint", "Send clients to the node again", Undo::Nothing("the drain's undo does it")),
         Step::effect(
             "drop_old",
-            "Delete the old data, or after a failover keep it for some days",
+            "Delete the old data, or after a failover keep it for 3 days",
             Undo::Nothing("past the point of no return"),
         )
         .no_return(),

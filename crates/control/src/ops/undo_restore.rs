@@ -6,13 +6,14 @@ use crate::{
     app::act,
     ops::{members, restore_in_place, serving, submit::label},
     state::{
+        db_users,
         routes::{self, Lead},
         topology::Topology,
         wal_archive,
     },
 };
 use mainstay_drivers::engine::NodePlan;
-use mainstay_model::{ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, restore::RestoreStatus};
+use mainstay_model::{ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, db_user::DbUser, restore::RestoreStatus};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{EnsureAccounts, SwapBack, SwapData};
 use mainstay_store as store;
@@ -28,6 +29,9 @@ pub struct State {
     /// The other nodes, where nodes vote: each returns to its own previous data.
     #[serde(default)]
     pub voters: Vec<NodeId>,
+    /// Database users that come with the data, and that the cluster did not have.
+    #[serde(default)]
+    pub returning: Vec<DbUser>,
 }
 
 impl State {
@@ -87,6 +91,7 @@ impl Operation for UndoRestore {
     async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             "mark" => {
+                db_users::add(&cx.world, tx, &s.cluster, &mut s.returning).await?;
                 let sentence = "a restore is being undone; client connections are paused";
                 serving::set_phase(tx, &s.cluster, Some((ClusterStatus::Restoring, sentence))).await
             }
@@ -122,9 +127,12 @@ impl Operation for UndoRestore {
         }
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "mark" => serving::set_phase(tx, &s.cluster, None).await,
+            "mark" => {
+                db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
+                serving::set_phase(tx, &s.cluster, None).await
+            }
             _ => Err(unknown_step(Self::KIND, step)),
         }
     }

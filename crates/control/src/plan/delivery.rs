@@ -39,6 +39,7 @@ mod tests {
 
     fn notice() -> Notice {
         Notice {
+            link: None,
             id: NoticeId::new(),
             project: ProjectId::new(),
             kind: NoticeKind::Test,

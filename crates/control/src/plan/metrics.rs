@@ -95,9 +95,27 @@ impl Range {
         Ok(Range { seconds, step })
     }
 
+    /// From `since` to `until`, in the finest steps that are known of that time.
+    pub fn between(since: i64, until: i64, now: i64) -> Result<Range> {
+        if since >= until.min(now) {
+            return Err(Error::invalid("since", "must be before until, and in the past"));
+        }
+        let (since, until) = (since.max(stored_since(now)), until.min(now));
+        let step = match now - since {
+            ..=900 => STEP_SECONDS,
+            901..=RECENT_SECONDS => 15,
+            age if age <= FINE_SECONDS => BUCKET_SECONDS,
+            _ => HOUR,
+        };
+        match until.div_euclid(step) - since.div_euclid(step) + 1 {
+            ..=0 => Err(Error::invalid("until", format!("measurements are kept for {} days", STORED_SECONDS / DAY))),
+            steps => Ok(Range { seconds: steps * step, step }),
+        }
+    }
+
     /// Memory holds all of it.
     pub fn is_recent(&self) -> bool {
-        self.seconds <= RECENT_SECONDS
+        self.step < BUCKET_SECONDS
     }
 
     fn slots(&self) -> usize {

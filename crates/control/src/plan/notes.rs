@@ -9,7 +9,10 @@ use mainstay_model::{
 
 /// `installed` are the versions of its engine on the host.
 pub fn notes(cluster: &Cluster, installed: &[String], now: Time) -> Vec<String> {
-    [package(cluster, installed), planned(cluster, now), previous(cluster), copy(cluster), stale(cluster)].into_iter().flatten().collect()
+    [package(cluster, installed), planned(cluster, now), maintenance(cluster, now), previous(cluster), copy(cluster), stale(cluster)]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// For a cluster without an active schedule. Restored ones begin like that, as most of them are temporary.
@@ -35,6 +38,18 @@ fn planned(cluster: &Cluster, now: Time) -> Option<String> {
     let begins = schedule::window(&planned.window, now).ok()??;
     let (version, name) = (&planned.version, &cluster.name);
     Some(format!("upgrades to version {version} at {begins}; to cancel: mainstay cluster upgrade {name} --cancel"))
+}
+
+pub fn maintenance_at(cluster: &Cluster, now: Time) -> Option<Time> {
+    schedule::window(&cluster.setup.maintenance.as_ref()?.window, now).ok()?
+}
+
+fn maintenance(cluster: &Cluster, now: Time) -> Option<String> {
+    let (planned, begins) = (cluster.setup.maintenance.as_ref()?, maintenance_at(cluster, now)?);
+    let (verb, what) =
+        planned.size.as_ref().map_or(("restart", String::new()), |size| ("resize", format!(" to {}", super::resize::in_words(size))));
+    let problem = planned.problem.as_ref().map(|why| format!(", as it could not start before ({why})")).unwrap_or_default();
+    Some(format!("a {verb}{what} is planned for {begins}{problem}; to cancel: mainstay cluster {verb} {} --cancel", cluster.name))
 }
 
 fn previous(cluster: &Cluster) -> Option<String> {

@@ -73,7 +73,7 @@ pub fn recoverability(
 
 fn sentence(to: Option<Time>, contents: Option<&str>, verified: u32, copies: u32, drills: &Drills) -> String {
     let Some(to) = to else {
-        return "Not recoverable: no good backup yet.".into();
+        return "No good backup yet, so the cluster cannot be restored.".into();
     };
     let contents = contents.map(|contents| format!(" ({contents})")).unwrap_or_default();
     format!("You can restore to {to}{contents}. {verified} of {copies} copies verified; {}.", drilled(drills))

@@ -61,7 +61,7 @@ impl Topology {
             version: self.cluster.version.clone(),
             address: address(node)?,
             port: node.address.port,
-            settings: self.cluster.settings.clone(),
+            settings: self.cluster.settings_of(&node.id),
             accounts: self.accounts.clone(),
             keeps_log: self.cluster.log.is_some(),
             server_defaults: self.cluster.setup.server_defaults,

@@ -47,7 +47,7 @@ pub fn machine(clusters: &[Held<'_>], name: &str, used: Use, open: &[Alert], pen
         let own: Vec<&Held<'_>> = clusters.iter().filter(|(health, _)| &health.cluster.project == project).collect();
         let lowest = |threshold| own.iter().map(|(_, held)| held.value(threshold)).min().unwrap_or(100);
         for (kind, threshold, used, what) in [
-            (AlertKind::CpuHigh, Threshold::CpuPercent, used.processors, "processors"),
+            (AlertKind::CpuHigh, Threshold::CpuPercent, used.processors, "CPU"),
             (AlertKind::MemoryHigh, Threshold::MemoryPercent, used.memory, "memory (without caches)"),
         ] {
             let (percent, object) = (lowest(threshold), format!("{project}:{name}"));
@@ -56,7 +56,7 @@ pub fn machine(clusters: &[Held<'_>], name: &str, used: Use, open: &[Alert], pen
             let delays = delays(lowest(Threshold::UsageMinutes));
             let Some(since) = pending.lasts((kind, &object), bad, delays, told.map(|a| a.raised_at), now) else { continue };
             let sentence = format!(
-                "the host {name} has used more than {percent} % of its {what} since {since}; `mainstay node metrics` shows the use of \
+                "{what} above {percent} % on host {name} since {since}; `mainstay node metrics` shows the use of \
                  each node. Move load to another host, or add resources"
             );
             all.push(told.map_or_else(|| of_machine(project, kind, name, object, &own, sentence), |a| a.condition.clone()));

@@ -8,11 +8,11 @@ use crate::{
     },
 };
 use mainstay_model::{
-    AuditEntry, AuditId, AuditResult, Result,
+    AuditEntry, AuditId, AuditResult, Result, Time,
     cluster::Cluster,
     node::{Crash, EngineState, Node},
 };
-use mainstay_operations::Filter;
+use mainstay_operations::{Filter, Status};
 use mainstay_store::{
     self as store, Paging,
     alerts::AlertFilter,
@@ -87,4 +87,34 @@ pub async fn latest(app: &App, cluster: &Cluster) -> Result<Vec<Event>> {
         (store::alerts::list(&mut conn, &filter, &newest).await?.items, ends)
     };
     Ok(activity::latest(&operations, &alerts, &crashes, MOST))
+}
+
+/// What a graph marks, oldest first: when it happened, and its kind.
+pub async fn marks(app: &App, cluster: &Cluster, period: std::ops::RangeInclusive<Time>) -> Result<Vec<(Time, &'static str)>> {
+    const MARKED: [(&str, &str); 7] = [
+        ("back_up", "backup"),
+        ("promote", "promotion"),
+        ("force_promote", "promotion"),
+        ("restart_node", "restart"),
+        ("start_cluster", "restart"),
+        ("restore_in_place", "restore"),
+        ("resize", "resize"),
+    ];
+    let crashes = entries(&mut *app.store.read().await?, cluster, CRASHED).await?;
+    let mut all: Vec<_> =
+        crashes.iter().map(|crash| (crash.at, "crash")).chain(cluster.failover.as_ref().map(|last| (last.at, "promotion"))).collect();
+    let filter = Filter { cluster_key: Some(cluster.id.to_string()), status: Some(Status::Succeeded), ..Filter::default() };
+    let mut cursor: Option<String> = None;
+    // Enough for a month of hourly backups.
+    for _ in 0..20 {
+        let page = app.runner.list(filter.clone(), cursor.as_deref(), 100).await?;
+        all.extend(page.items.iter().filter_map(|o| Some((o.created_at, MARKED.iter().find(|(kind, _)| *kind == o.kind)?.1))));
+        cursor = page.next.filter(|_| page.items.last().is_some_and(|oldest| oldest.created_at >= *period.start()));
+        if cursor.is_none() {
+            break;
+        }
+    }
+    all.retain(|(at, _)| period.contains(at));
+    all.sort();
+    Ok(all)
 }

@@ -8,7 +8,7 @@ pub mod login;
 
 pub use deletion::{Deletion, delete, may_delete};
 pub use endpoint::{elsewhere, is_in_place, may_move_endpoint, move_endpoint};
-pub use login::{Login, credentials};
+pub use login::{Login, credentials, credentials_of};
 
 use crate::{
     Actor, App,
@@ -64,6 +64,8 @@ pub struct ClusterView {
     pub host_failover: Option<Outlook>,
     /// Counts only if it has pooling.
     pub pooler_problem: Option<String>,
+    /// When the window of its planned restart or resize begins.
+    pub maintenance_at: Option<mainstay_model::Time>,
 }
 
 #[derive(Debug, Clone)]
@@ -75,6 +77,8 @@ pub struct NodeView {
     /// Whether the endpoint leads to it.
     pub receives_clients: bool,
     pub observed: Observed,
+    /// The name of its plan, unless it shares the machine.
+    pub plan: Option<String>,
 }
 
 // ---- looks ----
@@ -203,6 +207,7 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     notes.extend(notes::unscheduled(&cluster).filter(|_| !is_scheduled));
     notes.extend(crate::app::lock(&app.unlimited).get(&cluster.id).cloned());
     Ok(ClusterView {
+        maintenance_at: notes::maintenance_at(&cluster, app.now()),
         shared_address: if cluster.setup.attached { Default::default() } else { app.options.shared_address.clone() },
         pooler_problem: crate::state::pooling::problem(app, &cluster.id),
         host_failover: leaders::outlook(app, &shared.leaders, &cluster, nodes.iter().map(|n| &n.node).collect()).await?,
@@ -224,7 +229,8 @@ pub(crate) fn node_view(app: &App, cluster: &Cluster, node: Node) -> NodeView {
     let role = cluster.role_of(&node.id);
     let observed = app.observed(&node.id);
     let (status, status_reason) = status::node_status(&node, role, cluster.wanted, &observed, app.now());
-    NodeView { receives_clients: cluster.primary.as_ref() == Some(&node.id), node, role, status, status_reason, observed }
+    let plan = cluster.setup.size_of(&node.id).map(|size| size.name.clone());
+    NodeView { plan, receives_clients: cluster.primary.as_ref() == Some(&node.id), node, role, status, status_reason, observed }
 }
 
 pub async fn stop(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
@@ -241,13 +247,7 @@ pub async fn start(app: &App, by: &Actor, cluster: &Cluster) -> Result<Operation
 
 pub async fn restart(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     clusters::running(cluster)?;
-    submit::<restart::RestartCluster>(
-        app,
-        by,
-        cluster,
-        &restart::State { cluster: cluster.id.clone(), primary: None, next: None, primary_first: false },
-    )
-    .await
+    submit::<restart::RestartCluster>(app, by, cluster, &restart::State::new(&cluster.id)).await
 }
 
 pub async fn reindex(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {

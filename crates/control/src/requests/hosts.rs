@@ -65,7 +65,7 @@ pub async fn show(app: &App, host: Host) -> Result<HostView> {
 async fn view(app: &App, host: Host) -> Result<HostView> {
     let seen = match app.agent.known(&host.id) {
         Some(known) => known.seen,
-        None => match app.agent.look(&Measure { nodes: vec![] }).await {
+        None => match app.agent.look(&Measure { nodes: vec![], with_traffic: false }).await {
             Ok(now) => Seen {
                 answered_at: Some(app.now()),
                 facts: now.host,

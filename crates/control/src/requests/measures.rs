@@ -9,15 +9,20 @@ use crate::{
     plan::metrics::Range,
     state::topology::Topology,
 };
-use mainstay_model::{Result, cluster::Cluster, node::Node};
+use mainstay_model::{Result, Time, cluster::Cluster, node::Node};
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
 /// The curves of a cluster's nodes, by node number.
 pub async fn of_cluster(app: &App, cluster: &Cluster, range: Range) -> Result<Curves> {
+    until(app, cluster, range, app.now()).await
+}
+
+/// The same for a range that ends at `end`.
+pub async fn until(app: &App, cluster: &Cluster, range: Range, end: Time) -> Result<Curves> {
     let topology = Topology::load(app, &cluster.id).await?;
     let now = app.now().micros().div_euclid(1_000_000);
-    let (to, times) = range.times(now);
+    let (to, times) = range.times(end.micros().div_euclid(1_000_000).min(now));
     let mut stored = vec![];
     if !range.is_recent() {
         stored = store::metrics::since(&mut *app.store.read().await?, to - range.seconds).await?;

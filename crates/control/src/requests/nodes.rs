@@ -19,8 +19,13 @@ use crate::{
     },
     state::{self, engines, members, placement, probe, topology::Topology},
 };
-use mainstay_model::{Error, ErrorCode, NodeId, OperationId, Result, cluster::Cluster, error::shown, node::Node};
-use mainstay_rpc::verbs::{NodeLogs, NodeUsage, NodeUsageReply};
+use mainstay_model::{
+    Error, ErrorCode, NodeId, OperationId, Result,
+    cluster::{Cluster, NodeSize},
+    error::shown,
+    node::Node,
+};
+use mainstay_rpc::verbs::{NodeUsage, NodeUsageReply};
 
 /// `nodes` are IDs or names; empty means all replicas.
 pub async fn resync(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], confirm: Option<&str>) -> Result<OperationId> {
@@ -48,9 +53,6 @@ pub async fn resync(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], 
     submit_to::<resync::Resync>(app, by, cluster, &resync::State { cluster: cluster.id.clone(), nodes: chosen }, copied).await
 }
 
-/// The most lines that `node logs` returns.
-pub const MAX_LOG_LINES: u64 = 5_000;
-
 /// Finds a node of the cluster by ID or name.
 pub fn find<'a>(topology: &'a Topology, id_or_name: &str) -> Result<&'a Node> {
     let fits = |n: &&Node| n.id.as_str() == id_or_name || n.name == id_or_name;
@@ -72,7 +74,7 @@ pub async fn show(app: &App, cluster: &Cluster, id_or_name: &str) -> Result<Node
 }
 
 pub async fn add(app: &App, by: &Actor, cluster: &Cluster) -> Result<(NodeId, OperationId)> {
-    add_on(app, by, cluster, None).await
+    add_on(app, by, cluster, None, None).await
 }
 
 async fn several_nodes(app: &App, cluster: &Cluster) -> Result<()> {
@@ -83,18 +85,23 @@ async fn several_nodes(app: &App, cluster: &Cluster) -> Result<()> {
 }
 
 /// Where a new node would be.
-pub async fn plan_add(app: &App, cluster: &Cluster, host: Option<&str>) -> Result<Placement> {
+pub async fn plan_add(app: &App, cluster: &Cluster, host: Option<&str>, size: Option<&NodeSize>) -> Result<Placement> {
     state::clusters::running(cluster)?;
     several_nodes(app, cluster).await?;
-    let mut placed = placement::choose(app, cluster, 1, &Vec::from_iter(host.map(String::from)), None).await?;
+    let mut sized = cluster.clone();
+    if let Some(size) = size {
+        sized.setup.plan = Some(size.plan.clone()).filter(|plan| !plan.shared);
+        placement::refuse_too_large(app, &size.plan).await?;
+    }
+    let mut placed = placement::choose(app, &sized, 1, &Vec::from_iter(host.map(String::from)), None).await?;
     if cluster.is_multi_primary() || engines::votes(app, &cluster.engine).await? {
         placed.warnings.extend(crate::plan::members::too_few(Topology::load(app, &cluster.id).await?.nodes.len() as u32 + 1));
     }
     Ok(placed)
 }
 
-pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, host: Option<&str>) -> Result<(NodeId, OperationId)> {
-    let host = plan_add(app, cluster, host).await?.hosts.remove(0);
+pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, host: Option<&str>, size: Option<NodeSize>) -> Result<(NodeId, OperationId)> {
+    let host = plan_add(app, cluster, host, size.as_ref()).await?.hosts.remove(0);
     let topology = Topology::load(app, &cluster.id).await?;
     if topology.nodes.len() as u32 > state::clusters::MAX_REPLICAS {
         return Err(Error::conflict(
@@ -112,6 +119,7 @@ pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, host: Option<&str>
         placing: Default::default(),
         mode_before: cluster.mode,
         had_read_only: cluster.read_only.is_some(),
+        size,
     };
     Ok((node, submit::<add_node::AddNode>(app, by, cluster, &state).await?))
 }
@@ -233,21 +241,6 @@ pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Res
     }
     let state = restart_node::State { cluster: cluster.id.clone(), node: node.id.clone(), takes_own_user: false };
     submit::<restart_node::RestartNode>(app, by, cluster, &state).await
-}
-
-pub async fn logs(app: &App, cluster: &Cluster, node: &str, lines: u64) -> Result<Vec<String>> {
-    if !(1..=MAX_LOG_LINES).contains(&lines) {
-        return Err(Error::invalid("lines", format!("must be 1 to {MAX_LOG_LINES}")));
-    }
-    let topology = Topology::load(app, &cluster.id).await?;
-    let node = find(&topology, node)?.id.clone();
-    let lines = app.agent.look(&NodeLogs { node, lines }).await?;
-    Ok(lines.iter().map(|l| printable(l)).collect())
-}
-
-/// Removes control characters, which could affect a terminal.
-fn printable(line: &str) -> String {
-    line.chars().map(|c| if c.is_control() && c != '\t' { '\u{fffd}' } else { c }).collect()
 }
 
 pub async fn usage(app: &App, cluster: &Cluster, node: &str) -> Result<NodeUsageReply> {

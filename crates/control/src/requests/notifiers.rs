@@ -8,7 +8,7 @@ use crate::{
 use mainstay_drivers::notifier::{Channel, Notifier, NotifierSpec};
 use mainstay_model::{
     Error, ErrorCode, Kind, Name, NotifierId, ProjectId, Result, Secret,
-    notice::{Events, NoticeKind},
+    notice::{Events, Notice, NoticeKind},
 };
 use mainstay_operations::Tx;
 use mainstay_store as store;
@@ -106,6 +106,19 @@ pub(crate) async fn open(app: &App, id: &NotifierId) -> Result<Arc<dyn Notifier>
     app.notifiers.open(&spec(app, id).await?, own_addresses(app).await?)
 }
 
+/// With a link to the page that shows what it is about.
+pub(crate) async fn send(app: &App, id: &NotifierId, notice: &Notice) -> Result<String> {
+    let project = store::projects::get(&mut *app.store.read().await?, &notice.project).await?.name;
+    let page = match (&notice.cluster, notice.object_kind.as_str()) {
+        (Some(cluster), kind @ ("backup" | "restore")) => format!("clusters/{cluster}/{kind}s"),
+        (Some(cluster), _) => format!("clusters/{cluster}"),
+        (None, "group") => "groups".into(),
+        (None, _) => "alerts".into(),
+    };
+    let link = app.options.dashboard_url.as_ref().map(|base| format!("{}/p/{project}/{page}", base.trim_end_matches('/')));
+    open(app, id).await?.send(&Notice { link, ..notice.clone() }, app.now()).await
+}
+
 /// All addresses of Mainstay and of the databases that it runs.
 async fn own_addresses(app: &App) -> Result<Vec<SocketAddr>> {
     let mut own = app.options.own_addresses.clone();
@@ -201,7 +214,7 @@ pub async fn test(app: &App, row: &NotifierRow) -> Result<String> {
         text: format!("This is a test of the notification channel {}. It works.", row.name),
     };
     let notice = notices::notice(&row.project, draft, app.now());
-    let said = open(app, &row.id).await?.send(&notice, app.now()).await?;
+    let said = send(app, &row.id, &notice).await?;
     let mut tx: sqlx::Transaction<'static, sqlx::Any> = app.store.begin_write().await?;
     works(app, &mut tx, row).await?;
     store::commit(tx).await?;

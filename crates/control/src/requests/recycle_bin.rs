@@ -84,11 +84,8 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
     let mut cluster = Cluster { name, version, wanted: Wanted::Running, deleted_at: None, bin: None, ..deleted.clone() };
     (cluster.phase, cluster.phase_reason) = (Some(ClusterStatus::Restoring), Some("being restored from the recycle bin".into()));
     cluster.read_write.port = entry.default_port;
-    (cluster.read_only, cluster.setup.pooling) = (None, None);
-    cluster.setup.node_endpoints.clear();
-    // Its backups are of data that was changed already.
-    cluster.setup.copy = None;
-    (cluster.setup.previous_version, cluster.setup.planned_upgrade) = (None, None);
+    // It is no copy any more: its backups are of data that was changed already.
+    (cluster.read_only, cluster.setup) = (None, deleted.setup.clone().for_new_nodes());
     let nodes = clusters::node_rows(app, &mut cluster, count, &[]).await?;
     let restore = restores::begun(app, &backup.id, &cluster, false);
     let create = create_cluster::State {

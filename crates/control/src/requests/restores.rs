@@ -17,7 +17,7 @@ use crate::{
 use mainstay_model::{
     BackupId, ClusterName, Error, ErrorCode, Kind, OperationId, ProjectId, RestoreId, Result,
     backup::BackupStatus,
-    cluster::{Cluster, CopyOf, Mode, Setup},
+    cluster::{Cluster, CopyOf, Mode},
     credentials::Accounts,
     node::Node,
     restore::{Restore, RestoreStatus},
@@ -137,6 +137,7 @@ pub(crate) fn begun(app: &App, backup: &BackupId, target: &Cluster, in_place: bo
 fn prepare_into(app: &App, by: &Actor, planned: Planned, target: Cluster, group: Option<&str>, refresh: bool) -> Result<Prepared> {
     let row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &target, true) };
     let state = restore_in_place::State {
+        returning: vec![],
         cluster: target.id.clone(),
         restore: row.id.clone(),
         backup: planned.backup.id.clone(),
@@ -185,9 +186,7 @@ async fn prepare_new(app: &App, by: &Actor, project: &ProjectId, planned: Planne
     if let Some(origin) = planned.origin {
         cluster.settings = origin.settings;
         cluster.allow_list = origin.allow_list;
-        cluster.setup = Setup { refused: None, previous_version: None, planned_upgrade: None, copy: None, ..origin.setup };
-        // These are addresses of the source.
-        (cluster.setup.pooling, cluster.setup.node_endpoints) = Default::default();
+        cluster.setup = origin.setup.for_new_nodes();
     }
     let nodes = state::clusters::node_rows(app, &mut cluster, 1, &[]).await?;
     let accounts = state::clusters::new_accounts(app, &cluster).await?;
@@ -258,6 +257,8 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
             return Err(gone(&format!("nodes were added or removed since, and the previous data needs the previous nodes{backup}")));
         }
     }
-    let state = undo_restore::State { cluster: cluster.id.clone(), restore: restore.id.clone(), node, aside, voters };
+    let replaced_at = restore.previous_until.map_or(restore.started_at, |until| until.plus_days(-app.options.previous_days));
+    let returning = state::db_users::returning_from(app, &cluster.id, &cluster.engine, replaced_at).await?;
+    let state = undo_restore::State { cluster: cluster.id.clone(), restore: restore.id.clone(), node, aside, voters, returning };
     Ok((cluster, state))
 }

@@ -166,8 +166,12 @@ async fn start_is_stuck(app: &App, cluster: &Cluster) -> Result<bool> {
 pub fn notes(cluster: &Cluster, waiting: &[WaitingSetting]) -> Vec<String> {
     let restart = format!("mainstay cluster restart {}", cluster.name);
     let wait = |w: &WaitingSetting| {
-        let meanwhile = if w.in_force.is_empty() { "it is not set".into() } else { format!("{} is used", w.in_force) };
-        format!("{}={} needs a restart to take effect; until then {meanwhile}: {restart}", w.name, w.value)
+        let now = match w.in_force.as_str() {
+            "" | "none" if w.name == mainstay_model::engine::PRELOAD => "not loaded yet".into(),
+            "" => "not set now".into(),
+            value => format!("{value} now"),
+        };
+        format!("{}={} needs a restart to take effect ({now}): {restart}", w.name, w.value)
     };
     let refused = cluster.setup.refused.as_ref().map(|refused| state::settings::refusal(cluster, refused));
     refused.into_iter().chain(waiting.iter().map(wait)).collect()

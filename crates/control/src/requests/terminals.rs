@@ -58,10 +58,22 @@ pub struct Use {
 }
 
 /// Returns when the engine has accepted the login.
-pub async fn open(app: &App, by: &Actor, cluster: &Cluster, node: &str, Use { asks, full }: Use) -> Result<Terminal> {
+pub async fn open(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    node: &str,
+    database: Option<&str>,
+    Use { asks, full }: Use,
+) -> Result<Terminal> {
     let (topology, node) = check(app, cluster, node).await?;
     let seat = app.terminals.take(&by.name, &node)?;
-    let plan = topology.plan(&node)?;
+    let mut plan = topology.plan(&node)?;
+    if let Some(database) = database {
+        mainstay_model::db_user::check_name("database", database)?;
+        let unnamed = || Error::invalid("database", "this engine has no named databases; use SELECT in the terminal");
+        *plan.accounts.user.database.as_mut().ok_or_else(unnamed)? = database.into();
+    }
     let mut said = app.agent.chunks(&OpenConsole { plan, console: seat.id.clone(), asks, full }).await?;
     let ConsoleSaid::Opened(opened) = next(&mut said).await?.ok_or_else(silent)? else { return Err(silent()) };
     let line = Line { agent: app.agent.agent(node.host.as_ref())?, console: seat.id.clone() };

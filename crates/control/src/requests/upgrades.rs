@@ -176,7 +176,7 @@ pub async fn undoable(app: &App, cluster: &Cluster) -> Result<PreviousVersion> {
     running(cluster)?;
     let missing = || {
         let sentence = format!(
-            "cluster {} has no upgrade that can be undone: one that only restarts the nodes cannot, and others only for some days",
+            "cluster {} has no upgrade that can be undone: one that only restarts the nodes cannot, and others only for 3 days",
             cluster.name
         );
         Error::conflict(ErrorCode::NothingToUndo, sentence)
@@ -211,7 +211,8 @@ async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
 
 pub async fn undo(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     let (old, new) = (undoable(app, cluster).await?, release_of(cluster));
-    let state = undo::State { cluster: cluster.id.clone(), old, new, away_from: None, backup: None, warnings: vec![] };
+    let returning = crate::state::db_users::returning_from(app, &cluster.id, &cluster.engine, old.since).await?;
+    let state = undo::State { cluster: cluster.id.clone(), returning, old, new, away_from: None, backup: None, warnings: vec![] };
     let to = Some(&state.old.node).filter(|_| cluster.is_multi_primary());
     submit_to::<undo::UndoUpgrade>(app, by, cluster, &state, to).await
 }

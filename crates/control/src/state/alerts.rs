@@ -22,6 +22,8 @@ pub(crate) fn title(kind: AlertKind) -> String {
         AlertKind::NotifierUnwell => "notification channel unhealthy".into(),
         AlertKind::ControlPlaneLate => "backup of Mainstay's own database overdue".into(),
         AlertKind::NodeSlow => "node responds slowly".into(),
+        AlertKind::SlotBehind => "replication slot behind".into(),
+        AlertKind::CpuHigh => "CPU high".into(),
         AlertKind::BackupsOnFirstHost => "backups depend on the first host".into(),
         plain => plain.as_str().replace('_', " "),
     }
@@ -63,11 +65,21 @@ async fn notify(tx: &mut Tx, alert: &Alert, kind: NoticeKind, now: Time) -> Resu
     let good = kind == NoticeKind::AlertCleared;
     let what = title(c.kind);
     let (title, text) = match good {
-        true => (format!("{}: {what} (resolved)", c.object_name), format!("Resolved: {}", c.sentence)),
+        true => (format!("{}: {what} (resolved)", c.object_name), resolved(alert, &what)),
         false => (format!("{}: {what}", c.object_name), c.sentence.clone()),
     };
     let draft = Draft { kind, cluster: c.cluster_name.clone(), object_kind: "alert", object: alert.id.to_string(), good, title, text };
     notices::post(tx, &notices::notice(&c.project, draft, now), NotifierId::parse(&c.object).as_ref()).await
+}
+
+/// Without the advice of the alert, which is of no use now.
+fn resolved(alert: &Alert, what: &str) -> String {
+    let (name, since) = (&alert.condition.object_name, alert.raised_at);
+    match alert.condition.kind {
+        AlertKind::NodeDown => format!("{name} is up again."),
+        AlertKind::HostUnreachable => format!("Host {name} answers again."),
+        _ => format!("The alert \"{what}\" for {name}, raised at {since}, is resolved."),
+    }
 }
 
 /// Two conditions with the same key are the same alert.

@@ -104,7 +104,7 @@ pub(crate) async fn node_rows(app: &App, cluster: &mut Cluster, count: u32, host
 pub(crate) async fn new_accounts(app: &App, cluster: &Cluster) -> Result<Accounts> {
     let names = app.agent.look(&NameAccounts { engine: cluster.engine.clone(), cluster: cluster.name.clone() }).await?;
     let user = Credentials { user: names.user, password: app::new_password(), database: names.database };
-    Ok(Accounts { user, admin: app::new_password(), replication: app::new_password() })
+    Ok(Accounts { user, users: vec![], admin: app::new_password(), replication: app::new_password() })
 }
 
 /// An error if the cluster was changed since it was read.
@@ -145,6 +145,16 @@ pub fn running(cluster: &Cluster) -> Result<()> {
         return Err(Error::conflict(ErrorCode::ClusterStopped, format!("cluster {} is stopped; start it first", cluster.name)));
     }
     Ok(())
+}
+
+/// The nodes of a cluster whose servers can be asked.
+pub(crate) async fn serving(app: &App, cluster: &Cluster) -> Result<crate::plan::topology::Topology> {
+    running(cluster)?;
+    let topology = crate::plan::topology::Topology::load(app, &cluster.id).await?;
+    match topology.primary_plan() {
+        Ok(_) if cluster.phase != Some(ClusterStatus::Creating) => Ok(topology),
+        _ => Err(Error::conflict(ErrorCode::ClusterCreating, format!("cluster {} is still being created", cluster.name))),
+    }
 }
 
 /// An error if the cluster has termination protection.

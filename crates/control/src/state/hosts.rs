@@ -1,6 +1,10 @@
 //! Hosts: their rows, whether they answer, and what all of them are asked at once.
 
-use crate::{App, app::agents::Known, plan::topology::Topology};
+use crate::{
+    App,
+    app::{agents::Known, traffic::Counted},
+    plan::topology::Topology,
+};
 use futures::future::join_all;
 use mainstay_model::{ClusterId, Error, HostId, Result, fleet::Host, node::Node};
 use mainstay_rpc::verbs::{Describe, JoinNode, Measure, Measured};
@@ -79,7 +83,7 @@ pub(crate) fn by_host<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> BTreeMap
 /// Calls a host that joined, also one that did not answer before, and remembers the result.
 pub(crate) async fn look(app: &App, known: &Known) {
     let ask = async {
-        let Measured { host: facts, protocol, .. } = known.agent.look(&Measure { nodes: vec![] }).await?;
+        let Measured { host: facts, protocol, .. } = known.agent.look(&Measure { nodes: vec![], with_traffic: false }).await?;
         let is_back = known.seen.protocol() != Some(protocol) || known.seen.silent.is_some();
         app.machines.note(known.host.key(), app.now(), facts.clone());
         Ok::<_, Error>((facts, if is_back { Some(known.agent.look(&Describe {}).await?) } else { None }))
@@ -106,20 +110,23 @@ pub(crate) async fn smallest(app: &App, hosts: &[Option<HostId>]) -> Result<Opti
 }
 
 /// What these nodes use, and the first host. Nodes on other hosts that do not answer are left out.
-pub(crate) async fn measure(app: &App, nodes: Vec<&Node>) -> Result<Measured> {
+pub(crate) async fn measure(app: &App, nodes: Vec<&Node>) -> Result<(Measured, Vec<(Option<HostId>, Counted)>)> {
     let mut each = by_host(nodes);
-    each.entry(None).or_default();
+    // Clients may come through a host that has no node.
+    for host in app.agent.answering().into_iter().chain([None]) {
+        each.entry(host).or_default();
+    }
     let mut asked = vec![];
     for (host, nodes) in each {
-        let verb = Measure { nodes: nodes.iter().map(|n| n.id.clone()).collect() };
+        let verb = Measure { nodes: nodes.iter().map(|n| n.id.clone()).collect(), with_traffic: true };
         asked.push(async move { (app.agent.on(host.as_ref()).look(&verb).await, host) });
     }
-    let mut all = Measured::default();
+    let (mut all, mut traffic) = (Measured::default(), vec![]);
     for (measured, host) in join_all(asked).await {
-        match host {
-            None => all = measured?,
-            Some(_) => all.nodes.extend(measured.unwrap_or_default().nodes),
-        }
+        let measured = if host.is_none() { measured? } else { measured.unwrap_or_default() };
+        all.nodes.extend(measured.nodes);
+        all.host = all.host.or(measured.host.filter(|_| host.is_none()));
+        traffic.push((host, measured.traffic));
     }
-    Ok(all)
+    Ok((all, traffic))
 }

@@ -9,7 +9,7 @@ use crate::{
     state::{hosts, leaders, probe, topology::Topology, tunnels},
 };
 use futures::future::join_all;
-use mainstay_model::{Error, ErrorCode, HostId, NodeId, Result, cluster::Cluster, fleet::Host, node::Node};
+use mainstay_model::{Error, ErrorCode, HostId, NodeId, Result, cluster::Cluster, fleet::Host, node::Node, size_plan::SizePlan};
 use mainstay_rpc::verbs::{CheckEngine, Measure};
 use mainstay_store as store;
 use std::collections::BTreeSet;
@@ -23,6 +23,14 @@ pub(crate) async fn choose(app: &App, cluster: &Cluster, count: usize, named: &[
 pub(crate) async fn check(app: &App, cluster: &Cluster, host: &Host) -> Result<()> {
     let unfit = |why| Error::conflict(ErrorCode::NoHost, format!("host {} cannot take the nodes of {}: {why}", host.name, cluster.name));
     room_for(app, host, cluster, 0).await.map(drop).map_err(unfit)
+}
+
+/// On one machine no host is chosen, and so none is checked.
+pub(crate) async fn refuse_too_large(app: &App, size: &SizePlan) -> Result<()> {
+    match sizes::lacks(size, &app.description().await?.host).filter(|_| app.agent.is_alone()) {
+        Some(why) => Err(Error::invalid("plan", format!("a node of this size {why}")).with_code(ErrorCode::MachineTooSmall)),
+        None => Ok(()),
+    }
 }
 
 /// Finds hosts for those of the nodes whose host was removed. Call it before they get data.
@@ -59,7 +67,7 @@ async fn choose_without(
     let (census, mut nodes) = (super::topology::census(app).await?, store::nodes::all(&mut *app.store.read().await?).await?);
     nodes.retain(|node| !homeless.contains(&node.id));
     let is_primary = |node: &Node| census.get(&node.cluster).is_some_and(|of| of.is_primary(node) && !of.cluster.setup.attached);
-    let memory = |node: &Node| Some(census.get(&node.cluster)?.cluster.setup.plan.as_ref()?.memory_bytes);
+    let memory = |node: &Node| Some(census.get(&node.cluster)?.cluster.setup.size_of(&node.id)?.memory_bytes);
     let (all, mut asked) = (hosts::all(app).await?, vec![]);
     for host in &all {
         let there: Vec<&Node> = nodes.iter().filter(|n| n.host == host.key()).collect();
@@ -91,7 +99,8 @@ async fn room_for(app: &App, host: &Host, cluster: &Cluster, planned_bytes: u64)
     let agent = app.agent.on(key.as_ref());
     agent.look(&CheckEngine { engine: cluster.engine.clone(), version: cluster.version.clone() }).await.map_err(|e| e.message)?;
     let Some(plan) = &cluster.setup.plan else { return Ok(usize::MAX) };
-    let facts = agent.look(&Measure { nodes: vec![] }).await.map_err(|e| e.message)?.host.ok_or("its memory is unknown")?;
+    let facts =
+        agent.look(&Measure { nodes: vec![], with_traffic: false }).await.map_err(|e| e.message)?.host.ok_or("its memory is unknown")?;
     match sizes::lacks(plan, &facts) {
         Some(why) => Err(format!("the plan {} {why}", plan.name)),
         None => Ok((facts.memory_bytes.saturating_sub(planned_bytes) / plan.memory_bytes.max(1)) as usize),

@@ -94,13 +94,8 @@ async fn next(app: &App, id: &NotifierId) -> Result<bool> {
         (store::notifiers::get(&mut conn, id).await?, store::outbox::head(&mut conn, id).await?)
     };
     let Some(delivery) = head.filter(|_| is_due(app, &row)) else { return Ok(false) };
-    let sent = match notifiers::open(app, id).await {
-        Ok(notifier) => match tokio::time::timeout(GIVEN_UP_AFTER, notifier.send(&delivery.notice, app.now())).await {
-            Ok(sent) => sent,
-            Err(_) => Err(Error::timed_out(format!("no result within {} s", GIVEN_UP_AFTER.as_secs()))),
-        },
-        Err(e) => Err(e),
-    };
+    let sent = tokio::time::timeout(GIVEN_UP_AFTER, notifiers::send(app, id, &delivery.notice)).await;
+    let sent = sent.unwrap_or_else(|_| Err(Error::timed_out(format!("no result within {} s", GIVEN_UP_AFTER.as_secs()))));
     note(app, delivery, sent).await?;
     Ok(true)
 }

@@ -120,7 +120,7 @@ async fn send_past(app: &App, topology: &Topology, failed: &NodeId) -> Result<()
 
 async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<Facts<'a>> {
     let (cluster, primary) = (&topology.cluster, topology.primary()?);
-    let measured = hosts::measure(app, topology.replicas().collect()).await?.nodes;
+    let measured = hosts::measure(app, topology.replicas().collect()).await?.0.nodes;
     // Only beside the old primary can a replica get what it lacks.
     let is_sync = app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused && value.key.replication != Replication::Async);
     let candidate = |node: &'a Node| Candidate {

@@ -71,6 +71,6 @@ async fn strangers(app: &App, host: &Host) -> Result<Option<Vec<String>>> {
     if !app.runner.list(Filter { active_only: true, ..Filter::default() }, None, 1).await?.items.is_empty() {
         return Ok(None);
     }
-    let running = app.agent.on(key.as_ref()).look(&Measure { nodes }).await?.nodes;
+    let running = app.agent.on(key.as_ref()).look(&Measure { nodes, with_traffic: false }).await?.nodes;
     Ok(Some(running.keys().filter_map(|id| Some(format!("{} (nodes/{id})", there.get(id)?))).collect()))
 }

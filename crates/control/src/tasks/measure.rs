@@ -21,13 +21,14 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 async fn measure(app: &App, nodes: Vec<&Node>) -> Result<()> {
-    let Measured { nodes: measured, host, .. } = hosts::measure(app, nodes.clone()).await?;
+    let (Measured { nodes: measured, host, .. }, traffic) = hosts::measure(app, nodes.clone()).await?;
     let now = app.now();
     app.machines.note(None, now, host);
-    for Node { id: node, .. } in nodes {
+    let traffic = app.traffic.rates(now, traffic);
+    for Node { id: node, address, .. } in nodes {
         if let Some(found) = measured.get(node.as_str()) {
             let seen = app.observed(node);
-            app.measures.note(node.clone(), Sample::of(now, found, &seen));
+            app.measures.note(node.clone(), Sample::of(now, found, &seen).with_traffic(traffic.get(&address.to_string())));
         }
     }
     Ok(())

@@ -23,7 +23,7 @@ use std::{sync::Arc, time::Duration};
 async fn notifier(app: &App, name: &str, does: &str, events: &[&str]) -> NotifierRow {
     let new = NewNotifier {
         name: name.into(),
-        channel: Channel::Webhook(Webhook { url: does.into(), ca: None }),
+        channel: Channel::Webhook(Webhook { url: does.into(), ca: None, chat: None }),
         secret: Some(Secret::new("0123456789abcdef")),
         events: Events::parse(&events.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap(),
     };

@@ -44,7 +44,10 @@ impl AccountKeeper for MariaDb {
         const DOING: &str = "refusing clients";
         let mut session = admin(node).await?;
         session.run(DOING, "SET SESSION sql_log_bin = 0").await?;
-        session.run(DOING, &format!("ALTER USER {}@'%' ACCOUNT LOCK", literal(&node.plan.accounts.user.user))).await?;
+        let accounts = &node.plan.accounts;
+        for name in accounts.users.iter().map(|account| &account.user.name).chain([&accounts.user.user]) {
+            session.run(DOING, &format!("ALTER USER IF EXISTS {}@'%' ACCOUNT LOCK", literal(name))).await?;
+        }
         for _ in 0..100 {
             // Who was logging in before the lock is seen by then.
             sleep(Duration::from_millis(100)).await;
@@ -72,18 +75,19 @@ fn hashed(password: &Secret) -> String {
     format!("'*{}'", hex::encode_upper(Sha1::digest(Sha1::digest(password.reveal()))))
 }
 
-fn account(name: &str, host: &str, password: &Secret) -> [String; 2] {
+pub(super) fn account(name: &str, host: &str, password: &Secret, is_locked: bool) -> [String; 2] {
     let who = format!("{}@{}", literal(name), literal(host));
-    let open = "REQUIRE NONE WITH MAX_USER_CONNECTIONS 0 PASSWORD EXPIRE NEVER ACCOUNT UNLOCK";
+    let open =
+        format!("REQUIRE NONE WITH MAX_USER_CONNECTIONS 0 PASSWORD EXPIRE NEVER ACCOUNT {}", if is_locked { "LOCK" } else { "UNLOCK" });
     [
-        format!("CREATE USER IF NOT EXISTS {who}"),
+        format!("CREATE USER IF NOT EXISTS {who} ACCOUNT LOCK"),
         format!("ALTER USER {who} IDENTIFIED VIA mysql_native_password USING {} {open}", hashed(password)),
     ]
 }
 
 /// What makes the administrator able to log in, whatever was before.
 pub(super) fn administrator(node: &Node) -> Vec<String> {
-    let mut statements = account(ADMIN, "localhost", &node.plan.accounts.admin).to_vec();
+    let mut statements = account(ADMIN, "localhost", &node.plan.accounts.admin, false).to_vec();
     statements.push(format!("GRANT ALL PRIVILEGES ON *.* TO {}@localhost WITH GRANT OPTION", literal(ADMIN)));
     statements
 }
@@ -91,13 +95,14 @@ pub(super) fn administrator(node: &Node) -> Vec<String> {
 fn others(node: &Node) -> Vec<String> {
     let accounts = &node.plan.accounts;
     let (user, replication) = (literal(&accounts.user.user), literal(REPLICATION));
-    let mut statements = account(REPLICATION, "%", &accounts.replication).to_vec();
+    let mut statements = account(REPLICATION, "%", &accounts.replication, false).to_vec();
     statements.push(format!("GRANT {REPLICATION_RIGHTS} ON *.* TO {replication}@'%'"));
-    statements.extend(account(&accounts.user.user, "%", &accounts.user.password));
+    statements.extend(account(&accounts.user.user, "%", &accounts.user.password, false));
     // First what keeps it out.
     statements.push(format!("GRANT REFERENCES ON mysql.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT, EXECUTE, SHOW VIEW ON sys.* TO {user}@'%'"));
     statements.push(format!("GRANT ALL PRIVILEGES ON `%`.* TO {user}@'%'"));
+    statements.push(format!("GRANT PROCESS ON *.* TO {user}@'%'"));
     statements
 }
 
@@ -115,6 +120,7 @@ pub(super) fn first_statements(node: &Node) -> Vec<String> {
 async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
     session.run_all("setting up its accounts", &others(node)).await?;
     ensure_database(node, session).await?;
+    crate::users::ensure_all(node, session).await?;
     // Last: a failure before this leaves Mainstay's own login as it was.
     session.run_all("setting up its accounts", &administrator(node)).await
 }

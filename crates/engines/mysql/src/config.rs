@@ -10,6 +10,7 @@ use crate::{
     names::socket,
     parameters::{self, Line, Wanted},
     role,
+    text_settings::{TIME_ZONE, for_file},
     tools::{base_dir, environment},
 };
 use mainstay_drivers::{
@@ -30,6 +31,10 @@ pub(super) fn administrator_file(node: &Node) -> PathBuf {
     node.paths.run.join("isolated.sql")
 }
 
+pub(super) fn slow_log(node: &Node) -> PathBuf {
+    node.paths.log.join("slow.log")
+}
+
 pub(super) fn certificate(node: &Node) -> PathBuf {
     node.paths.run.join("certificate.pem")
 }
@@ -47,6 +52,7 @@ pub(super) fn service(node: &Node) -> Service {
         spec: InstanceSpec {
             env: environment(node),
             working_dir: node.paths.root.clone(),
+            slow_log_file: served.then(|| slow_log(node)),
             // One of several primaries needs its position first: see [`galera`].
             restarts: if served && node.plan.peers.is_none() { 5 } else { 0 },
             ..node.instance(
@@ -107,13 +113,15 @@ fn served_lines(node: &Node) -> Vec<Line> {
         ("port", node.plan.port.to_string()),
         ("ssl_cert", text(&certificate(node))),
         ("ssl_key", text(&certificate(node))),
-        ("slow_query_log_file", text(&node.paths.log.join("slow.log"))),
+        ("slow_query_log_file", text(&slow_log(node))),
+        // So that it is known who blocks a change of a table.
+        ("performance_schema_instrument", "'wait/lock/metadata/sql/mdl=ON'".into()),
     ];
     lines.extend(match &node.plan.peers {
         Some(peers) => galera_config::lines(node, peers),
         None => replication_lines(node),
     });
-    lines.extend(parameters::chosen(parameters::rows(), &node.plan.settings));
+    lines.extend(parameters::chosen(parameters::rows(), &node.plan.settings).into_iter().filter_map(|line| for_file(node, line)));
     lines
 }
 
@@ -183,7 +191,7 @@ pub(super) async fn ensure_certificate(node: &Node) -> Result<()> {
 pub(super) async fn configure(node: &Node, files: Vec<FileSpec>) -> Result<Configured> {
     let wanted = parameters::wanted((dialect(node).parameters)(), &node.plan.settings)?;
     let written = unblocked::read_to_string(main_file(node)).await.unwrap_or_default();
-    let was_chosen = |name: &str| written.lines().any(|line| line.split(' ').next() == Some(name));
+    let was_chosen = |name: &str| name == TIME_ZONE || written.lines().any(|line| line.split(' ').next() == Some(name));
     let mut session = admin(node).await?;
     let before = in_force(&mut session, &wanted).await?;
     let differs = |w: &&Wanted| (w.is_chosen || was_chosen(w.name)) && before.get(w.name).is_some_and(|v| *v != w.value);
@@ -205,10 +213,10 @@ async fn change(session: &mut Session, all: &[Wanted], changes: &[&Wanted], befo
         return Ok(());
     }
     let set = |values: Vec<String>| format!("SET GLOBAL {}", values.join(", "));
-    session.run("changing its settings", &set(changes.iter().map(|w| format!("{} = {}", w.name, w.value)).collect())).await?;
+    session.run("changing its settings", &set(changes.iter().map(|w| w.assignment(&w.value)).collect())).await?;
     let after = in_force(session, all).await?;
-    let Some(other) = changes.iter().find(|w| after.get(w.name) != Some(&w.value)) else { return Ok(()) };
-    let back = changes.iter().filter_map(|w| Some(format!("{} = {}", w.name, before.get(w.name)?)));
+    let Some(other) = changes.iter().find(|w| !w.is_text() && after.get(w.name) != Some(&w.value)) else { return Ok(()) };
+    let back = changes.iter().filter_map(|w| Some(w.assignment(before.get(w.name)?)));
     session.run("taking its settings back", &set(back.collect())).await?;
     let nearest = after.get(other.name).map(|v| other.in_words(v)).unwrap_or_default();
     let sentence = format!("the server does not take {} = {}; the nearest value is {nearest}", other.name, other.in_words(&other.value));

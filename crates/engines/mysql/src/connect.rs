@@ -29,10 +29,10 @@ pub(super) const LONG: Duration = Duration::from_secs(24 * 3600);
 /// and may be idle for as long as a backup takes. A statement that waits for locks (two, at most) gives up before we do, or
 /// it would take effect when nobody expects it any more. What begins with `/*M!` is for MariaDB alone, what begins with
 /// `/*!80000` for MySQL.
-const OWN: &str = "SET SESSION sql_mode = '', autocommit = 1, lock_wait_timeout = 7, wait_timeout = 31536000 \
-                   /*M! , max_statement_time = 0, slow_query_log = 0 */ /*!80000 , max_execution_time = 0 */";
+const OWN: &str = "SET SESSION sql_mode = '', time_zone = 'SYSTEM', autocommit = 1, lock_wait_timeout = 7, wait_timeout = 31536000 \
+                   /*M! , max_statement_time = 0, slow_query_log = 0 */ /*!80000 , max_execution_time = 0, long_query_time = 31536000 */";
 
-const CLIENTS: &str = "SELECT ID FROM information_schema.PROCESSLIST
+pub(super) const CLIENTS: &str = "SELECT ID FROM information_schema.PROCESSLIST
  WHERE USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user')";
 
 /// The answer to a statement: rows of texts, nothing for what is null.
@@ -180,7 +180,12 @@ impl Session {
 
     /// Ends the sessions of all clients, and says how many there were.
     pub async fn end_clients(&mut self) -> Result<usize> {
-        let clients: Vec<String> = self.rows("looking for clients", CLIENTS).await?.into_iter().flatten().flatten().collect();
+        self.end_sessions(CLIENTS).await
+    }
+
+    /// The same for the sessions whose numbers `listing` selects.
+    pub async fn end_sessions(&mut self, listing: &str) -> Result<usize> {
+        let clients: Vec<String> = self.rows("looking for clients", listing).await?.into_iter().flatten().flatten().collect();
         for client in &clients {
             // It may have gone by itself.
             let _ = self.run("ending a session", &format!("KILL {client}")).await;

@@ -1,18 +1,24 @@
-//! What applications expect of a server, and the cluster's user cannot set up: named time zones, and `MD5()` in MySQL.
+//! What applications expect of a server, and the cluster's user cannot set up: named time zones, the right to see all
+//! sessions, and `MD5()` in MySQL.
 //!
 //! Each node gets them by itself, outside of the binary log, so replicas have no transaction of their own.
 
 use crate::{
     MariaDb,
-    connect::admin,
+    connect::{Session, admin, literal},
     dialect::{Vendor, dialect},
     mysql::discover::plugins,
-    time_zones,
+    text_settings, time_zones,
     tools::base_dir,
 };
 use async_trait::async_trait;
-use mainstay_drivers::{Result, engine::Node, upkeep::Upkeep};
-use mainstay_engine_support::host_files;
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node},
+    files,
+    upkeep::Upkeep,
+};
+use mainstay_engine_support::{host_files, private_file};
 
 /// Has `MD5()` and `SHA1()`. Versions that have the functions built in have no such file.
 const HASHING: &str = "component_classic_hashing";
@@ -36,12 +42,39 @@ async fn ensure(node: &Node) -> Result<()> {
     const DOING: &str = "installing its hash functions";
     let mut session = admin(node).await?;
     session.run("leaving its binary log", "SET SESSION sql_log_bin = 0 /*M! , wsrep_on = OFF */").await?;
+    if node.exposure == Exposure::Served {
+        set_up_monitoring(node, &mut session).await?;
+    }
     time_zones::load(&mut session).await?;
+    if node.exposure == Exposure::Served {
+        if !files::is_file(text_settings::marker(node)) {
+            node.put_files(vec![private_file(text_settings::marker(node), String::new())]).await?;
+        }
+        text_settings::set_zone(node, &mut session).await?;
+    }
     let is_offered = dialect(node).vendor == Vendor::MySql
         && plugins(&base_dir(node)).is_some_and(|dir| host_files::is_file(dir.join(HASHING).with_extension("so")));
     let installed = format!("SELECT COUNT(*) FROM mysql.component WHERE component_urn = 'file://{HASHING}'");
     if is_offered && session.one(DOING, &installed).await? == "0" {
         session.run(DOING, &format!("INSTALL COMPONENT 'file://{HASHING}'")).await?;
+    }
+    Ok(())
+}
+
+/// Mainstay's own statements are kept out of the statistics of queries. The server forgets that when it stops.
+async fn set_up_monitoring(node: &Node, session: &mut Session) -> Result<()> {
+    const DOING: &str = "setting up monitoring";
+    const NOT_OURS: [&str; 3] = [
+        "UPDATE performance_schema.threads SET INSTRUMENTED = 'NO' WHERE PROCESSLIST_USER IN ('mainstay', 'mainstay_replication')",
+        "INSERT IGNORE INTO performance_schema.setup_actors (HOST, USER, ENABLED, HISTORY) VALUES ('%', 'mainstay', 'NO', 'NO')",
+        "INSERT IGNORE INTO performance_schema.setup_actors (HOST, USER, ENABLED, HISTORY) VALUES ('%', 'mainstay_replication', 'NO', 'NO')",
+    ];
+    if session.one(DOING, "SELECT @@performance_schema").await? == "1" {
+        session.run_all(DOING, &NOT_OURS.map(String::from)).await?;
+    }
+    let user = literal(&node.plan.accounts.user.user);
+    if session.one(DOING, &format!("SELECT Process_priv FROM mysql.user WHERE User = {user} AND Host = '%'")).await? == "N" {
+        session.run(DOING, &format!("GRANT PROCESS ON *.* TO {user}@'%'")).await?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use mainstay_engine_support::Row;
 pub(super) const WIRE: WireProtocol = WireProtocol { refusal, ..WireProtocol::PLAIN };
 
 pub(super) const OTHER_PARAMETERS: Option<&str> =
-    Some("parameters of a session, such as sql_mode, can be set with SET SESSION in each connection");
+    Some("parameters of a session, such as transaction_isolation, can be set with SET SESSION in each connection");
 
 /// The error `ER_HOST_NOT_PRIVILEGED` in the place of the server's greeting: its length in three bytes, the number of
 /// the packet, which is 0, and the packet.

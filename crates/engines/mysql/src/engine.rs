@@ -3,7 +3,7 @@
 use crate::{
     MariaDb, binlog, collations, config, defaults,
     dialect::{OTHER_PARAMETERS, WIRE},
-    discover, galera, login_file, parameters, probe, replicate, sizing,
+    discover, galera, login_file, parameters, probe, replicate, sizing, text_settings,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -87,6 +87,11 @@ impl Engine for MariaDb {
             scripts: Some(self),
             migration: Some(self),
             multi_primary: Some(self),
+            users: Some(self),
+            databases: Some(self),
+            workload: Some(self),
+            browse: Some(self),
+            log_format: Some(self),
             ..Abilities::default()
         }
     }
@@ -104,6 +109,10 @@ impl Settings for MariaDb {
 
     fn recommended(&self, _version: &str, share: &Share) -> Vec<RecommendedSetting> {
         sizing::recommended(&sizing::MARIADB, &parameters::all(parameters::rows()), share)
+    }
+
+    fn validate(&self, settings: &BTreeMap<String, String>) -> Result<()> {
+        text_settings::validate(text_settings::MARIADB_MODES, settings)
     }
 
     async fn configure(&self, node: &Node) -> Result<Configured> {

@@ -12,12 +12,14 @@
 mod accounts;
 mod assertion_queries;
 mod binlog;
+mod browse;
 mod capture;
 mod collations;
 mod config;
 mod connect;
 mod console;
 mod counts;
+mod databases;
 mod defaults;
 mod dialect;
 mod discover;
@@ -30,6 +32,7 @@ mod galera;
 mod galera_config;
 mod gtid;
 mod hold;
+mod log_format;
 mod login_file;
 mod migration;
 pub(crate) mod mysql;
@@ -45,9 +48,12 @@ mod role;
 mod script;
 mod sizing;
 mod stream_files;
+mod text_settings;
 mod time_zones;
 mod tools;
 mod upgrade;
+mod users;
+mod workload;
 
 pub use mysql::MySql;
 

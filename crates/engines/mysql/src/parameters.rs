@@ -1,6 +1,7 @@
 //! What users may set: typed, bounded, and nothing that names files, loads code, opens the network or takes away the log
 //! that replicas rely on.
 
+use crate::text_settings::{self, SQL_MODE, TIME_ZONE};
 use mainstay_drivers::Result;
 use mainstay_engine_support::Row;
 use mainstay_model::{
@@ -26,6 +27,20 @@ pub(super) fn bytes(min: u64, max: u64) -> ParameterKind {
     ParameterKind::Size { min, max }
 }
 pub(super) const ON_OFF: ParameterKind = ParameterKind::Boolean;
+
+pub(super) fn sql_mode(default: &'static str) -> Row {
+    Row(SQL_MODE, ParameterKind::Text { form: None }, default, false, "SQL modes of new sessions, separated by commas; empty for none")
+}
+
+pub(super) fn time_zone() -> Row {
+    Row(
+        TIME_ZONE,
+        ParameterKind::Text { form: None },
+        "SYSTEM",
+        false,
+        "Time zone of new sessions, such as Europe/Berlin or +02:00; SYSTEM is UTC",
+    )
+}
 
 pub(super) fn rows() -> Vec<Row> {
     [memory(), sessions(), watching(), searching()].into_iter().flatten().collect()
@@ -63,6 +78,8 @@ fn sessions() -> Vec<Row> {
         ),
         Row("max_prepared_stmt_count", count(0, 4_294_967_295), "16382", false, "Maximum number of prepared statements of all clients"),
         Row("event_scheduler", ON_OFF, "off", false, "Run scheduled events"),
+        sql_mode("STRICT_TRANS_TABLES,ERROR_FOR_DIVISION_BY_ZERO,NO_AUTO_CREATE_USER,NO_ENGINE_SUBSTITUTION"),
+        time_zone(),
     ]
 }
 
@@ -108,7 +125,7 @@ pub(super) fn wanted(rows: Vec<Row>, settings: &BTreeMap<String, String>) -> Res
     let one = |Row(name, kind, default, needs_restart, _)| {
         let chosen = settings.get(name);
         let text = chosen.map_or(default, String::as_str);
-        let value = as_server_reads(&kind, text).ok_or_else(|| {
+        let value = as_server_reads(name, &kind, text).ok_or_else(|| {
             Error::invalid(name, format!("\"{}\" is not a valid value for {name}; the default is {default}", shown(text)))
         })?;
         Ok(Wanted { name, kind, value, is_chosen: chosen.is_some(), needs_restart })
@@ -119,10 +136,20 @@ pub(super) fn wanted(rows: Vec<Row>, settings: &BTreeMap<String, String>) -> Res
 /// The chosen values, as lines for the configuration file. What is not in the list, or is no value of its kind, never
 /// reaches the file, whoever let it into the plan.
 pub(super) fn chosen(rows: Vec<Row>, settings: &BTreeMap<String, String>) -> Vec<(&'static str, String)> {
-    rows.into_iter().filter_map(|row| Some((row.0, as_server_reads(&row.1, settings.get(row.0)?)?))).collect()
+    rows.into_iter().filter_map(|row| Some((row.0, as_server_reads(row.0, &row.1, settings.get(row.0)?)?))).collect()
 }
 
 impl Wanted {
+    /// The server writes a text in its own way: it sorts SQL modes, and spells out those that stand for several.
+    pub fn is_text(&self) -> bool {
+        matches!(self.kind, ParameterKind::Text { .. })
+    }
+
+    /// For `SET GLOBAL`.
+    pub fn assignment(&self, value: &str) -> String {
+        format!("{} = {}", self.name, if self.is_text() { crate::connect::literal(value) } else { value.into() })
+    }
+
     /// What the server reports, as people write it.
     pub fn in_words(&self, reported: &str) -> String {
         match self.kind {
@@ -141,14 +168,15 @@ impl Wanted {
     }
 }
 
-fn as_server_reads(kind: &ParameterKind, value: &str) -> Option<String> {
+fn as_server_reads(name: &str, kind: &ParameterKind, value: &str) -> Option<String> {
     match kind {
         ParameterKind::Size { .. } => Some(size(value)?.to_string()),
         ParameterKind::Integer { .. } => Some(value.trim().parse::<i64>().ok()?.to_string()),
         ParameterKind::Boolean => switch(value).map(|on| if on { "ON" } else { "OFF" }.into()),
         ParameterKind::OneOf { values } => values.iter().any(|v| v == value).then(|| value.into()),
         ParameterKind::Decimal { .. } => value.trim().parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| format!("{n:.6}")),
-        ParameterKind::Duration { .. } | ParameterKind::Text { .. } => None,
+        ParameterKind::Text { .. } => text_settings::as_server_reads(name, value),
+        ParameterKind::Duration { .. } => None,
     }
 }
 

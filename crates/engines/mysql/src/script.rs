@@ -3,13 +3,12 @@
 use crate::{
     MariaDb,
     connect::{self, Session, ident},
+    databases::OF_USERS,
     dialect::{Vendor, dialect},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, script::Scripts};
 use mainstay_model::{Error, ErrorCode, error::shown};
-
-const OF_USERS: &str = "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
 #[async_trait]
 impl Scripts for MariaDb {
@@ -34,7 +33,7 @@ impl Scripts for MariaDb {
         Ok(())
     }
 
-    /// The script can change other databases too, so those that it does not select are deleted after it. There are no logins but the cluster's.
+    /// The script can change other databases too, so those that it does not select are deleted after it.
     async fn mask(&self, node: &Node, script: &str, keep: &[String]) -> Result<Vec<String>> {
         self.run(node, script).await?;
         let mut session = connect::admin(node).await?.patient();

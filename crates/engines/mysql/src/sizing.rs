@@ -9,6 +9,12 @@ use std::collections::BTreeMap;
 
 const MB: u64 = 1 << 20;
 const BUFFER_POOL: &str = "innodb_buffer_pool_size";
+/// Recommended for every size, with the reason.
+const WATCHING: [(&str, &str, &str); 3] = [
+    ("performance_schema", "on", "to show top queries and who blocks whom"),
+    ("slow_query_log", "on", "to find slow queries in the log"),
+    ("long_query_time", "1", "to find slow queries in the log"),
+];
 
 /// What the log that a crash is repaired with is called, and why a larger one is recommended.
 pub(super) struct Log {
@@ -37,7 +43,10 @@ pub(super) fn recommended(log: &Log, defaults: &[Parameter], share: &Share) -> V
     let chosen = [(BUFFER_POOL, pages, reason), (log.name, log_bytes, log.why.to_string())];
     let exceeds_default = |name: &str, bytes: u64| defaults.iter().any(|p| p.name == name && size(&p.default) < Some(bytes));
     let chosen = chosen.into_iter().filter(|(name, bytes, _)| exceeds_default(name, *bytes));
-    chosen.map(|(name, bytes, reason)| RecommendedSetting { name: name.into(), value: write_size(bytes), reason }).collect()
+    let watching = WATCHING.into_iter().filter(|(name, value, _)| defaults.iter().any(|p| p.name == *name && p.default != *value));
+    let watching = watching.map(|(name, value, reason)| (name, value.into(), reason.into()));
+    let all = chosen.map(|(name, bytes, reason)| (name, write_size(bytes), reason)).chain(watching);
+    all.map(|(name, value, reason)| RecommendedSetting { name: name.into(), value, reason }).collect()
 }
 
 #[cfg(test)]

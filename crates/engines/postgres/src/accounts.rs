@@ -6,6 +6,7 @@ use crate::{
     access::{ADMIN, REPLICATION},
     config::{RESERVED_SINCE, access_spec, pass_file_spec},
     connect::{Session, admin, ident, literal, sql},
+    monitoring, users,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -19,7 +20,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// Databases that are the server's or ours.
-const RESERVED_DATABASES: [&str; 4] = ["postgres", "template0", "template1", "mainstay"];
+pub(super) const RESERVED_DATABASES: [&str; 4] = ["postgres", "template0", "template1", "mainstay"];
 
 /// Names the server keeps for its own roles, and ours.
 fn is_reserved_role(name: &str) -> bool {
@@ -53,22 +54,7 @@ impl AccountKeeper for Postgres {
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
         node.put_files(vec![access_spec(node, false)]).await?;
-        let before = rules_read_at(node).await?;
-        node.runtime.reload(&served_instance(node)).await?;
-        let read = async {
-            while rules_read_at(node).await? == before {
-                sleep(Duration::from_millis(20)).await;
-            }
-            Ok(())
-        };
-        // A server whose configuration has an error goes on with the old rules.
-        timeout(RELOADS_WITHIN, read).await.unwrap_or_else(|_| {
-            let name = &node.plan.name;
-            Err(Error::failed(
-                ErrorCode::NotReloaded,
-                format!("{name} did not apply its access rules; its log names the error in its configuration"),
-            ))
-        })?;
+        reload_rules(node).await?;
         // Who was logging in by the old rules is seen by the second look.
         for _ in 0..2 {
             sleep(Duration::from_millis(100)).await;
@@ -84,6 +70,26 @@ const RELOADS_WITHIN: Duration = Duration::from_secs(10);
 const END_SESSIONS: &str = "
 SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
  WHERE backend_type = 'client backend' AND usename NOT IN ('mainstay', 'mainstay_replication')";
+
+/// Returns when new sessions get the access rules that are in the file now.
+pub(super) async fn reload_rules(node: &Node) -> Result<()> {
+    let before = rules_read_at(node).await?;
+    node.runtime.reload(&served_instance(node)).await?;
+    let read = async {
+        while rules_read_at(node).await? == before {
+            sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    };
+    // A server whose configuration has an error goes on with the old rules.
+    timeout(RELOADS_WITHIN, read).await.unwrap_or_else(|_| {
+        let name = &node.plan.name;
+        Err(Error::failed(
+            ErrorCode::NotReloaded,
+            format!("{name} did not apply its access rules; its log names the error in its configuration"),
+        ))
+    })
+}
 
 /// When the server last read its files, as a new session has it.
 async fn rules_read_at(node: &Node) -> Result<String> {
@@ -108,7 +114,7 @@ pub(super) async fn first_statements(node: &Node) -> Result<Vec<String>> {
     Ok(statements)
 }
 
-fn create_database(name: &str, owner: &str) -> String {
+pub(super) fn create_database(name: &str, owner: &str) -> String {
     format!("CREATE DATABASE {} OWNER {}", ident(name), ident(owner))
 }
 
@@ -130,11 +136,17 @@ async fn ensure_all(session: &Session, node: &Node) -> Result<()> {
     if let Some(database) = &accounts.user.database {
         ensure_database(session, database, user).await?;
     }
+    if node.exposure == Exposure::Served {
+        monitoring::ensure(session, node).await?;
+        for account in &accounts.users {
+            users::ensure(session, node, account).await?;
+        }
+    }
     // Last: a failure before this leaves Mainstay's own login as it was.
     ensure_role(session, ADMIN, "LOGIN SUPERUSER", &accounts.admin).await
 }
 
-async fn ensure_role(session: &Session, name: &str, rights: &str, password: &Secret) -> Result<()> {
+pub(super) async fn ensure_role(session: &Session, name: &str, rights: &str, password: &Secret) -> Result<()> {
     let known: i64 =
         session.query_one_scalar("SELECT count(*) FROM pg_roles WHERE rolname = $1", &[&name]).await.map_err(sql("looking for a role"))?;
     let verb = if known == 0 { "CREATE" } else { "ALTER" };

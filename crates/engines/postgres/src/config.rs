@@ -9,8 +9,9 @@ use crate::{
     access::{REPLICATION, port, socket},
     edition,
     extensions::preloaded,
-    parameters,
+    parameters, slots,
     standby_limits::{PREPARED, SENDERS, wal_senders},
+    users,
 };
 use mainstay_drivers::{
     Result,
@@ -63,7 +64,10 @@ pub(super) fn pass_file_spec(node: &Node) -> FileSpec {
 
 pub(super) fn service(node: &Node) -> Service {
     let files = Files::of(node);
-    let args = vec!["-D".into(), text(&node.paths.data), "-c".into(), format!("config_file={}", text(&files.main))];
+    let mut args = vec!["-D".into(), text(&node.paths.data), "-c".into(), format!("config_file={}", text(&files.main))];
+    if slots::syncs(node) {
+        args.extend(["-c".into(), format!("{}=on", slots::SYNC)]);
+    }
     let served = node.exposure == Exposure::Served;
     let log = if served { "postgresql.log" } else { "isolated.log" };
     Service {
@@ -220,7 +224,10 @@ pub(super) fn access_spec(node: &Node, clients: bool) -> FileSpec {
              host replication all all reject\n"
         }
     };
-    let others = if clients && node.exposure == Exposure::Served { "host all all all scram-sha-256\n" } else { "" };
+    let others = match clients && node.exposure == Exposure::Served {
+        true => users::access_rules(node) + "host all all all scram-sha-256\n",
+        false => String::new(),
+    };
     private_file(Files::of(node).access, format!("{rules}{others}"))
 }
 
@@ -241,11 +248,12 @@ pub(super) fn slot_name(node_name: &str) -> String {
 
 /// Settings in `postgresql.auto.conf` that say whom to follow, where to stop and where to archive:
 /// never inherited from another node or another life.
-const INHERITED: [&str; 16] = [
+const INHERITED: [&str; 17] = [
     "primary_conninfo",
     "primary_slot_name",
     "synchronous_standby_names",
     "promote_trigger_file",
+    "synchronized_standby_slots",
     "restore_command",
     "archive_command",
     "archive_cleanup_command",
@@ -276,7 +284,7 @@ pub(super) fn following(auto_conf: &str, node: &Node, upstream: &Upstream) -> St
 fn conninfo(node: &Node, address: IpAddr, port: u16) -> String {
     let value = |v: &str| format!("'{}'", v.replace('\\', "\\\\").replace('\'', "\\'"));
     format!(
-        "host={} port={port} user={REPLICATION} application_name={} passfile={} connect_timeout=5 gssencmode=disable",
+        "host={} port={port} user={REPLICATION} application_name={} passfile={} dbname=postgres connect_timeout=5 gssencmode=disable",
         value(&address.to_string()),
         value(&node.plan.name),
         value(&text(&pass_file(node))),

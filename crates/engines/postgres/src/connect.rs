@@ -116,20 +116,29 @@ async fn open_named(node: &Node, database: &Name) -> std::result::Result<Session
 /// as any client of it, for the private socket is the administrator's; on an isolated one there is only
 /// that socket.
 pub(super) async fn as_user(node: &Node, within: Duration) -> Result<Session> {
+    as_user_in(node, own_database(node), within).await
+}
+
+pub(super) fn own_database(node: &Node) -> &str {
+    let user = &node.plan.accounts.user;
+    user.database.as_deref().unwrap_or(&user.user)
+}
+
+pub(super) async fn as_user_in(node: &Node, database: &str, within: Duration) -> Result<Session> {
     let limits = format!(
         "-c default_transaction_read_only=on -c statement_timeout={} -c lock_timeout=5000 -c client_min_messages=warning \
          -c idle_in_transaction_session_timeout=60000",
         within.as_millis()
     );
-    log_in_as_user(node, &limits).await
+    log_in_as_user(node, database, &limits).await
 }
 
 /// The same, able to change what it owns. Statements from which policies would hide rows fail.
 pub async fn as_owner(node: &Node) -> Result<Session> {
-    log_in_as_user(node, "-c statement_timeout=0 -c client_min_messages=warning -c row_security=off").await
+    log_in_as_user(node, own_database(node), "-c statement_timeout=0 -c client_min_messages=warning -c row_security=off").await
 }
 
-async fn log_in_as_user(node: &Node, options: &str) -> Result<Session> {
+async fn log_in_as_user(node: &Node, database: &str, options: &str) -> Result<Session> {
     let user = &node.plan.accounts.user;
     let mut config = Config::new();
     match node.exposure {
@@ -137,7 +146,7 @@ async fn log_in_as_user(node: &Node, options: &str) -> Result<Session> {
         Exposure::Isolated => config.host_path(&node.paths.sockets),
     };
     config.port(port(node)).user(&user.user).password(user.password.reveal()).application_name("mainstay assertions");
-    config.dbname(user.database.as_deref().unwrap_or(&user.user)).connect_timeout(Duration::from_secs(5));
+    config.dbname(database).connect_timeout(Duration::from_secs(5));
     config.options(options);
     open(&config).await.map_err(|e| reading(&format!("node {}", node.plan.name), &e))
 }

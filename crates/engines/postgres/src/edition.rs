@@ -64,7 +64,7 @@ pub(super) static ALL: [Edition; 2] = [
         category: EngineCategory::Analytics,
         purpose: "PostgreSQL with columnar tables, for analytics of many rows.",
         experimental: Some("It was tested once by hand, with an extension built from its source. No automatic test runs it."),
-        install_hint: "no package has it: build Hydra's extension columnar for Debian's PostgreSQL 15 or 16",
+        install_hint: "manual installation: build Hydra's extension columnar for Debian's PostgreSQL 15 or 16",
         packages: Packages::NONE,
         extension: "columnar",
         set_up: NO_TRUNCATION,

@@ -1,6 +1,8 @@
 //! What Mainstay sees of this engine: its facts, and which module does what.
 
-use crate::{Postgres, bootstrap, config, configure, connect, discover, edition, parameters, probe, replicate, sizing, standby_limits};
+use crate::{
+    Postgres, bootstrap, config, configure, connect, discover, edition, parameters, probe, replicate, sizing, slots, standby_limits,
+};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -67,6 +69,7 @@ impl Engine for Postgres {
                 "parameters of a session, such as timezone, can be set with ALTER DATABASE … SET in `mainstay cluster connect`",
             ),
             sorts_by_locale: true,
+            shared_settings: &["max_connections", "max_worker_processes"],
             wire: WIRE,
             client_family: "postgres",
             ..Info::DEFAULT
@@ -111,6 +114,12 @@ impl Engine for Postgres {
             synchronous: Some(self),
             pooler: Some(self),
             sessions: Some(self),
+            users: Some(self),
+            databases: Some(self),
+            slots: Some(self),
+            workload: Some(self),
+            browse: Some(self),
+            log_format: Some(self),
             ..Abilities::default()
         }
     }
@@ -142,6 +151,7 @@ impl Settings for Postgres {
 #[async_trait]
 impl Server for Postgres {
     async fn startable(&self, node: &Node) -> Result<Node> {
+        slots::prepare_start(node).await?;
         standby_limits::startable(node).await
     }
 

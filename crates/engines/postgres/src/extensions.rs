@@ -9,6 +9,7 @@ use crate::{
     access::ADMIN,
     connect::{Session, admin_in, ident, literal, sql},
     edition::{self, library},
+    monitoring::{STATEMENTS, TRACK, allow_reset},
     names::Name,
 };
 use async_trait::async_trait;
@@ -63,9 +64,10 @@ const SCHEMA: &str = "extensions";
 /// The edition's library, and those of a plan that are known, and are there: a server does not start without one that it is
 /// to load.
 pub(super) fn preloaded(node: &Node) -> String {
-    let is_known = |name: &&str| KNOWN.iter().any(|(known, _, preload)| known == name && *preload);
-    let named = node.plan.settings.get(PRELOAD).map_or("", String::as_str).split(',').filter(is_known);
-    let there = named.filter(|name| host_files::is_file(library(&node.installed.bin_dir, name)));
+    let is_named = |name: &str| node.plan.settings.get(PRELOAD).is_some_and(|all| all.split(',').any(|named| named == name));
+    let tracks = node.plan.settings.get(TRACK).is_some_and(|track| track != "none");
+    let wanted = KNOWN.iter().filter(|(name, _, preload)| *preload && (is_named(name) || tracks && *name == STATEMENTS));
+    let there = wanted.map(|(name, ..)| *name).filter(|name| host_files::is_file(library(&node.installed.bin_dir, name)));
     edition::of(node).map(|edition| edition.extension).into_iter().chain(there).collect::<Vec<_>>().join(",")
 }
 
@@ -145,7 +147,7 @@ impl Extensions for Postgres {
             true => format!("BEGIN; SET LOCAL ROLE {user}; SET LOCAL search_path = public; {create} CASCADE; COMMIT"),
             false => {
                 own_schema(&session).await?;
-                format!("{create} SCHEMA {SCHEMA} CASCADE")
+                format!("{create} SCHEMA {SCHEMA} CASCADE; {}", allow_reset(node))
             }
         };
         let doing = format!("creating extension {name}");

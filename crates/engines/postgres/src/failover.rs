@@ -131,6 +131,9 @@ async fn follow_stopped(node: &Node, upstream: &Upstream) -> Result<()> {
         return Err(Error::conflict(ErrorCode::NotClean, sentence));
     }
     ensure_slot(&peer(node, upstream).await?, &slot_name(&node.plan.name)).await?;
+    if !was_replica {
+        crate::slots::remove_stopped(&node.paths.data).await?;
+    }
     write_following(node, upstream, &node.paths.data).await
 }
 

@@ -3,8 +3,9 @@
 use crate::{
     connect::Session,
     extensions::preloaded,
+    monitoring::TRACK,
     parameters::{Wanted, wanted},
-    standby_limits,
+    slots, standby_limits,
 };
 use mainstay_drivers::engine::Node;
 use mainstay_model::{
@@ -22,7 +23,11 @@ SELECT name, setting, coalesce(unit, '') AS unit, boot_val, source = 'configurat
 pub(super) async fn settings(session: &Session, node: &Node) -> Result<BTreeMap<String, String>, Error> {
     let wanted = wanted(&node.plan);
     let rows = ask(session, &wanted).await?;
-    let shown = |w: &Wanted| Some((w.name.to_string(), in_words(&w.kind, rows.get(w.name)?)));
+    let shown = |w: &Wanted| match rows.get(w.name) {
+        Some(now) => Some((w.name.to_string(), in_words(&w.kind, now))),
+        // Its library is not loaded.
+        None => (w.name == TRACK).then(|| (TRACK.into(), w.default.into())),
+    };
     Ok(wanted.iter().filter_map(shown).collect())
 }
 
@@ -33,6 +38,15 @@ pub(super) async fn waiting(session: &Session, node: &Node) -> Result<Vec<Waitin
     let libraries = ParameterKind::OneOf { values: vec![] };
     let loaded = Some(preloaded(node));
     wanted.push(Wanted { name: PRELOAD, kind: libraries, needs_restart: true, value: loaded, default: "" });
+    if slots::syncs(node) {
+        wanted.push(Wanted {
+            name: slots::SYNC,
+            kind: ParameterKind::Boolean,
+            needs_restart: true,
+            value: Some("on".into()),
+            default: "off",
+        });
+    }
     let rows = ask(session, &wanted).await?;
     Ok(wanted.iter().filter_map(|w| wait_of(w, rows.get(w.name)?)).collect())
 }

@@ -3,7 +3,7 @@
 use crate::{
     access::{ADMIN, REPLICATION},
     collations::databases,
-    connect::{Session, admin, admin_in, admin_named, as_owner, literal, sql},
+    connect::{Session, admin, admin_in, admin_named, as_owner, literal, own_database, sql},
     names::Name,
     views,
 };
@@ -35,11 +35,6 @@ pub(super) async fn after_script(node: &Node) -> Result<Vec<String>> {
         notes.push(format!("{}; queries may be slow until you run ANALYZE", e.message));
     }
     Ok(notes)
-}
-
-fn own_database(node: &Node) -> &str {
-    let user = &node.plan.accounts.user;
-    user.database.as_deref().unwrap_or(&user.user)
 }
 
 fn names(rows: &[tokio_postgres::Row]) -> String {

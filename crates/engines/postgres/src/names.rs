@@ -8,6 +8,11 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+/// The server would cut a longer name.
+pub(super) fn check_length(name: &str) -> mainstay_drivers::Result<()> {
+    if name.len() > 63 { Err(mainstay_engine_support::users::too_long(name, "63 bytes")) } else { Ok(()) }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name(Vec<u8>);
 

@@ -32,7 +32,8 @@ const PATH: Own = ("search_path", "pg_catalog", 0);
 
 /// What only the administrator may say. Statements of ours may hold verifiers of passwords: no log has them,
 /// whatever is logged of others.
-const ADMINISTRATOR: [Own; 12] = [
+const ADMINISTRATOR: [Own; 13] = [
+    ("pg_stat_statements.track", "none", 0),
     ("session_replication_role", "origin", 0),
     ("session_preload_libraries", "", 0),
     ("event_triggers", "off", 17),

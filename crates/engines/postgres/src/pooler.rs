@@ -78,6 +78,7 @@ impl Pooler for Postgres {
             offline: false,
             background: false,
             lock_files: vec![],
+            slow_log_file: None,
             sandbox: None,
         }
     }

@@ -53,8 +53,10 @@ const WHO: &str = "
 SELECT (SELECT count(*) FROM pg_stat_activity
          WHERE backend_type = 'client backend' AND usename NOT IN ('mainstay', 'mainstay_replication')) AS clients,
        (SELECT coalesce(array_agg(application_name ORDER BY application_name), '{}') FROM pg_stat_replication
-         WHERE state IN ('streaming', 'catchup') AND application_name NOT IN ('pg_basebackup', 'mainstay_log')) AS replicas,
-       (SELECT string_agg(slot_name, ', ' ORDER BY slot_name) FROM pg_replication_slots WHERE wal_status = 'lost') AS lost,
+         WHERE usename = 'mainstay_replication' AND state IN ('streaming', 'catchup')
+           AND application_name NOT IN ('pg_basebackup', 'mainstay_log')) AS replicas,
+       (SELECT string_agg(slot_name, ', ' ORDER BY slot_name) FROM pg_replication_slots
+         WHERE slot_type = 'physical' AND wal_status = 'lost') AS lost,
        current_setting('synchronous_standby_names') <> '' AS waits";
 
 /// Where a running server stands.

@@ -53,7 +53,7 @@ DO $repair$ DECLARE found record; BEGIN
     END LOOP;
 END $repair$";
 
-fn needs_admin_option(node: &Node) -> bool {
+pub(super) fn needs_admin_option(node: &Node) -> bool {
     version_key(&node.installed.version).first().is_some_and(|major| *major >= ADMIN_OPTION_SINCE)
 }
 
@@ -87,5 +87,6 @@ pub(super) async fn lost_by_upgrade(node: &Node, to: &Node) -> Result<Vec<String
              the upgrade"
         )
     };
-    Ok(rows.iter().map(|row| warning(shown(&Name::new(row.get(0)).to_string()))).collect())
+    let roles = rows.iter().map(|row| Name::new(row.get(0)).to_string()).filter(|role| node.plan.accounts.find(role).is_none());
+    Ok(roles.map(|role| warning(shown(&role))).collect())
 }

@@ -67,6 +67,9 @@ pub(super) fn recommended(version: &str, share: &Share) -> Vec<RecommendedSettin
         ("maintenance_work_mem", within(memory / 16, 32 * MB, GB), format!("a sixteenth {of}, at most 1GB")),
         ("work_mem", within(memory / 4 / connections, 4 * MB, 64 * MB), format!("a quarter {of}, for {connections} sessions")),
         ("max_connections", connections.to_string(), format!("40MB for each session {of}, at most 300")),
+        (crate::monitoring::TRACK, "top".into(), "to show top queries".into()),
+        ("log_min_duration_statement", "1000".into(), "to find slow queries in the log".into()),
+        ("log_lock_waits", "on".into(), "to find long waits for locks in the log".into()),
     ];
     if share.cpus > 8 {
         let reason = format!("one for each of the {} CPUs", share.cpus);

@@ -21,8 +21,8 @@ const IN_FORCE: &str = "
 SELECT current_setting('synchronous_standby_names') = $1
    AND NOT EXISTS (SELECT FROM pg_stat_replication WHERE (sync_priority > 0) <> (application_name = ANY($2)))";
 
-const CONFIRMED: &str =
-    "SELECT application_name, flush_lsn::text FROM pg_stat_replication WHERE state = 'streaming' AND flush_lsn IS NOT NULL";
+const CONFIRMED: &str = "SELECT application_name, flush_lsn::text FROM pg_stat_replication
+ WHERE usename = 'mainstay_replication' AND state = 'streaming' AND flush_lsn IS NOT NULL";
 
 /// Sessions learn from the checkpointer that they have to wait, and that does not say when it has read the list. It does so
 /// between two writes of a checkpoint, which are at most 100 ms apart.

@@ -20,6 +20,7 @@ use mainstay_drivers::{
     progress::Progress,
     runtime::{Exec, ExecOutput},
     upgrade::{BROKEN, Upgrades},
+    users::Slots,
 };
 use mainstay_engine_support::{
     arg, copy_data, environment, host_files, last_words, remove_dir, remove_file, unless_cancelled, upgrade_failed,
@@ -45,7 +46,10 @@ impl Upgrades for Postgres {
         let is_missing = |name: &String| !edition::control(&to.installed.bin_dir, name).is_some_and(|file| host_files::is_file(&file));
         let version = &to.installed.version;
         let warning = |name: String| format!("extension {name} is not installed for version {version}; install its package first");
-        Ok(created.into_iter().filter(is_missing).map(warning).chain(roles::lost_by_upgrade(node, to).await?).collect())
+        let slots = Slots::list(self, node).await?.into_iter();
+        let slots =
+            slots.map(|slot| format!("the replication slot {} is not kept; its consumer must start again with a new slot", slot.name));
+        Ok(created.into_iter().filter(is_missing).map(warning).chain(roles::lost_by_upgrade(node, to).await?).chain(slots).collect())
     }
 
     async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()> {
@@ -100,6 +104,7 @@ async fn copied(old: &Node, new: &Node, progress: &Progress) -> Result<Node> {
     let source = Node { paths, exposure: Exposure::Isolated, ..old.clone() };
     old.put_dir(&root).await?;
     copy_data(old, &source.paths.data, progress).await?;
+    crate::slots::remove_stopped(&source.paths.data).await?;
     with_checksums(&source).await?;
     Ok(source)
 }

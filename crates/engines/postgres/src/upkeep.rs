@@ -1,12 +1,13 @@
 //! What is checked now and then on a running server.
 
-use crate::{Postgres, collations, roles};
+use crate::{Postgres, collations, monitoring, roles};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, progress::Progress, upkeep::Upkeep};
 
 #[async_trait]
 impl Upkeep for Postgres {
     async fn repair(&self, node: &Node) -> Result<()> {
+        monitoring::repair(node).await?;
         roles::keep_manageable(node).await
     }
 

@@ -5,7 +5,10 @@ use crate::{
     names::{ADMIN, REPLICATION, USER},
 };
 use mainstay_drivers::engine::Node;
-use mainstay_model::Secret;
+use mainstay_model::{
+    Secret,
+    db_user::{Account, DbAccess, DbUser},
+};
 use sha2::{Digest, Sha256};
 
 /// `MIGRATE` opens connections to anywhere and `RESTORE-ASKING` belongs to the cluster protocol;
@@ -18,13 +21,41 @@ const ADMIN_RIGHTS: &str = "~* &* +@all";
 
 const REPLICATION_RIGHTS: &str = "resetkeys resetchannels -@all +ping +replconf +psync +sync";
 
-pub(super) fn users(node: &Node) -> [(&'static str, &Secret, &'static str); 3] {
-    let (accounts, is_keydb) = (&node.plan.accounts, keydb::is(node));
-    [
-        (USER, &accounts.user.password, if is_keydb { keydb::USER_RIGHTS } else { USER_RIGHTS }),
+/// What reads and changes nothing. `@admin` comes last, as some of its commands are in the other categories too.
+const READS: &str =
+    "-@all +@read +@connection +@transaction +@pubsub -publish -spublish +eval_ro +evalsha_ro +fcall_ro -@admin +info +role";
+/// What changes all keys at once, or the code that other users run.
+const WHOLESALE: &str = "-flushall -flushdb -swapdb -function +function|list";
+/// What shows keys whatever their names.
+const LISTS_KEYS: &str = "-keys -scan -randomkey -slowlog";
+
+/// Each user's name, with the rules for it.
+pub(super) fn users(node: &Node) -> Vec<(&str, String)> {
+    let accounts = &node.plan.accounts;
+    let own = [
+        (USER, &accounts.user.password, if keydb::is(node) { keydb::USER_RIGHTS } else { USER_RIGHTS }),
         (ADMIN, &accounts.admin, ADMIN_RIGHTS),
         (REPLICATION, &accounts.replication, REPLICATION_RIGHTS),
-    ]
+    ];
+    let others = accounts.users.iter().map(|Account { user, password }| {
+        (user.name.as_str(), format!("{} {} {}", if user.disabled { "off" } else { "on" }, hashed(password), rights(user)))
+    });
+    own.into_iter().map(|(name, password, rights)| (name, format!("on {} {rights}", hashed(password)))).chain(others).collect()
+}
+
+fn rights(user: &DbUser) -> String {
+    let (writes, is_limited) =
+        (USER_RIGHTS.trim_start_matches("~* &* "), !user.keys.is_empty() && !user.keys.iter().any(|keys| keys == "*"));
+    let (permission, commands) = match user.access {
+        DbAccess::ReadOnly => ("%R", READS.into()),
+        DbAccess::Replication => ("%R", format!("{READS} +psync +sync +replconf")),
+        DbAccess::Owner if !is_limited => ("", writes.into()),
+        DbAccess::ReadWrite | DbAccess::Owner => ("", format!("{writes} {WHOLESALE}")),
+    };
+    match is_limited {
+        true => user.keys.iter().map(|keys| format!("{permission}~{keys} &{keys} ")).collect::<String>() + &commands + " " + LISTS_KEYS,
+        false => format!("{permission}~* &* {commands}"),
+    }
 }
 
 /// A password as the lists hold it: nobody who reads them learns it.
@@ -34,5 +65,5 @@ pub(super) fn hashed(password: &Secret) -> String {
 
 /// The file the server reads at its start.
 pub(super) fn access_list(node: &Node) -> String {
-    users(node).map(|(name, password, rights)| format!("user {name} on {} {rights}\n", hashed(password))).concat()
+    users(node).iter().map(|(name, rules)| format!("user {name} {rules}\n")).collect()
 }

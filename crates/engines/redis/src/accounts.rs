@@ -7,7 +7,7 @@
 
 use crate::{
     RedisFamily,
-    access_list::{hashed, users},
+    access_list::users,
     config::files,
     connect::{Session, admin},
     names::{REPLICATION, USER},
@@ -22,16 +22,10 @@ use redis::{Pipeline, pipe};
 
 /// Tells a running server the same. `reset` and the new rules are one command: no session ever sees
 /// the moment between, and sessions that are logged in stay.
-async fn tell(session: &mut Session, node: &Node) -> Result<()> {
+pub(super) async fn tell(session: &mut Session, node: &Node) -> Result<()> {
     let mut all = pipe();
-    for (name, password, rights) in users(node) {
-        all.cmd("ACL")
-            .arg("SETUSER")
-            .arg(name)
-            .arg("reset")
-            .arg("on")
-            .arg(hashed(password))
-            .arg(rights.split_whitespace().collect::<Vec<_>>());
+    for (name, rules) in users(node) {
+        all.cmd("ACL").arg("SETUSER").arg(name).arg("reset").arg(rules.split_whitespace().collect::<Vec<_>>());
     }
     log_in_upstream(&mut all, node);
     session.ask_all::<()>("setting up its accounts", &all).await
@@ -57,8 +51,10 @@ impl AccountKeeper for RedisFamily {
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
         let mut refuse = pipe();
-        refuse.cmd("ACL").arg("SETUSER").arg(USER).arg("off").ignore();
-        refuse.cmd("CLIENT").arg("KILL").arg("USER").arg(USER).ignore();
+        for name in node.plan.accounts.users.iter().map(|account| account.user.name.as_str()).chain([USER]) {
+            refuse.cmd("ACL").arg("SETUSER").arg(name).arg("off").ignore();
+            refuse.cmd("CLIENT").arg("KILL").arg("USER").arg(name).ignore();
+        }
         admin(node).await?.ask_all("refusing clients", &refuse).await
     }
 }

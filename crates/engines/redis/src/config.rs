@@ -59,7 +59,11 @@ pub(super) fn service(flavour: &Flavour, node: &Node) -> Service {
 }
 
 pub(super) fn files(node: &Node) -> Vec<FileSpec> {
-    vec![private_file(main_file(node), configuration(node)), private_file(access_file(node), access_list(node))]
+    vec![private_file(main_file(node), configuration(node)), access_spec(node)]
+}
+
+pub(super) fn access_spec(node: &Node) -> FileSpec {
+    private_file(access_file(node), access_list(node))
 }
 
 fn configuration(node: &Node) -> String {

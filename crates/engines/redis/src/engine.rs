@@ -7,6 +7,7 @@ use mainstay_drivers::{
     engine::{Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server, Service, Settings, Share, Upstream},
     progress::Progress,
     runtime::Runtime,
+    workload::Workload,
 };
 use mainstay_model::{
     Time,
@@ -71,6 +72,10 @@ impl Engine for RedisFamily {
             migration: (!self.is_keydb()).then_some(self),
             sessions: (!self.is_keydb()).then_some(self),
             multi_primary: self.is_keydb().then_some(self),
+            users: (!self.is_keydb()).then_some(self),
+            browse: (!self.is_keydb()).then_some(self),
+            workload: Some(self),
+            log_format: Some(self),
             ..Abilities::default()
         }
     }
@@ -89,6 +94,10 @@ impl Settings for RedisFamily {
 
     fn recommended(&self, _version: &str, share: &Share) -> Vec<RecommendedSetting> {
         sizing::recommended(share)
+    }
+
+    async fn resident_bytes(&self, node: &Node) -> Result<Option<u64>> {
+        self.data_bytes(node).await.map(Some)
     }
 
     async fn configure(&self, node: &Node) -> Result<Configured> {

@@ -34,6 +34,13 @@ impl Info {
         self.text(&format!("cmdstat_{command}")).and_then(|stats| field(stats, "calls")?.parse().ok()).unwrap_or(0)
     }
 
+    /// Of the same section: each command with its calls and its microseconds.
+    pub fn commands(&self) -> impl Iterator<Item = (&str, u64, u64)> {
+        self.fields.iter().filter_map(|(key, stats)| {
+            Some((key.strip_prefix("cmdstat_")?, field(stats, "calls")?.parse().ok()?, field(stats, "usec")?.parse().ok()?))
+        })
+    }
+
     /// In all databases.
     pub fn keys(&self) -> u64 {
         self.keyspace().values().map(|database| database.keys).sum()

@@ -12,6 +12,7 @@
 mod access_list;
 mod accounts;
 mod assertion_queries;
+mod browse;
 mod capture;
 mod comparison;
 mod config;
@@ -28,6 +29,7 @@ mod info;
 mod key_counts;
 mod keydb;
 mod keydb_members;
+mod log_format;
 mod migration;
 mod names;
 mod parameters;
@@ -40,8 +42,10 @@ mod role;
 mod sessions;
 mod sizing;
 mod stream;
+mod users;
 mod values;
 mod walk;
+mod workload;
 
 use crate::flavour::{Flavour, REDIS, VALKEY};
 pub use dragonfly::Dragonfly;

@@ -50,7 +50,7 @@ impl BackupSource for Rke2 {
         title: "rke2",
         purpose: "Backups of a Kubernetes cluster whose rke2 server runs on this host.",
         default_port: 9345,
-        install_hint: "no package has it: install Mainstay on a server of the rke2 cluster, which has rke2 in /usr/local/bin or /opt/rke2/bin",
+        install_hint: "manual installation: install Mainstay on a server of the rke2 cluster, which has rke2 in /usr/local/bin or /opt/rke2/bin",
         chunking: Chunking::Fixed(256 * 1024),
         url_scheme: "https",
         download: "one .tar.zst file with the etcd snapshot and the server token",

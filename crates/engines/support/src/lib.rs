@@ -15,5 +15,6 @@ pub mod staged;
 pub mod summed;
 pub mod tables;
 mod tools;
+pub mod users;
 
 pub use {directories::*, discovery::*, nodes::*, parameters::*, queries::*, tools::*};

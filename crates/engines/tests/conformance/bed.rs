@@ -146,6 +146,7 @@ impl Bed {
             peers: None,
             endpoint: None,
             accounts: Accounts {
+                users: vec![],
                 user: self.keeper().credentials_for(&name, Secret::new(format!("{USER_PASSWORD}{cluster}"))),
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl:\"\\secret"),

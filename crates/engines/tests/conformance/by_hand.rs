@@ -142,6 +142,7 @@ impl Person<'_> {
             offline: false,
             background: false,
             lock_files: vec![],
+            slow_log_file: None,
             sandbox: None,
         };
         self.bed.runtime.ensure(&self.instance, &spec).await.unwrap();

@@ -87,6 +87,7 @@ impl Bed {
             peers: None,
             endpoint: None,
             accounts: Accounts {
+                users: vec![],
                 user: self.engine.abilities().accounts.unwrap().credentials_for(&name, Secret::new("pä'ss:w\\ord")),
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl-secret"),

@@ -44,15 +44,11 @@ pub enum Verb {
     /// Start a stopped cluster
     #[command(after_help = "Example:\n  mainstay cluster start shop")]
     Start(Named),
-    /// Restart all nodes of a cluster, one at a time; a replica may become the primary
-    #[command(after_help = "\
-The primary restarts last. Before that, a replica is promoted if possible. In multi-primary mode, clients are
-sent to another node before their node restarts. A cluster that runs as the user of its engine's package gets a
-system user of its own.
-
-Example:
-  mainstay cluster restart shop")]
-    Restart(Named),
+    Restart(super::resize::Restart),
+    Resize(super::resize::Resize),
+    Activity(super::inspect::Activity),
+    Browse(super::inspect::Browse),
+    Slots(super::db_user::Slots),
     /// Show the user name, password and address of a cluster (access is recorded in the audit log)
     #[command(after_help = "Example:\n  mainstay cluster credentials shop --output json")]
     Credentials(Named),
@@ -155,6 +151,9 @@ pub struct Connect {
     /// Node to connect to [default: the primary]
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
+    /// Database to connect to [default: the one in the cluster's connection URL]
+    #[arg(long, value_name = "NAME")]
+    pub database: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -6,11 +6,13 @@ pub mod attach;
 pub mod backup;
 pub mod cluster;
 pub mod copy;
+pub mod db_user;
 pub mod disk;
 pub mod engine;
 pub mod extensions;
 pub mod group;
 pub mod host;
+pub mod inspect;
 pub mod migration;
 pub mod node;
 pub mod notifier;
@@ -19,6 +21,7 @@ pub mod people;
 pub mod pooling;
 pub mod process;
 pub mod recover;
+pub mod resize;
 pub mod restore;
 pub mod schedule;
 pub mod testing;
@@ -92,6 +95,10 @@ pub enum Command {
     Cluster(cluster::Cluster),
     /// Manage the nodes of a cluster
     Node(node::Node),
+    /// Create, list and delete the databases of a cluster
+    Database(db_user::Database),
+    /// Manage the database users of a cluster
+    DbUser(db_user::DbUser),
     /// Add, drain and remove the machines that run nodes
     Host(host::Host),
     /// Make this machine a host of another Mainstay server
@@ -110,7 +117,7 @@ pub enum Command {
     Group(group::Group),
     /// Manage backup storage
     Storage(nouns::Storage),
-    /// Manage notification channels (e-mail and webhook)
+    /// Manage notification channels (e-mail, webhook, Slack, Discord, Teams, ntfy)
     Notifier(notifier::Notifier),
     /// Show alerts and change their thresholds
     Alert(notifier::Alert),
@@ -122,7 +129,7 @@ pub enum Command {
     Project(nouns::Project),
     /// Manage the members of a project and their roles
     Member(people::Member),
-    /// Manage the users of this installation
+    /// Manage the people who sign in to Mainstay
     User(people::User),
     /// Manage API tokens
     Token(nouns::Token),
@@ -221,12 +228,14 @@ impl OfCluster {
 }
 
 /// The nouns whose verbs talk to a server.
-const NOUNS: [&str; 23] = [
+const NOUNS: [&str; 25] = [
     "status",
     "engine",
     "plan",
     "cluster",
     "node",
+    "database",
+    "db-user",
     "host",
     "coordination",
     "backup",

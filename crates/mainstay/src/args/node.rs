@@ -15,7 +15,7 @@ pub enum Verb {
     List(Of),
     /// Add a node to a cluster: a replica, or another primary in multi-primary mode
     #[command(
-        after_help = "The mode of a single-node cluster changes to primary-replica, or to multi-primary if its engine has no replicas.\n\nExample:\n  mainstay node add shop"
+        after_help = "The mode of a single-node cluster changes to primary-replica, or to multi-primary if its engine has no replicas.\n\nExamples:\n  mainstay node add shop\n  mainstay node add shop --plan large"
     )]
     Add {
         #[command(flatten)]
@@ -23,6 +23,8 @@ pub enum Verb {
         /// Host for the new node [default: one that has no node of the cluster, in another region if possible]
         #[arg(long)]
         host: Option<String>,
+        #[command(flatten)]
+        size: super::resize::Size,
     },
     /// Move a node to another host
     #[command(after_help = "\
@@ -72,23 +74,19 @@ Examples:
     /// Restart a node
     #[command(name = "restart", alias = "reboot", after_help = "Example:\n  mainstay node restart shop shop-2")]
     Reboot(One),
-    /// Show the latest lines of a node's engine log
-    #[command(after_help = "Example:\n  mainstay node logs shop shop-1 --lines 50")]
-    Logs {
-        #[command(flatten)]
-        one: One,
-        /// Number of log lines to show
-        #[arg(long, default_value_t = 200)]
-        lines: u32,
-    },
+    Logs(super::inspect::Logs),
     /// Show the CPU time, memory, disk space and connections of a node, now or over time
-    #[command(after_help = "Examples:\n  mainstay node metrics shop shop-1\n  mainstay node metrics shop shop-1 --range 7d")]
+    #[command(
+        after_help = "Examples:\n  mainstay node metrics shop shop-1\n  mainstay node metrics shop shop-1 --range 7d\n  mainstay node metrics shop shop-1 --since 'yesterday 14:00' --until 'yesterday 15:00'"
+    )]
     Metrics {
         #[command(flatten)]
         one: One,
         /// Show average and maximum values for this period instead of the current values
         #[arg(long, value_name = "15m|1h|24h|7d|30d")]
         range: Option<String>,
+        #[command(flatten)]
+        period: super::inspect::Period,
     },
 }
 

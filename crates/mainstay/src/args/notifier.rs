@@ -12,14 +12,15 @@ pub struct Notifier {
 
 #[derive(Debug, Subcommand)]
 pub enum NotifierVerb {
-    /// Add a notification channel: e-mail or webhook
+    /// Add a notification channel: e-mail, webhook, Slack, Discord, Teams or ntfy
     #[command(after_help = "\
 Events:
+  problems          everything that needs attention, and the end of alerts (default)
   all               all events, including future types
   backup_succeeded, backup_failed, backup_overdue
   backup_partial    a copy of the backup is missing
   drill_failed      a restore test failed
-  storage_unwell    a backup storage failed its check
+  storage_unhealthy a backup storage failed its check
   restore_done, promotion_done, resync_done, upgrade_done, migration_done, failover
   alert_raised, alert_cleared
   heartbeat         a request every minute, for a monitoring service that warns when the requests stop;
@@ -35,6 +36,7 @@ E-mail is sent with TLS (smtps://) or STARTTLS (smtp://). Unencrypted e-mail is 
 loopback address, such as localhost.
 
 Examples:
+  mainstay notifier add team --kind slack --url https://hooks.slack.com/services/T000/B000/XXXX
   mainstay notifier add ops --kind webhook --url https://hooks.example.com/mainstay --secret-file hook.secret
   mainstay notifier add mail --kind email --smtp smtps://mail.example.com --from mainstay@example.com \\
       --to ops@example.com --username mainstay --password-file mail.password --events backup_failed,backup_overdue")]
@@ -71,13 +73,13 @@ pub struct OneNotifier {
 pub struct Add {
     /// Name: 2 to 40 lower-case letters, digits and dashes
     pub name: String,
-    /// Kind of channel: email or webhook
+    /// Kind of channel: email, webhook, slack, discord, teams or ntfy
     #[arg(long)]
     pub kind: String,
-    /// For webhook: URL that receives the messages
+    /// URL that receives the messages; for ntfy, it ends with the topic
     #[arg(long)]
     pub url: Option<String>,
-    /// For webhook: file with the secret that signs the messages [default: generated and shown once]
+    /// For webhook: file with the secret that signs the messages [default: generated and shown once]; for ntfy: an access token
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
     /// For email: mail server, smtps://host[:port], or smtp://host[:port] for STARTTLS
@@ -98,7 +100,7 @@ pub struct Add {
     /// PEM file with CA certificates to trust in addition to the system CA certificates
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
-    /// Events to send, separated by commas [default: all]
+    /// Events to send, separated by commas [default: problems]
     #[arg(long, value_name = "EVENTS")]
     pub events: Option<Vec<String>>,
 }

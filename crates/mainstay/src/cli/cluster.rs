@@ -34,7 +34,11 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Assertions(a) => assertions::run(s, a).await,
         Verb::Stop(a) => stop(s, &a.name).await,
         Verb::Start(a) => simple(s, &a.name, "start").await,
-        Verb::Restart(a) => simple(s, &a.name, "restart").await,
+        Verb::Restart(a) => super::resize::run(s, &a.cluster, None, a.when).await,
+        Verb::Resize(a) => super::resize::resize(s, a).await,
+        Verb::Activity(a) => super::activity::run(s, a).await,
+        Verb::Browse(a) => super::browse::run(s, a).await,
+        Verb::Slots(a) => super::db_user::slots(s, a).await,
         Verb::Reindex(a) => reindex(s, &a.name).await,
         Verb::Rotate(a) => rotate(s, &a.name).await,
         Verb::MoveEndpoint(a) => simple(s, &a.name, "move-endpoint").await,
@@ -281,7 +285,11 @@ impl Show for Cluster {
             let problem = p.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
             ("pooled", format!("{} ({} mode, pool size {}){problem}", p.endpoint.url, word(&p.mode), p.size))
         }));
-        fields.extend(self.plan.iter().map(|plan| ("plan", plan.clone())));
+        let size = |size: &mainstay_api_types::SizePlan| {
+            let [memory, disk] = [size.memory_bytes, size.storage_bytes].map(crate::output::bytes);
+            format!(" ({}, {memory} of memory, {disk} of disk space)", mainstay_model::text::count(size.cpus, "CPU"))
+        };
+        fields.extend(self.plan.iter().map(|plan| ("plan", format!("{plan}{}", self.size.as_ref().map(size).unwrap_or_default()))));
         let receiver = self.nodes.iter().find(|n| n.receives_clients && self.mode == Mode::MultiPrimary);
         fields.extend(receiver.map(|n| ("clients are sent to", n.name.clone())));
         fields.extend(self.point_in_time.as_ref().map(|p| ("point-in-time recovery", log::line(p))));

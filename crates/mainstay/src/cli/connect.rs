@@ -37,11 +37,8 @@ pub async fn run(s: &Session, a: Connect) -> Outcome {
     let node = a.node.clone().or_else(primary).ok_or_else(none)?;
     let path = format!("{}/nodes/{}", cluster::path(&a.name), segment(&node));
     let is_typed = s.format() == Format::Table && std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    let with = match is_typed {
-        true if s.common.yes => With::default(),
-        true => With::query(&[("confirm", "true")]),
-        false => With::query(&[("full", "true")]),
-    };
+    let mode = if is_typed { (!s.common.yes).then_some(("confirm", "true")) } else { Some(("full", "true")) };
+    let with = With::query(&Vec::from_iter(mode.into_iter().chain(a.database.as_deref().map(|name| ("database", name)))));
     let mut terminal = s.client.terminal(&path, &with).await?;
     let ConsoleSaid::Opened(opened) = terminal.next().await?.ok_or_else(cut)? else { return Err(cut().into()) };
     let interrupts = signal(SignalKind::interrupt()).map_err(Error::from)?;

@@ -24,8 +24,9 @@ pub async fn run(s: &Session, verb: EngineVerb) -> Outcome {
         EngineVerb::List { available: false } => {
             let all = s.list::<Engine>("/engines", &[]).await?;
             s.show(&all)?;
-            let notes = all.iter().filter_map(Engine::experimental_note).filter(|_| s.format() != Format::Json);
-            notes.for_each(note);
+            if s.format() == Format::Table {
+                note("`mainstay engine show NAME` says how to install an engine, and what is experimental about it");
+            }
         }
         EngineVerb::Show { engine } => {
             s.show(&s.get::<Engine>(format!("/engines/{}", segment(mainstay_model::build::read_spec(&engine).0))).await?)?
@@ -50,7 +51,12 @@ impl Row for Engine {
     const NONE: &'static str = "no engines";
     const HEADER: &'static [&'static str] = &["name", "title", "available", "versions", "modes"];
     fn cells(&self) -> Vec<String> {
-        let versions = if self.available { self.versions.join(", ") } else { self.install_hint.clone() };
+        let versions = match (self.available, self.builds.is_empty(), self.install_command.is_empty()) {
+            (true, ..) => self.versions.join(", "),
+            (_, false, _) => "installed when needed".into(),
+            (_, _, false) => "package needed".into(),
+            _ => "manual installation".into(),
+        };
         let title = format!("{}{}", self.title, if self.experimental.is_some() { " (experimental)" } else { "" });
         vec![self.name.clone(), title, yes_no(self.available), versions, modes(self)]
     }

@@ -20,9 +20,8 @@ pub struct History {
     node: NodeCurves,
 }
 
-pub async fn of(s: &Session, a: &One, range: &str) -> Outcome<History> {
-    let Curves { step_seconds, times, nodes } =
-        s.get_with::<Curves>(format!("{}/metrics", cluster::path(&a.cluster)), &[("range", range)]).await?;
+pub async fn of(s: &Session, a: &One, query: &[(&str, &str)]) -> Outcome<History> {
+    let Curves { step_seconds, times, nodes, .. } = s.get_with::<Curves>(format!("{}/metrics", cluster::path(&a.cluster)), query).await?;
     let node = nodes.into_iter().find(|n| n.name == a.node || n.id == a.node).ok_or_else(|| Error::not_found("node", &a.node))?;
     Ok(History { step_seconds, times, node })
 }
@@ -49,7 +48,7 @@ fn highest(values: &[Option<f64>]) -> Option<(usize, f64)> {
 fn shown(metric: &str, value: f64) -> String {
     match metric.rsplit('_').next() {
         Some("percent") => format!("{value:.1} %"),
-        Some("second") => format!("{}/s", bytes(value as u64)),
+        Some("second") if metric.contains("bytes") => format!("{}/s", bytes(value as u64)),
         Some("bytes") => bytes(value as u64),
         Some("seconds") => seconds(value),
         _ => format!("{value:.1}"),

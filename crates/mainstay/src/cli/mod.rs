@@ -1,6 +1,7 @@
 //! The verbs, one file a noun: what is asked of the server, and how its answers are shown.
 
 mod access;
+mod activity;
 pub mod agent_status;
 mod alert;
 mod assertions;
@@ -8,6 +9,7 @@ mod attached;
 mod audit;
 mod backup;
 mod bin;
+mod browse;
 mod builds;
 pub mod bundle;
 mod cluster;
@@ -16,6 +18,7 @@ pub mod connect;
 mod console;
 mod control_plane;
 mod coordination;
+mod db_user;
 mod disk;
 mod download;
 mod drill;
@@ -31,6 +34,7 @@ mod member;
 mod metrics;
 mod migration;
 mod node;
+mod node_logs;
 mod notifier;
 mod operation;
 mod plan;
@@ -38,6 +42,7 @@ mod plans;
 mod project;
 pub mod recover;
 mod recovery_key;
+mod resize;
 mod restore;
 mod schedule;
 mod settings;
@@ -59,6 +64,8 @@ pub async fn run(s: &Session, command: Command) -> Outcome {
         Command::Plan(a) => plans::run(s, a.verb).await,
         Command::Cluster(a) => cluster::run(s, a.verb).await,
         Command::Node(a) => node::run(s, a.verb).await,
+        Command::Database(a) => db_user::database(s, a.verb).await,
+        Command::DbUser(a) => db_user::user(s, a.verb).await,
         Command::Host(a) => host::run(s, a.verb).await,
         Command::Coordination(a) => coordination::run(s, a.verb).await,
         Command::Backup(a) => backup::run(s, a.verb).await,

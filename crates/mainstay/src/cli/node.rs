@@ -7,31 +7,33 @@ use super::{
 use crate::{
     args::node::{One, Verb},
     exit::{Exit, Outcome},
-    output::{Row, Show, bytes, card, clean, grid, local, note, or_dash, seconds, word, yes_no},
+    output::{Row, Show, bytes, card, grid, local, note, or_dash, seconds, word, yes_no},
     session::{Ask, Session},
 };
-use mainstay_api_types::{Confirm, Logs, Node, NodeMetrics, Operation, PlaceNode, PromoteNode};
+use mainstay_api_types::{AddNode, Confirm, Node, NodeMetrics, Operation, PlaceNode, PromoteNode};
 use mainstay_client::segment;
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::List(a) => s.show(&s.list::<Node>(format!("{}/nodes", cluster::path(&a.cluster)), &[]).await?)?,
-        Verb::Add { of, host } => add(s, &of.cluster, PlaceNode { host }).await?,
+        Verb::Add { of, host, size } => add(s, &of.cluster, AddNode { host, size: size.given() }).await?,
         Verb::Move { one, host } => move_to(s, &one, PlaceNode { host }).await?,
         Verb::Remove(a) => remove(s, &a).await?,
         Verb::Promote { one, allow_data_loss } => promote(s, &one, allow_data_loss).await?,
         Verb::Reboot(a) => reboot(s, &a).await?,
-        Verb::Logs { one, lines } => {
-            let lines = lines.to_string();
-            s.show(&s.get_with::<Logs>(format!("{}/logs", path(&one)), &[("lines", &lines)]).await?)?;
+        Verb::Logs(a) => return super::node_logs::run(s, a).await,
+        Verb::Metrics { one, range, period } => {
+            let query = [&[("range", range)][..], &crate::input::period(period)?].concat();
+            match &crate::input::pairs(&query)[..] {
+                [] => s.show(&s.get::<NodeMetrics>(format!("{}/metrics", path(&one))).await?)?,
+                query => s.show(&metrics::of(s, &one, query).await?)?,
+            }
         }
-        Verb::Metrics { one, range: None } => s.show(&s.get::<NodeMetrics>(format!("{}/metrics", path(&one))).await?)?,
-        Verb::Metrics { one, range: Some(range) } => s.show(&metrics::of(s, &one, &range).await?)?,
     }
     Ok(Exit::Done)
 }
 
-fn path(a: &One) -> String {
+pub(super) fn path(a: &One) -> String {
     format!("{}/nodes/{}", cluster::path(&a.cluster), segment(&a.node))
 }
 
@@ -45,7 +47,7 @@ async fn show_node(s: &Session, cluster: &str, o: &Operation, node: &str) -> Out
     s.show(&s.get::<Node>(path(&one)).await?)
 }
 
-async fn add(s: &Session, cluster: &str, place: PlaceNode) -> Outcome<()> {
+async fn add(s: &Session, cluster: &str, place: AddNode) -> Outcome<()> {
     let ask = Ask::post(format!("{}/nodes", cluster::path(cluster)), &place);
     if let Some(o) = s.perform(ask).await? {
         show_node(s, cluster, &o, "").await?;
@@ -85,9 +87,7 @@ async fn promote(s: &Session, a: &One, allow_data_loss: bool) -> Outcome<()> {
     if let Some(gap) = o.output.get("gap_seconds").and_then(|v| v.as_f64()) {
         note(format!("clients had to wait for {}", seconds(gap)));
     }
-    if let Some(connections) = o.output.get("connections").and_then(|v| v.as_str()) {
-        note(connections);
-    }
+    ["connections", "lost_slots"].iter().filter_map(|sentence| o.output.get(sentence)?.as_str()).for_each(note);
     tell_emptied(&o);
     if let Some(lost) = o.output.get("lost") {
         let known = lost.get("bytes").and_then(|v| v.as_u64()).map_or("an unknown amount".into(), bytes);
@@ -157,6 +157,7 @@ impl Show for Node {
             ("status", status(self)),
             ("receives clients", yes_no(self.receives_clients)),
             ("host", self.host.clone()),
+            ("plan", or_dash(self.plan.clone(), String::from)),
             ("address", format!("{}:{}", self.address, self.port)),
             ("position", self.position.clone().unwrap_or_else(|| "-".into())),
             ("lag", lag(self)),
@@ -165,13 +166,6 @@ impl Show for Node {
             ("created", local(self.created_at)),
             ("last checked", local(self.observed_at)),
         ])
-    }
-}
-
-impl Show for Logs {
-    fn people(&self) -> String {
-        let lines: Vec<String> = self.lines.iter().map(|l| clean(&l.replace('\t', "    "))).collect();
-        lines.join("\n")
     }
 }
 

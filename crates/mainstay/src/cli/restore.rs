@@ -72,7 +72,7 @@ async fn restore(s: &Session, mut request: RestoreRequest) -> Outcome<()> {
     match request.to {
         Some(_) => {
             let undo = format!("mainstay restore undo {}", id_in(&o, "restore", "RESTORE"));
-            note(format!("the replaced data is kept for some days; to return to it: {undo}"));
+            note(format!("the replaced data is kept for 3 days; to return to it: {undo}"));
         }
         None => note(format!("next: mainstay cluster credentials {}", plan.target)),
     }

@@ -162,6 +162,7 @@ async fn start(data_dir: &Path, runtime: &mut Option<Arc<dyn Runtime>>) -> Resul
         offline: false,
         background: false,
         lock_files: vec![],
+        slow_log_file: None,
         sandbox: None,
     };
     if runtime.inspect(&id).await?.state != InstanceState::Running {

@@ -375,6 +375,7 @@ pub(super) async fn open_app(
     seat: Option<&Seat>,
 ) -> Result<Arc<App>> {
     let options = Options {
+        dashboard_url: Some(config.public_url.clone().unwrap_or_else(|| url_here(listen, certificate.is_some()))),
         certificate,
         ca_certificate: std::fs::read_to_string(Authority::certificate_file(&tls::authority_dir(data_dir))).ok(),
         endpoint_address: config.endpoint_address,

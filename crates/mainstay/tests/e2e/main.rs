@@ -12,6 +12,7 @@ mod candidates;
 mod checked;
 mod clients;
 mod copies;
+mod daily;
 mod damage;
 mod deletes;
 mod drills;

@@ -22,6 +22,7 @@ const NOW: Time = Time::from_micros(1_795_000_000_123_456);
 
 fn notice() -> Notice {
     Notice {
+        link: None,
         id: NoticeId::new(),
         project: ProjectId::new(),
         kind: NoticeKind::BackupFailed,
@@ -36,7 +37,7 @@ fn notice() -> Notice {
 }
 
 fn webhook(url: String) -> Arc<dyn Notifier> {
-    let channel = Channel::Webhook(Webhook { url, ca: None });
+    let channel = Channel::Webhook(Webhook { url, ca: None, chat: None });
     OpenNotifiers.open(&NotifierSpec { name: "hook".into(), channel, secret: Some(Secret::new(SECRET)) }, vec![]).unwrap()
 }
 
@@ -134,7 +135,7 @@ async fn a_webhook_that_hangs_is_given_up() {
 async fn nothing_is_sent_to_mainstay_itself() {
     let receiver = Receiver::answering("200 OK").await;
     let own: SocketAddr = receiver.address;
-    let channel = Channel::Webhook(Webhook { url: format!("http://localhost:{}/", own.port()), ca: None });
+    let channel = Channel::Webhook(Webhook { url: format!("http://localhost:{}/", own.port()), ca: None, chat: None });
     let spec = NotifierSpec { name: "hook".into(), channel, secret: Some(Secret::new(SECRET)) };
     let hook = OpenNotifiers.open(&spec, vec![own]).unwrap();
     for e in [hook.check().await.unwrap_err(), hook.send(&notice(), NOW).await.unwrap_err()] {

@@ -197,6 +197,15 @@ pub struct EngineFacts {
     #[serde(default)]
     pub position_unit: PositionUnit,
     pub download_extension: String,
+    /// Whether database users are stored with the data, so that a restore brings them back.
+    #[serde(default)]
+    pub users_in_data: bool,
+    /// The settings that a replication user needs.
+    #[serde(default)]
+    pub replication_settings: BTreeMap<String, String>,
+    /// Settings that all nodes must have alike.
+    #[serde(default)]
+    pub shared_settings: Vec<String>,
     /// Whether its point can be decided together with others'.
     pub consistent: bool,
     /// Whether no node of a cluster serves before a majority runs.
@@ -277,6 +286,18 @@ pub struct Measured {
     /// The machine, with the file system of the agent's own data.
     #[serde(default)]
     pub host: Option<HostFacts>,
+    /// Through this host's gateway, by the address of the node.
+    #[serde(default)]
+    pub traffic: BTreeMap<String, mainstay_model::route::Traffic>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct FoundQueries {
+    pub queries: Vec<mainstay_model::workload::QueryStats>,
+    /// The first and last moment that the figures cover. `None` if nothing was recorded in the period.
+    pub covers: Option<(Time, Time)>,
+    /// The `NAME=VALUE` that turns recording on, if it is off.
+    pub needs_setting: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -284,6 +305,8 @@ pub struct NodeMeasured {
     pub usage: Usage,
     /// Of the machine it runs on and of the file system that its data lie on.
     pub host: HostFacts,
+    #[serde(default)]
+    pub rates: mainstay_model::workload::Rates,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

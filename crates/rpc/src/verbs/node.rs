@@ -64,7 +64,7 @@ verbs! {
     UnloggedTables { plan: NodePlan } -> Vec<UnloggedTable> where on plan.id;
     NodeUsage { node: NodeId } -> NodeUsageReply where on node;
     /// What these nodes use, at once; one that does not run, or cannot be looked at, is not in the answer.
-    Measure { nodes: Vec<NodeId> } -> Measured;
+    Measure { nodes: Vec<NodeId>, #[serde(default)] with_traffic: bool } -> Measured;
     NodeLogs { node: NodeId, lines: u64 } -> Vec<String> where on node;
     /// The file systems that nodes, these directories and the agent itself lie on. What does not answer is left out.
     Disks { places: Vec<PathBuf> } -> Vec<Disk>;

@@ -36,8 +36,9 @@ pub(super) fn limit(id: &InstanceId, limits: Limits, pids: impl FnOnce() -> Vec<
     for parent in [Path::new(ROOT), &Path::new(ROOT).join("mainstay")] {
         put(parent, "cgroup.subtree_control", "+cpu +memory")?;
     }
-    put(&group, "memory.max", limits.memory_bytes)?;
-    put(&group, "cpu.max", format!("{} {PERIOD_MICROS}", limits.cpus.saturating_mul(PERIOD_MICROS)))?;
+    let or_max = |amount: u64| if amount == u64::MAX { "max".into() } else { amount.to_string() };
+    put(&group, "memory.max", or_max(limits.memory_bytes))?;
+    put(&group, "cpu.max", format!("{} {PERIOD_MICROS}", or_max(limits.cpus.saturating_mul(PERIOD_MICROS))))?;
     let inside = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
     for pid in pids().into_iter().filter(|pid| !inside.lines().any(|line| line == pid.to_string())) {
         match put(&group, "cgroup.procs", pid) {

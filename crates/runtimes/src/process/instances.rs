@@ -127,7 +127,8 @@ impl Core {
     /// The log files to keep small, each once, and whose they are.
     pub fn logs(&self) -> HashMap<PathBuf, Option<Owner>> {
         let records = self.slots().into_iter().filter_map(|slot| slot.record());
-        records.filter_map(|r| Some((r.spec.log_file, owner::resolve(r.spec.user.as_deref()).ok()?))).collect()
+        let files = records.flat_map(|r| r.spec.slow_log_file.into_iter().chain([r.spec.log_file]).map(move |f| (f, r.spec.user.clone())));
+        files.filter_map(|(file, user)| Some((file, owner::resolve(user.as_deref()).ok()?))).collect()
     }
 
     fn slot(&self, id: &InstanceId) -> Result<Arc<Slot>> {

@@ -94,6 +94,7 @@ mod tests {
             offline: false,
             background: false,
             lock_files: vec![],
+            slow_log_file: None,
             sandbox: None,
         }
     }

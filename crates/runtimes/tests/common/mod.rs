@@ -52,6 +52,7 @@ impl Place {
             offline: false,
             background: false,
             lock_files: vec![],
+            slow_log_file: None,
             sandbox: None,
         }
     }

@@ -25,6 +25,9 @@ pub struct Database {
     pub slots: BTreeSet<String>,
     #[serde(default)]
     pub extensions: BTreeSet<String>,
+    /// Besides the cluster's own.
+    #[serde(default)]
+    pub databases: BTreeSet<String>,
     /// Copied out of backups, by the name of the copy.
     #[serde(default)]
     pub staged: BTreeMap<String, Staged>,

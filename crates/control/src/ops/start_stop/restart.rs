@@ -7,7 +7,7 @@
 use crate::{
     App,
     ops::{promote, start_stop::restart_node, submit::child},
-    state::{probe, topology::Topology, unlogged},
+    state::{probe, slots, topology::Topology, unlogged},
 };
 use mainstay_model::{ClusterId, NodeId, Result};
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
@@ -25,6 +25,12 @@ pub struct State {
     /// Whether a limit is lowered that the primary must have before its replicas.
     #[serde(default)]
     pub primary_first: bool,
+}
+
+impl State {
+    pub fn new(cluster: &ClusterId) -> State {
+        State { cluster: cluster.clone(), primary: None, next: None, primary_first: false }
+    }
 }
 
 pub struct RestartCluster;
@@ -95,6 +101,12 @@ async fn replicas(cx: &Cx<App>, s: &mut State) -> Result<()> {
     s.primary_first = s.next.is_some() && primary.is_some_and(|(_, seen)| seen.waiting.iter().any(|w| w.primary_first));
     restart_replicas(cx, s, &topology, "restart").await?;
     keep_unlogged_rows(cx, s, &topology).await;
+    if let Some(next) = s.next.as_ref().filter(|_| !s.primary_first)
+        && let Some(why) = slots_stay(cx, &topology, next).await
+    {
+        cx.progress(None, &format!("no replica is promoted during the restart: {why}"));
+        s.next = None;
+    }
     Ok(())
 }
 
@@ -110,6 +122,14 @@ async fn keep_unlogged_rows(cx: &Cx<App>, s: &mut State, topology: &Topology) {
     if s.next.is_some() && !unlogged::unlogged(&cx.world, topology).await.is_empty() {
         cx.progress(None, "no replica is promoted during the restart, because its unlogged tables would be empty");
         s.next = None;
+    }
+}
+
+/// Why a promotion would cost a consumer its replication slot.
+async fn slots_stay(cx: &Cx<App>, topology: &Topology, next: &NodeId) -> Option<String> {
+    match slots::wait_for_copies(&cx.world, topology, next).await {
+        Ok(()) => slots::lost_by_promotion(&cx.world, topology).await,
+        Err(e) => (e.code == mainstay_model::ErrorCode::SlotNotSynced).then_some(e.message),
     }
 }
 

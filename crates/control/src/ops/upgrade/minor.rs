@@ -32,7 +32,7 @@ impl Operation for UpdateCluster {
     async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             "restart" => {
-                let state = restart::State { cluster: s.cluster.clone(), primary: None, next: None, primary_first: false };
+                let state = restart::State::new(&s.cluster);
                 child::<restart::RestartCluster>(cx, "restart", &state).await.map(drop)
             }
             _ => Err(unknown_step(Self::KIND, step)),

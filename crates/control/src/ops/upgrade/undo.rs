@@ -7,6 +7,7 @@ use crate::{
     app::act,
     ops::{child_backup, members, restore_in_place, serving, submit::label},
     state::{
+        db_users,
         routes::{self, Lead},
         topology::Topology,
     },
@@ -14,6 +15,7 @@ use crate::{
 use mainstay_model::{
     BackupId, ClusterId, Result, Time,
     cluster::{ClusterStatus, PreviousVersion, Release},
+    db_user::DbUser,
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{StopNode, SwapBack, SwapData};
@@ -30,6 +32,9 @@ pub struct State {
     pub away_from: Option<Time>,
     pub backup: Option<BackupId>,
     pub warnings: Vec<String>,
+    /// Database users that come with the data, and that the cluster did not have.
+    #[serde(default)]
+    pub returning: Vec<DbUser>,
 }
 
 pub struct UndoUpgrade;
@@ -86,6 +91,7 @@ impl Operation for UndoUpgrade {
     async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             "mark" => {
+                db_users::add(&cx.world, tx, &s.cluster, &mut s.returning).await?;
                 let sentence = format!("returning to version {}; client connections are paused", s.old.release.version);
                 serving::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence.as_str()))).await
             }
@@ -112,9 +118,12 @@ impl Operation for UndoUpgrade {
         }
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "mark" => serving::set_phase(tx, &s.cluster, None).await,
+            "mark" => {
+                db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
+                serving::set_phase(tx, &s.cluster, None).await
+            }
             "record" => record(tx, &s.cluster, &s.new).await,
             _ => Err(unknown_step(Self::KIND, step)),
         }

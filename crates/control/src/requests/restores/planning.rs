@@ -166,6 +166,8 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
         plan.warnings.push("the safety backup does not have what is written while the restore runs; only the kept data has it".into());
     }
     let accounts = store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &target.id).await?;
+    let returning = state::db_users::returning(app, backup, plan.until, &accounts).await?;
+    plan.warnings.extend(crate::plan::db_users::returning(target.name.as_str(), &returning));
     let names = AccountNames { user: accounts.user.user, database: accounts.user.database };
     plan.warnings.extend(engine_warnings(app, backup, names, &target.settings).await?);
     let basis = format!("{:?}/{is_stopped}/{:?}", target.primary, topology.nodes.iter().map(|n| &n.id).collect::<Vec<_>>());
@@ -216,6 +218,10 @@ async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, ne
     plan.warnings.extend(restore::other_build(&source.backup.engine_version, &version));
     let origin = store::clusters::get(&mut *app.store.read().await?, &source.backup.cluster).await.optional()?;
     plan.warnings.push(restore::heritage(source.backup.cluster_name.as_str(), origin.as_ref()));
+    if source.backup.facts.as_ref().is_some_and(|facts| !facts.users.is_empty()) {
+        plan.warnings
+            .push(format!("the database users get new passwords, and deleted ones are disabled; see `mainstay db-user list {name}`"));
+    }
     let names = app.agent.look(&NameAccounts { engine: source.backup.engine.clone(), cluster: name }).await?;
     let settings = origin.as_ref().map(|c| c.settings.clone()).unwrap_or_default();
     plan.warnings.extend(engine_warnings(app, &source.backup, names, &settings).await?);

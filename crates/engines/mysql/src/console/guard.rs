@@ -23,6 +23,7 @@ pub(super) fn refuses(cluster: &str, statement: &str) -> Option<String> {
     match words.as_slice() {
         ["set", "global" | "persist", ..] => instead(&format!("cluster settings {cluster} --set NAME=VALUE")),
         ["set", "password", ..] | ["alter", "user", ..] => instead(&format!("cluster rotate {cluster}")),
+        ["create" | "drop", "user", ..] | ["grant" | "revoke", ..] => instead(&format!("db-user create {cluster} NAME --access …")),
         ["change", "master" | "replication", ..] | ["start" | "stop" | "reset", "slave" | "replica" | "master", ..] => {
             instead(&format!("node promote {cluster} NODE"))
         }
@@ -68,6 +69,11 @@ fn words(statement: &str) -> Vec<String> {
     let code = statement.lines().map(str::trim).skip_while(|line| line.is_empty() || line.starts_with('#') || line.starts_with("-- "));
     let text = code.collect::<Vec<_>>().join(" ").to_ascii_lowercase();
     text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|w| !w.is_empty()).map(String::from).collect()
+}
+
+/// Whether the session may be in another database afterwards.
+pub(super) fn changes_database(statement: &str) -> bool {
+    words(statement).first().is_some_and(|word| word == "use")
 }
 
 #[cfg(test)]

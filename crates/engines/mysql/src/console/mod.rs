@@ -133,6 +133,9 @@ impl Conversation for Talk {
             },
         };
         self.in_transaction = self.handle.is_in_transaction(conn).await?;
+        if guard::changes_database(statement) {
+            self.opened.database = cells(&raw_sql("SELECT DATABASE()").fetch_one(conn).await.map_err(lost)?).pop().flatten();
+        }
         to.say(end).await
     }
 

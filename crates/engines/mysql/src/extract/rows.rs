@@ -27,7 +27,7 @@ const PLACES: [&str; 4] = ["point", "linestring", "polygon", "geom"];
 /// Character sets whose texts come back from UTF-8 as they were. Others have characters twice, or some that it lacks.
 const SAFE: &str = "'latin1', 'utf8', 'utf8mb3', 'utf8mb4'";
 
-pub(super) struct Column {
+pub(crate) struct Column {
     pub name: String,
     pub kind: String,
     /// The server computes its values.
@@ -70,6 +70,15 @@ impl Column {
         }
     }
 
+    /// At least the first `chars` characters of its values as text.
+    pub fn beginning(&self, chars: usize) -> String {
+        match self.kind.as_str() {
+            "float" => ident(&self.name),
+            kind if kind != "bit" && self.is_one_of(&BYTES) => format!("CONCAT('0x', HEX(LEFT({}, {chars})))", self.readable()),
+            _ => format!("LEFT({}, {chars})", self.readable()),
+        }
+    }
+
     /// What people read of a value of `readable`. Of large bytes the server's own functions would make nothing at all.
     pub fn shown<'a>(&self, value: Option<&'a [u8]>) -> Option<Cow<'a, [u8]>> {
         let float = value.filter(|_| self.kind == "float").and_then(|text| str::from_utf8(text).ok()?.parse::<f64>().ok());
@@ -81,7 +90,7 @@ impl Column {
     }
 }
 
-pub(super) async fn columns(session: &mut Session, database: &str, table: &str) -> Result<Vec<Column>> {
+pub(crate) async fn columns(session: &mut Session, database: &str, table: &str) -> Result<Vec<Column>> {
     let all = format!(
         "SELECT COLUMN_NAME, DATA_TYPE, COALESCE(GENERATION_EXPRESSION, '') <> '', COALESCE(CHARACTER_SET_NAME, 'latin1') NOT IN ({SAFE}),
                 COALESCE(EXTRA, '') NOT LIKE '%VIRTUAL%' AND COALESCE(GENERATION_EXPRESSION, '') NOT IN ('ROW START', 'ROW END')

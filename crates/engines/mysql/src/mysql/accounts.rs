@@ -15,15 +15,17 @@ const REPLICATION_RIGHTS: &str = "REPLICATION SLAVE, PROCESS, REFERENCES, BACKUP
 pub(crate) async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
     session.run_all("setting up its accounts", &others(node)).await?;
     ensure_database(node, session).await?;
+    crate::users::ensure_all(node, session).await?;
     // Last: a failure before this leaves Mainstay's own login as it was.
     session.run_all("setting up its accounts", &administrator(node)).await
 }
 
 /// Locked until it has its password.
-fn account(node: &Node, name: &str, host: &str, password: &Secret) -> [String; 2] {
+pub(crate) fn account(node: &Node, name: &str, host: &str, password: &Secret, is_locked: bool) -> [String; 2] {
     let who = format!("{}@{}", literal(name), literal(host));
     let of = format!("{}/{name}", node.plan.cluster);
-    let open = "REQUIRE NONE WITH MAX_USER_CONNECTIONS 0 PASSWORD EXPIRE NEVER ACCOUNT UNLOCK";
+    let open =
+        format!("REQUIRE NONE WITH MAX_USER_CONNECTIONS 0 PASSWORD EXPIRE NEVER ACCOUNT {}", if is_locked { "LOCK" } else { "UNLOCK" });
     [
         format!("CREATE USER IF NOT EXISTS {who} ACCOUNT LOCK"),
         format!("ALTER USER {who} IDENTIFIED WITH caching_sha2_password AS {} {open}", hashed(password, &of)),
@@ -32,7 +34,7 @@ fn account(node: &Node, name: &str, host: &str, password: &Secret) -> [String; 2
 
 /// What makes the administrator able to log in, whatever was before.
 pub(super) fn administrator(node: &Node) -> Vec<String> {
-    let mut statements = account(node, ADMIN, "localhost", &node.plan.accounts.admin).to_vec();
+    let mut statements = account(node, ADMIN, "localhost", &node.plan.accounts.admin, false).to_vec();
     statements.push(format!("GRANT ALL PRIVILEGES ON *.* TO {}@localhost WITH GRANT OPTION", literal(ADMIN)));
     statements
 }
@@ -40,14 +42,15 @@ pub(super) fn administrator(node: &Node) -> Vec<String> {
 fn others(node: &Node) -> Vec<String> {
     let accounts = &node.plan.accounts;
     let (user, replication) = (literal(&accounts.user.user), literal(REPLICATION));
-    let mut statements = account(node, REPLICATION, "%", &accounts.replication).to_vec();
+    let mut statements = account(node, REPLICATION, "%", &accounts.replication, false).to_vec();
     statements.push(format!("GRANT {REPLICATION_RIGHTS} ON *.* TO {replication}@'%'"));
-    statements.extend(account(node, &accounts.user.user, "%", &accounts.user.password));
+    statements.extend(account(node, &accounts.user.user, "%", &accounts.user.password, false));
     // First what keeps it out, as in MariaDB.
     statements.push(format!("GRANT REFERENCES ON mysql.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT, EXECUTE, SHOW VIEW ON sys.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT ON performance_schema.* TO {user}@'%'"));
     statements.push(format!("GRANT ALL PRIVILEGES ON `%`.* TO {user}@'%'"));
+    statements.push(format!("GRANT PROCESS ON *.* TO {user}@'%'"));
     statements
 }
 

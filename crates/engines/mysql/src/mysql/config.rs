@@ -6,7 +6,7 @@ use super::{
     group_config, parameters,
 };
 use crate::{
-    config::{administrator_file, certificate, main_file, written},
+    config::{administrator_file, certificate, main_file, slow_log, written},
     names::socket,
     parameters::{Line, chosen},
     role::file as role_file,
@@ -28,6 +28,7 @@ pub(super) fn service(node: &Node) -> Service {
         spec: InstanceSpec {
             env: environment(node),
             working_dir: node.paths.root.clone(),
+            slow_log_file: served.then(|| slow_log(node)),
             // One of several primaries has to ask first where its group is: see [`group`].
             restarts: if served && node.plan.peers.is_none() { 5 } else { 0 },
             lock_files: vec![socket(node).with_added_extension("lock")],
@@ -113,14 +114,14 @@ fn served_lines(node: &Node) -> Vec<Line> {
         // So that the primary can say who follows it.
         ("report_host", node.plan.name.clone()),
         ("report_port", node.plan.port.to_string()),
-        ("slow_query_log_file", text(&node.paths.log.join("slow.log"))),
+        ("slow_query_log_file", text(&slow_log(node))),
     ];
     let chosen = chosen(parameters::rows(), &node.plan.settings);
     if let Some((_, size)) = chosen.iter().find(|(name, _)| *name == BUFFER_POOL) {
         // Else it would be rounded up to a multiple of other sizes.
         lines.extend([("innodb_buffer_pool_instances", "1".into()), ("innodb_buffer_pool_chunk_size", size.clone())]);
     }
-    lines.extend(chosen);
+    lines.extend(chosen.into_iter().filter_map(|line| crate::text_settings::for_file(node, line)));
     lines.extend(group_config::lines(node));
     lines
 }

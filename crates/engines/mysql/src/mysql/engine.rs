@@ -13,7 +13,7 @@ use crate::{
     dialect::{OTHER_PARAMETERS, WIRE},
     parameters::all,
     role::knows,
-    sizing,
+    sizing, text_settings,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -93,6 +93,11 @@ impl Engine for MySql {
             scripts: Some(&MariaDb),
             migration: Some(&MariaDb),
             multi_primary: Some(self),
+            users: Some(&MariaDb),
+            databases: Some(&MariaDb),
+            workload: Some(&MariaDb),
+            browse: Some(&MariaDb),
+            log_format: Some(&MariaDb),
             ..Abilities::default()
         }
     }
@@ -110,6 +115,10 @@ impl Settings for MySql {
 
     fn recommended(&self, _version: &str, share: &Share) -> Vec<RecommendedSetting> {
         sizing::recommended(&parameters::LOG, &all(parameters::rows()), share)
+    }
+
+    fn validate(&self, settings: &BTreeMap<String, String>) -> Result<()> {
+        text_settings::validate(text_settings::MYSQL_MODES, settings)
     }
 
     async fn configure(&self, node: &Node) -> Result<Configured> {

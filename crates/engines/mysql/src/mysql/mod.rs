@@ -7,7 +7,7 @@
 //! Replicas follow by sets of transactions. MySQL sends a replica whatever that lacks and does not mind what it has
 //! beside that, so histories are compared here before a replica begins to follow: see [`role`].
 
-mod accounts;
+pub(super) mod accounts;
 mod binary_log;
 mod capture;
 mod clone;

@@ -1,7 +1,7 @@
 //! What users may set, by the same rules as for MariaDB.
 
 use crate::{
-    parameters::{GB, KB, MB, ON_OFF, YEAR, bytes, count, seconds},
+    parameters::{GB, KB, MB, ON_OFF, YEAR, bytes, count, seconds, sql_mode, time_zone},
     sizing::Log,
 };
 use mainstay_engine_support::Row;
@@ -47,6 +47,8 @@ fn sessions() -> Vec<Row> {
         Row("max_execution_time", milliseconds, "0", false, "Milliseconds after which a SELECT is cancelled; 0 turns it off"),
         Row("max_prepared_stmt_count", count(0, 4_194_304), "16382", false, "Maximum number of prepared statements of all clients"),
         Row("event_scheduler", ON_OFF, "on", false, "Run scheduled events"),
+        sql_mode("ONLY_FULL_GROUP_BY,STRICT_TRANS_TABLES,NO_ZERO_IN_DATE,NO_ZERO_DATE,ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION"),
+        time_zone(),
     ]
 }
 

@@ -122,6 +122,7 @@ impl Late {
         let user = &node.plan.accounts.user;
         let names = [("role", Some(user.user.clone())), ("database", user.database.clone())];
         Facts {
+            users: vec![],
             contents: None,
             engine: node.plan.engine.clone(),
             engine_version: begun.version.clone(),

@@ -11,6 +11,7 @@ const HELP: &str = "\
 End each statement with a semicolon; it can span several lines.
   BEGIN; … COMMIT;   one transaction; closing the terminal rolls back an open one
   Ctrl-C             cancels the running statement, or clears the input
+  \\c NAME            changes to another database
   exit, quit, \\q     closes the terminal
 Tables:    SELECT schemaname, tablename FROM pg_tables WHERE schemaname NOT IN ('pg_catalog', 'information_schema');
 Columns:   SELECT column_name, data_type, is_nullable FROM information_schema.columns WHERE table_name = 'NAME';";
@@ -19,6 +20,14 @@ Columns:   SELECT column_name, data_type, is_nullable FROM information_schema.co
 pub(super) fn is_one(line: &str) -> bool {
     let word = line.trim().trim_end_matches(';').trim();
     word.starts_with('\\') || ["exit", "quit", "help"].iter().any(|w| word.eq_ignore_ascii_case(w))
+}
+
+/// The database that a line `\c NAME` names, with or without quotes.
+pub(super) fn database(line: &str) -> Option<String> {
+    let (command, name) = line.trim().split_once(' ')?;
+    let name = name.trim_end_matches(';').trim();
+    let unquoted = name.strip_prefix('"').and_then(|name| name.strip_suffix('"')).map(|name| name.replace("\"\"", "\""));
+    (["\\c", "\\connect"].contains(&command) && !name.contains('\0')).then(|| unquoted.unwrap_or_else(|| name.into()))
 }
 
 pub(super) async fn answer(line: &str, cluster: &str, to: &mut dyn Listener) -> Result<()> {

@@ -13,7 +13,7 @@ mod wire;
 
 pub(super) use split::Splitter;
 
-use crate::{Postgres, access::port};
+use crate::{Postgres, access::port, connect::own_database};
 use async_trait::async_trait;
 use describe::{columns, failure, notice, values};
 use mainstay_drivers::{
@@ -27,6 +27,7 @@ use mainstay_model::{
 };
 use postgres_protocol::message::{backend::Message, frontend};
 use std::{sync::Arc, time::Instant};
+use tokio::sync::Mutex;
 use wire::{Came, Cancel, Wire};
 
 /// Rows and bytes that are passed on together.
@@ -40,16 +41,8 @@ impl Console for Postgres {
     }
 
     async fn open(&self, node: &Node) -> Result<Box<dyn Conversation>> {
-        let user = &node.plan.accounts.user;
-        let database = user.database.clone().unwrap_or_else(|| user.user.clone());
-        let login = wire::Login {
-            address: (node.plan.address, port(node)).into(),
-            user: &user.user,
-            database: &database,
-            password: &user.password,
-            whom: &node.plan.name,
-        };
-        let (wire, cancel) = wire::connect(&login).await?;
+        let (user, database) = (&node.plan.accounts.user, own_database(node).to_string());
+        let (wire, cancel) = log_in(node, &database).await?;
         let writable = wire.setting("in_hot_standby").is_none_or(|v| v == "off");
         let opened = ConsoleOpened {
             node: node.plan.name.clone(),
@@ -61,15 +54,56 @@ impl Console for Postgres {
             writable,
         };
         let about = guard::About { cluster: node.plan.cluster_name.to_string(), user: user.user.clone() };
-        Ok(Box::new(Talk { wire, opened, about, cancel: Arc::new(cancel), splitter: Splitter::default() }))
+        Ok(Box::new(Talk {
+            node: node.clone(),
+            wire,
+            opened,
+            about,
+            cancel: Arc::new(Current(Mutex::new(Arc::new(cancel)))),
+            splitter: Splitter::default(),
+        }))
+    }
+}
+
+async fn log_in(node: &Node, database: &str) -> Result<(Wire, Cancel)> {
+    let (user, address) = (&node.plan.accounts.user, (node.plan.address, port(node)).into());
+    wire::connect(&wire::Login { address, user: &user.user, database, password: &user.password, whom: &node.plan.name }).await
+}
+
+/// Cancels in the connection that the terminal has now.
+struct Current(Mutex<Arc<Cancel>>);
+
+#[async_trait]
+impl Interrupter for Current {
+    async fn interrupt(&self) -> Result<()> {
+        let cancel = self.0.lock().await.clone();
+        cancel.interrupt().await
+    }
+}
+
+impl Talk {
+    /// If that fails, the terminal stays where it is.
+    async fn change_database(&mut self, database: String) -> ConsoleSaid {
+        if self.wire.status() != b'I' {
+            return ConsoleSaid::refused("end the transaction with COMMIT or ROLLBACK first");
+        }
+        match log_in(&self.node, &database).await {
+            Ok((wire, cancel)) => {
+                (self.wire, self.opened.database) = (wire, Some(database));
+                *self.cancel.0.lock().await = Arc::new(cancel);
+                ConsoleSaid::Done(ConsoleDone::default())
+            }
+            Err(e) => ConsoleSaid::refused(e.message),
+        }
     }
 }
 
 struct Talk {
+    node: Node,
     wire: Wire,
     opened: ConsoleOpened,
     about: guard::About,
-    cancel: Arc<Cancel>,
+    cancel: Arc<Current>,
     splitter: Splitter,
 }
 
@@ -112,6 +146,9 @@ impl Conversation for Talk {
     }
 
     async fn run(&mut self, statement: &str, to: &mut dyn Listener) -> Result<()> {
+        if let Some(database) = meta::database(statement) {
+            return to.say(self.change_database(database).await).await;
+        }
         if meta::is_one(statement) {
             return meta::answer(statement, &self.about.cluster, to).await;
         }

@@ -169,6 +169,13 @@ fn logging() -> Vec<Row> {
 
 fn tracking() -> Vec<Row> {
     vec![
+        Row(
+            crate::monitoring::TRACK,
+            one_of(&["none", "top", "all"]),
+            "none",
+            RELOAD,
+            "Which statements to record for top queries; turning it on needs a restart",
+        ),
         Row("track_io_timing", BOOLEAN, "off", RELOAD, "Measure the time of reads and writes"),
         Row("track_wal_io_timing", BOOLEAN, "off", RELOAD, "Measure the time of WAL writes"),
         Row("track_functions", one_of(&["none", "pl", "all"]), "none", RELOAD, "Which function calls to count"),

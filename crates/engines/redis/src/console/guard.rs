@@ -45,7 +45,9 @@ pub(super) fn refuses(about: &About, words: &[Vec<u8>]) -> Option<String> {
     let instead = |verb: String| Some(format!("{} is not allowed here; use `mainstay {verb}`", name.to_uppercase()));
     match name.as_str() {
         "config" => instead(format!("cluster settings {cluster}")),
-        "acl" if !matches!(sub.as_str(), "whoami" | "cat" | "help" | "genpass") => instead(format!("cluster rotate {cluster}")),
+        "acl" if !matches!(sub.as_str(), "whoami" | "cat" | "help" | "genpass") => {
+            instead(format!("db-user create {cluster} NAME --access …"))
+        }
         "replicaof" | "slaveof" | "failover" => instead(format!("node promote {cluster} NODE")),
         "shutdown" => instead(format!("cluster stop {cluster}")),
         "save" | "bgsave" | "bgrewriteaof" => instead(format!("backup create {cluster}")),

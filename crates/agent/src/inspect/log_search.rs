@@ -1,0 +1,163 @@
+//! Finds entries in a log of any size, with one entry in memory at a time.
+
+use mainstay_drivers::server_log::{HIDDEN, LogFormat, LogLine};
+use mainstay_model::server_log::{LogEntry, LogFilter};
+use memchr::memmem::Finder;
+use std::io::{self, BufRead, Read};
+
+/// A longer line is read in pieces.
+const PIECE_BYTES: u64 = 64 << 10;
+
+pub(super) type Sink<'a> = dyn FnMut(LogEntry) -> io::Result<()> + 'a;
+
+pub(super) struct Search<'a> {
+    format: Option<&'a dyn LogFormat>,
+    filter: &'a LogFilter,
+    needle: Option<Finder<'static>>,
+    /// A longer line is cut. The lines after that many bytes of an entry are an entry of their own.
+    entry_bytes: usize,
+}
+
+#[derive(Default)]
+struct Open {
+    entry: LogEntry,
+    /// Its first line is not the one that the server began it with.
+    is_headless: bool,
+    /// The text was found in a part that was cut off.
+    has_matched: bool,
+}
+
+impl<'a> Search<'a> {
+    pub fn new(format: Option<&'a dyn LogFormat>, filter: &'a LogFilter, entry_bytes: usize) -> Search<'a> {
+        let needle = filter.grep.as_ref().map(|text| Finder::new(&text.to_lowercase()).into_owned());
+        Search { format, filter, needle, entry_bytes }
+    }
+
+    /// Returns how many bytes it has read, without a last line that is still being written.
+    pub fn read(&self, mut log: impl BufRead, found: &mut Sink<'_>) -> io::Result<u64> {
+        let (mut open, mut piece, mut read, mut is_within_line) = (Open::default(), vec![], 0, false);
+        loop {
+            piece.clear();
+            let length = log.by_ref().take(PIECE_BYTES).read_until(b'\n', &mut piece)? as u64;
+            let ends_line = piece.ends_with(b"\n");
+            if !ends_line && length < PIECE_BYTES {
+                return self.close(open, found).map(|()| read);
+            }
+            let text = String::from_utf8_lossy(&piece);
+            match is_within_line {
+                true => open.has_matched |= self.has_text(&text),
+                false => self.add_line(&mut open, text.trim_end_matches(['\n', '\r']), found)?,
+            }
+            (read, is_within_line) = (read + length, !ends_line);
+        }
+    }
+
+    fn add_line(&self, open: &mut Open, line: &str, found: &mut Sink<'_>) -> io::Result<()> {
+        let unknown = LogLine::Begins { at: None, severity: Default::default(), is_slow: false };
+        let next = match self.format.map_or(unknown, |format| format.read_line(line)) {
+            LogLine::Ignored => return Ok(()),
+            LogLine::Begins { at, severity, is_slow } => {
+                Some(Open { entry: LogEntry { at, severity, slow: is_slow, text: String::new() }, ..Open::default() })
+            }
+            LogLine::Continues(at) => {
+                open.entry.at = open.entry.at.or(at);
+                let has_room = (1..self.entry_bytes).contains(&open.entry.text.len());
+                (!has_room).then(|| Open { entry: LogEntry { text: String::new(), ..open.entry }, is_headless: true, has_matched: false })
+            }
+        };
+        match next {
+            Some(next) => self.close(std::mem::replace(open, next), found)?,
+            None => open.entry.text.push('\n'),
+        }
+        let kept = &line[..line.floor_char_boundary(self.entry_bytes)];
+        open.entry.text.push_str(kept);
+        if kept.len() < line.len() {
+            open.entry.text.push('…');
+            open.has_matched |= self.has_text(line);
+        }
+        Ok(())
+    }
+
+    fn has_text(&self, text: &str) -> bool {
+        self.needle.as_ref().is_none_or(|needle| needle.find(text.to_lowercase().as_bytes()).is_some())
+    }
+
+    /// For an entry that is not from a file.
+    pub fn offer(&self, entry: LogEntry, found: &mut Sink<'_>) -> io::Result<()> {
+        self.close(Open { entry, ..Open::default() }, found)
+    }
+
+    fn close(&self, Open { mut entry, is_headless, mut has_matched }: Open, found: &mut Sink<'_>) -> io::Result<()> {
+        let filter = self.filter;
+        let is_in_period =
+            filter.since.is_none_or(|since| entry.at >= Some(since)) && filter.until.is_none_or(|until| entry.at <= Some(until));
+        if entry.text.is_empty() || !is_in_period || entry.severity < filter.severity || filter.only_slow && !entry.slow {
+            return Ok(());
+        }
+        if let Some(format) = self.format.filter(|_| filter.hides_queries) {
+            (entry.text, has_matched) = (if is_headless { HIDDEN.into() } else { format.without_queries(&entry.text) }, false);
+        }
+        if has_matched || self.has_text(&entry.text) { found(entry) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::{Time, server_log::LogSeverity};
+
+    /// `SECONDS LEVEL text`, and indented lines that continue it.
+    struct Plain;
+
+    impl LogFormat for Plain {
+        fn read_line(&self, line: &str) -> LogLine {
+            let Some(Ok(seconds)) = line.split(' ').next().map(str::parse) else { return LogLine::Continues(None) };
+            let severity = if line.contains(" E ") { LogSeverity::Error } else { LogSeverity::Info };
+            LogLine::Begins { at: Some(Time::default().plus_seconds(seconds)), severity, is_slow: line.contains("slow") }
+        }
+
+        fn without_queries(&self, text: &str) -> String {
+            text[..3].into()
+        }
+    }
+
+    fn search(log: &str, filter: LogFilter) -> (Vec<String>, u64) {
+        let mut texts = vec![];
+        let mut keep = |entry: LogEntry| {
+            texts.push(entry.text);
+            Ok(())
+        };
+        let read = Search::new(Some(&Plain), &filter, 40).read(log.as_bytes(), &mut keep).unwrap();
+        (texts, read)
+    }
+
+    fn grep(text: &str) -> LogFilter {
+        LogFilter { grep: Some(text.into()), ..LogFilter::default() }
+    }
+
+    #[test]
+    fn entries_are_found_by_text_time_and_severity() {
+        let log = "1 I ready\n2 I slow SELECT\n  FROM Größe\n3 E broken\n4 I half";
+        assert_eq!(search(log, grep("GRÖßE")), (vec!["2 I slow SELECT\n  FROM Größe".into()], log.len() as u64 - 8));
+        let second = |n| Some(Time::default().plus_seconds(n));
+        assert_eq!(search(log, LogFilter { since: second(3), ..LogFilter::default() }).0, ["3 E broken"]);
+        assert_eq!(search(log, LogFilter { until: second(1), ..LogFilter::default() }).0, ["1 I ready"]);
+        assert_eq!(search(log, LogFilter { severity: LogSeverity::Warning, ..LogFilter::default() }).0, ["3 E broken"]);
+        assert_eq!(search(log, LogFilter { only_slow: true, ..LogFilter::default() }).0.len(), 1);
+    }
+
+    #[test]
+    fn a_huge_line_is_searched_whole_and_shown_cut() {
+        let log = format!("1 I {}needle\n2 I next\n", "ä".repeat(100_000));
+        assert_eq!(search(&log, grep("needle")).0, [format!("1 I {}…", "ä".repeat(18))]);
+        assert_eq!(search(&log, grep("next")).0, ["2 I next"]);
+    }
+
+    #[test]
+    fn what_is_hidden_cannot_be_found() {
+        let log = format!("  secret\n1 I secret\n2 I {}secret\n  secret\n", "x".repeat(50));
+        assert_eq!(search(&log, grep("secret")).0.len(), 4);
+        assert!(search(&log, LogFilter { hides_queries: true, ..grep("secret") }).0.is_empty());
+        assert_eq!(search(&log, LogFilter { hides_queries: true, ..LogFilter::default() }).0, [HIDDEN, "1 I", "2 I", HIDDEN]);
+    }
+}

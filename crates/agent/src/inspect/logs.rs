@@ -1,0 +1,164 @@
+//! Searches and downloads the logs of a node, with the files that were rotated away.
+
+use super::{
+    log_search::{Search, Sink},
+    verbs::in_time,
+};
+use crate::{
+    agent::{Act, Agent},
+    backup::download::Chunks,
+    host::files::blocking,
+    text::clean_lines,
+};
+use mainstay_drivers::{
+    engine::{Engine, NodePlan},
+    files,
+};
+use mainstay_model::{
+    Error, ErrorCode, Result, Time,
+    server_log::{FoundEntries, LogEntry, LogFilter, LogSeverity},
+};
+use mainstay_rpc::verbs::{Done, DownloadLogs, SearchLogs};
+use std::{
+    collections::VecDeque,
+    io::{self, BufReader, Seek, SeekFrom, Write},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+const SHOWN_ENTRY_BYTES: usize = 8 << 10;
+const DOWNLOADED_ENTRY_BYTES: usize = 60 << 10;
+/// Of each log, in one reply.
+const REPLY_BYTES: usize = 1 << 20;
+
+struct Logs {
+    engine: Arc<dyn Engine>,
+    server: PathBuf,
+    slow: Option<PathBuf>,
+    slow_in_memory: Vec<(u64, LogEntry)>,
+}
+
+/// Where the server's log and the slow log ended, and when.
+#[derive(Clone, Copy)]
+struct Cursor {
+    server: u64,
+    slow: u64,
+    at: Time,
+}
+
+impl Cursor {
+    fn parse(text: &str) -> Result<Cursor> {
+        match text.split('-').map(str::parse).collect::<Result<Vec<u64>, _>>().as_deref() {
+            Ok(&[server, slow, micros]) => Ok(Cursor { server, slow, at: Time::from_micros(micros.cast_signed()) }),
+            _ => Err(Error::invalid("cursor", "this is not the cursor of an earlier reply").with_code(ErrorCode::InvalidCursor)),
+        }
+    }
+}
+
+/// The last entries that it was given.
+#[derive(Default)]
+struct Newest {
+    entries: VecDeque<LogEntry>,
+    bytes: usize,
+    matches: u64,
+}
+
+impl Newest {
+    fn push(&mut self, entry: LogEntry, limit: usize) -> io::Result<()> {
+        (self.bytes, self.matches) = (self.bytes + entry.text.len(), self.matches + 1);
+        self.entries.push_back(entry);
+        while self.entries.len() > limit || self.bytes > REPLY_BYTES {
+            self.bytes -= self.entries.pop_front().map_or(0, |oldest| oldest.text.len());
+        }
+        Ok(())
+    }
+}
+
+impl Agent {
+    async fn logs(&self, plan: &NodePlan, filter: &LogFilter) -> Result<Logs> {
+        self.registry.get(&plan.id)?;
+        let (engine, node) = (self.engine(&plan.engine)?.clone(), self.node(plan).await?);
+        if filter.since.is_some() || filter.until.is_some() || filter.severity != LogSeverity::Info || filter.only_slow {
+            self.ability(plan, "filtering logs by time or severity", |abilities| abilities.log_format)?;
+        }
+        let slow_in_memory = match engine.abilities().log_format {
+            // The files are what tells why a server does not answer.
+            Some(format) => tokio::time::timeout(crate::node::ready::LOOK, format.slow_entries(&node)).await.ok(),
+            None => None,
+        };
+        let slow_in_memory = match slow_in_memory {
+            Some(Ok(entries)) => entries,
+            _ if filter.only_slow
+                && let Some(format) = engine.abilities().log_format =>
+            {
+                in_time(plan, format.slow_entries(&node)).await?
+            }
+            _ => vec![],
+        };
+        let spec = engine.server()?.service(&node).spec;
+        Ok(Logs { engine, server: spec.log_file, slow: spec.slow_log_file, slow_in_memory })
+    }
+
+    pub(crate) async fn search_logs(&self, verb: SearchLogs, _: &Act) -> Result<FoundEntries> {
+        let (cursor, limit) = (verb.cursor.as_deref().map(Cursor::parse).transpose()?, verb.limit as usize);
+        let (now, logs) = ((self.parts.clock)(), self.logs(&verb.plan, &verb.filter).await?);
+        blocking(move || {
+            let search = Search::new(logs.engine.abilities().log_format, &verb.filter, SHOWN_ENTRY_BYTES);
+            let (mut server, mut slow) = (Newest::default(), Newest::default());
+            let server_end = read(&search, &logs.server, cursor.map(|c| (c.server, c.at)), &mut |entry| server.push(entry, limit))?;
+            let slow_end = logs.read_slow(&search, cursor, &mut |entry| slow.push(entry, limit))?;
+            let (matches, is_mixed) = (server.matches + slow.matches, !slow.entries.is_empty());
+            let mut entries: Vec<LogEntry> = server.entries.into_iter().chain(slow.entries).collect();
+            if is_mixed {
+                entries.sort_by_key(|entry| entry.at);
+            }
+            let newest = entries.split_off(entries.len().saturating_sub(limit));
+            let entries = newest.into_iter().map(|entry| LogEntry { text: clean_lines(&entry.text), ..entry }).collect();
+            Ok(FoundEntries { entries, matches, cursor: format!("{server_end}-{slow_end}-{}", now.micros()) })
+        })
+        .await
+    }
+
+    /// The server's log, then the slow log.
+    pub(crate) async fn download_logs(&self, verb: DownloadLogs, act: &Act) -> Result<Done> {
+        let (logs, mut out) = (self.logs(&verb.plan, &verb.filter).await?, Chunks::new(act.out.clone()));
+        blocking(move || {
+            let search = Search::new(logs.engine.abilities().log_format, &verb.filter, DOWNLOADED_ENTRY_BYTES);
+            let mut write = |entry: LogEntry| writeln!(out, "{}", clean_lines(&entry.text));
+            read(&search, &logs.server, None, &mut write)?;
+            logs.read_slow(&search, None, &mut write)?;
+            out.flush()?;
+            Ok(Done {})
+        })
+        .await
+    }
+}
+
+impl Logs {
+    fn read_slow(&self, search: &Search<'_>, cursor: Option<Cursor>, found: &mut Sink<'_>) -> io::Result<u64> {
+        if let Some(file) = &self.slow {
+            return read(search, file, cursor.map(|cursor| (cursor.slow, cursor.at)), found);
+        }
+        let seen = cursor.map_or(0, |cursor| cursor.slow);
+        let end = self.slow_in_memory.last().map_or(seen, |(number, _)| number + 1);
+        // After a restart the numbers begin anew.
+        let mut new = self.slow_in_memory.iter().filter(|(number, _)| *number >= seen || end < seen);
+        new.try_for_each(|(_, entry)| search.offer(entry.clone(), found)).map(|()| end)
+    }
+}
+
+/// Reads all of a log, or what was written after it had this length at this time. Returns its length.
+fn read(search: &Search<'_>, log: &Path, after: Option<(u64, Time)>, found: &mut Sink<'_>) -> io::Result<u64> {
+    let from = |file: &Path, offset: u64, found: &mut Sink<'_>| match files::open(file) {
+        Ok(mut file) => Ok(file.seek(SeekFrom::Start(offset))? + search.read(BufReader::with_capacity(1 << 16, file), found)?),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(0),
+        Err(e) => Err(e),
+    };
+    match after {
+        Some((offset, _)) if files::metadata(log).map_or(0, |found| found.len()) >= offset => return from(log, offset, found),
+        // It was rotated since.
+        Some((_, at)) => from(&log.with_added_extension("1"), 0, &mut |entry| if entry.at > Some(at) { found(entry) } else { Ok(()) })?,
+        None => from(&log.with_added_extension("2"), 0, found)? + from(&log.with_added_extension("1"), 0, found)?,
+    };
+    from(log, 0, found)
+}

@@ -1,0 +1,7 @@
+//! What a node does, has and has logged. Nothing here needs a generation.
+
+mod log_search;
+mod logs;
+mod query_history;
+pub mod samplers;
+mod verbs;

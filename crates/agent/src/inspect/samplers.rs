@@ -1,0 +1,178 @@
+//! Reads the counters of running servers in the background, for as long as the control plane measures their nodes.
+
+use super::{
+    query_history::{History, Totals},
+    verbs::in_time,
+};
+use crate::{backup::pipe::lock, host::files::blocking};
+use mainstay_drivers::{
+    engine::{Engine, Node},
+    workload::{Counters, Statements, Workload},
+};
+use mainstay_model::{NodeId, Result, Time, workload::Rates};
+use mainstay_rpc::verbs::FoundQueries;
+use std::{
+    collections::HashMap,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
+
+const COUNTERS_SECONDS: f64 = 14.0;
+const SIZE_SECONDS: f64 = 59.0;
+const QUERIES_SECONDS: f64 = 299.0;
+/// Older rates are unknown.
+const STALE_SECONDS: f64 = 45.0;
+/// The totals of a server that started less than this ago count as recent.
+const YOUNG_SECONDS: f64 = 600.0;
+
+pub(crate) struct Samplers {
+    dir: PathBuf,
+    nodes: Mutex<HashMap<NodeId, Arc<Sampler>>>,
+}
+
+struct Sampler {
+    latest: Mutex<Latest>,
+    /// Locked while the statistics of queries are read.
+    queries: tokio::sync::Mutex<Option<Totals>>,
+    history: Arc<History>,
+}
+
+#[derive(Default)]
+struct Latest {
+    began_at: Option<Time>,
+    counters: Option<(Time, Counters)>,
+    sized_at: Option<Time>,
+    rates: Rates,
+}
+
+/// Also after the clock was set back.
+fn is_due(last: Option<Time>, now: Time, seconds: f64) -> bool {
+    last.is_none_or(|last| !(0.0..seconds).contains(&now.seconds_since(last)))
+}
+
+impl Samplers {
+    pub fn new(dir: PathBuf) -> Samplers {
+        Samplers { dir, nodes: Mutex::default() }
+    }
+
+    fn get(&self, node: &NodeId) -> Arc<Sampler> {
+        let history = || Arc::new(History::new(self.dir.join(node.as_str())));
+        let new = || Arc::new(Sampler { latest: Mutex::default(), queries: Default::default(), history: history() });
+        lock(&self.nodes).entry(node.clone()).or_insert_with(new).clone()
+    }
+
+    /// The latest rates, and whether the caller should [`sample`](Self::sample) now.
+    pub fn rates(&self, node: &NodeId, now: Time) -> (Rates, bool) {
+        let sampler = self.get(node);
+        let mut latest = lock(&sampler.latest);
+        let should_sample = is_due(latest.began_at, now, COUNTERS_SECONDS);
+        if should_sample {
+            latest.began_at = Some(now);
+        }
+        (if is_due(latest.counters.map(|(at, _)| at), now, STALE_SECONDS) { Rates::default() } else { latest.rates }, should_sample)
+    }
+
+    pub fn sample(&self, engine: Arc<dyn Engine>, node: Node, clock: fn() -> Time) {
+        let sampler = self.get(&node.plan.id);
+        tokio::spawn(async move {
+            let Some(workload) = engine.abilities().workload else { return };
+            if let Err(e) = in_time(&node.plan, sampler.sample(workload, &node, clock)).await {
+                tracing::debug!("the statistics of {} were not read: {e}", node.plan.name);
+            }
+        });
+    }
+
+    pub async fn top_queries(&self, workload: &dyn Workload, node: &Node, period: (Time, Time), now: Time) -> Result<FoundQueries> {
+        let sampler = self.get(&node.plan.id);
+        let mut stored = sampler.queries.lock().await;
+        let (latest, needs_setting) = match workload.statements(node).await? {
+            Statements::Off { setting } => (None, Some(setting.into())),
+            Statements::Recorded { all, uptime_seconds } => {
+                (Some(stored.get_or_insert_with(|| sampler.first_totals(&all, uptime_seconds, now)).growth(all, now)), None)
+            }
+        };
+        let history = sampler.history.clone();
+        Ok(FoundQueries { needs_setting, ..blocking(move || history.top(period, latest)).await? })
+    }
+
+    pub async fn forget(&self, node: &NodeId) -> Result<()> {
+        let history = self.get(node).history.clone();
+        lock(&self.nodes).remove(node);
+        blocking(move || history.remove()).await
+    }
+}
+
+impl Sampler {
+    /// What the server counted before cannot be dated, unless it is new.
+    fn first_totals(&self, all: &[mainstay_model::workload::QueryStats], uptime_seconds: f64, now: Time) -> Totals {
+        match uptime_seconds < YOUNG_SECONDS && self.history.is_empty() {
+            true => Totals::new(&[], now.plus_seconds(-(uptime_seconds as i64))),
+            false => Totals::new(all, now),
+        }
+    }
+
+    async fn sample(&self, workload: &dyn Workload, node: &Node, clock: fn() -> Time) -> Result<()> {
+        let (counters, now) = (workload.counters(node).await?, clock());
+        let is_size_due = {
+            let mut latest = lock(&self.latest);
+            let before = latest.counters.replace((now, counters)).filter(|(at, _)| !is_due(Some(*at), now, STALE_SECONDS));
+            let rates = before.and_then(|(at, before)| rates(before, counters, now.seconds_since(at))).unwrap_or_default();
+            latest.rates = Rates { data_bytes: latest.rates.data_bytes, ..rates };
+            is_due(latest.sized_at, now, SIZE_SECONDS)
+        };
+        if is_size_due {
+            let bytes = workload.data_bytes(node).await.ok();
+            let mut latest = lock(&self.latest);
+            (latest.rates.data_bytes, latest.sized_at) = (bytes, Some(now));
+        }
+        self.sample_queries(workload, node, now).await
+    }
+
+    async fn sample_queries(&self, workload: &dyn Workload, node: &Node, now: Time) -> Result<()> {
+        let mut stored = self.queries.lock().await;
+        if !is_due(stored.as_ref().map(|totals| totals.at), now, QUERIES_SECONDS) {
+            return Ok(());
+        }
+        let Statements::Recorded { all, uptime_seconds } = workload.statements(node).await? else {
+            // When it is turned on, the server starts from nothing.
+            *stored = Some(Totals::new(&[], now));
+            return Ok(());
+        };
+        let Some(before) = stored.as_ref() else {
+            *stored = Some(self.first_totals(&all, uptime_seconds, now));
+            return Ok(());
+        };
+        let totals = Totals::new(&all, now);
+        let (interval, history) = (before.growth(all, now), self.history.clone());
+        blocking(move || history.append(interval)).await?;
+        *stored = Some(totals);
+        Ok(())
+    }
+}
+
+/// `None` if the server has restarted in between.
+fn rates(before: Counters, now: Counters, seconds: f64) -> Option<Rates> {
+    let (hits, misses) =
+        (now.cache_hits.saturating_sub(before.cache_hits) as f64, now.cache_misses.checked_sub(before.cache_misses)? as f64);
+    let per_second = |now: u64, before: u64| Some(now.checked_sub(before)? as f64 / seconds).filter(|rate| rate.is_finite());
+    Some(Rates {
+        operations_per_second: Some(per_second(now.operations, before.operations)?),
+        cache_hit_percent: (hits + misses > 0.0).then(|| hits * 100.0 / (hits + misses)),
+        evictions_per_second: now.evictions.zip(before.evictions).and_then(|(now, before)| per_second(now, before)),
+        data_bytes: None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_are_unknown_after_a_restart_and_hits_without_reads() {
+        let counters = |operations, cache_hits, cache_misses| Counters { operations, cache_hits, cache_misses, evictions: None };
+        let busy = rates(counters(10, 10, 10), counters(40, 100, 20), 15.0).unwrap();
+        assert_eq!((busy.operations_per_second, busy.cache_hit_percent, busy.evictions_per_second), (Some(2.0), Some(90.0), None));
+        assert_eq!(rates(counters(10, 10, 10), counters(10, 10, 10), 15.0).unwrap().cache_hit_percent, None);
+        assert_eq!(rates(counters(10, 10, 10), counters(5, 20, 20), 15.0), None);
+    }
+}

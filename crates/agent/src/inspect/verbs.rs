@@ -1,0 +1,65 @@
+//! Sessions, top queries, sizes and pages of data.
+
+use crate::{
+    agent::{Act, Agent},
+    text::clean_lines,
+};
+use mainstay_drivers::{browse::Browse, engine::NodePlan, workload::Workload};
+use mainstay_model::{
+    Error, Result,
+    browse::{DataItems, DataRows, cut},
+    workload::{DbSession, Largest, MAX_SESSIONS, QUERY_CHARS},
+};
+use mainstay_rpc::verbs::{BrowseItems, BrowseRows, EndSession, FoundQueries, ListLargest, ListSessions, TopQueries};
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(25);
+
+pub(super) async fn in_time<T>(plan: &NodePlan, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Error::timed_out(format!("{} did not answer within {} s; try again", plan.name, TIMEOUT.as_secs()));
+    tokio::time::timeout(TIMEOUT, work).await.map_err(late)?
+}
+
+pub(super) fn shown_query(query: Option<String>) -> Option<String> {
+    query.map(|query| clean_lines(&cut(&query, QUERY_CHARS)))
+}
+
+impl Agent {
+    fn workload(&self, plan: &NodePlan) -> Result<&dyn Workload> {
+        self.ability(plan, "showing sessions and queries", |abilities| abilities.workload)
+    }
+
+    fn browse(&self, plan: &NodePlan) -> Result<&dyn Browse> {
+        self.ability(plan, "browsing data", |abilities| abilities.browse)
+    }
+
+    /// Those that block others first, then by state, and the longest first.
+    pub(crate) async fn list_sessions(&self, ListSessions { plan }: ListSessions, _: &Act) -> Result<Vec<DbSession>> {
+        let mut all = in_time(&plan, self.workload(&plan)?.sessions(&self.running_node(&plan).await?)).await?;
+        let blocking: std::collections::HashSet<u64> = all.iter().flat_map(|session| session.blocked_by.clone()).collect();
+        let rank = |session: &DbSession| (!blocking.contains(&session.id), session.state);
+        all.sort_by(|a, b| rank(a).cmp(&rank(b)).then(b.seconds.total_cmp(&a.seconds)));
+        Ok(all.into_iter().take(MAX_SESSIONS).map(|session| DbSession { query: shown_query(session.query), ..session }).collect())
+    }
+
+    pub(crate) async fn end_session(&self, EndSession { plan, session, terminates }: EndSession, _: &Act) -> Result<bool> {
+        in_time(&plan, self.workload(&plan)?.end_session(&self.running_node(&plan).await?, session, terminates)).await
+    }
+
+    pub(crate) async fn top_queries(&self, TopQueries { plan, since, until }: TopQueries, _: &Act) -> Result<FoundQueries> {
+        let (workload, node) = (self.workload(&plan)?, self.running_node(&plan).await?);
+        in_time(&plan, self.samplers.top_queries(workload, &node, (since, until), (self.parts.clock)())).await
+    }
+
+    pub(crate) async fn list_largest(&self, ListLargest { plan }: ListLargest, _: &Act) -> Result<Largest> {
+        in_time(&plan, self.workload(&plan)?.largest(&self.running_node(&plan).await?)).await
+    }
+
+    pub(crate) async fn browse_items(&self, BrowseItems { plan, request }: BrowseItems, _: &Act) -> Result<DataItems> {
+        in_time(&plan, self.browse(&plan)?.items(&self.running_node(&plan).await?, &request)).await
+    }
+
+    pub(crate) async fn browse_rows(&self, BrowseRows { plan, request }: BrowseRows, _: &Act) -> Result<DataRows> {
+        in_time(&plan, self.browse(&plan)?.rows(&self.running_node(&plan).await?, &request)).await
+    }
+}

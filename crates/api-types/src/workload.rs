@@ -1,0 +1,36 @@
+//! Sessions and top queries.
+
+use mainstay_model::Time;
+pub use mainstay_model::{
+    browse::{DataItem, DataItems, DataRows},
+    workload::{DbSession, DbSessionState, LargeItem, Largest, QueryStats},
+};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The client sessions of a cluster.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct DbSessions {
+    /// Sessions of each node, at most 500 per node. Those that block others come first, idle ones last.
+    pub sessions: Vec<DbSession>,
+    /// Nodes that did not answer, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+/// The queries that took the most time in a period, on all nodes together.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct TopQueries {
+    /// At most 50 queries, by total time.
+    pub queries: Vec<QueryStats>,
+    /// Start of the period that the figures cover. They are recorded in steps of five minutes, so it can be before the requested start.
+    /// `null` if nothing was recorded.
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub since: Option<Time>,
+    /// End of the period that the figures cover. `null` if nothing was recorded.
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub until: Option<Time>,
+    /// The setting that turns recording on after a restart, as `NAME=VALUE`. `null` if queries are recorded.
+    pub needs_setting: Option<String>,
+    /// Nodes that did not answer, one sentence each.
+    pub warnings: Vec<String>,
+}

@@ -1,0 +1,81 @@
+//! Databases and replication slots.
+
+use crate::{
+    auth::Caller,
+    body::{Json as Body, Query},
+    endpoint::{ADMIN, Endpoint, Method::*, Noun, VIEWER},
+    problem::Answer,
+    routes::{
+        answers::{Would, accepted, part},
+        on_cluster::{OnCluster, find},
+    },
+    shared::Shared,
+};
+use axum::{
+    Extension,
+    extract::{Path, State},
+    http::StatusCode,
+    response::IntoResponse,
+};
+use mainstay_api_types as dto;
+use mainstay_control::{ops::set_database::SetDatabase, requests::db_users};
+use mainstay_model::{amount::about, error::shown};
+
+pub fn routes() -> Noun {
+    let verb = |method, path, id, summary| Endpoint::new(method, path, id, summary, ADMIN).operation().dry().guarded();
+    let delete_slot_route = Endpoint::new(Delete, "/clusters/{id}/slots/{slot}", "deleteSlot", "Delete a replication slot", ADMIN);
+    Noun::new("databases")
+        .route(Endpoint::new(Get, "/clusters/{id}/databases", "listDatabases", "List databases", VIEWER).list::<dto::Database>(), list)
+        .route(verb(Post, "/clusters/{id}/databases", "createDatabase", "Create a database").body::<dto::CreateDatabase>(), create)
+        .route(verb(Delete, "/clusters/{id}/databases/{database}", "deleteDatabase", "Delete a database").body::<dto::Confirm>(), delete)
+        .route(
+            Endpoint::new(Get, "/clusters/{id}/slots", "listSlots", "List replication slots", VIEWER).list::<dto::ReplicationSlot>(),
+            slots,
+        )
+        .route(delete_slot_route.body::<dto::Confirm>().status(204).checked(), delete_slot)
+}
+
+type Named = Path<(String, String)>;
+
+async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+    Ok(part(&q, db_users::databases(&s.app, &find(&s, &c, &id).await?).await?, |database| &database.name)?.into_response())
+}
+
+async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) -> Answer {
+    let (s, cluster) = (&on.shared, on.cluster().await?);
+    db_users::check_new_database(&s.app, &cluster, &b.name).await?;
+    if on.is_dry_run() {
+        let would = Would::of::<SetDatabase>(format!("database {} is created in {}", shown(&b.name), cluster.name));
+        return would.without(&["back_up", "delete"]).locking(cluster.id.as_str()).planned(s).await;
+    }
+    accepted(s, &db_users::set_database(&s.app, &on.caller.actor, &cluster, &b.name, true, None).await?, None).await
+}
+
+async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::Confirm>) -> Answer {
+    let (s, cluster) = (&on.shared, on.cluster().await?);
+    let (database, users) = db_users::removable_database(&s.app, &cluster, &name).await?;
+    if on.is_dry_run() {
+        let size = database.size_bytes.map(|bytes| format!(" ({})", about(bytes))).unwrap_or_default();
+        let would =
+            Would::of::<SetDatabase>(format!("database {}{size} of {} is deleted; its connections are closed", shown(&name), cluster.name))
+                .also(format!("the cluster is backed up first; that backup is kept for {} days", s.app.options.final_backup_days))
+                .warning(vec!["what is written to the database during that backup may be missing from it".into()])
+                .warning(users.iter().map(|user| format!("user {} is limited to this database", shown(user))).collect());
+        return would.without(&["create"]).locking(cluster.id.as_str()).planned(s).await;
+    }
+    accepted(s, &db_users::set_database(&s.app, &on.caller.actor, &cluster, &name, false, b.confirm.as_deref()).await?, None).await
+}
+
+async fn slots(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+    Ok(part(&q, db_users::slots(&s.app, &find(&s, &c, &id).await?).await?, |slot| &slot.name)?.into_response())
+}
+
+async fn delete_slot(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path((id, name)): Named,
+    Body(b): Body<dto::Confirm>,
+) -> Answer {
+    db_users::remove_slot(&s.app, &find(&s, &c, &id).await?, &name, b.confirm.as_deref()).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}

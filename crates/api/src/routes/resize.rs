@@ -1,0 +1,97 @@
+//! Resizing, and restarts and resizes in a maintenance window.
+
+use crate::{
+    auth::Caller,
+    body::Json as Body,
+    endpoint::{ADMIN, Endpoint, Method::*, Noun, OPERATOR},
+    problem::Answer,
+    routes::{
+        answers::{Would, accepted},
+        on_cluster::{OnCluster, find},
+        upgrades::read_window,
+    },
+    shared::Shared,
+};
+use axum::{
+    Extension,
+    extract::{Path, State},
+    http::StatusCode,
+    response::IntoResponse,
+};
+use mainstay_api_types as dto;
+use mainstay_control::{
+    ops::{resize::Resize, start_stop::restart::RestartCluster},
+    plan::resize::{SizeWish, in_words},
+    requests::resize::{self, Planned},
+};
+use mainstay_model::{Result, Role, cluster::Cluster};
+
+pub fn routes() -> Noun {
+    let resize_route = Endpoint::new(Post, "/clusters/{id}/resize", "resizeCluster", "Change the size of a cluster's nodes", ADMIN);
+    let maintenance = |method, id, summary| Endpoint::new(method, "/clusters/{id}/maintenance", id, summary, OPERATOR).status(204);
+    Noun::new("maintenance")
+        .route(resize_route.body::<dto::NodeSize>().operation().dry().guarded(), resize_now)
+        .route(maintenance(Put, "planMaintenance", "Plan a restart or resize").body::<dto::PlanMaintenance>().dry().guarded(), plan)
+        .route(maintenance(Delete, "cancelMaintenance", "Cancel a planned restart or resize").checked(), cancel)
+}
+
+pub(crate) fn wish(dto::NodeSize { plan, cpus, memory_bytes, storage_bytes }: dto::NodeSize) -> SizeWish {
+    SizeWish { plan, cpus, memory_bytes, storage_bytes }
+}
+
+async fn planned(s: &Shared, cluster: &Cluster, size: dto::NodeSize) -> Result<Planned> {
+    resize::plan(&s.app, cluster, resize::choose(&s.app, cluster, &wish(size)).await?).await
+}
+
+fn would_resize(cluster: &Cluster, planned: Planned) -> Would<'static> {
+    let would = Would::of::<Resize>(format!("the nodes of {} get {}", cluster.name, in_words(&planned.size))).warning(planned.warnings);
+    let would = if planned.changes.is_empty() { would } else { would.also(format!("settings follow the size: {}", planned.changes)) };
+    match planned.needs_restart {
+        true => would.also("the nodes restart one by one; if there is a replica, clients wait only for its promotion"),
+        false => would.also("no node restarts").without(&["restart"]),
+    }
+}
+
+async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -> Answer {
+    let (s, cluster) = (&on.shared, on.cluster().await?);
+    let planned = planned(s, &cluster, size).await?;
+    if on.is_dry_run() {
+        return would_resize(&cluster, planned).locking(cluster.id.as_str()).planned(s).await;
+    }
+    accepted(s, &resize::resize(&s.app, &on.caller.actor, &cluster, planned).await?, None).await
+}
+
+/// Only an administrator plans a resize, or takes one away.
+fn may_change(c: &Caller, cluster: &Cluster, is_resize: bool) -> Answer<()> {
+    let has_resize = cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
+    if is_resize || has_resize { c.require(Role::Admin) } else { Ok(()) }
+}
+
+async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> Answer {
+    let (s, cluster) = (&on.shared, on.cluster().await?);
+    may_change(&on.caller, &cluster, b.size.is_some())?;
+    let window = read_window(&b.window, b.time_zone.as_deref())?;
+    let planned = match b.size {
+        Some(size) => Some(planned(s, &cluster, size).await?),
+        None => None,
+    };
+    if on.is_dry_run() {
+        let restart = || Would::of::<RestartCluster>(format!("the nodes of {} restart, one after the other", cluster.name));
+        let would = planned.map_or_else(restart, |planned| would_resize(&cluster, planned));
+        let replaced = cluster.setup.maintenance.is_some().then(|| "this replaces the restart or resize that is planned now".into());
+        return would
+            .also(format!("it waits for {}, for {} minutes", window.begins, window.minutes))
+            .warning(Vec::from_iter(replaced))
+            .planned(s)
+            .await;
+    }
+    resize::plan_maintenance(&s.app, &on.caller.actor, &cluster, window, planned.map(|planned| planned.size)).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+    let cluster = find(&s, &c, &id).await?;
+    may_change(&c, &cluster, false)?;
+    resize::cancel_maintenance(&s.app, &cluster).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}

@@ -1,0 +1,74 @@
+//! Which database users the data of an earlier moment has.
+
+use mainstay_model::{Time, db_user::DbUser, error::shown};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Deleted {
+    pub user: DbUser,
+    pub at: Time,
+}
+
+/// What is known of the users of the cluster that the data is from.
+#[derive(Debug, Clone, Default)]
+pub struct Origin {
+    pub users: Vec<DbUser>,
+    pub deleted: Vec<Deleted>,
+}
+
+/// The users of the moment `at`. `recorded` are those of its backup. One that the origin has deleted since is disabled.
+pub fn in_data(origin: Option<&Origin>, recorded: &[DbUser], at: Time) -> Vec<DbUser> {
+    let Some(origin) = origin else { return recorded.to_vec() };
+    let was_recorded = |user: &DbUser| recorded.iter().any(|known| known.name == user.name);
+    let mut all: Vec<DbUser> = origin.users.iter().filter(|user| user.created_at <= at || was_recorded(user)).cloned().collect();
+    let deleted =
+        origin.deleted.iter().rev().filter(|deleted| deleted.user.created_at <= at && at < deleted.at).map(|deleted| &deleted.user);
+    for user in deleted.chain(recorded) {
+        if all.iter().all(|known| known.name != user.name) {
+            all.push(DbUser { disabled: true, ..user.clone() });
+        }
+    }
+    all
+}
+
+/// The warning about users that come with restored data, and that the cluster does not have.
+pub fn returning(cluster: &str, users: &[DbUser]) -> Option<String> {
+    let names = users.iter().map(|user| shown(&user.name)).collect::<Vec<_>>().join(", ");
+    let way_out = format!("see `mainstay db-user list {cluster}`");
+    (!users.is_empty())
+        .then(|| format!("database users that {cluster} does not have now come back with the data, disabled: {names}; {way_out}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::db_user::DbAccess;
+
+    fn user(name: &str, created: i64) -> DbUser {
+        DbUser {
+            name: name.into(),
+            access: DbAccess::ReadOnly,
+            databases: vec![],
+            keys: vec![],
+            disabled: false,
+            created_at: Time(created),
+        }
+    }
+
+    #[test]
+    fn data_has_the_users_of_its_moment_and_deleted_ones_are_disabled() {
+        let deleted = |name, created, at| Deleted { user: user(name, created), at: Time(at) };
+        let origin =
+            Origin { users: vec![user("stays", 1), user("later", 9)], deleted: vec![deleted("early", 1, 3), deleted("left", 4, 7)] };
+        let found = |origin, recorded: &[DbUser], at| -> Vec<_> {
+            in_data(origin, recorded, Time(at))
+                .into_iter()
+                .map(|user| format!("{}{}", user.name, if user.disabled { "-" } else { "" }))
+                .collect()
+        };
+        assert_eq!(found(Some(&origin), &[], 2), ["stays", "early-"]);
+        assert_eq!(found(Some(&origin), &[user("left", 4), user("forgotten", 1)], 5), ["stays", "left-", "forgotten-"]);
+        assert_eq!(found(Some(&origin), &[], 9), ["stays", "later"]);
+        assert_eq!(found(None, &[user("left", 4)], 5), ["left"]);
+    }
+}

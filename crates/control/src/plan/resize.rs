@@ -1,0 +1,91 @@
+//! Which size is meant, and which settings follow it.
+
+use super::sizes;
+use mainstay_model::{Error, Result, amount::about, cluster::Cluster, engine::RecommendedSetting, size_plan::SizePlan};
+use std::collections::{BTreeMap, BTreeSet};
+
+const MIN_MEMORY_BYTES: u64 = 256 << 20;
+const MIN_STORAGE_BYTES: u64 = 1 << 30;
+
+/// A plan by its name, or amounts.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SizeWish {
+    pub plan: Option<String>,
+    pub cpus: Option<u64>,
+    pub memory_bytes: Option<u64>,
+    pub storage_bytes: Option<u64>,
+}
+
+impl SizeWish {
+    pub fn is_empty(&self) -> bool {
+        *self == SizeWish::default()
+    }
+
+    /// `offered` begins with the whole machine. An amount that is left out stays as it is.
+    pub fn choose(&self, offered: Vec<SizePlan>, current: Option<&SizePlan>) -> Result<SizePlan> {
+        let has_amounts = self.cpus.or(self.memory_bytes).or(self.storage_bytes).is_some();
+        let base = match (&self.plan, current.or(offered.first())) {
+            (Some(name), _) if !has_amounts => return sizes::choose(offered, name),
+            (None, Some(base)) if has_amounts => base,
+            _ => return Err(Error::invalid("plan", "choose either a plan, or some of CPUs, memory and disk space")),
+        };
+        let at_least = |field: &str, amount: u64, least: u64| match amount >= least {
+            true => Ok(amount),
+            false => {
+                Err(Error::invalid(field, format!("a node needs at least {}, not {}; add a unit, as in 4GB", about(least), about(amount))))
+            }
+        };
+        let cpus =
+            Some(self.cpus.unwrap_or(base.cpus)).filter(|cpus| *cpus > 0).ok_or_else(|| Error::invalid("cpus", "must be at least 1"))?;
+        let memory = at_least("memory_bytes", self.memory_bytes.unwrap_or(base.memory_bytes), MIN_MEMORY_BYTES)?;
+        Ok(sizes::sized(
+            "custom",
+            cpus,
+            memory,
+            at_least("storage_bytes", self.storage_bytes.unwrap_or(base.storage_bytes), MIN_STORAGE_BYTES)?,
+            None,
+        ))
+    }
+}
+
+/// `the plan small (1 CPU, 2 GiB of memory, 20 GiB of disk space)`
+pub fn in_words(size: &SizePlan) -> String {
+    let (cpus, memory, disk) = (mainstay_model::text::count(size.cpus, "CPU"), about(size.memory_bytes), about(size.storage_bytes));
+    let amounts = if size.shared { "no limits".into() } else { format!("{cpus}, {memory} of memory, {disk} of disk space") };
+    format!("the plan {} ({amounts})", size.name)
+}
+
+/// What changes from the recommendations for the `old` size to those for the `new` one; `None` is the default. What a user chose stays,
+/// and so does the lack of a recommendation that is the same for both.
+pub fn changes(cluster: &Cluster, old: &[RecommendedSetting], new: &[RecommendedSetting]) -> BTreeMap<String, Option<RecommendedSetting>> {
+    let names: BTreeSet<&String> = old.iter().chain(new).map(|r| &r.name).chain(cluster.setup.reasons.keys()).collect();
+    let change = |name: &String| {
+        let [old, new] = [old, new].map(|all| all.iter().find(|r| r.name == *name));
+        let (now, wanted) = (cluster.settings.get(name), new.map(|r| &r.value));
+        let is_left_out = now.is_none() && old.map(|r| &r.value) == wanted;
+        (!cluster.is_chosen(name) && !is_left_out).then(|| (name.clone(), new.cloned()))
+    };
+    names.into_iter().filter_map(change).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_is_a_plan_or_amounts_that_replace_those_of_now() {
+        let choose = |wish: SizeWish| wish.choose(sizes::defaults(), Some(&sizes::defaults()[1]));
+        assert_eq!(choose(SizeWish { plan: Some("Large".into()), ..SizeWish::default() }).unwrap().cpus, 4);
+        let custom = choose(SizeWish { memory_bytes: Some(1 << 30), ..SizeWish::default() }).unwrap();
+        assert_eq!((custom.name.as_str(), custom.cpus, custom.memory_bytes, custom.storage_bytes), ("custom", 2, 1 << 30, 40 << 30));
+        let refused = [
+            (SizeWish::default(), "plan"),
+            (SizeWish { plan: Some("small".into()), cpus: Some(1), ..SizeWish::default() }, "plan"),
+            (SizeWish { cpus: Some(0), ..SizeWish::default() }, "cpus"),
+            (SizeWish { memory_bytes: Some(4), ..SizeWish::default() }, "memory_bytes"),
+        ];
+        for (wish, field) in refused {
+            assert_eq!(choose(wish).unwrap_err().field.as_deref(), Some(field));
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! Starts planned restarts and resizes in their window.
+
+use crate::{
+    Actor, App,
+    plan::schedule,
+    requests::{clusters, resize},
+    state::topology::census,
+};
+use mainstay_model::{
+    ErrorCode, Result,
+    cluster::{Cluster, Maintenance},
+};
+
+/// Nothing begins when less of the window is left.
+const EXPECTED_SECONDS: f64 = 300.0;
+
+pub async fn all(app: &App) -> Result<()> {
+    for cluster in census(app).await?.serving().map(|topology| &topology.cluster) {
+        let Some(planned) = &cluster.setup.maintenance else { continue };
+        if !schedule::has_time(&planned.window, app.now(), EXPECTED_SECONDS)? || app.runner.holder(cluster.id.as_str()).await?.is_some() {
+            continue;
+        }
+        match begin(app, cluster, planned).await {
+            Ok(()) => resize::set_maintenance(app, cluster, None).await?,
+            Err(e) if e.code == ErrorCode::OperationInProgress || planned.problem.as_ref() == Some(&e.message) => {}
+            Err(e) => resize::set_maintenance(app, cluster, Some(Maintenance { problem: Some(e.message), ..planned.clone() })).await?,
+        }
+    }
+    Ok(())
+}
+
+/// A size is checked again, as the data may have grown.
+async fn begin(app: &App, cluster: &Cluster, planned: &Maintenance) -> Result<()> {
+    let by = Actor { name: planned.requested_by.clone(), ..Actor::mainstay() };
+    match planned.size.clone() {
+        Some(size) => resize::resize(app, &by, cluster, resize::plan(app, cluster, size).await?).await.map(drop),
+        None => clusters::restart(app, &by, cluster).await.map(drop),
+    }
+}

@@ -1,0 +1,96 @@
+//! Database users and databases.
+
+use crate::scene::{Shop, Story, wrong};
+use async_trait::async_trait;
+use mainstay_control::{
+    App,
+    ops::{
+        set_database::SetDatabase,
+        set_db_user::{Change, SetDbUser},
+    },
+    requests::db_users,
+};
+use mainstay_model::{
+    OperationId, Result,
+    backup::BackupKind,
+    db_user::{DbAccess, DbUser},
+};
+use mainstay_operations::Operation;
+use mainstay_testkit::{
+    World,
+    world::{Desk, cluster, somebody, topology},
+};
+
+const NAME: &str = "reports";
+
+#[derive(Clone)]
+pub struct User(pub Shop, pub Change);
+
+async fn set_user(app: &App, change: Change) -> Result<OperationId> {
+    let shop = cluster(app, "shop").await?;
+    let created_at = shop.created_at;
+    let user = DbUser { name: NAME.into(), access: DbAccess::ReadOnly, databases: vec![], keys: vec![], disabled: false, created_at };
+    let state = match change {
+        Change::Create => db_users::plan_create(app, &shop, user).await?,
+        _ => db_users::plan_change(app, &shop, NAME, change).await?.0,
+    };
+    db_users::set(app, &somebody(), &shop, &state, Some(NAME)).await
+}
+
+#[async_trait(?Send)]
+impl Story for User {
+    fn kind(&self) -> &'static str {
+        SetDbUser::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await?;
+        if self.1 == Change::Create { Ok(()) } else { desk.done(&set_user(&desk.app, Change::Create).await?).await.map(drop) }
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        set_user(app, self.1).await
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let shop = topology(app, "shop").await?;
+        let account = shop.accounts.find(NAME);
+        if account.is_none() != (self.1 == if succeeded { Change::Delete } else { Change::Create }) {
+            return wrong(format!("the user is {account:?}"));
+        }
+        let Some(account) = account else { return Ok(()) };
+        for node in &shop.nodes {
+            if !world.outside.engine(self.0.engine).log_in(&node.id, NAME, account.password.reveal())? {
+                return wrong(format!("the password that is shown does not open {}", node.name));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Clone)]
+pub struct Database(pub Shop, pub bool);
+
+async fn set_database(app: &App, wanted: bool) -> Result<OperationId> {
+    db_users::set_database(app, &somebody(), &cluster(app, "shop").await?, NAME, wanted, Some(NAME)).await
+}
+
+#[async_trait(?Send)]
+impl Story for Database {
+    fn kind(&self) -> &'static str {
+        SetDatabase::KIND
+    }
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        self.0.open(world, desk).await?;
+        if self.1 { Ok(()) } else { desk.done(&set_database(&desk.app, true).await?).await.map(drop) }
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        set_database(app, self.1).await
+    }
+    fn leaves(&self) -> Option<BackupKind> {
+        Some(BackupKind::PreRestore)
+    }
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        let is_there = db_users::databases(app, &cluster(app, "shop").await?).await?.iter().any(|database| database.name == NAME);
+        let is_backed_up = world.backups().await?.iter().any(|backup| backup.kind == BackupKind::PreRestore && backup.is_good());
+        let is_right = is_there == (self.1 == succeeded) && (self.1 || is_there || is_backed_up);
+        if is_right { Ok(()) } else { wrong(format!("succeeded {succeeded}, there {is_there}, backed up {is_backed_up}")) }
+    }
+}

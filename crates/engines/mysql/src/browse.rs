@@ -1,0 +1,71 @@
+//! Pages of live data. Rows are read as the cluster's user, since views are code of users.
+
+use crate::{
+    MariaDb,
+    connect::{self, Session, ident, literal},
+    databases::{for_sizes, names},
+    extract::rows::columns,
+    names::USER,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{Result, browse::Browse, engine::Node};
+use mainstay_model::{
+    Error,
+    browse::{DataItem, DataItems, DataRows, ITEMS, PageRequest, ROWS, cut, end_page, value_chars},
+};
+
+const LIMITS: &str =
+    "SET SESSION sql_mode = '', lock_wait_timeout = 5 /*M! , max_statement_time = 12 */ /*!80000 , max_execution_time = 12000 */";
+
+/// All databases, and the one that is meant.
+async fn databases(session: &mut Session, request: &PageRequest) -> Result<(Vec<String>, String)> {
+    let (all, database) = (names(session).await?, request.database.clone().unwrap_or_else(|| USER.into()));
+    if all.contains(&database) { Ok((all, database)) } else { Err(Error::not_found("database", &database)) }
+}
+
+#[async_trait]
+impl Browse for MariaDb {
+    async fn items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
+        let (offset, mut session) = (request.offset()?, for_sizes(node).await?);
+        let (databases, database) = databases(&mut session, request).await?;
+        let page = format!(
+            "SELECT TABLE_NAME, IF(TABLE_TYPE = 'VIEW', 'view', 'table'), TABLE_ROWS, DATA_LENGTH + INDEX_LENGTH FROM information_schema.TABLES
+              WHERE TABLE_SCHEMA = {} AND LOCATE(LOWER({}), LOWER(CONVERT(TABLE_NAME USING utf8mb4))) > 0 ORDER BY TABLE_NAME LIMIT {} OFFSET {offset}",
+            literal(&database),
+            literal(&request.name),
+            ITEMS + 1
+        );
+        let item = |row: Vec<Option<String>>| {
+            let [name, kind, rows, bytes] = <[_; 4]>::try_from(row).ok()?;
+            let [rows, size_bytes] = [rows, bytes].map(|cell| cell?.parse().ok());
+            Some(DataItem { name: name?, kind: kind?, rows, size_bytes, ttl_seconds: None })
+        };
+        let mut items = session.rows("listing the tables", &page).await?.into_iter().filter_map(item).collect();
+        Ok(DataItems { databases, database, next_cursor: end_page(&mut items, offset, ITEMS), items })
+    }
+
+    async fn rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
+        let (offset, doing, mut session) = (request.offset()?, "reading the table", connect::user(node, LIMITS).await?);
+        let ((_, database), table) = (databases(&mut session, request).await?, &request.name);
+        let columns = columns(&mut session, &database, table).await?;
+        if columns.is_empty() {
+            return Err(Error::not_found("table", table));
+        }
+        let key = format!(
+            "SELECT COLUMN_NAME FROM information_schema.STATISTICS
+              WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX",
+            literal(&database),
+            literal(table)
+        );
+        let key = Vec::from_iter(session.rows(doing, &key).await?.into_iter().flatten().flatten().map(|name| ident(&name))).join(", ");
+        let order = if key.is_empty() { key } else { format!("ORDER BY {key}") };
+        let chars = value_chars(columns.len());
+        let values = Vec::from_iter(columns.iter().map(|column| column.beginning(chars + 1))).join(", ");
+        let page = format!("SELECT {values} FROM {}.{} {order} LIMIT {} OFFSET {offset}", ident(&database), ident(table), ROWS + 1);
+        session.run(doing, "START TRANSACTION READ ONLY").await?;
+        let values = |row: Vec<Option<String>>| row.iter().map(|value| value.as_deref().map(|value| cut(value, chars))).collect();
+        let mut rows = session.rows(doing, &page).await?.into_iter().map(values).collect();
+        let next_cursor = end_page(&mut rows, offset, ROWS);
+        Ok(DataRows { columns: columns.into_iter().map(|column| column.name).collect(), rows, next_cursor })
+    }
+}

@@ -1,0 +1,170 @@
+//! Sessions, top queries and sizes, for MariaDB and MySQL.
+
+use crate::{
+    MariaDb,
+    config::pair,
+    connect::{Session, admin},
+    databases::{OF_USERS, for_sizes},
+    dialect::{Vendor, dialect},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    files,
+    workload::{Counters, Statements, Workload},
+};
+use mainstay_model::{
+    Error,
+    workload::{DbSession, DbSessionState, LARGEST, LargeItem, Largest, QUERY_CHARS, QueryStats},
+};
+use std::{collections::BTreeMap, path::Path, str::FromStr};
+
+const OF_CLIENTS: &str = "USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user')";
+
+/// Who waits for whom to use a table. Locks of plain reads and writes do not exclude each other.
+const TABLE_WAITS: &str = "
+SELECT DISTINCT tw.PROCESSLIST_ID, tb.PROCESSLIST_ID
+  FROM performance_schema.metadata_locks w
+  JOIN performance_schema.metadata_locks b ON b.OBJECT_TYPE = w.OBJECT_TYPE AND b.OBJECT_SCHEMA <=> w.OBJECT_SCHEMA
+   AND b.OBJECT_NAME <=> w.OBJECT_NAME AND b.OWNER_THREAD_ID <> w.OWNER_THREAD_ID
+  JOIN performance_schema.threads tw ON tw.THREAD_ID = w.OWNER_THREAD_ID
+  JOIN performance_schema.threads tb ON tb.THREAD_ID = b.OWNER_THREAD_ID
+ WHERE w.LOCK_STATUS = 'PENDING' AND b.LOCK_STATUS = 'GRANTED'
+   AND NOT (w.LOCK_TYPE IN ('SHARED', 'SHARED_READ', 'SHARED_WRITE', 'INTENTION_EXCLUSIVE')
+        AND b.LOCK_TYPE IN ('SHARED', 'SHARED_READ', 'SHARED_WRITE', 'INTENTION_EXCLUSIVE'))";
+
+fn number<T: FromStr>(cell: &Option<String>) -> Option<T> {
+    cell.as_ref()?.parse().ok()
+}
+
+/// Pairs of a session that waits and one that it waits for.
+async fn waits(node: &Node, session: &mut Session) -> Result<Vec<(u64, u64)>> {
+    let (table, waiting, blocking) = match dialect(node).vendor {
+        Vendor::MariaDb => ("information_schema.INNODB_LOCK_WAITS", "requesting_trx_id", "blocking_trx_id"),
+        Vendor::MySql => ("performance_schema.data_lock_waits", "REQUESTING_ENGINE_TRANSACTION_ID", "BLOCKING_ENGINE_TRANSACTION_ID"),
+    };
+    let row_waits = format!(
+        "SELECT DISTINCT w.trx_mysql_thread_id, b.trx_mysql_thread_id FROM {table}
+           JOIN information_schema.INNODB_TRX w ON w.trx_id = {waiting} JOIN information_schema.INNODB_TRX b ON b.trx_id = {blocking}"
+    );
+    let rows = session.rows("reading the locks", &format!("{row_waits} UNION {TABLE_WAITS}")).await?;
+    Ok(rows.iter().filter_map(|row| number(&row[0]).zip(number(&row[1]))).collect())
+}
+
+#[async_trait]
+impl Workload for MariaDb {
+    async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
+        let all = format!(
+            "SELECT ID, USER, DB, COMMAND, TIME, NULLIF(STATE, ''), LEFT(INFO, {QUERY_CHARS} + 1), TIMESTAMPDIFF(SECOND, trx_started, UTC_TIMESTAMP())
+               FROM information_schema.PROCESSLIST LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID WHERE {OF_CLIENTS}"
+        );
+        let mut admin = admin(node).await?;
+        let (rows, waits) = (admin.rows("listing the sessions", &all).await?, waits(node, &mut admin).await?);
+        let session = |row: Vec<Option<String>>| {
+            let [id, user, database, command, seconds, doing, query, transaction] = <[_; 8]>::try_from(row).ok()?;
+            let id = number(&id)?;
+            let blocked_by: Vec<u64> = waits.iter().filter(|(waiting, _)| *waiting == id).map(|(_, blocking)| *blocking).collect();
+            // Without the performance schema, only the state tells.
+            let waits_for_lock = doing.as_ref().is_some_and(|doing| doing.starts_with("Waiting for") && doing.ends_with("lock"));
+            let state = match command.as_deref() {
+                _ if waits_for_lock || !blocked_by.is_empty() => DbSessionState::Blocked,
+                Some("Sleep") if transaction.is_some() => DbSessionState::IdleInTransaction,
+                Some("Sleep") => DbSessionState::Idle,
+                _ => DbSessionState::Active,
+            };
+            Some(DbSession {
+                node: node.plan.name.clone(),
+                id,
+                user: user?,
+                database,
+                application: None,
+                state,
+                wait: doing.filter(|_| state == DbSessionState::Blocked),
+                seconds: number(&seconds).unwrap_or(0.0),
+                transaction_seconds: number::<f64>(&transaction).map(|seconds| seconds.max(0.0)),
+                query,
+                blocked_by,
+            })
+        };
+        Ok(rows.into_iter().filter_map(session).collect())
+    }
+
+    async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool> {
+        let (mut session, doing) = (admin(node).await?, "ending the session");
+        let is_there = format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id} AND {OF_CLIENTS}");
+        if session.one(doing, &is_there).await? == "0" {
+            return Ok(false);
+        }
+        match session.run(doing, &format!("KILL {} {id}", if terminates { "CONNECTION" } else { "QUERY" })).await {
+            Err(_) if session.one(doing, &is_there).await? == "0" => Ok(false),
+            killed => killed.map(|()| true),
+        }
+    }
+
+    async fn statements(&self, node: &Node) -> Result<Statements> {
+        let (mut session, doing) = (admin(node).await?, "reading the statistics of queries");
+        if session.one(doing, "SELECT @@performance_schema").await? != "1" {
+            return Ok(Statements::Off { setting: "performance_schema=on" });
+        }
+        // The row without a digest has all queries that did not fit into the table.
+        let all = format!(
+            "SELECT CONCAT_WS('-', COALESCE(LEFT(DIGEST, 16), 'other'), CRC32(SCHEMA_NAME)), COALESCE(LEFT(DIGEST_TEXT, {QUERY_CHARS} + 1), '(other queries)'),
+                    SCHEMA_NAME, COUNT_STAR, SUM_TIMER_WAIT / 1e12, SUM_ROWS_SENT + SUM_ROWS_AFFECTED
+               FROM performance_schema.events_statements_summary_by_digest"
+        );
+        let stats = |row: Vec<Option<String>>| {
+            let [id, query, database, calls, seconds, rows] = <[_; 6]>::try_from(row).ok()?;
+            Some(QueryStats {
+                id: id?,
+                query,
+                database,
+                user: None,
+                calls: number(&calls)?,
+                total_seconds: number(&seconds)?,
+                rows: number(&rows),
+            })
+        };
+        let all = session.rows(doing, &all).await?.into_iter().filter_map(stats).collect();
+        Ok(Statements::Recorded { all, uptime_seconds: status(&mut session).await?.get("Uptime").map_or(f64::MAX, |up| *up as f64) })
+    }
+
+    async fn largest(&self, node: &Node) -> Result<Largest> {
+        let tables = format!(
+            "SELECT TABLE_SCHEMA, TABLE_NAME, DATA_LENGTH + INDEX_LENGTH AS bytes, TABLE_ROWS FROM information_schema.TABLES
+              WHERE TABLE_SCHEMA {OF_USERS} AND TABLE_TYPE <> 'VIEW' ORDER BY bytes DESC LIMIT {LARGEST}"
+        );
+        let item = |row: Vec<Option<String>>| {
+            let [database, name, bytes, rows] = <[_; 4]>::try_from(row).ok()?;
+            Some(LargeItem { database: database?, name, kind: LargeItem::TABLE.into(), size_bytes: number(&bytes)?, rows: number(&rows) })
+        };
+        let rows = for_sizes(node).await?.rows("reading the sizes of the tables", &tables).await?;
+        Ok(Largest { items: rows.into_iter().filter_map(item).collect(), note: None })
+    }
+
+    async fn counters(&self, node: &Node) -> Result<Counters> {
+        let status = status(&mut admin(node).await?).await?;
+        let [operations, requests, cache_misses] = ["Questions", "Innodb_buffer_pool_read_requests", "Innodb_buffer_pool_reads"]
+            .map(|name| status.get(name).copied().unwrap_or(0));
+        Ok(Counters { operations, cache_hits: requests.saturating_sub(cache_misses), cache_misses, evictions: None })
+    }
+
+    /// Each database is a directory.
+    async fn data_bytes(&self, node: &Node) -> Result<u64> {
+        let data = node.paths.data.clone();
+        let sum = move || {
+            let is_users = |name: &str| !name.starts_with('#') && !["mysql", "sys", "performance_schema"].contains(&name);
+            let entries = |dir: &Path| files::read_dir(dir).into_iter().flatten().flatten().collect::<Vec<_>>();
+            let databases = entries(&data).into_iter().filter(|entry| is_users(&entry.file_name().to_string_lossy()));
+            databases.flat_map(|database| entries(&database.path())).filter_map(|file| Some(file.metadata().ok()?.len())).sum()
+        };
+        tokio::task::spawn_blocking(sum).await.map_err(Error::internal)
+    }
+}
+
+async fn status(session: &mut Session) -> Result<BTreeMap<String, u64>> {
+    const STATUS: &str =
+        "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Questions', 'Innodb_buffer_pool_read_requests', 'Innodb_buffer_pool_reads')";
+    let rows = session.rows("reading its statistics", STATUS).await?;
+    Ok(rows.into_iter().filter_map(pair).filter_map(|(name, value)| Some((name, value.parse().ok()?))).collect())
+}

@@ -1,0 +1,51 @@
+//! Databases besides the cluster's own.
+
+use crate::{
+    Postgres,
+    accounts::{RESERVED_DATABASES, create_database},
+    connect::{admin, ident, sql},
+    names::{self, Name},
+    users,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{Result, engine::Node, users::Databases};
+use mainstay_engine_support::users::{is_mainstays, reserved};
+use mainstay_model::{db_user::Database, error::shown};
+use tokio_postgres::error::SqlState;
+
+#[async_trait]
+impl Databases for Postgres {
+    async fn list(&self, node: &Node) -> Result<Vec<Database>> {
+        const ALL: &str = "SELECT textsend(datname::text), pg_database_size(oid) FROM pg_database
+                            WHERE NOT datistemplate AND datname <> 'postgres' ORDER BY datname";
+        let rows = admin(node).await?.query(ALL, &[]).await.map_err(sql("listing the databases"))?;
+        let database = |row: &tokio_postgres::Row| {
+            let name = Name::new(row.get(0)).to_string();
+            let default = node.plan.accounts.user.database.as_ref() == Some(&name);
+            Database { name, size_bytes: row.get::<_, Option<i64>>(1).map(i64::unsigned_abs), default }
+        };
+        Ok(rows.iter().map(database).collect())
+    }
+
+    fn check_name(&self, name: &str) -> Result<()> {
+        if is_mainstays(name) || RESERVED_DATABASES.contains(&name) { Err(reserved(name)) } else { names::check_length(name) }
+    }
+
+    async fn create(&self, node: &Node, name: &str) -> Result<()> {
+        let session = admin(node).await?;
+        match session.batch_execute(&create_database(name, &node.plan.accounts.user.user)).await {
+            Err(e) if e.code() == Some(&SqlState::DUPLICATE_DATABASE) => {}
+            created => created.map_err(sql(&format!("creating database {}", shown(name))))?,
+        }
+        // They had a database of this name before.
+        for account in node.plan.accounts.users.iter().filter(|account| account.user.databases.iter().any(|own| own == name)) {
+            users::ensure(&session, node, account).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, node: &Node, name: &str) -> Result<()> {
+        let drop = format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", ident(name));
+        admin(node).await?.batch_execute(&drop).await.map_err(sql(&format!("deleting database {}", shown(name))))
+    }
+}

@@ -1,0 +1,80 @@
+//! The server's log: `2026-12-29 08:31:50.123 UTC [17] shop@shop LOG:  text`.
+
+use crate::Postgres;
+use mainstay_drivers::server_log::{HIDDEN, LogFormat, LogLine};
+use mainstay_model::{Time, server_log::LogSeverity};
+
+/// What comes before a query in a message.
+const QUERY_FOLLOWS: [&str; 5] = ["statement: ", "execute ", "parse ", "bind ", "plan:"];
+
+/// The time, whether a client's session wrote it, the level and the message.
+fn parts(line: &str) -> Option<(&str, bool, &str, &str)> {
+    let (time, rest) = line.split_at_checked(23)?;
+    let (_, rest) = rest.strip_prefix(" UTC [")?.split_once("] ")?;
+    let (head, message) = rest.split_once(":  ")?;
+    Some((time, head.contains('@'), head.rsplit(' ').next()?, message))
+}
+
+impl LogFormat for Postgres {
+    fn read_line(&self, line: &str) -> LogLine {
+        let Some((time, _, level, message)) = parts(line) else { return LogLine::Continues(None) };
+        let severity = match level {
+            "DETAIL" | "HINT" | "QUERY" | "CONTEXT" | "STATEMENT" | "LOCATION" => return LogLine::Continues(None),
+            "ERROR" | "FATAL" | "PANIC" => LogSeverity::Error,
+            "WARNING" => LogSeverity::Warning,
+            _ => LogSeverity::Info,
+        };
+        LogLine::Begins { at: Time::parse(&format!("{time}Z")), severity, is_slow: message.starts_with("duration: ") }
+    }
+
+    /// Errors of sessions quote values, and functions can raise any text.
+    fn without_queries(&self, text: &str) -> String {
+        let line = text.lines().next().unwrap_or_default();
+        let Some((_, is_session, level, message)) = parts(line) else { return HIDDEN.into() };
+        let query = QUERY_FOLLOWS.iter().filter_map(|mark| message.find(mark)).min();
+        let kept = match level {
+            _ if !is_session => query.or(message.find(": \"")),
+            "LOG" | "FATAL" => query.into_iter().chain(message.find(['"', '\''])).min(),
+            _ => Some(0),
+        };
+        match kept {
+            Some(kept) => format!("{}{HIDDEN}", &line[..line.len() - message.len() + kept]),
+            None if line.len() < text.len() => format!("{line}\n{HIDDEN}"),
+            None => line.into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEAD: &str = "2026-12-29 08:31:50.123 UTC [17] ";
+
+    #[test]
+    fn an_entry_has_its_time_its_severity_and_the_lines_that_follow() {
+        let read = |rest: &str| Postgres::PLAIN.read_line(&format!("{HEAD}{rest}"));
+        let begins = |severity, is_slow| LogLine::Begins { at: Time::parse("2026-12-29T08:31:50.123Z"), severity, is_slow };
+        assert_eq!(read("a b@shop LOG:  duration: 1200.1 ms  statement: SELECT 1"), begins(LogSeverity::Info, true));
+        assert_eq!(read("FATAL:  no"), begins(LogSeverity::Error, false));
+        assert_eq!(read("shop@shop STATEMENT:  SELECT"), LogLine::Continues(None));
+        assert_eq!(Postgres::PLAIN.read_line("\tFROM größe WHERE ööööööööö"), LogLine::Continues(None));
+    }
+
+    #[test]
+    fn no_value_is_left_without_queries() {
+        for entry in [
+            "shop@shop LOG:  duration: 1200.1 ms  statement: SELECT 'secret'",
+            "shop@shop LOG:  duration: 1200.1 ms  execute s1: SELECT $1\nDETAIL:  parameters: $1 = 'secret'",
+            "shop@shop ERROR:  invalid input syntax for type integer: \"secret\"",
+            "shop@shop WARNING:  raised secret",
+            "LOG:  server process (PID 5) was terminated by signal 9\nDETAIL:  Failed process was running: secret",
+        ] {
+            let left = Postgres::PLAIN.without_queries(&format!("{HEAD}{entry}"));
+            assert!(left.starts_with(HEAD) && left.ends_with(HIDDEN) && !left.contains("secret"), "{left}");
+        }
+        assert_eq!(Postgres::PLAIN.without_queries("\tWHERE secret"), HIDDEN);
+        let plain = format!("{HEAD}LOG:  checkpoint starting: time");
+        assert_eq!(Postgres::PLAIN.without_queries(&plain), plain);
+    }
+}

@@ -1,0 +1,158 @@
+//! Logical replication slots. From version 17 on, replicas copy the slots that are marked for failover.
+
+use crate::{
+    Postgres,
+    access::{ADMIN, port},
+    config::{auto_conf, read_auto_conf},
+    connect::{Session, admin, ident, literal, sql},
+    names::Name,
+    replicate::drop_slot,
+    tools::Tool,
+    wal_archive,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node},
+    files,
+    users::Slots,
+};
+use mainstay_engine_support::{arg, private_file, remove_dir, version_key};
+use mainstay_model::{amount::switch, db_user::ReplicationSlot};
+use std::{path::Path, time::Duration};
+
+const FAILOVER_SINCE: u32 = 17;
+/// Given on the command line: some versions stop if it is reloaded before `wal_level` is in force.
+pub(super) const SYNC: &str = "sync_replication_slots";
+
+/// The column `failover` is read through JSON, as older versions lack it. Slots that copy a table of a subscription are short-lived.
+const ALL: &str = "
+SELECT slot_name::text, textsend(database::text), active, wal_status IS NOT DISTINCT FROM 'lost' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL,
+       greatest(pg_wal_lsn_diff(coalesce(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END, restart_lsn),
+                                restart_lsn), 0)::bigint,
+       pg_size_bytes(current_setting('max_slot_wal_keep_size')), coalesce((to_jsonb(s) ->> 'failover')::bool, false)
+  FROM pg_replication_slots s
+ WHERE slot_type = 'logical' AND NOT temporary AND confirmed_flush_lsn IS NOT NULL AND slot_name !~ '^pg_[0-9]+_sync_' ORDER BY 1";
+
+#[async_trait]
+impl Slots for Postgres {
+    fn settings(&self) -> &'static [(&'static str, &'static str)] {
+        &[("wal_level", "logical"), ("hot_standby_feedback", "on")]
+    }
+
+    async fn list(&self, node: &Node) -> Result<Vec<ReplicationSlot>> {
+        list(&admin(node).await?).await
+    }
+
+    async fn keep(&self, node: &Node) -> Result<()> {
+        if !has_failover(node) {
+            return Ok(());
+        }
+        let session = admin(node).await?;
+        let slots = list(&session).await?;
+        for slot in slots.iter().filter(|slot| !slot.failover && !slot.lost) {
+            mark_for_failover(node, &slot.name).await?;
+        }
+        wait_for_replicas(&session).await?;
+        if slots.is_empty() {
+            return Ok(());
+        }
+        // A copy is complete only when the slot has moved past such a record.
+        session.batch_execute("SELECT pg_log_standby_snapshot()").await.map_err(sql("advancing the replication slots"))
+    }
+
+    async fn remove(&self, node: &Node, name: &str) -> Result<()> {
+        let session = admin(node).await?;
+        if list(&session).await?.iter().any(|slot| slot.name == name) { drop_slot(&session, name).await } else { Ok(()) }
+    }
+
+    async fn synced(&self, node: &Node) -> Result<Vec<String>> {
+        let session = admin(node).await?;
+        // The process that copies them sleeps for up to 30 s, or until a reload.
+        const WAKE: &str = "SELECT pg_reload_conf() FROM pg_stat_activity WHERE backend_type = 'slotsync worker'";
+        session.batch_execute(WAKE).await.map_err(sql("copying the replication slots"))?;
+        Ok(list(&session).await?.into_iter().filter(|slot| slot.failover && !slot.lost).map(|slot| slot.name).collect())
+    }
+}
+
+fn has_failover(node: &Node) -> bool {
+    version_key(&node.installed.version).first().is_some_and(|major| *major >= FAILOVER_SINCE)
+}
+
+/// Whether the node, as a replica, copies the slots of its primary.
+pub(super) fn syncs(node: &Node) -> bool {
+    let setting = |name: &str| node.plan.settings.get(name).map_or("", String::as_str);
+    let is_possible = has_failover(node) && setting("wal_level") == "logical" && switch(setting("hot_standby_feedback")) == Some(true);
+    is_possible && node.exposure == Exposure::Served && node.plan.accounts.has_replication_user()
+}
+
+/// Copying needs a database in the address of the primary, which earlier versions of Mainstay did not write.
+pub(super) async fn prepare_start(node: &Node) -> Result<()> {
+    let written = if syncs(node) { read_auto_conf(&node.paths.data).await? } else { String::new() };
+    if !written.contains(" connect_timeout=") || written.contains(" dbname=") {
+        return Ok(());
+    }
+    let content = written.replace(" connect_timeout=", " dbname=postgres connect_timeout=");
+    node.put_files(vec![private_file(auto_conf(&node.paths.data), content)]).await
+}
+
+async fn list(session: &Session) -> Result<Vec<ReplicationSlot>> {
+    let slot = |row: &tokio_postgres::Row| {
+        let (lost, bytes) = (row.get::<_, bool>(3), |at: usize| row.get::<_, Option<i64>>(at).and_then(|n| u64::try_from(n).ok()));
+        let (database, retained_bytes) =
+            (Name::new(row.get::<_, Option<&[u8]>>(1).unwrap_or_default()).to_string(), bytes(4).filter(|_| !lost));
+        ReplicationSlot {
+            name: row.get(0),
+            database,
+            active: row.get(2),
+            retained_bytes,
+            limit_bytes: bytes(5),
+            lost,
+            failover: row.get(6),
+        }
+    };
+    Ok(session.query(ALL, &[]).await.map_err(sql("listing the replication slots"))?.iter().map(slot).collect())
+}
+
+/// Only the replication protocol can do this, and only with a slot that is not in use: its consumer has to connect again.
+async fn mark_for_failover(node: &Node, slot: &str) -> Result<()> {
+    let end = format!("SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots WHERE slot_name = {}", literal(slot));
+    let mark = format!("ALTER_REPLICATION_SLOT {} (FAILOVER true)", ident(slot));
+    let (host, port) = (arg(&node.paths.sockets), port(node).to_string());
+    let args = ["-X", "-w", "-h", &host, "-p", &port, "-U", ADMIN, "-d", "dbname=postgres replication=database", "-c", &end, "-c", &mark];
+    let env = vec![("PGPASSWORD", node.plan.accounts.admin.reveal().into())];
+    let tool = Tool { name: "psql", args: args.map(String::from).into(), env, stdin: vec![], timeout: Duration::from_secs(30) };
+    tool.succeed(node).await.map(drop)
+}
+
+/// Consumers get a change only when the connected replicas have it, so that none is ahead of a replica that takes over.
+async fn wait_for_replicas(session: &Session) -> Result<()> {
+    const CHANGED: &str = "
+SELECT wanted FROM (SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name), '') AS wanted
+                      FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid
+                     WHERE slot_type = 'physical' AND NOT temporary AND state = 'streaming' AND slot_name <> $1
+                       AND slot_name = replace(application_name, '-', '_')) connected
+ WHERE wanted <> current_setting('synchronized_standby_slots')";
+    let doing = "changing which replicas the replication slots wait for";
+    let changed: Option<String> = session.query_opt_scalar(CHANGED, &[&wal_archive::SLOT]).await.map_err(sql(doing))?;
+    let Some(slots) = changed else { return Ok(()) };
+    session.batch_execute(&format!("ALTER SYSTEM SET synchronized_standby_slots = {}", literal(&slots))).await.map_err(sql(doing))?;
+    session.batch_execute("SELECT pg_reload_conf()").await.map_err(sql(doing))
+}
+
+pub(super) async fn remove_all(session: &Session) -> Result<()> {
+    for slot in list(session).await? {
+        drop_slot(session, &slot.name).await?;
+    }
+    Ok(())
+}
+
+/// From the data of a stopped server that will not be a primary: they would hold WAL back, and be in the way of their copies.
+pub(super) async fn remove_stopped(data: &Path) -> Result<()> {
+    for entry in files::read_dir(data.join("pg_replslot")).into_iter().flatten().flatten() {
+        if entry.file_name() != wal_archive::SLOT {
+            remove_dir(&entry.path()).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,135 @@
+//! Sessions, top queries and sizes. Texts are read as bytes, as each database has them in its own encoding.
+
+use crate::{
+    Postgres,
+    connect::{admin, admin_in, databases, sql},
+    monitoring,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    workload::{Counters, Statements, Workload},
+};
+use mainstay_model::workload::{DbSession, DbSessionState, LARGEST, LargeItem, Largest, QUERY_CHARS, QueryStats};
+use tokio_postgres::Row;
+
+const CLIENTS: &str = "FROM pg_stat_activity
+ WHERE backend_type IN ('client backend', 'walsender') AND usename NOT IN ('mainstay', 'mainstay_replication')";
+
+/// Bytes of the table `c` with its indexes and long values. The size functions would wait behind an `ALTER TABLE`; the planner's
+/// figure may be old, and the first file has at most 1 GB.
+pub(super) const TABLE_BYTES: &str = "
+(SELECT sum(greatest(p.relpages::bigint * 8192, (pg_stat_file(pg_relation_filepath(p.oid), true)).size))::bigint FROM pg_class p
+  WHERE p.oid = ANY(ARRAY[c.oid, c.reltoastrelid] || ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid IN (c.oid, c.reltoastrelid))))";
+
+fn text(row: &Row, at: usize) -> Option<String> {
+    row.get::<_, Option<&[u8]>>(at).filter(|bytes| !bytes.is_empty()).map(|bytes| String::from_utf8_lossy(bytes).into_owned())
+}
+
+fn number(row: &Row, at: usize) -> Option<u64> {
+    row.get::<_, Option<i64>>(at).and_then(|n| u64::try_from(n).ok())
+}
+
+#[async_trait]
+impl Workload for Postgres {
+    async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
+        let all = format!(
+            "SELECT pid::bigint, textsend(usename::text), textsend(datname::text), textsend(application_name), state,
+                    textsend(CASE WHEN state = 'active' THEN wait_event_type || ': ' || wait_event END),
+                    extract(epoch FROM now() - coalesce(state_change, backend_start))::float8, extract(epoch FROM now() - xact_start)::float8,
+                    substr(textsend(query), 1, {QUERY_CHARS} * 4), CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) END {CLIENTS}"
+        );
+        let session = |row: &Row| {
+            let blocked_by: Vec<u64> =
+                row.get::<_, Option<Vec<i32>>>(9).into_iter().flatten().map(|pid| pid.unsigned_abs().into()).collect();
+            DbSession {
+                node: node.plan.name.clone(),
+                id: number(row, 0).unwrap_or_default(),
+                user: text(row, 1).unwrap_or_default(),
+                database: text(row, 2),
+                application: text(row, 3),
+                state: match row.get::<_, Option<&str>>(4) {
+                    _ if !blocked_by.is_empty() => DbSessionState::Blocked,
+                    Some("idle") | None => DbSessionState::Idle,
+                    Some("idle in transaction" | "idle in transaction (aborted)") => DbSessionState::IdleInTransaction,
+                    Some(_) => DbSessionState::Active,
+                },
+                wait: text(row, 5),
+                seconds: row.get::<_, Option<f64>>(6).unwrap_or_default().max(0.0),
+                transaction_seconds: row.get::<_, Option<f64>>(7).map(|seconds| seconds.max(0.0)),
+                query: text(row, 8),
+                blocked_by,
+            }
+        };
+        Ok(admin(node).await?.query(&all, &[]).await.map_err(sql("listing the sessions"))?.iter().map(session).collect())
+    }
+
+    async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool> {
+        let end = if terminates { "pg_terminate_backend(pid, 5000)" } else { "pg_cancel_backend(pid)" };
+        let rows = admin(node).await?.query(&format!("SELECT {end} {CLIENTS} AND pid = {id}"), &[]).await;
+        Ok(!rows.map_err(sql("ending the session"))?.is_empty())
+    }
+
+    async fn statements(&self, node: &Node) -> Result<Statements> {
+        const UPTIME: &str = "
+SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_settings
+ WHERE name = 'pg_stat_statements.track' AND current_setting('shared_preload_libraries') LIKE '%pg_stat_statements%'";
+        let (session, doing) = (admin(node).await?, "reading the statistics of queries");
+        let uptime = session.query_opt_scalar(UPTIME, &[]).await.map_err(sql(doing))?;
+        let Some(uptime_seconds) = uptime.filter(|_| node.plan.settings.get(monitoring::TRACK).is_none_or(|track| track != "none")) else {
+            return Ok(Statements::Off { setting: "pg_stat_statements.track=top" });
+        };
+        monitoring::ensure(&session, node).await?;
+        let all = format!(
+            "SELECT concat_ws('-', queryid, dbid, userid), substr(textsend(query), 1, {QUERY_CHARS} * 4), textsend(datname::text),
+                    textsend(rolname::text), calls, total_exec_time / 1000, rows
+               FROM public.pg_stat_statements LEFT JOIN pg_database d ON d.oid = dbid LEFT JOIN pg_roles r ON r.oid = userid
+              WHERE toplevel AND coalesce(rolname, '') NOT IN ('mainstay', 'mainstay_replication')"
+        );
+        let stats = |row: &Row| QueryStats {
+            id: row.get(0),
+            query: text(row, 1),
+            database: text(row, 2),
+            user: text(row, 3),
+            calls: number(row, 4).unwrap_or_default(),
+            total_seconds: row.get(5),
+            rows: number(row, 6),
+        };
+        let all = session.query(&all, &[]).await.map_err(sql(doing))?.iter().map(stats).collect();
+        Ok(Statements::Recorded { all, uptime_seconds })
+    }
+
+    async fn largest(&self, node: &Node) -> Result<Largest> {
+        let tables = format!(
+            "SELECT textsend(format('%I.%I', n.nspname, c.relname)), {TABLE_BYTES} AS bytes, c.reltuples::bigint
+               FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+              WHERE c.relkind IN ('r', 'm') AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_'
+              ORDER BY bytes DESC NULLS LAST LIMIT {LARGEST}"
+        );
+        let mut largest = Largest::default();
+        for (_, database) in databases(&admin(node).await?).await? {
+            let Some(session) = admin_in(node, &database).await? else { continue };
+            largest.items.extend(session.query(&tables, &[]).await.map_err(sql("reading the sizes of the tables"))?.iter().map(|row| {
+                let (kind, size_bytes) = (LargeItem::TABLE.into(), number(row, 1).unwrap_or_default());
+                LargeItem { database: database.to_string(), name: text(row, 0), kind, size_bytes, rows: number(row, 2) }
+            }));
+            largest.keep_largest();
+        }
+        Ok(largest)
+    }
+
+    /// Mainstay's own queries run in the database `postgres`.
+    async fn counters(&self, node: &Node) -> Result<Counters> {
+        const TOTALS: &str = "SELECT sum(xact_commit + xact_rollback)::bigint, sum(blks_hit)::bigint, sum(blks_read)::bigint
+                                FROM pg_stat_database WHERE datname <> 'postgres'";
+        let row = admin(node).await?.query_one(TOTALS, &[]).await.map_err(sql("reading its statistics"))?;
+        let [operations, cache_hits, cache_misses] = [0, 1, 2].map(|at| number(&row, at).unwrap_or_default());
+        Ok(Counters { operations, cache_hits, cache_misses, evictions: None })
+    }
+
+    async fn data_bytes(&self, node: &Node) -> Result<u64> {
+        const TOTAL: &str = "SELECT sum(pg_database_size(oid))::bigint FROM pg_database WHERE NOT datistemplate AND datname <> 'postgres'";
+        Ok(number(&admin(node).await?.query_one(TOTAL, &[]).await.map_err(sql("reading the size of the data"))?, 0).unwrap_or_default())
+    }
+}

@@ -1,0 +1,222 @@
+//! Pages of keys and of their values. No command here takes long, or returns more than the beginning of a large value.
+
+use crate::{
+    RedisFamily,
+    connect::{Session, admin},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{Result, browse::Browse, engine::Node};
+use mainstay_model::{
+    Error,
+    browse::{DataItem, DataItems, DataRows, ITEMS, PageRequest, ROWS, end_page},
+};
+use redis::{Cmd, FromRedisValue, Value, cmd};
+
+/// Of a key or an element.
+const SHOWN_BYTES: usize = 1_000;
+/// Of a string, on one page.
+const STRING_BYTES: u64 = 16_000;
+/// A page of keys ends after so many rounds, even if few have matched.
+const SCANS: usize = 200;
+
+/// Runs a command on a key, and cuts the strings and lists of its reply.
+const SHORTENED: &str = "
+local function cut(reply)
+  if type(reply) == 'string' then return string.sub(reply, 1, 1001) end
+  if type(reply) ~= 'table' then return reply end
+  local some = {}
+  for at = 1, math.min(#reply, 1100) do some[at] = cut(reply[at]) end
+  return some
+end
+return cut(redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2)))";
+
+/// As text. [`unescaped`] returns the bytes.
+fn escaped(bytes: &[u8]) -> String {
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>();
+    let character = |c: char| match c {
+        '\\' => "\\\\".into(),
+        c if c.is_control() => hex(c.to_string().as_bytes()),
+        c => c.to_string(),
+    };
+    bytes.utf8_chunks().map(|chunk| chunk.valid().chars().map(character).collect::<String>() + &hex(chunk.invalid())).collect()
+}
+
+fn unescaped(text: &str) -> Vec<u8> {
+    let (mut rest, mut bytes) = (text.as_bytes(), vec![]);
+    while let Some(first) = rest.first() {
+        let (byte, length) = match rest {
+            [b'\\', b'\\', ..] => (b'\\', 2),
+            [b'\\', b'x', high, low, ..] if let Ok(decoded) = hex::decode([*high, *low]) => (decoded[0], 4),
+            _ => (*first, 1),
+        };
+        bytes.push(byte);
+        rest = &rest[length..];
+    }
+    bytes
+}
+
+pub(super) fn beginning(bytes: &[u8], show: fn(&[u8]) -> String) -> String {
+    if bytes.len() > SHOWN_BYTES { show(&bytes[..SHOWN_BYTES]) + "…" } else { show(bytes) }
+}
+
+pub(super) fn key_name(key: &[u8]) -> String {
+    beginning(key, escaped)
+}
+
+/// Text as it is, other bytes escaped. The last character may be cut.
+pub(super) fn readable(bytes: &[u8]) -> String {
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.contains(|c: char| c.is_control() && !c.is_whitespace()) => text.into(),
+        Err(e) if e.error_len().is_none() && e.valid_up_to() > 0 => {
+            readable(&bytes[..e.valid_up_to()]) + &escaped(&bytes[e.valid_up_to()..])
+        }
+        _ => escaped(bytes),
+    }
+}
+
+async fn select(node: &Node, request: &PageRequest) -> Result<(Session, u32)> {
+    let number = request.database.as_deref().map_or(Ok(0), str::parse::<u32>);
+    let number = number.map_err(|_| Error::invalid("database", "the databases of this engine are numbers, such as 0"))?;
+    let mut session = admin(node).await?;
+    session.ask::<()>(&format!("selecting database {number}"), cmd("SELECT").arg(number)).await?;
+    Ok((session, number))
+}
+
+/// Keys that have expired meanwhile are left out.
+pub(super) async fn describe(session: &mut Session, keys: &[Vec<u8>]) -> Result<Vec<DataItem>> {
+    let questions = |key| [cmd("TYPE").arg(key).clone(), cmd("MEMORY").arg("USAGE").arg(key).clone(), cmd("TTL").arg(key).clone()];
+    let answers = session.ask_each("reading the keys", keys.iter().flat_map(questions).collect(), &[]).await?;
+    let item = |(key, answers): (&Vec<u8>, &[Value])| {
+        let [Value::SimpleString(kind), Value::Int(bytes), Value::Int(ttl)] = answers else { return None };
+        let (size_bytes, ttl_seconds) = (u64::try_from(*bytes).ok(), u64::try_from(*ttl).ok());
+        Some(DataItem { name: key_name(key), kind: kind.clone(), rows: None, size_bytes, ttl_seconds })
+    };
+    Ok(keys.iter().zip(answers.chunks(3)).filter_map(item).collect())
+}
+
+#[async_trait]
+impl Browse for RedisFamily {
+    async fn items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
+        let (mut cursor, (mut session, database)) = (request.offset()?, select(node, request).await?);
+        let (pattern, mut keys) = (if request.name.is_empty() { "*" } else { &request.name }, vec![]);
+        for _ in 0..SCANS {
+            let scan = cmd("SCAN").arg(cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(ITEMS).clone();
+            let (next, some): (u64, Vec<Vec<u8>>) = session.ask("listing the keys", &scan).await?;
+            keys.extend(some);
+            cursor = next;
+            if cursor == 0 || keys.len() >= ITEMS {
+                break;
+            }
+        }
+        keys.sort();
+        keys.dedup();
+        let mut numbers: Vec<u32> = session.info().await?.keyspace().into_keys().chain([0, database]).collect();
+        numbers.sort_unstable();
+        numbers.dedup();
+        Ok(DataItems {
+            databases: numbers.iter().map(u32::to_string).collect(),
+            database: database.to_string(),
+            items: describe(&mut session, &keys).await?,
+            next_cursor: (cursor != 0).then(|| cursor.to_string()),
+        })
+    }
+
+    async fn rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
+        let (mut session, _) = select(node, request).await?;
+        let key = unescaped(&request.name);
+        let kind: String = session.ask("reading the key", cmd("TYPE").arg(&key)).await?;
+        let mut reader = Reader { session, key, request };
+        let (columns, (rows, next_cursor)): (&[&str], _) = match kind.as_str() {
+            "none" => return Err(Error::not_found("key", &request.name)),
+            "string" => (&["value"], reader.string().await?),
+            "hash" => (&["field", "value"], reader.scan("HSCAN", 2).await?),
+            "set" => (&["member"], reader.scan("SSCAN", 1).await?),
+            "list" => (&["element"], reader.range("LRANGE", &[]).await?),
+            "zset" => (&["member", "score"], reader.range("ZRANGE", &["WITHSCORES"]).await?),
+            "stream" => (&["id", "fields"], reader.stream().await?),
+            other => return Err(Error::invalid("name", format!("values of the type {other} cannot be shown; use the terminal"))),
+        };
+        Ok(DataRows { columns: columns.iter().map(|name| name.to_string()).collect(), rows, next_cursor })
+    }
+}
+
+struct Reader<'a> {
+    session: Session,
+    key: Vec<u8>,
+    request: &'a PageRequest,
+}
+
+/// Rows, and the cursor of the next page.
+type Page = (Vec<Vec<Option<String>>>, Option<String>);
+
+fn in_rows(values: &[Vec<u8>], columns: usize) -> Vec<Vec<Option<String>>> {
+    values.chunks(columns).map(|row| row.iter().map(|value| Some(beginning(value, readable))).collect()).collect()
+}
+
+impl Reader<'_> {
+    fn shortened(&self, command: &str) -> Cmd {
+        cmd("EVAL_RO").arg(SHORTENED).arg(1).arg(&self.key).arg(command).clone()
+    }
+
+    async fn ask<T: FromRedisValue>(&mut self, command: &Cmd) -> Result<T> {
+        self.session.ask("reading the value", command).await
+    }
+
+    async fn string(&mut self) -> Result<Page> {
+        let (from, to) = (self.request.offset()?, self.request.offset()?.saturating_add(STRING_BYTES));
+        let mut bytes: Vec<u8> = self.ask(&cmd("GETRANGE").arg(&self.key).arg(from).arg(to).clone()).await?;
+        let has_more = bytes.len() as u64 > STRING_BYTES;
+        bytes.truncate(STRING_BYTES as usize);
+        // The next page begins with a whole character.
+        if let Some(e) = str::from_utf8(&bytes).err().filter(|e| has_more && e.error_len().is_none()) {
+            bytes.truncate(e.valid_up_to());
+        }
+        let text = readable(&bytes) + if has_more { "…" } else { "" };
+        Ok((vec![vec![Some(text)]], has_more.then(|| (from + bytes.len() as u64).to_string())))
+    }
+
+    async fn scan(&mut self, command: &str, columns: usize) -> Result<Page> {
+        let (cursor, values): (u64, Vec<Vec<u8>>) =
+            self.ask(self.shortened(command).arg(self.request.offset()?).arg("COUNT").arg(ROWS)).await?;
+        Ok((in_rows(&values, columns), (cursor != 0).then(|| cursor.to_string())))
+    }
+
+    /// Each of the `options` adds a column.
+    async fn range(&mut self, command: &str, options: &[&str]) -> Result<Page> {
+        let offset = self.request.offset()?;
+        let values: Vec<Vec<u8>> =
+            self.ask(self.shortened(command).arg(offset).arg(offset.saturating_add(ROWS as u64)).arg(options)).await?;
+        let mut rows = in_rows(&values, 1 + options.len());
+        let next_cursor = end_page(&mut rows, offset, ROWS);
+        Ok((rows, next_cursor))
+    }
+
+    async fn stream(&mut self) -> Result<Page> {
+        let first = self.request.cursor.as_deref().unwrap_or("-");
+        let entries: Vec<Value> = self.ask(self.shortened("XRANGE").arg(first).arg("+").arg("COUNT").arg(ROWS + 1)).await?;
+        let row = |entry: Value| {
+            let (id, fields) = <(String, Vec<Vec<u8>>)>::from_redis_value(entry).ok()?;
+            let fields: Vec<Vec<u8>> = fields.chunks(2).map(|pair| pair.join(&b"="[..])).collect();
+            Some(vec![Some(id), Some(beginning(&fields.join(&b" "[..]), readable))])
+        };
+        let mut rows: Vec<_> = entries.into_iter().filter_map(row).collect();
+        let next_cursor = rows.split_off(rows.len().min(ROWS)).into_iter().flatten().next().flatten();
+        Ok((rows, next_cursor))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{RngExt, SeedableRng};
+
+    #[test]
+    fn every_key_is_found_again_by_its_name() {
+        assert_eq!(escaped(b"gr\xc3\xb6\\\n\xff"), "grö\\\\\\x0a\\xff");
+        let mut random = rand::rngs::StdRng::seed_from_u64(1);
+        for _ in 0..2000 {
+            let key: Vec<u8> = (0..8).map(|_| b"\\x4a\xc3\xb6\xc2\x85\0"[random.random_range(0..9)]).collect();
+            assert_eq!(unescaped(&escaped(&key)), key);
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The server's log, `17:M 29 Dec 2026 08:31:50.123 * text`, and `SLOWLOG`.
+
+use crate::{
+    RedisFamily,
+    browse::{beginning, readable},
+    connect::admin_if_running,
+};
+use async_trait::async_trait;
+use jiff::{civil::DateTime, tz::TimeZone};
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    server_log::{HIDDEN, LogFormat, LogLine},
+};
+use mainstay_model::{
+    Time,
+    server_log::{LogEntry, LogSeverity},
+};
+use redis::{FromRedisValue, Value, cmd};
+
+/// Between the duration and the command, in an entry of the slow log.
+const COMMAND: &str = " ms  command: ";
+
+fn begins(line: &str) -> Option<LogLine> {
+    let (time, rest) = line.split_once(' ')?.1.split_at_checked(24)?;
+    let at = DateTime::strptime("%d %b %Y %H:%M:%S%.f", time).ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp().into();
+    let severity = if rest.starts_with(" # ") { LogSeverity::Warning } else { LogSeverity::Info };
+    Some(LogLine::Begins { at: Some(at), severity, is_slow: false })
+}
+
+#[async_trait]
+impl LogFormat for RedisFamily {
+    fn read_line(&self, line: &str) -> LogLine {
+        begins(line).unwrap_or(LogLine::Continues(None))
+    }
+
+    /// A crash report has the arguments of the last command.
+    fn without_queries(&self, text: &str) -> String {
+        let line = text.lines().next().unwrap_or_default();
+        match (line.split_once(COMMAND), line.find(['\'', '"'])) {
+            (Some((head, command)), _) => format!("{head}{COMMAND}{} {HIDDEN}", command.split(' ').next().unwrap_or_default()),
+            _ if begins(line).is_none() => HIDDEN.into(),
+            (None, Some(kept)) => format!("{}{HIDDEN}", &line[..kept]),
+            (None, None) => line.into(),
+        }
+    }
+
+    async fn slow_entries(&self, node: &Node) -> Result<Vec<(u64, LogEntry)>> {
+        let Some(mut session) = admin_if_running(node).await? else { return Ok(vec![]) };
+        let entries: Vec<Vec<Value>> = session.ask("reading the slow log", cmd("SLOWLOG").arg("GET").arg(10_000)).await?;
+        let entry = |fields: Vec<Value>| {
+            let [Value::Int(id), Value::Int(seconds), Value::Int(micros), words, ..] = &fields[..] else { return None };
+            let words = Vec::<Vec<u8>>::from_redis_value_ref(words).ok()?;
+            let (at, command) = (Time::default().plus_seconds(*seconds), beginning(&words.join(&b" "[..]), readable));
+            let text = format!("{} duration: {:.1}{COMMAND}{command}", at.in_utc(), *micros as f64 / 1000.0);
+            Some((id.unsigned_abs(), LogEntry { at: Some(at), severity: LogSeverity::Info, slow: true, text }))
+        };
+        Ok(entries.into_iter().rev().filter_map(entry).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_have_their_time_and_lose_their_values() {
+        let at = Time::parse("2026-12-09T08:31:50.123Z");
+        let line = RedisFamily::REDIS.read_line("17:M 09 Dec 2026 08:31:50.123 # Memory overcommit");
+        assert_eq!(line, LogLine::Begins { at, severity: LogSeverity::Warning, is_slow: false });
+        for entry in ["17:M 09 Dec 2026 08:31:50.123 # key 'secret' found", "argv[1]: secret", "now duration: 12.0 ms  command: GET secret"]
+        {
+            assert!(!RedisFamily::REDIS.without_queries(entry).contains("secret"), "{entry}");
+        }
+    }
+}

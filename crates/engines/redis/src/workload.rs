@@ -1,0 +1,122 @@
+//! Clients, the time that each command took, and the largest keys.
+
+use crate::{
+    RedisFamily,
+    browse::describe,
+    connect::admin,
+    info::Info,
+    names::{ADMIN, REPLICATION},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    workload::{Counters, Statements, Workload},
+};
+use mainstay_model::workload::{DbSession, DbSessionState, LargeItem, Largest, QueryStats};
+use redis::cmd;
+use std::collections::{HashMap, HashSet};
+
+/// So many keys are looked at to find the largest.
+const SAMPLE: u64 = 50_000;
+/// What Mainstay and replicas send all the time.
+const ROUTINE: [&str; 11] = ["acl", "auth", "client", "config", "info", "memory", "ping", "psync", "replconf", "role", "slowlog"];
+
+/// From a line of `CLIENT LIST`.
+fn session(node: &Node, line: &str) -> Option<DbSession> {
+    let fields: HashMap<&str, &str> = line.split(' ').filter_map(|field| field.split_once('=')).collect();
+    let text = |name: &str| fields.get(name).filter(|value| !["", "NULL"].contains(value)).map(|value| value.to_string());
+    let (flags, user) = (text("flags")?, text("user").filter(|user| ![ADMIN, REPLICATION, "(superuser)"].contains(&user.as_str()))?);
+    Some(DbSession {
+        node: node.plan.name.clone(),
+        id: text("id")?.parse().ok()?,
+        user,
+        database: text("db"),
+        application: text("name"),
+        state: match flags {
+            _ if flags.contains('b') => DbSessionState::Active,
+            _ if flags.contains('x') => DbSessionState::IdleInTransaction,
+            _ => DbSessionState::Idle,
+        },
+        wait: flags.contains('b').then(|| "blocking command".into()),
+        seconds: text("idle")?.parse().ok()?,
+        transaction_seconds: None,
+        query: text("cmd").map(|command| command.replace('|', " ").to_uppercase()),
+        blocked_by: vec![],
+    })
+}
+
+#[async_trait]
+impl Workload for RedisFamily {
+    async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
+        let list: String = admin(node).await?.ask("listing the clients", cmd("CLIENT").arg("LIST")).await?;
+        Ok(list.lines().filter_map(|line| session(node, line)).collect())
+    }
+
+    async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool> {
+        if self.sessions(node).await?.iter().all(|session| session.id != id) {
+            return Ok(false);
+        }
+        let end = if terminates {
+            cmd("CLIENT").arg("KILL").arg("ID").arg(id).clone()
+        } else {
+            cmd("CLIENT").arg("UNBLOCK").arg(id).arg("ERROR").clone()
+        };
+        admin(node).await?.ask::<()>("ending the session", &end).await.map(|()| true)
+    }
+
+    async fn statements(&self, node: &Node) -> Result<Statements> {
+        let info = Info::parse(&admin(node).await?.ask::<String>("reading its statistics", cmd("INFO").arg("all")).await?);
+        let stats = |(command, calls, micros): (&str, u64, u64)| QueryStats {
+            id: command.into(),
+            query: Some(command.replace('|', " ").to_uppercase()),
+            calls,
+            total_seconds: micros as f64 / 1e6,
+            ..QueryStats::default()
+        };
+        let all =
+            info.commands().filter(|(command, ..)| !ROUTINE.contains(&command.split('|').next().unwrap_or_default())).map(stats).collect();
+        Ok(Statements::Recorded { all, uptime_seconds: info.number("uptime_in_seconds").unwrap_or(f64::MAX) })
+    }
+
+    async fn largest(&self, node: &Node) -> Result<Largest> {
+        let (mut session, mut largest, mut seen) = (admin(node).await?, Largest::default(), 0);
+        let info = session.info().await?;
+        for (database, keys) in info.keyspace() {
+            session.ask::<()>("selecting a database", cmd("SELECT").arg(database)).await?;
+            let (mut cursor, share) = (0, seen + (keys.keys * SAMPLE).div_ceil(info.keys().max(1)));
+            loop {
+                let (next, keys): (u64, Vec<Vec<u8>>) =
+                    session.ask("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(500)).await?;
+                (cursor, seen) = (next, seen + keys.len() as u64);
+                largest.items.extend(describe(&mut session, &keys).await?.into_iter().map(|key| {
+                    let size_bytes = key.size_bytes.unwrap_or_default();
+                    LargeItem { database: database.to_string(), name: Some(key.name), kind: key.kind, size_bytes, rows: None }
+                }));
+                // A scan can come to a key twice.
+                let mut listed = HashSet::new();
+                largest.items.retain(|item| listed.insert((item.database.clone(), item.name.clone())));
+                largest.keep_largest();
+                if cursor == 0 {
+                    break;
+                }
+                if seen >= share && info.keys() > SAMPLE {
+                    largest.note = Some(format!("only a sample of about {SAMPLE} of the {} keys was measured", info.keys()));
+                    break;
+                }
+            }
+        }
+        Ok(largest)
+    }
+
+    async fn counters(&self, node: &Node) -> Result<Counters> {
+        let info = admin(node).await?.info().await?;
+        let [operations, cache_hits, cache_misses] =
+            ["total_commands_processed", "keyspace_hits", "keyspace_misses"].map(|name| info.number(name).unwrap_or(0));
+        Ok(Counters { operations, cache_hits, cache_misses, evictions: info.number("evicted_keys") })
+    }
+
+    async fn data_bytes(&self, node: &Node) -> Result<u64> {
+        Ok(admin(node).await?.info().await?.number("used_memory").unwrap_or(0))
+    }
+}

@@ -1,0 +1,122 @@
+//! `mainstay database …` and `mainstay db-user …`
+
+use super::node::Of;
+use clap::{
+    Args, Subcommand,
+    builder::{PossibleValuesParser, TypedValueParser},
+};
+use mainstay_api_types::DbAccess;
+
+#[derive(Debug, Args)]
+pub struct Database {
+    #[command(subcommand)]
+    pub verb: DatabaseVerb,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum DatabaseVerb {
+    /// Create a database that the cluster's user owns
+    #[command(after_help = "Example:\n  mainstay database create shop reports")]
+    Create(OneDatabase),
+    /// List the databases of a cluster, with their sizes
+    #[command(after_help = "Example:\n  mainstay database list shop")]
+    List(Of),
+    /// Back up the cluster, then delete a database
+    #[command(after_help = "Open connections to the database are closed.\n\nExample:\n  mainstay database delete shop reports")]
+    Delete(OneDatabase),
+}
+
+#[derive(Debug, Args)]
+pub struct OneDatabase {
+    /// Cluster name or ID
+    pub cluster: String,
+    /// Name of the database
+    pub database: String,
+}
+
+#[derive(Debug, Args)]
+pub struct DbUser {
+    #[command(subcommand)]
+    pub verb: UserVerb,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum UserVerb {
+    /// Create a database user and show its credentials
+    #[command(after_help = "\
+Access, which also covers tables and schemas that are created later:
+  read-only     read all data
+  read-write    also insert, change and delete rows or keys
+  owner         also create, alter and drop tables
+  replication   read all data and follow its changes (change data capture); the first one needs a restart of PostgreSQL
+
+Examples:
+  mainstay db-user create shop analyst --access read-only
+  mainstay db-user create shop billing --access owner --database billing
+  mainstay db-user create cache web --access read-write --keys 'session:*'")]
+    Create(Create),
+    /// List the database users of a cluster
+    #[command(after_help = "Example:\n  mainstay db-user list shop")]
+    List(Of),
+    /// Show the password and URL of a database user (access is recorded in the audit log)
+    #[command(after_help = "Example:\n  mainstay db-user credentials shop analyst")]
+    Credentials(OneUser),
+    /// Generate a new password for a database user and show it; open connections are kept
+    #[command(after_help = "Example:\n  mainstay db-user rotate shop analyst")]
+    Rotate(OneUser),
+    /// Refuse logins of a database user, and close its connections
+    #[command(after_help = "Example:\n  mainstay db-user disable shop analyst")]
+    Disable(OneUser),
+    /// Allow logins of a disabled database user again
+    #[command(after_help = "Example:\n  mainstay db-user enable shop analyst")]
+    Enable(OneUser),
+    /// Delete a database user; its tables are kept
+    #[command(after_help = "Example:\n  mainstay db-user delete shop analyst")]
+    Delete(OneUser),
+}
+
+#[derive(Debug, Args)]
+pub struct OneUser {
+    /// Cluster name or ID
+    pub cluster: String,
+    /// Name of the database user
+    pub user: String,
+}
+
+#[derive(Debug, Args)]
+pub struct Create {
+    #[command(flatten)]
+    pub one: OneUser,
+    /// What the user may do
+    #[arg(long, value_parser = PossibleValuesParser::new(DbAccess::ALL.map(DbAccess::as_str)).try_map(access))]
+    pub access: DbAccess,
+    /// Limit the user to this database; may be repeated [default: all databases]
+    #[arg(long = "database", value_name = "NAME")]
+    pub databases: Vec<String>,
+    /// For Redis and Valkey: limit the user to keys and channels that match this pattern; may be repeated [default: all keys]
+    #[arg(long, value_name = "PATTERN")]
+    pub keys: Vec<String>,
+    /// Restart the cluster if the user needs that to work
+    #[arg(long)]
+    pub restart: bool,
+}
+
+fn access(name: String) -> Result<DbAccess, serde_json::Error> {
+    serde_json::from_value(name.into())
+}
+
+/// List or delete the replication slots of change data capture
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Consumers create their slots themselves, as a user with --access replication.
+
+Examples:
+  mainstay cluster slots shop
+  mainstay cluster slots shop --delete debezium")]
+pub struct Slots {
+    /// Cluster name or ID
+    pub cluster: String,
+    /// Delete this slot; its consumer misses the changes that it has not read yet
+    #[arg(long, value_name = "SLOT")]
+    pub delete: Option<String>,
+}

@@ -1,0 +1,121 @@
+//! `mainstay cluster activity`
+
+use super::cluster;
+use crate::{
+    args::inspect::Activity,
+    exit::{Exit, Failure, Outcome},
+    input,
+    output::{Show, bytes, cell, grid, local, note, or_dash, seconds, word},
+    session::{Ask, Session, nothing},
+};
+use mainstay_api_types::{DbSession, DbSessionState, DbSessions, LargeItem, Largest, QueryStats, TopQueries};
+use mainstay_client::segment;
+use mainstay_model::{browse::cut, text::count};
+use serde::Serialize;
+
+/// Rows of top queries and of the largest tables, for people.
+const SHOWN: usize = 10;
+
+#[derive(Serialize)]
+struct Report {
+    sessions: Vec<DbSession>,
+    /// `None` if that part could not be read.
+    top_queries: Option<TopQueries>,
+    largest: Option<Largest>,
+    #[serde(skip)]
+    with_idle: bool,
+}
+
+pub async fn run(s: &Session, a: Activity) -> Outcome {
+    let path = cluster::path(&a.cluster);
+    let period = input::period(a.period)?;
+    let found: DbSessions = s.get(format!("{path}/sessions")).await?;
+    if let Some((id, verb)) = a.cancel.map(|id| (id, "cancel")).or(a.terminate.map(|id| (id, "terminate"))) {
+        let node = a.node.map_or_else(|| node_of(&found.sessions, id), Ok)?;
+        let ask = Ask::post(format!("{path}/nodes/{}/sessions/{id}/{verb}", segment(&node)), &nothing());
+        if s.at_once::<serde_json::Value>(ask, &format!("{verb} session {id} on {node}")).await?.is_some() {
+            note(if a.cancel.is_some() {
+                format!("session {id} was asked to cancel its query")
+            } else {
+                format!("session {id} terminated")
+            });
+        }
+        return Ok(Exit::Done);
+    }
+    let top_queries = s.get_with::<TopQueries>(format!("{path}/top-queries"), &input::pairs(&period)).await;
+    let largest = s.get::<Largest>(format!("{path}/largest")).await;
+    s.show(&Report {
+        sessions: found.sessions,
+        top_queries: top_queries.as_ref().ok().cloned(),
+        largest: largest.as_ref().ok().cloned(),
+        with_idle: a.idle,
+    })?;
+    found.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
+    if let Some(setting) = top_queries?.needs_setting {
+        note(format!(
+            "queries are not recorded; to record them: mainstay cluster settings {0} --set {setting}, then mainstay cluster restart {0}",
+            a.cluster
+        ));
+    }
+    largest.map(|_| Exit::Done)
+}
+
+fn node_of(sessions: &[DbSession], id: u64) -> Outcome<String> {
+    match sessions.iter().filter(|session| session.id == id).collect::<Vec<_>>()[..] {
+        [session] => Ok(session.node.clone()),
+        [] => Err(Failure::new(Exit::NotFound, format!("no node has a client session {id}; it may have ended"))),
+        _ => Err(Failure::usage(format!("several nodes have a session {id}; choose one with --node"))),
+    }
+}
+
+fn query(text: &Option<String>) -> String {
+    or_dash(text.as_ref(), |text| cut(&text.split_whitespace().collect::<Vec<_>>().join(" "), 70))
+}
+
+fn section<T>(title: String, header: &[&str], items: &[T], cells: impl Fn(&T) -> Vec<String>) -> String {
+    if items.is_empty() { format!("{title}: none") } else { format!("{title}:\n{}", grid(header, items.iter().map(cells))) }
+}
+
+impl Report {
+    fn sessions(&self) -> String {
+        let blocked_by =
+            |one: &DbSession| self.sessions.iter().filter(|other| other.node == one.node && other.blocked_by.contains(&one.id)).count();
+        let shown: Vec<_> =
+            self.sessions.iter().filter(|one| self.with_idle || one.state != DbSessionState::Idle || blocked_by(one) > 0).collect();
+        let title = match self.sessions.len() - shown.len() {
+            0 => "sessions".into(),
+            idle => format!("sessions, without {idle} idle (--idle lists them)"),
+        };
+        section(title, &["session", "node", "user", "database", "state", "for", "blocking", "query"], &shown, |one| {
+            let waits_for = one.blocked_by.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
+            let state = if waits_for.is_empty() { word(&one.state).replace('_', " ") } else { format!("blocked by {waits_for}") };
+            let (database, blocking) = (or_dash(one.database.clone(), String::from), Some(blocked_by(one)).filter(|n| *n > 0));
+            let blocking = or_dash(blocking, |n| count(n, "session"));
+            vec![one.id.to_string(), one.node.clone(), one.user.clone(), database, state, seconds(one.seconds), blocking, query(&one.query)]
+        })
+    }
+}
+
+fn top_queries(top: &TopQueries) -> String {
+    let period = top.since.zip(top.until).map(|(since, until)| format!(" from {} to {}", local(since), local(until))).unwrap_or_default();
+    let header = ["total", "calls", "mean", "rows", "database", "query"];
+    section(format!("top queries{period}"), &header, &top.queries[..top.queries.len().min(SHOWN)], |one: &QueryStats| {
+        let mean = format!("{:.2} ms", one.total_seconds * 1000.0 / one.calls.max(1) as f64);
+        let (rows, database) = (or_dash(one.rows, |rows| rows.to_string()), or_dash(one.database.clone(), String::from));
+        vec![seconds(one.total_seconds), one.calls.to_string(), mean, rows, database, query(&one.query)]
+    })
+}
+
+fn largest(found: &Largest) -> String {
+    let title = found.note.as_ref().map_or("largest".into(), |note| format!("largest ({})", cell(note)));
+    section(title, &["size", "type", "rows", "database", "name"], &found.items[..found.items.len().min(SHOWN)], |one: &LargeItem| {
+        vec![bytes(one.size_bytes), one.kind.clone(), or_dash(one.rows, |rows| rows.to_string()), one.database.clone(), query(&one.name)]
+    })
+}
+
+impl Show for Report {
+    fn people(&self) -> String {
+        let parts = [Some(self.sessions()), self.top_queries.as_ref().map(top_queries), self.largest.as_ref().map(largest)];
+        parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
+    }
+}

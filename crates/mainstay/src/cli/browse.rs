@@ -1,0 +1,55 @@
+//! `mainstay cluster browse`
+
+use super::cluster;
+use crate::{
+    args::inspect::Browse,
+    exit::{Exit, Outcome},
+    input,
+    output::{Show, bytes, clean, grid, note, or_dash},
+    session::Session,
+};
+use mainstay_api_types::{DataItem, DataItems, DataRows};
+use mainstay_model::browse::cut;
+
+pub async fn run(s: &Session, a: Browse) -> Outcome {
+    let path = format!("{}/data", cluster::path(&a.cluster));
+    let query = [("name", a.name.clone()), ("database", a.database), ("pattern", a.pattern), ("cursor", a.cursor)];
+    let next = match a.name {
+        Some(_) => {
+            let page: DataRows = s.get_with(format!("{path}/rows"), &input::pairs(&query)).await?;
+            s.show(&page).map(|()| page.next_cursor)?
+        }
+        None => {
+            let page: DataItems = s.get_with(path, &input::pairs(&query)).await?;
+            s.show(&page).map(|()| page.next_cursor)?
+        }
+    };
+    next.into_iter().for_each(|cursor| note(format!("there is more; for the next page, add --cursor {cursor}")));
+    Ok(Exit::Done)
+}
+
+impl Show for DataItems {
+    fn people(&self) -> String {
+        if self.items.is_empty() {
+            note(format!("nothing found in database {}; the databases are {}", self.database, self.databases.join(", ")));
+            return String::new();
+        }
+        let cells = |item: &DataItem| {
+            let (rows, ttl) = (or_dash(item.rows, |rows| rows.to_string()), or_dash(item.ttl_seconds, |seconds| format!("{seconds} s")));
+            vec![item.name.clone(), item.kind.clone(), rows, or_dash(item.size_bytes, bytes), ttl]
+        };
+        grid(&["name", "type", "rows", "size", "ttl"], self.items.iter().map(cells))
+    }
+}
+
+impl Show for DataRows {
+    fn people(&self) -> String {
+        if let ([_], [row]) = (&self.columns[..], &self.rows[..]) {
+            return clean(row[0].as_deref().unwrap_or("NULL"));
+        }
+        let header: Vec<String> = self.columns.iter().map(|name| clean(name)).collect();
+        let cells =
+            |row: &Vec<Option<String>>| row.iter().map(|value| value.as_deref().map_or("NULL".into(), |value| cut(value, 60))).collect();
+        grid(&header.iter().map(String::as_str).collect::<Vec<_>>(), self.rows.iter().map(cells))
+    }
+}

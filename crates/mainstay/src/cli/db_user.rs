@@ -1,0 +1,125 @@
+//! `mainstay database …`, `mainstay db-user …` and `mainstay cluster slots`
+
+use super::cluster;
+use crate::{
+    args::db_user::{Create, DatabaseVerb, OneDatabase, OneUser, Slots, UserVerb},
+    exit::{Exit, Outcome},
+    output::{Row, bytes, local, note, or_dash, yes_no},
+    session::{Ask, Session, nothing},
+};
+use mainstay_api_types::{Confirm, CreateDatabase, CreateDbUser, Credentials, Database, DbUser, ReplicationSlot};
+use mainstay_client::segment;
+
+pub async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
+    let path = |cluster: &str| format!("{}/databases", cluster::path(cluster));
+    let shown = match verb {
+        DatabaseVerb::List(of) => of.cluster,
+        DatabaseVerb::Create(OneDatabase { cluster, database }) => {
+            let Some(_) = s.perform(Ask::post(path(&cluster), &CreateDatabase { name: database })).await? else { return Ok(Exit::Done) };
+            cluster
+        }
+        DatabaseVerb::Delete(OneDatabase { cluster, database }) => {
+            let ask = Ask::delete(format!("{}/{}", path(&cluster), segment(&database)), &Confirm { confirm: Some(database.clone()) });
+            s.confirm(&ask, &database).await?;
+            let Some(done) = s.perform(ask).await? else { return Ok(Exit::Done) };
+            note(format!(
+                "database {database} deleted; backup {} still has it: see `mainstay restore extract --help`",
+                cluster::id_in(&done, "backup", "")
+            ));
+            cluster
+        }
+    };
+    s.show(&s.list::<Database>(path(&shown), &[]).await?).map(|()| Exit::Done)
+}
+
+fn users_path(cluster: &str) -> String {
+    format!("{}/users", cluster::path(cluster))
+}
+
+fn path(one: &OneUser) -> String {
+    format!("{}/{}", users_path(&one.cluster), segment(&one.user))
+}
+
+pub async fn user(s: &Session, verb: UserVerb) -> Outcome {
+    let post = async |one: &OneUser, verb: &str| s.perform(Ask::post(format!("{}/{verb}", path(one)), &nothing())).await;
+    match verb {
+        UserVerb::Create(a) => create(s, a).await?,
+        UserVerb::List(of) => list(s, &of.cluster).await?,
+        UserVerb::Credentials(one) => credentials(s, &one).await?,
+        UserVerb::Rotate(one) if post(&one, "rotate").await?.is_some() => credentials(s, &one).await?,
+        UserVerb::Disable(one) if post(&one, "disable").await?.is_some() => list(s, &one.cluster).await?,
+        UserVerb::Enable(one) if post(&one, "enable").await?.is_some() => list(s, &one.cluster).await?,
+        UserVerb::Rotate(_) | UserVerb::Disable(_) | UserVerb::Enable(_) => {}
+        UserVerb::Delete(one) => {
+            let ask = Ask::delete(path(&one), &Confirm { confirm: Some(one.user.clone()) });
+            s.confirm(&ask, &one.user).await?;
+            if s.perform(ask).await?.is_some() {
+                note(format!("user {} deleted", one.user));
+                list(s, &one.cluster).await?;
+            }
+        }
+    }
+    Ok(Exit::Done)
+}
+
+async fn list(s: &Session, cluster: &str) -> Outcome<()> {
+    s.show(&s.list::<DbUser>(users_path(cluster), &[]).await?)
+}
+
+async fn credentials(s: &Session, one: &OneUser) -> Outcome<()> {
+    s.show(&s.get::<Credentials>(format!("{}/credentials", path(one))).await?)
+}
+
+async fn create(s: &Session, Create { one, access, databases, keys, restart }: Create) -> Outcome<()> {
+    let body = CreateDbUser { name: one.user.clone(), access, databases, keys };
+    let Some(done) = s.perform(Ask::post(users_path(&one.cluster), &body)).await? else { return Ok(()) };
+    let needs_restart = done.output["restart_needed"] == true;
+    if needs_restart && restart {
+        s.perform(Ask::post(format!("{}/restart", cluster::path(&one.cluster)), &nothing())).await?;
+    }
+    credentials(s, &one).await?;
+    if needs_restart && !restart {
+        note(format!("replication works only after a restart: mainstay cluster restart {}", one.cluster));
+    }
+    Ok(())
+}
+
+pub async fn slots(s: &Session, a: Slots) -> Outcome {
+    let path = format!("{}/slots", cluster::path(&a.cluster));
+    if let Some(slot) = a.delete {
+        let ask = Ask::delete(format!("{path}/{}", segment(&slot)), &Confirm { confirm: Some(slot.clone()) });
+        s.confirm(&ask, &slot).await?;
+        let Some(_) = s.at_once::<serde_json::Value>(ask, &format!("delete the replication slot {slot}")).await? else {
+            return Ok(Exit::Done);
+        };
+    }
+    s.show(&s.list::<ReplicationSlot>(path, &[]).await?).map(|()| Exit::Done)
+}
+
+impl Row for Database {
+    const NONE: &'static str = "no databases";
+    const HEADER: &'static [&'static str] = &["database", "size", "default"];
+    fn cells(&self) -> Vec<String> {
+        vec![self.name.clone(), or_dash(self.size_bytes, bytes), yes_no(self.default)]
+    }
+}
+
+impl Row for DbUser {
+    const NONE: &'static str = "no users besides the cluster's own; create one with `mainstay db-user create`";
+    const HEADER: &'static [&'static str] = &["user", "access", "limited to", "status", "created"];
+    fn cells(&self) -> Vec<String> {
+        let limits = Some([self.databases.as_slice(), &self.keys].concat().join(", ")).filter(|limits| !limits.is_empty());
+        let status = if self.disabled { "disabled" } else { "enabled" };
+        vec![self.name.clone(), self.access.as_str().into(), or_dash(limits, String::from), status.into(), local(self.created_at)]
+    }
+}
+
+impl Row for ReplicationSlot {
+    const NONE: &'static str = "no replication slots";
+    const HEADER: &'static [&'static str] = &["slot", "database", "status", "wal held back", "limit", "follows a promotion"];
+    fn cells(&self) -> Vec<String> {
+        let status = if self.lost { "lost" } else { ["no consumer", "connected"][usize::from(self.active)] };
+        let (retained, limit) = (or_dash(self.retained_bytes, bytes), or_dash(self.limit_bytes, bytes));
+        vec![self.name.clone(), self.database.clone(), status.into(), retained, limit, yes_no(self.failover)]
+    }
+}

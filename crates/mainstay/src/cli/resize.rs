@@ -1,0 +1,46 @@
+//! `mainstay cluster resize` and `mainstay cluster restart`
+
+use super::cluster;
+use crate::{
+    args::resize::{Resize, When},
+    exit::{Exit, Failure, Outcome},
+    output::note,
+    session::{Ask, Session, nothing},
+};
+use mainstay_api_types::{NodeSize, PlanMaintenance};
+
+pub async fn resize(s: &Session, a: Resize) -> Outcome {
+    match (a.size.given(), a.when.cancel) {
+        (None, false) => Err(Failure::usage("choose a size with --plan, or with --cpus, --memory and --disk")),
+        (Some(_), true) => Err(Failure::usage("--cancel takes no size")),
+        (size, _) => run(s, &a.cluster, size, a.when).await,
+    }
+}
+
+/// Without a size it is a restart.
+pub async fn run(s: &Session, name: &str, size: Option<NodeSize>, when: When) -> Outcome {
+    let path = cluster::path(name);
+    let is_done = match (when.window, size) {
+        _ if when.cancel => {
+            let ask = Ask::delete(format!("{path}/maintenance"), &nothing());
+            s.at_once::<serde_json::Value>(ask, &format!("cancel the planned restart or resize of {name}")).await?.is_some()
+        }
+        (Some(window), size) => {
+            let ask = Ask::put(format!("{path}/maintenance"), &PlanMaintenance { window, time_zone: when.time_zone, size });
+            match s.is_dry_run() {
+                true => s.perform(ask).await?.is_some(),
+                false => s.send::<serde_json::Value>(&ask, false).await.map(|_| true)?,
+            }
+        }
+        (None, Some(size)) => {
+            let done = s.perform(Ask::post(format!("{path}/resize"), &size)).await?;
+            done.iter().filter(|done| done.output["restarted"] == false).for_each(|_| note("no node had to restart"));
+            done.is_some()
+        }
+        (None, None) => s.perform(Ask::post(format!("{path}/restart"), &nothing())).await?.is_some(),
+    };
+    if is_done {
+        s.show(&cluster::get(s, name).await?)?;
+    }
+    Ok(Exit::Done)
+}

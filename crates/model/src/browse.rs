@@ -1,0 +1,86 @@
+//! Pages of a cluster's live data.
+
+use crate::{Error, ErrorCode, Result};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Tables or keys on a page.
+pub const ITEMS: usize = 100;
+/// Rows on a page.
+pub const ROWS: usize = 50;
+
+/// Which page is wanted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PageRequest {
+    /// `None` is the cluster's own.
+    pub database: Option<String>,
+    /// For a page of items a pattern, which may be empty. For a page of rows the name of the item.
+    pub name: String,
+    pub cursor: Option<String>,
+}
+
+impl PageRequest {
+    /// The cursor, where that is a number.
+    pub fn offset(&self) -> Result<u64> {
+        let invalid = || Error::invalid("cursor", "this is not the next_cursor of a page").with_code(ErrorCode::InvalidCursor);
+        self.cursor.as_deref().map_or(Ok(0), |cursor| cursor.parse().map_err(|_| invalid()))
+    }
+}
+
+/// One page of the tables or keys of a database.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DataItems {
+    /// Names of all databases.
+    pub databases: Vec<String>,
+    /// Database of this page.
+    pub database: String,
+    /// Tables or keys. A page of keys can be empty although more follow.
+    pub items: Vec<DataItem>,
+    /// Cursor of the next page. `null` on the last page.
+    pub next_cursor: Option<String>,
+}
+
+/// A table, view or key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DataItem {
+    /// Name of the table or key. In a key, `\xHH` is a byte that is not text, and `\\` a backslash.
+    pub name: String,
+    /// `table`, `view`, or the type of a key, such as `hash`.
+    pub kind: String,
+    /// Estimated number of rows. `null` if unknown.
+    pub rows: Option<u64>,
+    /// Size in bytes. `null` if unknown.
+    pub size_bytes: Option<u64>,
+    /// Seconds until a key expires. `null` if it does not.
+    pub ttl_seconds: Option<u64>,
+}
+
+/// One page of the rows of a table, or of the value of a key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DataRows {
+    /// Names of the columns.
+    pub columns: Vec<String>,
+    /// Values as text. A long value is cut and ends with `…`.
+    pub rows: Vec<Vec<Option<String>>>,
+    /// Cursor of the next page. `null` on the last page.
+    pub next_cursor: Option<String>,
+}
+
+/// How many characters of each value are shown, so that a page of the widest table fits into one message.
+pub fn value_chars(columns: usize) -> usize {
+    (16_000 / columns.max(1)).clamp(4, 1_000)
+}
+
+pub fn cut(text: &str, chars: usize) -> String {
+    match text.char_indices().nth(chars) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.into(),
+    }
+}
+
+/// Makes a page of `found`, which was read from `offset` with a limit of one more than `size`, and returns the next cursor.
+pub fn end_page<T>(found: &mut Vec<T>, offset: u64, size: usize) -> Option<String> {
+    let has_more = found.len() > size;
+    found.truncate(size);
+    has_more.then(|| offset.saturating_add(size as u64).to_string())
+}

@@ -1,0 +1,53 @@
+//! The logs that a node's server writes for people.
+
+use crate::Time;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Severity of a log entry: `info`, `warning` or `error`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum LogSeverity {
+    #[default]
+    Info,
+    Warning,
+    Error,
+}
+
+/// An entry of a node's log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LogEntry {
+    /// When it was written. `null` if unknown.
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub at: Option<Time>,
+    /// Severity of the entry.
+    pub severity: LogSeverity,
+    /// Whether it records a slow query or command.
+    pub slow: bool,
+    /// The entry as the server wrote it, in one or several lines. A long entry is cut and ends with `…`.
+    pub text: String,
+}
+
+/// Which entries are wanted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogFilter {
+    /// A text that they contain, in any case.
+    pub grep: Option<String>,
+    pub since: Option<Time>,
+    pub until: Option<Time>,
+    /// This or a higher one.
+    pub severity: LogSeverity,
+    pub only_slow: bool,
+    /// Queries and their values are removed first, so they are not searched either.
+    pub hides_queries: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FoundEntries {
+    /// The newest that match, oldest first.
+    pub entries: Vec<LogEntry>,
+    /// How many match in all.
+    pub matches: u64,
+    /// Where the logs end now.
+    pub cursor: String,
+}

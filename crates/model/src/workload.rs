@@ -1,0 +1,120 @@
+//! What a database server is doing: its sessions, its queries, and what takes its space.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Longer queries are cut.
+pub const QUERY_CHARS: usize = 2_000;
+/// The most sessions of one node that are listed. Idle ones are left out first.
+pub const MAX_SESSIONS: usize = 500;
+/// How many tables or keys are listed as the largest.
+pub const LARGEST: usize = 20;
+
+/// What a session does: `blocked` (waits for a lock of another session), `active` (runs a query or command), `idle_in_transaction`
+/// (does nothing, but may hold locks) or `idle`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DbSessionState {
+    Blocked,
+    Active,
+    IdleInTransaction,
+    Idle,
+}
+
+/// A client's connection to a database node.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct DbSession {
+    /// Name of the node.
+    pub node: String,
+    /// Number of the session on its node: the process ID or connection ID.
+    pub id: u64,
+    /// Database user.
+    pub user: String,
+    /// Current database. `null` if none is selected.
+    pub database: Option<String>,
+    /// Name that the client gave itself. `null` if it gave none.
+    pub application: Option<String>,
+    /// What the session does.
+    pub state: DbSessionState,
+    /// What the session waits for, in the engine's words. `null` if it does not wait.
+    pub wait: Option<String>,
+    /// Seconds since the query began, or since the session became idle.
+    pub seconds: f64,
+    /// Seconds since the transaction began. `null` outside of a transaction.
+    pub transaction_seconds: Option<f64>,
+    /// The running or last query. `null` if it is unknown, and for viewers.
+    pub query: Option<String>,
+    /// Sessions on the same node that this one waits for.
+    pub blocked_by: Vec<u64>,
+}
+
+/// How often one kind of query ran, and for how long.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct QueryStats {
+    /// Identifier that stays the same for this query, database and user.
+    pub id: String,
+    /// The query with placeholders for its values, or the name of a command. `null` for viewers.
+    pub query: Option<String>,
+    /// Database. `null` if the engine does not record it.
+    pub database: Option<String>,
+    /// Database user. `null` if the engine does not record it.
+    pub user: Option<String>,
+    /// Number of executions.
+    pub calls: u64,
+    /// Time of all executions together, in seconds.
+    pub total_seconds: f64,
+    /// Rows that were returned or changed. `null` if the engine does not record it.
+    pub rows: Option<u64>,
+}
+
+impl QueryStats {
+    pub fn add(&mut self, more: &QueryStats) {
+        self.calls += more.calls;
+        self.total_seconds += more.total_seconds;
+        self.rows = self.rows.zip(more.rows).map(|(rows, more)| rows + more);
+    }
+}
+
+/// The largest tables or keys of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Largest {
+    /// Tables or keys, largest first.
+    pub items: Vec<LargeItem>,
+    /// What was not looked at, such as keys beyond a sample. `null` if everything was.
+    pub note: Option<String>,
+}
+
+/// A large table or key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LargeItem {
+    /// Database.
+    pub database: String,
+    /// Name of the table or key. For a key, it is `null` for viewers.
+    pub name: Option<String>,
+    /// `table`, or the type of a key.
+    pub kind: String,
+    /// Size in bytes; of a table with its indexes.
+    pub size_bytes: u64,
+    /// Estimated number of rows. `null` if unknown.
+    pub rows: Option<u64>,
+}
+
+impl LargeItem {
+    pub const TABLE: &str = "table";
+}
+
+impl Largest {
+    pub fn keep_largest(&mut self) {
+        self.items.sort_by_key(|item| std::cmp::Reverse(item.size_bytes));
+        self.items.truncate(LARGEST);
+    }
+}
+
+/// What a server did lately. `None` is unknown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub struct Rates {
+    pub operations_per_second: Option<f64>,
+    pub cache_hit_percent: Option<f64>,
+    pub evictions_per_second: Option<f64>,
+    pub data_bytes: Option<u64>,
+}

@@ -1,0 +1,147 @@
+//! The payloads of chat services, within their documented limits. Names and messages are text: no markup, link or mention in them
+//! takes effect.
+
+use mainstay_drivers::notifier::Chat;
+use mainstay_model::{Time, notice::Notice, text::with_times};
+use serde_json::{Value, json};
+
+const OPEN: &str = "Open in Mainstay";
+
+/// `topic` is for ntfy.
+pub(crate) fn payload(chat: Chat, notice: &Notice, topic: &str) -> Value {
+    let text = with_times(&notice.text, Time::in_utc);
+    let text = if text.trim().is_empty() { &notice.title } else { &text };
+    match chat {
+        Chat::Slack => slack(notice, text),
+        Chat::Discord => discord(notice, text),
+        Chat::Teams => teams(notice, text),
+        Chat::Ntfy => ntfy(notice, text, topic),
+    }
+}
+
+/// At most `most` bytes, and so as many characters, after each character was replaced by `escape`.
+fn fit(text: &str, most: usize, escape: fn(char) -> String) -> String {
+    let mut fitted = String::new();
+    for piece in text.chars().map(escape) {
+        if fitted.len() + piece.len() + '…'.len_utf8() > most {
+            return fitted + "…";
+        }
+        fitted.push_str(&piece);
+    }
+    fitted
+}
+
+fn slack(notice: &Notice, text: &str) -> Value {
+    let escape = |c| match c {
+        '&' => "&amp;".into(),
+        '<' => "&lt;".into(),
+        '>' => "&gt;".into(),
+        c => String::from(c),
+    };
+    let plain = |text: &str, most| json!({ "type": "plain_text", "text": fit(text, most, escape), "emoji": false });
+    let mut blocks =
+        vec![json!({ "type": "header", "text": plain(&notice.title, 150) }), json!({ "type": "section", "text": plain(text, 3000) })];
+    let link = |link: &String| json!({ "type": "context", "elements": [{ "type": "mrkdwn", "text": format!("<{}|{OPEN}>", fit(link, 2900, escape)) }] });
+    blocks.extend(notice.link.as_ref().map(link));
+    json!({ "text": fit(&notice.title, 150, escape), "mrkdwn": false, "blocks": blocks })
+}
+
+fn discord(notice: &Notice, text: &str) -> Value {
+    let escape = |c: char| if "\\*_~`|<>[]#-:@".contains(c) { format!("\\{c}") } else { c.into() };
+    let mut embed = json!({
+        "title": fit(&notice.title, 256, escape),
+        "description": fit(text, 4096, escape),
+        "color": if notice.good { 0x2f_9e_44 } else { 0xe0_31_31 },
+        "timestamp": notice.at,
+    });
+    if let Some(link) = &notice.link {
+        embed["url"] = link.as_str().into();
+    }
+    json!({ "embeds": [embed], "allowed_mentions": { "parse": [] } })
+}
+
+/// A `TextRun` is the only text of an Adaptive Card that is not Markdown. A message has at most 28 kB.
+fn teams(notice: &Notice, text: &str) -> Value {
+    let block = |run: Value| json!({ "type": "RichTextBlock", "inlines": [run] });
+    let (title, color) = (fit(&notice.title, 300, String::from), if notice.good { "good" } else { "attention" });
+    let card = json!({
+        "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+        "type": "AdaptiveCard",
+        "version": "1.2",
+        "body": [
+            block(json!({ "type": "TextRun", "text": title, "weight": "bolder", "size": "medium", "color": color })),
+            block(json!({ "type": "TextRun", "text": fit(text, 4000, String::from) })),
+        ],
+        "actions": Vec::from_iter(notice.link.as_ref().map(|link| json!({ "type": "Action.OpenUrl", "title": OPEN, "url": link }))),
+    });
+    json!({ "type": "message", "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card }] })
+}
+
+/// A longer message would become an attachment.
+fn ntfy(notice: &Notice, text: &str, topic: &str) -> Value {
+    let (title, message) = (fit(&notice.title, 250, String::from), fit(text, 3500, String::from));
+    let mut body = json!({ "topic": topic, "title": title, "message": message, "priority": if notice.good { 3 } else { 4 } });
+    if let Some(link) = &notice.link {
+        body["click"] = link.as_str().into();
+    }
+    body
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::{NoticeId, ProjectId, notice::NoticeKind};
+
+    const LINK: &str = "https://db.example.com/p/default/alerts";
+
+    fn sent(chat: Chat, text: &str) -> Value {
+        let notice = Notice {
+            id: NoticeId::new(),
+            project: ProjectId::new(),
+            kind: NoticeKind::AlertRaised,
+            at: Time::default(),
+            cluster: None,
+            object_kind: "alert".into(),
+            object: String::new(),
+            good: false,
+            title: text.into(),
+            text: text.into(),
+            link: Some(LINK.into()),
+        };
+        payload(chat, &notice, "ops")
+    }
+
+    #[test]
+    fn markup_and_mentions_stay_text() {
+        let text = "<!channel> & @everyone [x](https://a) **b**";
+        let slack = sent(Chat::Slack, text);
+        assert_eq!(slack["blocks"][1]["text"]["text"], "&lt;!channel&gt; &amp; @everyone [x](https://a) **b**");
+        assert!(slack["blocks"][1]["text"]["type"] == "plain_text" && !slack["text"].to_string().contains('<'));
+        let discord = sent(Chat::Discord, text);
+        assert_eq!(discord["embeds"][0]["description"], r"\<!channel\> & \@everyone \[x\](https\://a) \*\*b\*\*");
+        assert_eq!(discord["allowed_mentions"], json!({ "parse": [] }));
+        assert_eq!(
+            sent(Chat::Teams, text)["attachments"][0]["content"]["body"][1]["inlines"],
+            json!([{ "type": "TextRun", "text": text }])
+        );
+        assert_eq!((&sent(Chat::Ntfy, text)["message"], sent(Chat::Ntfy, text).get("markdown")), (&json!(text), None));
+    }
+
+    #[test]
+    fn a_long_text_is_cut_to_the_limits_and_keeps_its_link() {
+        let limits = [
+            (Chat::Slack, "/blocks/0/text/text", 150),
+            (Chat::Slack, "/blocks/1/text/text", 3000),
+            (Chat::Discord, "/embeds/0/title", 256),
+            (Chat::Discord, "/embeds/0/description", 4096),
+            (Chat::Teams, "", 28_000),
+            (Chat::Ntfy, "/message", 4096),
+        ];
+        for (chat, field, most) in limits {
+            let body = sent(chat, &"<*ä😀".repeat(20_000));
+            let found = body.pointer(field).unwrap();
+            let text = found.as_str().map_or_else(|| found.to_string(), String::from);
+            assert!(text.len() <= most && text.contains('…') && body.to_string().contains(LINK), "{chat:?} {field}");
+        }
+    }
+}

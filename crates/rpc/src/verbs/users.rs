@@ -1,0 +1,31 @@
+//! Verbs for database users, databases and replication slots.
+
+use super::{Done, Verb};
+use mainstay_drivers::engine::NodePlan;
+use mainstay_model::{
+    NodeId,
+    db_user::{Database, DbUser, ReplicationSlot},
+};
+use serde::{Deserialize, Serialize};
+
+verbs! {
+    /// An error unless the running primary can get this new user.
+    CheckUser { plan: NodePlan, user: DbUser } -> Done where on plan.id;
+    /// An error if deleting the user would break something. Otherwise what changes besides.
+    CheckUserRemoval { plan: NodePlan, name: String } -> Vec<String> where on plan.id;
+    /// The running primary has the user as the plan has it, or has none of that name.
+    ApplyUser { plan: NodePlan, name: String } -> Done where on plan.id;
+    /// The same for what each node has by itself, running or not.
+    EnforceUser { plan: NodePlan, name: String } -> Done where on plan.id;
+    ListDatabases { plan: NodePlan } -> Vec<Database> where on plan.id;
+    /// An error unless a new database can have this name.
+    CheckDatabase { plan: NodePlan, name: String } -> Done where on plan.id;
+    /// The database is there, or is not.
+    SetDatabase { plan: NodePlan, name: String, wanted: bool } -> Done where on plan.id;
+    ListSlots { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
+    /// Sets the slots of the running primary up to follow a promotion, and lists them.
+    KeepSlots { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
+    /// The slots that this replica could serve after a promotion.
+    SyncedSlots { plan: NodePlan } -> Vec<String> where on plan.id;
+    RemoveSlot { plan: NodePlan, name: String } -> Done where on plan.id;
+}
