@@ -14,8 +14,10 @@ import { Waiting } from './shared/ui/Skeletons';
 import { auditSearch } from './features/audit/search';
 import { backupsSearch } from './features/backups/search';
 import { groupsSearch } from './features/groups/search';
+import { logsSearch } from './features/logs/search';
 import { operationsSearch } from './features/operations/search';
 import { terminalSearch } from './features/terminal/search';
+import { activitySearch } from './features/workload/search';
 import * as search from './search';
 
 /**
@@ -116,6 +118,14 @@ const settings = createRoute({ getParentRoute: () => clusterRoute, path: '/setti
 
 const metrics = createRoute({ getParentRoute: () => clusterRoute, path: '/metrics', validateSearch: search.metrics, component: lazyRouteComponent(() => import('./routes/Metrics'), 'Metrics') });
 
+const activity = createRoute({ getParentRoute: () => clusterRoute, path: '/activity', validateSearch: activitySearch, component: lazyRouteComponent(() => import('./routes/Activity'), 'Activity') });
+
+const logs = createRoute({ getParentRoute: () => clusterRoute, path: '/logs', validateSearch: logsSearch, component: lazyRouteComponent(() => import('./routes/Logs'), 'Logs') });
+
+const data = createRoute({ getParentRoute: () => clusterRoute, path: '/data', component: lazyRouteComponent(() => import('./routes/Data'), 'Data') });
+
+const users = createRoute({ getParentRoute: () => clusterRoute, path: '/users', component: lazyRouteComponent(() => import('./routes/Users'), 'Users') });
+
 const backups = createRoute({
   getParentRoute: () => clusterRoute,
   path: '/backups',
@@ -183,7 +193,7 @@ const members = createRoute({ getParentRoute: () => projectRoute, path: '/member
 const profile = createRoute({ getParentRoute: () => shell, path: '/me', component: lazyRouteComponent(() => import('./routes/Profile'), 'Profile') });
 
 /** Tabs of a cluster, and nouns of a project beside its clusters. */
-const tabs = [overview, nodes, backups, restores, metrics, access, settings, terminal, clusterAudit] as const;
+const tabs = [overview, nodes, backups, restores, metrics, activity, logs, data, terminal, users, access, settings, clusterAudit] as const;
 const pages = [projectBackups, storages, hosts, operations, alerts, bin, audit, groups, recovery, tokens, members] as const;
 
 const tree = root.addChildren([

@@ -122,7 +122,23 @@ export function nodes(raw: Raw): NodesSearch {
 
 const ranges = ['15m', '24h', '7d', '30d'] as const;
 
-export interface MetricsSearch {
+/** A custom period. */
+interface Moments {
+  since?: string;
+  until?: string;
+}
+
+const moments = (raw: Raw): Moments => ({ since: text(raw['since'], 40), until: text(raw['until'], 40) });
+
+const recent = ['15m', '1h', '24h', '7d'] as const;
+
+export interface RecentPeriod extends Moments {
+  range?: (typeof recent)[number];
+}
+
+export const period = (raw: Raw): RecentPeriod => ({ ...moments(raw), range: oneOf(raw['range'], recent) });
+
+export interface MetricsSearch extends Moments {
   /** The last hour where it is not said. */
   range?: (typeof ranges)[number];
   /** Nodes that are left out. */
@@ -130,7 +146,7 @@ export interface MetricsSearch {
 }
 
 export function metrics(raw: Raw): MetricsSearch {
-  return clean({ range: oneOf(raw['range'], ranges), without: names(raw['without']) });
+  return clean({ ...moments(raw), range: oneOf(raw['range'], ranges), without: names(raw['without']) });
 }
 
 /** A page whose dialog other pages lead to. */

@@ -17,7 +17,8 @@ export function actionTitle(action: string): string {
   const words = action
     .replace(/([a-z0-9])([A-Z])/g, '$1 $2')
     .replaceAll('_', ' ')
-    .toLowerCase();
+    .toLowerCase()
+    .replace(' db ', ' database ');
   return words.charAt(0).toUpperCase() + words.slice(1);
 }
 

@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import type { Curves, NodeCurves } from '~/api/schema';
-import { latest, metrics, sentence, seriesOf, silentSince, summary, toFull } from './model';
+import { metrics } from './charts';
+import { latest, sentence, seriesOf, silentSince, summary, toFull } from './model';
 
 const node = (name: string, series: NodeCurves['series'], more: Partial<NodeCurves> = {}): NodeCurves => ({ id: name, name, role: 'replica', series, ...more });
 const curves = (times: number[], ...nodes: NodeCurves[]): Curves => ({ step_seconds: 15, times, nodes });

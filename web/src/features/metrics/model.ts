@@ -1,6 +1,4 @@
 import type { Curves, NodeCurves } from '~/api/schema';
-import { bytes, engineBytes, percent } from '~/shared/lib/bytes';
-import { duration } from '~/shared/lib/time';
 
 /** Values over time, on one axis: unknown is `null`, which is drawn as a gap and never as a zero. */
 export interface Series {
@@ -20,21 +18,9 @@ export interface Metric {
   least?: number;
   /** The primary follows nobody. */
   replicas?: true;
+  /** Not every engine or host measures it. */
+  optional?: true;
 }
-
-const number = (n: number) => `${Math.round(n * 10) / 10}`;
-const pace = (n: number) => `${bytes(n)}/s`;
-
-export const metrics: readonly Metric[] = [
-  { name: 'cpu_percent', title: 'CPU', format: percent, max: 100 },
-  { name: 'memory_bytes', title: 'Memory', format: engineBytes, least: 1000 },
-  { name: 'disk_percent', title: 'Disk used', format: percent, max: 100 },
-  { name: 'connections', title: 'Connections', format: number, least: 10 },
-  { name: 'disk_read_bytes_per_second', title: 'Disk read', format: pace, least: 1000 },
-  { name: 'disk_written_bytes_per_second', title: 'Disk written', format: pace, least: 1000 },
-  { name: 'lag_bytes', title: 'Replication lag, bytes', format: bytes, least: 1000, replicas: true },
-  { name: 'lag_seconds', title: 'Replication lag, seconds', format: duration, least: 10, replicas: true },
-];
 
 /** One metric of some nodes, by the nodes' names. */
 export function seriesOf(curves: Curves, metric: string, nodes: readonly NodeCurves[]): Series {

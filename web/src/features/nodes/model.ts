@@ -19,6 +19,8 @@ export function promoteBlocked(c: Cluster, n: Node): string | undefined {
 /** Why a node cannot go to another host, or nothing. */
 export const moveBlocked = (c: Cluster): string | undefined => (isMultiPrimary(c) ? 'All nodes of a multi-primary cluster must be on one host.' : undefined);
 
+export const planName = (n: Node): string => n.plan ?? 'Whole machine';
+
 const list = new Intl.ListFormat('en', { type: 'conjunction' });
 
 /** Which nodes go together when one host is lost. */

@@ -3,7 +3,7 @@ import { useComputedColorScheme } from '@mantine/core';
 import uPlot from 'uplot';
 import 'uplot/dist/uPlot.min.css';
 import { LineMark } from './LineMark';
-import { HEIGHT, plotKey, plotOptions, type Drawing } from './plot';
+import { HEIGHT, plotKey, plotOptions, type Drawing, type Mark } from './plot';
 import classes from './Chart.module.css';
 
 type Values = Readonly<Record<string, readonly (number | null)[]>>;
@@ -12,6 +12,7 @@ interface Props extends Omit<Drawing, 'peaks'> {
   title: string;
   /** Unix seconds, and the values of each line by its label; unknown is `null`. */
   data: { t: readonly number[]; series: Values; peaks?: Values };
+  marks?: readonly Mark[];
   /** What it shows, in words. */
   sentence: string;
 }
@@ -50,7 +51,7 @@ export function Chart(props: Props) {
   useEffect(() => {
     const box = place.current;
     if (!box) return;
-    const made = new uPlot(plotOptions({ ...current.current, peaks }, box.clientWidth || 300, setText), aligned(current.current), box);
+    const made = new uPlot(plotOptions({ ...current.current, peaks }, box.clientWidth || 300, setText, () => current.current.marks ?? []), aligned(current.current), box);
     plot.current = made;
     const watch = new ResizeObserver(() => made.setSize({ width: box.clientWidth || 300, height: HEIGHT }));
     watch.observe(box);

@@ -8,6 +8,15 @@ export interface Line {
   index: number;
 }
 
+/** An event on the time axis. */
+export interface Mark {
+  /** Unix seconds. */
+  at: number;
+  label: string;
+  /** A short stroke instead of a labelled line. */
+  minor?: boolean;
+}
+
 export interface Drawing {
   lines: readonly Line[];
   format: (value: number) => string;
@@ -71,13 +80,48 @@ function hatch(u: uPlot) {
   }
 }
 
+/** A value stands for the step that begins with it, so an event of the last step is drawn at the edge. */
+function markPosition(u: uPlot, mark: Mark, canvas = false): number {
+  const t = u.data[0];
+  return u.valToPos(Math.min(Math.max(mark.at, t[0] ?? 0), t.at(-1) ?? 0), 'x', canvas);
+}
+
+function drawMarks(u: uPlot, marks: readonly Mark[]) {
+  const { ctx, bbox } = u;
+  const ratio = devicePixelRatio;
+  const [right, bottom] = [bbox.left + bbox.width, bbox.top + bbox.height];
+  ctx.save();
+  ctx.strokeStyle = ctx.fillStyle = colour('dim');
+  ctx.font = `${11 * ratio}px system-ui`;
+  ctx.textAlign = 'left';
+  ctx.textBaseline = 'top';
+  let free = bbox.left;
+  for (const mark of marks) {
+    const x = markPosition(u, mark, true);
+    if (x < bbox.left - 1 || x > right + 1) continue;
+    ctx.lineWidth = (mark.minor ? 2 : 1) * ratio;
+    ctx.setLineDash(mark.minor ? [] : [4 * ratio, 3 * ratio]);
+    ctx.beginPath();
+    ctx.moveTo(x, bottom);
+    ctx.lineTo(x, mark.minor ? bottom - 10 * ratio : bbox.top);
+    ctx.stroke();
+    if (mark.minor) continue;
+    const [gap, width] = [3 * ratio, ctx.measureText(mark.label).width];
+    const left = x + gap + width > right ? x - gap - width : x + gap;
+    if (left < free) continue;
+    ctx.fillText(mark.label, left, bbox.top);
+    free = left + width + gap;
+  }
+  ctx.restore();
+}
+
 const seriesColour = (line: Line) => colour(`series-${(line.index % 4) + 1}`);
 
 /** A value between two gaps makes no line: it is a dot. */
 const lonely: uPlot.Series.Points = { show: false, size: 4, filter: (u, series) => alone(u.data[series] ?? []) };
 
 /** `read` hears what stands under the cursor, as a line of text. */
-export function plotOptions({ lines, format, max, least = 1, sync, peaks }: Drawing, width: number, read: (text: string) => void): uPlot.Options {
+export function plotOptions({ lines, format, max, least = 1, sync, peaks }: Drawing, width: number, read: (text: string) => void, marks: () => readonly Mark[]): uPlot.Options {
   const axis = { stroke: colour('dim'), grid: { stroke: colour('line'), width: 1 }, ticks: { stroke: colour('control'), size: 4 }, font: '12px system-ui' };
   return {
     width,
@@ -100,6 +144,7 @@ export function plotOptions({ lines, format, max, least = 1, sync, peaks }: Draw
     bands: (peaks ? lines : []).map((line, n) => ({ series: [lines.length + n + 1, n + 1], fill: `${seriesColour(line)}33` })),
     hooks: {
       drawClear: [hatch],
+      draw: [(u) => drawMarks(u, marks())],
       setCursor: [
         (u) => {
           const i = u.cursor.idx;
@@ -110,7 +155,8 @@ export function plotOptions({ lines, format, max, least = 1, sync, peaks }: Draw
             const highest = peaks ? `, highest ${shown(u.data[lines.length + n + 1]?.[i])}` : '';
             return `${line.label} ${shown(u.data[n + 1]?.[i])}${highest}`;
           });
-          read(`${moment(u, time ?? 0, true)}  ${said.join('   ')}`);
+          const near = new Set(marks().flatMap((mark) => (Math.abs(markPosition(u, mark) - (u.cursor.left ?? -99)) < 5 ? mark.label : [])));
+          read(`${moment(u, time ?? 0, true)}  ${[...near, ...said].join('   ')}`);
         },
       ],
     },

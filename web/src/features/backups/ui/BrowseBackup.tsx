@@ -4,6 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import type { BackupItem } from '~/api/schema';
 import { operationQuery, useChoose } from '~/features/operations';
+import { aboutRows, ItemList, RowsTable } from '~/shared/ui/Browse';
 import { Drawer } from '~/shared/ui/Drawer';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { Loaded } from '~/shared/ui/Loaded';
@@ -11,7 +12,6 @@ import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { rowsOf } from '../model';
 import { contentsQuery, exportAddress, useOpenBackup, useQueryBackup, type Browsed } from '../queries';
-import classes from './Backups.module.css';
 import { CopyResult } from './CopyResult';
 import { CopyTable } from './CopyTable';
 
@@ -81,33 +81,30 @@ function Opened({ project, backup, id }: Omit<Props, 'onClose'> & { id: string }
           {databases.length > 1 ? (
             <NativeSelect label="Database" data={['', ...databases]} value={database ?? ''} onChange={(event) => setDatabase(event.currentTarget.value || undefined)} />
           ) : null}
-          <section aria-label="Tables">
-            {items.length === 0 ? <Text c="dimmed">No tables.</Text> : null}
-            <ul className={classes.list}>
-              {items.map((item) => (
-                <li key={item.name} className={classes.item}>
-                  <div className={classes.grow}>
-                    {item.name}
-                    <span className={classes.detail}>{item.rows === null || item.rows === undefined ? 'number of rows unknown' : `about ${item.rows.toLocaleString('en')} rows`}</span>
-                  </div>
-                  <Button size="xs" variant="default" onClick={() => run(item.query)} aria-label={`First rows of ${item.name}`}>
-                    First rows
+          <ItemList
+            label="Tables"
+            items={items}
+            empty="No tables."
+            detail={(item) => aboutRows(item.rows)}
+            actions={(item) => (
+              <>
+                <Button size="xs" variant="default" onClick={() => run(item.query)} aria-label={`First rows of ${item.name}`}>
+                  First rows
+                </Button>
+                {item.exportable ? (
+                  <Button size="xs" variant="default" component="a" href={exportAddress(project, id, item.name, database)} aria-label={`Download ${item.name} as CSV`}>
+                    CSV
                   </Button>
-                  {item.exportable ? (
-                    <Button size="xs" variant="default" component="a" href={exportAddress(project, id, item.name, database)} aria-label={`Download ${item.name} as CSV`}>
-                      CSV
-                    </Button>
-                  ) : null}
-                  <ActButton size="xs" needs="admin" onClick={() => setCopied(item)} aria-label={`Copy ${item.name} to a cluster`}>
-                    Copy to…
-                  </ActButton>
-                </li>
-              ))}
-            </ul>
-          </section>
+                ) : null}
+                <ActButton size="xs" needs="admin" onClick={() => setCopied(item)} aria-label={`Copy ${item.name} to a cluster`}>
+                  Copy to…
+                </ActButton>
+              </>
+            )}
+          />
           <Ask query={query} setQuery={setQuery} run={run} busy={ask.isPending} />
           <ActError error={ask.error} />
-          {ask.data ? <Rows text={ask.data.text} /> : null}
+          {ask.data ? <RowsTable rows={rowsOf(ask.data.text)} /> : null}
           {copied ? <CopyTable project={project} backup={backup} item={copied} database={database} onBegun={begun} onClose={() => setCopied(undefined)} /> : null}
         </Stack>
       )}
@@ -127,25 +124,5 @@ function Ask({ query, setQuery, run, busy }: { query: string; setQuery: (text: s
         Run
       </Button>
     </form>
-  );
-}
-
-function Rows({ text }: { text: string }) {
-  const rows = rowsOf(text);
-  if (rows.length === 0) return <Text c="dimmed">No rows.</Text>;
-  return (
-    <div className={classes.days}>
-      <table className={classes.rows} aria-label="Result">
-        <tbody>
-          {rows.map((row, n) => (
-            <tr key={n}>
-              {row.map((cell, at) => (
-                <td key={at}>{cell}</td>
-              ))}
-            </tr>
-          ))}
-        </tbody>
-      </table>
-    </div>
   );
 }

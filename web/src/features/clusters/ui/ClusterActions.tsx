@@ -1,5 +1,5 @@
 import { ActionIcon, Menu } from '@mantine/core';
-import { IconArrowBackUp, IconArrowUp, IconCopy, IconDatabaseImport, IconDots, IconKey, IconPlayerPlay, IconPlayerStop, IconRefresh, IconReload, IconTrash } from '@tabler/icons-react';
+import { IconArrowBackUp, IconArrowUp, IconCopy, IconDatabaseImport, IconDots, IconKey, IconPlayerPlay, IconPlayerStop, IconRefresh, IconReload, IconResize, IconTrash } from '@tabler/icons-react';
 import type { Cluster } from '~/api/schema';
 import { useMay } from '~/shared/lib/role';
 import { Item } from '~/shared/ui/DataTable';
@@ -44,6 +44,7 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
             {c.attached ? null : (
               <>
                 <Item item={{ label: 'Restart…', icon: <IconReload {...icon} />, onClick: () => open({ what: 'restart' }) }} />
+                <Item item={{ label: 'Resize…', icon: <IconResize {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'resize' }) }} />
                 <Item item={{ label: 'Upgrade…', icon: <IconArrowUp {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'upgrade' }) }} />
                 {c.previous_version ? <Item item={{ label: 'Undo upgrade…', icon: <IconArrowBackUp {...icon} />, onClick: () => open({ what: 'undo-upgrade' }) }} /> : null}
                 {owner && migrates ? (

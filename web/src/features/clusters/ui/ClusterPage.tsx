@@ -200,6 +200,7 @@ function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => voi
     command('rotate', `Rotate credentials of ${c.name}…`, { what: 'rotate' }),
     c.status === 'stopped' ? command('start', `Start ${c.name}`, { what: 'start' }) : command('stop', `Stop ${c.name}…`, { what: 'stop' }),
     command('restart', `Restart ${c.name}…`, { what: 'restart' }),
+    command('resize', `Resize ${c.name}…`, { what: 'resize' }),
     command('delete', `Delete ${c.name}…`, { what: 'delete' }, admin),
     ...tabs.map((tab): Command => ({ id: `tab-${tab.label}`, label: `${c.name}: ${tab.label}`, run: () => go(tab.to) })),
   ];

@@ -1,6 +1,6 @@
 import { useEffect, useRef } from 'react';
 import { Link, useLocation } from '@tanstack/react-router';
-import type { Cluster } from '~/api/schema';
+import type { Cluster, EngineEntry } from '~/api/schema';
 import classes from './ClusterTabs.module.css';
 import { useEngine } from './useEngine';
 
@@ -8,6 +8,10 @@ export interface Tab {
   label: string;
   to: string;
   count?: number;
+  /** What the engine must offer. */
+  needs?: EngineEntry['capabilities'][number];
+  /** The first of some related tabs. */
+  leads?: true;
 }
 
 /** What a deleted cluster still has. */
@@ -19,20 +23,24 @@ const ATTACHED = ['Overview', 'Backups', 'Audit'];
 /** The tabs there are; one whose API is missing is not drawn. */
 export function useTabs(project: string, c: Cluster): Tab[] {
   const base = `/p/${encodeURIComponent(project)}/clusters/${encodeURIComponent(c.status === 'deleted' ? c.id : c.name)}`;
-  const all = [
+  const all: Tab[] = [
     { label: 'Overview', to: base },
     { label: 'Nodes', to: `${base}/nodes`, count: c.nodes.length },
     { label: 'Backups', to: `${base}/backups` },
     { label: 'Restores', to: `${base}/restores` },
-    { label: 'Metrics', to: `${base}/metrics` },
+    { label: 'Metrics', to: `${base}/metrics`, leads: true },
+    { label: 'Activity', to: `${base}/activity`, needs: 'workload' },
+    { label: 'Logs', to: `${base}/logs` },
+    { label: 'Data', to: `${base}/data`, needs: 'browse', leads: true },
+    { label: 'Terminal', to: `${base}/terminal`, needs: 'terminal' },
+    { label: 'Users', to: `${base}/users`, needs: 'users', leads: true },
     { label: 'Access', to: `${base}/access` },
     { label: 'Settings', to: `${base}/settings` },
-    { label: 'Terminal', to: `${base}/terminal` },
     { label: 'Audit', to: `${base}/audit` },
   ];
-  const hasTerminal = useEngine(project, c)?.capabilities.includes('terminal') ?? true;
+  const capabilities = useEngine(project, c)?.capabilities;
   if (c.attached) return all.filter((tab) => ATTACHED.includes(tab.label));
-  return all.filter((tab) => (c.status === 'deleted' ? LEFT.includes(tab.label) : hasTerminal || tab.label !== 'Terminal'));
+  return all.filter((tab) => (c.status === 'deleted' ? LEFT.includes(tab.label) : !tab.needs || (capabilities?.includes(tab.needs) ?? true)));
 }
 
 export function ClusterTabs({ project, cluster }: { project: string; cluster: Cluster }) {
@@ -46,7 +54,7 @@ export function ClusterTabs({ project, cluster }: { project: string; cluster: Cl
   return (
     <nav ref={place} aria-label={`Pages of ${cluster.name}`} className={classes.tabs}>
       {tabs.map((tab) => (
-        <Link key={tab.label} to={tab.to} className={classes.tab} activeOptions={{ exact: true, includeSearch: false }} activeProps={{ 'aria-current': 'page' }}>
+        <Link key={tab.label} to={tab.to} className={classes.tab} data-leads={tab.leads} activeOptions={{ exact: true, includeSearch: false }} activeProps={{ 'aria-current': 'page' }}>
           {tab.label}
           {tab.count === undefined ? null : <span className={classes.count}>{tab.count}</span>}
         </Link>

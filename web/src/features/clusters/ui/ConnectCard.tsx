@@ -105,6 +105,12 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
             <CopyField value={login.addresses.join('\n')} what="the address on each host" multiline />
           </div>
         ) : null}
+        {login?.pooled_url ? (
+          <div className={classes.endpoint}>
+            <span>Pooled</span>
+            <CopyField value={login.pooled_url} what="the pooled URL" />
+          </div>
+        ) : null}
         {login?.tls_url ? (
           <div>
             <div className={classes.endpoint}>

@@ -9,10 +9,9 @@ import { Waiting } from '~/shared/ui/Skeletons';
 import { useVerb, verbPlanQuery, type Verb } from '../queries';
 import { PlanText } from '~/shared/ui/PlanText';
 
-const words: Record<Verb, { title: string; action: string; says: (name: string) => string }> = {
+const words: Record<Exclude<Verb, 'restart'>, { title: string; action: string; says: (name: string) => string }> = {
   start: { title: 'Start', action: 'Start cluster', says: (n) => `The nodes of ${n} start, the primary first.` },
   stop: { title: 'Stop', action: 'Stop cluster', says: (n) => `${n} is unavailable until you start it again. Open sessions are closed. Data and backups are kept. No backups are made while the cluster is stopped.` },
-  restart: { title: 'Restart', action: 'Restart cluster', says: (n) => `The nodes of ${n} restart one after another. If possible, a replica takes over before the primary restarts.` },
   rotate: {
     title: 'Rotate the password of',
     action: 'Rotate password',
@@ -27,7 +26,7 @@ const words: Record<Verb, { title: string; action: string; says: (name: string) 
 };
 
 /** An act without options, with what the server would do. */
-export function VerbDialog({ project, cluster, verb, onClose }: { project: string; cluster: Cluster; verb: Verb; onClose: () => void }) {
+export function VerbDialog({ project, cluster, verb, onClose }: { project: string; cluster: Cluster; verb: keyof typeof words; onClose: () => void }) {
   const { data, error, isPending, refetch } = useQuery(verbPlanQuery(project, cluster.name, verb));
   const act = useVerb(project, cluster.name);
   const [key] = useState(newKey);

@@ -2,7 +2,7 @@ import { createContext, useContext } from 'react';
 
 /** The dialogs of a cluster; every button, key and command of its pages opens one of these. */
 export type Dialog =
-  | { what: 'backup' | 'add' | 'resync' | 'rotate' | 'start' | 'stop' | 'restart' | 'delete' | 'network' | 'upgrade' | 'undo-upgrade' | 'migrate' }
+  | { what: 'backup' | 'add' | 'resync' | 'rotate' | 'start' | 'stop' | 'restart' | 'resize' | 'delete' | 'network' | 'upgrade' | 'undo-upgrade' | 'migrate' }
   | { what: 'dump' | 'copy' | 'refresh' | 'reindex' | 'release' }
   | { what: 'restore'; backup: string }
   | { what: 'move' | 'promote' | 'reboot' | 'remove'; node: string };

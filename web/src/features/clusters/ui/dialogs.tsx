@@ -1,4 +1,5 @@
 import type { Cluster } from '~/api/schema';
+import { MaintenanceDialog } from '~/features/maintenance';
 import { MigrateDialog } from '~/features/migrations';
 import { NodeDialog, ResyncDialog } from '~/features/nodes';
 import { BackUpDialog } from './BackUpDialog';
@@ -22,6 +23,9 @@ export function ClusterDialogs({ project, cluster, dialog, onClose }: { project:
     case 'reboot':
     case 'remove':
       return <NodeDialog {...common} verb={dialog.what} node={dialog.node} />;
+    case 'resize':
+    case 'restart':
+      return <MaintenanceDialog {...common} verb={dialog.what} />;
     case 'resync':
       return <ResyncDialog {...common} />;
     case 'delete':

@@ -4,15 +4,19 @@ import { useQuery } from '@tanstack/react-query';
 import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import type { Curves } from '~/api/schema';
 import { clusterQuery } from '~/features/clusters';
+import { useSettled } from '~/shared/lib/settled';
+import { duration } from '~/shared/lib/time';
 import { useTitle } from '~/shared/lib/title';
 import { Chart } from '~/shared/ui/Chart';
 import { LineMark } from '~/shared/ui/LineMark';
 import { Loaded } from '~/shared/ui/Loaded';
+import { lastHour, PeriodFields } from '~/shared/ui/PeriodFields';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
 import { clean, type MetricsSearch } from '~/search';
-import { metrics, sentence, seriesOf, silentSince, toFull } from '../model';
-import { useCurves, type Range } from '../queries';
+import { marksOf, metricsOf } from '../charts';
+import { sentence, seriesOf, silentSince, toFull } from '../model';
+import { curvesQuery, type Range } from '../queries';
 import { Numbers } from './Numbers';
 import classes from './MetricsPage.module.css';
 
@@ -24,9 +28,10 @@ const ranges: readonly { range: Range; label: string }[] = [
   { range: '30d', label: '30 days' },
 ];
 
-const shaded = (step: string) => `Average of ${step}, shaded up to the maximum`;
-
-const pace: Record<Range, string> = { '15m': 'Live, every 5 s', '1h': 'Live, every 5 s', '24h': shaded('5 min'), '7d': shaded('1 h'), '30d': shaded('1 h') };
+function pace({ step_seconds: step }: Curves, custom: boolean): string {
+  if (step >= 60) return `Average of ${duration(step)}, shaded up to the maximum`;
+  return custom ? `One value every ${duration(step)}` : 'Live, every 5 s';
+}
 
 /** What is it doing? */
 export function MetricsPage() {
@@ -36,25 +41,43 @@ export function MetricsPage() {
   useTitle(name, 'Metrics');
   const { data: cluster } = useQuery(clusterQuery(project, name));
   const range = search.range ?? '1h';
-  const query = useCurves(project, name, range);
+  const custom = search.since !== undefined;
+  const typed = useSettled(search.since ? { since: search.since, until: search.until } : undefined).settled;
+  const query = useQuery(curvesQuery(project, name, typed && custom ? typed : { range }));
   const change = (part: Partial<MetricsSearch>) => void navigate({ search: (before) => clean({ ...before, ...part }), replace: true });
+  const button = (label: string, pressed: boolean, part: () => Partial<MetricsSearch>) => (
+    <Button key={label} variant="default" size="xs" aria-pressed={pressed} bg={pressed ? 'var(--ms-selected)' : undefined} onClick={() => pressed || change(part())}>
+      {label}
+    </Button>
+  );
   return (
-    <Loaded query={query} things="the metrics">
-      {(curves) => <Charts key={cluster?.id} curves={curves} sync={cluster?.id ?? name} range={range} left={search.without ?? []} change={change} />}
-    </Loaded>
+    <Stack gap="md">
+      <Group gap="sm">
+        <Button.Group aria-label="Time range">{ranges.map((r) => button(r.label, !custom && range === r.range, () => ({ range: r.range === '1h' ? undefined : r.range, since: undefined, until: undefined })))}</Button.Group>
+        {button('Custom', custom, lastHour)}
+      </Group>
+      {custom ? (
+        <Group gap="sm" align="flex-start">
+          <PeriodFields period={search} onChange={change} />
+        </Group>
+      ) : null}
+      <Loaded query={query} things="the metrics">
+        {(curves) => <Charts key={cluster?.id} curves={curves} sync={cluster?.id ?? name} custom={custom} left={search.without ?? []} change={change} />}
+      </Loaded>
+    </Stack>
   );
 }
 
 interface Props {
   curves: Curves;
   sync: string;
-  range: Range;
+  custom: boolean;
   /** Nodes that are not drawn. */
   left: readonly string[];
   change: (part: Partial<MetricsSearch>) => void;
 }
 
-function Charts({ curves, sync, range, left, change }: Props) {
+function Charts({ curves, sync, custom, left, change }: Props) {
   const [table, setTable] = useState(false);
   const nodes = curves.nodes.map((node, index) => ({ node, index }));
   const drawn = nodes.filter(({ node }) => !left.includes(node.name));
@@ -63,6 +86,7 @@ function Charts({ curves, sync, range, left, change }: Props) {
     return found ? [{ node, since: found.since }] : [];
   });
   const nothing = silent.length === curves.nodes.length && silent.every((s) => s.since === undefined);
+  const marks = marksOf(curves);
   const toggle = (name: string) => {
     const next = left.includes(name) ? left.filter((n) => n !== name) : [...left, name];
     change({ without: next.length > 0 && next.length < curves.nodes.length ? next : undefined });
@@ -70,25 +94,16 @@ function Charts({ curves, sync, range, left, change }: Props) {
   return (
     <Stack gap="md">
       <Group justify="space-between" gap="sm">
-        <Group gap="md">
-          <Button.Group aria-label="Time range">
-            {ranges.map((r) => (
-              <Button key={r.range} variant="default" size="xs" aria-pressed={range === r.range} bg={range === r.range ? 'var(--ms-selected)' : undefined} onClick={() => change({ range: r.range === '1h' ? undefined : r.range })}>
-                {r.label}
-              </Button>
-            ))}
-          </Button.Group>
-          <Group gap={4} role="group" aria-label="Nodes">
-            {nodes.map(({ node, index }) => (
-              <Button key={node.id} variant="default" size="xs" aria-pressed={!left.includes(node.name)} leftSection={<LineMark index={index} />} onClick={() => toggle(node.name)} data-left={left.includes(node.name) || undefined} className={classes.node}>
-                {node.name}
-              </Button>
-            ))}
-          </Group>
+        <Group gap={4} role="group" aria-label="Nodes">
+          {nodes.map(({ node, index }) => (
+            <Button key={node.id} variant="default" size="xs" aria-pressed={!left.includes(node.name)} leftSection={<LineMark index={index} />} onClick={() => toggle(node.name)} data-left={left.includes(node.name) || undefined} className={classes.node}>
+              {node.name}
+            </Button>
+          ))}
         </Group>
         <Group gap="md">
           <Text size="sm" c="dimmed">
-            {pace[range]}
+            {pace(curves, custom)}
           </Text>
           <Button variant="default" size="xs" aria-pressed={table} onClick={() => setTable(!table)}>
             Table
@@ -96,7 +111,7 @@ function Charts({ curves, sync, range, left, change }: Props) {
         </Group>
       </Group>
       {nothing ? (
-        <Text c="dimmed">No metrics yet. The first measurements appear within 15 seconds.</Text>
+        <Text c="dimmed">{custom ? 'No metrics in this period.' : 'No metrics yet. The first measurements appear within 15 seconds.'}</Text>
       ) : (
         silent.map(({ node, since }) => (
           <Sentence key={node.id} tone="unknown">
@@ -106,9 +121,24 @@ function Charts({ curves, sync, range, left, change }: Props) {
           </Sentence>
         ))
       )}
+      {marks.length > 0 ? (
+        <details>
+          <summary>Marked events ({marks.length})</summary>
+          <Text size="xs" c="dimmed">
+            In the charts, a backup is a short mark on the time axis. Other events are dashed lines.
+          </Text>
+          <ul className={classes.marks}>
+            {marks.toReversed().map((mark, n) => (
+              <li key={n}>
+                <Time at={mark.at * 1000} />: {mark.label}
+              </li>
+            ))}
+          </ul>
+        </details>
+      ) : null}
       {table ? <Numbers curves={curves} nodes={drawn.map((d) => d.node)} /> : null}
       <div className={classes.grid}>
-        {metrics.map((m) => {
+        {metricsOf(curves).map((m) => {
           const shown = drawn.filter(({ node }) => !m.replicas || node.role !== 'primary');
           if (shown.length === 0) return null;
           const of = shown.map((s) => s.node);
@@ -122,6 +152,7 @@ function Charts({ curves, sync, range, left, change }: Props) {
               format={m.format}
               max={m.max}
               least={m.least}
+              marks={marks}
               sync={sync}
               sentence={sentence(m, curves, of)}
             />

@@ -6,7 +6,9 @@ import { isProblem } from '~/api/problem';
 import type { Cluster, Node } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
 import { HostSelect, useHosts } from '~/features/hosts';
+import { NO_SIZE, SizeFields, sizeOf } from '~/features/maintenance';
 import { isMultiPrimary } from '~/shared/lib/nodes';
+import { useSettled } from '~/shared/lib/settled';
 import { duration } from '~/shared/lib/time';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { lagAmount } from '~/shared/ui/Lag';
@@ -56,8 +58,10 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const hosts = useHosts(project);
   const [host, setHost] = useState<string>();
   const [force, setForce] = useState(false);
+  const [choice, setChoice] = useState(NO_SIZE);
+  const { settled: size, current } = useSettled(sizeOf(choice));
   const keeps = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === cluster.engine)?.capabilities.includes('sessions') ?? false;
-  const act = { project, cluster: cluster.name, node, verb, host, force };
+  const act = { project, cluster: cluster.name, node, verb, host, size, force };
   const found = cluster.nodes.find((n) => n.name === node);
   const placing = (verb === 'add' || verb === 'move') && hosts.length > 1;
   const { data, error, isPending, refetch } = useQuery(nodePlanQuery(act));
@@ -76,12 +80,13 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
       danger={verb === 'remove' || force}
       busy={run.isPending}
       error={run.error}
-      blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
+      blocked={error ? error.message : data && current ? undefined : 'Checking what will change…'}
       onConfirm={confirm}
     >
       {force ? null : <p style={{ margin: 0 }}>{says(verb, cluster, keeps, found)}</p>}
       {placing && !isMultiPrimary(cluster) ? <HostSelect hosts={hosts} automatic="if possible, a host and a region without a node of this cluster." current={found?.host} value={host} onChange={setHost} /> : null}
-      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={placing || force} /> : <ActError error={error} />}
+      {verb === 'add' ? <SizeFields project={project} cluster={cluster} none="Same as the cluster" value={choice} onChange={setChoice} /> : null}
+      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={placing || force || size !== undefined} /> : <ActError error={error} />}
       {verb === 'promote' && (force || error) ? (
         <Checkbox
           label="Promote even if recent writes may be lost"

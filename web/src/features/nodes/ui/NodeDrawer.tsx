@@ -3,6 +3,7 @@ import { Group, Stack, Switch, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Node } from '~/api/schema';
 import { placeText, useHosts } from '~/features/hosts';
+import { logQuery } from '~/features/logs';
 import { roleText } from '~/shared/lib/nodes';
 import { CopyButton, CopyField } from '~/shared/ui/CopyField';
 import { Bytes } from '~/shared/ui/Bytes';
@@ -10,11 +11,13 @@ import { Drawer } from '~/shared/ui/Drawer';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { Facts } from '~/shared/ui/Facts';
 import { Lag } from '~/shared/ui/Lag';
+import { LinkButton } from '~/shared/ui/LinkButton';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
-import { nodeLogsQuery, nodeMetricsQuery } from '../queries';
+import { planName } from '../model';
+import { nodeMetricsQuery } from '../queries';
 import classes from './NodeDrawer.module.css';
 
 /** All of one node, and what it says. */
@@ -51,6 +54,7 @@ function Inside({ project, cluster, node: n }: { project: string; cluster: Clust
           ['Role', roleText(cluster, n)],
           ['Lag', <Lag key="l" node={n} />],
           ['Host', placeText(hosts, n.host)],
+          ['Plan', planName(n)],
           ['Memory', <Bytes key="m" value={m?.memory_bytes} none={none} />],
           ['Data', <Bytes key="d" value={m?.data_bytes} none={none} />],
           ['Disk free', <Bytes key="f" value={m?.disk_free_bytes} none={none} />],
@@ -70,9 +74,9 @@ function Logs({ project, cluster, node }: { project: string; cluster: string; no
   const [follow, setFollow] = useState(true);
   const [wrap, setWrap] = useState(false);
   const [text, setText] = useState('');
-  const query = useQuery(nodeLogsQuery(project, cluster, node, follow));
+  const query = useQuery(logQuery({ project, cluster, node }, {}, 300, follow));
   const place = useRef<HTMLPreElement>(null);
-  const all = query.data?.lines ?? [];
+  const all = query.data?.entries.map((entry) => entry.text) ?? [];
   const lines = text ? all.filter((l) => l.toLowerCase().includes(text.toLowerCase())) : all;
   useEffect(() => {
     if (follow) place.current?.scrollTo({ top: place.current.scrollHeight });
@@ -95,6 +99,9 @@ function Logs({ project, cluster, node }: { project: string; cluster: string; no
           {lines.length > 0 ? lines.join('\n') : text ? 'No matching lines.' : 'The log is empty.'}
         </pre>
       )}
+      <LinkButton mt="sm" size="xs" to={`/p/${encodeURIComponent(project)}/clusters/${encodeURIComponent(cluster)}/logs`} search={{ node }}>
+        Search the whole log
+      </LinkButton>
     </section>
   );
 }

@@ -5,6 +5,7 @@ import { Link, useNavigate, useParams, useSearch } from '@tanstack/react-router'
 import type { Cluster, Host, Node } from '~/api/schema';
 import { clusterQuery, useDialog } from '~/features/clusters';
 import { placeText, useHosts } from '~/features/hosts';
+import { PlannedMaintenance } from '~/features/maintenance';
 import { latest, useCurves } from '~/features/metrics';
 import { percent } from '~/shared/lib/bytes';
 import { useKeys } from '~/shared/lib/hotkeys';
@@ -19,7 +20,7 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
 import { clean, sortOf, sortText } from '~/search';
-import { moveBlocked, promoteBlocked, removeBlocked, together } from '../model';
+import { moveBlocked, planName, promoteBlocked, removeBlocked, together } from '../model';
 import { NodeDrawer } from './NodeDrawer';
 import { TakeoverCard } from './TakeoverCard';
 import { TakeoverTimeline } from './TakeoverTimeline';
@@ -38,8 +39,9 @@ export function NodesPage() {
   const flip = () => change({ view: search.view ? undefined : 'topology' });
   useKeys({ e: flip });
   const measure = (node: string) => void navigate({ to: '/p/$project/clusters/$cluster/metrics', params: { project, cluster: name }, search: clean({ without: cluster?.nodes.map((n) => n.name).filter((n) => n !== node) }) });
+  const read = (node: string) => void navigate({ to: '/p/$project/clusters/$cluster/logs', params: { project, cluster: name }, search: { node } });
   const hosts = useHosts(project);
-  const menu = useNodeMenu(cluster, hosts.length > 1, (node) => change({ node }, false), measure);
+  const menu = useNodeMenu(cluster, hosts.length > 1, read, measure);
   const { data: curves } = useCurves(project, name);
   const measured: Measured = (n, metric) => (curves ? latest(curves, curves.nodes.find((c) => c.id === n.id), metric) : null);
   if (!cluster) return null;
@@ -62,10 +64,16 @@ export function NodesPage() {
             Topology
           </Button>
         </Button.Group>
-        <ActButton needs="admin" variant="default" blocked={cluster.nodes.length < 2 && 'Requires a primary and at least one other node.'} onClick={() => open({ what: 'resync' })}>
-          Resync…
-        </ActButton>
+        <Group gap="sm">
+          <ActButton needs="admin" variant="default" blocked={!['running', 'degraded'].includes(cluster.status) && `${cluster.name} is not running.`} onClick={() => open({ what: 'resize' })}>
+            Resize…
+          </ActButton>
+          <ActButton needs="admin" variant="default" blocked={cluster.nodes.length < 2 && 'Requires a primary and at least one other node.'} onClick={() => open({ what: 'resync' })}>
+            Resync…
+          </ActButton>
+        </Group>
       </Group>
+      <PlannedMaintenance project={project} cluster={cluster} />
       {cluster.nodes.length === 1 ? (
         <Sentence tone="warn" banner>
           Single node: if its host is lost, you can recover only from backups.
@@ -142,6 +150,7 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
     },
     { id: 'lag', head: 'Lag', number: true, sort: (n) => n.lag_bytes, cell: (n) => <Lag node={n} /> },
     { id: 'host', head: 'Host', name: true, sort: (n) => n.host, cell: (n) => placeText(hosts, n.host) },
+    ...(cluster.nodes.some((n) => n.plan !== cluster.nodes[0]?.plan) ? [{ id: 'plan', head: 'Plan', cell: planName }] : []),
     { id: 'address', head: 'Address', cell: (n) => <code>{`${n.address}:${n.port}`}</code> },
     { id: 'cpu', head: 'CPU', number: true, sort: (n) => measured(n, 'cpu_percent'), cell: (n) => used(n, 'cpu_percent') },
     { id: 'memory', head: 'Memory', number: true, sort: (n) => measured(n, 'memory_percent'), cell: (n) => used(n, 'memory_percent') },
@@ -151,13 +160,13 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
   ];
 }
 
-function useNodeMenu(cluster: Cluster | undefined, severalHosts: boolean, show: (node: string) => void, measure: (node: string) => void) {
+function useNodeMenu(cluster: Cluster | undefined, severalHosts: boolean, read: (node: string) => void, measure: (node: string) => void) {
   const open = useDialog();
   const [operator, admin] = [useMay('operator'), useMay('admin')];
   return (n: Node): MenuItem[] => {
     if (!cluster) return [];
     const items: (MenuItem | false)[] = [
-      { label: 'Logs', onClick: () => show(n.name) },
+      { label: 'Logs', onClick: () => read(n.name) },
       { label: 'Metrics', onClick: () => measure(n.name) },
       admin && {
         label: 'Promote…',

@@ -9,6 +9,8 @@ export interface Place {
   project: string;
   cluster: string;
   node: string;
+  /** Without it, the one in the cluster's connection URL. */
+  database?: string;
 }
 
 interface Ears {
@@ -17,15 +19,15 @@ interface Ears {
   ended: (ended: Ended) => void;
 }
 
-function address({ project, cluster, node }: Place): string {
+function address({ project, cluster, node, database }: Place): string {
   const path = `/api/v1/clusters/${encodeURIComponent(cluster)}/nodes/${encodeURIComponent(node)}/terminal`;
-  return `${location.origin.replace(/^http/, 'ws')}${path}?project=${encodeURIComponent(project)}&confirm=true`;
+  return `${location.origin.replace(/^http/, 'ws')}${path}?project=${encodeURIComponent(project)}&confirm=true${database ? `&database=${encodeURIComponent(database)}` : ''}`;
 }
 
 /** A browser does not say why a WebSocket was refused. The same address, asked plainly, does. */
-async function reasonOf({ project, cluster, node }: Place): Promise<Ended> {
+async function reasonOf({ project, cluster, node, database }: Place): Promise<Ended> {
   try {
-    await api.GET('/api/v1/clusters/{id}/nodes/{node}/terminal', { params: { path: { id: cluster, node }, query: { project } } });
+    await api.GET('/api/v1/clusters/{id}/nodes/{node}/terminal', { params: { path: { id: cluster, node }, query: { project, database } } });
   } catch (error) {
     if (isProblem(error) && error.code !== 'not_a_websocket') return { code: 'refused', reason: error.detail };
     if (!(error instanceof ApiProblem)) return { code: 'lost', reason: 'Mainstay is not responding. Databases keep running.' };

@@ -5,7 +5,8 @@ import { useQuery } from '@tanstack/react-query';
 import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import { useConnection } from '~/api/connection';
 import type { Cluster } from '~/api/schema';
-import { clusterQuery } from '~/features/clusters';
+import { clusterQuery, useEngine } from '~/features/clusters';
+import { databasesQuery } from '~/features/users';
 import { useMay, useStanding } from '~/shared/lib/role';
 import { useTitle } from '~/shared/lib/title';
 import { EmptyState } from '~/shared/ui/EmptyState';
@@ -14,6 +15,7 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { Time } from '~/shared/ui/Time';
 import { blocked, endSentence, nodeOf } from '../model/words';
+import type { TerminalSearch } from '../search';
 import { TouchKeys } from './TouchKeys';
 import { useConsole, type State } from './useConsole';
 import classes from './TerminalPage.module.css';
@@ -43,13 +45,15 @@ function Desk({ project, cluster }: { project: string; cluster: Cluster }) {
   const shell = useConsole(host, size, leave);
   const { state } = shell;
   const node = nodeOf(cluster, search.node);
-  const open = () => node && shell.open({ project, cluster: cluster.name, node: node.name });
+  const open = () => node && shell.open({ project, cluster: cluster.name, node: node.name, database: search.database });
   const isOpen = state.is === 'open' || state.is === 'opening';
   // Who ended it by hand goes on where it is opened again.
   useEffect(() => {
     if (state.is === 'ended' && document.activeElement === document.body) leave();
   }, [state.is, leave]);
-  const choose = (name: string) => void navigate({ to: '.', search: { node: name }, replace: true });
+  const choose = (part: TerminalSearch) => void navigate({ to: '.', search: { ...search, ...part }, replace: true });
+  const hasDatabases = useEngine(project, cluster)?.capabilities.includes('databases') ?? false;
+  const { data: databases = [] } = useQuery({ ...databasesQuery(project, cluster.name), enabled: hasDatabases && ['running', 'degraded'].includes(cluster.status), staleTime: 'static' });
   return (
     <Stack gap="sm">
       <div className={classes.bar}>
@@ -58,8 +62,11 @@ function Desk({ project, cluster }: { project: string; cluster: Cluster }) {
           value={node?.name ?? ''}
           disabled={isOpen}
           data={cluster.nodes.map((n) => ({ value: n.name, label: `${n.name} · ${n.role === 'primary' ? 'primary, read-write' : n.role}` }))}
-          onChange={(e) => choose(e.currentTarget.value)}
+          onChange={(e) => choose({ node: e.currentTarget.value })}
         />
+        {databases.length > 1 ? (
+          <NativeSelect aria-label="Database" maw="100%" value={search.database ?? databases.find((d) => d.default)?.name} disabled={isOpen} data={databases.map((d) => d.name)} onChange={(e) => choose({ database: e.currentTarget.value })} />
+        ) : null}
         <div className={classes.state}>
           <Standing state={state} />
         </div>

@@ -1,0 +1,1 @@
+export { logQuery } from './queries';

@@ -1,0 +1,51 @@
+import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
+import { api, ask, askTagged } from '~/api/client';
+import { keys } from '~/api/keys';
+import type { NodeSize, Operation, Plan } from '~/api/schema';
+import { clusterQuery, type Planned } from '~/features/clusters';
+import { began } from '~/features/operations';
+
+export interface Wanted {
+  /** Without it, the cluster is restarted. */
+  size?: NodeSize;
+  /** Without it, now. */
+  window?: string;
+}
+
+export const timeZone = (): string => new Intl.DateTimeFormat().resolvedOptions().timeZone;
+
+/** Without a key it is a dry run. */
+function send(project: string, id: string, { size, window }: Wanted, key?: string, tag?: string): Promise<unknown> {
+  const params = { path: { id }, query: { project, dry_run: key ? undefined : 'true' }, header: { 'If-Match': tag } };
+  if (window !== undefined) return ask(api.PUT('/api/v1/clusters/{id}/maintenance', { params, body: { window, time_zone: timeZone(), size } }));
+  const once = { ...params, header: { ...params.header, 'Idempotency-Key': key } };
+  return size ? ask(api.POST('/api/v1/clusters/{id}/resize', { params: once, body: size })) : ask(api.POST('/api/v1/clusters/{id}/restart', { params: once }));
+}
+
+export const maintenancePlanQuery = (project: string, id: string, wanted: Wanted) =>
+  queryOptions({
+    queryKey: keys.plan(project, 'clusters', id, 'maintenance', { ...wanted }),
+    queryFn: async (): Promise<Planned> => {
+      const { tag } = await askTagged(api.GET('/api/v1/clusters/{id}', { params: { path: { id }, query: { project } } }));
+      return { plan: (await send(project, id, wanted)) as Plan, tag };
+    },
+    gcTime: 0,
+    staleTime: 0,
+    retry: false,
+  });
+
+export function useMaintenance(project: string, id: string, wanted: Wanted) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: ({ key, tag }: { key: string; tag?: string }) => send(project, id, wanted, key, tag),
+    onSuccess: (operation) => (wanted.window === undefined ? began(client, project, operation as Operation) : client.invalidateQueries({ queryKey: clusterQuery(project, id).queryKey })),
+  });
+}
+
+export function useCancelMaintenance(project: string, id: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: () => ask(api.DELETE('/api/v1/clusters/{id}/maintenance', { params: { path: { id }, query: { project } } })),
+    onSettled: () => client.invalidateQueries({ queryKey: clusterQuery(project, id).queryKey }),
+  });
+}

@@ -1,0 +1,64 @@
+import { useState } from 'react';
+import { Radio, Stack, Text, TextInput } from '@mantine/core';
+import { useQuery } from '@tanstack/react-query';
+import { useNavigate } from '@tanstack/react-router';
+import { newKey } from '~/api/client';
+import { isProblem } from '~/api/problem';
+import type { Cluster } from '~/api/schema';
+import { planText } from '~/features/clusters/create';
+import { useSettled } from '~/shared/lib/settled';
+import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { ActError } from '~/shared/ui/ErrorCard';
+import { PlanText } from '~/shared/ui/PlanText';
+import { Waiting } from '~/shared/ui/Skeletons';
+import { NO_SIZE, sizeOf } from '../model';
+import { maintenancePlanQuery, timeZone, useMaintenance, type Wanted } from '../queries';
+import { SizeFields } from './SizeFields';
+
+/** A resize or restart, now or in a maintenance window. */
+export function MaintenanceDialog({ project, cluster, verb, onClose }: { project: string; cluster: Cluster; verb: 'resize' | 'restart'; onClose: () => void }) {
+  const [choice, setChoice] = useState(NO_SIZE);
+  const [waits, setWaits] = useState(false);
+  const [span, setSpan] = useState('sun 03:00-05:00');
+  const [key] = useState(newKey);
+  const navigate = useNavigate();
+  const resizes = verb === 'resize';
+  const { settled: wanted, current } = useSettled<Wanted>({ size: sizeOf(choice), window: waits ? span : undefined });
+  const { data, error, isLoading, refetch } = useQuery({ ...maintenancePlanQuery(project, cluster.name, wanted), enabled: !resizes || wanted.size !== undefined });
+  const act = useMaintenance(project, cluster.name, wanted);
+  const done = () => {
+    onClose();
+    // That page shows what is planned.
+    if (waits) void navigate({ to: '/p/$project/clusters/$cluster/nodes', params: { project, cluster: cluster.name } });
+  };
+  const title = resizes ? 'Resize' : 'Restart';
+  return (
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`${title} ${cluster.name}`}
+      action={waits ? `Schedule ${verb}` : `${title} cluster`}
+      busy={act.isPending}
+      error={act.error}
+      blocked={error ? error.message : data && current ? undefined : 'Checking what will change…'}
+      onConfirm={() => act.mutate({ key, tag: data?.tag }, { onSuccess: done, onError: (e) => void (isProblem(e, 412) && refetch()) })}
+    >
+      {resizes ? (
+        <>
+          <Text>{cluster.size ? `Current size: ${planText(cluster.size)}.` : 'The nodes share the whole machine now, without limits.'}</Text>
+          <SizeFields project={project} cluster={cluster} none="Choose a size" value={choice} onChange={setChoice} />
+        </>
+      ) : (
+        <Text>The nodes of {cluster.name} restart one after another. If possible, a replica takes over before the primary restarts.</Text>
+      )}
+      <Radio.Group label="When" value={waits ? 'window' : 'now'} onChange={(next) => setWaits(next === 'window')}>
+        <Stack gap="xs" mt={4}>
+          <Radio value="now" label="Now" />
+          <Radio value="window" label="In a maintenance window" />
+        </Stack>
+      </Radio.Group>
+      {waits ? <TextInput label="Maintenance window" description={`Days and times in ${timeZone()}, such as sun 03:00-05:00`} value={span} onChange={(event) => setSpan(event.currentTarget.value)} /> : null}
+      {isLoading ? <Waiting /> : data ? <PlanText plan={data.plan} summary={resizes || waits} /> : <ActError error={error} />}
+    </ConfirmDialog>
+  );
+}

@@ -1,0 +1,44 @@
+import { Group, NativeSelect, NumberInput, Text } from '@mantine/core';
+import { useQuery } from '@tanstack/react-query';
+import type { Cluster } from '~/api/schema';
+import { plansQuery } from '~/features/clusters';
+import { planText } from '~/features/clusters/create';
+import { useHosts } from '~/features/hosts';
+import { CUSTOM, GB, type SizeChoice } from '../model';
+
+interface Props {
+  project: string;
+  cluster: Cluster;
+  /** What it means to choose nothing. */
+  none: string;
+  value: SizeChoice;
+  onChange: (value: SizeChoice) => void;
+}
+
+/** A plan, or CPUs, memory and disk. */
+export function SizeFields({ project, cluster, none, value, onChange }: Props) {
+  const plans = useQuery(plansQuery(project)).data?.items ?? [];
+  const severalHosts = useHosts(project).length > 1;
+  const now = cluster.size ?? plans[0];
+  const data = [{ value: '', label: none }, ...plans.map((p) => ({ value: p.name, label: planText(p, severalHosts) })), { value: CUSTOM, label: 'Custom' }];
+  const amount = (field: 'cpus' | 'memory' | 'disk', label: string, current: number | undefined) => (
+    <NumberInput label={label} hideControls allowNegative={false} allowDecimal={field !== 'cpus'} placeholder={current ? String(Number(current.toFixed(2))) : undefined} value={value[field]} onChange={(next) => onChange({ ...value, [field]: next })} />
+  );
+  return (
+    <>
+      <NativeSelect label="Size" data={data} value={value.plan} onChange={(event) => onChange({ ...value, plan: event.currentTarget.value })} />
+      {value.plan === CUSTOM ? (
+        <div>
+          <Group gap="sm" grow align="flex-end">
+            {amount('cpus', 'CPUs', now?.cpus)}
+            {amount('memory', 'Memory (GB)', now && now.memory_bytes / GB)}
+            {amount('disk', 'Disk (GB)', now && now.storage_bytes / GB)}
+          </Group>
+          <Text size="xs" c="dimmed" mt={4}>
+            An empty field keeps the current amount.
+          </Text>
+        </div>
+      ) : null}
+    </>
+  );
+}

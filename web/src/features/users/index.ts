@@ -1,0 +1,1 @@
+export { databasesQuery } from './queries';

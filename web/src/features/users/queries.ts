@@ -1,0 +1,125 @@
+import { useEffect } from 'react';
+import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
+import { api, ask, askResult } from '~/api/client';
+import { keys } from '~/api/keys';
+import type { CreateDbUser, Operation, Plan } from '~/api/schema';
+import { began, clusterOperationsQuery } from '~/features/operations';
+import { active } from '~/shared/ui/OperationBar';
+
+const NOUN = 'clusters';
+
+export interface Place {
+  project: string;
+  cluster: string;
+}
+
+/** All pages of a list. */
+async function all<T>(page: (query: { limit: string; cursor?: string }) => Promise<{ items: T[]; next?: string | null }>): Promise<T[]> {
+  const items: T[] = [];
+  let cursor: string | undefined;
+  do {
+    const found = await page({ limit: '200', cursor });
+    items.push(...found.items);
+    cursor = found.next ?? undefined;
+  } while (cursor);
+  return items;
+}
+
+export const usersQuery = (project: string, id: string) =>
+  queryOptions({
+    queryKey: keys.part(project, NOUN, id, 'users'),
+    queryFn: () => all((page) => ask(api.GET('/api/v1/clusters/{id}/users', { params: { path: { id }, query: { project, ...page } } }))),
+    staleTime: 0,
+  });
+
+export const databasesQuery = (project: string, id: string) =>
+  queryOptions({
+    queryKey: keys.part(project, NOUN, id, 'databases'),
+    queryFn: () => all((page) => ask(api.GET('/api/v1/clusters/{id}/databases', { params: { path: { id }, query: { project, ...page } } }))),
+    staleTime: 0,
+    gcTime: 0,
+  });
+
+export const slotsQuery = (project: string, id: string) =>
+  queryOptions({
+    queryKey: keys.part(project, NOUN, id, 'slots'),
+    queryFn: () => all((page) => ask(api.GET('/api/v1/clusters/{id}/slots', { params: { path: { id }, query: { project, ...page } } }))),
+    refetchInterval: 10_000,
+    staleTime: 0,
+  });
+
+/** Users and databases have no events: they are asked for again when an operation of the cluster ends. */
+export function useRefreshAfterOperations(project: string, cluster: string) {
+  const client = useQueryClient();
+  const { data } = useQuery(clusterOperationsQuery(project, cluster));
+  const ended = data?.items.flatMap((o) => (active(o) ? [] : o.id)).join();
+  useEffect(() => {
+    for (const list of [usersQuery, databasesQuery]) void client.invalidateQueries({ queryKey: list(project, cluster).queryKey });
+  }, [client, project, cluster, ended]);
+}
+
+/** Each request is in the audit log, and the password leaves the cache with its dialog. */
+export const credentialsQuery = (project: string, id: string, user: string) =>
+  queryOptions({
+    queryKey: keys.part(project, NOUN, id, 'user-credentials', { user }),
+    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/users/{user}/credentials', { params: { path: { id, user }, query: { project } } })),
+    staleTime: 'static',
+    gcTime: 0,
+  });
+
+export function useCreateUser(project: string, id: string, key: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: (body: CreateDbUser) => askResult(api.POST('/api/v1/clusters/{id}/users', { params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } }, body })),
+    onSuccess: (operation) => began(client, project, operation),
+  });
+}
+
+export function useCreateDatabase(project: string, id: string, key: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: (name: string) => askResult(api.POST('/api/v1/clusters/{id}/databases', { params: { path: { id }, query: { project }, header: { 'Idempotency-Key': key } }, body: { name } })),
+    onSuccess: (operation) => began(client, project, operation),
+  });
+}
+
+export interface Change {
+  verb: 'rotate' | 'disable' | 'enable' | 'delete' | 'delete-database';
+  /** Of the user or the database. */
+  name: string;
+}
+
+/** Without a key it is a dry run. */
+function send(project: string, id: string, { verb, name }: Change, key?: string): Promise<Plan | Operation> {
+  const query = { project, dry_run: key ? undefined : 'true' };
+  const body = { confirm: name };
+  if (verb === 'delete-database') return ask(api.DELETE('/api/v1/clusters/{id}/databases/{database}', { params: { path: { id, database: name }, query }, body }));
+  const path = { id, user: name };
+  if (verb === 'delete') return ask(api.DELETE('/api/v1/clusters/{id}/users/{user}', { params: { path, query }, body }));
+  return ask(api.POST(`/api/v1/clusters/{id}/users/{user}/${verb}`, { params: { path, query, header: { 'Idempotency-Key': key } } }));
+}
+
+export const changePlanQuery = (project: string, id: string, change: Change) =>
+  queryOptions({
+    queryKey: keys.plan(project, NOUN, id, change.verb, { name: change.name }),
+    queryFn: () => send(project, id, change) as Promise<Plan>,
+    staleTime: 'static',
+    gcTime: 0,
+    retry: false,
+  });
+
+export function useChange(project: string, id: string, change: Change, key: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: () => send(project, id, change, key) as Promise<Operation>,
+    onSuccess: (operation) => began(client, project, operation),
+  });
+}
+
+export function useDeleteSlot(project: string, id: string, slot: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: () => ask(api.DELETE('/api/v1/clusters/{id}/slots/{slot}', { params: { path: { id, slot }, query: { project } }, body: { confirm: slot } })),
+    onSettled: () => void client.invalidateQueries({ queryKey: slotsQuery(project, id).queryKey }),
+  });
+}

@@ -1,0 +1,79 @@
+import { Button, Text } from '@mantine/core';
+import { useQuery } from '@tanstack/react-query';
+import { useDialog } from '~/features/clusters';
+import { operationQuery } from '~/features/operations';
+import { asSentence } from '~/shared/lib/localTimes';
+import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { CopyField } from '~/shared/ui/CopyField';
+import { Loaded } from '~/shared/ui/Loaded';
+import { active } from '~/shared/ui/OperationBar';
+import { Sentence } from '~/shared/ui/Sentence';
+import { credentialsQuery, type Place } from '../queries';
+
+interface Props extends Place {
+  user: string;
+  /** The operation that sets the password. The credentials are shown when it has succeeded. */
+  after?: string;
+  onClose: () => void;
+}
+
+export function CredentialsDialog({ project, cluster, user, after, onClose }: Props) {
+  const open = useDialog();
+  // A short operation can end before its first state is in the cache, and then no event follows.
+  const { data: operation } = useQuery({ ...operationQuery(project, after ?? ''), enabled: after !== undefined, refetchInterval: ({ state }) => (state.data && !active(state.data) ? false : 1000) });
+  const isReady = after === undefined || operation?.status === 'succeeded';
+  const restart = () => {
+    onClose();
+    open({ what: 'restart' });
+  };
+  return (
+    <ConfirmDialog opened onClose={onClose} title={`Credentials of ${user}`} action="Close" result onConfirm={onClose} size={640}>
+      {isReady ? (
+        <Credentials project={project} cluster={cluster} user={user} />
+      ) : operation?.error || (operation && !active(operation)) ? (
+        <div role="alert">
+          <Sentence tone="bad">{asSentence(operation.error?.message ?? 'the operation was cancelled')}</Sentence>
+        </div>
+      ) : (
+        <Sentence tone="busy">Applying the change to every node…</Sentence>
+      )}
+      {isReady && (operation?.output as { restart_needed?: boolean } | null | undefined)?.restart_needed ? (
+        <Sentence
+          tone="warn"
+          action={
+            <Button size="compact-md" variant="default" onClick={restart}>
+              Restart…
+            </Button>
+          }
+        >
+          Replication works after a restart of {cluster}.
+        </Sentence>
+      ) : null}
+    </ConfirmDialog>
+  );
+}
+
+function Credentials({ project, cluster, user }: Place & { user: string }) {
+  const query = useQuery(credentialsQuery(project, cluster, user));
+  return (
+    <Loaded query={query} things="the credentials">
+      {(login) => (
+        <>
+          {Object.entries({ URL: login.url, 'Pooled URL': login.pooled_url, 'URL with TLS': login.tls_url, 'URL with all hosts': login.all_hosts_url, Password: login.password }).map(([label, value]) =>
+            value ? (
+              <div key={label}>
+                <Text size="sm" fw={500} mb={4}>
+                  {label}
+                </Text>
+                <CopyField value={value} what={label} />
+              </div>
+            ) : null,
+          )}
+          <Text size="xs" c="dimmed">
+            You can show these credentials again later. Viewing them is logged.
+          </Text>
+        </>
+      )}
+    </Loaded>
+  );
+}

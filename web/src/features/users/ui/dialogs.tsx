@@ -1,0 +1,66 @@
+import { useState } from 'react';
+import { Text, TextInput } from '@mantine/core';
+import { useQuery } from '@tanstack/react-query';
+import { newKey } from '~/api/client';
+import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { ActError } from '~/shared/ui/ErrorCard';
+import { PlanText } from '~/shared/ui/PlanText';
+import { Waiting } from '~/shared/ui/Skeletons';
+import { changePlanQuery, useChange, useCreateDatabase, useDeleteSlot, type Change, type Place } from '../queries';
+import { CredentialsDialog } from './CredentialsDialog';
+
+type Props = Place & { onClose: () => void };
+
+const words: Record<Change['verb'], { title: string; action: string }> = {
+  rotate: { title: 'Rotate the password of', action: 'Rotate password' },
+  disable: { title: 'Disable user', action: 'Disable user' },
+  enable: { title: 'Enable user', action: 'Enable user' },
+  delete: { title: 'Delete user', action: 'Delete user' },
+  'delete-database': { title: 'Delete database', action: 'Delete database' },
+};
+
+/** A change of a user or database, with what the server would do. */
+export function ChangeDialog({ project, cluster, change, onClose }: Props & { change: Change }) {
+  const { data, error, isPending } = useQuery(changePlanQuery(project, cluster, change));
+  const [key] = useState(newKey);
+  const act = useChange(project, cluster, change, key);
+  const { verb, name } = change;
+  const deletes = verb.startsWith('delete');
+  if (act.data && verb === 'rotate') return <CredentialsDialog project={project} cluster={cluster} user={name} after={act.data.id} onClose={onClose} />;
+  return (
+    <ConfirmDialog
+      opened
+      onClose={onClose}
+      title={`${words[verb].title} ${name}`}
+      action={words[verb].action}
+      typed={deletes ? name : undefined}
+      danger={deletes}
+      busy={act.isPending}
+      error={act.error}
+      blocked={error ? error.message : data ? undefined : 'Checking what will change…'}
+      onConfirm={() => act.mutate(undefined, { onSuccess: verb === 'rotate' ? undefined : onClose })}
+    >
+      {isPending ? <Waiting /> : data ? <PlanText plan={data} /> : <ActError error={error} />}
+    </ConfirmDialog>
+  );
+}
+
+export function CreateDatabaseDialog({ project, cluster, onClose }: Props) {
+  const [name, setName] = useState('');
+  const [key] = useState(newKey);
+  const act = useCreateDatabase(project, cluster, key);
+  return (
+    <ConfirmDialog opened onClose={onClose} title={`Create a database in ${cluster}`} action="Create database" busy={act.isPending} error={act.error} blocked={name.trim() ? undefined : 'Enter a name.'} onConfirm={() => act.mutate(name.trim(), { onSuccess: onClose })}>
+      <TextInput label="Name" data-autofocus value={name} onChange={(event) => setName(event.currentTarget.value)} autoComplete="off" autoCapitalize="off" spellCheck={false} />
+    </ConfirmDialog>
+  );
+}
+
+export function DeleteSlotDialog({ project, cluster, slot, onClose }: Props & { slot: string }) {
+  const act = useDeleteSlot(project, cluster, slot);
+  return (
+    <ConfirmDialog opened onClose={onClose} title={`Delete replication slot ${slot}`} action="Delete slot" typed={slot} danger busy={act.isPending} error={act.error} onConfirm={() => act.mutate(undefined, { onSuccess: onClose })}>
+      <Text>The WAL that this slot retains is freed. Its consumer loses the changes that it has not read, and must start again with a new slot.</Text>
+    </ConfirmDialog>
+  );
+}

@@ -1,0 +1,42 @@
+import { keepPreviousData, queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
+import { api, ask } from '~/api/client';
+import { keys } from '~/api/keys';
+import type { DbSession } from '~/api/schema';
+
+export const sessionsQuery = (project: string, cluster: string) =>
+  queryOptions({
+    queryKey: keys.part(project, 'clusters', cluster, 'sessions'),
+    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/sessions', { params: { path: { id: cluster }, query: { project } } })),
+    refetchInterval: 3000,
+    staleTime: 0,
+    gcTime: 0,
+  });
+
+export type Ending = 'cancel' | 'terminate';
+
+export function useEndSession(project: string, cluster: string, { node, id }: DbSession, verb: Ending) {
+  const client = useQueryClient();
+  const params = { path: { id: cluster, node, session: String(id) }, query: { project } };
+  return useMutation({
+    mutationFn: () => ask(api.POST(`/api/v1/clusters/{id}/nodes/{node}/sessions/{session}/${verb}`, { params })),
+    onSettled: () => void client.invalidateQueries({ queryKey: sessionsQuery(project, cluster).queryKey }),
+  });
+}
+
+export const topQueriesQuery = (project: string, cluster: string, period: { since?: string; until?: string }) =>
+  queryOptions({
+    queryKey: keys.part(project, 'clusters', cluster, 'top-queries', period),
+    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/top-queries', { params: { path: { id: cluster }, query: { project, ...period } } })),
+    refetchInterval: period.until ? false : 30_000,
+    staleTime: 0,
+    placeholderData: keepPreviousData,
+  });
+
+/** It scans keys or catalogues, so it is asked for only when the view is opened. */
+export const largestQuery = (project: string, cluster: string) =>
+  queryOptions({
+    queryKey: keys.part(project, 'clusters', cluster, 'largest'),
+    queryFn: () => ask(api.GET('/api/v1/clusters/{id}/largest', { params: { path: { id: cluster }, query: { project } } })),
+    staleTime: 0,
+    refetchOnWindowFocus: false,
+  });

@@ -1,0 +1,46 @@
+import { Button, Stack, Text } from '@mantine/core';
+import { useNavigate, useSearch } from '@tanstack/react-router';
+import { EngineTab, type TabProps } from '~/features/clusters/ui/EngineTab';
+import { useMay } from '~/shared/lib/role';
+import { clean } from '~/search';
+import type { ActivitySearch } from '../search';
+import { Largest } from './Largest';
+import { Sessions } from './Sessions';
+import { TopQueries } from './TopQueries';
+
+/** Why is it slow? */
+export function ActivityPage() {
+  return <EngineTab title="Activity" needs="workload" page={Views} />;
+}
+
+function Views({ project, cluster, has }: TabProps) {
+  const search = useSearch({ from: '/shell/p/$project/clusters/$cluster/activity' });
+  const navigate = useNavigate({ from: '/p/$project/clusters/$cluster/activity' });
+  const change = (part: ActivitySearch) => void navigate({ search: (before) => clean({ ...before, ...part }), replace: true, resetScroll: false });
+  const seesQueries = useMay('operator');
+  const hasKeys = !has('databases');
+  const views = [
+    [undefined, 'Sessions'],
+    ['queries', hasKeys ? 'Top commands' : 'Top queries'],
+    ['largest', hasKeys ? 'Largest keys' : 'Largest tables'],
+  ] as const;
+  return (
+    <Stack gap="md">
+      <Button.Group>
+        {views.map(([view, label]) => (
+          <Button key={label} variant="default" size="xs" aria-pressed={search.view === view} bg={search.view === view ? 'var(--ms-selected)' : undefined} onClick={() => change({ view })}>
+            {label}
+          </Button>
+        ))}
+      </Button.Group>
+      {seesQueries ? null : <Text c="dimmed">{hasKeys ? 'Commands and key names' : 'Query texts'} can contain secrets, so they are hidden from viewers.</Text>}
+      {search.view === 'queries' ? (
+        <TopQueries project={project} cluster={cluster.name} period={search} onChange={change} />
+      ) : search.view === 'largest' ? (
+        <Largest project={project} cluster={cluster.name} hasKeys={hasKeys} />
+      ) : (
+        <Sessions project={project} cluster={cluster} />
+      )}
+    </Stack>
+  );
+}

@@ -1,0 +1,182 @@
+import { useState } from 'react';
+import { Card, Stack, Text } from '@mantine/core';
+import { useQuery } from '@tanstack/react-query';
+import { isProblem } from '~/api/problem';
+import type { Cluster, DbSession } from '~/api/schema';
+import { say } from '~/shared/lib/announce';
+import { count } from '~/shared/lib/bytes';
+import { useMay } from '~/shared/lib/role';
+import { duration } from '~/shared/lib/time';
+import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
+import { DataTable, type Column, type MenuItem, type Sort } from '~/shared/ui/DataTable';
+import { Duration } from '~/shared/ui/Duration';
+import { EmptyState } from '~/shared/ui/EmptyState';
+import { Loaded } from '~/shared/ui/Loaded';
+import { ActButton } from '~/shared/ui/RoleGate';
+import { Sentence } from '~/shared/ui/Sentence';
+import { Time } from '~/shared/ui/Time';
+import { blockers, sessionKey, stateTitles, type Blocker } from '../model';
+import { sessionsQuery, useEndSession, type Ending } from '../queries';
+import { QueryText, Warnings } from './parts';
+import classes from './Activity.module.css';
+
+/** Of blockers, and of those that wait for each. The table has all. */
+const SHOWN = 5;
+
+const state = (s: DbSession) => (s.blocked_by.length > 0 ? `Blocked by ${s.blocked_by.join(', ')}` : stateTitles[s.state]);
+const stateFor = (s: DbSession) => `${state(s)} for ${duration(s.seconds)}`;
+const origin = (s: DbSession) => [s.database, s.application].filter(Boolean).join(' · ');
+
+const columns: Column<DbSession>[] = [
+  { id: 'id', head: 'Session', name: true, sort: (s) => s.id, cell: (s) => s.id },
+  { id: 'node', head: 'Node', name: true, sort: (s) => s.node, cell: (s) => s.node },
+  {
+    id: 'user',
+    head: 'User',
+    sort: (s) => s.user,
+    cell: (s) => (
+      <>
+        {s.user}
+        <span className={classes.dim}>{origin(s)}</span>
+      </>
+    ),
+  },
+  {
+    id: 'state',
+    head: 'State',
+    width: 150,
+    sort: (s) => s.state,
+    cell: (s) => (
+      <>
+        {state(s)}
+        <span className={classes.dim}>{s.wait}</span>
+      </>
+    ),
+  },
+  { id: 'seconds', head: 'Duration', number: true, sort: (s) => s.seconds, cell: (s) => <Duration seconds={s.seconds} /> },
+  { id: 'transaction', head: 'Transaction', number: true, sort: (s) => s.transaction_seconds, cell: (s) => <Duration seconds={s.transaction_seconds} none="No open transaction" /> },
+  { id: 'query', head: 'Current or last query', width: 280, cell: (s) => <QueryText text={s.query} /> },
+];
+
+export function Sessions({ project, cluster }: { project: string; cluster: Cluster }) {
+  const query = useQuery(sessionsQuery(project, cluster.name));
+  const [sort, setSort] = useState<Sort>();
+  const [ending, setEnding] = useState<{ session: DbSession; verb: Ending }>();
+  const mayEnd = useMay('operator');
+  const menu = (session: DbSession): MenuItem[] => [
+    { label: 'Cancel query…', blocked: session.state.startsWith('idle') ? 'No query is running.' : undefined, onClick: () => setEnding({ session, verb: 'cancel' }) },
+    { label: 'Terminate session…', danger: true, onClick: () => setEnding({ session, verb: 'terminate' }) },
+  ];
+  return (
+    <Loaded query={query} things="the sessions">
+      {({ sessions, warnings }) => (
+        <Stack gap="md">
+          {query.error ? (
+            <Sentence tone="unknown">
+              Sessions as of <Time at={query.dataUpdatedAt} as="seconds" />. {query.error.message}
+            </Sentence>
+          ) : null}
+          <Warnings warnings={warnings} />
+          {blockers(sessions)
+            .slice(0, SHOWN)
+            .map((blocker) => (
+              <Blocking key={sessionKey(blocker)} blocker={blocker} onTerminate={(session) => setEnding({ session, verb: 'terminate' })} />
+            ))}
+          {sessions.length === 0 ? (
+            <EmptyState>No client is connected.</EmptyState>
+          ) : (
+            <DataTable
+              caption={`Sessions of ${cluster.name}`}
+              table="db-sessions"
+              rows={sessions}
+              columns={cluster.nodes.length > 1 ? columns : columns.filter((c) => c.id !== 'node')}
+              id={sessionKey}
+              name={(s) => `session ${s.id}`}
+              menu={mayEnd ? menu : undefined}
+              sort={sort}
+              onSort={setSort}
+              card={(s) => <Summary session={s} />}
+            />
+          )}
+          <Text size="xs" c="dimmed">
+            {count(sessions.length, 'session')}. Refreshed every 3 seconds.
+          </Text>
+          {ending ? <EndDialog project={project} cluster={cluster.name} {...ending} onClose={() => setEnding(undefined)} /> : null}
+        </Stack>
+      )}
+    </Loaded>
+  );
+}
+
+function Summary({ session: s }: { session: DbSession }) {
+  return (
+    <div>
+      <strong>
+        Session {s.id} · {s.user}
+      </strong>
+      <span className={classes.dim}>{[stateFor(s), s.node, origin(s)].filter(Boolean).join(' · ')}</span>
+      <QueryText text={s.query} />
+    </div>
+  );
+}
+
+function Blocking({ blocker: { id, node, session, waiting }, onTerminate }: { blocker: Blocker; onTerminate: (session: DbSession) => void }) {
+  return (
+    <Card withBorder padding="md" radius="md" component="section" aria-label={`Blocked by session ${id} on ${node}`}>
+      <Stack gap="sm">
+        <Sentence
+          tone="warn"
+          action={
+            session ? (
+              <ActButton needs="operator" size="compact-md" variant="default" onClick={() => onTerminate(session)}>
+                Terminate session…
+              </ActButton>
+            ) : undefined
+          }
+        >
+          Session {id}
+          {session ? ` of ${session.user}` : ''} blocks {count(waiting.length, 'session')}.
+        </Sentence>
+        {session ? <Summary session={session} /> : <Text c="dimmed">It is not a client session. It may belong to a backup or to the database server.</Text>}
+        <ul className={classes.waiting} aria-label="Waiting sessions">
+          {waiting.slice(0, SHOWN).map((s) => (
+            <li key={s.id}>
+              <Summary session={s} />
+            </li>
+          ))}
+          {waiting.length > SHOWN ? <li>and {waiting.length - SHOWN} more</li> : null}
+        </ul>
+      </Stack>
+    </Card>
+  );
+}
+
+const words = {
+  cancel: { title: 'Cancel the query of', action: 'Cancel query', says: 'The running query fails with an error. The client stays connected.', done: 'Query cancelled' },
+  terminate: { title: 'Terminate', action: 'Terminate session', says: 'The connection is closed, and an open transaction is rolled back.', done: 'Session terminated' },
+};
+
+function EndDialog({ project, cluster, session, verb, onClose }: { project: string; cluster: string; session: DbSession; verb: Ending; onClose: () => void }) {
+  const end = useEndSession(project, cluster, session, verb);
+  const { title, action, says, done } = words[verb];
+  const frame = { opened: true, onClose, title: `${title} session ${session.id}` };
+  if (isProblem(end.error, 404) && end.error.code === 'session_ended') {
+    return (
+      <ConfirmDialog {...frame} action="Close" result onConfirm={onClose}>
+        <div role="alert">
+          <Sentence tone="idle">Session {session.id} has already ended.</Sentence>
+        </div>
+      </ConfirmDialog>
+    );
+  }
+  const ended = () => {
+    say(done);
+    onClose();
+  };
+  return (
+    <ConfirmDialog {...frame} action={action} danger={verb === 'terminate'} busy={end.isPending} error={end.error} onConfirm={() => end.mutate(undefined, { onSuccess: ended })}>
+      <Summary session={session} />
+      <Text>{says}</Text>
+    </ConfirmDialog>
+  );
+}

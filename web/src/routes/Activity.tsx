@@ -1,0 +1,5 @@
+import { ActivityPage } from '~/features/workload/ui/ActivityPage';
+
+export function Activity() {
+  return <ActivityPage />;
+}

@@ -1,0 +1,5 @@
+import { DataPage } from '~/features/data/ui/DataPage';
+
+export function Data() {
+  return <DataPage />;
+}

@@ -1,0 +1,5 @@
+import { LogsPage } from '~/features/logs/ui/LogsPage';
+
+export function Logs() {
+  return <LogsPage />;
+}

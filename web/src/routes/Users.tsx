@@ -1,0 +1,5 @@
+import { UsersPage } from '~/features/users/ui/UsersPage';
+
+export function Users() {
+  return <UsersPage />;
+}

@@ -1,0 +1,64 @@
+import type { ReactNode } from 'react';
+import { Text } from '@mantine/core';
+import classes from './Browse.module.css';
+
+export const aboutRows = (rows: number | null | undefined): string => (rows === null || rows === undefined ? 'number of rows unknown' : `about ${rows.toLocaleString('en')} rows`);
+
+interface ListProps<T> {
+  label: string;
+  items: readonly T[];
+  empty: string;
+  detail: (item: T) => string;
+  actions: (item: T) => ReactNode;
+}
+
+/** Tables or keys, of a backup or of live data. */
+export function ItemList<T extends { name: string }>({ label, items, empty, detail, actions }: ListProps<T>) {
+  return (
+    <section aria-label={label}>
+      {items.length === 0 ? <Text c="dimmed">{empty}</Text> : null}
+      <ul className={classes.list}>
+        {items.map((item, n) => (
+          // A scan can return a key twice.
+          <li key={`${n} ${item.name}`} className={classes.item}>
+            <div className={classes.name}>
+              {item.name}
+              <span className={classes.detail}>{detail(item)}</span>
+            </div>
+            {actions(item)}
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+export function RowsTable({ columns, rows }: { columns?: readonly string[]; rows: readonly (readonly (string | null)[])[] }) {
+  if (rows.length === 0) return <Text c="dimmed">No rows.</Text>;
+  return (
+    <div className={classes.scroll} role="region" aria-label="Rows" tabIndex={0}>
+      <table className={classes.rows} aria-label="Result">
+        {columns ? (
+          <thead>
+            <tr>
+              {columns.map((name, at) => (
+                <th key={at} scope="col">
+                  {name}
+                </th>
+              ))}
+            </tr>
+          </thead>
+        ) : null}
+        <tbody>
+          {rows.map((row, n) => (
+            <tr key={n}>
+              {row.map((cell, at) => (
+                <td key={at}>{cell === null ? <i className={classes.null}>NULL</i> : <div className={classes.value}>{cell}</div>}</td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </div>
+  );
+}
