@@ -2,10 +2,11 @@
 # Every benchmark with its peers in the same run; figures go to the screen and to bench/out.
 #   bench/run.sh [NAME] [--rounds N] [--scale N] [--write]      --write puts the newer tables into docs/reference/benchmarks.md
 # NAME: deploy promote failover load busy backup restore redis migrate catalogue, mariadb- or mysql- with deploy, backup or load,
-#       size-300mb size-3gb size-10gb
+#       queries- with postgres, mariadb or mysql, size-300mb size-3gb size-10gb
 set -euo pipefail
 cd "$(dirname "$0")/.."
-which=(deploy promote failover load busy backup restore redis {mariadb,mysql}-{deploy,backup,load} migrate catalogue size-{300mb,3gb,10gb})
+which=(deploy promote failover load busy backup restore redis {mariadb,mysql}-{deploy,backup,load} migrate catalogue
+  queries-{postgres,mariadb,mysql} size-{300mb,3gb,10gb})
 if [[ ${1:-} && $1 != --* ]]; then
   [[ " ${which[*]} " == *" $1 "* ]] || { echo "$1 is none of: ${which[*]}" >&2; exit 2; }
   which=("$1")
@@ -16,6 +17,7 @@ for b in "${which[@]}"; do
   failover) /usr/bin/python3 bench/failover.py "$@" ;;
   catalogue) bench/catalogue.sh ;;
   mariadb-* | mysql-*) python3 bench/mysql.py "${b%-*}" "${b#*-}" "$@" ;;
+  queries-*) python3 bench/top_queries.py "${b#queries-}" "$@" ;;
   size-*) python3 bench/size.py "${b#size-}" "$@" ;;
   *) python3 "bench/$b.py" "$@" ;;
   esac

@@ -43,7 +43,7 @@ for name in "${@:2}"; do
   esac
 done
 if [ "$level" = bench ]; then
-  want pgbackrest zstd python3-zstandard patroni python3-etcd python3-psycopg2 python3-redis
+  want sysbench pgbackrest zstd python3-zstandard patroni python3-etcd python3-psycopg2 python3-redis
   if candidate pgcopydb; then want pgcopydb; fi
   unpacked+=(mysql moto)
   level=test

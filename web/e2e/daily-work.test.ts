@@ -140,7 +140,7 @@ for (const { engine, table, sleep, skip } of engines) {
       const address = (await page.getByRole('link', { name: 'Download' }).getAttribute('href')) ?? '';
       expect(await page.evaluate(async (path) => (await fetch(path)).text(), address)).toContain('slow_report');
 
-      await page.getByText('Follow', { exact: true }).click();
+      await page.getByRole('switch', { name: 'Follow' }).click();
       sql(owner, `select ${sleep}(1.5) as slow_report_again;`);
       await entries.getByText('slow_report_again').waitFor();
       expect(await entries.getByRole('listitem').count()).toBe(2);

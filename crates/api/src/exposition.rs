@@ -129,7 +129,7 @@ fn of_cluster(s: &Shared, own: &Labels, view: &ClusterView, families: &mut Famil
                 Some(part) => (format!("node_{part}_ratio"), value / 100.0),
                 None => (format!("node_{series}"), value),
             };
-            families.set(&name, "Last measured value; ratios refer to the whole machine", &labels, value);
+            families.set(&name, "Last measured value; ratios of CPU, memory and disk refer to the whole machine", &labels, value);
         }
     }
 }

@@ -79,6 +79,8 @@ pub enum AlertKind {
     UnknownNodes,
     /// A replication slot holds back much WAL, or is lost.
     SlotBehind,
+    /// A restart or resize could not start in its maintenance window.
+    MaintenanceRefused,
 }
 
 impl AlertKind {
@@ -118,6 +120,7 @@ impl AlertKind {
             AlertKind::BackupsOnFirstHost => "backups_on_first_host",
             AlertKind::UnknownNodes => "unknown_nodes",
             AlertKind::SlotBehind => "slot_behind",
+            AlertKind::MaintenanceRefused => "maintenance_refused",
         }
     }
 

@@ -77,7 +77,7 @@ impl Agent {
 
     pub(crate) fn multi_primary(&self, node: &Node) -> Result<&dyn MultiPrimary> {
         let engine = self.engine(&node.plan.engine)?;
-        let sentence = || format!("{} does not support several primaries", engine.info().title);
+        let sentence = || format!("{} does not support multi-primary mode", engine.info().title);
         engine.abilities().multi_primary.ok_or_else(|| Error::conflict(ErrorCode::NoMultiPrimary, sentence()))
     }
 }

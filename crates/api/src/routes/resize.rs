@@ -47,7 +47,7 @@ fn would_resize(cluster: &Cluster, planned: Planned) -> Would<'static> {
     let would = Would::of::<Resize>(format!("the nodes of {} get {}", cluster.name, in_words(&planned.size))).warning(planned.warnings);
     let would = if planned.changes.is_empty() { would } else { would.also(format!("settings follow the size: {}", planned.changes)) };
     match planned.needs_restart {
-        true => would.also("the nodes restart one by one; if there is a replica, clients wait only for its promotion"),
+        true => would.also("the nodes restart one by one; where a replica can take over, clients wait only for its promotion"),
         false => would.also("no node restarts").without(&["restart"]),
     }
 }

@@ -14,7 +14,7 @@ async fn what_waits_for_a_restart_is_said_until_it_came() {
         (&json!("20"), &json!("10"), &json!("7"))
     );
     assert_eq!(now["waiting"], json!([{ "name": "shelves", "value": "20", "in_force": "10" }]));
-    let note = "shelves=20 needs a restart to take effect; until then 10 is used: mainstay cluster restart shop";
+    let note = "shelves=20 needs a restart to take effect (10 now): mainstay cluster restart shop";
     assert_eq!(now["warnings"], json!([note]));
     assert!(s.get("/clusters/shop").await["warnings"].as_array().unwrap().contains(&json!(note)));
 

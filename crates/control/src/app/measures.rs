@@ -343,7 +343,7 @@ mod tests {
     #[test]
     fn very_many_nodes_are_measured_less_often_and_have_no_gaps() {
         let (m, node) = (Measures::default(), NodeId::new());
-        let due: Vec<i64> = (1000..=1070).step_by(5).filter(|second| m.is_due(35_000, Time::from_micros(second * 1_000_000))).collect();
+        let due: Vec<i64> = (1000..=1070).step_by(5).filter(|second| m.is_due(17_500, Time::from_micros(second * 1_000_000))).collect();
         assert_eq!(due, [1000, 1035, 1070]);
         due.iter().for_each(|second| m.note(node.clone(), at(*second, *second as f64, None)));
         let cpu = &curves(&m, &node, 1071)["cpu_percent"];

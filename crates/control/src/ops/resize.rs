@@ -2,13 +2,17 @@
 
 use crate::{
     App,
-    ops::{configure, start_stop::restart, submit::child},
-    state::topology::Topology,
+    ops::{
+        configure,
+        start_stop::{restart, restart_node},
+        submit::child,
+    },
+    state::{probe, topology::Topology},
 };
 use mainstay_drivers::runtime::Limits;
 use mainstay_model::{
     ClusterId, NodeId, Result,
-    cluster::{NodeSize, Setup},
+    cluster::{Maintenance, NodeSize, Setup},
     size_plan::SizePlan,
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, steps};
@@ -27,6 +31,9 @@ pub struct State {
     pub configured_before: configure::State,
     pub size_before: Option<SizePlan>,
     pub node_sizes_before: BTreeMap<NodeId, NodeSize>,
+    /// What waited for a maintenance window.
+    pub maintenance_before: Option<Maintenance>,
+    pub primary_before: Option<NodeId>,
     pub restart_needed: bool,
 }
 
@@ -35,8 +42,8 @@ steps! {
         Record = Step::db("record", "Save the new size", Undo::With),
         Raise = Step::effect("raise_limits", "Raise the limits that grow", Undo::With),
         Configure = Step::effect("configure", "Apply the settings for the new size", Undo::With),
-        Restart = Step::effect("restart", "Restart the replicas, promote one, and restart the old primary", Undo::Nothing("the undo of `configure` restarts")),
-        Lower = Step::effect("lower_limits", "Lower the limits that shrink", Undo::With),
+        Restart = Step::effect("restart", "Restart the nodes one by one, if a setting needs it", Undo::With),
+        Lower = Step::effect("lower_limits", "Lower the limits that shrink", Undo::Nothing("last step")).no_return(),
     }
 }
 
@@ -56,17 +63,25 @@ impl Operation for Resize {
                 s.restart_needed = configure(cx, "configure", &s.configure).await?;
                 Ok(())
             }
-            Steps::Restart => restart(cx, "restart", &s.cluster).await,
+            Steps::Restart if s.restart_needed => {
+                child::<restart::RestartCluster>(cx, "restart", &restart::State::new(&s.cluster)).await.map(drop)
+            }
             Steps::Lower => limit(cx, s, |_, new| new).await,
-            Steps::Record => Ok(()),
+            Steps::Record | Steps::Restart => Ok(()),
         }
     }
 
     async fn db(&self, _step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        s.primary_before = store::clusters::get(tx, &s.cluster).await?.primary;
         change(tx, &s.cluster, |setup| {
             s.size_before = std::mem::replace(&mut setup.plan, s.size.clone());
             s.node_sizes_before = std::mem::take(&mut setup.node_sizes);
-            (setup.is_resizing, setup.maintenance) = (true, setup.maintenance.take().filter(|planned| planned.size.is_none()));
+            // The planned resize that this one carries out is not tried again.
+            s.maintenance_before = setup
+                .maintenance
+                .take_if(|planned| planned.size.is_some())
+                .filter(|planned| planned.size.as_ref().filter(|size| !size.shared) != s.size.as_ref());
+            setup.is_resizing = true;
         })
         .await
     }
@@ -79,24 +94,26 @@ impl Operation for Resize {
                 let mut tx = cx.world.store.begin_write().await?;
                 change(&mut tx, &s.cluster, |setup| setup.node_sizes.clone_from(&s.node_sizes_before)).await?;
                 store::commit(tx).await?;
-                let has_restarted = configure(cx, "configure-back", &s.configured_before).await?;
-                if has_restarted { restart(cx, "restart-back", &s.cluster).await } else { Ok(()) }
+                configure(cx, "configure-back", &s.configured_before).await?;
+                if s.restart_needed { restart_back(cx, &s.cluster).await } else { Ok(()) }
             }
-            Steps::Lower => limit(cx, s, larger).await,
-            Steps::Record | Steps::Restart => Ok(()),
+            Steps::Restart => {
+                restart::hand_back(cx, &restart::State { primary: s.primary_before.clone(), ..restart::State::new(&s.cluster) }).await
+            }
+            Steps::Record | Steps::Lower => Ok(()),
         }
     }
 
     async fn undo_db(&self, _step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        change(tx, &s.cluster, |setup| (setup.plan, setup.node_sizes) = (s.size_before.clone(), s.node_sizes_before.clone())).await
+        change(tx, &s.cluster, |setup| {
+            (setup.plan, setup.node_sizes) = (s.size_before.clone(), s.node_sizes_before.clone());
+            setup.maintenance = setup.maintenance.take().or_else(|| s.maintenance_before.clone());
+        })
+        .await
     }
 
     async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         if matches!(end, End::Stuck(_)) { Ok(()) } else { change(tx, &s.cluster, |setup| setup.is_resizing = false).await }
-    }
-
-    fn needs(&self, step: &str, s: &State) -> bool {
-        s.restart_needed || !matches!(Steps::named(step), Ok(Steps::Restart))
     }
 
     fn gives_way(&self, _: bool) -> bool {
@@ -119,8 +136,15 @@ async fn configure(cx: &Cx<App>, key: &str, state: &configure::State) -> Result<
     Ok(child::<configure::Configure>(cx, key, state).await?["restart_needed"] == true)
 }
 
-async fn restart(cx: &Cx<App>, key: &str, cluster: &ClusterId) -> Result<()> {
-    child::<restart::RestartCluster>(cx, key, &restart::State::new(cluster)).await.map(drop)
+/// Without a promotion, and only the nodes that run with the new settings.
+async fn restart_back(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
+    let topology = Topology::load(&cx.world, cluster).await?;
+    let looks = probe::look(&cx.world, &topology).await?;
+    for (node, _) in topology.nodes.iter().zip(looks).filter(|(node, seen)| !node.is_fenced() && !seen.waiting.is_empty()) {
+        let state = restart_node::State { cluster: cluster.clone(), node: node.id.clone(), takes_own_user: false };
+        child::<restart_node::RestartNode>(cx, &format!("restart-back-{}", node.id), &state).await?;
+    }
+    Ok(())
 }
 
 pub(crate) fn limits(size: Option<&SizePlan>) -> Limits {

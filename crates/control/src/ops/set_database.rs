@@ -20,9 +20,9 @@ pub struct State {
 
 steps! {
     enum Steps {
-        Create = Step::effect("create", "Create the database", Undo::Nothing("clients may have written to it already")),
+        Create = Step::effect("create", "Create the database", Undo::Nothing("clients may have written to it already")).no_return(),
         BackUp = Step::effect("back_up", "Back up the cluster", Undo::Nothing("a good backup stays")),
-        Delete = Step::effect("delete", "Delete the database", Undo::Nothing("the backup has it")),
+        Delete = Step::effect("delete", "Delete the database", Undo::Nothing("the backup has it")).no_return(),
     }
 }
 

@@ -50,7 +50,7 @@ pub fn place(rooms: &[Room], wish: &Wish) -> Result<Placement> {
             (None, None) => best(rooms, &taken, before)?,
         };
         if with.is_some_and(|with| with.key != room.key) {
-            return Err(Error::invalid("hosts", "all nodes of a cluster with several primaries must be on one host"));
+            return Err(Error::invalid("hosts", "all nodes of a multi-primary cluster must be on one host"));
         }
         taken.push(room);
     }

@@ -136,7 +136,7 @@ mod tests {
     fn without_a_good_backup_nothing_sounds_good() {
         let r = recoverability(None, &[], &Drills::default(), &[], None);
         assert_eq!((r.to, r.copies), (None, 0));
-        assert!(r.sentence.starts_with("Not recoverable"));
+        assert!(r.sentence.ends_with("cannot be restored."));
     }
 
     #[test]

@@ -26,6 +26,9 @@ impl SizeWish {
         let has_amounts = self.cpus.or(self.memory_bytes).or(self.storage_bytes).is_some();
         let base = match (&self.plan, current.or(offered.first())) {
             (Some(name), _) if !has_amounts => return sizes::choose(offered, name),
+            (None, Some(_)) if has_amounts && current.is_none() && self.memory_bytes.is_none() => {
+                return Err(Error::invalid("memory_bytes", "the nodes share the machine now, so give the memory of each node too"));
+            }
             (None, Some(base)) if has_amounts => base,
             _ => return Err(Error::invalid("plan", "choose either a plan, or some of CPUs, memory and disk space")),
         };
@@ -84,6 +87,8 @@ mod tests {
             (SizeWish { cpus: Some(0), ..SizeWish::default() }, "cpus"),
             (SizeWish { memory_bytes: Some(4), ..SizeWish::default() }, "memory_bytes"),
         ];
+        let only_disk = SizeWish { storage_bytes: Some(1 << 30), ..SizeWish::default() };
+        assert_eq!(only_disk.choose(sizes::defaults(), None).unwrap_err().field.as_deref(), Some("memory_bytes"));
         for (wish, field) in refused {
             assert_eq!(choose(wish).unwrap_err().field.as_deref(), Some(field));
         }

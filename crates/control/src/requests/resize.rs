@@ -69,6 +69,8 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
         configured_before: configure::State { reasons: Some(cluster.setup.reasons.clone()), ..configure::State::of(cluster) },
         size_before: None,
         node_sizes_before: BTreeMap::new(),
+        maintenance_before: None,
+        primary_before: None,
         restart_needed: false,
     };
     Ok(Planned { size, changes, needs_restart, warnings, state })

@@ -4,10 +4,11 @@ use crate::{
     Actor, App,
     plan::schedule,
     requests::{clusters, resize},
-    state::topology::census,
+    state::{alerts, topology::census},
 };
 use mainstay_model::{
     ErrorCode, Result,
+    alert::{AlertKind, Condition},
     cluster::{Cluster, Maintenance},
 };
 
@@ -15,7 +16,14 @@ use mainstay_model::{
 const EXPECTED_SECONDS: f64 = 300.0;
 
 pub async fn all(app: &App) -> Result<()> {
-    for cluster in census(app).await?.serving().map(|topology| &topology.cluster) {
+    let census = census(app).await?;
+    alerts::settle(
+        app,
+        &[AlertKind::MaintenanceRefused],
+        &Vec::from_iter(census.staying().filter_map(|topology| refusal(&topology.cluster))),
+    )
+    .await?;
+    for cluster in census.serving().map(|topology| &topology.cluster) {
         let Some(planned) = &cluster.setup.maintenance else { continue };
         if !schedule::has_time(&planned.window, app.now(), EXPECTED_SECONDS)? || app.runner.holder(cluster.id.as_str()).await?.is_some() {
             continue;
@@ -36,4 +44,12 @@ async fn begin(app: &App, cluster: &Cluster, planned: &Maintenance) -> Result<()
         Some(size) => resize::resize(app, &by, cluster, resize::plan(app, cluster, size).await?).await.map(drop),
         None => clusters::restart(app, &by, cluster).await.map(drop),
     }
+}
+
+fn refusal(cluster: &Cluster) -> Option<Condition> {
+    let planned = cluster.setup.maintenance.as_ref()?;
+    let (verb, name, problem) = (if planned.size.is_some() { "resize" } else { "restart" }, &cluster.name, planned.problem.as_ref()?);
+    let sentence =
+        format!("the planned {verb} of cluster {name} could not start: {problem}. To cancel it: `mainstay cluster {verb} {name} --cancel`");
+    Some(Condition::of_cluster(cluster, AlertKind::MaintenanceRefused, sentence))
 }

@@ -11,7 +11,7 @@ use mainstay_model::{OperationId, Result, backup::BackupKind};
 use mainstay_operations::Operation;
 use mainstay_testkit::{
     World,
-    world::{Desk, cluster, somebody},
+    world::{Desk, cluster, somebody, topology},
 };
 
 const MEMORY_BYTES: u64 = 512 << 20;
@@ -40,7 +40,11 @@ impl Story for Resize {
         Some(BackupKind::Promotion)
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
-        let setup = cluster(app, "shop").await?.setup;
+        let shop = topology(app, "shop").await?;
+        if succeeded && shop.primary()?.name != "shop-2" {
+            return wrong("no replica was promoted");
+        }
+        let setup = shop.cluster.setup;
         let memory = setup.plan.as_ref().map(|plan| plan.memory_bytes);
         if memory == succeeded.then_some(MEMORY_BYTES) && !setup.is_resizing { Ok(()) } else { wrong(format!("{setup:?}")) }
     }

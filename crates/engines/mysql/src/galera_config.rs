@@ -23,7 +23,7 @@ const COPY_PORT: u16 = 4444;
 pub(super) fn provider(node: &Node) -> Result<PathBuf> {
     const PLACES: [&str; 4] = ["lib/galera", "lib64/galera", "lib64/galera-4", "lib/galera-4"];
     let found = PLACES.iter().map(|place| base_dir(node).join(place).join("libgalera_smm.so")).find(|file| host_files::is_file(file));
-    found.ok_or_else(|| Error::failed(ErrorCode::ToolMissing, "several primaries need Galera 4 and socat; install both"))
+    found.ok_or_else(|| Error::failed(ErrorCode::ToolMissing, "multi-primary mode needs Galera 4 and socat; install both"))
 }
 
 pub(super) fn lines(node: &Node, peers: &[Upstream]) -> Vec<Line> {

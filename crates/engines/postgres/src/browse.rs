@@ -48,7 +48,7 @@ impl Browse for Postgres {
         let (database, offset, doing) = (database(node, request), request.offset()?, "reading the table");
         let catalogue = admin_named(node, database).await?;
         let find = format!(
-            "SELECT c.oid, {NAME} {TABLES} AND $1 IN ({NAME}, n.nspname || '.' || c.relname, c.relname)
+            "SELECT c.oid, {NAME} {TABLES} AND $1::text IN ({NAME}, n.nspname || '.' || c.relname, c.relname::text)
               ORDER BY {NAME} = $1 DESC, n.nspname = 'public' DESC LIMIT 1"
         );
         let table = catalogue.query_opt(&find, &[&request.name]).await.map_err(sql(doing))?;

@@ -93,7 +93,7 @@ async fn disable_logins(node: &Node) -> Result<Option<String>> {
             EXECUTE format('ALTER ROLE %I NOLOGIN PASSWORD NULL', role); END LOOP; END $disable$"
     );
     session.batch_execute(&disable).await.map_err(sql(doing))?;
-    let way_out = "to enable one, add ALTER ROLE … LOGIN PASSWORD '…' to the script";
+    let way_out = "to enable one, add ALTER ROLE … LOGIN PASSWORD '…' to the script, or use `mainstay db-user enable`";
     Ok((!roles.is_empty()).then(|| format!("the passwords of the source do not work on the copy: role {}; {way_out}", names(&roles))))
 }
 

@@ -47,7 +47,7 @@ pub enum UserVerb {
 Access, which also covers tables and schemas that are created later:
   read-only     read all data
   read-write    also insert, change and delete rows or keys
-  owner         also create, alter and drop tables
+  owner         also create, alter and drop tables; with --database in PostgreSQL, only its own tables
   replication   read all data and follow its changes (change data capture); the first one needs a restart of PostgreSQL
 
 Examples:

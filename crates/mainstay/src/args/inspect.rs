@@ -71,7 +71,7 @@ pub struct Browse {
 /// Show, search or follow a node's engine log and slow log
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The whole log is searched, including rotated files. Viewers do not see query texts.
+The whole log is searched, including rotated files. Query texts are hidden from viewers where the engine has --slow.
 
 Examples:
   mainstay node logs shop shop-1 --lines 50

@@ -7,8 +7,8 @@ use mainstay_model::amount;
 /// Change the CPUs, memory and disk space of all nodes of a cluster
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Settings that Mainstay chose follow the size; those that you set are kept. If a setting needs a restart, the replicas
-restart first and one is promoted, so no write is lost. A size that the data does not fit into is refused.
+Settings that Mainstay chose follow the size; those that you set are kept. If a setting needs a restart, the nodes
+restart one by one, and a replica is promoted if possible. A size that the data does not fit into is refused.
 `mainstay plan list` shows the plans.
 
 Examples:

@@ -115,6 +115,7 @@ impl Show for Credentials {
             &rows
                 .into_iter()
                 .chain(tls_url)
+                .chain(self.pooled_url.iter().map(|url| ("pooled url", url.clone())))
                 .chain((!self.addresses.is_empty()).then(|| ("address on each host", self.addresses.join(", "))))
                 .chain(self.all_hosts_url.iter().map(|url| ("libpq url with all hosts", url.clone())))
                 .chain(self.note.iter().map(|note| ("note", note.clone())))

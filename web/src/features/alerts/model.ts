@@ -29,6 +29,7 @@ const kinds: Record<string, string> = {
   backups_on_first_host: 'Backups depend on the first host',
   unknown_nodes: 'Unknown nodes',
   slot_behind: 'Replication slot behind',
+  maintenance_refused: 'Planned maintenance could not start',
   notifier_unwell: 'Notification channel unhealthy',
   control_plane_late: 'Mainstay’s own backup overdue',
 };

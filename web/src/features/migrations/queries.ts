@@ -18,7 +18,9 @@ export function useCheckMigration(project: string) {
 export function useUploadDump(project: string, cluster: string) {
   const [sent, setSent] = useState(0);
   const running = useRef<AbortController>(undefined);
-  useEffect(() => () => running.current?.abort(), []);
+  useEffect(() => {
+    return () => running.current?.abort();
+  }, []);
   const upload = useMutation({
     mutationFn: async (file: Blob) => {
       running.current = new AbortController();

@@ -141,7 +141,7 @@ async fn hand_over(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 /// Promotes the first primary again.
-async fn hand_back(cx: &Cx<App>, s: &State) -> Result<()> {
+pub(crate) async fn hand_back(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     let current = &topology.primary()?.id;
     match &s.primary {

@@ -37,9 +37,10 @@ pub async fn credentials(app: &App, cluster: &Cluster) -> Result<Login> {
 pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) -> Result<Login> {
     crate::state::clusters::managed(cluster)?;
     let mut accounts = store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &cluster.id).await?;
-    let mut disabled = None;
+    let (mut disabled, mut is_pooled) = (None, true);
     if let Some(name) = name {
         let Account { user, password } = crate::requests::db_users::find(cluster, &accounts, name)?.clone();
+        is_pooled = !user.replicates();
         disabled = user.disabled.then(|| format!("this user is disabled; to enable it: mainstay db-user enable {} NAME", cluster.name));
         accounts.user = Credentials { user: user.name, password, database: user.databases.into_iter().next().or(accounts.user.database) };
     }
@@ -60,7 +61,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
         all_hosts_url: options.map(|options| format!("{scheme}://{}:{}@{named}{path}{options}", encoded(&c.user), c.password.reveal())),
         addresses: if all.len() > 1 { all } else { vec![] },
         url: format!("{scheme}://{rest}"),
-        pooled_url: cluster.setup.pooling.as_ref().map(|pooling| {
+        pooled_url: cluster.setup.pooling.as_ref().filter(|_| is_pooled).map(|pooling| {
             format!(
                 "{scheme}://{}:{}@{}{path}",
                 encoded(&c.user),

@@ -146,7 +146,7 @@ async fn privileges(node: &Node, from: &mut Session, grants: &Grants, user: &str
 async fn live(node: &Node, from: &mut Session, grants: &Grants, user: &str, others: &[String]) -> Result<MigrationCheck> {
     let mut obstacles: Vec<(String, String)> = vec![];
     if node.plan.peers.is_some() {
-        obstacles.push(("a cluster with several primaries cannot follow a source".into(), "create a cluster with one primary".into()));
+        obstacles.push(("a multi-primary cluster cannot follow a source".into(), "create a cluster with one primary".into()));
     }
     let log = from.one(DOING, "SELECT IF(@@log_bin, CONCAT(@@GLOBAL.binlog_format, ' ', @@GLOBAL.binlog_row_image), 'off')").await?;
     if log != "ROW FULL" {

@@ -130,7 +130,7 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     if !plugins(&base_dir(node)).is_some_and(|dir| host_files::is_file(dir.join(PLUGIN))) {
         return Err(Error::failed(
             ErrorCode::ToolMissing,
-            format!("several primaries need the plugin {PLUGIN}, which this installation lacks"),
+            format!("multi-primary mode needs the plugin {PLUGIN}, which this installation lacks"),
         ));
     }
     let own = own_address(node)?;

@@ -106,7 +106,7 @@ mod tests {
         for (line, part) in [
             ("CONFIG SET dir /tmp", "cluster settings shop"),
             ("\"\\x63onfig\" get *", "cluster settings shop"),
-            ("acl setuser x", "cluster rotate shop"),
+            ("acl setuser x", "db-user create shop"),
             ("REPLICAOF no one", "node promote shop"),
             ("slaveof 10.0.0.1 6379", "node promote shop"),
             ("shutdown nosave", "cluster stop shop"),

@@ -14,13 +14,15 @@ fn what_is_slow_is_found(engine: &'static str) {
     a_slow_query_is_listed(&shop);
     rows_are_browsed(&shop);
     if shop.is_postgres() {
+        shop.m.cli(&["cluster", "extensions", "shop", "--create", "pg_stat_statements"]);
         shop.sql("set session_replication_role = replica; select count(*) from pg_stat_statements; select pg_stat_statements_reset()");
     } else {
         modes_and_zones_are_settings(&shop);
     }
     until("the graphs have values", || {
-        let points = saw(shop.m.cli(&["node", "metrics", "shop", "shop-1"]).to_string());
-        ["operations_per_second", "data_bytes", "network_sent_bytes_per_second"].iter().all(|series| points.contains(series))
+        let shown = saw(shop.m.cli(&["node", "metrics", "shop", "shop-1", "--since", "5m"]));
+        let has_value = |name: &&str| shown["series"][name].to_string().contains(|c: char| c.is_ascii_digit());
+        ["operations_per_second", "data_bytes", "network_sent_bytes_per_second", "host_cpu_percent"].iter().all(has_value)
     });
 }
 
