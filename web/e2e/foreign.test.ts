@@ -178,6 +178,8 @@ it.each(FORMS)('takes them in every field of %s (%#)', async (path, open) => {
   await page.waitForTimeout(500);
   await open?.(page);
   await page.waitForTimeout(400);
+  // Dialogs are loaded when they open.
+  await page.locator('input:not([type=checkbox], [type=radio], [readonly]):visible, textarea:visible').first().waitFor();
   const filled = await page.evaluate(async (payloads) => {
     let count = 0;
     const fields = () => [...document.querySelectorAll<HTMLInputElement | HTMLTextAreaElement>('input, textarea')].filter((f) => !f.disabled && !f.readOnly && f.offsetParent !== null && !['checkbox', 'radio', 'file', 'hidden'].includes(f.type));

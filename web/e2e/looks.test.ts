@@ -36,7 +36,7 @@ it('is no alarm that only this server can connect', async () => {
   expect(await words(page, 'Connect')).toContain('Only this server can connect');
   await page.getByRole('button', { name: 'Allow network access…' }).click();
   const ask = new Asking(page, 'Allow network access to kept');
-  expect(await ask.dialog.getByRole('listitem').count()).toBe(3);
+  await expect.poll(() => ask.dialog.getByRole('listitem').count(), { timeout: 30_000 }).toBe(3);
   await ask.button('Cancel').click();
   await clusters.open('kept', 'access');
   await page.getByText(/^Only this server can connect: 127\./).waitFor();

@@ -26,9 +26,9 @@ pub struct Node {
     pub status_reason: Option<String>,
     /// Name of the machine that the node runs on.
     pub host: String,
-    /// Name of the plan that sets the size of this node, or `custom`. Absent if it shares the whole machine.
+    /// Size of this node. Absent if it shares the whole machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub plan: Option<String>,
+    pub size: Option<crate::SizePlan>,
     /// IP address or host name that the database server listens on.
     pub address: String,
     /// TCP port that the database server listens on.

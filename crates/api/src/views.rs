@@ -176,7 +176,7 @@ fn host_name<'a>(node: &mainstay_model::node::Node, hosts: &'a [Host]) -> &'a st
 pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
     dto::Node {
         host: host_name(&v.node, hosts).into(),
-        plan: v.plan,
+        size: v.size,
         id: v.node.id.to_string(),
         name: v.node.name,
         role: v.role,

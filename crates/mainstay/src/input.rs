@@ -104,7 +104,11 @@ pub fn period(period: crate::args::inspect::Period) -> Outcome<[(&'static str, O
             None => moment(flag, text),
         }
     };
-    Ok([("since", read("--since", period.since)?), ("until", read("--until", period.until)?)])
+    let (since, until) = (read("--since", period.since)?, read("--until", period.until)?);
+    match [&since, &until].map(|time| time.as_deref()?.parse::<jiff::Timestamp>().ok()) {
+        [Some(start), Some(end)] if start > end => Err(Failure::usage("--since is later than --until; swap them")),
+        _ => Ok([("since", since), ("until", until)]),
+    }
 }
 
 /// The parameters of a query that have a value.

@@ -169,11 +169,13 @@ async fn ask(common: Common, verb: Command) -> Outcome {
     let session = Session::open(common, begun.clone())?;
     // A console takes a Ctrl-C itself: it is about the statement that runs.
     let takes_interrupts = matches!(&verb, Command::Cluster(args::cluster::Cluster { verb: args::cluster::Verb::Connect(_) }));
+    let follows = matches!(&verb, Command::Node(args::node::Node { verb: args::node::Verb::Logs(logs) }) if logs.follow);
     let operation = || begun.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let goes_on = |id: &str| format!("operation {id} continues; to follow it: mainstay operation watch {id}");
     tokio::select! {
         outcome = cli::run(&session, verb) => outcome,
-        () = interrupted(), if !takes_interrupts => Err(Failure::new(Exit::Interrupted, match operation() {
+        () = interrupted(), if follows => Ok(Exit::Done),
+        () = interrupted(), if !takes_interrupts && !follows => Err(Failure::new(Exit::Interrupted, match operation() {
             Some(id) => format!("interrupted; {}", goes_on(&id)),
             None => "interrupted; no operation was started".into(),
         })),

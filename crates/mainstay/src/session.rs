@@ -256,6 +256,22 @@ impl Session {
         typed(name).await
     }
 
+    /// For a request that is not asked about: prints what it changes besides what was asked for.
+    pub async fn warn(&self, ask: &Ask) -> Outcome<()> {
+        if !self.common.dry_run {
+            self.send::<Plan>(ask, true).await?.warnings.iter().for_each(|warning| note(format!("warning: {}", output::clean(warning))));
+        }
+        Ok(())
+    }
+
+    /// As [`confirm`](Self::confirm), and `--yes` still prints the warnings.
+    pub async fn confirm_warned(&self, ask: &Ask, name: &str) -> Outcome<()> {
+        if self.common.yes || !can_ask() {
+            self.warn(ask).await?;
+        }
+        self.confirm(ask, name).await
+    }
+
     /// Has a person at a terminal agree to what they may not have meant. Scripts meant it.
     pub async fn agree(&self, to: &str, name: &str) -> Outcome<()> {
         if self.common.yes || self.common.dry_run || !can_ask() {

@@ -6,9 +6,9 @@ use crate::{
 };
 use mainstay_drivers::{browse::Browse, engine::NodePlan, workload::Workload};
 use mainstay_model::{
-    Error, Result,
+    Error, ErrorCode, Result,
     browse::{DataItems, DataRows, cut},
-    workload::{DbSession, Largest, MAX_SESSIONS, QUERY_CHARS},
+    workload::{DbSession, DbSessionState, Largest, MAX_SESSIONS, QUERY_CHARS},
 };
 use mainstay_rpc::verbs::{BrowseItems, BrowseRows, EndSession, FoundQueries, ListLargest, ListSessions, TopQueries};
 use std::time::Duration;
@@ -43,7 +43,13 @@ impl Agent {
     }
 
     pub(crate) async fn end_session(&self, EndSession { plan, session, terminates }: EndSession, _: &Act) -> Result<bool> {
-        in_time(&plan, self.workload(&plan)?.end_session(&self.running_node(&plan).await?, session, terminates)).await
+        let (workload, node) = (self.workload(&plan)?, self.running_node(&plan).await?);
+        let is_idle = |one: &DbSession| one.id == session && one.state >= DbSessionState::IdleInTransaction;
+        if !terminates && in_time(&plan, workload.sessions(&node)).await?.iter().any(is_idle) {
+            let sentence = format!("session {session} runs no query; to release its locks, terminate it");
+            return Err(Error::conflict(ErrorCode::NotRunning, sentence));
+        }
+        in_time(&plan, workload.end_session(&node, session, terminates)).await
     }
 
     pub(crate) async fn top_queries(&self, TopQueries { plan, since, until }: TopQueries, _: &Act) -> Result<FoundQueries> {

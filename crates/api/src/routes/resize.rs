@@ -47,6 +47,7 @@ fn would_resize(cluster: &Cluster, planned: Planned) -> Would<'static> {
     let would = Would::of::<Resize>(format!("the nodes of {} get {}", cluster.name, in_words(&planned.size))).warning(planned.warnings);
     let would = if planned.changes.is_empty() { would } else { would.also(format!("settings follow the size: {}", planned.changes)) };
     match planned.needs_restart {
+        true if planned.is_single => would.also("the only node restarts; clients are disconnected until it is back"),
         true => would.also("the nodes restart one by one; where a replica can take over, clients wait only for its promotion"),
         false => would.also("no node restarts").without(&["restart"]),
     }
@@ -56,7 +57,9 @@ async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -> Answer {
     let (s, cluster) = (&on.shared, on.cluster().await?);
     let planned = planned(s, &cluster, size).await?;
     if on.is_dry_run() {
-        return would_resize(&cluster, planned).locking(cluster.id.as_str()).planned(s).await;
+        let is_planned = cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
+        let replaced = Vec::from_iter(is_planned.then(|| "this cancels the resize that waits for its maintenance window".into()));
+        return would_resize(&cluster, planned).warning(replaced).locking(cluster.id.as_str()).planned(s).await;
     }
     accepted(s, &resize::resize(&s.app, &on.caller.actor, &cluster, planned).await?, None).await
 }

@@ -35,7 +35,8 @@ impl SizeWish {
         let at_least = |field: &str, amount: u64, least: u64| match amount >= least {
             true => Ok(amount),
             false => {
-                Err(Error::invalid(field, format!("a node needs at least {}, not {}; add a unit, as in 4GB", about(least), about(amount))))
+                let hint = if amount < 1 << 20 { "; add a unit, as in 4GB" } else { "" };
+                Err(Error::invalid(field, format!("a node needs at least {}, not {}{hint}", about(least), about(amount))))
             }
         };
         let cpus =

@@ -78,7 +78,7 @@ pub struct NodeView {
     pub receives_clients: bool,
     pub observed: Observed,
     /// The name of its plan, unless it shares the machine.
-    pub plan: Option<String>,
+    pub size: Option<mainstay_model::size_plan::SizePlan>,
 }
 
 // ---- looks ----
@@ -229,8 +229,8 @@ pub(crate) fn node_view(app: &App, cluster: &Cluster, node: Node) -> NodeView {
     let role = cluster.role_of(&node.id);
     let observed = app.observed(&node.id);
     let (status, status_reason) = status::node_status(&node, role, cluster.wanted, &observed, app.now());
-    let plan = cluster.setup.size_of(&node.id).map(|size| size.name.clone());
-    NodeView { plan, receives_clients: cluster.primary.as_ref() == Some(&node.id), node, role, status, status_reason, observed }
+    let size = cluster.setup.size_of(&node.id).cloned();
+    NodeView { size, receives_clients: cluster.primary.as_ref() == Some(&node.id), node, role, status, status_reason, observed }
 }
 
 pub async fn stop(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {

@@ -23,6 +23,7 @@ pub struct Planned {
     /// `name=value` of the settings that change, for people.
     pub changes: String,
     pub needs_restart: bool,
+    pub is_single: bool,
     pub warnings: Vec<String>,
     state: resize::State,
 }
@@ -37,7 +38,8 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
     running(cluster)?;
     let topology = Topology::load(app, &cluster.id).await?;
     let on: Vec<Option<HostId>> = topology.nodes.iter().map(|node| node.host.clone()).collect();
-    let mut warnings = vec![];
+    let others = topology.nodes.iter().filter(|node| cluster.setup.node_sizes.contains_key(&node.id));
+    let mut warnings: Vec<_> = others.map(|node| format!("{} has a size of its own now, and gets the new one too", node.name)).collect();
     for host in hosts::all(app).await?.iter().filter(|host| !size.shared && on.contains(&host.key())) {
         let facts = app.agent.on(host.key().as_ref()).look(&Measure { nodes: vec![], with_traffic: false }).await?.host;
         let Some(facts) = facts else { continue };
@@ -73,7 +75,7 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
         primary_before: None,
         restart_needed: false,
     };
-    Ok(Planned { size, changes, needs_restart, warnings, state })
+    Ok(Planned { size, changes, needs_restart, is_single: on.len() == 1, warnings, state })
 }
 
 async fn changes(

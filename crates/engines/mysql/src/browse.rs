@@ -49,7 +49,9 @@ impl Browse for MariaDb {
         let ((_, database), table) = (databases(&mut session, request).await?, &request.name);
         let columns = columns(&mut session, &database, table).await?;
         if columns.is_empty() {
-            return Err(Error::not_found("table", table));
+            return Err(
+                Error::not_found("table", table).with_hint(format!("searched database {}", mainstay_model::error::shown(&database)))
+            );
         }
         let key = format!(
             "SELECT COLUMN_NAME FROM information_schema.STATISTICS

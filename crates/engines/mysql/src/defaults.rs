@@ -64,13 +64,20 @@ async fn ensure(node: &Node) -> Result<()> {
 /// Mainstay's own statements are kept out of the statistics of queries. The server forgets that when it stops.
 async fn set_up_monitoring(node: &Node, session: &mut Session) -> Result<()> {
     const DOING: &str = "setting up monitoring";
+    // Nothing but Mainstay has worked in a database yet.
+    const JUST_STARTED: &str = "SELECT NOT EXISTS (SELECT 1 FROM performance_schema.setup_actors WHERE USER = 'mainstay')
+        AND NOT EXISTS (SELECT 1 FROM performance_schema.events_statements_summary_by_digest WHERE SCHEMA_NAME <> 'mysql')";
     const NOT_OURS: [&str; 3] = [
         "UPDATE performance_schema.threads SET INSTRUMENTED = 'NO' WHERE PROCESSLIST_USER IN ('mainstay', 'mainstay_replication')",
         "INSERT IGNORE INTO performance_schema.setup_actors (HOST, USER, ENABLED, HISTORY) VALUES ('%', 'mainstay', 'NO', 'NO')",
         "INSERT IGNORE INTO performance_schema.setup_actors (HOST, USER, ENABLED, HISTORY) VALUES ('%', 'mainstay_replication', 'NO', 'NO')",
     ];
     if session.one(DOING, "SELECT @@performance_schema").await? == "1" {
+        let is_first = session.one(DOING, JUST_STARTED).await? == "1";
         session.run_all(DOING, &NOT_OURS.map(String::from)).await?;
+        if is_first {
+            session.run(DOING, "TRUNCATE performance_schema.events_statements_summary_by_digest").await?;
+        }
     }
     let user = literal(&node.plan.accounts.user.user);
     if session.one(DOING, &format!("SELECT Process_priv FROM mysql.user WHERE User = {user} AND Host = '%'")).await? == "N" {

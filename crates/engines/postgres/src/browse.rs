@@ -52,7 +52,8 @@ impl Browse for Postgres {
               ORDER BY {NAME} = $1 DESC, n.nspname = 'public' DESC LIMIT 1"
         );
         let table = catalogue.query_opt(&find, &[&request.name]).await.map_err(sql(doing))?;
-        let table = table.ok_or_else(|| Error::not_found("table", &request.name))?;
+        let searched = format!("searched database {}", mainstay_model::error::shown(database));
+        let table = table.ok_or_else(|| Error::not_found("table", &request.name).with_hint(searched))?;
         const COLUMNS: &str = "
 SELECT attname::text, quote_ident(attname), atttypid = 'bytea'::regtype,
        (SELECT array_position(conkey, attnum) FROM pg_constraint WHERE conrelid = attrelid AND contype = 'p')

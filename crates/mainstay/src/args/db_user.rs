@@ -50,6 +50,9 @@ Access, which also covers tables and schemas that are created later:
   owner         also create, alter and drop tables; with --database in PostgreSQL, only its own tables
   replication   read all data and follow its changes (change data capture); the first one needs a restart of PostgreSQL
 
+In PostgreSQL, every user can read the system catalogues, which have the hashes of passwords. To hand a table to an
+owner with --database, run ALTER TABLE … OWNER TO as the cluster's user.
+
 Examples:
   mainstay db-user create shop analyst --access read-only
   mainstay db-user create shop billing --access owner --database billing
@@ -70,7 +73,7 @@ Examples:
     /// Allow logins of a disabled database user again
     #[command(after_help = "Example:\n  mainstay db-user enable shop analyst")]
     Enable(OneUser),
-    /// Delete a database user; its tables are kept
+    /// Delete a database user; the cluster's user gets its tables, and replication slots go with the last replication user
     #[command(after_help = "Example:\n  mainstay db-user delete shop analyst")]
     Delete(OneUser),
 }
@@ -94,7 +97,7 @@ pub struct Create {
     #[arg(long = "database", value_name = "NAME")]
     pub databases: Vec<String>,
     /// For Redis and Valkey: limit the user to keys and channels that match this pattern; may be repeated [default: all keys]
-    #[arg(long, value_name = "PATTERN")]
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     pub keys: Vec<String>,
     /// Restart the cluster if the user needs that to work
     #[arg(long)]
@@ -108,7 +111,8 @@ fn access(name: String) -> Result<DbAccess, serde_json::Error> {
 /// List or delete the replication slots of change data capture
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Consumers create their slots themselves, as a user with --access replication.
+Consumers create their slots themselves, as a user with --access replication. Create publications as the cluster's
+user, and name their tables: CREATE PUBLICATION feed FOR TABLE orders
 
 Examples:
   mainstay cluster slots shop

@@ -60,7 +60,7 @@ pub struct Browse {
     /// Database [default: the one in the cluster's connection URL]
     #[arg(long, value_name = "NAME")]
     pub database: Option<String>,
-    /// List only tables whose name contains this text, or keys that match this pattern
+    /// List only tables whose name contains this text, or keys that match this pattern, such as 'session:*'
     #[arg(long, conflicts_with = "name")]
     pub pattern: Option<String>,
     /// Show the next page; the previous page names its cursor

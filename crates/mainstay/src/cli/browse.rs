@@ -31,7 +31,9 @@ pub async fn run(s: &Session, a: Browse) -> Outcome {
 impl Show for DataItems {
     fn people(&self) -> String {
         if self.items.is_empty() {
-            note(format!("nothing found in database {}; the databases are {}", self.database, self.databases.join(", ")));
+            let others = Vec::from_iter(self.databases.iter().filter(|name| **name != self.database).cloned()).join(", ");
+            let others = if others.is_empty() { others } else { format!("; with --database, search {others}") };
+            note(clean(&format!("nothing found in database {}{others}", self.database)));
             return String::new();
         }
         let cells = |item: &DataItem| {
@@ -45,11 +47,12 @@ impl Show for DataItems {
 impl Show for DataRows {
     fn people(&self) -> String {
         if let ([_], [row]) = (&self.columns[..], &self.rows[..]) {
-            return clean(row[0].as_deref().unwrap_or("NULL"));
+            return clean(&row[0].as_deref().unwrap_or("NULL").replace('\t', "    "));
         }
         let header: Vec<String> = self.columns.iter().map(|name| clean(name)).collect();
-        let cells =
-            |row: &Vec<Option<String>>| row.iter().map(|value| value.as_deref().map_or("NULL".into(), |value| cut(value, 60))).collect();
+        let cells = |row: &Vec<Option<String>>| {
+            row.iter().map(|value| value.as_deref().map_or("NULL".into(), |value| cut(value, 60).replace('\t', " "))).collect()
+        };
         grid(&header.iter().map(String::as_str).collect::<Vec<_>>(), self.rows.iter().map(cells))
     }
 }

@@ -285,11 +285,10 @@ impl Show for Cluster {
             let problem = p.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
             ("pooled", format!("{} ({} mode, pool size {}){problem}", p.endpoint.url, word(&p.mode), p.size))
         }));
-        let size = |size: &mainstay_api_types::SizePlan| {
-            let [memory, disk] = [size.memory_bytes, size.storage_bytes].map(crate::output::bytes);
-            format!(" ({}, {memory} of memory, {disk} of disk space)", mainstay_model::text::count(size.cpus, "CPU"))
-        };
-        fields.extend(self.plan.iter().map(|plan| ("plan", format!("{plan}{}", self.size.as_ref().map(size).unwrap_or_default()))));
+        fields.extend(self.size.as_ref().map(super::resize::in_words).or(self.plan.clone()).map(|plan| ("plan", plan)));
+        let sized_apart = self.nodes.iter().filter(|node| node.size != self.size);
+        fields
+            .extend(sized_apart.filter_map(|n| Some(("other size", format!("{}: {}", n.name, super::resize::in_words(n.size.as_ref()?))))));
         let receiver = self.nodes.iter().find(|n| n.receives_clients && self.mode == Mode::MultiPrimary);
         fields.extend(receiver.map(|n| ("clients are sent to", n.name.clone())));
         fields.extend(self.point_in_time.as_ref().map(|p| ("point-in-time recovery", log::line(p))));

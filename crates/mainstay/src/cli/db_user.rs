@@ -20,7 +20,7 @@ pub async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
         }
         DatabaseVerb::Delete(OneDatabase { cluster, database }) => {
             let ask = Ask::delete(format!("{}/{}", path(&cluster), segment(&database)), &Confirm { confirm: Some(database.clone()) });
-            s.confirm(&ask, &database).await?;
+            s.confirm_warned(&ask, &database).await?;
             let Some(done) = s.perform(ask).await? else { return Ok(Exit::Done) };
             note(format!(
                 "database {database} deleted; backup {} still has it: see `mainstay restore extract --help`",
@@ -52,7 +52,7 @@ pub async fn user(s: &Session, verb: UserVerb) -> Outcome {
         UserVerb::Rotate(_) | UserVerb::Disable(_) | UserVerb::Enable(_) => {}
         UserVerb::Delete(one) => {
             let ask = Ask::delete(path(&one), &Confirm { confirm: Some(one.user.clone()) });
-            s.confirm(&ask, &one.user).await?;
+            s.confirm_warned(&ask, &one.user).await?;
             if s.perform(ask).await?.is_some() {
                 note(format!("user {} deleted", one.user));
                 list(s, &one.cluster).await?;

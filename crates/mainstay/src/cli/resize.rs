@@ -7,7 +7,7 @@ use crate::{
     output::note,
     session::{Ask, Session, nothing},
 };
-use mainstay_api_types::{NodeSize, PlanMaintenance};
+use mainstay_api_types::{NodeSize, PlanMaintenance, SizePlan};
 
 pub async fn resize(s: &Session, a: Resize) -> Outcome {
     match (a.size.given(), a.when.cancel) {
@@ -27,13 +27,16 @@ pub async fn run(s: &Session, name: &str, size: Option<NodeSize>, when: When) ->
         }
         (Some(window), size) => {
             let ask = Ask::put(format!("{path}/maintenance"), &PlanMaintenance { window, time_zone: when.time_zone, size });
+            s.warn(&ask).await?;
             match s.is_dry_run() {
                 true => s.perform(ask).await?.is_some(),
                 false => s.send::<serde_json::Value>(&ask, false).await.map(|_| true)?,
             }
         }
         (None, Some(size)) => {
-            let done = s.perform(Ask::post(format!("{path}/resize"), &size)).await?;
+            let ask = Ask::post(format!("{path}/resize"), &size);
+            s.warn(&ask).await?;
+            let done = s.perform(ask).await?;
             done.iter().filter(|done| done.output["restarted"] == false).for_each(|_| note("no node had to restart"));
             done.is_some()
         }
@@ -43,4 +46,9 @@ pub async fn run(s: &Session, name: &str, size: Option<NodeSize>, when: When) ->
         s.show(&cluster::get(s, name).await?)?;
     }
     Ok(Exit::Done)
+}
+
+pub fn in_words(size: &SizePlan) -> String {
+    let [memory, disk] = [size.memory_bytes, size.storage_bytes].map(crate::output::bytes);
+    format!("{} ({}, {memory} of memory, {disk} of disk space)", size.name, mainstay_model::text::count(size.cpus, "CPU"))
 }

@@ -1,4 +1,5 @@
 import type { Cluster, Node } from '~/api/schema';
+import { sizeText } from '~/features/clusters/create';
 import { isMultiPrimary } from '~/shared/lib/nodes';
 import { lookOf } from '~/shared/lib/statuses';
 
@@ -19,7 +20,7 @@ export function promoteBlocked(c: Cluster, n: Node): string | undefined {
 /** Why a node cannot go to another host, or nothing. */
 export const moveBlocked = (c: Cluster): string | undefined => (isMultiPrimary(c) ? 'All nodes of a multi-primary cluster must be on one host.' : undefined);
 
-export const planName = (n: Node): string => n.plan ?? 'Whole machine';
+export const planName = (n: Node): string => (n.size ? `${n.size.title}: ${sizeText(n.size)}` : 'Whole machine');
 
 const list = new Intl.ListFormat('en', { type: 'conjunction' });
 

@@ -41,7 +41,7 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
     if let Some(name) = name {
         let Account { user, password } = crate::requests::db_users::find(cluster, &accounts, name)?.clone();
         is_pooled = !user.replicates();
-        disabled = user.disabled.then(|| format!("this user is disabled; to enable it: mainstay db-user enable {} NAME", cluster.name));
+        disabled = user.disabled.then(|| format!("this user is disabled; to enable it: mainstay db-user enable {} {name}", cluster.name));
         accounts.user = Credentials { user: user.name, password, database: user.databases.into_iter().next().or(accounts.user.database) };
     }
     let facts = app.description().await?.facts;

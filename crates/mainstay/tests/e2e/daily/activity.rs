@@ -47,6 +47,7 @@ fn a_blocker_is_ended(shop: &Shop) {
                 found.is_some()
             });
             assert_eq!((&blocker["user"], &blocker["state"]), (&json!("analyst"), &json!("idle_in_transaction")));
+            is_refused(m, &["cluster", "activity", "shop", "--cancel", &blocker["id"].to_string()], "terminate it");
             m.cli(&["cluster", "activity", "shop", "--terminate", &blocker["id"].to_string()]);
         }));
         // Also after a failure, or the ALTER would wait forever.

@@ -56,6 +56,7 @@ fn no_change_is_missed_across_promotions() {
 
     let slots = m.cli(&["cluster", "slots", "shop"]);
     assert!(each(&slots, "name") == ["feed"] && slots[0]["failover"] == true && slots[0]["limit_bytes"].is_u64(), "{slots}");
-    m.cli(&["db-user", "delete", "shop", "feed", "--yes"]);
+    let deleted = m.say(&["db-user", "delete", "shop", "feed", "--yes"]);
+    assert!(deleted.code == 0 && deleted.err.contains("slot feed is deleted"), "{deleted:?}");
     assert_eq!(each(&m.cli(&["cluster", "slots", "shop"]), "name").len(), 0);
 }

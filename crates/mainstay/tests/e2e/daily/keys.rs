@@ -19,7 +19,8 @@ fn may(user: &Credentials, command: &str) -> bool {
 #[test]
 fn users_are_held_to_their_commands_and_keys() {
     let m = cache(&["--replicas", "1"]);
-    let (reader, web) = (create_user(&m, "Zoë\"'", "read-only", &[]), create_user(&m, "web", "read-write", &["--keys", "session:*"]));
+    let (reader, web) =
+        (create_user(&m, "Zoë\"'", "read-only", &[]), create_user(&m, "web", "read-write", &["--keys", "cart:*,session:*"]));
     is_refused(&m, &["db-user", "create", "shop", "a b", "--access", "owner"], "spaces");
     is_refused(&m, &["db-user", "create", "shop", "x", "--access", "owner", "--keys", "a* +@all"], "pattern");
     is_refused(&m, &["database", "create", "shop", "x"], "databases");

@@ -52,7 +52,7 @@ fn keys_must_fit_and_a_window_is_waited_for() {
     let (load, before) = (redis_load(m.credentials("shop")), maxmemory());
     m.cli(&resize(&["--memory", "1GB"]));
     assert_ne!(maxmemory(), before);
-    m.cli(&["node", "add", "shop", "--memory", "2GB"]);
+    assert_eq!(m.cli(&["node", "add", "shop", "--memory", "2GiB"])["size"]["memory_bytes"], 2_u64 << 30);
 
     let window = |hours: [i64; 2]| {
         let [from, to] =

@@ -150,7 +150,7 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
     },
     { id: 'lag', head: 'Lag', number: true, sort: (n) => n.lag_bytes, cell: (n) => <Lag node={n} /> },
     { id: 'host', head: 'Host', name: true, sort: (n) => n.host, cell: (n) => placeText(hosts, n.host) },
-    ...(cluster.nodes.some((n) => n.plan !== cluster.nodes[0]?.plan) ? [{ id: 'plan', head: 'Plan', cell: planName }] : []),
+    ...(cluster.nodes.some((n) => planName(n) !== planName(cluster.nodes[0] ?? n)) ? [{ id: 'plan', head: 'Plan', cell: planName }] : []),
     { id: 'address', head: 'Address', cell: (n) => <code>{`${n.address}:${n.port}`}</code> },
     { id: 'cpu', head: 'CPU', number: true, sort: (n) => measured(n, 'cpu_percent'), cell: (n) => used(n, 'cpu_percent') },
     { id: 'memory', head: 'Memory', number: true, sort: (n) => measured(n, 'memory_percent'), cell: (n) => used(n, 'memory_percent') },
