@@ -25,10 +25,10 @@ def load(m: Mainstay, cluster: str, engine: str, *, prepares: bool = False) -> s
     if engine == "postgres":
         work = ["-i", "-s", "2"] if prepares else ["-n", "-c", "1", "-T", SECONDS]
         env = {**os.environ, "PGPASSWORD": login["password"], "PGOPTIONS": "-c synchronous_commit=off"}
-        return run(pg("pgbench"), "-h", host, "-p", port, "-U", login["user"], *work, login["database"], env=env)
+        return str(run(pg("pgbench"), "-h", host, "-p", port, "-U", login["user"], *work, login["database"], env=env))
     options = f"mysql-host={host}\nmysql-port={port}\nmysql-user={login['user']}\nmysql-password={login['password']}\n"
     work = [f"--mysql-db={login['database']}", "--db-ps-mode=disable", "--table-size=20000", "--threads=1", f"--time={SECONDS}"]
-    return run("sysbench", "--config-file=/dev/stdin", "oltp_read_write", *work, "prepare" if prepares else "run", stdin=options)
+    return str(run("sysbench", "--config-file=/dev/stdin", "oltp_read_write", *work, "prepare" if prepares else "run", stdin=options))
 
 
 def throughput(output: str) -> float:

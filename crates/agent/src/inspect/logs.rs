@@ -1,8 +1,8 @@
 //! Searches and downloads the logs of a node, with the files that were rotated away.
 
 use super::{
+    limits::in_time,
     log_search::{Search, Sink},
-    verbs::in_time,
 };
 use crate::{
     agent::{Act, Agent},

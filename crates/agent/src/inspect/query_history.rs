@@ -1,6 +1,6 @@
 //! The top queries of one node over time: a file for each day, with one line of JSON for each interval.
 
-use super::verbs::shown_query;
+use super::limits::shown_query;
 use crate::{
     backup::pipe::lock,
     host::files::{at, own_dir},

@@ -1,8 +1,8 @@
 //! Reads the counters of running servers in the background, for as long as the control plane measures their nodes.
 
 use super::{
+    limits::in_time,
     query_history::{History, Totals},
-    verbs::in_time,
 };
 use crate::{backup::pipe::lock, host::files::blocking};
 use mainstay_drivers::{

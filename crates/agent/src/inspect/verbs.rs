@@ -2,27 +2,15 @@
 
 use crate::{
     agent::{Act, Agent},
-    text::clean_lines,
+    inspect::limits::{in_time, shown_query},
 };
 use mainstay_drivers::{browse::Browse, engine::NodePlan, workload::Workload};
 use mainstay_model::{
     Error, ErrorCode, Result,
-    browse::{DataItems, DataRows, cut},
-    workload::{DbSession, DbSessionState, Largest, MAX_SESSIONS, QUERY_CHARS},
+    browse::{DataItems, DataRows},
+    workload::{DbSession, DbSessionState, Largest, MAX_SESSIONS},
 };
 use mainstay_rpc::verbs::{BrowseItems, BrowseRows, EndSession, FoundQueries, ListLargest, ListSessions, TopQueries};
-use std::time::Duration;
-
-const TIMEOUT: Duration = Duration::from_secs(25);
-
-pub(super) async fn in_time<T>(plan: &NodePlan, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let late = |_| Error::timed_out(format!("{} did not answer within {} s; try again", plan.name, TIMEOUT.as_secs()));
-    tokio::time::timeout(TIMEOUT, work).await.map_err(late)?
-}
-
-pub(super) fn shown_query(query: Option<String>) -> Option<String> {
-    query.map(|query| clean_lines(&cut(&query, QUERY_CHARS)))
-}
 
 impl Agent {
     fn workload(&self, plan: &NodePlan) -> Result<&dyn Workload> {

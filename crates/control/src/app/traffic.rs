@@ -1,6 +1,5 @@
 //! The bytes that the gateways of all hosts carry to and from each node.
 
-use crate::app::lock;
 use mainstay_model::{HostId, Time, route::Traffic};
 use std::{
     collections::{BTreeMap, HashMap},
@@ -16,7 +15,7 @@ pub struct Meters(Mutex<HashMap<Option<HostId>, (Time, Counted)>>);
 impl Meters {
     /// Bytes received and sent in a second since the last call, by address. A gateway that has restarted since is left out.
     pub(crate) fn rates(&self, now: Time, hosts: Vec<(Option<HostId>, Counted)>) -> HashMap<String, [f32; 2]> {
-        let (mut known, mut sums) = (lock(&self.0), HashMap::<String, [f32; 2]>::new());
+        let (mut known, mut sums) = (self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner), HashMap::<String, [f32; 2]>::new());
         for (host, counted) in &hosts {
             let Some((at, before)) = known.get(host).filter(|(at, _)| now.seconds_since(*at) >= 0.5) else { continue };
             for (address, traffic) in counted {

@@ -120,7 +120,7 @@ pub(super) fn first_statements(node: &Node) -> Vec<String> {
 async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
     session.run_all("setting up its accounts", &others(node)).await?;
     ensure_database(node, session).await?;
-    crate::users::ensure_all(node, session).await?;
+    crate::grants::ensure_all(node, session, &|one| account(&one.user.name, "%", &one.password, one.user.disabled)).await?;
     // Last: a failure before this leaves Mainstay's own login as it was.
     session.run_all("setting up its accounts", &administrator(node)).await
 }

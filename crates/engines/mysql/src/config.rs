@@ -10,8 +10,9 @@ use crate::{
     names::socket,
     parameters::{self, Line, Wanted},
     role,
-    text_settings::{TIME_ZONE, for_file},
+    text_settings::TIME_ZONE,
     tools::{base_dir, environment},
+    zone_setting::for_file,
 };
 use mainstay_drivers::{
     Result,

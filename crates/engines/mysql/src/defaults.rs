@@ -8,8 +8,9 @@ use crate::{
     connect::{Session, admin, literal},
     dialect::{Vendor, dialect},
     mysql::discover::plugins,
-    text_settings, time_zones,
+    time_zones,
     tools::base_dir,
+    zone_setting,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -47,10 +48,10 @@ async fn ensure(node: &Node) -> Result<()> {
     }
     time_zones::load(&mut session).await?;
     if node.exposure == Exposure::Served {
-        if !files::is_file(text_settings::marker(node)) {
-            node.put_files(vec![private_file(text_settings::marker(node), String::new())]).await?;
+        if !files::is_file(zone_setting::marker(node)) {
+            node.put_files(vec![private_file(zone_setting::marker(node), String::new())]).await?;
         }
-        text_settings::set_zone(node, &mut session).await?;
+        zone_setting::set_zone(node, &mut session).await?;
     }
     let is_offered = dialect(node).vendor == Vendor::MySql
         && plugins(&base_dir(node)).is_some_and(|dir| host_files::is_file(dir.join(HASHING).with_extension("so")));

@@ -30,6 +30,7 @@ mod failover;
 mod feed;
 mod galera;
 mod galera_config;
+mod grants;
 mod gtid;
 mod hold;
 mod log_format;
@@ -54,6 +55,7 @@ mod tools;
 mod upgrade;
 mod users;
 mod workload;
+mod zone_setting;
 
 pub use mysql::MySql;
 

@@ -147,7 +147,7 @@ impl Wanted {
 
     /// For `SET GLOBAL`.
     pub fn assignment(&self, value: &str) -> String {
-        format!("{} = {}", self.name, if self.is_text() { crate::connect::literal(value) } else { value.into() })
+        format!("{} = {}", self.name, if self.is_text() { format!("'{}'", value.replace(['\\', '\''], "")) } else { value.into() })
     }
 
     /// What the server reports, as people write it.

@@ -1,10 +1,6 @@
 //! `sql_mode` and `time_zone`. A server does not start with a mode that it does not know, nor with a zone that its tables lack.
 
-use crate::{
-    connect::{Session, literal},
-    parameters::Line,
-};
-use mainstay_drivers::{Result, engine::Node, files};
+use mainstay_drivers::Result;
 use mainstay_model::{Error, error::shown, text::list};
 use std::collections::BTreeMap;
 
@@ -33,7 +29,7 @@ pub(super) fn validate(own_modes: &str, settings: &BTreeMap<String, String>) -> 
     }
 }
 
-fn is_offset(zone: &str) -> bool {
+pub(super) fn is_offset(zone: &str) -> bool {
     let parts = zone.strip_prefix(['+', '-']).and_then(|rest| rest.split_once(':'));
     parts.is_some_and(|(hours, minutes)| {
         let is_below = |digits: &str, end: u8| digits.bytes().all(|b| b.is_ascii_digit()) && digits.parse().is_ok_and(|n: u8| n < end);
@@ -50,30 +46,6 @@ fn is_named(zone: &str) -> bool {
 pub(super) fn as_server_reads(name: &str, value: &str) -> Option<String> {
     let value = if name == SQL_MODE { list(value).collect::<Vec<_>>().join(",").to_uppercase() } else { value.into() };
     value.chars().all(|c| c.is_ascii_alphanumeric() || "_,/+-:".contains(c)).then_some(value)
-}
-
-/// The line of the configuration for a named zone is written only if this data is known to have the zones.
-pub(super) fn for_file(node: &Node, (name, value): Line) -> Option<Line> {
-    match name {
-        TIME_ZONE => (is_offset(&value) || has_zones(node)).then(|| ("default_time_zone", literal(&value))),
-        SQL_MODE => Some((name, literal(&value))),
-        _ => Some((name, value)),
-    }
-}
-
-/// The loading of the zones leaves this file. No backup and no copy for a replica has it.
-pub(super) fn marker(node: &Node) -> std::path::PathBuf {
-    node.paths.data.join("mainstay-time-zones")
-}
-
-fn has_zones(node: &Node) -> bool {
-    files::is_file(marker(node))
-}
-
-/// After the zones were loaded, for a server that started without them.
-pub(super) async fn set_zone(node: &Node, session: &mut Session) -> Result<()> {
-    let Some(zone) = node.plan.settings.get(TIME_ZONE) else { return Ok(()) };
-    session.run("setting its time zone", &format!("SET GLOBAL time_zone = {}", literal(zone))).await
 }
 
 #[cfg(test)]

@@ -5,8 +5,10 @@ use crate::{
     Postgres,
     access::{ADMIN, REPLICATION},
     config::{RESERVED_SINCE, access_spec, pass_file_spec},
-    connect::{Session, admin, ident, literal, sql},
-    monitoring, users,
+    connect::{Session, admin, ident, sql},
+    grants,
+    login_role::{ensure_role, role_statement},
+    monitoring,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -15,7 +17,6 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{served_instance, version_key};
 use mainstay_model::{ClusterName, ErrorCode, Secret, credentials::Credentials};
-use postgres_protocol::password::scram_sha_256;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -99,8 +100,6 @@ async fn rules_read_at(node: &Node) -> Result<String> {
 
 const REPLICATION_RIGHTS: &str = "LOGIN REPLICATION NOSUPERUSER NOCREATEDB NOCREATEROLE";
 const USER_RIGHTS: &str = "LOGIN CREATEROLE CREATEDB NOSUPERUSER NOREPLICATION NOBYPASSRLS";
-/// What a role may have been given that keeps it out for all its new password.
-const UNLIMITED: &str = "CONNECTION LIMIT -1 VALID UNTIL 'infinity'";
 
 /// What an empty server needs to have all accounts.
 pub(super) async fn first_statements(node: &Node) -> Result<Vec<String>> {
@@ -116,11 +115,6 @@ pub(super) async fn first_statements(node: &Node) -> Result<Vec<String>> {
 
 pub(super) fn create_database(name: &str, owner: &str) -> String {
     format!("CREATE DATABASE {} OWNER {}", ident(name), ident(owner))
-}
-
-async fn role_statement(verb: &str, name: &str, rights: &str, password: &Secret) -> Result<String> {
-    let verifier = verifier(password).await?;
-    Ok(format!("{verb} ROLE {} WITH {rights} {UNLIMITED} PASSWORD {}", ident(name), literal(&verifier)))
 }
 
 async fn ensure_all(session: &Session, node: &Node) -> Result<()> {
@@ -139,25 +133,11 @@ async fn ensure_all(session: &Session, node: &Node) -> Result<()> {
     if node.exposure == Exposure::Served {
         monitoring::ensure(session, node).await?;
         for account in &accounts.users {
-            users::ensure(session, node, account).await?;
+            grants::ensure(session, node, account).await?;
         }
     }
     // Last: a failure before this leaves Mainstay's own login as it was.
     ensure_role(session, ADMIN, "LOGIN SUPERUSER", &accounts.admin).await
-}
-
-pub(super) async fn ensure_role(session: &Session, name: &str, rights: &str, password: &Secret) -> Result<()> {
-    let known: i64 =
-        session.query_one_scalar("SELECT count(*) FROM pg_roles WHERE rolname = $1", &[&name]).await.map_err(sql("looking for a role"))?;
-    let verb = if known == 0 { "CREATE" } else { "ALTER" };
-    let statement = role_statement(verb, name, rights, password).await?;
-    session.batch_execute(&statement).await.map_err(sql(&format!("setting up role {name}")))
-}
-
-/// Thousands of rounds of hashing are kept off the threads that serve others.
-async fn verifier(password: &Secret) -> Result<String> {
-    let password = password.clone();
-    tokio::task::spawn_blocking(move || scram_sha_256(password.reveal().as_bytes())).await.map_err(mainstay_model::Error::internal)
 }
 
 /// Made where there is none of a user's yet. One that is missing beside others was renamed or dropped by its

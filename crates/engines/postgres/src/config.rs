@@ -9,9 +9,8 @@ use crate::{
     access::{REPLICATION, port, socket},
     edition,
     extensions::preloaded,
-    parameters, slots,
+    grants, parameters, slot_sync,
     standby_limits::{PREPARED, SENDERS, wal_senders},
-    users,
 };
 use mainstay_drivers::{
     Result,
@@ -65,8 +64,8 @@ pub(super) fn pass_file_spec(node: &Node) -> FileSpec {
 pub(super) fn service(node: &Node) -> Service {
     let files = Files::of(node);
     let mut args = vec!["-D".into(), text(&node.paths.data), "-c".into(), format!("config_file={}", text(&files.main))];
-    if slots::syncs(node) {
-        args.extend(["-c".into(), format!("{}=on", slots::SYNC)]);
+    if slot_sync::syncs(node) {
+        args.extend(["-c".into(), format!("{}=on", slot_sync::SYNC)]);
     }
     let served = node.exposure == Exposure::Served;
     let log = if served { "postgresql.log" } else { "isolated.log" };
@@ -225,7 +224,7 @@ pub(super) fn access_spec(node: &Node, clients: bool) -> FileSpec {
         }
     };
     let others = match clients && node.exposure == Exposure::Served {
-        true => users::access_rules(node) + "host all all all scram-sha-256\n",
+        true => grants::access_rules(node) + "host all all all scram-sha-256\n",
         false => String::new(),
     };
     private_file(Files::of(node).access, format!("{rules}{others}"))

@@ -4,8 +4,8 @@ use crate::{
     Postgres,
     accounts::{RESERVED_DATABASES, create_database},
     connect::{admin, ident, sql},
+    grants,
     names::{self, Name},
-    users,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::Databases};
@@ -39,7 +39,7 @@ impl Databases for Postgres {
         }
         // They had a database of this name before.
         for account in node.plan.accounts.users.iter().filter(|account| account.user.databases.iter().any(|own| own == name)) {
-            users::ensure(&session, node, account).await?;
+            grants::ensure(&session, node, account).await?;
         }
         Ok(())
     }

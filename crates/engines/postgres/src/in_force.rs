@@ -5,7 +5,7 @@ use crate::{
     extensions::preloaded,
     monitoring::TRACK,
     parameters::{Wanted, wanted},
-    slots, standby_limits,
+    slot_sync, standby_limits,
 };
 use mainstay_drivers::engine::Node;
 use mainstay_model::{
@@ -38,9 +38,9 @@ pub(super) async fn waiting(session: &Session, node: &Node) -> Result<Vec<Waitin
     let libraries = ParameterKind::OneOf { values: vec![] };
     let loaded = Some(preloaded(node));
     wanted.push(Wanted { name: PRELOAD, kind: libraries, needs_restart: true, value: loaded, default: "" });
-    if slots::syncs(node) {
+    if slot_sync::syncs(node) {
         wanted.push(Wanted {
-            name: slots::SYNC,
+            name: slot_sync::SYNC,
             kind: ParameterKind::Boolean,
             needs_restart: true,
             value: Some("on".into()),

@@ -7,23 +7,15 @@ use crate::{
     connect::{Session, admin, ident, literal, sql},
     names::Name,
     replicate::drop_slot,
+    slot_sync::{has_failover, syncs},
     tools::Tool,
     wal_archive,
 };
 use async_trait::async_trait;
-use mainstay_drivers::{
-    Result,
-    engine::{Exposure, Node},
-    files,
-    users::Slots,
-};
-use mainstay_engine_support::{arg, private_file, remove_dir, version_key};
-use mainstay_model::{amount::switch, db_user::ReplicationSlot};
+use mainstay_drivers::{Result, engine::Node, files, users::Slots};
+use mainstay_engine_support::{arg, private_file, remove_dir};
+use mainstay_model::db_user::ReplicationSlot;
 use std::{path::Path, time::Duration};
-
-const FAILOVER_SINCE: u32 = 17;
-/// Given on the command line: some versions stop if it is reloaded before `wal_level` is in force.
-pub(super) const SYNC: &str = "sync_replication_slots";
 
 /// The column `failover` is read through JSON, as older versions lack it. Slots that copy a table of a subscription are short-lived.
 const ALL: &str = "
@@ -73,17 +65,6 @@ impl Slots for Postgres {
         session.batch_execute(WAKE).await.map_err(sql("copying the replication slots"))?;
         Ok(list(&session).await?.into_iter().filter(|slot| slot.failover && !slot.lost).map(|slot| slot.name).collect())
     }
-}
-
-fn has_failover(node: &Node) -> bool {
-    version_key(&node.installed.version).first().is_some_and(|major| *major >= FAILOVER_SINCE)
-}
-
-/// Whether the node, as a replica, copies the slots of its primary.
-pub(super) fn syncs(node: &Node) -> bool {
-    let setting = |name: &str| node.plan.settings.get(name).map_or("", String::as_str);
-    let is_possible = has_failover(node) && setting("wal_level") == "logical" && switch(setting("hot_standby_feedback")) == Some(true);
-    is_possible && node.exposure == Exposure::Served && node.plan.accounts.has_replication_user()
 }
 
 /// Copying needs a database in the address of the primary, which earlier versions of Mainstay did not write.

@@ -340,7 +340,7 @@ pub fn same(parameter: &Parameter, wanted: &str, found: &str) -> bool {
         ParameterKind::Decimal { .. } => wanted.parse::<f64>().ok() == found.parse().ok(),
         // Some servers name how it is on.
         ParameterKind::Boolean => is_off(wanted) == is_off(found),
-        ParameterKind::Text { .. } => wanted == found,
+        ParameterKind::Text { .. } => wanted.eq_ignore_ascii_case(found),
         // Flags come back in the server's own order.
         ParameterKind::OneOf { .. } => {
             let plain = |text: &str| sorted(if text == "none" { "" } else { text });

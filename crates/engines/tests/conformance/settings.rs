@@ -12,7 +12,9 @@ use mainstay_model::engine::{Parameter, ParameterKind, TextForm};
 async fn every_parameter_is_what_it_says() {
     on_every_version(async |bed| {
         let mut node = bed.primary("settings").await;
-        let parameters = bed.engine.parameters(&bed.installed.version);
+        let mut parameters = bed.engine.parameters(&bed.installed.version);
+        // It exists only once its library is loaded. The tests of top queries use it.
+        parameters.retain(|parameter| parameter.name != "pg_stat_statements.track");
         assert!(!parameters.is_empty());
         assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
         for parameter in &parameters {
@@ -119,6 +121,8 @@ fn other(parameter: &Parameter) -> String {
         ParameterKind::Boolean => if ["on", "yes"].contains(&parameter.default.as_str()) { "off" } else { "on" }.into(),
         ParameterKind::OneOf { values } => values.iter().rev().find(|v| **v != parameter.default).unwrap().clone(),
         ParameterKind::Text { form: Some(TextForm::Url) } => "http://localhost".into(),
+        ParameterKind::Text { .. } if parameter.name == "sql_mode" => "ANSI_QUOTES".into(),
+        ParameterKind::Text { .. } if parameter.name == "time_zone" => "+02:00".into(),
         ParameterKind::Text { .. } => "localhost".into(),
     }
 }

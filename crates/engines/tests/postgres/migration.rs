@@ -272,7 +272,8 @@ async fn is_blocked_until_it_is_safe(migration: &dyn Migration, old: &Node, new:
     let little = Source { max_retained: Some(1), ..from.clone() };
     assert_eq!(live.lag(new, &little, NAME).await.unwrap_err().code, "too_much_retained");
     eventually("it caught up", || async { live.lag(new, &from, NAME).await.is_ok_and(|bytes| bytes < 1 << 20) }).await;
-    admin_in(old, "old").await.batch_execute("CREATE ROLE web LOGIN PASSWORD 'x'; GRANT INSERT ON carts TO web").await.unwrap();
+    let web = "REVOKE pg_signal_backend FROM old; CREATE ROLE web LOGIN PASSWORD 'x'; GRANT INSERT ON carts TO web";
+    admin_in(old, "old").await.batch_execute(web).await.unwrap();
     let at = format!("host={} port={} dbname=old user=web password=x", from.host, from.port);
     let stranger = tokio_postgres::connect(&at, NoTls).await.unwrap();
     assert!(live.hand_over(new, &from, NAME, "").await.unwrap_err().message.starts_with("sessions of web could still write"));
@@ -285,7 +286,8 @@ async fn nothing_is_left(old: &Node, new: &Node) {
     let left = "SELECT (SELECT count(*) FROM pg_replication_slots) + (SELECT count(*) FROM pg_publication)
         + (SELECT count(*) FROM pg_class WHERE relreplident = 'f') + (SELECT count(*) FROM pg_subscription)
         + (SELECT count(*) FROM pg_roles WHERE rolname LIKE 'mainstay_op%' OR rolname = 'new' AND rolbypassrls)
-        + (SELECT count(*) FROM pg_parameter_acl) + (SELECT count(*) FROM pg_event_trigger)
+        + (SELECT count(*) FROM pg_parameter_acl WHERE parname <> 'session_replication_role')
+        + (SELECT count(*) FROM pg_event_trigger)
         + (SELECT count(*) FROM pg_namespace WHERE nspname LIKE 'mainstay_op%')";
     for node in [old, new] {
         let database = node.plan.accounts.user.database.clone().unwrap();

@@ -70,6 +70,14 @@ fn everything_works_away_from_the_first_host() {
     m.cli(&["restore", "extract", id(&backup), "--table", "big", "--to", "shop", "--yes"]);
     assert!(script(m, &["shop"], "select count(*) from big;\n").out.contains("50000"));
     assert!(m.cli(&["node", "logs", "shop", "shop-2"]).to_string().contains("ready to accept"));
+    m.cli(&["db-user", "create", "shop", "analyst", "--access", "read-only"]);
+    let activity = m.cli(&["cluster", "activity", "shop"]);
+    assert!(
+        activity["top_queries"].to_string().contains("count(*) from big") && activity["largest"].to_string().contains("big"),
+        "{activity}"
+    );
+    assert!(m.say(&["node", "logs", "shop", "shop-2", "--all"]).out.contains("ready to accept"));
+    assert!(m.cli(&["cluster", "browse", "shop", "big"])["next_cursor"].is_string());
     assert!(m.cli(&["node", "metrics", "shop", "shop-2"])["data_bytes"].as_u64().unwrap() > 1 << 20);
     assert!(m.cli(&["disk", "list"]).to_string().contains("\"b:/"));
 

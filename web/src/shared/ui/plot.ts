@@ -1,6 +1,10 @@
 import uPlot from 'uplot';
 import { alone, gapsOf } from '~/shared/lib/gaps';
 import { DASH } from './LineMark';
+import { engineBytes } from '~/shared/lib/bytes';
+
+/** Steps of an axis that are round in units of 1024. */
+const POWERS_OF_TWO = Array.from({ length: 50 }, (_, n) => 2 ** n);
 
 export interface Line {
   label: string;
@@ -131,7 +135,7 @@ export function plotOptions({ lines, format, max, least = 1, sync, peaks }: Draw
     scales: { y: { range: (_, __, top) => [0, max ?? Math.max((top ?? 0) * 1.1, least)] } },
     axes: [
       { ...axis, space: 80, values: (_, ticks, __, ___, step) => ticks.map((t) => tick(t, step)), size: 28 },
-      { ...axis, space: 36, size: 72, values: (_, ticks) => ticks.map((t) => format(t)) },
+      { ...axis, space: 36, size: 72, ...(format === engineBytes && { incrs: POWERS_OF_TWO }), values: (_, ticks) => ticks.map((t) => format(t)) },
     ],
     series: [
       {},

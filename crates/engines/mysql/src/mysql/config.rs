@@ -121,7 +121,7 @@ fn served_lines(node: &Node) -> Vec<Line> {
         // Else it would be rounded up to a multiple of other sizes.
         lines.extend([("innodb_buffer_pool_instances", "1".into()), ("innodb_buffer_pool_chunk_size", size.clone())]);
     }
-    lines.extend(chosen.into_iter().filter_map(|line| crate::text_settings::for_file(node, line)));
+    lines.extend(chosen.into_iter().filter_map(|line| crate::zone_setting::for_file(node, line)));
     lines.extend(group_config::lines(node));
     lines
 }

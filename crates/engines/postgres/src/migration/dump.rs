@@ -1,14 +1,9 @@
 //! Loading a dump: a script, or an archive of `pg_dump`, of which `pg_restore` makes a script without connecting to anything.
 
-use super::{
-    OWN, check, copy, login,
-    pipe::ended,
-    policies,
-    script::{self, AS_REPLICA},
-    target,
-};
+use super::{OWN, check, copy, login, pipe::ended, policies, script};
 use crate::{
-    connect::{ident, sql},
+    connect::sql,
+    monitoring,
     tools::{LONG, Tool},
 };
 use mainstay_drivers::{Result, engine::Node, migration::Arrived, progress::Progress, runtime::Streams};
@@ -58,27 +53,21 @@ pub(super) async fn load(node: &Node, path: &Path, progress: &Progress) -> Resul
     let format = format(&dump)?;
     let loading = async {
         check::empty(node).await?;
-        lend_rights(node, true).await?;
+        // Dumps are written for a user who may turn triggers off and from whom no policy hides rows. After a load that is cancelled,
+        // `check::empty` takes the latter back.
+        monitoring::repair(node).await?;
+        policies::bypass(node, true).await?;
         let loaded = match format {
             Format::Archive => load_archive(node, path, dump).await,
             Format::Script => script::load(node, dump, false).await,
         };
-        let returned = lend_rights(node, false).await;
+        let returned = policies::bypass(node, false).await;
         let notes = loaded?;
         returned?;
         copy::analyze(node).await?;
         Ok(notes)
     };
     copy::told(node, progress, "loading the dump", loading).await
-}
-
-/// Dumps are written for a user who may turn triggers off and from whom no policy hides rows. After a load that is cancelled,
-/// [`check::empty`] takes both rights back.
-async fn lend_rights(node: &Node, on: bool) -> Result<()> {
-    let (verb, to) = if on { ("GRANT", "TO") } else { ("REVOKE", "FROM") };
-    let statement = format!("{verb} SET ON PARAMETER {AS_REPLICA} {to} {}", ident(&node.plan.accounts.user.user));
-    target::target(node).await?.batch_execute(&statement).await.map_err(sql("changing the rights for the load"))?;
-    policies::bypass(node, on).await
 }
 
 /// The tool gets the open file, as its user may not read where the dump lies. With `--create` it prints the settings of the database.

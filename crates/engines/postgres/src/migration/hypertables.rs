@@ -128,7 +128,7 @@ impl Hypertables {
             let writing = copy(rest::as_replica(node).await?, format!("COPY {name} ({columns}) FROM STDIN"));
             pipe(node, reading, writing).await.map_err(|e| e.context(format!("copying the hypertable {}", displayed(&table.name))))?;
         }
-        rest::end(node).await
+        Ok(())
     }
 }
 

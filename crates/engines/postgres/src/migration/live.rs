@@ -261,7 +261,6 @@ pub(super) async fn detach(node: &Node, name: &str) -> Result<()> {
         run(&session, &format!("DROP SUBSCRIPTION {name}")).await?;
     }
     run(&session, &format!("DROP ROLE IF EXISTS {name}")).await?;
-    rest::end(node).await?;
     policies::bypass(node, false).await?;
     remove_file(&node.paths.run.join("migration.pgpass")).await
 }

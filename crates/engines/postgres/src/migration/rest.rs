@@ -7,14 +7,10 @@ use super::{
     pipe::copy_rows,
     target::target,
 };
-use crate::{
-    connect::{ident, sql},
-    own,
-};
+use crate::{connect::sql, monitoring, own};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::migrating::SOURCE;
 
-const DOING: &str = "replacing what replication leaves out";
 const AS_REPLICA: &str = "session_replication_role";
 
 /// In place of what an earlier call copied.
@@ -41,16 +37,9 @@ pub(super) async fn delete_rows(node: &Node, tables: &[Name]) -> Result<Login> {
 
 /// The cluster's user, who like replication fires no triggers and checks no foreign keys: the source has done that.
 pub(super) async fn as_replica(node: &Node) -> Result<Login> {
-    let grant = format!("GRANT SET ON PARAMETER {AS_REPLICA} TO {}", ident(&node.plan.accounts.user.user));
-    target(node).await?.batch_execute(&grant).await.map_err(sql(DOING))?;
+    monitoring::repair(node).await?;
     let options = format!("{} -c {AS_REPLICA}=replica", own::tool(&node.installed.version));
     Ok(login::target(node).into_iter().chain([("PGOPTIONS", options)]).collect())
-}
-
-/// Takes back the right that [`as_replica`] gave to the cluster's user.
-pub(super) async fn end(node: &Node) -> Result<()> {
-    let statement = format!("REVOKE SET ON PARAMETER {AS_REPLICA} FROM {}", ident(&node.plan.accounts.user.user));
-    target(node).await?.batch_execute(&statement).await.map_err(sql(DOING))
 }
 
 /// Some at a time: a transaction holds a lock on each, and the server has room for a few thousand.

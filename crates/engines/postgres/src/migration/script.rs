@@ -7,8 +7,6 @@ mod notes;
 mod statement;
 mod triggers;
 
-pub(super) use statement::AS_REPLICA;
-
 use super::{login, policies};
 use crate::{
     connect::{ident, sql},

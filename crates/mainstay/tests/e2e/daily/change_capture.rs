@@ -60,3 +60,15 @@ fn no_change_is_missed_across_promotions() {
     assert!(deleted.code == 0 && deleted.err.contains("slot feed is deleted"), "{deleted:?}");
     assert_eq!(each(&m.cli(&["cluster", "slots", "shop"]), "name").len(), 0);
 }
+
+#[test]
+fn a_slot_that_holds_wal_back_raises_an_alert() {
+    let Some(shop) = Shop::create("postgres", &["--set", "max_slot_wal_keep_size=64MB"]) else { return };
+    let login = create_user(&shop.m, "feed", "replication", &["--restart"]);
+    assert!(receiver(&login).arg("--create-slot").status().unwrap().success());
+    shop.sql("create table filler as select repeat('x', 1000) from generate_series(1, 40000)");
+    let is_raised = || saw(each(&shop.m.cli(&["alert", "list"]), "kind")).contains(&"slot_behind".into());
+    until("the alert is raised", is_raised);
+    shop.m.cli(&["cluster", "slots", "shop", "--delete", "feed", "--yes"]);
+    until("the alert is over", || !is_raised());
+}

@@ -94,3 +94,20 @@ fn a_restore_has_the_users_of_today(shop: &Shop, [reader, writer]: [&Credentials
     assert_eq!(shop.may(&inherited, "select n from later.t"), "2");
     shop.may_not(&Credentials { password: reader.password.clone(), ..inherited }, "select 1");
 }
+
+#[test]
+fn users_survive_an_upgrade_and_its_undo() {
+    let Some(m) = crate::pitr::seventeen() else { return };
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--version", "15"]);
+    let shop = Shop { m, engine: "postgres" };
+    let (reader, owner) = (create_user(&shop.m, "reader", "read-only", &[]), create_user(&shop.m, "app", "owner", &["--database", "shop"]));
+    shop.may(&owner, "create table t (n int); insert into t values (1)");
+    shop.m.cli(&["backup", "create", "shop"]);
+    for how in [&["--to", "17"][..], &["--undo"]] {
+        shop.m.cli(&[&["cluster", "upgrade", "shop", "--yes"], how].concat());
+        assert_eq!(shop.may(&reader, "select n from t"), "1");
+        shop.may_not(&reader, "delete from t");
+        shop.may(&owner, "alter table t add m int; create table u (n int)");
+        assert!(shop.m.cli(&["cluster", "activity", "shop"])["top_queries"]["needs_setting"].is_null());
+    }
+}

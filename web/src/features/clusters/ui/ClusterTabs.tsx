@@ -1,4 +1,5 @@
 import { useEffect, useRef } from 'react';
+import { useMediaQuery } from '@mantine/hooks';
 import { Link, useLocation } from '@tanstack/react-router';
 import type { Cluster, EngineEntry } from '~/api/schema';
 import classes from './ClusterTabs.module.css';
@@ -48,9 +49,10 @@ export function ClusterTabs({ project, cluster }: { project: string; cluster: Cl
   const place = useRef<HTMLElement>(null);
   const { pathname } = useLocation();
   // On a phone the row is longer than the screen: the page that is looked at is in it.
+  const isNarrow = useMediaQuery('(max-width: 48em)');
   useEffect(() => {
     place.current?.querySelector('[aria-current]')?.scrollIntoView({ block: 'nearest', inline: 'center' });
-  }, [pathname]);
+  }, [pathname, isNarrow]);
   return (
     <nav ref={place} aria-label={`Pages of ${cluster.name}`} className={classes.tabs}>
       {tabs.map((tab) => (

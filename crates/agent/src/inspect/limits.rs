@@ -1,0 +1,17 @@
+//! How long a server may take to answer, and how much of a query is shown.
+
+use crate::text::clean_lines;
+use mainstay_drivers::engine::NodePlan;
+use mainstay_model::{Error, Result, browse::cut, workload::QUERY_CHARS};
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(25);
+
+pub(super) async fn in_time<T>(plan: &NodePlan, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Error::timed_out(format!("{} did not answer within {} s; try again", plan.name, TIMEOUT.as_secs()));
+    tokio::time::timeout(TIMEOUT, work).await.map_err(late)?
+}
+
+pub(super) fn shown_query(query: Option<String>) -> Option<String> {
+    query.map(|query| clean_lines(&cut(&query, QUERY_CHARS)))
+}

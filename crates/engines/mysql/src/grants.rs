@@ -1,0 +1,68 @@
+//! The rights of users besides the cluster's own. As for that one, a right that means nothing on each of the server's own databases keeps
+//! rights on all databases (`%`) away from them.
+
+use crate::{
+    connect::{Session, ident, literal},
+    dialect::{Vendor, dialect},
+};
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node},
+};
+use mainstay_model::{
+    db_user::{Account, DbAccess, DbUser},
+    error::shown,
+};
+
+const SHIELDS: [(&str, &str); 3] = [("mysql", "REFERENCES"), ("sys", "REFERENCES"), ("performance_schema", "LOCK TABLES")];
+
+/// The statements that create an account and set its login, which differ between the vendors.
+pub(super) type Login<'a> = &'a (dyn Fn(&Account) -> [String; 2] + Sync);
+
+pub(super) async fn ensure_all(node: &Node, session: &mut Session, login: Login<'_>) -> Result<()> {
+    for account in node.plan.accounts.users.iter().filter(|_| node.exposure == Exposure::Served) {
+        ensure(node, session, &account.user, login(account)).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn ensure(node: &Node, session: &mut Session, user: &DbUser, [create, set_login]: [String; 2]) -> Result<()> {
+    let (doing, who) = (format!("setting up user {}", shown(&user.name)), format!("{}@'%'", literal(&user.name)));
+    let log_rights = match dialect(node).vendor {
+        Vendor::MariaDb => "REPLICATION SLAVE, BINLOG MONITOR",
+        Vendor::MySql => "REPLICATION SLAVE, REPLICATION CLIENT",
+    };
+    session.run(&doing, &create).await?;
+    let mut statements = vec![];
+    if has_other_rights(session, user).await? {
+        statements.push(format!("REVOKE ALL PRIVILEGES, GRANT OPTION FROM {who}"));
+    }
+    statements.extend(SHIELDS.map(|(database, right)| format!("GRANT {right} ON {database}.* TO {who}")));
+    let rights = match user.access {
+        DbAccess::ReadOnly => "SELECT, SHOW VIEW",
+        DbAccess::Replication => "SELECT, SHOW VIEW, LOCK TABLES",
+        DbAccess::ReadWrite => "SELECT, SHOW VIEW, INSERT, UPDATE, DELETE, EXECUTE, LOCK TABLES, CREATE TEMPORARY TABLES",
+        DbAccess::Owner => "ALL PRIVILEGES",
+    };
+    statements.extend(patterns(user).iter().map(|pattern| format!("GRANT {rights} ON {}.* TO {who}", ident(pattern))));
+    statements.extend(user.replicates().then(|| format!("GRANT {log_rights} ON *.* TO {who}")));
+    statements.push(set_login);
+    session.run_all(&doing, &statements).await
+}
+
+/// In a grant, `_` and `%` stand for any characters.
+fn patterns(user: &DbUser) -> Vec<String> {
+    let exactly = |name: &String| name.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%");
+    if user.databases.is_empty() { vec!["%".into()] } else { user.databases.iter().map(exactly).collect() }
+}
+
+/// As a user of the same name in restored data may. Revoking takes effect in open sessions, so it is not done every time.
+async fn has_other_rights(session: &mut Session, user: &DbUser) -> Result<bool> {
+    let (doing, of_user) = ("reading the rights of a user", format!("WHERE User = {} AND Host = '%'", literal(&user.name)));
+    let flag = |is_set: bool| if is_set { "Y" } else { "N" };
+    let flags = [matches!(user.access, DbAccess::ReadWrite | DbAccess::Owner), user.access == DbAccess::Owner].map(flag);
+    let expected: Vec<_> = patterns(user).iter().map(|pattern| [pattern, flags[0], flags[1]].map(|text| Some(text.to_string()))).collect();
+    let granted = session.rows(doing, &format!("SELECT Db, Insert_priv, Drop_priv FROM mysql.db {of_user} AND Select_priv = 'Y'")).await?;
+    let replicates = session.one(doing, &format!("SELECT Repl_slave_priv FROM mysql.user {of_user}")).await? == "Y";
+    Ok(granted.iter().any(|row| expected.iter().all(|wanted| row != wanted)) || replicates && !user.replicates())
+}

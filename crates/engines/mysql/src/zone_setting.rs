@@ -1,0 +1,32 @@
+//! Applies `time_zone`, which a server accepts by name only after the zones were loaded.
+
+use crate::{
+    connect::{Session, literal},
+    parameters::Line,
+    text_settings::{SQL_MODE, TIME_ZONE, is_offset},
+};
+use mainstay_drivers::{Result, engine::Node, files};
+
+/// The line of the configuration for a named zone is written only if this data is known to have the zones.
+pub(super) fn for_file(node: &Node, (name, value): Line) -> Option<Line> {
+    match name {
+        TIME_ZONE => (is_offset(&value) || has_zones(node)).then(|| ("default_time_zone", literal(&value))),
+        SQL_MODE => Some((name, literal(&value))),
+        _ => Some((name, value)),
+    }
+}
+
+/// The loading of the zones leaves this file. No backup and no copy for a replica has it.
+pub(super) fn marker(node: &Node) -> std::path::PathBuf {
+    node.paths.data.join("mainstay-time-zones")
+}
+
+fn has_zones(node: &Node) -> bool {
+    files::is_file(marker(node))
+}
+
+/// After the zones were loaded, for a server that started without them.
+pub(super) async fn set_zone(node: &Node, session: &mut Session) -> Result<()> {
+    let Some(zone) = node.plan.settings.get(TIME_ZONE) else { return Ok(()) };
+    session.run("setting its time zone", &format!("SET GLOBAL time_zone = {}", literal(zone))).await
+}
