@@ -19,7 +19,7 @@ fn its_loss_is_told_and_a_recovery_restarts_no_database() {
     let periods = ["--task-period=heartbeat=1s", "--task-period=first_host_backups=1s"];
     let Some(mut fleet) = open_with(BIN, &[], &periods, None) else { return };
     let (alerts, heartbeats) = (Receiver::at(FIRST, 0, false), Receiver::at(FIRST, 0, false));
-    fleet.m.cli(&["notifier", "add", "ops", "--kind", "webhook", "--url", &alerts.url()]);
+    fleet.m.cli(&["notifier", "add", "ops", "--kind", "webhook", "--url", &alerts.url(), "--events", "all"]);
     fleet.m.cli(&["notifier", "add", "ping", "--kind", "webhook", "--url", &heartbeats.url(), "--events", "heartbeat"]);
     for cluster in ["postgres", "second"] {
         fleet.m.cli(&["cluster", "create", cluster, "--engine", "postgres", "--replicas", "2"]);

@@ -136,7 +136,8 @@ fn people_are_told() {
     let (secret, own) = (m.dir.join("hook.secret"), m.url.clone());
     std::fs::write(&secret, format!("{SECRET}\n")).unwrap();
     let secret = secret.to_str().unwrap();
-    let added = m.cli(&["notifier", "add", "ops", "--kind", "webhook", "--url", &receiver.url(), "--secret-file", secret]);
+    let added =
+        m.cli(&["notifier", "add", "ops", "--kind", "webhook", "--url", &receiver.url(), "--secret-file", secret, "--events", "all"]);
     assert!(added["target"] == format!("http://127.0.0.1:{}/…", receiver.port) && added["events"][0] == "all", "{added}");
     let drawn = m.cli(&["notifier", "add", "deaf", "--kind", "webhook", "--url", &hanging.url(), "--events", "backup_succeeded"]);
     assert!(drawn["secret"].as_str().is_some_and(|s| s.len() >= 32), "{drawn}");
