@@ -36,7 +36,7 @@ E-mail is sent with TLS (smtps://) or STARTTLS (smtp://). Unencrypted e-mail is 
 loopback address, such as localhost.
 
 Examples:
-  mainstay notifier add team --kind slack --url https://hooks.slack.com/services/T000/B000/XXXX
+  mainstay notifier add team --kind slack --url-file slack.url
   mainstay notifier add ops --kind webhook --url https://hooks.example.com/mainstay --secret-file hook.secret
   mainstay notifier add mail --kind email --smtp smtps://mail.example.com --from mainstay@example.com \\
       --to ops@example.com --username mainstay --password-file mail.password --events backup_failed,backup_overdue")]
@@ -79,6 +79,9 @@ pub struct Add {
     /// URL that receives the messages; for ntfy, it ends with the topic
     #[arg(long)]
     pub url: Option<String>,
+    /// File with that URL; use it where the URL is a secret, as with Slack, Discord and Teams
+    #[arg(long, value_name = "FILE", conflicts_with = "url")]
+    pub url_file: Option<PathBuf>,
     /// For webhook: file with the secret that signs the messages [default: generated and shown once]; for ntfy: an access token
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,

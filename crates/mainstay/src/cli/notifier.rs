@@ -50,7 +50,7 @@ async fn add(s: &Session, a: Add) -> Outcome<()> {
     let body = AddNotifier {
         name: a.name,
         kind,
-        url: a.url,
+        url: secret(&a.url_file)?.or(a.url),
         secret: given.or_else(|| drawn.clone()),
         smtp: a.smtp,
         from: a.from,

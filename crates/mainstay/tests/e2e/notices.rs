@@ -141,6 +141,10 @@ fn people_are_told() {
     assert!(added["target"] == format!("http://127.0.0.1:{}/…", receiver.port) && added["events"][0] == "all", "{added}");
     let drawn = m.cli(&["notifier", "add", "deaf", "--kind", "webhook", "--url", &hanging.url(), "--events", "backup_succeeded"]);
     assert!(drawn["secret"].as_str().is_some_and(|s| s.len() >= 32), "{drawn}");
+    let url_file = m.dir.join("own.url");
+    std::fs::write(&url_file, format!("{own}\n")).unwrap();
+    let said = m.say(&["notifier", "add", "own", "--kind", "slack", "--url-file", url_file.to_str().unwrap()]);
+    assert!(said.code == 2 && said.err.contains("Mainstay itself listens on this address"), "{said:?}");
     let said = m.say(&["notifier", "add", "own", "--kind", "webhook", "--url", &own]);
     assert!(said.code == 2 && said.err.contains("Mainstay itself listens on this address"), "{} {}", said.code, said.err);
 
