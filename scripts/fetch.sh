@@ -24,6 +24,7 @@ fetch() {
   kafka) kafka 4.4.0 ;;
   keycloak) keycloak 26.7.3 ;;
   clickhouse) chdb 26.11.1 ;;
+  cluster-clients) cluster_clients 8.2.1 6.2.0 ;;
   released) released 23d561c ;;
   linters) python linter-requirements.txt ;;
   moto) python moto-requirements.txt ;;
@@ -84,6 +85,14 @@ chdb() {
   library "chdb-core==$1" "$work/chdb"
   finish "$work/chdb"
   install -Dm755 "$here/../tests/stubs/clickhouse" "$dir/usr/bin/clickhouse"
+}
+
+# redis-py and ioredis, which pins what it needs.
+cluster_clients() {
+  begin opt/clients python3 npm
+  library "redis==$1" "$work/clients/python"
+  npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$work/clients" "ioredis@$2"
+  finish "$work/clients"
 }
 
 # Mainstay itself as it was released, without its dashboard. It needs a clone with that commit.

@@ -55,6 +55,9 @@ pub struct Backup {
     /// What the backup contains, for engines whose backups differ in that, such as `definitions, no messages`. Otherwise `null`.
     #[serde(default)]
     pub contents: Option<String>,
+    /// Number of shards in the backup. Absent if the cluster was not sharded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u32>,
     /// Position in the engine's log that the backup restores to: an LSN or a replication offset. `null` if unknown.
     pub position: Option<String>,
     /// Size of the data in bytes, before compression and deduplication. `null` if unknown.

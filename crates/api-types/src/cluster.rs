@@ -26,8 +26,17 @@ pub struct Cluster {
     /// runs on packages of the machine.
     #[serde(default)]
     pub build: Option<String>,
-    /// `single` (one node), `primary-replica` or `multi-primary` (all nodes accept writes).
+    /// `single` (one node), `primary-replica`, `multi-primary` (all nodes accept writes) or `sharded`.
     pub mode: Mode,
+    /// What people call the mode: `cluster` in place of `multi-primary` for engines with the capability `quorum`.
+    #[serde(default)]
+    pub mode_label: String,
+    /// Shards of the cluster. Absent if it is not sharded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shards: Vec<crate::Shard>,
+    /// Whether the cluster, as it runs now, continues by itself if any one host is lost. `host_failover` says why.
+    #[serde(default)]
+    pub survives_host_loss: bool,
     /// Name of the plan that sets the size of the nodes, or `custom`. `null` if nodes share the whole machine.
     #[serde(default)]
     pub plan: Option<String>,
@@ -204,6 +213,10 @@ pub struct CreateCluster {
     /// otherwise 0.
     #[serde(default)]
     pub replicas: Option<u32>,
+    /// Number of shards, 1 to 32, for engines with the capability `shards`. `replicas` is then the number for each shard (default: 1),
+    /// and `hosts` are those that the nodes are spread over. Default: no shards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u32>,
     /// Promote a replica automatically if the primary fails. Default: `true`.
     #[serde(default)]
     pub auto_failover: Option<bool>,

@@ -235,16 +235,16 @@ pub struct EtcdMember {
 /// What happens to a cluster if the host of its primary is lost now.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct HostFailover {
-    /// Whether a replica would take over automatically.
+    /// Whether a replica would take over automatically, or in the mode `multi-primary` a majority would continue.
     pub ready: bool,
-    /// When writes are to be acknowledged.
+    /// When writes are to be acknowledged. Without meaning in the mode `multi-primary`, where the engine decides that.
     pub replication: mainstay_model::leader::Replication,
     /// When they are acknowledged now: `async` while the primary waits for no replica. `null` if that is unknown.
     #[serde(default)]
     pub replication_in_force: Option<mainstay_model::leader::Replication>,
     /// What would happen, or why no replica would take over.
     pub sentence: String,
-    /// All nodes except the primary.
+    /// All nodes except the primary. Empty in the modes `multi-primary` and `sharded`.
     pub nodes: Vec<FailoverCandidate>,
     /// The failover that is in progress, or else the last one. `null` if there was none.
     pub timeline: Option<FailoverTimeline>,

@@ -30,6 +30,7 @@ pub mod recovery;
 pub mod resize;
 pub mod restore;
 pub mod schedule;
+pub mod shard;
 pub mod storage;
 pub mod token;
 pub mod workload;
@@ -62,6 +63,7 @@ pub use recovery::*;
 pub use resize::*;
 pub use restore::*;
 pub use schedule::*;
+pub use shard::*;
 pub use storage::*;
 pub use token::*;
 pub use workload::*;
@@ -91,7 +93,8 @@ pub struct Plan {
     /// Risks to consider before running the request, one sentence each.
     pub warnings: Vec<String>,
     /// Expected impact. Only the relevant keys are present: `connections_cut`, `bytes_to_copy`, `replicas_left`, `backups_left`,
-    /// `backups_removed`, `bytes_lost` and `seconds_unseen`. `bytes_lost` is how far the replica is behind the last known position of the
+    /// `backups_removed`, `slots_to_move`, `keys_to_move` (an estimate), `bytes_lost` and `seconds_unseen`.
+    /// `bytes_lost` is how far the replica is behind the last known position of the
     /// primary. `seconds_unseen` is the time since Mainstay last reached the primary; writes during that time are not included in
     /// `bytes_lost`. In a planned promotion, `connections_cut` is an upper limit. A value is `null` if it is unknown.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

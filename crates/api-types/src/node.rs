@@ -17,6 +17,9 @@ pub struct Node {
     pub name: String,
     /// `primary` or `replica`. In the mode `multi-primary`, all nodes are primaries.
     pub role: NodeRole,
+    /// Number of its shard. Absent if the cluster is not sharded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard: Option<u32>,
     /// Whether the read-write endpoint sends clients to this node.
     #[serde(default)]
     pub receives_clients: bool,

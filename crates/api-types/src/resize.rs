@@ -29,6 +29,9 @@ pub struct AddNode {
     /// Name of the host. Default: a host that has no node of the cluster, in another region if possible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
+    /// Number of the shard that gets the replica. Default: the shard with the fewest nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard: Option<u32>,
     /// Size of the node. Default: the size of the cluster's nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<NodeSize>,

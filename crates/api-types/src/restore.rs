@@ -70,6 +70,9 @@ pub struct RestoreRequest {
     /// Whether a new cluster may get an installed version that reads the backup, if the build that made the backup is not installed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub use_installed: bool,
+    /// Number of shards of the cluster in `new`; 0 for a cluster without shards. Default: as many as the backup has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u32>,
 }
 
 /// One table, one database, or some keys, to copy from a backup to a running cluster. Give `backup`, `until` or both.

@@ -183,6 +183,8 @@ pub struct App {
     pub(crate) unlimited: Mutex<HashMap<ClusterId, String>>,
     /// When stuck operations were last continued without a user.
     pub(crate) resumed: Mutex<HashMap<OperationId, Time>>,
+    /// Since when a promotion would spread the primaries of a sharded cluster better.
+    pub(crate) crowded: Mutex<HashMap<ClusterId, Time>>,
     pub crashes: crashes::Crashes,
     pub disks: disks::Disks,
     pub machines: machine::Machines,
@@ -262,6 +264,7 @@ impl App {
             leaders: leaders::Leaders::default(),
             census: Default::default(),
             resumed: Mutex::default(),
+            crowded: Mutex::default(),
             crashes: crashes::Crashes::default(),
             disks: disks::Disks::default(),
             machines: machine::Machines::default(),

@@ -2,7 +2,7 @@
 
 use crate::{
     Result,
-    node::{Node, Target, Upstream},
+    node::{Node, NodePlan, Target, Upstream},
     progress::Progress,
     storage::Source,
 };
@@ -33,7 +33,7 @@ pub trait Backups: Send + Sync {
         None
     }
 
-    fn seeds(&self) -> Option<&dyn Seeds> {
+    fn seeds(&self, _plan: &NodePlan) -> Option<&dyn Seeds> {
         None
     }
 

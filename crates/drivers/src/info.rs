@@ -2,6 +2,7 @@
 
 use crate::{
     install::{Archive, Distribution, Packages},
+    peers::PeerPorts,
     upgrade::same_series,
 };
 use mainstay_model::{build::plain, cluster::Mode, engine::EngineCategory, node::PositionUnit, route::ClientTls};
@@ -49,6 +50,10 @@ pub struct Info {
     /// Whether a second server runs beside the primary, which gets a user of its own.
     pub has_companion: bool,
     pub clients: Clients,
+    /// `None` if nodes that are equals, and those of an engine whose `clients` do not go by role, must be on one host.
+    pub peer_ports: Option<PeerPorts>,
+    /// Whether data has copies on some nodes only, so that two nodes may have all copies of it.
+    pub partitions_data: bool,
     /// Whether a new database can be told how to sort text.
     pub sorts_by_locale: bool,
     /// How many leading numbers of two versions are the same if the later one serves the data of the earlier.
@@ -86,6 +91,8 @@ impl Info {
         reads_backups_of: &[],
         has_companion: false,
         clients: Clients::ByRole,
+        peer_ports: None,
+        partitions_data: false,
         sorts_by_locale: false,
         series_numbers: 1,
         position_unit: PositionUnit::Bytes,
@@ -144,7 +151,7 @@ pub enum Chunking {
     ContentDefined,
 }
 
-/// Which nodes clients connect to. Except with `ByRole`, a cluster has no read-only endpoint, and its nodes are on one host.
+/// Which nodes clients connect to. Except with `ByRole`, a cluster has no read-only endpoint.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Clients {
     /// The read-write endpoint leads to the primary, the read-only one to the others.

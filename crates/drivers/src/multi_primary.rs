@@ -9,9 +9,10 @@ use crate::{
     Result,
     node::{Node, Service, Upstream},
     progress::Progress,
+    storage::Source,
 };
 use async_trait::async_trait;
-use mainstay_model::node::Position;
+use mainstay_model::{Error, node::Position};
 use serde::{Deserialize, Serialize};
 
 #[async_trait]
@@ -44,6 +45,11 @@ pub trait MultiPrimary: Send + Sync {
         Ok(())
     }
 
+    /// Files of `node` that a node on another host asks for by [`FarFiles`](crate::peers::FarFiles). The name comes from that host.
+    async fn lend(&self, node: &Node, _name: &str) -> Result<Box<dyn Source>> {
+        Err(Error::forbidden(format!("{} has no files for other nodes", node.plan.name)))
+    }
+
     /// How the running `node` stands with the others.
     async fn membership(&self, node: &Node) -> Result<Membership>;
 }
@@ -64,6 +70,8 @@ pub enum StopFor {
     /// It joins again without its data.
     Resync,
     Removal,
+    /// It is removed after a new node has joined.
+    Move,
 }
 
 #[derive(Debug, Clone, PartialEq)]

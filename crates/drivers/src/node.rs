@@ -2,9 +2,10 @@
 
 use crate::{
     Result,
+    peers::FarFiles,
     runtime::{Exec, FileSpec, InstanceSpec, Runtime, Sandbox, Signal},
 };
-use mainstay_model::{ClusterId, ClusterName, NodeId, cluster::SocketAddress, credentials::Accounts, engine::Tuning};
+use mainstay_model::{ClusterId, ClusterName, HostId, NodeId, cluster::SocketAddress, credentials::Accounts, engine::Tuning};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
@@ -53,7 +54,12 @@ pub struct NodePlan {
     /// The cluster's other nodes, where all of them accept writes. `None` in every other mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peers: Option<Vec<Upstream>>,
-    /// Where clients reach this node, with [`Clients::EveryNode`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard: Option<ShardPlan>,
+    /// The hosts of those of the other nodes that are on another host, where the engine fails over by itself.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub far: BTreeMap<NodeId, HostId>,
+    /// Where clients reach this node, in a sharded cluster and with [`Clients::EveryNode`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<SocketAddress>,
 }
@@ -76,6 +82,14 @@ pub struct Upstream {
     pub name: String,
     pub address: IpAddr,
     pub port: u16,
+}
+
+/// A node's place in a sharded cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ShardPlan {
+    pub number: u32,
+    /// The other nodes, of all shards.
+    pub others: Vec<Upstream>,
 }
 
 /// Where a node's files are. All below `root`, which is 0700 and owned by the engine's user.
@@ -109,6 +123,8 @@ pub struct Node {
     pub exposure: Exposure,
     pub runtime: Arc<dyn Runtime>,
     pub isolation: Isolation,
+    /// `None` unless `plan.far` has nodes.
+    pub far_files: Option<Arc<dyn FarFiles>>,
 }
 
 /// What keeps a node's processes apart from others, besides [`Installed::user`].

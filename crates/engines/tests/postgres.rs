@@ -85,6 +85,8 @@ impl Bed {
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl:\\secret"),
             },
+            far: Default::default(),
+            shard: None,
         };
         let root = self.dir.path().join(format!("{cluster}{number}"));
         let paths =
@@ -99,6 +101,7 @@ impl Bed {
             exposure: Exposure::Served,
             runtime: self.runtime.clone(),
             isolation: Default::default(),
+            far_files: None,
         }
     }
 

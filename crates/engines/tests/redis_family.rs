@@ -94,6 +94,8 @@ impl Bed {
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl \"secret\\"),
             },
+            far: Default::default(),
+            shard: None,
         };
         let root = self.dir.path().join(format!("{cluster}{number}"));
         let paths =
@@ -112,6 +114,7 @@ impl Bed {
             exposure: Exposure::Served,
             runtime: self.runtime.clone(),
             isolation: Default::default(),
+            far_files: None,
         }
     }
 
@@ -771,5 +774,33 @@ async fn settings_are_changed_in_place_and_kept() {
             assert_eq!(known.len(), 2, "{} is unknown to {}", p.name, bed.installed.version);
         }
         assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged, "our defaults are the server's");
+    }
+}
+
+/// Notes whether the server was rewriting its log when writes would have been paused.
+struct Watching(Node, tokio::runtime::Handle, std::sync::OnceLock<String>);
+
+impl mainstay_drivers::gate::Gate for Watching {
+    fn pass(&self) -> mainstay_model::Result<()> {
+        self.2.get_or_init(|| self.1.block_on(info(&self.0, "aof_rewrite_in_progress")));
+        Ok(())
+    }
+    fn passed(&self) {}
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_are_not_paused_for_the_rewrite_of_the_log() {
+    for bed in beds().await {
+        let node = bed.primary("shop").await;
+        run::<()>(&node, "MSET a 1 b 2").await;
+        admin::<()>(&node, "CONFIG SET rdb-key-save-delay 500000").await;
+        admin::<()>(&node, "BGREWRITEAOF").await;
+        admin::<()>(&node, "CONFIG SET rdb-key-save-delay 0").await;
+        let gate = Arc::new(Watching(node.clone(), tokio::runtime::Handle::current(), Default::default()));
+        let source = bed.engine.abilities().consistency.unwrap().capture_at(&node, gate.clone(), &Progress::default()).await.unwrap();
+        assert_eq!(info(&node, "aof_rewrite_in_progress").await, "1");
+        let into = bed.dir.path().join("captured");
+        tokio::task::spawn_blocking(move || store(source, &into)).await.unwrap().unwrap();
+        assert_eq!(gate.2.get().unwrap(), "0");
     }
 }

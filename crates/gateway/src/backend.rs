@@ -15,7 +15,7 @@ use std::{
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, ReadBuf},
@@ -32,12 +32,17 @@ pub(crate) struct Backend {
     meter: Arc<Meter>,
 }
 
-/// Counts the bytes of all sessions with one node.
+/// What all sessions with one node have in common.
 #[derive(Default)]
 struct Meter {
     received: AtomicU64,
     sent: AtomicU64,
+    /// When its host last left an attempt to connect without an answer.
+    silent_at: Mutex<Option<Instant>>,
 }
+
+/// For so long, a node on a host that did not answer is tried last: each try costs a client the whole time limit.
+const AVOIDED_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(crate) struct Meters(Mutex<HashMap<SocketAddress, Arc<Meter>>>);
@@ -45,6 +50,10 @@ pub(crate) struct Meters(Mutex<HashMap<SocketAddress, Arc<Meter>>>);
 impl Meters {
     fn get(&self, node: &SocketAddress) -> Arc<Meter> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(node.clone()).or_default().clone()
+    }
+
+    pub(crate) fn was_silent(&self, node: &SocketAddress) -> bool {
+        self.get(node).silent_at.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < AVOIDED_FOR)
     }
 
     pub(crate) fn traffic(&self, node: &SocketAddress) -> Traffic {
@@ -86,7 +95,9 @@ pub(crate) async fn connect(network: &Network, at: &SocketAddress, limit: Durati
     let stream = match address(at).and_then(|address| network.far(address)) {
         None => Either::Left(connect_here((at.host.as_str(), at.port), limit).await?),
         Some(far) => {
-            let stream = timeout(limit, Box::pin(network.dial(&far))).await.ok()?.ok()?;
+            let dialled = timeout(limit, Box::pin(network.dial(&far))).await;
+            *network.meters.get(at).silent_at.lock().unwrap_or_else(PoisonError::into_inner) = dialled.is_err().then(Instant::now);
+            let stream = dialled.ok()?.ok()?;
             // Only for `speaks`: larger reads go past it.
             Either::Right(Box::new(BufReader::with_capacity(1, stream)))
         }

@@ -19,7 +19,7 @@ use mainstay_model::{
     route::{ClusterRoute, RouteStatus, Target, Verifiers},
 };
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, btree_map::Entry},
     net::IpAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -42,12 +42,12 @@ pub(crate) struct Cluster {
     policy: watch::Sender<Arc<Policy>>,
     /// Policies that were replaced and may still be held.
     leaving: Mutex<Vec<CancellationToken>>,
-    /// For each side, on its own address and on the floating one.
-    endpoints: tokio::sync::Mutex<[[Option<Endpoint>; 2]; Side::COUNT]>,
-    problems: Mutex<[Option<String>; Side::COUNT]>,
+    /// By side, and by whether it is on the floating address.
+    endpoints: tokio::sync::Mutex<BTreeMap<(Side, bool), Endpoint>>,
+    problems: Mutex<BTreeMap<Side, String>>,
     permits: Arc<Semaphore>,
-    turns: [AtomicUsize; Side::COUNT],
-    open: [Gauge; Side::COUNT],
+    turns: [AtomicUsize; Side::KINDS],
+    open: [Gauge; Side::KINDS],
     pub(crate) waiting: Gauge,
     refused: AtomicU64,
     /// Open sessions by where their clients are.
@@ -112,16 +112,13 @@ impl Cluster {
     }
 
     pub(crate) fn status(&self) -> RouteStatus {
-        let problems: Vec<_> = locked(&self.problems).iter().flatten().cloned().collect();
+        let problems: Vec<_> = locked(&self.problems).values().cloned().collect();
         let policy = self.policy.borrow().clone();
         RouteStatus {
             generation: policy.route.generation,
             held: policy.route.read_write.target.is_held(),
             listens: policy.route.listens(),
-            read_write_sessions: Side::all()
-                .filter(|side| !matches!(side, Side::ReadOnly | Side::FromPooler))
-                .map(|side| self.open[side.slot()].value())
-                .sum(),
+            read_write_sessions: [Side::ReadWrite, Side::Pooled, Side::Node(0)].iter().map(|side| self.open[side.slot()].value()).sum(),
             read_only_sessions: self.open[Side::ReadOnly.slot()].value(),
             waiting: self.waiting.value(),
             refused: self.refused.load(Relaxed),
@@ -145,7 +142,8 @@ impl Cluster {
         route.read_write.target = Target::Closed;
         (route.read_only, route.nodes) = (None, vec![]);
         self.publish(route, None);
-        for endpoint in self.endpoints.lock().await.iter_mut().flatten().filter_map(Option::take) {
+        let mut endpoints = self.endpoints.lock().await;
+        for endpoint in std::mem::take(&mut *endpoints).into_values() {
             endpoint.close().await;
         }
     }
@@ -233,24 +231,25 @@ impl Cluster {
             let needs_own = own.host.parse().is_ok_and(|ip: IpAddr| !ip.is_loopback() && !ip.is_unspecified() && Some(ip) != floating);
             floating.filter(|_| needs_own).map(|ip| SocketAddress { host: ip.to_string(), port: own.port })
         };
-        let both = |side: Side| [(side, false, side.listen(&route).cloned()), (side, true, side.listen(&route).and_then(floats))];
-        let wanted: Vec<_> = Side::all().flat_map(both).collect();
+        let both = |side: Side| [((side, false), side.listen(&route).cloned()), ((side, true), side.listen(&route).and_then(floats))];
+        let wanted: BTreeMap<_, _> = Side::of(&route).flat_map(both).filter_map(|(key, listen)| Some((key, listen?))).collect();
         let mut endpoints = self.endpoints.lock().await;
-        for (side, is_floating, listen) in &wanted {
-            if let Some(moved) = endpoints[side.slot()][usize::from(*is_floating)].take_if(|open| Some(&open.listen) != listen.as_ref()) {
-                moved.close().await;
-                self.set_problem(*side, None);
-            }
+        let moved: Vec<_> = endpoints.extract_if(.., |key, open| wanted.get(key) != Some(&open.listen)).collect();
+        for ((side, _), endpoint) in moved {
+            endpoint.close().await;
+            self.set_problem(side, None);
         }
-        for (side, is_floating, listen) in wanted {
-            if let (slot @ None, Some(listen)) = (&mut endpoints[side.slot()][usize::from(is_floating)], listen) {
-                *slot = Some(Endpoint::open(self, side, listen).await);
+        for (key, listen) in wanted {
+            if let Entry::Vacant(slot) = endpoints.entry(key) {
+                slot.insert(Endpoint::open(self, key.0, listen).await);
             }
         }
     }
 
     pub(crate) fn set_problem(&self, side: Side, problem: Option<String>) {
-        locked(&self.problems)[side.slot()] = problem;
+        let mut problems = locked(&self.problems);
+        problems.remove(&side);
+        problems.extend(problem.map(|problem| (side, problem)));
     }
 
     /// Judges one connection and starts its session, or refuses it.

@@ -11,14 +11,14 @@ use mainstay_model::{
     cluster::SocketAddress,
     route::{ClusterRoute, Route, Target},
 };
-use std::{net::IpAddr, sync::Arc};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
 /// Longer holds would only pile up clients that gave up long ago; it also keeps arithmetic on
 /// instants far from overflow.
 const MAX_HOLD_MS: u64 = 3_600_000;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Side {
     ReadWrite,
     ReadOnly,
@@ -26,27 +26,26 @@ pub(crate) enum Side {
     Pooled,
     /// The pooler's own connections to the primary. Its clients have passed the allow-list.
     FromPooler,
-    /// By its place in the route's nodes.
-    Node(usize),
+    /// A node's own endpoint, by its port: that stays the same when other nodes come and go.
+    Node(u16),
 }
 
-const MOST_NODES: usize = 16;
-
 impl Side {
-    pub(crate) const COUNT: usize = 4 + MOST_NODES;
+    pub(crate) const KINDS: usize = 5;
 
-    pub(crate) fn all() -> impl Iterator<Item = Side> {
-        [Side::ReadWrite, Side::ReadOnly, Side::Pooled, Side::FromPooler].into_iter().chain((0..MOST_NODES).map(Side::Node))
+    pub(crate) fn of(route: &ClusterRoute) -> impl Iterator<Item = Side> {
+        let nodes = route.nodes.iter().map(|node| Side::Node(node.listen.port));
+        [Side::ReadWrite, Side::ReadOnly, Side::Pooled, Side::FromPooler].into_iter().chain(nodes)
     }
 
-    /// Its place in [`Side::all`].
+    /// Where it is counted. The endpoints of nodes are counted together.
     pub(crate) fn slot(self) -> usize {
         match self {
             Side::ReadWrite => 0,
             Side::ReadOnly => 1,
             Side::Pooled => 2,
             Side::FromPooler => 3,
-            Side::Node(at) => 4 + at,
+            Side::Node(_) => 4,
         }
     }
 
@@ -56,13 +55,17 @@ impl Side {
             Side::ReadOnly => route.read_only.as_ref().map(|side| &side.listen),
             Side::Pooled => route.pooled.as_ref().map(|pooled| &pooled.listen),
             Side::FromPooler => route.pooled.as_ref().map(|pooled| &pooled.back),
-            Side::Node(at) => route.nodes.get(at).map(|node| &node.listen),
+            Side::Node(port) => node_at(route, port).map(|node| &node.listen),
         }
     }
 
     pub(crate) fn leads_to_primary(self) -> bool {
         matches!(self, Side::ReadWrite | Side::FromPooler)
     }
+}
+
+fn node_at(route: &ClusterRoute, port: u16) -> Option<&Route> {
+    route.nodes.iter().find(|node| node.listen.port == port)
 }
 
 pub(crate) struct Policy {
@@ -89,7 +92,7 @@ impl Policy {
             Side::ReadWrite | Side::FromPooler => &self.route.read_write.target,
             Side::Pooled => &self.to_pooler,
             Side::ReadOnly => self.route.read_only.as_ref().map_or(&Target::Closed, |r| &r.target),
-            Side::Node(at) => self.route.nodes.get(at).map_or(&Target::Closed, |r| &r.target),
+            Side::Node(port) => node_at(&self.route, port).map_or(&Target::Closed, |r| &r.target),
         }
     }
     /// Whether a connection may come in, or go on waiting.
@@ -123,8 +126,8 @@ pub(crate) fn validate(route: &ClusterRoute) -> Result<()> {
         return Err(Error::invalid("hold_ms", format!("a connection can be held for at most {MAX_HOLD_MS} ms")));
     }
     validate_side("read_write", &route.read_write)?;
-    if route.nodes.len() > MOST_NODES {
-        return Err(Error::invalid("nodes", format!("at most {MOST_NODES} nodes can have an endpoint of their own")));
+    if route.nodes.iter().map(|node| node.listen.port).collect::<BTreeSet<_>>().len() < route.nodes.len() {
+        return Err(Error::invalid("nodes", "the endpoint of each node needs its own port"));
     }
     route.nodes.iter().try_for_each(|node| validate_side("nodes", node))?;
     if route.pooled.as_ref().is_some_and(|pooled| !pooled.back.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())) {

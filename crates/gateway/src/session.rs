@@ -196,8 +196,9 @@ async fn seek(
     let turn = cluster.next_turn(side);
     let (mut limit, mut pause) = (CONNECT_LIMIT, FIRST_PAUSE);
     loop {
-        for n in 0..targets.len() {
-            let at = &targets[turn.wrapping_add(n) % targets.len()];
+        let mut in_turn: Vec<_> = (0..targets.len()).map(|n| &targets[turn.wrapping_add(n) % targets.len()]).collect();
+        in_turn.sort_by_cached_key(|at| cluster.network.meters.was_silent(at));
+        for at in in_turn {
             if let Some(backend) = connect(&cluster.network, at, limit).await {
                 return Some((backend, at.clone()));
             }

@@ -59,6 +59,7 @@ const VERBS: &[&str] = &[
     "cluster browse abc",
     "cluster slots abc",
     "cluster resize abc --plan small --yes",
+    "cluster shards abc --set 3 --yes",
     "database create abc x",
     "database list abc",
     "database delete abc x --yes",

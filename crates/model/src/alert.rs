@@ -81,6 +81,8 @@ pub enum AlertKind {
     SlotBehind,
     /// A restart or resize could not start in its maintenance window.
     MaintenanceRefused,
+    /// One host has most primaries of a sharded cluster, so that no replica takes over if it is lost.
+    PrimariesOnOneHost,
 }
 
 impl AlertKind {
@@ -121,6 +123,7 @@ impl AlertKind {
             AlertKind::UnknownNodes => "unknown_nodes",
             AlertKind::SlotBehind => "slot_behind",
             AlertKind::MaintenanceRefused => "maintenance_refused",
+            AlertKind::PrimariesOnOneHost => "primaries_on_one_host",
         }
     }
 

@@ -4,12 +4,14 @@ use crate::{
     BackupId, ClusterId, ClusterName, GroupBackupId, ProjectId, ScheduleId, StorageId, Time,
     node::Position,
     retention::{FAILED_DAYS, Retention},
+    shard::{HashSlots, ShardFacts},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Why a backup was made: `manual`; `scheduled`; `promotion` (after a replica became the primary); `final` (before the
-/// cluster was deleted); `pre_restore` (before a restore replaced the data, or before a database was deleted).
+/// cluster was deleted); `pre_restore` (before a restore replaced the data, a database was deleted, or the number of shards
+/// was changed).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupKind {
@@ -224,6 +226,12 @@ pub struct Facts {
     /// reads everything each time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub captured: Option<Captured>,
+    /// Of a sharded cluster: the backup of each shard.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shards: Vec<ShardFacts>,
+    /// Of one shard.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slots: Option<HashSlots>,
 }
 
 impl Facts {
@@ -363,6 +371,11 @@ impl Backup {
     pub fn data_as_of(&self) -> Time {
         self.facts.as_ref().and_then(|facts| facts.as_of).unwrap_or(self.created_at)
     }
+    /// `None` if the cluster had no shards.
+    pub fn shards(&self) -> Option<u32> {
+        Some(self.facts.as_ref()?.shards.len() as u32).filter(|shards| *shards > 0)
+    }
+
     /// Until when a storage keeps it from being removed, as far as that is still to come.
     pub fn locked_until(&self, now: Time) -> Option<Time> {
         self.copies.iter().filter_map(|c| c.lock.as_ref()?.until).filter(|t| *t > now).max()

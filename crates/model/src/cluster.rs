@@ -5,33 +5,44 @@ use crate::{
     AllowEntry, ClusterId, ClusterName, NodeId, ProjectId, Time,
     engine::RefusedTuning,
     node::NodeRole,
+    shard::Shard,
     size_plan::SizePlan,
     timing::{Timing, Window},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Layout of a cluster: `single` (one node), `primary-replica` (a primary with one or more replicas) or `multi-primary`
-/// (all nodes accept writes).
+/// Layout of a cluster: `single` (one node), `primary-replica` (a primary with one or more replicas), `multi-primary`
+/// (all nodes accept writes) or `sharded` (the keys are divided among shards, each with a primary and its replicas).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
     Single,
     PrimaryReplica,
+    #[serde(alias = "cluster")]
     MultiPrimary,
+    Sharded,
 }
 
 impl Mode {
+    /// Those that are chosen by name. A cluster is sharded by its number of shards.
     pub const ALL: [Mode; 3] = [Mode::Single, Mode::PrimaryReplica, Mode::MultiPrimary];
     pub fn as_str(self) -> &'static str {
         match self {
             Mode::Single => "single",
             Mode::PrimaryReplica => "primary-replica",
             Mode::MultiPrimary => "multi-primary",
+            Mode::Sharded => "sharded",
         }
     }
     pub fn parse(s: &str) -> Option<Mode> {
-        Mode::ALL.into_iter().find(|m| m.as_str() == s)
+        let is_named = |m: &Mode| m.as_str() == s || m.label(true) == s;
+        Mode::ALL.into_iter().chain([Mode::Sharded]).find(is_named)
+    }
+
+    /// What people call it. Engines whose nodes vote have no primaries.
+    pub fn label(self, votes: bool) -> &'static str {
+        if votes && self == Mode::MultiPrimary { "cluster" } else { self.as_str() }
     }
 }
 
@@ -65,6 +76,7 @@ pub enum Wanted {
 
 /// The stored cluster. `primary` is the node that routes lead to; it changes in the same
 /// transaction that records a promotion. Where all nodes are primaries, it is the one that clients are sent to.
+/// In a sharded cluster it is the primary of the first shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cluster {
     pub id: ClusterId,
@@ -126,13 +138,51 @@ impl Cluster {
         self.mode == Mode::MultiPrimary
     }
 
+    pub fn is_sharded(&self) -> bool {
+        self.mode == Mode::Sharded
+    }
+
+    /// Whether the engine itself decides which nodes serve when one fails.
+    pub fn has_own_failover(&self) -> bool {
+        self.is_multi_primary() || self.is_sharded()
+    }
+
+    pub fn shard_of(&self, node: &NodeId) -> Option<&Shard> {
+        self.setup.shards.iter().find(|shard| shard.nodes.contains(node))
+    }
+
+    /// The primary that the node follows, or is.
+    pub fn primary_of(&self, node: &NodeId) -> Option<&NodeId> {
+        self.shard_of(node).map(|shard| &shard.primary).or(self.primary.as_ref())
+    }
+
+    /// Whether the node is the only primary of its data.
+    pub fn depends_on(&self, node: &NodeId) -> bool {
+        !self.is_multi_primary() && self.primary_of(node) == Some(node)
+    }
+
+    /// Keeps `primary` in line with them.
+    pub fn set_shards(&mut self, shards: Vec<Shard>) {
+        self.primary = shards.first().map(|shard| shard.primary.clone()).or(self.primary.take());
+        self.setup.shards = shards;
+    }
+
+    /// A shard goes with its last node.
+    pub fn leave_shard(&mut self, node: &NodeId) {
+        let mut shards = std::mem::take(&mut self.setup.shards);
+        shards.iter_mut().for_each(|shard| shard.nodes.retain(|other| other != node));
+        shards.retain(|shard| !shard.nodes.is_empty());
+        shards.iter_mut().filter(|shard| shard.primary == *node).for_each(|shard| shard.primary = shard.nodes[0].clone());
+        self.set_shards(shards);
+    }
+
     /// Whether anybody who reaches the machine can try to log in.
     pub fn is_open_to_all(&self) -> bool {
         self.allow_list.is_empty() && !self.read_write.is_local() && !self.setup.attached
     }
 
     pub fn role_of(&self, node: &NodeId) -> NodeRole {
-        if self.is_multi_primary() || self.primary.as_ref() == Some(node) { NodeRole::Primary } else { NodeRole::Replica }
+        if self.is_multi_primary() || self.primary_of(node) == Some(node) { NodeRole::Primary } else { NodeRole::Replica }
     }
 }
 
@@ -193,6 +243,12 @@ pub struct Setup {
     /// By the name of the node, where clients connect to every node themselves.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_endpoints: BTreeMap<String, SocketAddress>,
+    /// Empty unless the cluster is sharded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shards: Vec<Shard>,
+    /// When it became sharded, if it was created without shards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub converted_at: Option<Time>,
 }
 
 impl Setup {
@@ -279,6 +335,8 @@ pub struct Bin {
     pub until: Option<Time>,
     /// How many nodes it had.
     pub nodes: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]

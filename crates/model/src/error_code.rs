@@ -62,6 +62,7 @@ pub enum ErrorCode {
     UntilBeforeWindow, UntilInFuture, UntilInGap, UpgradeFailed, UploadLeft, Upstream, UserInUse, UserTaken, UsersExist,
     VersionMismatch, VersionTooOld, WebhookFailed, WebhookRefused, WebhookUnreachable, WindowTooShort, WritersBusy, WrongDirectory,
     WrongEngine, WrongHost, WrongKey, WrongPassword, WrongToken, WrongVersion,
+    NotShardable, ShardDown, Sharded, SlotsMoving, SlotsOutdated,
     /// A code of another version of Mainstay.
     #[strum(default, transparent)]
     Other(String),

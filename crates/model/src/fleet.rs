@@ -110,6 +110,9 @@ pub struct Tunnels {
     pub listen: Option<SocketAddr>,
     pub far: Vec<FarNode>,
     pub near: Vec<NearNode>,
+    /// For the agent, which turns them into entries of `far` and `near`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub peers: Vec<Peer>,
     /// See [`SharedAddress::floating`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floating: Option<IpAddr>,
@@ -148,6 +151,15 @@ impl SharedAddress {
         let host = self.names().into_iter().next().filter(|_| !endpoint.is_local());
         SocketAddress { host: host.unwrap_or_else(|| endpoint.host.clone()), port: endpoint.port }
     }
+}
+
+/// A node whose engine has further ports, for the other nodes of its cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Peer {
+    pub engine: String,
+    pub node: NodeId,
+    /// As in `far` or `near`.
+    pub address: SocketAddr,
 }
 
 /// A node on another host.

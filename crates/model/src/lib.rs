@@ -45,6 +45,7 @@ pub mod route;
 pub mod schedule;
 pub mod secret;
 pub mod server_log;
+pub mod shard;
 pub mod size_plan;
 pub mod text;
 pub mod threshold;

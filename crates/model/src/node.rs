@@ -4,6 +4,7 @@ use crate::{
     ClusterId, HostId, NodeId, Time,
     cluster::SocketAddress,
     engine::{RefusedTuning, WaitingSetting},
+    shard::ShardState,
 };
 use serde::{Deserialize, Serialize};
 
@@ -185,6 +186,9 @@ pub struct Observed {
     /// The last time that failover killed it, since its agent started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kill: Option<Crash>,
+    /// Of a node of a sharded cluster that is ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard: Option<Box<ShardState>>,
 }
 
 impl Observed {
@@ -221,6 +225,7 @@ impl Observed {
             crashes: None,
             crash: None,
             kill: None,
+            shard: None,
         }
     }
 }

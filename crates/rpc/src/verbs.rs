@@ -54,19 +54,21 @@ mod node;
 pub mod peers;
 mod recovery;
 mod restore;
+mod shards;
 mod upgrade;
 mod users;
 mod wal;
 
 pub use {
     backup::*, builds::*, console::*, endpoint::*, failover::*, host::*, inspect::*, migration::*, node::*, recovery::*, restore::*,
-    upgrade::*, users::*, wal::*,
+    shards::*, upgrade::*, users::*, wal::*,
 };
 
 /// The verbs that a dry run may ask: they change nothing.
 pub const READ_ONLY: &[&str] = &[
     BuildLacks::NAME,
     CheckAssertions::NAME,
+    CheckConversion::NAME,
     CheckDatabase::NAME,
     CheckEngine::NAME,
     CheckMigration::NAME,
@@ -105,7 +107,7 @@ pub fn since(verb: &str) -> u32 {
     match verb {
         CheckAssertions::NAME | CountDatabase::NAME | MaskBeside::NAME | Reindex::NAME | VerifySource::NAME => 2,
         HoldLog::NAME | ResumeLog::NAME | SetWatch::NAME | TakeOwnUser::NAME => 2,
-        verb if [builds::NAMES, inspect::NAMES, users::NAMES].iter().any(|names| names.contains(&verb)) => 2,
+        verb if [builds::NAMES, inspect::NAMES, shards::NAMES, users::NAMES].iter().any(|names| names.contains(&verb)) => 2,
         _ => 1,
     }
 }
@@ -124,6 +126,7 @@ pub fn all() -> Vec<&'static str> {
         migration::NAMES,
         recovery::NAMES,
         restore::NAMES,
+        shards::NAMES,
         upgrade::NAMES,
         users::NAMES,
         inspect::NAMES,

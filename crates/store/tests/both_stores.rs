@@ -394,7 +394,7 @@ async fn retention_queries(p: Place) {
         retention::delete_of_cluster(&mut tx, &cluster.id).await.unwrap();
         assert_eq!(retention::policy(&mut tx, &cluster.id).await.unwrap(), BackupPolicy::default());
         let mut gone = cluster.clone();
-        (gone.deleted_at, gone.bin) = (Some(at(6)), Some(Bin { until: Some(at(7)), nodes: 2 }));
+        (gone.deleted_at, gone.bin) = (Some(at(6)), Some(Bin { until: Some(at(7)), nodes: 2, shards: None }));
         clusters::update(&mut tx, &gone).await.unwrap();
         assert_eq!(clusters::in_bin(&mut tx).await.unwrap(), std::slice::from_ref(&gone));
         assert_eq!(clusters::deleted_by_name(&mut tx, &cluster.project, "shop").await.unwrap(), std::slice::from_ref(&gone));

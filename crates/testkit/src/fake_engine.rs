@@ -19,6 +19,7 @@ mod hold;
 mod members;
 pub mod migration;
 mod script;
+pub mod shards;
 mod shelves;
 mod upgrade;
 mod upkeep;
@@ -36,6 +37,7 @@ use mainstay_drivers::{
     engine::{
         Abilities, AssertionQueries, Chunking, Configured, Engine, Exposure, Info, Installed, Node, Replicas, Service, Settings, Upstream,
     },
+    peers::PeerPorts,
     progress::Progress,
     runtime::{InstanceId, InstanceSpec, Runtime, Signal},
 };
@@ -129,6 +131,8 @@ struct Server {
     isolated: bool,
     /// One of several that all take writes.
     is_member: bool,
+    /// Its cluster, if that is sharded.
+    shard_of: Option<String>,
 }
 
 impl FakeEngine {
@@ -146,7 +150,7 @@ impl FakeEngine {
     /// Writes one row as a client of that node would.
     pub fn write(&self, node: &NodeId, row: &str) -> Result<()> {
         let _world = lock(&self.world);
-        let server = self.serving(node)?;
+        let server = self.redirect(self.serving(node)?, row)?;
         let db = read_db(&server.data)?;
         self.replicate()?;
         if db.upstream.is_some() || server.paused || server.is_member && !self.belongs(&server.id) {
@@ -185,8 +189,8 @@ impl FakeEngine {
             let data = PathBuf::from(p.argument("--data")?);
             let isolated = p.argument("--listen").is_none();
             let (paused, starting) = (PAUSES.iter().any(|key| p.memory.contains_key(*key)), p.since.elapsed() < startup);
-            let is_member = p.argument(GROUP).is_some();
-            ours.then_some(Server { id, data, paused, starting, isolated, is_member })
+            let (is_member, shard_of) = (p.argument(GROUP).is_some(), p.argument(shards::SHARD_OF).map(String::from));
+            ours.then_some(Server { id, data, paused, starting, isolated, is_member, shard_of })
         };
         self.runtime.processes().into_iter().filter_map(of).collect()
     }
@@ -213,12 +217,14 @@ impl FakeEngine {
                 let mut db = read_db(&server.data)?;
                 let Some(source) = db.upstream.as_ref().and_then(|u| self.listening(u)) else { continue };
                 let (rows, theirs) = (read_log(&server.data), read_log(&source.data));
-                if theirs.starts_with(&rows) {
+                // Rows leave a shard when their slot moves.
+                if theirs.starts_with(&rows) || server.shard_of.is_some() {
                     let upstream = read_db(&source.data)?;
-                    if rows.len() < theirs.len() {
+                    if rows != theirs {
                         write_log(&server.data, &theirs)?;
                     }
                     (db.history, db.timeline, db.name) = (upstream.history, upstream.timeline, upstream.name);
+                    db.hash_slots = upstream.hash_slots;
                     if self.style == Style::Halting {
                         db.accounts = upstream.accounts;
                     }
@@ -251,6 +257,7 @@ impl FakeEngine {
         seen.lag_bytes = lag.flatten();
         seen.connections = Some(0);
         seen.replicas = self.followers(node);
+        seen.shard = shards::state(&server, &db);
         seen.waiting = self.waiting(&server.id, node);
         Ok(seen)
     }
@@ -304,6 +311,7 @@ impl Engine for FakeEngine {
             url_scheme: self.name(),
             tls_url: "tls://{}",
             download_extension: if pausing { "log" } else { "tar.zst" },
+            peer_ports: Some(PeerPorts::NONE),
             ..Info::DEFAULT
         }
     }
@@ -349,6 +357,7 @@ impl Engine for FakeEngine {
             migration: Some(self),
             attached: self.is_attached().then_some(self),
             multi_primary: (self.style == Style::Pausing).then_some(self),
+            sharding: (self.style == Style::Pausing).then_some(self),
             ..Abilities::default()
         }
     }
@@ -393,6 +402,9 @@ impl mainstay_drivers::engine::Server for FakeEngine {
         }
         if node.plan.peers.is_some() && node.exposure == Exposure::Served {
             args.extend([GROUP.into(), node.plan.cluster.to_string()]);
+        }
+        if node.plan.shard.is_some() && node.exposure == Exposure::Served {
+            args.extend([shards::SHARD_OF.into(), node.plan.cluster.to_string()]);
         }
         args.extend(shelves::arguments(node));
         let spec = InstanceSpec {

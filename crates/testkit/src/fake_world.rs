@@ -135,6 +135,8 @@ impl FakeWorld {
             server_defaults: true,
             locale: None,
             peers: None,
+            shard: None,
+            far: Default::default(),
             endpoint: None,
         }
     }

@@ -37,7 +37,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
@@ -60,6 +60,8 @@ pub struct Desk {
     pub app: Arc<App>,
     /// Clusters are deployed with nodes that all accept writes.
     pub equals: AtomicBool,
+    /// Clusters are deployed with so many shards, unless it is 0.
+    pub shards: AtomicU32,
     shutdown: CancellationToken,
 }
 
@@ -194,7 +196,7 @@ impl World {
     pub async fn desk_with(&self, options: RunnerOptions) -> Result<Desk> {
         let (app, shutdown) = (self.open(options).await?, CancellationToken::new());
         app.runner.start(shutdown.clone()).await;
-        Ok(Desk { app, equals: AtomicBool::new(false), shutdown })
+        Ok(Desk { app, equals: AtomicBool::new(false), shards: AtomicU32::new(0), shutdown })
     }
 
     /// Writes one row as a client of the cluster's endpoint that was let in.
@@ -206,6 +208,14 @@ impl World {
     /// The rows a node has on its disk, whether it runs or not.
     pub fn rows(&self, node: &NodeId) -> Vec<String> {
         read_log(&self.outside.data_dir().join("nodes").join(node.as_str()).join("data"))
+    }
+
+    /// The rows of the primary, or of all shards.
+    pub fn all_of(&self, topology: &Topology) -> Result<Vec<String>> {
+        match topology.cluster.is_sharded() {
+            true => Ok(topology.primaries().flat_map(|node| self.rows(&node.id)).collect()),
+            false => Ok(self.rows(&topology.primary()?.id)),
+        }
     }
 
     /// The rows in a directory beside a node's data.
@@ -282,7 +292,8 @@ impl Desk {
 
     pub async fn deploy(&self, name: &str, engine: &str, replicas: u32) -> Result<Cluster> {
         let mode = self.equals.load(Ordering::Relaxed).then_some(Mode::MultiPrimary);
-        let wish = NewCluster { mode, ..wish(name, engine, replicas) };
+        let shards = Some(self.shards.load(Ordering::Relaxed)).filter(|shards| *shards > 0);
+        let wish = NewCluster { mode, shards, ..wish(name, engine, replicas) };
         let (_, id) = create::create(&self.app, &somebody(), &project(&self.app).await?, wish).await?;
         self.done(&id).await?;
         cluster(&self.app, name).await

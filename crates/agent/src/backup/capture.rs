@@ -15,13 +15,13 @@ use crate::{
     text,
 };
 use mainstay_drivers::{
-    engine::{Backups, NodePlan},
+    engine::{Backups, Node, NodePlan},
     storage::{Known, RepositoryRef, Source, Storage, StorageReport, StorageUsage, Stored, refuses_deletion},
 };
 use mainstay_model::{Error, ErrorCode, Result, backup::Facts, node::Observed};
 use mainstay_rpc::verbs::{
-    Capture, CheckStorage, CopySnapshot, DeleteSnapshots, Deleted, Done, EnsureKeys, LagLimits, LimitStorage, ListSnapshots, LockSnapshot,
-    Locked, ManualCommands, RemoveRepository, RepositoryUsage, SnapshotFacts, Verified, VerifySnapshot,
+    Capture, CheckStorage, CopySnapshot, DeleteSnapshots, Deleted, Done, EnsureKeys, GroupBarrier, LagLimits, LimitStorage, ListSnapshots,
+    LockSnapshot, Locked, ManualCommands, RemoveRepository, RepositoryUsage, SnapshotFacts, Verified, VerifySnapshot,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -42,9 +42,16 @@ impl Agent {
 
     /// Can run at the same time as other verbs on the node. Only a second call for the same backup waits.
     pub(crate) async fn capture(&self, verb: Capture, act: &Act) -> Result<Vec<Result<Stored, Error>>> {
-        refuse_past(&self.registry.get(&verb.plan.id)?, act.generation)?;
+        if verb.shards.is_empty() {
+            refuse_past(&self.registry.get(&verb.plan.id)?, act.generation)?;
+        }
         self.last_backup.raise(act.generation).await;
         let _held = self.locks.hold(format!("backup/{}", verb.label.backup), &act.progress).await?;
+        // The end of one backup's pause of writes would end that of another.
+        let _alone = match verb.shards.is_empty() {
+            true => None,
+            false => Some(self.locks.hold(format!("shards/{}", verb.plan.cluster), &act.progress).await?),
+        };
         // The members of a group wait for each other, so none of them may wait here.
         let _slot = match verb.barrier {
             None => Some(self.copying.take(verb.repositories.len(), &act.progress).await?),
@@ -131,6 +138,9 @@ impl Agent {
     }
 
     async fn source(&self, verb: &Capture, known: Option<Arc<Known>>, act: &Act) -> Result<Box<dyn Source>> {
+        if !verb.shards.is_empty() {
+            return self.capture_shards(verb, act).await;
+        }
         let node = self.node(&verb.plan).await?;
         if !self.is_attached(&verb.plan) && !self.runs(&verb.plan.id).await? {
             let record = self.registry.get(&verb.plan.id)?;
@@ -141,22 +151,31 @@ impl Agent {
             let sentence = format!("{} is not running; start it to make a backup", verb.plan.name);
             return Err(Error::unavailable(ErrorCode::NodeNotRunning, sentence));
         }
-        let engine = self.engine(&verb.plan.engine)?;
+        match (&verb.barrier, known.clone().zip(self.engine(&verb.plan.engine)?.abilities().incremental)) {
+            (Some(barrier), _) => self.member_source(&node, barrier, known, act).await,
+            (None, Some((known, able))) => able.capture_on(&node, known, None, &act.progress).await,
+            (None, None) => self.backups(&verb.plan.engine)?.capture(&node, &act.progress).await,
+        }
+    }
+
+    /// A capture whose point is decided together with those of others.
+    pub(crate) async fn member_source(
+        &self,
+        node: &Node,
+        barrier: &GroupBarrier,
+        known: Option<Arc<Known>>,
+        act: &Act,
+    ) -> Result<Box<dyn Source>> {
+        let engine = self.engine(&node.plan.engine)?;
         let known = known.and_then(|known| Some((engine.abilities().incremental?, known)));
-        let Some(barrier) = &verb.barrier else {
-            return match known {
-                Some((able, known)) => able.capture_on(&node, known, None, &act.progress).await,
-                None => self.backups(&verb.plan.engine)?.capture(&node, &act.progress).await,
-            };
-        };
         let writers = Arc::new(WritersOf(engine.clone(), node.clone()));
         let member: Arc<dyn Party> = match self.first_host.get() {
             None => self.barriers.join(barrier, writers, &act.progress),
             Some(first) => Arc::new(FarMember::join(first, barrier, writers, &act.progress).await?),
         };
         let source = match known {
-            Some((able, known)) => able.capture_on(&node, known, Some(member.clone()), &act.progress).await?,
-            None => group_barrier::able(&**engine)?.capture_at(&node, member.clone(), &act.progress).await?,
+            Some((able, known)) => able.capture_on(node, known, Some(member.clone()), &act.progress).await?,
+            None => group_barrier::able(&**engine)?.capture_at(node, member.clone(), &act.progress).await?,
         };
         Ok(Box::new(MemberSource { source, member }))
     }
@@ -205,7 +224,11 @@ impl Agent {
     }
 
     pub(crate) async fn manual_commands(&self, verb: ManualCommands, _: &Act) -> Result<Vec<String>> {
-        let mut lines = self.opened(&verb.repository).await?.manual_commands(&verb.snapshot, KEY_FILE, TARGET);
+        let storage = self.opened(&verb.repository).await?;
+        let mut lines = storage.manual_commands(&verb.snapshot, KEY_FILE, TARGET);
+        if verb.is_sharded {
+            lines.push(format!("# {TARGET} has a folder for each shard. Do the following for each, with that folder as {TARGET}."));
+        }
         lines.extend(self.backups(&verb.engine)?.manual_steps(&verb.version));
         Ok(lines)
     }

@@ -32,12 +32,12 @@ impl Agent {
     pub(crate) async fn download_snapshot(&self, verb: DownloadSnapshot, act: &Act) -> Result<Done> {
         let storage = self.opened(&verb.repository).await?;
         let out = Chunks::new(act.out.clone());
-        if let Some(file) = self.backups(&verb.engine)?.download_file() {
+        if let Some(file) = self.backups(&verb.engine)?.download_file().filter(|_| !verb.is_sharded) {
             let sink = Arc::new(OneFile { path: file.into(), out: Mutex::new(Some(out)), whole: Arc::default() });
             storage.get(&verb.snapshot, Arc::clone(&sink) as Arc<dyn Sink>, &act.progress).await?;
             return sink.finish();
         }
-        let engine = Arc::clone(self.engine(&verb.engine)?);
+        let engine = Some(Arc::clone(self.engine(&verb.engine)?)).filter(|_| !verb.is_sharded);
         let archive = Arc::new(Archive::new(engine, out)?);
         let got = storage.get(&verb.snapshot, Arc::clone(&archive) as Arc<dyn Sink>, &act.progress).await;
         // Also dropped in that thread: an archive writes its end when it is dropped, which may block.
@@ -173,12 +173,13 @@ impl Shared {
 /// A tar archive of the restored directory. Several threads deliver files, but a tar is written one file at a time. So
 /// each thread waits for its turn and then streams, which needs no buffer.
 struct Archive {
-    engine: Arc<dyn Engine>,
+    /// `None` keeps the paths of the snapshot.
+    engine: Option<Arc<dyn Engine>>,
     shared: Arc<Shared>,
 }
 
 impl Archive {
-    fn new(engine: Arc<dyn Engine>, out: Chunks) -> Result<Archive> {
+    fn new(engine: Option<Arc<dyn Engine>>, out: Chunks) -> Result<Archive> {
         let tar = tar::Builder::new(zstd::Encoder::new(out, LEVEL)?);
         let shared = Shared { turn: Mutex::new(Turn::Free(Box::new(tar))), freed: Condvar::new() };
         Ok(Archive { engine, shared: Arc::new(shared) })
@@ -191,7 +192,8 @@ impl Archive {
     }
 
     fn restored(&self, captured: &Path) -> Option<PathBuf> {
-        self.engine.abilities().backups?.restored_path(captured).filter(|p| !p.as_os_str().is_empty())
+        let path = self.engine.as_ref().map_or(Some(captured.into()), |engine| engine.abilities().backups?.restored_path(captured));
+        path.filter(|p| !p.as_os_str().is_empty())
     }
 
     fn begin(&self, tar: &mut Tar, entry: &SnapshotEntry, kind: tar::EntryType, size: u64) -> io::Result<()> {

@@ -7,6 +7,7 @@
 //! meantime, the engines allow writes again by themselves.
 
 use async_trait::async_trait;
+use futures::future::join_all;
 use mainstay_drivers::{
     engine::{Engine, Held, Node},
     gate::Gate,
@@ -140,10 +141,8 @@ impl Barrier {
         let members = self.state().members.clone();
         let mut holds = vec![];
         let led = self.hold_and_open(members, &mut holds).await;
-        for hold in holds {
-            if let Err(e) = hold.release().await {
-                tracing::warn!("a pause of writes was not ended and will end by itself: {e}");
-            }
+        for e in join_all(holds.into_iter().map(Held::release)).await.into_iter().filter_map(Result::err) {
+            tracing::warn!("a pause of writes was not ended and will end by itself: {e}");
         }
         match led {
             Ok(()) => self.set_phase(Phase::Good),
@@ -151,12 +150,17 @@ impl Barrier {
         }
     }
 
-    async fn hold_and_open(&self, mut members: Vec<Arc<dyn Writers>>, holds: &mut Vec<Box<dyn Held>>) -> Result<()> {
+    async fn hold_and_open(&self, members: Vec<Arc<dyn Writers>>, holds: &mut Vec<Box<dyn Held>>) -> Result<()> {
         let at_most = Duration::from_millis(self.plan.hold_ms);
-        members.sort_by_key(|writers| !writers.waits_for_transactions());
-        for writers in members {
+        let (one_by_one, at_once): (Vec<_>, Vec<_>) = members.into_iter().partition(|writers| writers.waits_for_transactions());
+        for writers in one_by_one {
             holds.push(writers.hold(at_most).await?);
         }
+        let mut failure = None;
+        for held in join_all(at_once.iter().map(|writers| writers.hold(at_most))).await {
+            holds.extend(held.map_err(|e| failure = Some(e)));
+        }
+        failure.map_or(Ok(()), Err)?;
         self.open()?;
         if tokio::time::timeout(at_most, self.finished.notified()).await.is_err() {
             let sentence = format!("the group backup was not ready within {at_most:?}, the maximum time for which writes are paused");
@@ -165,10 +169,7 @@ impl Barrier {
         if let Phase::Bad(e) = self.state().phase.clone() {
             return Err(e);
         }
-        for hold in holds {
-            hold.confirm().await?;
-        }
-        Ok(())
+        join_all(holds.iter_mut().map(|hold| hold.confirm())).await.into_iter().collect()
     }
 
     fn open(&self) -> Result<()> {

@@ -170,6 +170,8 @@ fn capabilities(engine: &dyn Engine) -> Vec<String> {
         ("locale", engine.info().sorts_by_locale),
         ("scripts", engine.abilities().scripts.is_some()),
         ("migration", engine.abilities().migration.is_some()),
+        ("shards", engine.abilities().sharding.is_some()),
+        ("quorum", votes(engine)),
         ("attached", engine.abilities().attached.is_some()),
     ];
     can.into_iter().filter(|(_, can)| *can).map(|(name, _)| name.to_string()).collect()
@@ -179,6 +181,10 @@ fn capabilities(engine: &dyn Engine) -> Vec<String> {
 fn fixed_user(engine: &dyn Engine) -> Option<String> {
     let cluster = ClusterName::parse("any-cluster").ok()?;
     Some(engine.abilities().accounts?.credentials_for(&cluster, Secret::new("")).user).filter(|user| *user != cluster.identifier())
+}
+
+fn votes(engine: &dyn Engine) -> bool {
+    engine.abilities().multi_primary.is_some_and(|members| members.bootstrap().is_none())
 }
 
 fn facts(engine: &dyn Engine) -> EngineFacts {
@@ -195,7 +201,9 @@ fn facts(engine: &dyn Engine) -> EngineFacts {
         replication_settings: replication_settings.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
         shared_settings: info.shared_settings.iter().map(|name| name.to_string()).collect(),
         consistent: engine.abilities().consistency.is_some(),
-        votes: engine.abilities().multi_primary.is_some_and(|members| members.bootstrap().is_none()),
+        votes: votes(engine),
+        has_peer_ports: info.peer_ports.is_some(),
+        partitions_data: info.partitions_data,
         questions: engine.abilities().assertion_queries.map(|q| q.form().to_string()),
         clients: info.clients,
         pinned: info.is_pinned,

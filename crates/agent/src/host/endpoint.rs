@@ -65,11 +65,13 @@ impl Endpoint for Gateway {
 
 impl Agent {
     pub(crate) async fn set_route(&self, verb: SetRoute, _: &Act) -> Result<RouteStatus> {
-        self.guard_ports(&verb.route).await;
+        self.guard_ports(&verb.route, &verb.engine).await;
         let engine = self.engine(&verb.engine).ok();
         let wire = engine.map_or(WireProtocol::PLAIN, |engine| engine.info().wire);
         let (told_to_all, refusal) = (wire.cancel_request_code, (wire.refusal)(NOT_ALLOWED));
-        let protocol = engine.and_then(|engine| engine.abilities().sessions).map(|_| verb.engine.clone());
+        // Clients that connect to every node find the new primary themselves.
+        let sessions = engine.and_then(|engine| engine.abilities().sessions).filter(|_| verb.route.nodes.is_empty());
+        let protocol = sessions.map(|_| verb.engine.clone());
         let unpooled = verb.route.pooled.is_none().then(|| verb.route.cluster.clone());
         let first_node = verb.route.nodes.first().map(|node| node.listen.clone());
         let status = self.lead_by(ClusterRoute { told_to_all, refusal, protocol, ..verb.route }).await?;

@@ -1,6 +1,7 @@
 //! Protects the nodes' own ports. Clients connect through the endpoint, which checks the allow list. But every process
 //! on this machine can also reach the nodes directly. With root rights, `nft` rules apply the allow list there too,
-//! with one table for each cluster. Otherwise, clients still have to log in.
+//! with one table for each cluster. Otherwise, clients still have to log in. The rules close ports between nodes that ask for no
+//! login to other users, also without an allow list.
 
 use crate::{
     agent::Agent,
@@ -12,12 +13,15 @@ use crate::{
         users,
     },
 };
-use mainstay_drivers::runtime::{Exec, ExecOutput, Runtime};
+use mainstay_drivers::{
+    engine::NodePlan,
+    runtime::{Exec, ExecOutput, Runtime},
+};
 use mainstay_model::{AllowEntry, ClusterId, Error, ErrorCode, Result, route::ClusterRoute};
 use std::{
     collections::BTreeSet,
     fmt::Write,
-    net::{IpAddr, Ipv4Addr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     os::unix::fs::MetadataExt,
     path::Path,
 };
@@ -26,10 +30,9 @@ const PROGRAMS: [&str; 3] = ["/usr/sbin/nft", "/sbin/nft", "/usr/bin/nft"];
 
 impl Agent {
     /// If this is not possible, the endpoint still checks the allow list.
-    pub(crate) async fn guard_ports(&self, route: &ClusterRoute) {
+    pub(crate) async fn guard_ports(&self, route: &ClusterRoute, engine: &str) {
         let guarded = async {
-            let table = table(&self.installation, &route.cluster);
-            let script = if route.allow_list.is_empty() { removal(&table) } else { self.rules(&table, route).await? };
+            let script = self.rules(&table(&self.installation, &route.cluster), route, engine).await?;
             apply(&*self.parts.runtime, script).await
         };
         if let Err(e) = guarded.await {
@@ -37,7 +40,7 @@ impl Agent {
         }
     }
 
-    /// For a user that the rules did not know yet. Without an allow list there is no table, and nothing to do.
+    /// For a user that the rules did not know yet. Without ports to guard there is no table, and nothing to do.
     pub(crate) async fn allow_user(&self, cluster: &ClusterId, user: &Owner) {
         let rule = format!("insert rule inet {} node meta skuid {} accept\n", table(&self.installation, cluster), user.uid());
         let _ = apply(&*self.parts.runtime, rule).await;
@@ -49,9 +52,14 @@ impl Agent {
         }
     }
 
-    async fn rules(&self, table: &str, route: &ClusterRoute) -> Result<String> {
+    async fn rules(&self, table: &str, route: &ClusterRoute, engine: &str) -> Result<String> {
+        let plans: Vec<_> = self.registry.all().into_iter().map(|r| r.plan).filter(|plan| plan.cluster == route.cluster).collect();
+        let private = self.private_ports(&plans, engine);
+        if route.allow_list.is_empty() && private.is_empty() {
+            return Ok(removal(table));
+        }
         let (mut ports, mut users) = (vec![], BTreeSet::new());
-        for plan in self.registry.all().into_iter().map(|r| r.plan).filter(|plan| plan.cluster == route.cluster) {
+        for plan in plans {
             // Replicas connect to their primary as the node's OS user.
             users.extend(Owner::of(self.node(&plan).await?.installed.user.as_deref())?.map(|owner| owner.uid()));
             ports.push((plan.address, plan.port));
@@ -63,7 +71,21 @@ impl Agent {
         ports.extend(far.iter().map(|address| (address.ip(), address.port())));
         let inner = route.pooled.iter().flat_map(|pooled| [&pooled.pooler, &pooled.back]);
         ports.extend(inner.filter_map(|at| Some((at.host.parse::<IpAddr>().ok()?, at.port))));
-        Ok(rules(table, &ports, &users, &route.allow_list))
+        ports.retain(|_| !route.allow_list.is_empty());
+        Ok(rules(table, &ports, &private, &users, &route.allow_list))
+    }
+
+    /// Ports between nodes that ask for no login: of these nodes, and of the others that they know.
+    fn private_ports(&self, plans: &[NodePlan], engine: &str) -> BTreeSet<SocketAddr> {
+        let mut all = BTreeSet::new();
+        for plan in plans.iter().filter(|_| !self.peer_ports(engine).have_login) {
+            let Some(others) = plan.peers.as_ref().or(plan.shard.as_ref().map(|shard| &shard.others)) else { continue };
+            let mut nodes: Vec<_> = others.iter().map(|other| (other.node.clone(), (other.address, other.port).into())).collect();
+            nodes.push((plan.id.clone(), (plan.address, plan.port).into()));
+            nodes.extend(lock(&self.far_nodes).iter().filter(|far| far.cluster == plan.cluster).map(|far| (far.node.clone(), far.address)));
+            all.extend(nodes.into_iter().flat_map(|(node, address)| self.peer_addresses(engine, &node, address)));
+        }
+        all
     }
 }
 
@@ -93,19 +115,26 @@ fn removal(table: &str) -> String {
 /// Mainstay and the gateway connect from this address.
 const OWN: Ipv4Addr = Ipv4Addr::LOCALHOST;
 
-fn rules(table: &str, ports: &[(IpAddr, u16)], users: &BTreeSet<u32>, allowed: &[AllowEntry]) -> String {
+fn rules(table: &str, ports: &[(IpAddr, u16)], private: &BTreeSet<SocketAddr>, users: &BTreeSet<u32>, allowed: &[AllowEntry]) -> String {
     let family = |v4: bool| if v4 { "ip" } else { "ip6" };
     let mut out = removal(table);
     let _ = writeln!(out, "table inet {table} {{\n chain node {{\n  meta skuid 0 ip saddr {OWN} accept");
     for user in users {
         let _ = writeln!(out, "  meta skuid {user} accept");
     }
+    out.push_str("  reject with tcp reset\n }\n chain clients {\n");
     for entry in allowed {
         let _ = writeln!(out, "  {} saddr {} accept", family(entry.cidr.addr().is_ipv4()), entry.cidr);
     }
-    out.push_str("  reject with tcp reset\n }\n chain output {\n  type filter hook output priority 0; policy accept;\n");
+    out.push_str("  jump node\n }\n chain output {\n  type filter hook output priority 0; policy accept;\n");
     for (address, port) in ports {
-        let _ = writeln!(out, "  {} daddr {address} tcp dport {port} jump node", family(address.is_ipv4()));
+        let _ = writeln!(out, "  {} daddr {address} tcp dport {port} jump clients", family(address.is_ipv4()));
+    }
+    // Only first packets: those that the kernel sends for a closed connection belong to no user.
+    for at in private {
+        // A server that shares this address with other nodes listens at all addresses.
+        let to = if at.ip() == OWN { "oifname lo".into() } else { format!("{} daddr {}", family(at.is_ipv4()), at.ip()) };
+        let _ = writeln!(out, "  {to} tcp dport {} tcp flags syn jump node", at.port());
     }
     out + " }\n}\n"
 }
@@ -133,21 +162,25 @@ mod tests {
     fn ports_are_for_mainstay_the_engines_and_the_list() {
         let allowed: Vec<_> = ["10.0.0.0/8", "2001:db8::5"].iter().map(|text| AllowEntry::parse(text, "", 0).unwrap()).collect();
         let ports = [("127.70.1.2".parse().unwrap(), 5432), ("127.70.1.3".parse().unwrap(), 5432)];
-        let rules = rules("t", &ports, &BTreeSet::from([105]), &allowed);
+        let rules = rules("t", &ports, &["127.70.1.2:4567".parse().unwrap()].into(), &BTreeSet::from([105]), &allowed);
         let expected = "add table inet t
 delete table inet t
 table inet t {
  chain node {
   meta skuid 0 ip saddr 127.0.0.1 accept
   meta skuid 105 accept
+  reject with tcp reset
+ }
+ chain clients {
   ip saddr 10.0.0.0/8 accept
   ip6 saddr 2001:db8::5/128 accept
-  reject with tcp reset
+  jump node
  }
  chain output {
   type filter hook output priority 0; policy accept;
-  ip daddr 127.70.1.2 tcp dport 5432 jump node
-  ip daddr 127.70.1.3 tcp dport 5432 jump node
+  ip daddr 127.70.1.2 tcp dport 5432 jump clients
+  ip daddr 127.70.1.3 tcp dport 5432 jump clients
+  ip daddr 127.70.1.2 tcp dport 4567 tcp flags syn jump node
  }
 }
 ";

@@ -15,6 +15,7 @@ pub mod installation;
 pub mod machine;
 pub mod network;
 pub mod owner;
+mod peer_ports;
 pub mod pooler;
 pub mod report;
 pub(crate) mod users;

@@ -3,7 +3,10 @@
 use crate::{
     agent::{Act, Agent},
     backup::pipe::lock,
-    host::files::{blocking, read_json, remove_file, write_json},
+    host::{
+        files::{blocking, read_json, remove_file, write_json},
+        peer_ports::Expanded,
+    },
     lead::state::Setup,
 };
 use mainstay_drivers::runtime::InstanceId;
@@ -62,7 +65,8 @@ impl Agent {
     }
 
     pub(crate) async fn set_tunnels(&self, verb: SetTunnels, _: &Act) -> Result<TunnelProblems> {
-        let set = self.parts.endpoint.set_tunnels(&verb.tunnels).await;
+        let expanded = Expanded::new(verb.tunnels.clone(), |peer| self.peer_addresses(&peer.engine, &peer.node, peer.address));
+        let set = self.parts.endpoint.set_tunnels(&expanded.tunnels).await.map(|problems| expanded.by_node(problems));
         let needs_newer = set.as_ref().map_or_else(|e| e.kind == Kind::Malformed, |_| verb.tunnels.floating.is_some());
         if needs_newer && let Some(pid) = self.old_gateway().await {
             let sentence = format!(

@@ -94,14 +94,18 @@ impl Agent {
         // A gate is closed even if the disk is full; it is opened only after that was saved.
         let saved = if kept == applied.0 { Ok(()) } else { self.leads.save(local.id.as_str(), Some(kept.clone())).await };
         let plan = self.registry.get(&local.id)?.plan;
-        let gate = |until| Gate { address: (plan.address, plan.port).into(), until, freezes: true };
+        let replicates_at_peer_ports = self.engine(&plan.engine)?.info().clients != mainstay_drivers::engine::Clients::ByRole;
+        let gates_of = |node: &NodeId, gate: Gate| {
+            let further = self.peer_addresses(&plan.engine, node, gate.address).into_iter().filter(|_| replicates_at_peer_ports);
+            [gate].into_iter().chain(further.map(move |address| Gate { address, freezes: false, ..gate })).collect::<Vec<_>>()
+        };
         let mut gates = match own {
             Own::Unchanged => return saved.map(|()| applied.0 = kept),
             Own::Open => vec![],
-            Own::Until(end) => vec![gate(end)],
+            Own::Until(until) => gates_of(&plan.id, Gate { address: (plan.address, plan.port).into(), until, freezes: true }),
         };
-        let other = kept.cut_off_from.iter().filter_map(|node| self.leads.shared(&local.cluster)?.members.nodes.remove(node));
-        gates.extend(other.map(|node| Gate { address: node.address, until: 0, freezes: false }));
+        let other = kept.cut_off_from.iter().filter_map(|node| self.leads.shared(&local.cluster)?.members.nodes.remove_entry(node));
+        gates.extend(other.flat_map(|(id, node)| gates_of(&id, Gate { address: node.address, until: 0, freezes: false })));
         let is_set = applied.1.as_ref().is_some_and(|(set, at)| *set == gates && (gates.is_empty() || boot_time() < at + GATES_AGAIN));
         if !is_set && (saved.is_ok() || own != Own::Open) {
             applied.1 = None;

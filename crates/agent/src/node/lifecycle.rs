@@ -90,13 +90,17 @@ impl Agent {
         if !self.registry.get(id)?.initialised {
             self.clear_half_copy(id).await?;
             let node = self.prepared(&verb.plan).await?;
-            match verb.from.as_ref().zip(self.engine(&verb.plan.engine)?.abilities().backups.and_then(|backups| backups.seeds())) {
+            let seeds = self.engine(&verb.plan.engine)?.abilities().backups.and_then(|backups| backups.seeds(&verb.plan));
+            match verb.from.as_ref().zip(seeds) {
                 Some((host, seeds)) => self.seed_from(host, seeds, &node, &verb.upstream, &act.progress).await?,
                 None => self.join(&node, &verb.upstream, &act.progress).await?,
             }
             self.registry.change(id, |r| r.initialised = true).await?;
         }
         let node = self.prepared(&verb.plan).await?;
+        if verb.plan.shard.is_some() {
+            return self.join_shard(&node, &verb.upstream, act).await;
+        }
         if verb.plan.peers.is_some() {
             return self.run(&node, act, is_ready).await.map(|_| Done {});
         }
@@ -125,7 +129,7 @@ impl Agent {
         let node = self.complete(&verb.plan).await?;
         let seen = self.run(&node, act, is_ready).await?;
         // Of several primaries, each accepts writes as soon as the others let it, and no earlier.
-        let may_resume = verb.plan.peers.is_none() && is_primary(&seen);
+        let may_resume = verb.plan.peers.is_none() && verb.plan.shard.is_none() && is_primary(&seen);
         if let Some(failover) = self.engine(&verb.plan.engine)?.abilities().failover.filter(|_| may_resume) {
             failover.resume_writes(&node).await?;
         }
@@ -359,6 +363,7 @@ impl Agent {
             paths: self.volumes.served(&plan.id),
             installed: Installed { user, version: build::plain(&installed.version).into(), ..installed },
             isolation,
+            far_files: self.far_files(plan),
             exposure: Exposure::Served,
             runtime: Arc::clone(&self.parts.runtime),
         })

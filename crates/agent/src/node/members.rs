@@ -70,6 +70,8 @@ impl Agent {
     /// Copies what a new node needs before its first start.
     pub(crate) async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
         match node.plan.peers {
+            // It starts empty, and follows its primary then.
+            None if node.plan.shard.is_some() => self.engine(&node.plan.engine)?.server()?.bootstrap(node).await,
             Some(_) => self.multi_primary(node)?.join(node, upstream, progress).await,
             None => self.engine(&node.plan.engine)?.replicas()?.join(node, upstream, progress).await,
         }
@@ -97,7 +99,7 @@ fn keeps_majority(node: &str, nodes: usize, missing: &[&str], purpose: StopFor) 
     let is_kept = (nodes - 1 - missing.len()) * 2 > nodes;
     let way_out = match purpose {
         _ if is_kept => return Ok(()),
-        StopFor::Removal => return Ok(()),
+        StopFor::Removal | StopFor::Move => return Ok(()),
         StopFor::Restart if nodes <= 2 => return Ok(()),
         StopFor::Resync if nodes <= 2 => "add a third node first".to_string(),
         StopFor::Restart | StopFor::Resync => format!("first start or resync {}", missing.join(", ")),

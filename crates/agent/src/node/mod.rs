@@ -14,6 +14,7 @@ pub mod ready;
 pub mod registry;
 pub mod reindex;
 pub mod settings;
+mod shards;
 pub mod slow;
 pub mod switchover;
 pub mod terminal;

@@ -1,4 +1,5 @@
-//! The first data of a replica, for engines whose tools copy only on one machine: the primary's host captures it as for a backup.
+//! Data that one host reads from a node of another: the first data of a replica, for engines whose tools copy only on one machine;
+//! the capture of a shard; files that an engine lends.
 
 use crate::{
     agent::{Act, Agent},
@@ -12,15 +13,19 @@ use crate::{
     },
     restore::sinks::DirectorySink,
 };
+use async_trait::async_trait;
 use mainstay_drivers::{
-    engine::{Node, Seeds, Upstream},
+    engine::{Node, NodePlan, Seeds, Upstream},
+    files,
+    peers::FarFiles,
     progress::Progress,
     storage::{Entry, EntryKind, Sink, SnapshotEntry, SnapshotEntryKind, Source},
 };
-use mainstay_model::{Error, ErrorCode, HostId, Result, Secret, backup::Facts};
+use mainstay_model::{Error, ErrorCode, HostId, NodeId, Result, Secret, backup::Facts};
 use mainstay_rpc::verbs::{CopyNode, Done};
 use sha2::{Digest, Sha256};
 use std::{
+    collections::BTreeMap,
     path::Path,
     sync::{Arc, Mutex},
 };
@@ -34,9 +39,14 @@ impl Agent {
         let plan = plan.filter(|plan| sum(&plan.accounts.replication) == sum(&verb.password));
         let plan = plan.ok_or_else(|| Error::forbidden("this host has no such node, or the password of its replicas is another"))?;
         // Servers make one copy at a time.
-        let _held = self.locks.hold(format!("copy/{}", plan.id), &act.progress).await?;
+        let _held = self.locks.hold(format!("copy/{}/{}", plan.id, verb.lent.as_deref().unwrap_or_default()), &act.progress).await?;
         let work = async {
-            let source = self.backups(&plan.engine)?.capture(&self.node(&plan).await?, &act.progress).await?;
+            let node = self.node(&plan).await?;
+            let source = match (&verb.barrier, &verb.lent) {
+                (Some(barrier), _) => self.member_source(&node, barrier, None, act).await?,
+                (None, Some(name)) => self.multi_primary(&node)?.lend(&node, name).await?,
+                (None, None) => self.backups(&plan.engine)?.capture(&node, &act.progress).await?,
+            };
             let send = sender(&act.out);
             blocking(move || Ok(send_source(source, &send)?)).await
         };
@@ -57,26 +67,64 @@ impl Agent {
         upstream: &Upstream,
         progress: &Progress,
     ) -> Result<()> {
-        let unknown =
-            || Error::unavailable(ErrorCode::AgentUnreachable, format!("this host does not know the host of {} yet", upstream.name));
-        let peer = self.dial_peer(host).ok_or_else(unknown)?;
+        let peer = self.peer(host, &upstream.name)?;
         progress.say(&format!("copying the data of {}", upstream.name));
-        let verb = CopyNode { node: upstream.node.clone(), password: node.plan.accounts.replication.clone() };
-        // The other host says why it ends only in its reply.
-        let (mut chunks, refusal) = (peer.exchange(&verb, None, progress).await?, Arc::new(Mutex::new(None)));
-        let (runtime, waiting, told) = (tokio::runtime::Handle::current(), progress.clone(), refusal.clone());
-        let messages = move || runtime.block_on(next(&mut chunks, &waiting)).map_err(|e| *lock(&told) = Some(e)).ok().flatten();
+        let verb = CopyNode { node: upstream.node.clone(), password: node.plan.accounts.replication.clone(), barrier: None, lent: None };
         let (engine, owner) = (Arc::clone(self.engine(&node.plan.engine)?), Owner::of(node.installed.user.as_deref())?);
         let place = move |captured: &Path| engine.abilities().backups?.restored_path(captured);
         let sink = DirectorySink::new(self.volumes.own_root(&node.plan)?.open(DATA)?, owner, place);
-        let (source, counted) = (Received::new(messages, None, None, progress), progress.clone());
-        let facts = blocking(move || write(source, &sink, &counted)).await.map_err(|e| lock(&refusal).take().unwrap_or(e))?;
+        let facts = copy(&peer, &verb, sink, progress).await?;
         let checks = self.backups(&node.plan.engine)?.prepare(node, &facts).await?;
         if let Some(failed) = checks.iter().find(|check| check.failed()) {
             return Err(Error::integrity(format!("the copy of {} is damaged: {}", upstream.name, failed.detail)));
         }
         seeds.make_replica(node, upstream).await
     }
+
+    /// The agent of the host that `node` is on.
+    pub(crate) fn peer(&self, host: &HostId, node: &str) -> Result<mainstay_rpc::Agent> {
+        self.dial_peer(host).ok_or_else(|| unknown_host(node))
+    }
+
+    pub(crate) fn far_files(&self, plan: &NodePlan) -> Option<Arc<dyn FarFiles>> {
+        let peers = plan.peers.as_ref().filter(|_| !plan.far.is_empty())?.iter();
+        let hosts = peers.filter_map(|peer| Some((peer.node.clone(), self.dial_peer(plan.far.get(&peer.node)?)?))).collect();
+        Some(Arc::new(Lenders { hosts, password: plan.accounts.replication.clone() }))
+    }
+}
+
+fn unknown_host(node: &str) -> Error {
+    Error::unavailable(ErrorCode::AgentUnreachable, format!("this host does not know the host of {node} yet"))
+}
+
+struct Lenders {
+    hosts: BTreeMap<NodeId, mainstay_rpc::Agent>,
+    password: Secret,
+}
+
+#[async_trait]
+impl FarFiles for Lenders {
+    async fn fetch(&self, peer: &NodeId, name: &str, into: &Path) -> Result<()> {
+        let host = self.hosts.get(peer).ok_or_else(|| unknown_host(peer.as_str()))?;
+        let verb = CopyNode { node: peer.clone(), password: self.password.clone(), barrier: None, lent: Some(name.into()) };
+        let sink = DirectorySink::new(files::open(into)?.into(), None, |path: &Path| Some(path.into()));
+        copy(host, &verb, sink, &Progress::default()).await.map(drop)
+    }
+}
+
+/// Why the other host has ended a copy, which it says only in its reply.
+pub(crate) type Refusal = Arc<Mutex<Option<Error>>>;
+
+pub(crate) async fn receive(peer: &mainstay_rpc::Agent, verb: &CopyNode, progress: &Progress) -> Result<(Received, Refusal)> {
+    let (mut chunks, refusal) = (peer.exchange(verb, None, progress).await?, Refusal::default());
+    let (runtime, waiting, told) = (tokio::runtime::Handle::current(), progress.clone(), refusal.clone());
+    let messages = move || runtime.block_on(next(&mut chunks, &waiting)).map_err(|e| *lock(&told) = Some(e)).ok().flatten();
+    Ok((Received::new(messages, None, None, progress), refusal))
+}
+
+async fn copy(peer: &mainstay_rpc::Agent, verb: &CopyNode, sink: DirectorySink, progress: &Progress) -> Result<Facts> {
+    let ((source, refusal), counted) = (receive(peer, verb, progress).await?, progress.clone());
+    blocking(move || write(source, &sink, &counted)).await.map_err(|e| lock(&refusal).take().unwrap_or(e))
 }
 
 fn write(mut source: impl Source, sink: &dyn Sink, progress: &Progress) -> Result<Facts> {

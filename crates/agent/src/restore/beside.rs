@@ -14,6 +14,7 @@ use crate::{
     restore::{
         checks::drill_limit,
         markers::{Marker, Stage},
+        parts::Parts,
         sinks::DirectorySink,
     },
 };
@@ -28,12 +29,13 @@ use mainstay_model::{
     backup::{Check, Facts, first_failure},
 };
 use mainstay_rpc::verbs::{Replay, RestoreBeside, RestoredBeside};
-use std::{path::Path, sync::Arc, time::Instant};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Instant};
 
 /// The results of the isolated instance.
 struct Ran {
     checks: Vec<Check>,
     proof: Vec<Check>,
+    answers: BTreeMap<String, String>,
     start_seconds: f64,
 }
 
@@ -110,17 +112,18 @@ impl Agent {
             refuse_other_engine(&verb.plan, &facts)?;
         }
         let log_bytes = verb.replay.as_ref().map_or(0, |r| r.bytes);
-        let bytes = self.refuse_without_space(storage.as_ref(), &verb.snapshot, log_bytes).await?;
-        self.fetch(&beside, storage.as_ref(), bytes).await?;
+        let parts = Parts::of(&facts, verb.slots.as_ref())?;
+        let bytes = self.refuse_without_space(storage.as_ref(), &verb.snapshot, &parts, log_bytes).await?;
+        self.fetch(&beside, storage.as_ref(), &parts, bytes).await?;
         let backups = self.backups(&verb.plan.engine)?;
         act.progress.say("checking the files");
-        let prepared = going_on(&act.progress, "checking the files", backups.prepare(&beside.node, &facts)).await?;
+        let prepared = going_on(&act.progress, "checking the files", backups.prepare(&beside.node, parts.first())).await?;
         let mut checks = good(prepared)?;
         if let Some(replay) = &verb.replay {
             self.fetch_log(&beside, replay).await?;
         }
         self.mark(&beside, Stage::Prepared).await?;
-        let started = match self.check_in_time(&beside, &facts, bytes).await {
+        let started = match self.check_in_time(&beside, &parts, bytes).await {
             Err(e) if e.kind != Kind::Integrity => Err(self.broke_off(&verb.plan.engine, &beside.instance, e).await),
             ran => ran,
         };
@@ -138,7 +141,7 @@ impl Agent {
         self.sync(&beside).await?;
         self.clear_isolated_files(&verb.plan.id, label).await?;
         let (seconds, start_seconds) = (begun.elapsed().as_secs_f64(), ran.start_seconds);
-        let reply = RestoredBeside { checks, facts, bytes, seconds, start_seconds, proof: ran.proof };
+        let reply = RestoredBeside { checks, facts, bytes, seconds, start_seconds, proof: ran.proof, answers: ran.answers };
         self.mark(&beside, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
         Ok(reply)
     }
@@ -152,9 +155,9 @@ impl Agent {
     }
 
     /// The size of the snapshot's files. An error unless there is a tenth more free space.
-    async fn refuse_without_space(&self, storage: &dyn Storage, snapshot: &str, log_bytes: u64) -> Result<u64> {
+    async fn refuse_without_space(&self, storage: &dyn Storage, snapshot: &str, parts: &Parts, log_bytes: u64) -> Result<u64> {
         let size = |kind: &SnapshotEntryKind| if let SnapshotEntryKind::File { size } = kind { *size } else { 0 };
-        let bytes: u64 = storage.entries(snapshot).await?.iter().map(|e| size(&e.kind)).sum();
+        let bytes: u64 = storage.entries(snapshot).await?.iter().filter(|e| parts.has(&e.path)).map(|e| size(&e.kind)).sum();
         let needed = bytes.saturating_add(bytes / 10).saturating_add(log_bytes);
         let free = self.parts.runtime.host(&self.parts.data_dir).await?.disk_free_bytes;
         if free >= needed {
@@ -169,13 +172,13 @@ impl Agent {
         Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{sentence}; free {} there", mib(needed - free))))
     }
 
-    async fn fetch(&self, beside: &Beside<'_>, storage: &dyn Storage, bytes: u64) -> Result<()> {
+    async fn fetch(&self, beside: &Beside<'_>, storage: &dyn Storage, parts: &Parts, bytes: u64) -> Result<()> {
         let progress = &beside.act.progress;
         self.mark(beside, Stage::Fetching).await?;
         let root = self.volumes.own_root(&beside.verb.plan)?;
         root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
-        let engine = Arc::clone(self.engine(&beside.verb.plan.engine)?);
-        let place = move |captured: &Path| engine.abilities().backups?.restored_path(captured);
+        let (engine, parts) = (Arc::clone(self.engine(&beside.verb.plan.engine)?), parts.clone());
+        let place = move |captured: &Path| parts.place(captured, |inside| engine.abilities().backups?.restored_path(inside));
         let sink = Arc::new(DirectorySink::new(root.open(beside.label.as_str())?, beside.owner.clone(), place));
         progress.say("fetching the backup");
         progress.total(bytes);
@@ -188,8 +191,8 @@ impl Agent {
     }
 
     /// A restore test has a time limit.
-    async fn check_in_time(&self, beside: &Beside<'_>, facts: &Facts, bytes: u64) -> Result<Ran> {
-        let running = self.check_running(beside, facts);
+    async fn check_in_time(&self, beside: &Beside<'_>, parts: &Parts, bytes: u64) -> Result<Ran> {
+        let running = self.check_running(beside, parts);
         if beside.verb.drill.is_none() {
             return running.await;
         }
@@ -219,7 +222,7 @@ impl Agent {
     }
 
     /// Starts the isolated instance, checks it and stops it. The caller makes sure that it ends.
-    async fn check_running(&self, beside: &Beside<'_>, facts: &Facts) -> Result<Ran> {
+    async fn check_running(&self, beside: &Beside<'_>, parts: &Parts) -> Result<Ran> {
         let (engine, progress) = (self.engine(&beside.verb.plan.engine)?, &beside.act.progress);
         progress.say("starting the restored database in isolation");
         let mut service = engine.service_for(&beside.node).await?;
@@ -238,19 +241,30 @@ impl Agent {
         self.wait_until(&awaited, is_ready).await?;
         let start_seconds = begun.elapsed().as_secs_f64();
         progress.say("checking the restored database");
-        // After WAL was replayed, the numbers from the end of the backup no longer apply.
+        let (facts, slots) = (parts.first(), beside.verb.slots.as_ref());
+        let (parts, mut checks) = (parts.restored_in(&beside.node.paths.data), vec![]);
+        let is_merged = parts.len() > 1 || slots.is_some();
+        if is_merged {
+            let merging = self.sharding(&beside.verb.plan)?.merge(&beside.node, &parts, slots);
+            checks = good(going_on(progress, "choosing the keys of the shard", merging).await?)?;
+        }
+        // After WAL was replayed or parts were merged, the numbers from the end of the backup no longer apply.
         let gone_on = Facts { exact: Default::default(), estimates: Default::default(), stop: None, ..facts.clone() };
-        let facts = if beside.verb.replay.is_some() { &gone_on } else { facts };
-        let checks = going_on(progress, "checking the restored database", self.checked(beside, facts)).await?;
-        let mut proof = match &beside.verb.drill {
-            Some(drill) => self.prove(&beside.node, &beside.instance, facts, drill, progress).await?,
-            None => vec![],
-        };
+        let facts = if beside.verb.replay.is_some() || is_merged { &gone_on } else { facts };
+        let later = going_on(progress, "checking the restored database", self.checked(beside, facts)).await?;
+        checks.extend(later.into_iter().filter(|check| !(is_merged && check.compares_counts())));
+        let (mut proof, mut answers) = (vec![], BTreeMap::new());
+        if let Some(mut drill) = beside.verb.drill.clone() {
+            if let Some(slots) = slots {
+                (drill, answers) = self.drill_of_shard(&beside.node, &drill, slots).await?;
+            }
+            proof = self.prove(&beside.node, &beside.instance, facts, &drill, progress).await?;
+        }
         self.stop_cleanly(&beside.instance, beside.act).await?;
         if beside.verb.drill.is_some() {
             proof.push(self.read_log(&beside.verb.plan.engine, &beside.instance).await?);
         }
-        Ok(Ran { checks, proof, start_seconds })
+        Ok(Ran { checks, proof, answers, start_seconds })
     }
 
     /// The engine's own checks of the running instance, after WAL was replayed.

@@ -21,7 +21,7 @@ use mainstay_rpc::verbs::{Assert, CheckAssertions, Done, Drill};
 use std::time::Duration;
 
 /// The time limit of one query.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many lines of the log are searched.
 const LOG_LINES: usize = 10_000;

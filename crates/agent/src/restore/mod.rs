@@ -5,6 +5,7 @@ pub mod browse;
 pub mod checks;
 pub mod extract;
 pub mod markers;
+mod parts;
 pub mod recovery;
 pub mod script;
 pub mod sinks;

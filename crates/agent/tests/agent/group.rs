@@ -29,6 +29,7 @@ fn part(host: &Host, plan: &NodePlan) -> Capture {
         base: None,
         giving_way: None,
         expected: vec![],
+        shards: Default::default(),
     }
 }
 

@@ -157,6 +157,7 @@ async fn labels_are_names_and_never_paths() {
             drill: None,
             replay: None,
             accept_differences: false,
+            slots: None,
         };
         for e in [
             host.fails(restore).await,

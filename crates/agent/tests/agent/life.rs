@@ -186,7 +186,8 @@ async fn another_host_gets_a_copy_only_with_the_password_of_the_replicas() {
     let host = Host::new().await;
     let (one, _) = pair(&host, "memo").await;
     let copy = async |node: &mainstay_model::NodeId, password: &mainstay_model::Secret| {
-        let arguments = serde_json::to_string(&CopyNode { node: node.clone(), password: password.clone() }).unwrap();
+        let arguments =
+            serde_json::to_string(&CopyNode { node: node.clone(), password: password.clone(), barrier: None, lent: None }).unwrap();
         let call = mainstay_rpc::Call { verb: CopyNode::NAME.into(), arguments, operation: String::new(), generation: 0 };
         let ((out, mut heard), other) = (mainstay_rpc::Out::pair(), mainstay_model::HostId::new());
         let frames = async {

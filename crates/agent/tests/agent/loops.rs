@@ -56,6 +56,7 @@ async fn story(host: &mut Host, engine: &str, point: Option<&str>) -> Result<(No
         base: None,
         giving_way: None,
         expected: vec![],
+        shards: Default::default(),
     };
     let stored = match stored(does(host, point, capture.clone()).await?) {
         // The trouble was the copy's own; what the caller does is to ask again.
@@ -76,6 +77,7 @@ async fn story(host: &mut Host, engine: &str, point: Option<&str>) -> Result<(No
         drill: None,
         replay: None,
         accept_differences: false,
+        slots: None,
     };
     does(host, point, restore).await?;
     for node in [&one, &two] {

@@ -20,6 +20,7 @@ pub async fn backed_up(host: &Host, plan: &NodePlan) -> Stored {
         base: None,
         giving_way: None,
         expected: vec![],
+        shards: Default::default(),
     };
     stored(host.does(capture).await.unwrap()).unwrap()
 }
@@ -39,6 +40,7 @@ pub fn beside(host: &Host, plan: &NodePlan, stored: &Stored) -> RestoreBeside {
         drill: None,
         replay: None,
         accept_differences: false,
+        slots: None,
     }
 }
 
@@ -56,7 +58,16 @@ async fn a_backup_counts_among_what_was_done_last() {
     let (one, _) = pair(&host, "memo").await;
     let before = host.does(LastActs {}).await.unwrap().generation;
     let (repositories, label) = (vec![host.world.repository(&one.cluster)], host.world.label(&one.cluster));
-    let capture = Capture { plan: one, repositories, label, barrier: None, base: None, giving_way: None, expected: vec![] };
+    let capture = Capture {
+        plan: one,
+        repositories,
+        label,
+        barrier: None,
+        base: None,
+        giving_way: None,
+        expected: vec![],
+        shards: Default::default(),
+    };
     stored(host.does_at(before + 5, capture).await.unwrap()).unwrap();
     host.kill().await;
     host.open().await.unwrap();
@@ -296,6 +307,7 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
         base: None,
         giving_way: None,
         expected: vec![],
+        shards: Default::default(),
     };
     host.world.faults.switch("source.fails", true);
     stored(host.does(capture.clone()).await.unwrap()).unwrap_err();
@@ -322,6 +334,7 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
         version: "3.1".into(),
         repository: repository.clone(),
         snapshot: stored.snapshot.clone(),
+        is_sharded: false,
     };
     let lines = host.client().look(&commands).await.unwrap();
     assert!(lines.len() == 2 && lines.iter().all(|l| !l.contains("repository-key")), "{lines:?}");
@@ -332,7 +345,12 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
 }
 
 async fn download(host: &Host, engine: &str, snapshot: &str) -> mainstay_model::Result<Vec<u8>> {
-    let verb = DownloadSnapshot { engine: engine.into(), repository: host.world.repository(&host.cluster), snapshot: snapshot.into() };
+    let verb = DownloadSnapshot {
+        engine: engine.into(),
+        repository: host.world.repository(&host.cluster),
+        snapshot: snapshot.into(),
+        is_sharded: false,
+    };
     let mut chunks = host.client().chunks(&verb).await?;
     let mut all = vec![];
     while let Some(chunk) = chunks.next().await {
@@ -431,6 +449,7 @@ async fn a_backup_gives_way_to_the_replica_it_reads_from() {
         base: None,
         giving_way: Some(way.clone()),
         expected: vec![],
+        shards: Default::default(),
     };
     host.world.faults.switch("engine.replication_stopped", true);
     host.world.ledger.write(&one.id, "c").unwrap();

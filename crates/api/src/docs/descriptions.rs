@@ -22,6 +22,7 @@ const ROWS: &[(&str, &str)] = &[
         "resizeCluster",
         "Settings that Mainstay chose follow the size. If they need a restart, the replicas restart first and one is promoted.",
     ),
+    ("setShards", "Backs up the cluster, then moves slots while clients continue. A cluster without shards is converted."),
     ("planMaintenance", "Replaces the restart or resize that was planned before. It runs once, in the next window."),
     ("listAlerts", "Newest first. Shows open alerts unless `state` is given."),
     ("showThresholds", "Shows the limits at which alerts are raised, for the project or for one cluster."),

@@ -54,6 +54,8 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
                 "workload",
                 "browse",
                 "log_filters",
+                "shards",
+                "quorum",
             ]),
         ),
         ("Found", "holds", words(["cluster", "control_plane", "nothing"])),

@@ -122,6 +122,7 @@ async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Que
         install: b.install,
         mode: b.mode,
         replicas: b.replicas,
+        shards: b.shards,
         auto_failover: b.auto_failover,
         plan: b.plan,
         hosts: b.hosts,
@@ -135,7 +136,9 @@ async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Que
         let p = create::plan_create(&s.app, &c.project, &new).await?;
         let size = p.plan.as_ref().map(|plan| format!(", plan {}", plan.name)).unwrap_or_default();
         let replicas = count(p.replicas, "replica");
-        let summary = format!("{} {} cluster {}, mode {}, {replicas}{size}", p.engine, plain(&p.version), p.name, p.mode.as_str());
+        let replicas = p.shards.map(|shards| format!("{} with {replicas} each", count(shards, "shard"))).unwrap_or(replicas);
+        let mode = p.mode.label(engines::votes(&s.app, &p.engine).await?);
+        let summary = format!("{} {} cluster {}, mode {mode}, {replicas}{size}", p.engine, plain(&p.version), p.name);
         let backups = create::plan_backups(&s.app, &c.project, &p, &new).await?;
         let fitting = create::for_new(&s.app, &p, &new).await?;
         let assumed = settings::assumed_units(&s.app, &p.engine, &new.settings).await?;

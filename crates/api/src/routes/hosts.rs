@@ -149,7 +149,7 @@ async fn replace(
         let HostView { nodes, seen, .. } = remove::plan_replace(&s.app, &old, &new, b.gone).await?;
         let one = |(cluster, node): &(Cluster, Node)| match seen.silent {
             None => format!("{} moves to host {}", node.name, new.name),
-            Some(_) if cluster.primary.as_ref() == Some(&node.id) => {
+            Some(_) if cluster.depends_on(&node.id) => {
                 format!("{}, the primary of {}, loses its data", node.name, cluster.name)
             }
             Some(_) => format!("{} loses its data and is rebuilt on host {}", node.name, new.name),

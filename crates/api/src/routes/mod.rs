@@ -39,6 +39,7 @@ pub mod retention;
 pub mod schedules;
 pub mod session;
 pub mod settings;
+mod shards;
 pub mod staging;
 pub mod storages;
 pub mod terminal;
@@ -73,6 +74,7 @@ pub fn all() -> Vec<Noun> {
         db_users::routes(),
         workload::routes(),
         resize::routes(),
+        shards::routes(),
         upgrades::routes(),
         staging::routes(),
         log::routes(),

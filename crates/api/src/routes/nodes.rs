@@ -24,6 +24,7 @@ use mainstay_control::{
         add_node, move_node,
         promote::{self, forced},
         remove_node,
+        shards::promote::PromoteInShard,
         start_stop::restart_node,
     },
     plan::{candidate::Loss, damage, leader::spans_hosts, resize::in_words},
@@ -64,13 +65,13 @@ pub fn routes() -> Noun {
 }
 
 pub(crate) async fn topology(s: &Shared, cluster: &Cluster) -> Result<Topology> {
-    Topology::load(&s.app, &cluster.id).await
+    mainstay_control::state::shards::load(&s.app, &cluster.id).await
 }
 
 /// A node whose data can be replaced by a copy: not the primary, unless others accept writes too.
 pub(crate) fn replica<'a>(topology: &'a Topology, name: &str) -> Result<&'a Node> {
     let node = nodes::find(topology, name)?;
-    match topology.is_primary(node) && !topology.cluster.is_multi_primary() {
+    match topology.cluster.depends_on(&node.id) {
         true => Err(Error::conflict(ErrorCode::IsPrimary, format!("{} is the primary; promote another node first", node.name))),
         false => Ok(node),
     }
@@ -111,17 +112,18 @@ async fn add(
     still(&headers, &[&tag(&cluster)])?;
     let size = resize::of_new_node(&s.app, &cluster, &super::resize::wish(b.size.unwrap_or_default())).await?;
     if q.is_true("dry_run") {
-        let placed = nodes::plan_add(&s.app, &cluster, b.host.as_deref(), size.as_ref()).await?;
+        let placed = nodes::plan_add(&s.app, &cluster, (b.host.as_deref(), b.shard), size.as_ref()).await?;
         let votes = mainstay_control::state::engines::votes(&s.app, &cluster.engine).await?;
         let kind = if cluster.is_multi_primary() || votes { "node that accepts writes" } else { "replica" };
-        let would = Would::of::<add_node::AddNode>(format!("a {kind} is added to {}", cluster.name));
+        let shard = nodes::shard_for(&cluster, b.shard)?.map(|shard| format!("shard {} of ", shard.number)).unwrap_or_default();
+        let would = Would::of::<add_node::AddNode>(format!("a {kind} is added to {shard}{}", cluster.name));
         let would = size.iter().fold(would, |would, size| {
             would.also(format!("it has {}, and keeps that size if it becomes the primary", in_words(&size.plan)))
         });
         let would = if s.app.agent.is_alone() { would } else { would.also(format!("it runs on host {}", placed.names.join(", "))) };
         return would.warning(placed.warnings).locking(cluster.id.as_str()).planned(&s).await;
     }
-    let (node, operation) = nodes::add_on(&s.app, &c.actor, &cluster, b.host.as_deref(), size).await?;
+    let (node, operation) = nodes::add_on(&s.app, &c.actor, &cluster, (b.host.as_deref(), b.shard), size).await?;
     accepted(&s, &operation, Some(("node", node.as_str()))).await
 }
 
@@ -140,7 +142,14 @@ async fn move_to(
         let placed = nodes::plan_move(&s.app, &topology, names, to).await?;
         let would =
             Would::of::<move_node::MoveNode>(format!("{} is replaced by a new node on host {}", node.name, placed.names.join(", ")));
+        let votes = mainstay_control::state::engines::votes(&s.app, &cluster.engine).await?;
         let would = match topology.is_primary(node) {
+            true if cluster.is_multi_primary() || votes => {
+                would.also("clients are sent to the new node; their open connections are closed")
+            }
+            true if cluster.is_sharded() => {
+                would.also("it is the primary of its shard, so writes there wait while the new node is promoted")
+            }
             true => would.also("it is the primary, so connections wait while the new node is promoted; those that cannot move are closed"),
             false => would.without(&["check", "promote"]),
         };
@@ -195,6 +204,10 @@ async fn promote(
         running(&cluster)?;
         members::refuse_promotion(&cluster)?;
         let node = replica(&topology, &node)?;
+        if cluster.is_sharded() {
+            let would = in_shard(node, &nodes::promotion(&s.app, &topology, node, b.allow_data_loss).await?);
+            return would.locking(cluster.id.as_str()).planned(&s).await;
+        }
         let keeps_sessions = nodes::keeps_sessions(&s.app, &cluster).await?;
         let would = match nodes::promotion(&s.app, &topology, node, b.allow_data_loss).await? {
             // The old primary becomes a replica.
@@ -213,6 +226,17 @@ async fn promote(
     }
     let operation = nodes::promote(&s.app, &c.actor, &cluster, &node, b.allow_data_loss, b.confirm.as_deref()).await?;
     accepted(&s, &operation, None).await
+}
+
+fn in_shard(node: &Node, how: &Promotion) -> Would<'static> {
+    let would = Would::of::<PromoteInShard>(format!("{} becomes the primary of its shard, and the old primary a replica", node.name))
+        .also("if one host has half of the primaries or more after that, Mainstay spreads them again");
+    match how {
+        Promotion::Planned(_) => {
+            would.also("writes to the shard wait until it has caught up, so no data is lost").number("bytes_lost", Some(0))
+        }
+        Promotion::Forced(_) => would.warning(vec!["writes that only the old primary has are lost; how many is unknown".into()]),
+    }
 }
 
 fn handed_over(cluster: &Cluster, node: &Node, lag: u64, keeps_sessions: bool) -> Would<'static> {

@@ -79,8 +79,20 @@ pub fn routes() -> Noun {
 }
 
 fn request(b: dto::RestoreRequest) -> RestoreRequest {
-    let dto::RestoreRequest { backup, until, from_cluster, to, new, storage, confirm, accept_differences, use_installed } = b;
-    RestoreRequest { backup, until, from_cluster, to, new, storage, confirm, accept_differences, follow_version: false, use_installed }
+    let dto::RestoreRequest { backup, until, from_cluster, to, new, storage, confirm, accept_differences, use_installed, shards } = b;
+    RestoreRequest {
+        backup,
+        until,
+        from_cluster,
+        to,
+        new,
+        storage,
+        confirm,
+        accept_differences,
+        follow_version: false,
+        use_installed,
+        shards,
+    }
 }
 
 async fn plan(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::RestoreRequest>) -> Answer {

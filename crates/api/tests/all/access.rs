@@ -40,6 +40,7 @@ pub fn body(endpoint: &Endpoint) -> serde_json::Value {
         "installEngine" => json!({ "engines": ["none"] }),
         "uploadDump" | "uploadEngine" => json!({ "offset": 0, "data": "YQ==" }),
         "copyBackup" => json!({ "storage": "local" }),
+        "setShards" => json!({ "shards": 0 }),
         "createToken" => json!({ "name": "x", "role": "viewer" }),
         "signIn" => json!({ "user": "x", "password": "x" }),
         "lookAtLink" => json!({ "token": "x" }),
@@ -131,7 +132,7 @@ fn the_table_says_what_was_agreed() {
         (
             Need::Role(Role::Admin),
             "createDbUser showDbUserCredentials rotateDbUser disableDbUser enableDbUser deleteDbUser createDatabase deleteDatabase \
-             deleteSlot browseData browseRows resizeCluster",
+             deleteSlot browseData browseRows resizeCluster setShards",
         ),
         (Need::Open, "signIn lookAtLink acceptLink"),
         (Need::Administrator, "listUsers showUser patchUser deleteUser createPasswordLink createFirstLink createProject addMember"),

@@ -50,6 +50,8 @@ fn facts() -> EngineFacts {
         series_numbers: 1,
         reads_backups_of: vec![],
         keeps: None,
+        has_peer_ports: false,
+        partitions_data: false,
     }
 }
 

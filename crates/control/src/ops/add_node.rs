@@ -7,15 +7,15 @@ use crate::{
         members,
         placing::{self, Placing},
     },
-    state::{engines, hosts, probe, routes, topology::Topology, tunnels},
+    state::{engines, hosts, probe, routes, shards, topology::Topology, tunnels},
 };
 use mainstay_model::{
-    ClusterId, HostId, NodeId, Result,
+    ClusterId, Error, ErrorCode, HostId, NodeId, Result,
     cluster::{Mode, NodeSize, SocketAddress},
     node::{Node, NodeStatus},
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::{LeaveNode, PrepareNode, RemoveNode};
+use mainstay_rpc::verbs::{PrepareNode, RemoveNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,9 @@ pub struct State {
     /// `None` is the cluster's.
     #[serde(default)]
     pub size: Option<NodeSize>,
+    /// The number of its shard.
+    #[serde(default)]
+    pub shard: Option<u32>,
 }
 
 pub struct AddNode;
@@ -74,7 +77,7 @@ impl Operation for AddNode {
 
     async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "prepare_node" => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
+            "prepare_node" => unprepare(cx, s).await,
             "seed" => leave(cx, s).await,
             "open_endpoint" => close(cx, s).await,
             _ => Err(unknown_step(Self::KIND, step)),
@@ -110,7 +113,13 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let number = cluster.next_node;
     cluster.next_node += 1;
     cluster.setup.node_sizes.extend(s.size.clone().map(|size| (s.node.clone(), size)));
-    if !cluster.is_multi_primary() {
+    if cluster.is_sharded() {
+        let shard = cluster.setup.shards.iter_mut().find(|shard| Some(shard.number) == s.shard);
+        shard
+            .ok_or_else(|| Error::conflict(ErrorCode::ClusterChanged, "the shards have changed; reload and retry"))?
+            .nodes
+            .push(s.node.clone());
+    } else if !cluster.is_multi_primary() {
         cluster.mode = if engines::votes(&cx.world, &cluster.engine).await? { Mode::MultiPrimary } else { Mode::PrimaryReplica };
     }
     store::clusters::update(tx, &cluster).await?;
@@ -148,8 +157,15 @@ async fn prepare(cx: &Cx<App>, s: &State) -> Result<()> {
     act(cx, PrepareNode { plan }).await.map(drop)
 }
 
+async fn unprepare(cx: &Cx<App>, s: &State) -> Result<()> {
+    act(cx, RemoveNode { node: s.node.clone() }).await?;
+    let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+    topology.nodes.retain(|node| node.id != s.node);
+    if topology.cluster.setup.node_endpoints.is_empty() { Ok(()) } else { routes::lead_as_wanted(cx, &topology).await }
+}
+
 async fn seed(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = shards::load(&cx.world, &s.cluster).await?;
     act(cx, hosts::joining(&cx.world, &topology, topology.node(&s.node)?).await?).await.map(drop)
 }
 
@@ -158,7 +174,7 @@ async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {
     let leaving = topology.peer_of(&s.node)?;
     members::leave_early(cx, &s.cluster, &s.node).await?;
     act(cx, RemoveNode { node: s.node.clone() }).await?;
-    act(cx, LeaveNode { primary: topology.primary_plan()?, leaving }).await.map(drop)
+    members::forget(cx, &topology, leaving).await
 }
 
 async fn open(cx: &Cx<App>, s: &State) -> Result<()> {
@@ -185,11 +201,10 @@ async fn set_node_phase(tx: &mut Tx, s: &State, phase: Option<NodeStatus>) -> Re
 /// The node's number is not used again.
 async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
     let endpoints: &[&str] = if s.had_read_only { &[] } else { &["ro"] };
-    placing::release(tx, &s.cluster, std::slice::from_ref(&s.node), endpoints).await?;
-    store::nodes::delete(tx, &s.node).await?;
+    placing::release(tx, &s.cluster, &[], endpoints).await?;
+    placing::forget_node(tx, &s.cluster, &s.node).await?;
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
     cluster.mode = s.mode_before;
-    cluster.setup.node_sizes.remove(&s.node);
     if !s.had_read_only {
         cluster.read_only = None::<SocketAddress>;
     }

@@ -8,10 +8,10 @@
 
 use crate::{
     App,
-    app::act,
-    ops::{delete::snapshots::delete_unfinished, readable},
+    app::{act, act_on},
+    ops::{delete::snapshots::delete_unfinished, readable, sharded},
     plan::{base, candidate, damage, preflight, suspicious},
-    state::{backups, probe, repositories, schedules, topology::Topology, unlogged, write_queue},
+    state::{backups, probe, repositories, schedules, shards, topology::Topology, unlogged, write_queue},
 };
 use mainstay_drivers::{
     engine::NodePlan,
@@ -143,6 +143,9 @@ async fn last_good(cx: &Cx<App>, s: &State) -> Result<Option<Backup>> {
 
 async fn choose_source(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
+    if topology.cluster.is_sharded() {
+        return sharded::readable(cx, &topology).await.map(|()| s.source = topology.cluster.primary.clone());
+    }
     let seen = readable::wait_for_primary(cx, &topology).await?;
     let primary = topology.primary()?.clone();
     s.source = Some(primary.id.clone());
@@ -185,10 +188,11 @@ async fn capture(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let mut topology = Topology::load(&cx.world, &s.cluster).await?;
     probe::look(&cx.world, &topology).await?;
     let is_up = s.source.as_ref().is_some_and(|source| cx.world.observed(source).serves());
-    if turn.waited || !is_up {
+    if turn.waited || !is_up || topology.cluster.is_sharded() {
         // The node chosen before the wait may no longer be suitable.
         choose_source(cx, s).await?;
         topology = Topology::load(&cx.world, &s.cluster).await?;
+        topology.cluster = shards::as_seen(&cx.world, topology.cluster);
     }
     let source = s.source.clone().unwrap_or(topology.primary()?.id.clone());
     let plan = topology.plan_of(&source)?;
@@ -216,12 +220,15 @@ async fn read_once(
     }
     let made = store::backups::of_cluster(&mut *cx.world.store.read().await?, &s.cluster).await?;
     let expected = storages.iter().map(|storage| preflight::expected(&made, storage)).collect();
-    let giving_way = giving_way(cx, topology, &plan)?;
+    let shards = sharded::sources(topology)?;
+    let giving_way = if shards.is_empty() { giving_way(cx, topology, &plan)? } else { None };
     let base = if s.full { None } else { base::choose(&made, storages, &plan.name) };
     let base = base.map(|c| BuildOn { backup: c.backup, snapshots: c.snapshots });
     let (label, barrier) = (backups::label(backup), s.barrier.clone());
-    let is_replica = plan.id != topology.primary()?.id;
-    let mut results = or_cancelled(cx, act(cx, Capture { plan, repositories, label, barrier, base, giving_way, expected })).await?;
+    let is_replica = plan.id != topology.primary()?.id && shards.is_empty();
+    let verb = Capture { plan, repositories, label, barrier, base, giving_way, expected, shards };
+    let mut results =
+        or_cancelled(cx, async { if verb.shards.is_empty() { act(cx, verb).await } else { act_on(cx, None, verb).await } }).await?;
     // Unlogged tables are always empty on a replica: only the primary knows whether they have rows.
     let unlogged = if is_replica { unlogged::unlogged(&cx.world, topology).await } else { vec![] };
     if !unlogged.is_empty() {
@@ -281,7 +288,7 @@ fn verdict(s: &State) -> Result<()> {
 /// Stops the backup and deletes what it has published.
 async fn undo_capture(cx: &Cx<App>, s: &State) -> Result<()> {
     for host in cx.world.agent.answering() {
-        crate::app::act_on(cx, host.as_ref(), Cancel { operation: cx.operation.to_string() }).await?;
+        act_on(cx, host.as_ref(), Cancel { operation: cx.operation.to_string() }).await?;
     }
     let backup = backups::get(&cx.world, &s.backup).await?;
     for copy in &backup.copies {

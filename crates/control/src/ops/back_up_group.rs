@@ -26,7 +26,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) async fn begin_parts(app: &App, tx: &mut Tx, whole: &mut GroupBackup, rows: Vec<(Cluster, Backup)>, by: &str) -> Result<()> {
     let id = format!("{}/{}", whole.id, whole.round);
-    let barrier = GroupBarrier { id, members: rows.len(), gather_ms: app.options.group_gather_ms, hold_ms: HOLD_MS };
+    let members = rows.iter().map(|(cluster, _)| cluster.setup.shards.len().max(1)).sum();
+    let barrier = GroupBarrier { id, members, gather_ms: app.options.group_gather_ms, hold_ms: HOLD_MS };
     whole.parts.clear();
     for (cluster, mut backup) in rows {
         backup.part_of = Some(whole.id.clone());

@@ -9,8 +9,9 @@ use crate::{
     ops::{
         members,
         placing::{self, Placing},
-        serving,
+        serving, sharded,
     },
+    plan::slot_map,
     state::{hosts, probe, routes, topology::Topology, tunnels},
 };
 use mainstay_model::{ClusterId, NodeId, Result};
@@ -115,8 +116,11 @@ pub(crate) async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
 }
 
 async fn start_primary(cx: &Cx<App>, s: &State) -> Result<()> {
-    let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
-    act(cx, BootstrapNode { plan }).await.map(drop)
+    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    for node in topology.primaries() {
+        act(cx, BootstrapNode { plan: topology.plan(node)? }).await?;
+    }
+    if topology.cluster.is_sharded() { sharded::form(cx, &topology, &slot_map::for_restore(&topology.cluster, None)).await } else { Ok(()) }
 }
 
 pub(crate) async fn seed_replicas(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
@@ -133,7 +137,8 @@ pub(crate) async fn seed_replicas(cx: &Cx<App>, cluster: &ClusterId) -> Result<(
         }
         return Ok(());
     }
-    futures::future::try_join_all(joins.into_iter().map(|j| act(cx, j))).await.map(drop)
+    futures::future::try_join_all(joins.into_iter().map(|j| act(cx, j))).await?;
+    if topology.cluster.is_sharded() { sharded::settled(cx, cluster).await.map(drop) } else { Ok(()) }
 }
 
 /// The endpoint leads to nodes without a phase; those of a cluster being created get theirs taken
@@ -153,7 +158,7 @@ pub(crate) async fn ready(tx: &mut Tx, s: &State) -> Result<()> {
     serving::set_phase(tx, &s.cluster, None).await
 }
 
-async fn remove_nodes(cx: &Cx<App>, s: &State) -> Result<()> {
+pub(crate) async fn remove_nodes(cx: &Cx<App>, s: &State) -> Result<()> {
     let nodes: Vec<NodeId> = s.placing.nodes.iter().map(|(n, _)| n.clone()).collect();
     for node in nodes {
         act(cx, RemoveNode { node }).await?;

@@ -13,12 +13,14 @@ use crate::{
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
-    BackupId, Error, ErrorCode, Kind, NodeId, OptionalExtension, Result, StorageId, Time, assertion,
+    BackupId, Error, ErrorCode, Kind, NodeId, OptionalExtension, Result, StorageId, Time,
+    assertion::{self, Assertion},
     backup::{Backup, Check, Drill as Outcome, Proof},
     drill::{DrillRecord, DrillResult},
+    shard::ShardFacts,
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::{Drill as Asked, PrepareNode, RemoveNode, RestoreBeside};
+use mainstay_rpc::verbs::{Drill as Asked, DropBeside, PrepareNode, RemoveNode, RestoreBeside};
 use mainstay_store as store;
 use mainstay_store::Paging;
 use serde::{Deserialize, Serialize};
@@ -157,13 +159,27 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let plan = temporary_node(&Topology::load(&cx.world, &backup.cluster).await?, &s.node, &backup.engine_version, "drill");
     let assertions = store::assertions::of_cluster(&mut *cx.world.store.read().await?, &backup.cluster).await?;
     act(cx, PrepareNode { plan: plan.clone() }).await?;
-    let drill = Some(Asked { assertions });
+    let (drill, label) = (Some(Asked { assertions: assertions.clone() }), "drill".to_string());
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
-    let done =
-        act(cx, RestoreBeside { plan, repository, snapshot, label: "drill".into(), drill, replay, accept_differences: false }).await?;
+    let verb = RestoreBeside { plan, repository, snapshot, label, drill, replay, accept_differences: false, slots: None };
+    s.checks = match backup.facts.as_ref().map_or(&[][..], |facts| &facts.shards) {
+        [] => act(cx, verb).await.map(|done| [done.checks, done.proof].concat())?,
+        shards => restore_shards(cx, verb, shards, &assertions).await?,
+    };
     s.seconds = Some(cx.world.now().seconds_since(began));
-    s.checks = [done.checks, done.proof].concat();
     first_failure(&s.checks)
+}
+
+/// One after the other, as all together may not fit into the memory of one host.
+async fn restore_shards(cx: &Cx<App>, verb: RestoreBeside, shards: &[ShardFacts], assertions: &[Assertion]) -> Result<Vec<Check>> {
+    let mut results = vec![];
+    for shard in shards.iter().filter(|shard| !shard.slots().is_empty()) {
+        let label = format!("{}-{}", verb.label, shard.number);
+        let done = act(cx, RestoreBeside { label: label.clone(), slots: Some(shard.slots()), ..verb.clone() }).await?;
+        act(cx, DropBeside { node: verb.plan.id.clone(), label }).await?;
+        results.push((shard.number, [done.checks, done.proof].concat(), done.answers));
+    }
+    Ok(drill::of_shards(results, assertions))
 }
 
 /// Fails with the first failed check. Also fails if an assertion could not run, as then nothing is proven.
@@ -197,6 +213,8 @@ pub(crate) fn temporary_node(topology: &Topology, node: &NodeId, version: &str, 
         server_defaults: cluster.setup.server_defaults,
         locale: cluster.setup.locale.clone(),
         peers: None,
+        shard: None,
+        far: Default::default(),
         endpoint: None,
     }
 }

@@ -91,6 +91,7 @@ async fn restore(cx: &Cx<App>, s: &State) -> Result<()> {
         drill: None,
         replay,
         accept_differences: false,
+        slots: None,
     };
     act_on(cx, s.host.as_ref(), restore).await.map(drop)
 }

@@ -4,12 +4,12 @@
 use crate::{
     App,
     app::act,
-    ops::serving,
+    ops::{serving, sharded},
     plan::members,
     state::{self, probe, topology::Topology},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
-use mainstay_drivers::multi_primary::StopFor;
+use mainstay_drivers::{engine::Upstream, multi_primary::StopFor};
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
     node::{EngineState, Node},
@@ -23,8 +23,24 @@ use tokio::time::Instant;
 const UNTIL_FOUND: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Starts the node that clients are sent to.
+/// Whether a node can be started: its host answers, and has it.
+pub fn is_there(cx: &Cx<App>, node: &Node) -> bool {
+    !cx.world.agent.is_silent(node.host.as_ref()) && !cx.world.observed(&node.id).missing
+}
+
+/// Removes what the other nodes keep of one that was deleted.
+pub async fn forget(cx: &Cx<App>, topology: &Topology, leaving: Upstream) -> Result<()> {
+    match topology.cluster.is_sharded() {
+        true => sharded::forget(cx, topology, &[leaving]).await,
+        false => act(cx, LeaveNode { primary: topology.primary_plan()?, leaving }).await.map(drop),
+    }
+}
+
+/// Starts the node that clients are sent to, or the nodes of all shards.
 pub async fn start_primary(cx: &Cx<App>, topology: &Topology) -> Result<()> {
+    if topology.cluster.is_sharded() {
+        return sharded::start_any(cx, topology, topology.nodes.iter().filter(|node| is_there(cx, node))).await;
+    }
     match start_voters(cx, topology).await? {
         // Any majority serves clients.
         true => Ok(()),

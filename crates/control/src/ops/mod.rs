@@ -43,6 +43,8 @@ pub mod set_extension;
 pub mod set_pitr;
 pub mod set_pooling;
 pub mod set_recovery_keys;
+pub mod sharded;
+pub mod shards;
 pub mod siblings;
 pub mod start_stop;
 pub mod submit;
@@ -106,6 +108,9 @@ pub fn registry() -> Registry<App> {
         .with(set_extension::SetExtension)
         .with(set_pitr::SetLog)
         .with(set_recovery_keys::SetRecoveryKeys)
+        .with(shards::convert::ConvertToShards)
+        .with(shards::promote::PromoteInShard)
+        .with(shards::reshard::Reshard)
         .with(start::StartCluster)
         .with(stop::StopCluster)
         .with(undelete_cluster::UndeleteCluster)

@@ -1,4 +1,5 @@
 //! Move nodes to other hosts: for each one, add a replica there, promote it if the node is the primary, and remove the node.
+//! Where all nodes are primaries, clients are sent to the new one in place of a promotion.
 
 use crate::{
     App,
@@ -6,9 +7,11 @@ use crate::{
         add_node::{self, AddNode},
         promote::{self, Promote},
         remove_node::{self, RemoveNode},
+        sharded,
+        shards::promote as in_shard,
         submit::child,
     },
-    state::topology::Topology,
+    state::{members, shards, topology::Topology},
 };
 use mainstay_drivers::engine::Upstream;
 use mainstay_model::{ClusterId, HostId, NodeId, Result, cluster::Mode};
@@ -58,9 +61,22 @@ impl Operation for MoveNode {
     ];
 
     async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = shards::load(&cx.world, &s.cluster).await?;
         match (step, s.successor()) {
             ("add", _) => add(cx, s).await,
-            ("check", Some(new)) => promote::is_ready_for(&cx.world, &Topology::load(&cx.world, &s.cluster).await?, new).await,
+            ("check", _) if topology.cluster.has_own_failover() => check_own(cx, s, &topology).await,
+            ("promote", _) if topology.cluster.is_sharded() => {
+                for one in s.moves.iter().filter(|one| [&one.old, &one.new].map(Some).contains(&topology.cluster.primary_of(&one.new))) {
+                    in_shard::as_child(cx, &s.cluster, &one.new).await?;
+                }
+                Ok(())
+            }
+            ("promote", Some(new)) if topology.cluster.is_multi_primary() => {
+                let mut tx = cx.world.store.begin_write().await?;
+                members::send_to(&mut tx, &s.cluster, new).await?;
+                store::commit(tx).await
+            }
+            ("check", Some(new)) => promote::is_ready_for(&cx.world, &topology, new).await,
             ("promote", Some(new)) => child::<Promote>(cx, "promote", &promote::State::new(&s.cluster, new, &s.primary)).await.map(drop),
             ("check" | "promote", None) => Ok(()),
             ("remove", _) => remove(cx, s, |m| &m.old).await,
@@ -94,9 +110,22 @@ impl Operation for MoveNode {
     }
 }
 
+/// Where the engine decides the roles: an error unless the old nodes can go.
+async fn check_own(cx: &Cx<App>, s: &State, topology: &Topology) -> Result<()> {
+    if topology.cluster.is_sharded() {
+        return sharded::settled(cx, &s.cluster).await.map(drop);
+    }
+    for one in &s.moves {
+        members::may_leave(&cx.world, topology, topology.node(&one.old)?).await?;
+    }
+    Ok(())
+}
+
 async fn add(cx: &Cx<App>, s: &State) -> Result<()> {
     for one in &s.moves {
+        let mut cluster = Topology::load(&cx.world, &s.cluster).await?.cluster;
         let state = add_node::State {
+            shard: cluster.shard_of(&one.old).map(|shard| shard.number),
             cluster: s.cluster.clone(),
             node: one.new.clone(),
             host: one.to.clone(),
@@ -104,7 +133,7 @@ async fn add(cx: &Cx<App>, s: &State) -> Result<()> {
             placing: Default::default(),
             mode_before: s.mode,
             had_read_only: s.had_read_only,
-            size: Topology::load(&cx.world, &s.cluster).await?.cluster.setup.node_sizes.remove(&one.old),
+            size: cluster.setup.node_sizes.remove(&one.old),
         };
         child::<AddNode>(cx, &format!("add-{}", one.new), &state).await?;
     }

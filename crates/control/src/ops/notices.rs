@@ -5,7 +5,7 @@ use crate::{
     ops::{
         back_up, back_up_group, drill, extract, migrate,
         promote::{self, forced},
-        recover_cluster, resize, restore_in_place, restore_new, resync, resync_node, undo_restore,
+        recover_cluster, resize, restore_in_place, restore_new, resync, resync_node, shards, undo_restore,
         upgrade::major,
         verify,
     },
@@ -85,7 +85,7 @@ async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
         drill::Drill::KIND => plan::notices::drill(&backup(ended, tx).await?, end),
         // The alert about the failover is enough.
         forced::ForcePromote::KIND if ended.state["automatic"] == true && matches!(end, End::Succeeded) => None,
-        promote::Promote::KIND | forced::ForcePromote::KIND => {
+        promote::Promote::KIND | forced::ForcePromote::KIND | shards::promote::PromoteInShard::KIND => {
             plan::notices::verb(NoticeKind::PromotionDone, cluster, id, &promotion(ended, tx).await?, end)
         }
         extract::Extract::KIND => {
@@ -94,6 +94,9 @@ async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
             plan::notices::verb(NoticeKind::RestoreDone, cluster, id, &what, end)
         }
         resize::Resize::KIND => plan::notices::verb(NoticeKind::UpgradeDone, cluster, id, "resize", end),
+        shards::reshard::Reshard::KIND | shards::convert::ConvertToShards::KIND => {
+            plan::notices::verb(NoticeKind::UpgradeDone, cluster, id, "change of shards", end)
+        }
         migrate::Migrate::KIND => plan::notices::verb(NoticeKind::MigrationDone, cluster, id, "migration", end),
         resync::Resync::KIND | resync_node::ResyncNode::KIND => plan::notices::verb(NoticeKind::ResyncDone, cluster, id, "resync", end),
         major::UpgradeCluster::KIND => plan::notices::verb(NoticeKind::UpgradeDone, cluster, id, &upgrade(ended.state), end),

@@ -81,7 +81,7 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let (plan, label) = opened(&Topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
     act(cx, PrepareNode { plan: plan.clone() }).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
-    act(cx, RestoreBeside { plan, repository, snapshot, label, drill: None, replay, accept_differences: false }).await?;
+    act(cx, RestoreBeside { plan, repository, snapshot, label, drill: None, replay, accept_differences: false, slots: None }).await?;
     s.closes_at = Some(cx.world.now().plus_seconds(s.seconds as i64));
     Ok(())
 }

@@ -4,19 +4,26 @@
 use crate::{
     App,
     app::act_on,
-    state::{engines, routes, topology::Topology},
+    state::{
+        engines, routes,
+        topology::{Topology, census},
+    },
 };
 use mainstay_drivers::engine::Clients;
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, NodeId, Result,
+    ClusterId, Error, ErrorCode, NodeId, OptionalExtension, Result,
     cluster::{Cluster, SocketAddress},
+    node::Node,
     pooling::PooledRoute,
 };
 use mainstay_operations::{Cx, Tx};
 use mainstay_rpc::verbs::FindPort;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
-use std::net::{IpAddr, Ipv4Addr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr},
+};
 
 /// The first host number that is assigned; `.1` is free for other uses.
 const FIRST: i64 = 2;
@@ -26,6 +33,8 @@ const POOLED_PORT: u16 = 6432;
 const POOLER_PORTS: u16 = 16432;
 /// The same for the endpoints of single nodes.
 const NODE_PORTS: u16 = 19101;
+/// The cluster bus of a shard's node is 10,000 ports higher, which must be below the ports that the kernel assigns.
+const LAST_NODE_PORT: u16 = 22_700;
 
 /// Addresses that are being assigned. Part of an operation's state.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -47,8 +56,8 @@ impl Placing {
             let n = number(tx, node.as_str()).await?;
             *address = Some(SocketAddress { host: in_block(description.block, n)?, port });
         }
-        let engine = store::clusters::get(tx, cluster).await?.engine;
-        let by_role = description.facts.get(&engine).is_none_or(|facts| facts.clients == Clients::ByRole);
+        let row = store::clusters::get(tx, cluster).await?;
+        let by_role = !row.is_sharded() && description.facts.get(&row.engine).is_none_or(|facts| facts.clients == Clients::ByRole);
         for which in endpoints.iter().filter(|which| by_role || **which == "rw") {
             let n = number(tx, &endpoint_owner(cluster, which)).await?;
             let host = match cx.world.options.endpoint_address {
@@ -136,28 +145,53 @@ pub async fn pooled_route(cx: &Cx<App>, cluster: &Cluster) -> Result<PooledRoute
 }
 
 /// Where clients connect to every node: gives each one a port at the address of the cluster's endpoint, unless it has one there.
-/// Returns whether any is new.
+/// The node of a shard listens at the same port, and keeps it. Returns whether any is new.
 pub async fn node_endpoints(cx: &Cx<App>, cluster: &ClusterId) -> Result<bool> {
     let Topology { cluster, nodes, .. } = Topology::load(&cx.world, cluster).await?;
-    if engines::clients(&cx.world, &cluster.engine).await? != Clients::EveryNode {
+    if !cluster.is_sharded() && engines::clients(&cx.world, &cluster.engine).await? != Clients::EveryNode {
         return Ok(false);
     }
-    let (mut claims, mut all) = (cx.world.claims.lock().await, cluster.setup.node_endpoints.clone());
-    all.retain(|name, at| at.host == cluster.read_write.host && nodes.iter().any(|node| node.name == *name));
+    let (mut claims, mut all, host) = (cx.world.claims.lock().await, cluster.setup.node_endpoints.clone(), &cluster.read_write.host);
+    all.retain(|name, at| (at.host == *host || cluster.is_sharded()) && nodes.iter().any(|node| node.name == *name));
+    all.values_mut().for_each(|at| at.host.clone_from(host));
+    // Ports that cannot change must be free at every address that the endpoint may move to.
+    let others = census(&cx.world).await?;
+    let others = others.clusters().filter(|other| other.id != cluster.id && other.is_sharded() && cluster.is_sharded());
+    let fixed: BTreeSet<u16> = others.flat_map(|other| other.setup.node_endpoints.values().map(|at| at.port)).collect();
     for node in &nodes {
         if !all.contains_key(&node.name) {
-            let taken: Vec<_> = claims.keys().chain(all.values()).chain([&cluster.read_write]).cloned().collect();
-            let mut address = SocketAddress { host: cluster.read_write.host.clone(), port: NODE_PORTS };
+            let claimed = claims.iter().filter(|(_, holder)| **holder != cluster.id).map(|(address, _)| address);
+            let taken: Vec<_> = claimed.chain(all.values()).chain([&cluster.read_write]).cloned().collect();
+            let port = (NODE_PORTS..LAST_NODE_PORT).find(|port| !fixed.contains(port) && all.values().all(|at| at.port != *port));
+            let mut address = SocketAddress { host: host.clone(), port: port.unwrap_or(NODE_PORTS) };
             find_port(cx, &mut address, None, None, &taken).await?;
             claims.insert(address.clone(), cluster.id.clone());
             all.insert(node.name.clone(), address);
         }
     }
     let mut tx = cx.world.store.begin_write().await?;
+    for mut node in nodes.into_iter().filter(|_| cluster.is_sharded()) {
+        if std::mem::replace(&mut node.address.port, all[&node.name].port) != node.address.port {
+            store::nodes::update(&mut tx, &node).await?;
+        }
+    }
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
     let is_changed = std::mem::replace(&mut row.setup.node_endpoints, all) != row.setup.node_endpoints;
     store::clusters::update(&mut tx, &row).await?;
     store::commit(tx).await.map(|()| is_changed)
+}
+
+/// Removes a node's row, its address, and what the cluster has stored of it.
+pub async fn forget_node(tx: &mut Tx, cluster: &ClusterId, node: &NodeId) -> Result<()> {
+    let mut row = store::clusters::get(tx, cluster).await?;
+    if let Some(Node { name, .. }) = store::nodes::get(tx, node).await.optional()? {
+        row.setup.node_endpoints.remove(&name);
+    }
+    row.setup.node_sizes.remove(node);
+    row.leave_shard(node);
+    store::clusters::update(tx, &row).await?;
+    release(tx, cluster, std::slice::from_ref(node), &[]).await?;
+    store::nodes::delete(tx, node).await
 }
 
 async fn find_port(

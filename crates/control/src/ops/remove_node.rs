@@ -12,7 +12,7 @@ use mainstay_model::{
     cluster::{Cluster, Wanted},
 };
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::{LeaveNode, RemoveNode as RemoveVerb};
+use mainstay_rpc::verbs::RemoveNode as RemoveVerb;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -58,14 +58,13 @@ impl Operation for RemoveNode {
         match step {
             "forget" => {
                 let endpoints: &[&str] = if s.ends_read_only { &["ro"] } else { &[] };
-                placing::release(tx, &s.cluster, std::slice::from_ref(&s.node), endpoints).await?;
+                placing::release(tx, &s.cluster, &[], endpoints).await?;
                 if s.ends_read_only {
                     let cluster = store::clusters::get(tx, &s.cluster).await?;
                     store::clusters::update(tx, &Cluster { read_only: None, ..cluster }).await?;
                 }
-                crate::ops::resize::change(tx, &s.cluster, |setup| drop(setup.node_sizes.remove(&s.node))).await?;
                 store::restores::forget_aside(tx, &s.node).await?;
-                store::nodes::delete(tx, &s.node).await
+                placing::forget_node(tx, &s.cluster, &s.node).await
             }
             _ => Err(unknown_step(Self::KIND, step)),
         }
@@ -101,6 +100,5 @@ async fn open_endpoint(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 async fn clean_up(cx: &Cx<App>, s: &State) -> Result<()> {
-    let primary = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
-    act(cx, LeaveNode { primary, leaving: s.peer.clone() }).await.map(drop)
+    members::forget(cx, &Topology::load(&cx.world, &s.cluster).await?, s.peer.clone()).await
 }

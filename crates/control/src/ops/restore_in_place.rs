@@ -9,14 +9,15 @@ use crate::{
     ops::{
         child_backup, create_cluster,
         drill::Refused,
-        members, restore_new, serving,
+        members, restore_new, serving, sharded,
         submit::label,
         together::{self, GATHER, MEET},
     },
-    plan::damage,
+    plan::{self, damage},
     state::{
         backups, db_users, hosts, probe,
         routes::{self, Lead},
+        shards,
         topology::Topology,
         wal_archive,
     },
@@ -28,6 +29,7 @@ use mainstay_model::{
     cluster::{Cluster, ClusterStatus, Release, Wanted},
     db_user::DbUser,
     node::Node,
+    shard::{HashSlots, Shard},
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::{DropBeside, ReclaimNode, RestoreBeside, StopNode, SwapBack, SwapData};
@@ -78,6 +80,15 @@ pub struct State {
     /// Database users that come with the data, and that the cluster did not have.
     #[serde(default)]
     pub returning: Vec<DbUser>,
+    /// Of a sharded cluster: the nodes that get the data in place of `node`, with their slots. All shards switch, or none.
+    #[serde(default)]
+    pub shards: Vec<(NodeId, HashSlots)>,
+}
+
+impl State {
+    fn receivers(&self) -> Vec<NodeId> {
+        sharded::receivers(&self.node, &self.shards).into_iter().map(|(node, _)| node).collect()
+    }
 }
 
 pub struct RestoreInPlace;
@@ -122,6 +133,7 @@ impl Operation for RestoreInPlace {
             }
             "stop" => serving::stop_nodes(cx, topology.replicas_first()).await,
             "swap" => swap(cx, s, &topology).await,
+            "start" if !s.shards.is_empty() => sharded::form(cx, &topology, &s.shards).await,
             "start" => serving::start_restored(cx, topology.plan_of(&s.node)?).await,
             "serve" => {
                 routes::lead(cx, &topology, &Lead::PrimaryOnly).await?;
@@ -129,7 +141,7 @@ impl Operation for RestoreInPlace {
                 Ok(())
             }
             "reseed" => {
-                s.voters = voters(cx, &topology, &s.node).await?;
+                s.voters = voters(cx, &topology, std::slice::from_ref(&s.node)).await?;
                 if s.voters.is_empty() { reseed(cx, &topology).await } else { create_cluster::seed_replicas(cx, &s.cluster).await }
             }
             "wait_running" => serving::wait_running(cx, &s.cluster).await,
@@ -144,6 +156,7 @@ impl Operation for RestoreInPlace {
                 let sentence = "a backup is being restored; client connections are paused";
                 s.was_stopped = serving::set_wanted(tx, &s.cluster, Wanted::Running).await? == Wanted::Stopped;
                 db_users::add(&cx.world, tx, &s.cluster, &mut s.returning).await?;
+                make_primaries(tx, s).await?;
                 serving::set_phase(tx, &s.cluster, Some((ClusterStatus::Restoring, sentence))).await
             }
             "finish" => finish(cx, tx, s).await,
@@ -165,19 +178,23 @@ impl Operation for RestoreInPlace {
                     // The agent has recorded the new version for the node.
                     act(cx, ReclaimNode { plan }).await?;
                 }
-                act(cx, DropBeside { node: s.node.clone(), label: new }).await.map(drop)
+                for node in s.receivers() {
+                    act(cx, DropBeside { node, label: new.clone() }).await?;
+                }
+                Ok(())
             }
             "hold" if s.was_stopped => routes::lead(cx, &topology, &Lead::Closed).await,
             "hold" => routes::lead_by_role(cx, &s.cluster).await,
             "stop" if s.was_stopped => Ok(()),
             "stop" => members::start_all(cx, &topology).await,
             "swap" => {
-                for voter in voters(cx, &topology, &s.node).await? {
-                    act(cx, SwapBack { plan: topology.plan_of(&voter)?, label: String::new(), aside: old.clone() }).await?;
+                let others = voters(cx, &topology, &s.receivers()).await?.into_iter().map(|voter| (voter, String::new()));
+                for (node, label) in others.chain(s.receivers().into_iter().map(|node| (node, new.clone()))) {
+                    act(cx, SwapBack { plan: topology.plan_of(&node)?, label, aside: old.clone() }).await?;
                 }
-                act(cx, SwapBack { plan, label: new, aside: old }).await.map(drop)
+                Ok(())
             }
-            "start" => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
+            "start" => serving::stop_nodes(cx, topology.nodes.iter().filter(|node| s.receivers().contains(&node.id))).await,
             _ => Err(unknown_step(Self::KIND, step)),
         }
     }
@@ -227,7 +244,12 @@ impl Operation for RestoreInPlace {
 /// Backs up the current data. If the database does not run, its data files are kept instead.
 async fn safety_backup(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
     probe::look(&cx.world, topology).await?;
-    if !cx.world.observed(&s.node).serves() {
+    let cluster = shards::as_seen(&cx.world, topology.cluster.clone());
+    let is_readable = match cluster.is_sharded() {
+        true => plan::shards::unreadable(&cluster, &shards::looks(&cx.world, &topology.nodes)).is_none(),
+        false => cx.world.observed(&s.node).serves(),
+    };
+    if !is_readable {
         cx.progress(None, "the database cannot be read, so its data files are kept instead of a safety backup");
         return Ok(());
     }
@@ -239,37 +261,32 @@ async fn safety_backup(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Resu
 }
 
 async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
-    let plan = restored_plan(s, topology)?;
+    let plan = restored_plan(s, topology, &s.node)?;
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
     s.emptied = backup.facts.as_ref().and_then(|f| damage::emptied(&f.unlogged));
-    act(cx, ReclaimNode { plan: plan.clone() }).await?;
-    let done = act(
-        cx,
-        RestoreBeside {
-            plan: plan.clone(),
-            repository,
-            snapshot,
-            label: label("restored", &cx.operation),
-            drill: None,
-            replay,
-            accept_differences: s.accepted.is_some(),
-        },
-    )
-    .await;
-    s.refused = Refused::by(&done, &s.storage, s.until);
-    s.notes = restore_new::findings(done?.checks, &mut s.accepted);
+    let (restored, accept_differences, mut checks) = (label("restored", &cx.operation), s.accepted.is_some(), vec![]);
+    let verb =
+        RestoreBeside { plan: plan.clone(), repository, snapshot, label: restored, drill: None, replay, accept_differences, slots: None };
+    for (node, slots) in sharded::receivers(&s.node, &s.shards) {
+        let plan = restored_plan(s, topology, &node)?;
+        act(cx, ReclaimNode { plan: plan.clone() }).await?;
+        let done = act(cx, RestoreBeside { plan, slots, ..verb.clone() }).await;
+        s.refused = Refused::by(&done, &s.storage, s.until);
+        checks.extend(done?.checks);
+    }
+    s.notes = restore_new::findings(checks, &mut s.accepted);
     s.returning = db_users::returning(&cx.world, &backup, s.until, &topology.accounts).await?;
-    s.notes.extend(crate::plan::db_users::returning(topology.cluster.name.as_str(), &s.returning));
+    s.notes.extend(plan::db_users::returning(topology.cluster.name.as_str(), &s.returning));
     s.notes.extend(s.refresh.then(|| format!("the data is that of the newest good backup, from {}", backup.data_as_of())));
     s.notes.extend(restore_new::run_script(cx, topology, &backup, plan, label("restored", &cx.operation)).await?);
     Ok(())
 }
 
 /// The node as it is with the restored data.
-fn restored_plan(s: &State, topology: &Topology) -> Result<NodePlan> {
-    let plan = topology.plan_of(&s.node)?;
+fn restored_plan(s: &State, topology: &Topology, node: &NodeId) -> Result<NodePlan> {
+    let plan = topology.plan_of(node)?;
     Ok(match &s.upgrade {
         Some((_, to)) => NodePlan { version: to.version.clone(), settings: to.settings.clone(), ..plan },
         None => plan,
@@ -286,20 +303,31 @@ async fn set_release(cx: &Cx<App>, cluster: &ClusterId, release: Option<&Release
 
 async fn swap(cx: &Cx<App>, s: &State, topology: &Topology) -> Result<()> {
     set_release(cx, &s.cluster, s.upgrade.as_ref().map(|(_, to)| to)).await?;
-    let plan = restored_plan(s, topology)?;
     let aside = label("previous", &cx.operation);
-    for voter in voters(cx, topology, &s.node).await? {
+    for voter in voters(cx, topology, &s.receivers()).await? {
         let plan = topology.plan_of(&voter)?;
         act(cx, ReclaimNode { plan: plan.clone() }).await?;
         act(cx, SwapData { plan, label: String::new(), aside: aside.clone() }).await?;
     }
-    act(cx, SwapData { plan, label: label("restored", &cx.operation), aside }).await.map(drop)
+    for node in s.receivers() {
+        act(cx, SwapData { plan: restored_plan(s, topology, &node)?, label: label("restored", &cx.operation), aside: aside.clone() })
+            .await?;
+    }
+    Ok(())
 }
 
-/// The other nodes, where nodes vote. The previous data of one is of no use without theirs, so they keep it too.
-async fn voters(cx: &Cx<App>, topology: &Topology, node: &NodeId) -> Result<Vec<NodeId>> {
-    let vote = crate::state::members::vote(&cx.world, &topology.cluster).await?;
-    Ok(topology.nodes.iter().map(|n| n.id.clone()).filter(|id| vote && id != node).collect())
+/// The nodes that got the data are the primaries of their shards, whichever the engine has elected meanwhile.
+async fn make_primaries(tx: &mut Tx, s: &State) -> Result<()> {
+    let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+    let shards = cluster.setup.shards.iter().zip(&s.shards).map(|(shard, (node, _))| Shard { primary: node.clone(), ..shard.clone() });
+    cluster.set_shards(shards.collect());
+    store::clusters::update(tx, &cluster).await
+}
+
+/// The other nodes, where nodes vote or form shards. The previous data of one is of no use without theirs, so they keep it too.
+async fn voters(cx: &Cx<App>, topology: &Topology, except: &[NodeId]) -> Result<Vec<NodeId>> {
+    let vote = topology.cluster.is_sharded() || crate::state::members::vote(&cx.world, &topology.cluster).await?;
+    Ok(topology.nodes.iter().map(|n| n.id.clone()).filter(|id| vote && !except.contains(id)).collect())
 }
 
 /// Rebuilds every replica: their data has another history now. A replica's old data is kept until the new copy is

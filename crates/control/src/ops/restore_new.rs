@@ -1,4 +1,4 @@
-//! Restore to a new cluster with a single node and credentials of its own.
+//! Restore to a new cluster with credentials of its own, and a single node or one for each shard.
 
 use crate::{
     App,
@@ -7,10 +7,10 @@ use crate::{
         create_cluster,
         drill::{self, Refused},
         placing::Placing,
-        serving,
+        serving, sharded,
         together::{self, MEET},
     },
-    plan::damage,
+    plan::{damage, slot_map},
     state::{backups, db_users, routes, topology::Topology, wal_archive},
 };
 use mainstay_drivers::engine::NodePlan;
@@ -18,9 +18,10 @@ use mainstay_model::{
     BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time,
     backup::{Backup, COLLATIONS, Check},
     restore::RestoreStatus,
+    shard::HashSlots,
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::{DropBeside, MaskBeside, RemoveNode, RestoreBeside, SwapData};
+use mainstay_rpc::verbs::{DropBeside, MaskBeside, RestoreBeside, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -49,6 +50,9 @@ pub struct State {
     /// What the user should know of the restored data, a sentence each.
     #[serde(default)]
     pub notes: Vec<String>,
+    /// The primaries of a sharded cluster, with the slots that they got.
+    #[serde(default)]
+    pub shards: Vec<(NodeId, HashSlots)>,
 }
 
 pub struct RestoreNew;
@@ -100,7 +104,7 @@ impl Operation for RestoreNew {
 
     async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "prepare_node" => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
+            "prepare_node" => create_cluster::remove_nodes(cx, &s.create).await,
             MEET => together::may_turn_back(cx, s.group.as_deref()).await,
             "open_endpoint" => routes::close(cx, &s.create.cluster).await,
             _ => Err(unknown_step(Self::KIND, step)),
@@ -160,6 +164,7 @@ impl State {
             emptied: None,
             accepted: None,
             notes: vec![],
+            shards: vec![],
         }
     }
 
@@ -181,27 +186,20 @@ const LABEL: &str = "restored";
 
 pub(crate) async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.create.cluster).await?;
-    let plan = topology.primary_plan()?;
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
     s.emptied = backup.facts.as_ref().and_then(|f| damage::emptied(&f.unlogged));
-    let done = act(
-        cx,
-        RestoreBeside {
-            plan: plan.clone(),
-            repository,
-            snapshot,
-            label: LABEL.into(),
-            drill: None,
-            replay,
-            accept_differences: s.accepted.is_some(),
-        },
-    )
-    .await;
-    s.refused = Refused::by(&done, &s.storage, s.until);
-    s.notes = findings(done?.checks, &mut s.accepted);
-    s.notes.extend(run_script(cx, &topology, &backup, plan, LABEL.into()).await?);
+    s.shards = slot_map::for_restore(&topology.cluster, backup.facts.as_ref());
+    let (plan, accept_differences, mut checks) = (topology.primary_plan()?, s.accepted.is_some(), vec![]);
+    let verb = RestoreBeside { plan, repository, snapshot, label: LABEL.into(), drill: None, replay, accept_differences, slots: None };
+    for (node, slots) in sharded::receivers(&s.node, &s.shards) {
+        let done = act(cx, RestoreBeside { plan: topology.plan_of(&node)?, slots, ..verb.clone() }).await;
+        s.refused = Refused::by(&done, &s.storage, s.until);
+        checks.extend(done?.checks);
+    }
+    s.notes = findings(checks, &mut s.accepted);
+    s.notes.extend(run_script(cx, &topology, &backup, verb.plan, LABEL.into()).await?);
     Ok(())
 }
 
@@ -227,13 +225,22 @@ pub(crate) async fn run_script(cx: &Cx<App>, topology: &Topology, backup: &Backu
 const EMPTY: &str = "before-restore";
 
 pub(crate) async fn swap_in(cx: &Cx<App>, s: &State) -> Result<()> {
-    let plan = Topology::load(&cx.world, &s.create.cluster).await?.primary_plan()?;
-    act(cx, SwapData { plan, label: LABEL.into(), aside: EMPTY.into() }).await.map(drop)
+    let topology = Topology::load(&cx.world, &s.create.cluster).await?;
+    for node in topology.primaries() {
+        act(cx, SwapData { plan: topology.plan(node)?, label: LABEL.into(), aside: EMPTY.into() }).await?;
+    }
+    Ok(())
 }
 
 /// The empty directory is deleted only here: a repeated `swap_in` step recognizes by it that the switch is done.
 pub(crate) async fn start(cx: &Cx<App>, s: &State) -> Result<()> {
-    let plan = Topology::load(&cx.world, &s.create.cluster).await?.primary_plan()?;
-    act(cx, DropBeside { node: s.node.clone(), label: EMPTY.into() }).await?;
-    serving::start_restored(cx, plan).await
+    let topology = Topology::load(&cx.world, &s.create.cluster).await?;
+    for node in topology.primaries() {
+        act(cx, DropBeside { node: node.id.clone(), label: EMPTY.into() }).await?;
+    }
+    if s.shards.is_empty() {
+        serving::start_restored(cx, topology.primary_plan()?).await
+    } else {
+        sharded::form(cx, &topology, &s.shards).await
+    }
 }

@@ -138,6 +138,6 @@ async fn keep_old(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 async fn seed(cx: &Cx<App>, s: &State) -> Result<()> {
-    let topology = Topology::load(&cx.world, &s.cluster).await?;
+    let topology = crate::state::shards::load(&cx.world, &s.cluster).await?;
     act(cx, hosts::joining(&cx.world, &topology, topology.node(&s.node)?).await?).await.map(drop)
 }

@@ -3,10 +3,11 @@
 use crate::{
     App,
     app::act,
-    plan::status,
+    plan::{self, status},
     state::{
         probe,
         routes::{self, Lead},
+        shards,
         topology::Topology,
     },
 };
@@ -69,16 +70,24 @@ pub async fn wait_running(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
 }
 
 async fn not_running(cx: &Cx<App>, cluster: &ClusterId) -> Result<Vec<String>> {
-    let topology = Topology::load(&cx.world, cluster).await?;
+    let mut topology = Topology::load(&cx.world, cluster).await?;
     let looks = probe::look(&cx.world, &topology).await?;
+    topology.cluster = shards::as_seen(&cx.world, topology.cluster);
     let now = cx.world.now();
     let mut missing = Vec::new();
-    let counts = |n: &Node| !n.is_fenced() && (topology.is_primary(n) || !cx.world.agent.is_silent(n.host.as_ref()));
+    let is_lost =
+        |n: &Node| cx.world.agent.is_silent(n.host.as_ref()) || topology.cluster.has_own_failover() && cx.world.observed(&n.id).missing;
+    let counts = |n: &Node| !n.is_fenced() && (topology.cluster.depends_on(&n.id) || !is_lost(n));
     for (node, seen) in topology.nodes.iter().zip(&looks).filter(|(n, _)| counts(n)) {
         let (status, why) = status::node_status(node, topology.cluster.role_of(&node.id), Wanted::Running, seen, now);
         if status != NodeStatus::Running {
             missing.push(format!("{} ({})", node.name, why.unwrap_or_else(|| format!("{status:?}").to_lowercase())));
         }
+    }
+    if topology.cluster.is_sharded() && missing.is_empty() {
+        missing.extend(
+            plan::shards::unsettled(&topology.cluster, &shards::looks(&cx.world, &topology.nodes)).map(|why| format!("the shards ({why})")),
+        );
     }
     Ok(missing)
 }
@@ -101,8 +110,8 @@ pub async fn set_wanted(tx: &mut Tx, cluster: &ClusterId, wanted: Wanted) -> Res
 
 /// As [`lead_past`], for a node whose data is to go. It may have taken over since that was asked for.
 pub async fn lead_past_replica(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
-    let topology = Topology::load(&cx.world, cluster).await?;
-    if topology.cluster.primary.as_ref() == Some(node) && !topology.cluster.is_multi_primary() {
+    let topology = shards::load(&cx.world, cluster).await?;
+    if topology.cluster.depends_on(node) {
         return Err(Error::conflict(
             ErrorCode::IsPrimary,
             format!("{} has become the primary, so its data stays", topology.node(node)?.name),
@@ -114,7 +123,7 @@ pub async fn lead_past_replica(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId)
 /// Sends clients to the other nodes. If `node` is the only primary, new connections wait.
 pub async fn lead_past(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
     let topology = Topology::load(&cx.world, cluster).await?;
-    let waits = topology.cluster.primary.as_ref() == Some(node) && !topology.cluster.is_multi_primary();
+    let waits = topology.cluster.primary.as_ref() == Some(node) && !topology.cluster.has_own_failover();
     let lead = if waits { Lead::HoldAndCut } else { Lead::Roles { without: vec![node.clone()] } };
     routes::lead(cx, &topology, &lead).await
 }

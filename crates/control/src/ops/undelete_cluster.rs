@@ -6,13 +6,11 @@
 
 use crate::{
     App,
-    app::act,
     ops::{create_cluster, placing, restore_new},
     state::routes,
 };
 use mainstay_model::{ClusterId, NodeId, Result, Time, cluster::Cluster};
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::RemoveNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -74,12 +72,7 @@ impl Operation for UndeleteCluster {
 
     async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "prepare_nodes" => {
-                for (node, _) in &s.restore.create.placing.nodes {
-                    act(cx, RemoveNode { node: node.clone() }).await?;
-                }
-                Ok(())
-            }
+            "prepare_nodes" => create_cluster::remove_nodes(cx, &s.restore.create).await,
             "open_endpoint" => routes::close(cx, &s.restore.create.cluster).await,
             _ => Err(unknown_step(Self::KIND, step)),
         }

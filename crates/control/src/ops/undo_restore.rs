@@ -4,7 +4,7 @@
 use crate::{
     App,
     app::act,
-    ops::{members, restore_in_place, serving, submit::label},
+    ops::{members, restore_in_place, serving, sharded, submit::label},
     state::{
         db_users,
         routes::{self, Lead},
@@ -74,12 +74,18 @@ impl Operation for UndoRestore {
                 }
                 Ok(())
             }
+            "start" if topology.cluster.is_sharded() => members::start_all(cx, &topology).await,
             "start" if s.voters.is_empty() => serving::start_restored(cx, plan).await,
             "start" => {
                 members::start(cx, &topology, topology.node(&s.node)?).await?;
                 act(cx, EnsureAccounts { plan }).await.map(drop)
             }
-            "serve" => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
+            "serve" => {
+                if topology.cluster.is_sharded() {
+                    sharded::settled(cx, &s.cluster).await?;
+                }
+                routes::lead(cx, &topology, &Lead::PrimaryOnly).await
+            }
             "reseed" if s.voters.is_empty() => restore_in_place::reseed(cx, &topology).await,
             "reseed" => members::start_all(cx, &topology).await,
             "wait_running" => serving::wait_running(cx, &s.cluster).await,

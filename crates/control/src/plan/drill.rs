@@ -3,10 +3,13 @@
 use crate::plan::damage::is_damaged;
 use mainstay_model::{
     Time,
-    backup::{Backup, BackupStatus, Copy, Proof},
+    assertion::Assertion,
+    backup::{Backup, BackupStatus, Check, Copy, Proof},
     drill::{DrillRecord, DrillResult},
+    shard::total,
     text::count,
 };
+use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Rules {
@@ -100,4 +103,30 @@ pub fn no_room(now: Time, backup: &Backup, free: u64, newest_first: &[DrillRecor
         format!("the last successful restore test was {} ago", count(now.seconds_since(d.at) as i64 / 86_400, "day"))
     });
     Some(format!("not enough disk space on the host: {needed} bytes are needed, but only {free} are free; {age}"))
+}
+
+/// What one shard's restore test has found: its number, its checks, and its answers to the assertions that name no key.
+pub type ShardResult = (u32, Vec<Check>, BTreeMap<String, String>);
+
+/// One check of each name, which passes if it did in all shards.
+pub fn of_shards(results: Vec<ShardResult>, assertions: &[Assertion]) -> Vec<Check> {
+    let mut all: Vec<Check> = vec![];
+    for (number, checks, _) in &results {
+        for check in checks {
+            let detail = format!("shard {number}: {}", check.detail);
+            match all.iter_mut().find(|known| known.name == check.name) {
+                None => all.push(Check { detail, ..check.clone() }),
+                Some(known) if (known.ok, known.failed()) == (check.ok, check.failed()) => known.detail += &format!("; {detail}"),
+                Some(known) if known.ok || check.failed() => *known = Check { detail, ..check.clone() },
+                Some(_) => {}
+            }
+        }
+    }
+    for assertion in assertions {
+        let answers: Option<Vec<String>> = results.iter().map(|(_, _, answers)| answers.get(assertion.name.as_str()).cloned()).collect();
+        all.extend(
+            answers.map(|answers| assertion.expect.judge(&total(&answers))).map(|(ok, detail)| Check::new(&assertion.check(), ok, detail)),
+        );
+    }
+    all
 }

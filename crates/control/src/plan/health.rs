@@ -173,8 +173,9 @@ fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>
 
 fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, (since, now): (Time, Time)) -> Condition {
     let (cluster, name) = (&health.cluster.name, &node.node.name);
-    let replicas: Vec<_> =
-        health.nodes.iter().filter(|n| n.role == NodeRole::Replica && !n.node.is_fenced()).map(|n| (&n.node, &n.seen)).collect();
+    let follows =
+        |n: &&NodeHealth| n.role == NodeRole::Replica && health.cluster.shard_of(&n.node.id) == health.cluster.shard_of(&node.node.id);
+    let replicas: Vec<_> = health.nodes.iter().filter(follows).filter(|n| !n.node.is_fenced()).map(|n| (&n.node, &n.seen)).collect();
     let is_silent_primary = node.role == NodeRole::Primary && node.seen.state == EngineState::Unknown && !health.cluster.is_multi_primary();
     let is_fed = |seen: &Observed| seen.link_up == Some(true) && now.seconds_since(seen.at) <= status::STALE_SECONDS;
     let fed = replicas.iter().find(|(_, seen)| is_silent_primary && is_fed(seen));
@@ -194,6 +195,7 @@ fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, (since, now): (Tim
             let promote = format!("to promote a replica, run `mainstay node promote {cluster} {}`", replica.name);
             ("the primary", format!("{logs}. {start}; {promote}"))
         }
+        (NodeRole::Primary, None) if health.cluster.is_sharded() => ("the only node of a shard", format!("{logs}. {start}")),
         (NodeRole::Primary, None) => ("the only node", format!("{logs}. {start}")),
         (NodeRole::Replica, _) => ("a replica", format!("{logs}. To rebuild it, run `mainstay cluster resync {cluster}`")),
     };

@@ -37,7 +37,7 @@ pub fn why_not(cluster: &Cluster, nodes: &[&Node], has_etcd: bool) -> Option<&'s
         _ if !cluster.auto_failover => "automatic failover is turned off",
         _ if cluster.wanted != Wanted::Running => "the cluster is stopped",
         _ if cluster.phase.is_some() => "an operation is working on the cluster",
-        _ if cluster.is_multi_primary() => "all nodes are on one host",
+        _ if cluster.has_own_failover() => "its engine fails over by itself",
         Some(primary) if nodes.iter().any(|node| node.host != primary.host) => return (!has_etcd).then_some(NO_ETCD),
         _ => "no replica with all data is on another host",
     })

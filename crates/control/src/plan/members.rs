@@ -1,7 +1,7 @@
 //! Decisions about clusters whose nodes are all primaries: which node begins after a full stop, and which may leave.
 
 use mainstay_model::{
-    Error, ErrorCode, Result,
+    Error, ErrorCode, NodeId, Result,
     node::{EngineState, Node, Observed, Position},
 };
 
@@ -81,6 +81,17 @@ pub fn may_leave(node: &str, nodes: &[(&str, bool)]) -> Result<()> {
         )),
         false => Ok(()),
     }
+}
+
+/// The nodes that clients should not be sent to while others serve. One that does not answer may serve as long as the others see it.
+pub fn absent(looks: &[(&Node, Observed)]) -> Vec<NodeId> {
+    let serving: Vec<_> = looks.iter().map(|(_, seen)| seen).filter(|seen| seen.state == EngineState::Ready).collect();
+    let is_absent = |node: &Node, seen: &Observed| match seen.state {
+        EngineState::Ready => false,
+        EngineState::Unknown => !seen.slow && !serving.iter().any(|other| other.replicas.contains(&node.name)),
+        EngineState::Starting | EngineState::Stopped | EngineState::Crashed => true,
+    };
+    looks.iter().filter(|(node, seen)| !serving.is_empty() && is_absent(node, seen)).map(|(node, _)| node.id.clone()).collect()
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ pub fn place(rooms: &[Room], wish: &Wish) -> Result<Placement> {
             (None, None) => best(rooms, &taken, before)?,
         };
         if with.is_some_and(|with| with.key != room.key) {
-            return Err(Error::invalid("hosts", "all nodes of a multi-primary cluster must be on one host"));
+            return Err(Error::invalid("hosts", "with this engine, all nodes of a multi-primary cluster must be on one host"));
         }
         taken.push(room);
     }
@@ -59,6 +59,32 @@ pub fn place(rooms: &[Room], wish: &Wish) -> Result<Placement> {
         warnings.extend(shared_hosts(&taken.iter().map(|room| room.name.as_str()).collect::<Vec<_>>()));
     }
     let (hosts, names) = taken[before..].iter().map(|room| (room.key.clone(), room.name.clone())).unzip();
+    Ok(Placement { hosts, names, warnings })
+}
+
+/// Hosts for `shards` new shards with `nodes` nodes each, shard by shard and the primary first. `primaries` are the hosts of those that
+/// the cluster has. `names` limits the choice to these hosts.
+pub fn place_shards(rooms: &[Room], names: &[String], primaries: &[Option<HostId>], shards: usize, nodes: usize) -> Result<Placement> {
+    let mut ring: Vec<&Room> = names.iter().map(|name| named(rooms, name)).collect::<Result<_>>()?;
+    while names.is_empty() && (ring.is_empty() || ring.len() < rooms.iter().filter(|room| room.unfit.is_none()).count()) {
+        ring.push(best(rooms, &ring, 0)?);
+    }
+    let (mut primaries, mut taken) = (primaries.to_vec(), Vec::<&Room>::new());
+    for _ in 0..shards {
+        let first = (0..ring.len()).min_by_key(|n| primaries.iter().filter(|key| **key == ring[*n].key).count()).unwrap_or(0);
+        primaries.push(ring[first].key.clone());
+        taken.extend(ring.iter().cycle().skip(first).take(nodes));
+    }
+    let mut warnings = if names.is_empty() { passed_over(rooms, &taken) } else { vec![] };
+    if rooms.len() > 1 && ring.iter().map(|room| &room.key).collect::<std::collections::BTreeSet<_>>().len() < 3 {
+        warnings.push("on fewer than three hosts, the loss of one can stop a sharded cluster".into());
+    } else if let Some(most) = ring.iter().map(|room| primaries.iter().filter(|key| **key == room.key).count()).max()
+        && (rooms.len() > 1 && shards > 0 && most > 1 && most * 2 >= primaries.len())
+    {
+        let count = primaries.len();
+        warnings.push(format!("one host gets {most} of the {count} primaries, so its loss stops the cluster; add a shard or a host"));
+    }
+    let (hosts, names) = taken.iter().map(|room| (room.key.clone(), room.name.clone())).unzip();
     Ok(Placement { hosts, names, warnings })
 }
 
@@ -164,6 +190,21 @@ mod tests {
         assert_eq!(placed("a b", 1, "c", false), "there is no host \"c\"; the hosts are a, b");
         assert_eq!(placed("a !b", 1, "b", false), "host b cannot take the node: it is drained");
         assert!(placed("a b", 3, "a b", false).contains("one for each") && placed("a b", 2, "a b", true).contains("on one host"));
+    }
+
+    #[test]
+    fn shards_go_round_the_hosts() {
+        for (hosts, shards, expected, warning) in [
+            ("a", 3, "a a a a a a", ""),
+            ("a b c", 3, "a b b c c a", ""),
+            ("a b", 3, "a b b a a b", "fewer than three hosts"),
+            ("a b c", 4, "a b b c c a a b", "2 of the 4 primaries"),
+            ("a b c", 5, "a b b c c a a b b c", ""),
+        ] {
+            let Placement { names, warnings, .. } = place_shards(&rooms(hosts), &[], &[], shards, 2).unwrap();
+            assert_eq!(names.join(" "), expected);
+            assert!(warnings.concat().contains(warning) && warnings.is_empty() == warning.is_empty(), "{hosts}: {warnings:?}");
+        }
     }
 
     #[test]

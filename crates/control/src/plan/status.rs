@@ -69,7 +69,7 @@ pub fn cluster_status(cluster: &Cluster, nodes: &[(String, NodeRole, NodeStatus,
     if cluster.wanted == Wanted::Stopped {
         return (ClusterStatus::Stopped, Some("stopped by a user; start it with `cluster start`".into()));
     }
-    if cluster.is_multi_primary() {
+    if cluster.has_own_failover() {
         return equals(nodes);
     }
     let Some(primary) = nodes.iter().find(|n| n.1 == NodeRole::Primary) else {

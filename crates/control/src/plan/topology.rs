@@ -1,11 +1,13 @@
 //! A cluster with its nodes and credentials.
 
-use mainstay_drivers::engine::{NodePlan, Upstream};
+use mainstay_drivers::engine::{NodePlan, ShardPlan, Upstream};
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,
-    cluster::Cluster,
+    cluster::{Cluster, SocketAddress},
     credentials::Accounts,
+    fleet::Host,
     node::{Node, NodeRole},
+    shard::Shard,
 };
 use std::net::IpAddr;
 
@@ -15,6 +17,8 @@ pub struct Topology {
     pub cluster: Cluster,
     pub nodes: Vec<Node>,
     pub accounts: Accounts,
+    /// Empty unless the nodes need to know of each other's hosts.
+    pub hosts: Vec<Host>,
 }
 
 impl Topology {
@@ -27,8 +31,24 @@ impl Topology {
         self.node(id)
     }
 
+    /// Of the cluster, or of its shard.
     pub fn is_primary(&self, node: &Node) -> bool {
-        self.cluster.primary.as_ref() == Some(&node.id)
+        self.cluster.primary_of(&node.id) == Some(&node.id)
+    }
+
+    /// The primary that the node follows, or is.
+    pub fn primary_of(&self, node: &NodeId) -> Result<&Node> {
+        self.node(self.cluster.primary_of(node).ok_or_else(|| no_primary(&self.cluster))?)
+    }
+
+    /// The primary, if there is one, or that of each shard.
+    pub fn primaries(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|n| self.is_primary(n))
+    }
+
+    pub fn shard_primary(&self, number: u32) -> Result<&Node> {
+        let shard = self.cluster.setup.shards.iter().find(|shard| shard.number == number);
+        self.node(&shard.ok_or_else(|| Error::not_found("shard", &number.to_string()))?.primary)
     }
 
     /// The nodes that replicate from the primary, or should. A fenced node is not a replica until it was seeded again.
@@ -38,12 +58,12 @@ impl Topology {
 
     /// The primary, if there is one, then its replicas.
     pub fn primary_first(&self) -> impl Iterator<Item = &Node> {
-        self.primary().ok().into_iter().chain(self.replicas())
+        self.primaries().chain(self.replicas())
     }
 
     /// The replicas, then their primary, if there is one.
     pub fn replicas_first(&self) -> impl Iterator<Item = &Node> {
-        self.replicas().chain(self.primary().ok())
+        self.replicas().chain(self.primaries())
     }
 
     /// All nodes except the primary.
@@ -52,6 +72,14 @@ impl Topology {
     }
 
     pub fn plan(&self, node: &Node) -> Result<NodePlan> {
+        let host_of = |node: &Node| self.hosts.iter().find(|host| host.key() == node.host);
+        let far = self
+            .nodes
+            .iter()
+            .filter(|other| other.host != node.host)
+            .filter_map(|other| Some((other.id.clone(), host_of(other)?.id.clone())));
+        let on_its_host = |endpoint: &SocketAddress| host_of(node).map_or(endpoint.clone(), |host| address_on(endpoint, host));
+        let shard = |shard: &Shard| Ok::<_, Error>(ShardPlan { number: shard.number, others: self.peers_of(node)? });
         Ok(NodePlan {
             id: node.id.clone(),
             name: node.name.clone(),
@@ -67,7 +95,9 @@ impl Topology {
             server_defaults: self.cluster.setup.server_defaults,
             locale: self.cluster.setup.locale.clone(),
             peers: if self.cluster.is_multi_primary() { Some(self.peers_of(node)?) } else { None },
-            endpoint: self.cluster.setup.node_endpoints.get(&node.name).cloned(),
+            shard: self.cluster.shard_of(&node.id).map(shard).transpose()?,
+            far: far.collect(),
+            endpoint: self.cluster.setup.node_endpoints.get(&node.name).map(on_its_host),
         })
     }
 
@@ -106,6 +136,13 @@ impl Topology {
     pub fn others(&self, node: &NodeId) -> Result<Vec<Upstream>> {
         self.nodes.iter().filter(|n| &n.id != node && !n.is_fenced()).map(|n| self.peer(n)).collect()
     }
+}
+
+/// An endpoint for other machines is at each host's own address.
+pub fn address_on(address: &SocketAddress, host: &Host) -> SocketAddress {
+    let is_local = address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
+    let own = host.address.filter(|_| host.member.is_some() && !is_local);
+    own.map_or(address.clone(), |own| SocketAddress { host: own.to_string(), port: address.port })
 }
 
 fn address(node: &Node) -> Result<IpAddr> {

@@ -1,10 +1,14 @@
 //! Which nodes of other hosts a gateway leads to, and which hosts it lets in: all, as every host has every endpoint.
 
 use mainstay_model::{
-    fleet::{FarNode, Host, NearNode, TUNNEL_PORT, Tunnels},
+    ClusterId,
+    fleet::{FarNode, Host, NearNode, Peer, TUNNEL_PORT, Tunnels},
     node::Node,
 };
-use std::net::SocketAddr;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
 
 pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> Tunnels {
     let mut table = Tunnels { listen: gateway(host).filter(|_| hosts.len() > 1), ..Tunnels::default() };
@@ -20,6 +24,21 @@ pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> Tunnels {
         }
     }
     table
+}
+
+/// The nodes of those clusters that have a node on this host and one elsewhere. `engines` has the clusters whose nodes use further
+/// ports.
+pub fn peers(host: &Host, nodes: &[Node], engines: &BTreeMap<ClusterId, String>) -> Vec<Peer> {
+    let with = |is_here: bool| nodes.iter().filter(|n| (n.host == host.key()) == is_here).map(|n| &n.cluster).collect::<BTreeSet<_>>();
+    let (here, elsewhere) = (with(true), with(false));
+    let peer = |node: &Node| {
+        let address = SocketAddr::new(node.address.host.parse().ok()?, node.address.port);
+        Some((node.created_at, Peer { engine: engines.get(&node.cluster)?.clone(), node: node.id.clone(), address }))
+    };
+    let mut all: Vec<_> = nodes.iter().filter(|n| here.contains(&n.cluster) && elsewhere.contains(&n.cluster)).filter_map(peer).collect();
+    // The older node keeps a port that two need.
+    all.sort_by_key(|(created_at, _)| *created_at);
+    all.into_iter().map(|(_, peer)| peer).collect()
 }
 
 fn gateway(host: &Host) -> Option<SocketAddr> {

@@ -173,13 +173,13 @@ pub fn last_good_warning(backup: &Backup) -> String {
 /// Streams the backup as one file.
 pub async fn download(app: &App, backup: &Backup) -> Result<Chunks> {
     let (repository, snapshot) = backups::good_copy(app, backup, None).await?;
-    app.agent.chunks(&DownloadSnapshot { engine: backup.engine.clone(), repository, snapshot }).await
+    app.agent.chunks(&DownloadSnapshot { engine: backup.engine.clone(), repository, snapshot, is_sharded: backup.shards().is_some() }).await
 }
 
 /// The name of the downloaded file.
 pub async fn file_name(app: &App, backup: &Backup) -> Result<String> {
     let facts = app.description().await?.facts;
-    let extension = facts.get(&backup.engine).map_or("tar.zst", |f| f.download_extension.as_str());
+    let extension = facts.get(&backup.engine).filter(|_| backup.shards().is_none()).map_or("tar.zst", |f| f.download_extension.as_str());
     Ok(format!("{}-{}.{extension}", backup.cluster_name, backup.id))
 }
 
@@ -213,6 +213,12 @@ pub async fn restore_steps(app: &App, backup: &Backup) -> Result<Vec<RestoreStep
 
 async fn commands_for(app: &App, backup: &Backup, copy: &Copy) -> Result<Vec<String>> {
     let (repository, snapshot) = backups::good_copy(app, backup, Some(&copy.storage)).await?;
-    let verb = ManualCommands { engine: backup.engine.clone(), version: backup.engine_version.clone(), repository, snapshot };
+    let verb = ManualCommands {
+        engine: backup.engine.clone(),
+        version: backup.engine_version.clone(),
+        repository,
+        snapshot,
+        is_sharded: backup.shards().is_some(),
+    };
     app.agent.look(&verb).await
 }

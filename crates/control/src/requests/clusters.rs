@@ -27,7 +27,7 @@ use crate::{
         settings::{self, Change},
         submit::submit,
     },
-    state::{clusters, leaders, probe, topology::Topology},
+    state::{clusters, leaders, probe, shards, topology::Topology},
 };
 use futures::{StreamExt, TryStreamExt};
 use mainstay_model::{
@@ -38,6 +38,8 @@ use mainstay_model::{
     error::nearest,
     node::{Node, NodeRole, NodeStatus, Observed},
 };
+use mainstay_operations::Status;
+use mainstay_rpc::verbs::EngineFacts;
 use mainstay_store::{self as store, Page, Paging, storages::StorageRow};
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -62,6 +64,8 @@ pub struct ClusterView {
     pub notes: Vec<String>,
     /// `None` on one machine.
     pub host_failover: Option<Outlook>,
+    /// Whether the nodes of its engine vote.
+    pub votes: bool,
     /// Counts only if it has pooling.
     pub pooler_problem: Option<String>,
     /// When the window of its planned restart or resize begins.
@@ -72,6 +76,7 @@ pub struct ClusterView {
 pub struct NodeView {
     pub node: Node,
     pub role: NodeRole,
+    pub shard: Option<u32>,
     pub status: NodeStatus,
     pub status_reason: Option<String>,
     /// Whether the endpoint leads to it.
@@ -130,7 +135,7 @@ pub async fn list(app: &App, project: &ProjectId, deleted: bool, paging: &Paging
 struct Shared {
     project: String,
     kept: Vec<Kept>,
-    url_schemes: BTreeMap<String, String>,
+    facts: BTreeMap<String, EngineFacts>,
     /// Installed versions of each engine.
     versions: BTreeMap<String, Vec<String>>,
     leaders: std::sync::Arc<leaders::Stored>,
@@ -145,7 +150,7 @@ impl Shared {
         Ok(Shared {
             project: store::projects::get(&mut conn, project).await?.name.to_string(),
             kept: storages.into_iter().map(kept).collect(),
-            url_schemes: facts.into_iter().map(|(engine, f)| (engine, f.url_scheme)).collect(),
+            facts,
             versions: engines.into_iter().map(|e| (e.name, e.versions)).collect(),
             leaders,
         })
@@ -188,16 +193,10 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
             store::schedules::of_cluster(&mut conn, &cluster.id).await?,
         )
     };
+    let cluster = shards::as_seen(app, cluster);
     let nodes: Vec<NodeView> = nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
-    let rows: Vec<_> = nodes.iter().map(|n| (n.node.name.clone(), n.role, n.status, n.status_reason.clone())).collect();
-    let full_disk = app.disks.trouble_of(nodes.iter().map(|n| &n.node.id));
-    let blocked = nodes.iter().find_map(|n| Some(format!("{} refuses writes: {}", n.node.name, n.observed.blocked.as_ref()?)));
-    let trouble = nodes.iter().find_map(|n| n.observed.trouble.clone());
-    let sorting = crate::plan::collations::changed(&cluster, &nodes.iter().map(|n| (&n.node, &n.observed)).collect::<Vec<_>>());
-    let slow = nodes.iter().filter(|n| n.observed.slow).find_map(|n| Some(format!("{} {}", n.node.name, n.observed.detail.as_ref()?)));
-    let problem = full_disk.or(blocked).or(trouble).or(slow).or(sorting);
-    let (status, status_reason) = status::with_disk(status::cluster_status(&cluster, &rows), problem);
-    let url_scheme = shared.url_schemes.get(&cluster.engine).cloned().unwrap_or_default();
+    let (status, status_reason) = status_of(app, &cluster, &nodes).await?;
+    let (url_scheme, votes) = shared.facts.get(&cluster.engine).map(|facts| (facts.url_scheme.clone(), facts.votes)).unwrap_or_default();
     let log = pitr::view(app, &cluster).await?;
     let moment = log.window().map(|w| w.to);
     let recoverability = recoverability::recoverability(good.as_ref(), &recent, &drills, &shared.kept, moment);
@@ -217,6 +216,7 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
         status_reason,
         nodes,
         url_scheme,
+        votes,
         recoverability,
         log,
         retention_warnings: retention,
@@ -225,12 +225,30 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     })
 }
 
+async fn status_of(app: &App, cluster: &Cluster, nodes: &[NodeView]) -> Result<(ClusterStatus, Option<String>)> {
+    let rows: Vec<_> = nodes.iter().map(|n| (n.node.name.clone(), n.role, n.status, n.status_reason.clone())).collect();
+    let full_disk = app.disks.trouble_of(nodes.iter().map(|n| &n.node.id));
+    let blocked = nodes.iter().find_map(|n| Some(format!("{} refuses writes: {}", n.node.name, n.observed.blocked.as_ref()?)));
+    let trouble = nodes.iter().find_map(|n| n.observed.trouble.clone());
+    let sorting = crate::plan::collations::changed(cluster, &nodes.iter().map(|n| (&n.node, &n.observed)).collect::<Vec<_>>());
+    let slow = nodes.iter().filter(|n| n.observed.slow).find_map(|n| Some(format!("{} {}", n.node.name, n.observed.detail.as_ref()?)));
+    let problem = full_disk.or(blocked).or(trouble).or(slow).or(sorting);
+    let mut status = status::cluster_status(cluster, &rows);
+    if cluster.is_sharded() {
+        let is_worked_on = app.runner.holder(cluster.id.as_str()).await?.is_some_and(|holder| holder.status != Status::Stuck);
+        let looks: Vec<_> = nodes.iter().map(|n| (&n.node, n.observed.clone())).collect();
+        status = crate::plan::shards::status(cluster, &looks, is_worked_on, status);
+    }
+    Ok(status::with_disk(status, problem))
+}
+
 pub(crate) fn node_view(app: &App, cluster: &Cluster, node: Node) -> NodeView {
     let role = cluster.role_of(&node.id);
     let observed = app.observed(&node.id);
     let (status, status_reason) = status::node_status(&node, role, cluster.wanted, &observed, app.now());
     let size = cluster.setup.size_of(&node.id).cloned();
-    NodeView { size, receives_clients: cluster.primary.as_ref() == Some(&node.id), node, role, status, status_reason, observed }
+    let (shard, receives_clients) = (cluster.shard_of(&node.id).map(|shard| shard.number), cluster.primary_of(&node.id) == Some(&node.id));
+    NodeView { size, shard, receives_clients, node, role, status, status_reason, observed }
 }
 
 pub async fn stop(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
@@ -290,6 +308,9 @@ pub async fn set_switch(app: &App, cluster: &Cluster, change: impl FnOnce(&mut C
     let mut tx = app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
     change(&mut row);
+    if !row.auto_failover {
+        shards::refuse(&row, "its engine always fails over by itself", "automatic failover cannot be turned off")?;
+    }
     store::clusters::update(&mut tx, &row).await?;
     store::commit(tx).await?;
     Ok(row)

@@ -97,6 +97,7 @@ pub async fn largest(app: &App, cluster: &Cluster, hides_keys: bool) -> Result<L
 }
 
 async fn primary(app: &App, cluster: &Cluster) -> Result<NodePlan> {
+    crate::state::shards::refuse(cluster, "its keys cannot be listed here", "use the terminal, or a cluster client")?;
     clusters::serving(app, cluster).await?.primary_plan()
 }
 

@@ -70,6 +70,7 @@ pub struct Checked {
 pub async fn check(app: &App, project: &ProjectId, request: &MigrationRequest) -> Result<Checked> {
     let cluster = clusters::resolve(app, project, &request.cluster).await?;
     running(&cluster)?;
+    crate::state::shards::refuse(&cluster, "it cannot import data", "import into a cluster without shards, and shard that one afterwards")?;
     let topology = Topology::load(app, &cluster.id).await?;
     let source = match &request.source {
         Some(new) => Some(judged(app, &topology, new).await?),

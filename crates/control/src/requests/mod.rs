@@ -37,6 +37,7 @@ pub mod retention;
 pub mod schedules;
 pub mod set_back;
 pub mod settings;
+pub mod shards;
 pub mod staging;
 pub mod storages;
 pub mod submit;

@@ -6,6 +6,7 @@ use crate::{
         add_node, move_node,
         promote::{self, forced},
         remove_node, resync,
+        shards::promote as in_shard,
         start_stop::restart_node,
     },
     plan::{
@@ -17,13 +18,14 @@ use crate::{
         clusters::NodeView,
         submit::{submit, submit_to},
     },
-    state::{self, engines, members, placement, probe, topology::Topology},
+    state::{self, engines, members, placement, probe, shards, topology::Topology},
 };
 use mainstay_model::{
     Error, ErrorCode, NodeId, OperationId, Result,
     cluster::{Cluster, NodeSize},
     error::shown,
     node::Node,
+    shard::Shard,
 };
 use mainstay_rpc::verbs::{NodeUsage, NodeUsageReply};
 
@@ -31,7 +33,7 @@ use mainstay_rpc::verbs::{NodeUsage, NodeUsageReply};
 pub async fn resync(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], confirm: Option<&str>) -> Result<OperationId> {
     state::clusters::running(cluster)?;
     app::confirmed(confirm, cluster.name.as_str())?;
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = shards::load(app, &cluster.id).await?;
     if topology.beside_primary().next().is_none() {
         return Err(Error::conflict(ErrorCode::NoReplica, format!("cluster {} has no replica to rebuild", cluster.name)));
     }
@@ -70,11 +72,11 @@ pub async fn show(app: &App, cluster: &Cluster, id_or_name: &str) -> Result<Node
     let topology = Topology::load(app, &cluster.id).await?;
     let node = find(&topology, id_or_name)?.clone();
     probe::look(app, &topology).await?;
-    Ok(requests::clusters::node_view(app, cluster, node))
+    Ok(requests::clusters::node_view(app, &shards::as_seen(app, topology.cluster), node))
 }
 
 pub async fn add(app: &App, by: &Actor, cluster: &Cluster) -> Result<(NodeId, OperationId)> {
-    add_on(app, by, cluster, None, None).await
+    add_on(app, by, cluster, (None, None), None).await
 }
 
 async fn several_nodes(app: &App, cluster: &Cluster) -> Result<()> {
@@ -84,8 +86,23 @@ async fn several_nodes(app: &App, cluster: &Cluster) -> Result<()> {
     }
 }
 
+/// The shard that gets a new node: the named one, or that with the fewest nodes. `None` without shards.
+pub fn shard_for(cluster: &Cluster, number: Option<u32>) -> Result<Option<&Shard>> {
+    let all = &cluster.setup.shards;
+    let Some(number) = number else { return Ok(all.iter().min_by_key(|shard| shard.nodes.len())) };
+    let numbers: Vec<_> = all.iter().map(|shard| shard.number.to_string()).collect();
+    let has = if all.is_empty() { "is not sharded".into() } else { format!("has the shards {}", numbers.join(", ")) };
+    all.iter()
+        .find(|shard| shard.number == number)
+        .map(Some)
+        .ok_or_else(|| Error::invalid("shard", format!("cluster {} {has}", cluster.name)))
+}
+
+/// The name of a host and the number of a shard, as far as a user chose them.
+pub type Where<'a> = (Option<&'a str>, Option<u32>);
+
 /// Where a new node would be.
-pub async fn plan_add(app: &App, cluster: &Cluster, host: Option<&str>, size: Option<&NodeSize>) -> Result<Placement> {
+pub async fn plan_add(app: &App, cluster: &Cluster, (host, shard): Where<'_>, size: Option<&NodeSize>) -> Result<Placement> {
     state::clusters::running(cluster)?;
     several_nodes(app, cluster).await?;
     let mut sized = cluster.clone();
@@ -93,20 +110,20 @@ pub async fn plan_add(app: &App, cluster: &Cluster, host: Option<&str>, size: Op
         sized.setup.plan = Some(size.plan.clone()).filter(|plan| !plan.shared);
         placement::refuse_too_large(app, &size.plan).await?;
     }
-    let mut placed = placement::choose(app, &sized, 1, &Vec::from_iter(host.map(String::from)), None).await?;
+    let mut placed = placement::choose_in(app, &sized, shard_for(cluster, shard)?, &Vec::from_iter(host.map(String::from))).await?;
     if cluster.is_multi_primary() || engines::votes(app, &cluster.engine).await? {
         placed.warnings.extend(crate::plan::members::too_few(Topology::load(app, &cluster.id).await?.nodes.len() as u32 + 1));
     }
     Ok(placed)
 }
 
-pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, host: Option<&str>, size: Option<NodeSize>) -> Result<(NodeId, OperationId)> {
-    let host = plan_add(app, cluster, host, size.as_ref()).await?.hosts.remove(0);
+pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, at: Where<'_>, size: Option<NodeSize>) -> Result<(NodeId, OperationId)> {
+    let (host, shard) = (plan_add(app, cluster, at, size.as_ref()).await?.hosts.remove(0), shard_for(cluster, at.1)?);
     let topology = Topology::load(app, &cluster.id).await?;
-    if topology.nodes.len() as u32 > state::clusters::MAX_REPLICAS {
+    if shard.map_or(topology.nodes.len(), |shard| shard.nodes.len()) as u32 > state::clusters::MAX_REPLICAS {
         return Err(Error::conflict(
             ErrorCode::TooManyNodes,
-            format!("a cluster can have at most {} replicas", state::clusters::MAX_REPLICAS),
+            format!("a {} can have at most {} replicas", if shard.is_some() { "shard" } else { "cluster" }, state::clusters::MAX_REPLICAS),
         ));
     }
     let entry = engines::get(app, &cluster.engine).await?;
@@ -120,6 +137,7 @@ pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, host: Option<&str>
         mode_before: cluster.mode,
         had_read_only: cluster.read_only.is_some(),
         size,
+        shard: shard.map(|shard| shard.number),
     };
     Ok((node, submit::<add_node::AddNode>(app, by, cluster, &state).await?))
 }
@@ -134,8 +152,18 @@ pub async fn plan_move(app: &App, topology: &Topology, nodes: &[String], to: Opt
         return Err(Error::conflict(ErrorCode::MultiPrimary, why));
     }
     topology.nodes.iter().try_for_each(|node| app.agent.agent(node.host.as_ref()).map(drop))?;
-    let leaving = nodes.first().map(|name| find(topology, name)).transpose()?;
-    placement::choose(app, cluster, nodes.len(), &Vec::from_iter(to.map(String::from)), leaving).await
+    for node in nodes {
+        members::may_move(app, topology, find(topology, node)?).await?;
+    }
+    let (named, mut all) = (Vec::from_iter(to.map(String::from)), Placement { hosts: vec![], names: vec![], warnings: vec![] });
+    // The nodes of each shard are kept apart by themselves.
+    for some in nodes.chunks(if cluster.is_sharded() { 1 } else { nodes.len().max(1) }) {
+        let placed = placement::choose(app, cluster, some.len(), &named, Some(find(topology, &some[0])?)).await?;
+        all.hosts.extend(placed.hosts);
+        all.names.extend(placed.names);
+        all.warnings.extend(placed.warnings);
+    }
+    Ok(all)
 }
 
 pub async fn move_away(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], to: Option<&str>) -> Result<OperationId> {
@@ -162,6 +190,12 @@ pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Res
     let node = find(topology, node)?;
     if cluster.is_multi_primary() {
         members::may_leave(app, topology, node).await?;
+    } else if cluster.shard_of(&node.id).is_some_and(|shard| shard.nodes.len() == 1) {
+        let why = format!(
+            "{} is the only node of its shard; remove shards with `mainstay cluster shards {} --set NUMBER`",
+            node.name, cluster.name
+        );
+        return Err(Error::conflict(ErrorCode::IsPrimary, why));
     } else if topology.is_primary(node) {
         return Err(Error::conflict(ErrorCode::IsPrimary, format!("{} is the primary; promote another node first", node.name)));
     }
@@ -170,7 +204,7 @@ pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Res
 }
 
 pub async fn remove(app: &App, by: &Actor, cluster: &Cluster, node: &str, confirm: Option<&str>) -> Result<OperationId> {
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = shards::load(app, &cluster.id).await?;
     let node = removable(app, &topology, node).await?;
     app.agent.agent(node.host.as_ref())?;
     app::confirmed(confirm, &node.name)?;
@@ -195,6 +229,14 @@ pub async fn keeps_sessions(app: &App, cluster: &Cluster) -> Result<bool> {
 /// Chooses the planned promotion if it is possible. Data loss is only accepted if there is no other way.
 pub async fn promotion(app: &App, topology: &Topology, node: &Node, allow_data_loss: bool) -> Result<Promotion> {
     members::refuse_promotion(&topology.cluster)?;
+    if topology.cluster.is_sharded() {
+        return match in_shard::check(app, topology, &node.id, false) {
+            Err(e) if allow_data_loss && candidate::is_about_loss(&e) => {
+                in_shard::check(app, topology, &node.id, true).map(|_| Promotion::Forced(Loss::default()))
+            }
+            planned => planned.map(Promotion::Planned),
+        };
+    }
     match promote::may_promote(app, topology, &node.id).await {
         // All nodes have to follow the new primary.
         Ok(lag) => topology.replicas().try_for_each(|n| app.agent.agent(n.host.as_ref()).map(drop)).map(|()| Promotion::Planned(lag)),
@@ -215,13 +257,18 @@ pub async fn promote(
 ) -> Result<OperationId> {
     state::clusters::running(cluster)?;
     members::refuse_promotion(cluster)?;
-    let topology = Topology::load(app, &cluster.id).await?;
+    let topology = shards::load(app, &cluster.id).await?;
     let node = find(&topology, node)?;
     if topology.is_primary(node) {
         return Err(Error::conflict(ErrorCode::IsPrimary, format!("{} is already the primary", node.name)));
     }
     app::confirmed(confirm, &node.name)?;
-    if let Promotion::Forced(expected) = promotion(app, &topology, node, allow_data_loss).await? {
+    let how = promotion(app, &topology, node, allow_data_loss).await?;
+    if cluster.is_sharded() {
+        let state = in_shard::State { cluster: cluster.id.clone(), node: node.id.clone(), force: matches!(how, Promotion::Forced(_)) };
+        return submit::<in_shard::PromoteInShard>(app, by, cluster, &state).await;
+    }
+    if let Promotion::Forced(expected) = how {
         let state = forced::State { expected, ..forced::State::new(&cluster.id, &node.id, &topology.primary()?.id) };
         return submit::<forced::ForcePromote>(app, by, cluster, &state).await;
     }

@@ -108,6 +108,7 @@ pub async fn recover(app: &App, by: &Actor, project: &ProjectId, request: Reques
         version,
         mode: Mode::Single,
         replicas: 0,
+        shards: Some(backup.facts.shards.len() as u32).filter(|shards| *shards > 0),
         port: entry.default_port,
         plan: None,
         warnings: vec![],
@@ -134,7 +135,7 @@ async fn submit(
 ) -> Result<(Restore, OperationId)> {
     let mut cluster = clusters::cluster_row(app, project, &deployment);
     cluster.phase_reason = Some("being recovered from a backup storage".into());
-    let nodes = clusters::node_rows(app, &mut cluster, 1, &[]).await?;
+    let nodes = clusters::node_rows(app, &mut cluster, deployment.shards, 1, &[]).await?;
     let accounts = clusters::new_accounts(app, &cluster).await?;
     let row = restores::begun(app, source.backup, &cluster, false);
     let ids = (cluster.id.clone(), nodes[0].id.clone());

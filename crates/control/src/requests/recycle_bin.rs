@@ -80,13 +80,14 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
     let backup = source(app, deleted).await?;
     let copy = backup.copies.iter().find(|c| c.is_good()).ok_or_else(|| backups::not_restorable(&backup))?;
     let (entry, version) = engines::choose_for_data(app, &deleted.engine, &deleted.version, deleted.mode, false).await?;
-    let count = deleted.bin.as_ref().map_or(1, |b| b.nodes.max(1));
+    let shards = deleted.bin.as_ref().and_then(|b| b.shards);
+    let count = deleted.bin.as_ref().map_or(1, |b| (b.nodes / shards.unwrap_or(1)).max(1));
     let mut cluster = Cluster { name, version, wanted: Wanted::Running, deleted_at: None, bin: None, ..deleted.clone() };
     (cluster.phase, cluster.phase_reason) = (Some(ClusterStatus::Restoring), Some("being restored from the recycle bin".into()));
     cluster.read_write.port = entry.default_port;
     // It is no copy any more: its backups are of data that was changed already.
     (cluster.read_only, cluster.setup) = (None, deleted.setup.clone().for_new_nodes());
-    let nodes = clusters::node_rows(app, &mut cluster, count, &[]).await?;
+    let nodes = clusters::node_rows(app, &mut cluster, shards, count, &[]).await?;
     let restore = restores::begun(app, &backup.id, &cluster, false);
     let create = create_cluster::State {
         cluster: cluster.id.clone(),
@@ -97,6 +98,7 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
     let data = restore_new::State {
         accepted: None,
         notes: vec![],
+        shards: vec![],
         until: None,
         create,
         restore: restore.id.clone(),

@@ -11,6 +11,7 @@ pub use source::RestoreRequest;
 use crate::{
     Actor, App, app,
     ops::{self, restore_in_place, restore_new, undo_restore},
+    plan::slot_map,
     requests::{self, schedules},
     state::{self, engines, projects},
 };
@@ -138,6 +139,7 @@ fn prepare_into(app: &App, by: &Actor, planned: Planned, target: Cluster, group:
     let row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &target, true) };
     let state = restore_in_place::State {
         returning: vec![],
+        shards: slot_map::for_restore(&target, planned.backup.facts.as_ref()),
         cluster: target.id.clone(),
         restore: row.id.clone(),
         backup: planned.backup.id.clone(),
@@ -177,6 +179,7 @@ async fn prepare_new(app: &App, by: &Actor, project: &ProjectId, planned: Planne
         version,
         mode: Mode::Single,
         replicas: 0,
+        shards: planned.shards,
         port: entry.default_port,
         plan: None,
         warnings: vec![],
@@ -188,7 +191,7 @@ async fn prepare_new(app: &App, by: &Actor, project: &ProjectId, planned: Planne
         cluster.allow_list = origin.allow_list;
         cluster.setup = origin.setup.for_new_nodes();
     }
-    let nodes = state::clusters::node_rows(app, &mut cluster, 1, &[]).await?;
+    let nodes = state::clusters::node_rows(app, &mut cluster, deployment.shards, 1, &[]).await?;
     let accounts = state::clusters::new_accounts(app, &cluster).await?;
     let row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &cluster, false) };
     let node = nodes[0].id.clone();
@@ -244,14 +247,17 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     if cluster.setup.previous_version.as_ref().is_some_and(|old| old.since > restore.started_at) {
         return Err(gone(&format!("the cluster was upgraded since, or an upgrade was undone{backup}")));
     }
-    if cluster.primary.as_ref() != Some(&node) && !cluster.is_multi_primary() {
+    if cluster.setup.converted_at.is_some_and(|at| at > restore.started_at) {
+        return Err(gone(&format!("the cluster was sharded since{backup}")));
+    }
+    if cluster.primary.as_ref() != Some(&node) && !cluster.has_own_failover() {
         return Err(Error::conflict(
             ErrorCode::PrimaryChanged,
             "another node was promoted after the restore; promote the restored node first",
         ));
     }
     let voters = restore.previous_voters.clone();
-    if state::members::vote(app, &cluster).await? {
+    if cluster.is_sharded() || state::members::vote(app, &cluster).await? {
         let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
         if nodes.len() != voters.len() + 1 || !nodes.iter().all(|n| n.id == node || voters.contains(&n.id)) {
             return Err(gone(&format!("nodes were added or removed since, and the previous data needs the previous nodes{backup}")));

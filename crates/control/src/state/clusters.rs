@@ -1,12 +1,13 @@
 //! Rows of clusters and nodes, and checks that most requests share.
 
-use crate::{App, app};
+use crate::{App, app, plan::placement::Placement, state::placement};
 use mainstay_model::{
     ClusterId, ClusterName, Error, ErrorCode, NodeId, Result,
     cluster::{Cluster, ClusterStatus, Mode, Setup, SocketAddress, Wanted},
     credentials::{Accounts, Credentials},
     node::{Node, NodeStatus},
     project::Project,
+    shard::{MAX_SHARDS, Shard},
     size_plan::SizePlan,
 };
 use mainstay_rpc::verbs::NameAccounts;
@@ -24,7 +25,9 @@ pub struct Deployment {
     pub engine: String,
     pub version: String,
     pub mode: Mode,
+    /// Of each shard, if there are any.
     pub replicas: u32,
+    pub shards: Option<u32>,
     pub port: u16,
     /// The size of its nodes. `None`: they share the whole machine.
     pub plan: Option<SizePlan>,
@@ -79,10 +82,27 @@ fn nowhere(port: u16) -> SocketAddress {
     SocketAddress { host: String::new(), port }
 }
 
-/// The first node is the primary. `hosts` are names, or none to have them chosen.
-pub(crate) async fn node_rows(app: &App, cluster: &mut Cluster, count: u32, hosts: &[String]) -> Result<Vec<Node>> {
+/// Where the nodes of a new cluster would be: `count` of them, or so many for each of `shards`. `hosts` are names, or none to have
+/// them chosen.
+pub(crate) async fn place(app: &App, cluster: &Cluster, shards: Option<u32>, count: u32, hosts: &[String]) -> Result<Placement> {
+    let Some(shards) = shards else { return placement::choose(app, cluster, count as usize, hosts, None).await };
+    check_shards(app, shards)?;
+    placement::choose_shards(app, cluster, shards as usize, count as usize, hosts).await
+}
+
+/// An error unless a cluster can have so many shards here.
+pub(crate) fn check_shards(app: &App, shards: u32) -> Result<()> {
+    if !(1..=MAX_SHARDS).contains(&shards) {
+        return Err(Error::invalid("shards", format!("a cluster can have 1 to {MAX_SHARDS} shards")));
+    }
+    super::shards::check_endpoint_address(app.options.endpoint_address)
+}
+
+/// As [`place`] has them. The first node of the cluster, and of each shard, is the primary.
+pub(crate) async fn node_rows(app: &App, cluster: &mut Cluster, shards: Option<u32>, count: u32, hosts: &[String]) -> Result<Vec<Node>> {
     let first = cluster.next_node;
-    let hosts = crate::state::placement::choose(app, cluster, count as usize, hosts, None).await?.hosts;
+    cluster.mode = if shards.is_some() { Mode::Sharded } else { cluster.mode };
+    let hosts = place(app, cluster, shards, count, hosts).await?.hosts;
     let nodes: Vec<Node> = (0..)
         .zip(hosts)
         .map(|(i, host)| Node {
@@ -96,8 +116,14 @@ pub(crate) async fn node_rows(app: &App, cluster: &mut Cluster, count: u32, host
             created_at: app.now(),
         })
         .collect();
-    cluster.next_node += i64::from(count);
+    cluster.next_node += nodes.len() as i64;
     cluster.primary = nodes.first().map(|n| n.id.clone());
+    let shard = |(number, nodes): (u32, &[Node])| Shard {
+        number,
+        primary: nodes[0].id.clone(),
+        nodes: nodes.iter().map(|n| n.id.clone()).collect(),
+    };
+    cluster.set_shards((1..=shards.unwrap_or(0)).zip(nodes.chunks(count as usize)).map(shard).collect());
     Ok(nodes)
 }
 

@@ -64,10 +64,14 @@ pub async fn choose_for_data(app: &App, name: &str, made_by: &str, mode: Mode, u
     Ok((entry, version))
 }
 
-async fn with_mode(app: &App, name: &str, mode: Mode) -> Result<EngineEntry> {
+pub(crate) async fn with_mode(app: &App, name: &str, mode: Mode) -> Result<EngineEntry> {
     let entry = get(app, name).await.map_err(|e| Error::invalid("engine", e.message))?;
-    if !entry.modes.contains(&mode) {
-        let modes: Vec<&str> = entry.modes.iter().map(|m| m.as_str()).collect();
+    let can = |what: &str| entry.capabilities.iter().any(|capability| capability == what);
+    if mode == Mode::Sharded && !can("shards") {
+        return Err(Error::invalid("shards", format!("{} has no shards in Mainstay", entry.title)));
+    }
+    if mode != Mode::Sharded && !entry.modes.contains(&mode) {
+        let modes: Vec<&str> = entry.modes.iter().map(|m| m.label(can("quorum"))).collect();
         return Err(Error::invalid("mode", format!("{} supports the modes {}", entry.title, modes.join(", "))));
     }
     Ok(entry)
@@ -110,9 +114,14 @@ pub async fn clients(app: &App, engine: &str) -> Result<Clients> {
     Ok(facts(app, engine).await?.map(|facts| facts.clients).unwrap_or_default())
 }
 
+/// Whether the cluster's nodes, if it has several, need more of each other than their port for clients.
+pub fn has_peers(cluster: &Cluster, facts: &EngineFacts) -> bool {
+    cluster.has_own_failover() || facts.votes || facts.clients != Clients::ByRole
+}
+
 /// Whether all nodes of the cluster have to be on one host.
 pub async fn stays_together(app: &App, cluster: &Cluster) -> Result<bool> {
-    Ok(cluster.is_multi_primary() || votes(app, &cluster.engine).await? || clients(app, &cluster.engine).await? != Clients::ByRole)
+    Ok(facts(app, &cluster.engine).await?.is_some_and(|facts| has_peers(cluster, &facts) && !facts.has_peer_ports))
 }
 
 /// An error for the backup of an attached cluster, which Mainstay cannot start.

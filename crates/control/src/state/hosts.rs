@@ -65,7 +65,7 @@ pub(crate) async fn of_primary(app: &App, cluster: &ClusterId) -> Result<Option<
 
 /// Makes `node` a replica of the primary.
 pub(crate) async fn joining(app: &App, topology: &Topology, node: &Node) -> Result<JoinNode> {
-    let primary = topology.primary()?;
+    let primary = topology.primary_of(&node.id)?;
     let from = match &primary.host {
         host if *host == node.host => None,
         None => Some(first(app).await?.id),

@@ -65,6 +65,11 @@ pub(crate) async fn outlook(app: &App, stored: &Stored, cluster: &Cluster, nodes
     if app.agent.is_alone() || cluster.deleted_at.is_some() {
         return Ok(None);
     }
+    if cluster.has_own_failover() {
+        let looks: Vec<_> = nodes.into_iter().map(|node| (node, app.observed(&node.id))).collect();
+        let partitions_data = super::engines::facts(app, &cluster.engine).await?.is_some_and(|facts| facts.partitions_data);
+        return Ok(Some(crate::plan::survival::outlook(cluster, &looks, partitions_data)));
+    }
     let key = app.leaders.key(&cluster.id);
     let (members, runs) =
         (stored.coordination.members(), cluster.primary.as_ref().is_some_and(|id| app.observed(id).state == EngineState::Ready));

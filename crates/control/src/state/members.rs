@@ -75,6 +75,14 @@ pub async fn may_leave(app: &App, topology: &Topology, node: &Node) -> Result<()
     Ok(())
 }
 
+/// An error if the node has data that a new node would not get.
+pub async fn may_move(app: &App, topology: &Topology, node: &Node) -> Result<()> {
+    if vote(app, &topology.cluster).await? {
+        app.agent.look(&MayStop { plan: topology.plan(node)?, purpose: StopFor::Move }).await?;
+    }
+    Ok(())
+}
+
 /// Why a node of such a cluster is not promoted, and what to do instead.
 pub fn refuse_promotion(cluster: &Cluster) -> Result<()> {
     if !cluster.is_multi_primary() {

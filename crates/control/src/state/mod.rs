@@ -29,6 +29,7 @@ pub mod routes;
 pub mod schedules;
 pub mod self_backup;
 pub mod settings;
+pub mod shards;
 pub mod slots;
 pub mod storages;
 pub mod topology;

@@ -6,17 +6,35 @@ use crate::{
         placement::{self, Placement, Room, Wish},
         sizes,
     },
-    state::{hosts, leaders, probe, topology::Topology, tunnels},
+    state::{engines, hosts, leaders, probe, topology::Topology, tunnels},
 };
 use futures::future::join_all;
-use mainstay_model::{Error, ErrorCode, HostId, NodeId, Result, cluster::Cluster, fleet::Host, node::Node, size_plan::SizePlan};
+use mainstay_model::{
+    Error, ErrorCode, HostId, NodeId, Result, cluster::Cluster, fleet::Host, node::Node, shard::Shard, size_plan::SizePlan,
+};
 use mainstay_rpc::verbs::{CheckEngine, Measure};
 use mainstay_store as store;
 use std::collections::BTreeSet;
 
+/// Hosts of an earlier protocol carry only a node's port for clients.
+const KNOWS_PEER_PORTS: u32 = 2;
+
 /// Hosts for `count` more nodes of the cluster. `leaving` is a node that they replace: its host is not chosen.
 pub(crate) async fn choose(app: &App, cluster: &Cluster, count: usize, named: &[String], leaving: Option<&Node>) -> Result<Placement> {
-    choose_without(app, cluster, count, named, leaving, &BTreeSet::new()).await
+    let shard = leaving.and_then(|node| cluster.shard_of(&node.id));
+    choose_without(app, cluster, (count, shard), named, leaving, &BTreeSet::new()).await
+}
+
+/// A host for one more node of the shard.
+pub(crate) async fn choose_in(app: &App, cluster: &Cluster, shard: Option<&Shard>, named: &[String]) -> Result<Placement> {
+    choose_without(app, cluster, (1, shard), named, None, &BTreeSet::new()).await
+}
+
+/// Hosts for new shards with so many nodes each.
+pub(crate) async fn choose_shards(app: &App, cluster: &Cluster, shards: usize, nodes: usize, named: &[String]) -> Result<Placement> {
+    let (rooms, own) = rooms(app, cluster, &BTreeSet::new()).await?;
+    let primaries: Vec<_> = own.into_iter().filter(|node| cluster.primary_of(&node.id) == Some(&node.id)).map(|node| node.host).collect();
+    placement::place_shards(&rooms, named, &primaries, shards, nodes)
 }
 
 /// An error unless the host can take a node of the cluster.
@@ -43,7 +61,11 @@ pub(crate) async fn place_anew(app: &App, topology: &Topology, wanted: impl Fn(&
     for node in &nodes {
         // One that got data where it is listed stays there.
         let host = match app.observed(&node.id).missing {
-            true => choose_without(app, &topology.cluster, 1, &[], None, &homeless).await?.hosts.pop().flatten(),
+            true => choose_without(app, &topology.cluster, (1, topology.cluster.shard_of(&node.id)), &[], None, &homeless)
+                .await?
+                .hosts
+                .pop()
+                .flatten(),
             false => node.host.clone(),
         };
         let mut tx = app.store.begin_write().await?;
@@ -56,14 +78,27 @@ pub(crate) async fn place_anew(app: &App, topology: &Topology, wanted: impl Fn(&
     if nodes.is_empty() { Ok(()) } else { tunnels::connect(app, &topology.cluster.id).await }
 }
 
+/// With a shard, only its nodes are kept apart.
 async fn choose_without(
     app: &App,
     cluster: &Cluster,
-    count: usize,
+    (count, shard): (usize, Option<&Shard>),
     named: &[String],
     leaving: Option<&Node>,
     homeless: &BTreeSet<NodeId>,
 ) -> Result<Placement> {
+    let (mut rooms, own) = rooms(app, cluster, homeless).await?;
+    if let Some(node) = leaving {
+        rooms.iter_mut().filter(|room| room.key == node.host).for_each(|room| room.unfit = Some(format!("{} is there now", node.name)));
+    }
+    let stays = |n: &Node| leaving.is_none_or(|leaving| leaving.id != n.id) && shard.is_none_or(|shard| shard.nodes.contains(&n.id));
+    let beside: Vec<Option<HostId>> = own.into_iter().filter(stays).map(|n| n.host).collect();
+    let together = engines::stays_together(app, cluster).await?;
+    placement::place(&rooms, &Wish { count, beside: &beside, named, together })
+}
+
+/// All hosts, and the nodes that the cluster has.
+async fn rooms(app: &App, cluster: &Cluster, homeless: &BTreeSet<NodeId>) -> Result<(Vec<Room>, Vec<Node>)> {
     let (census, mut nodes) = (super::topology::census(app).await?, store::nodes::all(&mut *app.store.read().await?).await?);
     nodes.retain(|node| !homeless.contains(&node.id));
     let is_primary = |node: &Node| census.get(&node.cluster).is_some_and(|of| of.is_primary(node) && !of.cluster.setup.attached);
@@ -75,13 +110,14 @@ async fn choose_without(
         asked.push(room(app, host, cluster, counts, there.iter().filter_map(|n| memory(n)).sum()));
     }
     let mut rooms = join_all(asked).await;
-    if let Some(node) = leaving {
-        rooms.iter_mut().filter(|room| room.key == node.host).for_each(|room| room.unfit = Some(format!("{} is there now", node.name)));
+    nodes.retain(|node| node.cluster == cluster.id);
+    if engines::facts(app, &cluster.engine).await?.is_some_and(|facts| facts.has_peer_ports && engines::has_peers(cluster, &facts)) {
+        nodes.iter().try_for_each(|node| app.agent.require(node.host.as_ref(), KNOWS_PEER_PORTS))?;
+        for room in &mut rooms {
+            room.unfit = room.unfit.take().or(app.agent.require(room.key.as_ref(), KNOWS_PEER_PORTS).err().map(|e| e.message));
+        }
     }
-    let stays = |n: &&Node| n.cluster == cluster.id && leaving.is_none_or(|leaving| leaving.id != n.id);
-    let beside: Vec<Option<HostId>> = nodes.iter().filter(stays).map(|n| n.host.clone()).collect();
-    let together = super::engines::stays_together(app, cluster).await?;
-    placement::place(&rooms, &Wish { count, beside: &beside, named, together })
+    Ok((rooms, nodes))
 }
 
 async fn room(app: &App, host: &Host, cluster: &Cluster, (nodes, primaries): (usize, usize), planned_bytes: u64) -> Room {

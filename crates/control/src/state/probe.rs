@@ -3,7 +3,7 @@
 use crate::{App, state::topology::Topology};
 use mainstay_model::{
     HostId, Result,
-    node::{NodeRole, Observed},
+    node::{Node, NodeRole, Observed},
 };
 use mainstay_rpc::verbs::Probe;
 use std::{collections::BTreeMap, time::Instant};
@@ -60,10 +60,13 @@ async fn look_on(app: &App, host: Option<&HostId>, verb: Probe) -> BTreeMap<Stri
 
 /// Computes the lag from the positions where the engine did not report it.
 fn with_lag(topology: &Topology, mut looks: Vec<Observed>) -> Vec<Observed> {
-    let primary = topology.nodes.iter().position(|n| topology.is_primary(n)).and_then(|i| looks[i].position.clone());
-    let Some(primary) = primary else { return looks };
-    for look in looks.iter_mut().filter(|l| l.role == Some(NodeRole::Replica) && l.lag_bytes.is_none()) {
-        look.lag_bytes = look.position.as_ref().and_then(|p| p.behind(&primary));
+    let of_primary = |node: &Node| {
+        let primary = topology.cluster.primary_of(&node.id)?;
+        looks[topology.nodes.iter().position(|n| n.id == *primary)?].position.clone()
+    };
+    let primaries: Vec<_> = topology.nodes.iter().map(of_primary).collect();
+    for (look, primary) in looks.iter_mut().zip(primaries).filter(|(l, _)| l.role == Some(NodeRole::Replica) && l.lag_bytes.is_none()) {
+        look.lag_bytes = look.position.as_ref().zip(primary).and_then(|(own, primary)| own.behind(&primary));
     }
     looks
 }

@@ -1,5 +1,6 @@
 //! Tells the gateway where a cluster's endpoints lead.
 
+pub use crate::plan::topology::address_on;
 use crate::{
     App,
     app::{act, act_on, lock},
@@ -7,7 +8,7 @@ use crate::{
 };
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,
-    cluster::{SocketAddress, Wanted},
+    cluster::{Mode, SocketAddress, Wanted},
     fleet::Host,
     node::Node,
     route::{ClusterRoute, Route, Target},
@@ -40,9 +41,14 @@ pub fn route(topology: &Topology, lead: &Lead, generation: i64, hold_ms: u64) ->
     let replicas = |without: &[NodeId]| -> Vec<SocketAddress> {
         topology.replicas().filter(|n| serves(n) && !without.contains(&n.id)).map(|n| n.address.clone()).collect()
     };
-    let writers = |without: &[NodeId]| match cluster.is_multi_primary() {
-        true => to_or_hold(topology.writable().filter(|n| serves(n) && !without.contains(&n.id)).map(|n| n.address.clone()).collect()),
-        false => Target::To(primary.clone()),
+    let any_of = |nodes: &mut dyn Iterator<Item = &Node>, without: &[NodeId]| {
+        to_or_hold(nodes.filter(|n| serves(n) && !without.contains(&n.id)).map(|n| n.address.clone()).collect())
+    };
+    let writers = |without: &[NodeId]| match cluster.mode {
+        Mode::MultiPrimary => any_of(&mut topology.writable(), without),
+        // Every node tells clients where a key is.
+        Mode::Sharded => any_of(&mut topology.nodes.iter(), without),
+        Mode::Single | Mode::PrimaryReplica => Target::To(primary.clone()),
     };
     let (read_write, read_only) = match lead {
         Lead::Roles { without } => (writers(without), to_or_hold(replicas(without))),
@@ -67,7 +73,7 @@ pub fn route(topology: &Topology, lead: &Lead, generation: i64, hold_ms: u64) ->
         allow_list: cluster.allow_list.clone(),
         read_write: Route { listen: cluster.read_write.clone(), target: read_write },
         read_only: cluster.read_only.clone().map(|listen| Route { listen, target: read_only }),
-        in_order: cluster.is_multi_primary(),
+        in_order: cluster.has_own_failover(),
         hold_ms,
         told_to_all: None,
         protocol: None,
@@ -82,13 +88,6 @@ fn serves(node: &Node) -> bool {
 
 fn to_or_hold(targets: Vec<SocketAddress>) -> Target {
     if targets.is_empty() { Target::HoldAndCut } else { Target::To(targets) }
-}
-
-/// An endpoint for other machines is at each host's own address.
-pub fn address_on(address: &SocketAddress, host: &Host) -> SocketAddress {
-    let is_local = address.host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
-    let own = host.address.filter(|_| host.member.is_some() && !is_local);
-    own.map_or(address.clone(), |own| SocketAddress { host: own.to_string(), port: address.port })
 }
 
 pub(crate) fn on_host(mut route: ClusterRoute, host: &Host) -> ClusterRoute {

@@ -14,7 +14,10 @@ impl Topology {
         let cluster = store::clusters::get(&mut conn, cluster).await?;
         let nodes = store::nodes::of_cluster(&mut conn, &cluster.id).await?;
         let accounts = store::accounts::get(&mut conn, app.store.sealer(), &cluster.id).await?;
-        Ok(Topology { cluster, nodes, accounts })
+        let needs_hosts =
+            (cluster.has_own_failover() || !cluster.setup.node_endpoints.is_empty()) && nodes.iter().any(|n| n.host.is_some());
+        let hosts = if needs_hosts { store::hosts::all(&mut conn).await? } else { vec![] };
+        Ok(Topology { cluster, nodes, accounts, hosts })
     }
 }
 

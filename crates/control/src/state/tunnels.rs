@@ -3,8 +3,8 @@
 use crate::{
     App,
     app::lock,
-    plan::tunnels::table,
-    state::{hosts, topology::census},
+    plan::tunnels::{peers, table},
+    state::{engines, hosts, topology::census},
 };
 use futures::future::join_all;
 use mainstay_model::{
@@ -13,6 +13,7 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::SetTunnels;
 use mainstay_store as store;
+use std::collections::BTreeMap;
 
 /// What went wrong on one host, and whose nodes suffer from it.
 pub(crate) struct Trouble {
@@ -43,9 +44,17 @@ pub(crate) async fn update(app: &App) -> Result<Vec<Trouble>> {
     // The node of an attached cluster listens nowhere.
     nodes.retain(|node| node.address.port != 0);
     confirmed.retain(|host, _| !app.agent.is_silent(host.as_ref()));
-    let mut telling = vec![];
+    let (mut telling, mut with_peers) = (vec![], BTreeMap::new());
+    if all.len() > 1 {
+        let facts = app.description().await?.facts;
+        let census = census(app).await?;
+        let clusters =
+            census.clusters().filter(|cluster| facts.get(&cluster.engine).is_some_and(|facts| engines::has_peers(cluster, facts)));
+        with_peers.extend(clusters.map(|cluster| (cluster.id.clone(), cluster.engine.clone())));
+    }
     for host in all.iter().filter(|host| !app.agent.is_silent(host.key().as_ref())) {
-        let tunnels = Tunnels { floating: app.options.shared_address.floating, ..table(host, &all, &nodes) };
+        let (floating, peers) = (app.options.shared_address.floating, peers(host, &nodes, &with_peers));
+        let tunnels = Tunnels { floating, peers, ..table(host, &all, &nodes) };
         if confirmed.get(&host.key()) != Some(&tunnels) {
             confirmed.remove(&host.key());
             telling.push(tell(app, host, SetTunnels { tunnels }));
@@ -76,7 +85,8 @@ fn trouble(host: &Host, tunnels: &Tunnels, answer: Result<TunnelProblems>, mut c
     let error = match answer {
         Ok(problems) => {
             let why = problems.values().next()?;
-            clusters.retain(|_| tunnels.listen.is_some_and(|listen| problems.contains_key(&listen)));
+            let is_near = tunnels.listen.iter().chain(tunnels.near.iter().map(|near| &near.address)).any(|at| problems.contains_key(at));
+            clusters.retain(|_| is_near);
             clusters.extend(of_far(Some(&problems)));
             Error::conflict(ErrorCode::AddressInUse, format!("the gateway on host {} {why}", host.name))
         }

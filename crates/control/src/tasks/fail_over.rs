@@ -62,7 +62,7 @@ pub async fn all(app: &App) -> Result<()> {
 
 /// The primary, if it should serve and is not known to be ready.
 fn in_doubt<'a>(app: &App, cluster: &'a Cluster) -> Option<&'a NodeId> {
-    let primary = outages::serving(cluster)?;
+    let primary = outages::serving(cluster).filter(|_| !cluster.is_sharded())?;
     let last = app.observed(primary);
     if last.serves() {
         app.outages.note(primary, &last, app.now());

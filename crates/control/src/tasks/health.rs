@@ -65,7 +65,7 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
     let (mut blocked, mut without_lease, stored) = (vec![], vec![], leaders::stored(app).await?);
     for health in clusters {
         let outlook = leaders::outlook(app, &stored, &health.cluster, health.nodes.iter().map(|n| &n.node).collect()).await?;
-        match outlook {
+        match outlook.filter(|_| !health.cluster.has_own_failover()) {
             Some(outlook) => blocked.push((&health.cluster, outlook.is_blocked.then_some(outlook.sentence))),
             None => without_lease.push(health),
         }

@@ -17,7 +17,7 @@ use crate::{
 use futures::future::join_all;
 use mainstay_model::{
     ClusterId, ErrorCode, Kind, NodeId, OptionalExtension, Result,
-    cluster::{Cluster, Wanted},
+    cluster::{Cluster, Mode, Wanted},
     fleet::Host,
     leader::{Key, Members, Phase},
     node::{EngineState, Node, NodeRole},
@@ -201,7 +201,11 @@ async fn let_in_again(app: &App, topology: &Topology) -> Result<()> {
 }
 
 fn outdated(app: &App, topology: &Topology) -> Vec<NodeId> {
-    candidate::outdated(&topology.replicas().map(|node| (node, app.observed(&node.id))).collect::<Vec<_>>(), app.now())
+    match topology.cluster.mode {
+        Mode::MultiPrimary => crate::plan::members::absent(&crate::state::shards::looks(app, &topology.nodes)),
+        Mode::Sharded => vec![],
+        _ => candidate::outdated(&topology.replicas().map(|node| (node, app.observed(&node.id))).collect::<Vec<_>>(), app.now()),
+    }
 }
 
 fn serves(app: &App, topology: &Topology) -> bool {

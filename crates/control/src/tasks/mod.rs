@@ -31,6 +31,7 @@ pub mod schedule;
 pub mod scrub;
 pub mod self_backup;
 pub mod settings;
+pub mod shards;
 pub mod slots;
 pub mod supervisor;
 pub mod tested;
@@ -91,6 +92,7 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     tasks.every("first_host_backups", Duration::from_secs(30), |app| async move { first_host::check_backups(&app).await });
     tasks.every("heartbeat", Duration::from_secs(60), |app| async move { heartbeat::all(&app).await });
     tasks.every("bring_back", Duration::from_secs(2), |app| async move { bring_back::all(&app).await });
+    tasks.every("shards", Duration::from_secs(2), |app| async move { shards::all(&app).await });
     tasks.every("pooling", Duration::from_secs(3), |app| async move { pooling::all(&app).await });
     tasks.every("observe", Duration::from_secs(3), |app| async move { observe::all(&app).await });
     tasks.every("settings", Duration::from_secs(3), |app| async move { settings::all(&app).await });

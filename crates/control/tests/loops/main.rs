@@ -29,6 +29,7 @@ mod restores;
 mod room;
 mod scene;
 mod settings;
+mod shards;
 mod short_copies;
 mod siblings;
 mod soak;
@@ -42,6 +43,7 @@ use mainstay_model::migration::MigrationMethod;
 
 use clusters::{Backups, Is};
 use scene::{Shop, survives};
+use shards::Sharded;
 use std::{collections::BTreeSet, sync::Arc};
 
 /// A test for each story, and the list of all of them.
@@ -112,6 +114,21 @@ loops! {
     voting_node_remove: peers::voting(nodes::Remove(THREE));
     voting_restore_in_place: peers::voting(restores::InPlace(THREE, "shop"));
     voting_restore_undo: peers::voting(restores::Undo(THREE));
+    shards_backup: Sharded(backups::BackUp(MEMO), ["ab"; 2]);
+    shards_cluster_create: shards::Create;
+    shards_cluster_restart: Sharded(clusters::Restart(MEMOS), ["ab"; 2]);
+    shards_cluster_start: Sharded(clusters::Start(MEMOS, Is::Stopped), ["ab"; 2]);
+    shards_convert: shards::Set(MEMOS, 0, 2);
+    shards_drill: Sharded(backups::Drill(MEMO), ["ab"; 2]);
+    shards_grow: shards::Set(MEMOS, 1, 2);
+    shards_node_add: Sharded(nodes::Add(MEMO), ["ab"; 2]);
+    shards_node_remove: Sharded(nodes::Remove(MEMOS), ["ab"; 2]);
+    shards_node_resync: Sharded(nodes::ResyncNode(MEMOS), ["ab"; 2]);
+    shards_promote: shards::Promote(MEMOS);
+    shards_restore_in_place: Sharded(restores::InPlace(MEMO, "shop"), ["ab", "a"]);
+    shards_restore_new: shards::RestoreAnew(MEMO);
+    shards_restore_undo: Sharded(restores::Undo(MEMO), ["ac", "ab"]);
+    shards_shrink: shards::Set(MEMO, 3, 2);
     node_add_to_pair: nodes::Add(LEDGERS);
     node_add_to_single: nodes::Add(MEMO);
     node_force_promote_pair: nodes::Force(LEDGERS);

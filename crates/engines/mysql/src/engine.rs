@@ -31,6 +31,7 @@ impl Engine for MariaDb {
             purpose: "Relational database for web applications, compatible with most software for MySQL.",
             default_port: 3306,
             modes: &Mode::ALL,
+            peer_ports: Some(crate::galera_config::PEER_PORTS),
             install_hint: "download the Linux .tar.gz of MariaDB 10.11.8 or later from mariadb.org",
             packages: Packages { names: "mariadb-server mariadb-backup", on: Distribution::ALL },
             archive: Some(Archive {

@@ -4,6 +4,7 @@ use crate::{names::ADMIN, parameters::Line, tools::base_dir};
 use mainstay_drivers::{
     Result,
     engine::{Node, Upstream},
+    peers::PeerPorts,
 };
 use mainstay_engine_support::{arg as text, host_files};
 use mainstay_model::{Error, ErrorCode};
@@ -18,6 +19,9 @@ const GROUP_PORT: u16 = 4567;
 const CHANGES_PORT: u16 = 4568;
 
 const COPY_PORT: u16 = 4444;
+
+pub(super) const PEER_PORTS: PeerPorts =
+    PeerPorts { of: |_, at| PeerPorts::at(at, [GROUP_PORT, CHANGES_PORT, COPY_PORT]), have_login: false };
 
 /// The library, where distributions put it.
 pub(super) fn provider(node: &Node) -> Result<PathBuf> {

@@ -16,7 +16,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Node, Seeds},
+    engine::{AccountKeeper, Backups, Node, NodePlan, Seeds},
     files,
     progress::Progress,
     runtime::Streams,
@@ -66,8 +66,9 @@ impl Backups for MariaDb {
         read_all(node).await
     }
 
-    fn seeds(&self) -> Option<&dyn Seeds> {
-        Some(self)
+    /// Galera copies by itself.
+    fn seeds(&self, plan: &NodePlan) -> Option<&dyn Seeds> {
+        plan.peers.is_none().then_some(self)
     }
 
     fn is_alarm(&self, line: &str) -> bool {

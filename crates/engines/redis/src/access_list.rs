@@ -21,6 +21,8 @@ const ADMIN_RIGHTS: &str = "~* &* +@all";
 
 const REPLICATION_RIGHTS: &str = "resetkeys resetchannels -@all +ping +replconf +psync +sync";
 
+/// What a cluster client needs to find the node of a key.
+const ROUTING: &str = " +cluster|info +cluster|slots +cluster|shards +cluster|nodes +cluster|keyslot +cluster|myid";
 /// What reads and changes nothing. `@admin` comes last, as some of its commands are in the other categories too.
 const READS: &str =
     "-@all +@read +@connection +@transaction +@pubsub -publish -spublish +eval_ro +evalsha_ro +fcall_ro -@admin +info +role";
@@ -32,15 +34,17 @@ const LISTS_KEYS: &str = "-keys -scan -randomkey -slowlog";
 /// Each user's name, with the rules for it.
 pub(super) fn users(node: &Node) -> Vec<(&str, String)> {
     let accounts = &node.plan.accounts;
+    let routing = if node.plan.shard.is_some() { ROUTING } else { "" };
+    let user_rights = format!("{}{routing}", if keydb::is(node) { keydb::USER_RIGHTS } else { USER_RIGHTS });
     let own = [
-        (USER, &accounts.user.password, if keydb::is(node) { keydb::USER_RIGHTS } else { USER_RIGHTS }),
+        (USER, &accounts.user.password, user_rights.as_str()),
         (ADMIN, &accounts.admin, ADMIN_RIGHTS),
         (REPLICATION, &accounts.replication, REPLICATION_RIGHTS),
     ];
     let others = accounts.users.iter().map(|Account { user, password }| {
-        (user.name.as_str(), format!("{} {} {}", if user.disabled { "off" } else { "on" }, hashed(password), rights(user)))
+        (user.name.as_str(), format!("{} {} {}{routing}", if user.disabled { "off" } else { "on" }, hashed(password), rights(user)))
     });
-    own.into_iter().map(|(name, password, rights)| (name, format!("on {} {rights}", hashed(password)))).chain(others).collect()
+    own.map(|(name, password, rights)| (name, format!("on {} {rights}", hashed(password)))).into_iter().chain(others).collect()
 }
 
 fn rights(user: &DbUser) -> String {

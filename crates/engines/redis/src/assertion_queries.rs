@@ -6,6 +6,8 @@
 
 use crate::{
     RedisFamily,
+    cluster::{self, table::Table},
+    command::words,
     connect::{Session, admin},
     names::socket,
 };
@@ -14,17 +16,19 @@ use mainstay_drivers::{
     Result,
     engine::{ANSWER_BYTES, AssertionQueries, NOT_THERE, Node},
 };
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{
+    Error, ErrorCode,
+    shard::{HashSlots, total},
+};
 use redis::{Value, cmd};
 use std::{
     io::{Read, Write},
+    net::{SocketAddr, TcpStream},
     os::unix::net::UnixStream,
     path::Path,
     time::Duration,
 };
 
-/// Words of a command.
-const WORDS: usize = 64;
 /// Harmless, though the server counts them otherwise.
 const FINE: [&str; 3] = ["info", "dbsize", "ping"];
 
@@ -36,16 +40,35 @@ impl AssertionQueries for RedisFamily {
 
     async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
         let words = words(question)?;
-        only_reads(&mut admin(node).await?, &words).await?;
+        let mut session = admin(node).await?;
+        only_reads(&mut session, &words).await?;
         let asking = async {
-            let value = answer(node, &words, within).await?;
-            let mut lines = Vec::new();
-            flatten(&value, &mut lines)?;
-            Ok(lines.join("\n"))
+            let mut answers = vec![];
+            for at in whom_to_ask(node, &mut session, &words).await? {
+                let mut lines = Vec::new();
+                flatten(&answer(node, at, &words, within).await?, &mut lines)?;
+                answers.push(lines.join("\n"));
+            }
+            Ok(if answers.len() == 1 { answers.remove(0) } else { total(&answers) })
         };
         let late = |_| Error::timed_out("it took too long and was cancelled");
         tokio::time::timeout(within, asking).await.map_err(late)?
     }
+}
+
+/// In a sharded cluster the primary that has the key, or without a key all. `None` is the node itself.
+async fn whom_to_ask(node: &Node, session: &mut Session, words: &[String]) -> Result<Vec<Option<SocketAddr>>> {
+    if !cluster::is_member(node) {
+        return Ok(vec![None]);
+    }
+    let (slot, table) = (cluster::slot::of_command(session, words).await?, Table::read(session).await?);
+    let unknown = || Error::unavailable(ErrorCode::ShardDown, format!("{} does not know the primary of every shard", node.plan.name));
+    if !HashSlots::is_partition(table.owners().map(|owner| &owner.slots)) {
+        return Err(unknown());
+    }
+    let address = |port| cluster::node_at(node, port).map(|other| Some((other.address, other.port).into())).ok_or_else(unknown);
+    let owners = table.owners().filter(|owner| slot.is_none_or(|slot| owner.slots.contains(slot)));
+    owners.map(|owner| if owner.is_own() { Ok(None) } else { address(owner.port) }).collect()
 }
 
 async fn only_reads(session: &mut Session, words: &[String]) -> Result<()> {
@@ -84,7 +107,7 @@ fn texts(value: &Value) -> Vec<String> {
 }
 
 /// Reads on a thread that may wait: the library's own way of reading takes an answer whole.
-async fn answer(node: &Node, words: &[String], within: Duration) -> Result<Value> {
+async fn answer(node: &Node, at: Option<SocketAddr>, words: &[String], within: Duration) -> Result<Value> {
     let user = &node.plan.accounts.user;
     let mut login = cmd("AUTH");
     login.arg(&user.user).arg(user.password.reveal());
@@ -92,23 +115,35 @@ async fn answer(node: &Node, words: &[String], within: Duration) -> Result<Value
     asked.arg(&words[1..]);
     let (socket, name) = (socket(node), node.plan.name.clone());
     let both = [login.get_packed_command(), asked.get_packed_command()].concat();
-    let reading =
-        move || converse(&socket, &both, within).map_err(|e| Error::unavailable(ErrorCode::EngineUnreachable, format!("node {name}: {e}")));
+    let reading = move || {
+        converse(&socket, at, &both, within).map_err(|e| Error::unavailable(ErrorCode::EngineUnreachable, format!("node {name}: {e}")))
+    };
     tokio::task::spawn_blocking(reading).await.map_err(Error::internal)??
 }
 
 /// What the protocol adds to an answer is less than the answer and a little.
 const MOST_READ: u64 = 4 * ANSWER_BYTES as u64;
 
-fn converse(socket: &Path, commands: &[u8], within: Duration) -> std::io::Result<Result<Value>> {
-    let mut link = UnixStream::connect(socket)?;
-    link.set_read_timeout(Some(within))?;
-    link.set_write_timeout(Some(within))?;
+fn converse(socket: &Path, at: Option<SocketAddr>, commands: &[u8], within: Duration) -> std::io::Result<Result<Value>> {
+    let Some(at) = at else {
+        let link = UnixStream::connect(socket)?;
+        link.set_read_timeout(Some(within)).and(link.set_write_timeout(Some(within)))?;
+        return exchange(link, commands);
+    };
+    let link = TcpStream::connect_timeout(&at, within)?;
+    link.set_read_timeout(Some(within)).and(link.set_write_timeout(Some(within)))?;
+    exchange(link, commands)
+}
+
+fn exchange(mut link: impl Read + Write, commands: &[u8]) -> std::io::Result<Result<Value>> {
     link.write_all(commands)?;
     let (mut bounded, mut parser) = (link.take(MOST_READ), redis::Parser::new());
     let mut value = Value::Nil;
     for _ in 0..2 {
         value = match parser.parse_value(&mut bounded) {
+            Ok(Value::ServerError(e)) if ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"].contains(&e.code()) => {
+                return Ok(Err(Error::unavailable(ErrorCode::SlotsMoving, format!("the shard of the key does not answer now: {e}"))));
+            }
             Ok(Value::ServerError(e)) => return Ok(Err(refused(&e.to_string()))),
             Ok(value) => value,
             Err(_) if bounded.limit() == 0 => return Ok(Err(too_long())),
@@ -149,38 +184,6 @@ fn flatten(value: &Value, lines: &mut Vec<String>) -> Result<()> {
         return Err(too_long());
     }
     Ok(())
-}
-
-/// A command as people type it: words apart by spaces, in quotes where they hold some.
-fn words(question: &str) -> Result<Vec<String>> {
-    let bad = |why: &str| Error::invalid("query", why.to_string());
-    let (mut words, mut chars) = (Vec::new(), question.trim().chars().peekable());
-    while let Some(first) = chars.peek().copied() {
-        if first.is_whitespace() {
-            chars.next();
-            continue;
-        }
-        let quote = matches!(first, '"' | '\'').then_some(first);
-        if quote.is_some() {
-            chars.next();
-        }
-        let mut word = String::new();
-        loop {
-            match (chars.next(), quote) {
-                (None, Some(_)) => return Err(bad("a quote is missing at the end")),
-                (None, None) => break,
-                (Some(c), Some(q)) if c == q => break,
-                (Some('\\'), Some(_)) => word.push(chars.next().ok_or_else(|| bad("a quote is missing at the end"))?),
-                (Some(c), None) if c.is_whitespace() => break,
-                (Some(c), _) => word.push(c),
-            }
-        }
-        words.push(word);
-    }
-    if words.is_empty() || words.len() > WORDS || words[0].is_empty() {
-        return Err(bad("a command must have 1 to 64 words"));
-    }
-    Ok(words)
 }
 
 #[cfg(test)]

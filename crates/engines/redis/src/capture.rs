@@ -6,6 +6,7 @@
 //! backup, and exact only if nothing was written in between.
 
 use crate::{
+    cluster::{self, table::Table},
     connect::{Access, Session, admin},
     flavour::{Flavour, VALKEY},
     info::Info,
@@ -21,9 +22,16 @@ use mainstay_drivers::{
     storage::{Entry, EntryKind, Keep, Source},
 };
 use mainstay_engine_support::version_key;
-use mainstay_model::{Error, ErrorCode, Secret, Time, backup::Facts, node::Position};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use mainstay_model::{Error, ErrorCode, Secret, Time, backup::Facts, node::Position, shard::HashSlots};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 use tokio::runtime::Handle;
+
+/// How long another fork may show no progress.
+const FORK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// With a `gate` the snapshot, whose beginning is its point, is asked for only there.
 pub(super) async fn capture(flavour: &Flavour, node: &Node, gate: Option<Arc<dyn Gate>>, progress: &Progress) -> Result<Box<dyn Source>> {
@@ -34,7 +42,9 @@ pub(super) async fn capture(flavour: &Flavour, node: &Node, gate: Option<Arc<dyn
         return Err(Error::unavailable(ErrorCode::EngineStarting, sentence));
     }
     let version = before.text(flavour.version_field).unwrap_or(&node.installed.version).to_string();
+    let shard = if cluster::is_member(node) { Some(settled_slots(&mut session, &node.plan.name).await?) } else { None };
     let facts = Facts {
+        slots: shard.as_ref().map(|(slots, _)| slots.clone()),
         engine: flavour.name.into(),
         engine_version: version.clone(),
         node: node.plan.name.clone(),
@@ -46,7 +56,36 @@ pub(super) async fn capture(flavour: &Flavour, node: &Node, gate: Option<Arc<dyn
     let (admin, password) = (Access::admin(node), node.plan.accounts.replication.clone());
     let (progress, outcome) = (progress.clone(), Outcome::default());
     let handle = Handle::current();
-    Ok(Box::new(Snapshot { handle, session, admin, password, gate, progress, facts, before, every, opened: false, outcome }))
+    Ok(Box::new(Snapshot { handle, session, admin, password, gate, progress, facts, before, shard, every, opened: false, outcome }))
+}
+
+/// The slots and the epoch of a shard's primary. An error if keys are on their way between shards.
+async fn settled_slots(session: &mut Session, name: &str) -> Result<(HashSlots, u64)> {
+    let table = Table::read(session).await?;
+    match table.own() {
+        own if !own.is_primary() => {
+            Err(Error::unavailable(ErrorCode::NotAPrimary, format!("{name} is not the primary of its shard any more")))
+        }
+        own if !own.open().is_empty() => Err(Error::conflict(ErrorCode::SlotsMoving, format!("{name} has slots that are being moved"))),
+        own => Ok((own.slots.clone(), own.epoch)),
+    }
+}
+
+/// A server forks once at a time, and writers must not wait for the end of another fork.
+fn wait_for_forks(admin: &Access, progress: &Progress) -> Result<()> {
+    let (mut saved, mut since) = (None, Instant::now());
+    while !progress.is_cancelled() && since.elapsed() < FORK_TIMEOUT {
+        let info = admin.info_blocking()?;
+        if !["rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled"].iter().any(|key| info.is(key, "1")) {
+            break;
+        }
+        if std::mem::replace(&mut saved, info.number::<u64>("current_save_keys_processed")) != saved {
+            since = Instant::now();
+        }
+        progress.say(&format!("waiting until {} has written its own snapshot", admin.name));
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    Ok(())
 }
 
 /// How long the server bears that nobody takes what it sends.
@@ -66,6 +105,7 @@ struct Snapshot {
     progress: Progress,
     facts: Facts,
     before: Info,
+    shard: Option<(HashSlots, u64)>,
     /// How often something is taken of what the server sends, whoever reads it.
     every: Duration,
     opened: bool,
@@ -77,14 +117,17 @@ impl Source for Snapshot {
         if std::mem::replace(&mut self.opened, true) {
             return None;
         }
-        let (socket, password) = (self.admin.socket.clone(), self.password.clone());
+        let (admin, password) = (self.admin.clone(), self.password.clone());
         let (gate, progress, outcome, every) = (self.gate.clone(), self.progress.clone(), self.outcome.clone(), self.every);
         let version = match version_key(&self.facts.engine_version)[..] {
             [major, minor, patch, ..] if major >= 9 && self.facts.engine == VALKEY.name => Some(format!("{major}.{minor}.{patch}")),
             _ => None,
         };
         let open = Box::new(move || {
-            let mut link = SnapshotStream::connect(&socket, (REPLICATION, &password), every, progress, outcome)?;
+            if gate.is_some() {
+                wait_for_forks(&admin, &progress).map_err(std::io::Error::other)?;
+            }
+            let mut link = SnapshotStream::connect(&admin.socket, (REPLICATION, &password), every, progress, outcome)?;
             if let Some(version) = &version {
                 link.name_version(version)?;
             }
@@ -111,6 +154,12 @@ impl Source for Snapshot {
             Ok(info) => info,
             Err(_) => self.admin.info_blocking()?,
         };
+        if self.shard.is_some() && self.shard != Some(self.handle.block_on(settled_slots(&mut self.session, &self.admin.name))?) {
+            return Err(Error::unavailable(
+                ErrorCode::ClusterChanged,
+                format!("the slots of {} changed during the backup", self.admin.name),
+            ));
+        }
         let mut facts = self.facts.clone();
         facts.memory_bytes = after.number("used_memory");
         facts.as_of = header.fields.get("ctime").and_then(|seconds| Some(Time::from_micros(seconds.parse::<i64>().ok()? * 1_000_000)));

@@ -4,6 +4,7 @@
 
 use crate::{
     access_list::access_list,
+    cluster,
     connect::{Session, admin},
     flavour::Flavour,
     keydb,
@@ -71,6 +72,9 @@ fn configuration(node: &Node) -> String {
     match node.exposure {
         Exposure::Served => lines.extend(served_lines(node)),
         Exposure::Isolated => lines.extend(isolated_lines()),
+    }
+    if cluster::is_member(node) {
+        lines.extend(cluster::lines(node));
     }
     if keydb::is(node) {
         keydb::adapt(node, &mut lines);

@@ -1,6 +1,6 @@
 //! Sessions of Mainstay's own: always as the administrator, always on the node's private socket,
-//! so that no password of ours crosses a network and an isolated instance is reached the same way. Only several primaries,
-//! which are on one host, call each other.
+//! so that no password of ours crosses a network and an isolated instance is reached the same way. Only several primaries
+//! and the nodes of shards call each other, at loopback addresses.
 
 use crate::{
     dragonfly,

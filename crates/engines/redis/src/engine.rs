@@ -1,6 +1,6 @@
 //! What Mainstay sees of this engine: its facts, and which module does what.
 
-use crate::{RedisFamily, WIRE, config, discover, flavour::VALKEY, keydb, keydb_members, parameters, probe, replicate, sizing};
+use crate::{RedisFamily, WIRE, cluster, config, discover, flavour::VALKEY, keydb, keydb_members, parameters, probe, replicate, sizing};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -40,6 +40,7 @@ impl Engine for RedisFamily {
             // Each reads the files of all that came before it.
             series_numbers: 0,
             wire: WIRE,
+            peer_ports: (!self.is_keydb()).then_some(cluster::PEER_PORTS),
             client_family: "redis",
             download: "one .rdb file",
             ..Info::DEFAULT
@@ -72,6 +73,7 @@ impl Engine for RedisFamily {
             migration: (!self.is_keydb()).then_some(self),
             sessions: (!self.is_keydb()).then_some(self),
             multi_primary: self.is_keydb().then_some(self),
+            sharding: (!self.is_keydb()).then_some(self),
             users: (!self.is_keydb()).then_some(self),
             browse: (!self.is_keydb()).then_some(self),
             workload: Some(self),
@@ -112,6 +114,9 @@ impl Settings for RedisFamily {
 #[async_trait]
 impl Server for RedisFamily {
     async fn startable(&self, node: &Node) -> Result<Node> {
+        if cluster::is_member(node) {
+            cluster::form::refuse_without_log(node).await?;
+        }
         keydb_members::drop_half_copy(node).await.map(|()| node.clone())
     }
 

@@ -14,6 +14,8 @@ mod accounts;
 mod assertion_queries;
 mod browse;
 mod capture;
+mod cluster;
+mod command;
 mod comparison;
 mod config;
 mod connect;

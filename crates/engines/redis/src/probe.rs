@@ -5,6 +5,7 @@
 //! primary speaks once in ten seconds.
 
 use crate::{
+    cluster,
     config::question,
     connect::{FULL, try_admin},
     info::Info,
@@ -40,9 +41,27 @@ async fn look(node: &Node, now: Time) -> Observed {
             let info = Info::parse(&text);
             let unfinished = role::writes_first_log(node, &info);
             let seen = Observed { waiting: waiting(node, &mut link).await, ..observe(&info, unfinished, now) };
+            if cluster::is_member(node) {
+                return as_shard(node, seen, &info, &mut link).await;
+            }
             if node.plan.peers.is_some() && node.exposure == Exposure::Served { keydb::observe(seen, &mut link).await } else { seen }
         }
         Err(e) => Observed::unknown(now, format!("the server accepted the login, but did not answer a command: {e}")),
+    }
+}
+
+/// A replica that has not found its primary since its start has its data from its log, and may have to take over.
+async fn as_shard(node: &Node, mut seen: Observed, info: &Info, link: &mut MultiplexedConnection) -> Observed {
+    let is_waiting = seen.link_up == Some(false) && info.is("loading", "0") && !info.is("master_sync_in_progress", "1");
+    if is_waiting && !role::writes_first_log(node, info) {
+        seen.state = EngineState::Ready;
+    }
+    if seen.state != EngineState::Ready {
+        return seen;
+    }
+    match cluster::observe(node, info, link).await {
+        Some(shard) => Observed { shard: Some(Box::new(shard)), ..seen },
+        None => Observed::unknown(seen.at, "the server does not report its slots"),
     }
 }
 

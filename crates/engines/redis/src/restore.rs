@@ -135,7 +135,7 @@ impl Backups for RedisFamily {
 }
 
 /// The server's own tool reads every value of the file, without a server.
-async fn read_through(name: &str, node: &Node) -> Result<Check> {
+pub(super) async fn read_through(name: &str, node: &Node) -> Result<Check> {
     let tool = format!("{name}-check-rdb");
     let exec = Exec { env: environment(node), timeout: STILL, ..node.tool(&tool, vec![text(&node.paths.data.join(DUMP))]) };
     let out = node.runtime.exec(exec).await.map_err(|e| e.context(format!("running {tool}")))?;
@@ -159,6 +159,11 @@ async fn write_log(session: &mut Session, node: &Node) -> Result<Check> {
     let mut keep = cmd("CONFIG");
     keep.arg("SET").arg("appendonly").arg("yes");
     session.ask::<()>("turning on the append-only file", &keep).await?;
+    log_written(session, node).await.map(|()| Check::new("log_written", true, "all data is in the append-only file"))
+}
+
+/// Waits until no rewrite of the log runs or is due.
+pub(super) async fn log_written(session: &mut Session, node: &Node) -> Result<()> {
     let (mut written, mut since) = (None, Instant::now());
     loop {
         let info = session.info().await?;
@@ -175,7 +180,7 @@ async fn write_log(session: &mut Session, node: &Node) -> Result<Check> {
                     format!("{} could not write its append-only file; check the disk", node.plan.name),
                 ));
             }
-            return Ok(Check::new("log_written", true, "all data is in the append-only file"));
+            return Ok(());
         }
         if since.elapsed() >= STILL {
             return Err(Error::timed_out(format!("{} has not written to its append-only file for {STILL:?}", node.plan.name)));
@@ -185,7 +190,7 @@ async fn write_log(session: &mut Session, node: &Node) -> Result<Check> {
 }
 
 /// The list of the log's parts is written when all of them are.
-fn has_log(data: &Path) -> bool {
+pub(super) fn has_log(data: &Path) -> bool {
     files::is_file(data.join(LOG_DIR).join("appendonly.aof.manifest"))
         || files::metadata(data.join(keydb::LOG)).is_ok_and(|log| log.len() > 0)
 }

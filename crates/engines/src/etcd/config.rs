@@ -3,6 +3,7 @@
 use crate::signed::{ED25519, certificates, token_key};
 use mainstay_drivers::{
     engine::{Exposure, Node, Service},
+    peers::PeerPorts,
     runtime::InstanceSpec,
 };
 use mainstay_engine_support::{
@@ -26,6 +27,7 @@ pub(super) const CLIENT_SOCKET: &str = "client:0";
 pub(super) const METRICS_SOCKET: &str = "metrics:0";
 /// At each node's own address. Not 2380, which another etcd may have at all addresses.
 const PEER_PORT: u16 = 23800;
+pub(super) const PEER_PORTS: PeerPorts = PeerPorts { of: |_, at| PeerPorts::at(at, [PEER_PORT]), have_login: true };
 
 pub(super) fn parameters() -> Vec<Parameter> {
     use ParameterKind::{Duration, Integer, Size};

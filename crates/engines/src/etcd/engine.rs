@@ -34,6 +34,7 @@ impl Engine for Etcd {
             purpose: "A consistent key-value store for configuration, locks and service discovery.",
             default_port: 2379,
             modes: &[Mode::Single, Mode::MultiPrimary],
+            peer_ports: Some(config::PEER_PORTS),
             install_hint: "download the Linux .tar.gz of etcd 3.5.10 or later from etcd.io",
             packages: Packages { names: "etcd-server etcd-client", on: &[Distribution::Debian13] },
             archive: Some(Archive { folder: "etcd-v", home: "usr/bin", check: &["usr/bin/etcd", "--version"], ..Archive::DEFAULT }),

@@ -4,6 +4,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node, Service},
+    peers::PeerPorts,
     runtime::{Exec, FileSpec, InstanceSpec},
 };
 use mainstay_engine_support::{
@@ -29,6 +30,7 @@ pub(super) const IDENTITY: &str = "meta.properties";
 /// At each node's own address: for the other brokers and Mainstay, and for the other controllers.
 pub(super) const INTERNAL_PORT: u16 = 29092;
 pub(super) const CONTROLLER_PORT: u16 = 29093;
+pub(super) const PEER_PORTS: PeerPorts = PeerPorts { of: |_, at| PeerPorts::at(at, [INTERNAL_PORT, CONTROLLER_PORT]), have_login: true };
 pub(super) const COPIES: usize = 3;
 /// Follows the number of nodes at a start.
 pub(super) const FACTOR: &str = "default.replication.factor";

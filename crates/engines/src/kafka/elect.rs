@@ -3,8 +3,8 @@
 
 use super::{
     cluster::{Cluster, Partition, reassign},
-    config::{self, CONTROLLER_PORT, broker_id},
-    wire::{Link, TIMEOUT_MS, check_error_code, explained, text},
+    config::{self, broker_id},
+    wire::{Link, TIMEOUT_MS, check_error_code, explained, is_listening, text},
 };
 use kafka_protocol::messages::{
     BrokerId, DescribeConfigsRequest, ElectLeadersRequest, ListOffsetsRequest, TopicName,
@@ -12,9 +12,13 @@ use kafka_protocol::messages::{
     elect_leaders_request::TopicPartitions,
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
 };
-use mainstay_drivers::{Result, engine::Node, files};
-use mainstay_model::Error;
-use std::{cmp::Reverse, collections::BTreeMap};
+use mainstay_drivers::{Result, engine::Node, files, storage::Source};
+use mainstay_engine_support::{
+    staged::Staged,
+    summed::{Item, Summed},
+};
+use mainstay_model::{Error, backup::Facts};
+use std::{cmp::Reverse, collections::BTreeMap, path::Path};
 
 /// The last epoch of a copy, and the offset at which it ends. Kafka cuts every other copy to the greatest.
 type End = (i32, i64);
@@ -23,15 +27,18 @@ type End = (i32, i64);
 /// `emptied` are gone for good, so there it elects if all others run.
 pub(super) async fn leaders(node: &Node, link: &mut Link, emptied: Option<i32>) -> Result<()> {
     let cluster = Cluster::over(link).await?;
+    if cluster.partitions.iter().all(|partition| partition.leader >= 0) {
+        return Ok(());
+    }
     let mut starting = vec![];
     for peer in node.plan.peers.iter().flatten().filter(|peer| !cluster.brokers.contains_key(&broker_id(&peer.name))) {
-        starting.extend(tokio::net::TcpStream::connect((peer.address, CONTROLLER_PORT)).await.ok().map(|_| broker_id(&peer.name)));
+        starting.extend(is_listening(node, peer).await.then(|| broker_id(&peer.name)));
     }
     for partition in cluster.partitions.iter().filter(|p| p.leader < 0 && !p.replicas.iter().any(|id| starting.contains(id))) {
         let mut ends = BTreeMap::new();
         for (id, address) in cluster.brokers.iter().filter(|(id, _)| partition.replicas.contains(id) && Some(**id) != emptied) {
             let offset = end_offset(&mut Link::to(node, *address).await?, partition).await?;
-            ends.insert(*id, (if offset > 0 { last_epoch(node, *id, partition)? } else { -1 }, offset));
+            ends.insert(*id, (if offset > 0 { last_epoch(node, *id, partition).await? } else { -1 }, offset));
         }
         if let Some(best_first) = order(&partition.replicas, &ends, acknowledging(link, partition).await?, emptied) {
             tracing::warn!(
@@ -66,15 +73,33 @@ async fn end_offset(link: &mut Link, partition: &Partition) -> Result<i64> {
     check_error_code("comparing the copies of a partition", found.error_code).map(|()| found.offset)
 }
 
-/// Only leaders tell it, so it is read from the files of the broker, which is on this host. They list a version, a count, and each
-/// epoch with its first offset.
-fn last_epoch(node: &Node, broker: i32, partition: &Partition) -> Result<i32> {
-    let (mut logs, root) = (config::logs(node), &node.paths.root);
-    if let Some(peer) = node.plan.peers.iter().flatten().find(|peer| broker_id(&peer.name) == broker) {
-        logs = root.with_file_name(peer.node.as_str()).join(logs.strip_prefix(root).map_err(Error::internal)?);
-    }
-    let epochs = files::read_to_string(logs.join(partition.name()).join("leader-epoch-checkpoint"))?;
+/// In the directory of a partition. It lists a version, a count, and each epoch with its first offset.
+const EPOCHS: &str = "leader-epoch-checkpoint";
+
+/// Only leaders tell it, so it is read from the files of the broker.
+async fn last_epoch(node: &Node, broker: i32, partition: &Partition) -> Result<i32> {
+    let (own, root) = (config::logs(node).join(partition.name()), &node.paths.root);
+    let peer = node.plan.peers.iter().flatten().find(|peer| broker_id(&peer.name) == broker);
+    let epochs = match (peer, &node.far_files) {
+        (Some(peer), Some(far_files)) if node.plan.far.contains_key(&peer.node) => {
+            let staged = Staged::new(node).await?;
+            far_files.fetch(&peer.node, &partition.name(), &staged.0).await?;
+            files::read_to_string(staged.0.join(EPOCHS))?
+        }
+        (Some(peer), _) => files::read_to_string(
+            root.with_file_name(peer.node.as_str()).join(own.strip_prefix(root).map_err(Error::internal)?).join(EPOCHS),
+        )?,
+        (None, _) => files::read_to_string(own.join(EPOCHS))?,
+    };
     Ok(epochs.lines().last().and_then(|line| line.split_once(' ')?.0.parse().ok()).unwrap_or(-1))
+}
+
+pub(super) fn lend_epochs(node: &Node, partition: &str) -> Result<Box<dyn Source>> {
+    if Path::new(partition).file_name() != Some(partition.as_ref()) {
+        return Err(Error::forbidden("only the epochs of a partition are lent"));
+    }
+    let epochs = files::read(config::logs(node).join(partition).join(EPOCHS))?;
+    Ok(Box::new(Summed::new([(EPOCHS.into(), Item::Bytes(epochs))].into(), || Ok(Facts::default()))))
 }
 
 /// The fewest copies that have an acknowledged message.

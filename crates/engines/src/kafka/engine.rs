@@ -36,6 +36,8 @@ impl Engine for Kafka {
             purpose: "A durable log of events that many consumers read at their own pace.",
             default_port: 9092,
             modes: &[Mode::Single, Mode::MultiPrimary],
+            peer_ports: Some(config::PEER_PORTS),
+            partitions_data: true,
             install_hint: "download the binary .tgz of Kafka 4.1 or later from kafka.apache.org",
             archive: Some(Archive { folder: "kafka_2.13-", home: "opt/kafka", lacks: java::lacking, ..Archive::DEFAULT }),
             // Old messages go at the beginning of a partition.

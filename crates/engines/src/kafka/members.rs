@@ -6,7 +6,7 @@ use super::{
     cluster::{Cluster, Partition, quorum, reassign},
     config::{self, CONTROLLER_PORT, COPIES, FACTOR, broker_id},
     elect,
-    wire::{Link, TIMEOUT_MS, explained, retry, text},
+    wire::{Link, TIMEOUT_MS, explained, is_listening, retry, text},
 };
 use async_trait::async_trait;
 use kafka_protocol::messages::{
@@ -21,6 +21,7 @@ use mainstay_drivers::{
     multi_primary::{Bootstrap, Membership, MultiPrimary, StopFor},
     progress::Progress,
     runtime::StopMode,
+    storage::Source,
 };
 use mainstay_engine_support::{at_start, host_files, served_instance, staged::while_it_grows, without_server};
 use mainstay_model::{
@@ -127,7 +128,7 @@ async fn require_copies(node: &Node, copies: usize) -> Result<()> {
     .await
 }
 
-/// Until no partition is as `waits` says, as long as the nodes, which share a host, write anything.
+/// Until no partition is as `waits` says, as long as the nodes of this host write anything.
 async fn until_none(node: &Node, waits: impl Fn(&Partition) -> bool + Sync) -> Result<()> {
     let none = async {
         while retry(|| Cluster::read(node)).await?.partitions.iter().any(&waits) {
@@ -168,7 +169,7 @@ pub(super) async fn spread(node: &Node) -> Result<()> {
 pub(super) async fn stop_without_majority(node: &Node) -> Result<()> {
     let (peers, mut running) = (node.plan.peers.as_deref().unwrap_or_default(), 1);
     for peer in peers {
-        running += usize::from(tokio::net::TcpStream::connect((peer.address, CONTROLLER_PORT)).await.is_ok());
+        running += usize::from(is_listening(node, peer).await);
     }
     if running * 2 > peers.len() + 1 { Ok(()) } else { node.runtime.stop(&served_instance(node), StopMode::Kill).await }
 }
@@ -239,7 +240,7 @@ impl MultiPrimary for Kafka {
 
     async fn may_stop(&self, node: &Node, purpose: StopFor) -> Result<()> {
         let (own, name) = (broker_id(&node.plan.name), &node.plan.name);
-        if purpose == StopFor::Removal || node.plan.peers.as_ref().is_none_or(|peers| peers.len() < 2) {
+        if matches!(purpose, StopFor::Removal | StopFor::Move) || node.plan.peers.as_ref().is_none_or(|peers| peers.len() < 2) {
             return Ok(());
         }
         spread(node).await?;
@@ -262,7 +263,7 @@ impl MultiPrimary for Kafka {
             let mut staying = members(&mut link, &cluster).await?;
             staying.retain(|member| *member != id);
             reassign(&mut link, &more_copies(&cluster.partitions, &staying, Some(id))).await?;
-            Ok(tokio::net::TcpStream::connect((leaving.address, CONTROLLER_PORT)).await.is_ok())
+            Ok(is_listening(node, leaving).await)
         })
         .await?;
         until_none(node, |partition| partition.leader >= 0 && partition.replicas.contains(&id)).await?;
@@ -281,6 +282,10 @@ impl MultiPrimary for Kafka {
             retry(forget).await?;
         }
         Ok(())
+    }
+
+    async fn lend(&self, node: &Node, partition: &str) -> Result<Box<dyn Source>> {
+        elect::lend_epochs(node, partition)
     }
 
     /// The probe has asked for the majority already.

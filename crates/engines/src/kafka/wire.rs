@@ -1,6 +1,6 @@
 //! A connection to one broker, as Mainstay.
 
-use super::config::{ADMIN, INTERNAL_PORT, password};
+use super::config::{ADMIN, CONTROLLER_PORT, INTERNAL_PORT, password};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::{
     ResponseError,
@@ -9,7 +9,7 @@ use kafka_protocol::{
 };
 use mainstay_drivers::{
     Result,
-    engine::{Exposure, Node},
+    engine::{Exposure, Node, Upstream},
 };
 use mainstay_engine_support::netns;
 use mainstay_model::{Error, ErrorCode};
@@ -47,6 +47,7 @@ requests! {
     AlterPartitionReassignments 0: AlterPartitionReassignmentsRequest -> AlterPartitionReassignmentsResponse,
     AlterShareGroupOffsets 0: AlterShareGroupOffsetsRequest -> AlterShareGroupOffsetsResponse,
     AlterUserScramCredentials 0: AlterUserScramCredentialsRequest -> AlterUserScramCredentialsResponse,
+    ApiVersions 0: ApiVersionsRequest -> ApiVersionsResponse,
     CreateAcls 3: CreateAclsRequest -> CreateAclsResponse,
     CreateTopics 7: CreateTopicsRequest -> CreateTopicsResponse,
     DeleteAcls 3: DeleteAclsRequest -> DeleteAclsResponse,
@@ -125,6 +126,16 @@ impl Link {
         let mut answer = vec![0; self.stream.read_u32().await?.min(LARGEST) as usize];
         self.stream.read_exact(&mut answer).await.map(|_| answer.into())
     }
+}
+
+/// Whether the process of `peer` runs, even if it is only starting.
+pub(super) async fn is_listening(node: &Node, peer: &Upstream) -> bool {
+    /// A tunnel accepts every connection, and resets it within this time if the other side does not.
+    const TUNNEL_TIMEOUT: Duration = Duration::from_secs(5);
+    let Ok(stream) = TcpStream::connect((peer.address, CONTROLLER_PORT)).await else { return false };
+    let mut link = Link { stream, name: peer.name.clone() };
+    !node.plan.far.contains_key(&peer.node)
+        || !matches!(timeout(TUNNEL_TIMEOUT, link.ask(&ApiVersionsRequest::default())).await, Ok(Err(_)))
 }
 
 pub(super) fn text(text: &str) -> StrBytes {

@@ -16,6 +16,7 @@ use mainstay_drivers::{
     },
     files,
     install::Archive,
+    peers::PeerPorts,
     progress::Progress,
     runtime::Runtime,
 };
@@ -48,6 +49,7 @@ impl Engine for Keycloak {
             archive: Some(Archive { folder: "keycloak-", home: "opt/keycloak", lacks, prepare: server::build, ..Archive::DEFAULT }),
             tls_url: "https://{}",
             modes: postgres.modes,
+            peer_ports: Some(PeerPorts { of: |_, at| PeerPorts::at(at, [database::PORT]), have_login: true }),
             chunking: postgres.chunking,
             other_parameters: Some("realms and clients are set up in Keycloak's own admin console"),
             is_pinned: true,
@@ -99,6 +101,7 @@ impl Engine for Keycloak {
             server: Some(self),
             replicas: Some(self),
             failover: Some(self),
+            synchronous: Some(self),
             backups: Some(self),
             accounts: Some(self),
             consistency: Some(self),

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Failover, LogTaken, Node, Upstream, WritesStopped},
+    synchronous::{Synchronous, Watch},
 };
 use mainstay_model::node::Position;
 use std::{path::Path, time::Duration};
@@ -43,5 +44,20 @@ impl Failover for Keycloak {
 
     async fn take_log(&self, node: &Node, lost: &Path) -> Result<Option<LogTaken>> {
         POSTGRES.take_log(&database(node), lost).await
+    }
+}
+
+#[async_trait]
+impl Synchronous for Keycloak {
+    async fn wait_for_one_of(&self, node: &Node, replicas: &[Upstream]) -> Result<Position> {
+        POSTGRES.wait_for_one_of(&database(node), &replicas.iter().map(upstream_database).collect::<Vec<_>>()).await
+    }
+
+    async fn watch(&self, node: &Node) -> Result<Box<dyn Watch>> {
+        POSTGRES.watch(&database(node)).await
+    }
+
+    async fn received(&self, node: &Node) -> Result<Position> {
+        POSTGRES.received(&database(node)).await
     }
 }

@@ -1,6 +1,7 @@
 //! A backup: a snapshot into an empty repository beside the node's data, whose files are then read and deleted.
 //!
-//! All nodes write into it. Each has a link to it in its own directory for repositories, as that is fixed when a node starts.
+//! All nodes of the host write into it. Each has a link to it in its own directory for repositories, as that is fixed when a node
+//! starts. Nodes on other hosts write into their own, and their files are fetched afterwards: no two nodes write the same file.
 
 use super::{
     api::{admin, get},
@@ -8,10 +9,16 @@ use super::{
     shards::{Shards, values},
 };
 use crate::http::{Api, each, text};
-use mainstay_drivers::{Result, engine::Node, files, progress::Progress, storage::Source};
+use mainstay_drivers::{
+    Result,
+    engine::{Node, Upstream},
+    files,
+    progress::Progress,
+    storage::Source,
+};
 use mainstay_engine_support::{
     remove_dir,
-    staged::{STILL, while_it_grows},
+    staged::{STILL, Staged, while_it_grows},
     summed::{self, Item, Summed},
 };
 use mainstay_model::{Error, ErrorCode, backup::Facts, node::NodeRole};
@@ -20,6 +27,7 @@ use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
+    pin::pin,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -55,13 +63,26 @@ impl Repository {
         let mut made = Repository { dir: own.join(&name), name, links: vec![] };
         node.put_dir(&made.dir).await?;
         let below_root = own.strip_prefix(&node.paths.root).map_err(Error::internal)?;
-        for theirs in node.plan.peers.iter().flatten().map(|peer| node.paths.root.with_file_name(peer.node.as_str()).join(below_root)) {
+        let near = node.plan.peers.iter().flatten().filter(|peer| !node.plan.far.contains_key(&peer.node));
+        for theirs in near.map(|peer| node.paths.root.with_file_name(peer.node.as_str()).join(below_root)) {
             if files::is_dir(&theirs) {
                 made.links.push(theirs.join(&made.name));
                 files::symlink(&made.dir, theirs.join(&made.name))?;
             }
         }
         Ok(made)
+    }
+
+    /// Its files, named as if they were in the directory `below`.
+    async fn source(self, below: &Path, facts: Facts) -> Result<Box<dyn Source>> {
+        let dir = self.dir.clone();
+        let files = tokio::task::spawn_blocking(move || summed::below(&dir)).await.map_err(Error::internal)??;
+        let items = files.into_iter().map(|(path, item)| (below.join(path), item));
+        let items = items.chain(below.parent().map(|_| (below.into(), Item::Dir)));
+        Ok(Box::new(Summed::new(items.collect(), move || {
+            let _until_the_source_is_dropped = &self;
+            Ok(facts.clone())
+        })))
     }
 }
 
@@ -73,9 +94,59 @@ impl Drop for Repository {
     }
 }
 
+fn is_ours(name: &str) -> bool {
+    name.strip_prefix(PREFIX).is_some_and(|rest| rest.len() == 16 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
 fn is_leftover(name: &str) -> bool {
-    let is_ours = name.strip_prefix(PREFIX).is_some_and(|rest| rest.len() == 16 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()));
-    is_ours && !in_use().contains(name)
+    is_ours(name) && !in_use().contains(name)
+}
+
+/// What the node has written into a repository of a node on another host. It is deleted once it was read, and so is what
+/// earlier backups have left.
+pub(super) async fn lend(node: &Node, name: &str) -> Result<Box<dyn Source>> {
+    if !is_ours(name) {
+        return Err(Error::forbidden("only repositories of backups are lent"));
+    }
+    in_use().insert(name.into());
+    let repository = Repository { name: name.into(), dir: repositories(node).join(name), links: vec![] };
+    remove_leftovers(node).await?;
+    node.put_dir(&repository.dir).await?;
+    repository.source(Path::new(""), Facts::default()).await
+}
+
+/// Adds the files of the nodes on other hosts.
+async fn gather(node: &Node, repository: &Repository, progress: &Progress) -> Result<()> {
+    let Some(far_files) = &node.far_files else { return Ok(()) };
+    let state = get(&admin(node)?, "listing the nodes", "/_cluster/state/nodes?filter_path=nodes.*.name").await?;
+    let is_member = |peer: &&Upstream| values(&state["nodes"]).any(|member| member["name"] == peer.name);
+    for peer in node.plan.peers.iter().flatten().filter(|peer| node.plan.far.contains_key(&peer.node)).filter(is_member) {
+        progress.say(&format!("fetching the part of the snapshot that {} wrote", peer.name));
+        let staged = Staged::new(node).await?;
+        far_files.fetch(&peer.node, &repository.name, &staged.0).await?;
+        let check = summed::verify(&staged.0).await?;
+        if check.failed() {
+            return Err(Error::failed(ErrorCode::SnapshotFailed, format!("the files of {} arrived damaged: {}", peer.name, check.detail)));
+        }
+        for (path, item) in summed::below(&staged.0)? {
+            match item {
+                Item::Dir => node.put_dir(&repository.dir.join(path)).await?,
+                _ => files::rename(staged.0.join(&path), repository.dir.join(&path))?,
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A shard's own description is written after its data, and that of the snapshot after all shards.
+fn check_complete(dir: &Path, made: &Value) -> Result<()> {
+    let (description, all) = (format!("snap-{}.dat", text(&made["uuid"])), summed::below(dir)?);
+    let found = all.keys().filter(|path| path.ends_with(&description)).count() as u64;
+    if Some(found) == made["shards"]["total"].as_u64().map(|shards| shards + 1) && all.contains_key(Path::new("index.latest")) {
+        return Ok(());
+    }
+    let sentence = "a part of the snapshot is on a node that has left the cluster since; try again";
+    Err(Error::unavailable(ErrorCode::SnapshotFailed, sentence))
 }
 
 /// On the disk of this node.
@@ -145,11 +216,11 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     refresh(&api).await?;
     let (counts, repository) = (count(&api).await?, Repository::new(node).await?);
     progress.say("writing a snapshot to the disk of the node");
-    let mut made = snapshot(&api, &repository, progress).await;
+    let mut made = snapshot(node, &api, &repository, progress).await;
     // An index may be deleted just after it was listed.
     for _ in 0..10 {
         if made.as_ref().is_err_and(|e| e.message.contains("no such index")) {
-            made = snapshot(&api, &repository, progress).await;
+            made = snapshot(node, &api, &repository, progress).await;
         }
     }
     // Tokens last for minutes.
@@ -170,17 +241,13 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
             facts.exact.insert(format!("{DOCUMENTS}{index}"), counted.documents);
         }
     }
-    let dir = repository.dir.clone();
-    let files = tokio::task::spawn_blocking(move || summed::below(&dir)).await.map_err(Error::internal)??;
-    let items = files.into_iter().map(|(path, item)| (Path::new(SNAPSHOT_DIR).join(path), item)).chain([(SNAPSHOT_DIR.into(), Item::Dir)]);
-    Ok(Box::new(Summed::new(items.collect(), move || {
-        let _until_the_source_is_dropped = &repository;
-        Ok(facts.clone())
-    })))
+    gather(node, &repository, progress).await?;
+    check_complete(&repository.dir, &made)?;
+    repository.source(Path::new(SNAPSHOT_DIR), facts).await
 }
 
 /// Returns what the server says of it.
-async fn snapshot(api: &Api, repository: &Repository, progress: &Progress) -> Result<Value> {
+async fn snapshot(node: &Node, api: &Api, repository: &Repository, progress: &Progress) -> Result<Value> {
     const DOING: &str = "making a snapshot";
     let all = get(api, DOING, "/_resolve/index/*?expand_wildcards=all").await?;
     let is_wanted = |one: &&Value| one["data_stream"].is_null() && !OF_PLUGINS.iter().any(|prefix| text(&one["name"]).starts_with(prefix));
@@ -189,11 +256,26 @@ async fn snapshot(api: &Api, repository: &Repository, progress: &Progress) -> Re
     // An empty list would mean all.
     let names: Vec<&str> = if wanted.is_empty() { vec!["-*"] } else { wanted.iter().map(|one| text(&one["name"])).collect() };
     let name = &repository.name;
-    api.ask(DOING, Method::PUT, &format!("/_snapshot/{name}"), Some(&json!({ "type": "fs", "settings": { "location": name } }))).await?;
+    // The server would verify that all nodes see the same files.
+    let register = format!("/_snapshot/{name}?verify={}", node.plan.far.is_empty());
+    api.ask(DOING, Method::PUT, &register, Some(&json!({ "type": "fs", "settings": { "location": name } }))).await?;
     let request = json!({ "indices": names, "include_global_state": true, "metadata": { "closed": closed } });
     let (patient, path) = (api.within(LONG), format!("/_snapshot/{name}/{SNAPSHOT}?wait_for_completion=true"));
-    let mut made =
-        while_it_grows(patient.ask(DOING, Method::PUT, &path, Some(&request)), &repository.dir, progress).await?["snapshot"].take();
+    let (mut asked, mut last) = (pin!(patient.ask(DOING, Method::PUT, &path, Some(&request))), Value::Null);
+    let mut made = loop {
+        match while_it_grows(async { Ok((&mut asked).await) }, &repository.dir, progress).await {
+            Ok(answer) => break answer?["snapshot"].take(),
+            // Nodes on other hosts may still be writing.
+            Err(e) if e.code == ErrorCode::TimedOut => {
+                let status = format!("/_snapshot/{name}/{SNAPSHOT}/_status?filter_path=snapshots.stats.processed");
+                let now = get(&admin(node)?, DOING, &status).await?;
+                if std::mem::replace(&mut last, now) == last {
+                    return Err(e);
+                }
+            }
+            Err(e) => return Err(e),
+        }
+    };
     if made["state"] != "SUCCESS" || made["shards"]["failed"] != 0 {
         let why = made["failures"][0]["reason"].take();
         return Err(Error::failed(

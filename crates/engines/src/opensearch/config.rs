@@ -5,6 +5,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Need, Node, Resource, Service, Share},
+    peers::PeerPorts,
 };
 use mainstay_engine_support::{
     arg,
@@ -34,6 +35,7 @@ const HEAP: &str = "heap_size";
 const DISK_FREE: &str = "disk_free_limit";
 /// At each node's own address. Not 9300, which another OpenSearch may have at all addresses.
 const TRANSPORT_PORT: u16 = 29300;
+pub(super) const PEER_PORTS: PeerPorts = PeerPorts { of: |_, at| PeerPorts::at(at, [TRANSPORT_PORT]), have_login: true };
 
 const LOGGING: &str = "\
 appender.console.type = Console
@@ -155,7 +157,7 @@ pub(super) fn service(node: &Node) -> Service {
     let files = [("opensearch.yml", format!("{:#}", Value::from(settings))), ("log4j2.properties", LOGGING.into())];
     let files = files.into_iter().chain([("ca.pem", ca), ("node.pem", certificate), ("node.key", key)]);
     let security = first_files(node).map(|(name, text)| private_file(dir.join("opensearch-security").join(name), text));
-    // All nodes write a snapshot into the directory of one, which may be added later.
+    // All nodes of a host write a snapshot into the directory of one, which may be added later.
     let nodes = node.paths.root.parent().unwrap_or(&node.paths.root);
     let spec = node.instance("java", arguments(node, heap.trim_end_matches('b')), "opensearch.log").with_access(nodes);
     let files = files.map(|(name, text)| private_file(dir.join(name), text)).chain(security).chain([at_start::file(&all, node)]).collect();

@@ -34,6 +34,8 @@ impl Engine for OpenSearch {
             purpose: "Full-text search and analysis of logs and documents, over HTTP.",
             default_port: 9200,
             modes: &[Mode::Single, Mode::MultiPrimary],
+            peer_ports: Some(config::PEER_PORTS),
+            partitions_data: true,
             install_hint: "download the Linux .tar.gz of OpenSearch 2.19 or later from opensearch.org",
             archive: Some(Archive { folder: "opensearch-", home: "usr/share/opensearch", ..Archive::DEFAULT }),
             tls_url: "https://{}",

@@ -15,6 +15,7 @@ use mainstay_drivers::{
     files::{self, unblocked},
     multi_primary::{Bootstrap, Membership, MultiPrimary, StopFor},
     progress::Progress,
+    storage::Source,
 };
 use mainstay_engine_support::{data_lost, private_file};
 use mainstay_model::{Error, ErrorCode};
@@ -78,7 +79,7 @@ impl MultiPrimary for OpenSearch {
 
     async fn may_stop(&self, node: &Node, purpose: StopFor) -> Result<()> {
         let name = &node.plan.name;
-        if purpose == StopFor::Removal || node.plan.peers.as_ref().is_none_or(Vec::is_empty) {
+        if matches!(purpose, StopFor::Removal | StopFor::Move) || node.plan.peers.as_ref().is_none_or(Vec::is_empty) {
             return Ok(());
         }
         let Some(indices) = wait_for_copies(node, name, true).await? else {
@@ -103,6 +104,10 @@ impl MultiPrimary for OpenSearch {
         // There is room for ten.
         api.ask(DOING, Method::DELETE, &format!("{EXCLUSIONS}?wait_for_removal=false"), None).await?;
         api.ask(DOING, Method::POST, &format!("{EXCLUSIONS}?node_ids={id}"), None).await.map(drop)
+    }
+
+    async fn lend(&self, node: &Node, name: &str) -> Result<Box<dyn Source>> {
+        super::capture::lend(node, name).await
     }
 
     async fn membership(&self, node: &Node) -> Result<Membership> {

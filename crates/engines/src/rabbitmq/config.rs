@@ -7,6 +7,7 @@ use super::{
 };
 use mainstay_drivers::{
     engine::{Exposure, Node, Service, Share},
+    peers::PeerPorts,
     runtime::{FileSpec, InstanceSpec},
 };
 use mainstay_engine_support::{
@@ -21,6 +22,7 @@ use mainstay_model::{
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
+    ops::RangeInclusive,
     path::PathBuf,
     time::Duration,
 };
@@ -33,6 +35,11 @@ pub(super) const FIRST_AT: &str = "first";
 pub(super) const NODE_DIR: &str = "node";
 /// All nodes have this port, each at its own address. Not 25672, which the package's own service has at all addresses.
 pub(super) const NO_EPMD: &str = "-start_epmd false -erl_epmd_port 25670";
+const DISTRIBUTION_PORT: u16 = 25670;
+pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
+    of: |_, at| PeerPorts::at(at, stream_ports(at.ip()).chain([DISTRIBUTION_PORT, management(at.ip(), at.port()).port()])),
+    have_login: true,
+};
 const MEMORY: &str = "vm_memory_high_watermark.absolute";
 
 pub(super) fn parameters() -> Vec<Parameter> {
@@ -79,6 +86,15 @@ pub(super) fn management(address: IpAddr, port: u16) -> SocketAddr {
     SocketAddr::new(address, port.checked_add(10_000).unwrap_or_else(|| port - 10_000))
 }
 
+/// A replica of a stream listens at one of these, at all addresses, until its leader has connected. So nodes with neighbouring
+/// addresses have different ones.
+fn stream_ports(address: IpAddr) -> RangeInclusive<u16> {
+    const EACH: u16 = 8;
+    let number = if let IpAddr::V4(address) = address { address.to_bits() % 1000 } else { 0 };
+    let first = 12_000 + number as u16 * EACH;
+    first..=first + EACH - 1
+}
+
 pub(super) fn management_socket(node: &Node) -> PathBuf {
     node.paths.sockets.join("api.sock")
 }
@@ -115,7 +131,8 @@ pub(super) fn service(node: &Node) -> Service {
     let first = node.plan.settings.get(FIRST_AT).and_then(|address| address.parse().ok());
     let name = if first.is_some() { name_at(node.plan.address) } else { FIRST.into() };
     let reach = match node.exposure {
-        Exposure::Served => format!("-kernel inet_dist_use_interface {}", term(node.plan.address)),
+        // The management API waits for a silent node until it counts as gone, by default for a minute.
+        Exposure::Served => format!("-kernel inet_dist_use_interface {} -kernel net_ticktime 10", term(node.plan.address)),
         Exposure::Isolated => "-dist_listen false".into(),
     };
     let mut env = environment(node);
@@ -136,7 +153,10 @@ pub(super) fn service(node: &Node) -> Service {
 fn files(node: &Node, first: IpAddr) -> Vec<FileSpec> {
     let advanced = match node.exposure {
         // At each tick, one more node gets a vote on streams. By default that is once a minute.
-        Exposure::Served => "[{rabbit, [{stream_tick_interval, 1000}]}].\n".into(),
+        Exposure::Served => {
+            let (low, high) = stream_ports(node.plan.address).into_inner();
+            format!("[{{rabbit, [{{stream_tick_interval, 1000}}]}}, {{osiris, [{{port_range, {{{low}, {high}}}}}]}}].\n")
+        }
         Exposure::Isolated => {
             let listener = format!("[{{ip, {{local, {:?}}}}}, {{port, 0}}]", arg(&management_socket(node)));
             // Queues and streams report their lengths at each tick.
@@ -146,13 +166,23 @@ fn files(node: &Node, first: IpAddr) -> Vec<FileSpec> {
     };
     let all = [
         (".erlang.cookie", hex::encode(derived(node, "cookie"))),
-        ("inetrc", format!("{{lookup, [file]}}.\n{{host, {}, [\"{FIRST_HOST}\"]}}.\n", term(first))),
+        ("inetrc", host_names(node.plan.address, first)),
         ("enabled_plugins", "[rabbitmq_management].\n".into()),
         ("own-user.json", own_user::own_user(node)),
         ("rabbitmq.conf", configuration(node)),
         ("advanced.config", advanced),
     ];
     all.into_iter().map(|(name, text)| private_file(node.paths.run.join(name), text)).chain([at_start::file(&parameters(), node)]).collect()
+}
+
+/// The leader of a stream connects to the address that its replica finds for the name of its own machine.
+fn host_names(own: IpAddr, first: IpAddr) -> String {
+    let uname = rustix::system::uname();
+    let machine = uname.nodename().to_str().ok().and_then(|name| name.split('.').next()).unwrap_or_default();
+    // A second entry of an address would replace the first.
+    let mut names = BTreeMap::from([(first, vec![FIRST_HOST])]);
+    names.entry(own).or_default().push(machine);
+    names.iter().fold("{lookup, [file]}.\n".into(), |all, (address, names)| format!("{all}{{host, {}, {names:?}}}.\n", term(*address)))
 }
 
 fn configuration(node: &Node) -> String {

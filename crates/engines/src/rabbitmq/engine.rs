@@ -30,6 +30,8 @@ impl Engine for RabbitMq {
             purpose: "A message broker: work queues, routing and publish/subscribe over AMQP.",
             default_port: 5672,
             modes: &[Mode::Single, Mode::MultiPrimary],
+            peer_ports: Some(config::PEER_PORTS),
+            partitions_data: true,
             install_hint: "install RabbitMQ 4.0 or later from the repositories of rabbitmq.com",
             packages: Packages { names: "rabbitmq-server", on: &[Distribution::Debian13] },
             url_scheme: "amqp",

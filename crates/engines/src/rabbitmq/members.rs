@@ -84,7 +84,8 @@ impl MultiPrimary for RabbitMq {
         let (api, name) = (api(node), Member::read(node).await?.name(node));
         if purpose != StopFor::Restart {
             let all = placed_queues(&api).await?;
-            let endangered: Vec<_> = all.iter().filter(|queue| needs(queue, &name)).collect();
+            let is_copied_first = |queue: &Value| purpose == StopFor::Move && queue["type"] == "quorum";
+            let endangered: Vec<_> = all.iter().filter(|queue| needs(queue, &name) && !is_copied_first(queue)).collect();
             if !endangered.is_empty() {
                 let sentence = format!(
                     "messages could be lost with the data of {}: it has the classic queues, streams or only copies {}. Consume their \
@@ -96,7 +97,11 @@ impl MultiPrimary for RabbitMq {
             }
         }
         // The queues give up a node that is removed before it stops. One or two nodes cannot keep a quorum.
-        if purpose == StopFor::Removal || members(&api).await?.len() <= 2 { Ok(()) } else { keeps_quorum(node, &api, &name).await }
+        if matches!(purpose, StopFor::Removal | StopFor::Move) || members(&api).await?.len() <= 2 {
+            Ok(())
+        } else {
+            keeps_quorum(node, &api, &name).await
+        }
     }
 
     async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {

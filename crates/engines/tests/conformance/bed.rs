@@ -151,6 +151,8 @@ impl Bed {
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl:\"\\secret"),
             },
+            far: Default::default(),
+            shard: None,
         };
         self.placed(plan)
     }
@@ -169,7 +171,15 @@ impl Bed {
         let hidden = vec![self.dir.path().into(), "/tmp".into()];
         let sandbox = Sandbox { hidden, readable: vec![], writable: vec![self.dir.path().join("nodes")] };
         let isolation = Isolation { sandbox: Some(sandbox), ..Isolation::default() };
-        Node { plan, paths, installed: self.installed.clone(), exposure: Exposure::Served, runtime: self.runtime.clone(), isolation }
+        Node {
+            plan,
+            paths,
+            installed: self.installed.clone(),
+            exposure: Exposure::Served,
+            runtime: self.runtime.clone(),
+            isolation,
+            far_files: None,
+        }
     }
 
     pub fn new_sockets(&self) -> PathBuf {

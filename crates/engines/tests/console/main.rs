@@ -92,6 +92,8 @@ impl Bed {
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl-secret"),
             },
+            far: Default::default(),
+            shard: None,
         };
         let root = self.dir.path().join(format!("{cluster}{number}"));
         let paths =
@@ -106,6 +108,7 @@ impl Bed {
             exposure: Exposure::Served,
             runtime: self.runtime.clone(),
             isolation: Default::default(),
+            far_files: None,
         }
     }
 

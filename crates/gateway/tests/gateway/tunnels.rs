@@ -35,8 +35,13 @@ async fn only_the_hosts_and_nodes_of_the_table() {
     let (ca, other_ca) = (Authority::open(&dir("ca"), now()).unwrap(), Authority::open(&dir("other-ca"), now()).unwrap());
     let (own, friend, gateway, at) = (HostId::new(), HostId::new(), addr(&fresh()), addr(&node.at));
     host(world.dir.path(), &ca, &[Role::Host(&own), Role::ControlPlane], now());
-    let table =
-        Tunnels { listen: Some(gateway), far: vec![], near: vec![NearNode { address: at, from: vec![friend.clone()] }], floating: None };
+    let table = Tunnels {
+        listen: Some(gateway),
+        far: vec![],
+        near: vec![NearNode { address: at, from: vec![friend.clone()] }],
+        floating: None,
+        peers: vec![],
+    };
     assert!(world.client.set_tunnels(&table).await.unwrap().is_empty());
 
     let good = host(&dir("good"), &ca, &[Role::Host(&friend)], now());

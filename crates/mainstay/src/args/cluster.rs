@@ -46,6 +46,7 @@ pub enum Verb {
     Start(Named),
     Restart(super::resize::Restart),
     Resize(super::resize::Resize),
+    Shards(super::shards::Shards),
     Activity(super::inspect::Activity),
     Browse(super::inspect::Browse),
     Slots(super::db_user::Slots),
@@ -224,7 +225,7 @@ impl Pitr {
 }
 
 fn modes() -> PossibleValuesParser {
-    PossibleValuesParser::new(Mode::ALL.map(Mode::as_str))
+    PossibleValuesParser::new(Mode::ALL.map(Mode::as_str).into_iter().chain([Mode::MultiPrimary.label(true)]))
 }
 
 fn read_from() -> impl TypedValueParser<Value = ReadFrom> {
@@ -246,19 +247,23 @@ pub struct Create {
     pub version: Option<String>,
     #[command(flatten)]
     pub with: super::engine::With,
-    /// Cluster mode; in multi-primary, all nodes accept writes [default: single, or primary-replica with --replicas]
+    /// Cluster mode; in multi-primary, also called cluster, all nodes accept writes [default: single, or primary-replica with --replicas]
     #[arg(long, value_parser = modes())]
     pub mode: Option<String>,
-    /// Number of nodes in addition to the first node [default: 1 with primary-replica, 2 with multi-primary]
+    /// Number of nodes in addition to the first node, or for each shard [default: 1 with primary-replica or shards, 2 with multi-primary]
     #[arg(long, value_name = "N")]
     pub replicas: Option<u32>,
+    /// Divide the keys among N shards; applications need a client for cluster mode [default: no shards]
+    #[arg(long, value_name = "N", conflicts_with = "mode")]
+    pub shards: Option<u32>,
     /// Disable automatic failover to a replica if the primary is lost
     #[arg(long)]
     pub no_auto_failover: bool,
     /// Plan that sets the size of each node; see `mainstay plan list` [default: nodes share all resources of the host]
     #[arg(long, value_name = "PLAN")]
     pub plan: Option<String>,
-    /// Host for all nodes, or one for each, the primary first; may be repeated [default: nodes are spread over hosts and regions]
+    /// Host for all nodes, or one for each, the primary first; with --shards, the hosts to spread the nodes over; may be repeated
+    /// [default: nodes are spread over hosts and regions]
     #[arg(long = "host", value_name = "HOST", visible_alias = "hosts")]
     pub hosts: Vec<String>,
     /// Sort order of text (collation): a language such as de or en-US, "und" for language-neutral, "C" for byte order [default: und]
@@ -307,6 +312,7 @@ Examples:
   mainstay cluster create shop --engine ENGINE
   mainstay cluster create shop --engine ENGINE --replicas 2 --allow 10.0.0.0/8
   mainstay cluster create shop --engine ENGINE --mode multi-primary
+  mainstay cluster create cache --engine ENGINE --shards 3 --replicas 1
   mainstay cluster create shop --engine ENGINE --plan small
   mainstay cluster create shop --engine ENGINE --backup-times 01:30 --backup-storage far --pitr
   mainstay cluster create shop --engine ENGINE --dry-run";

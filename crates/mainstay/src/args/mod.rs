@@ -24,6 +24,7 @@ pub mod recover;
 pub mod resize;
 pub mod restore;
 pub mod schedule;
+pub mod shards;
 pub mod testing;
 pub mod upgrade;
 

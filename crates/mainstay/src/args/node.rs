@@ -23,6 +23,9 @@ pub enum Verb {
         /// Host for the new node [default: one that has no node of the cluster, in another region if possible]
         #[arg(long)]
         host: Option<String>,
+        /// Shard that gets the replica [default: the one with the fewest nodes]
+        #[arg(long, value_name = "NUMBER")]
+        shard: Option<u32>,
         #[command(flatten)]
         size: super::resize::Size,
     },

@@ -43,11 +43,13 @@ pub async fn run(s: &Session, a: Activity) -> Outcome {
         return Ok(Exit::Done);
     }
     let top_queries = s.get_with::<TopQueries>(format!("{path}/top-queries"), &input::pairs(&period)).await;
-    let largest = s.get::<Largest>(format!("{path}/largest")).await;
+    // The keys of shards are not listed.
+    let has_shards = !cluster::get(s, &a.cluster).await?.shards.is_empty();
+    let largest = if has_shards { Ok(None) } else { s.get::<Largest>(format!("{path}/largest")).await.map(Some) };
     s.show(&Report {
         sessions: found.sessions,
         top_queries: top_queries.as_ref().ok().cloned(),
-        largest: largest.as_ref().ok().cloned(),
+        largest: largest.as_ref().ok().cloned().flatten(),
         with_idle: a.idle,
     })?;
     found.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));

@@ -1,6 +1,6 @@
 //! `mainstay cluster …`
 
-use super::{access, assertions, bin, connect, coordination, extensions, log, node, settings, staging, upgrade};
+use super::{access, assertions, bin, connect, coordination, extensions, log, node, settings, shards, staging, upgrade};
 use crate::{
     args::cluster::{Create, Delete, FirstSchedule, Switch, Switched, Verb},
     exit::{Exit, Outcome},
@@ -36,6 +36,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Start(a) => simple(s, &a.name, "start").await,
         Verb::Restart(a) => super::resize::run(s, &a.cluster, None, a.when).await,
         Verb::Resize(a) => super::resize::resize(s, a).await,
+        Verb::Shards(a) => shards::run(s, a).await,
         Verb::Activity(a) => super::activity::run(s, a).await,
         Verb::Browse(a) => super::browse::run(s, a).await,
         Verb::Slots(a) => super::db_user::slots(s, a).await,
@@ -127,6 +128,7 @@ async fn create(s: &Session, a: Create) -> Outcome {
         install: false,
         mode: a.mode.as_deref().and_then(Mode::parse),
         replicas: a.replicas,
+        shards: a.shards,
         auto_failover: a.no_auto_failover.then_some(false),
         plan: a.plan,
         hosts: crate::input::list(&a.hosts),
@@ -241,7 +243,7 @@ impl Row for Cluster {
             self.name.clone(),
             self.engine.clone(),
             self.version.clone(),
-            self.mode.as_str().into(),
+            mode(self),
             word(&self.status),
             self.nodes.len().to_string(),
             format!("{}:{}", endpoint.host, endpoint.port),
@@ -263,7 +265,7 @@ impl Show for Cluster {
             ("id", self.id.clone()),
             ("project", self.project.clone()),
             ("engine", super::engine::with_build(&self.engine, &self.version, self.build.as_deref())),
-            ("mode", self.mode.as_str().into()),
+            ("mode", mode(self)),
             ("status", format!("{}{reason}", word(&self.status))),
             ("read-write", self.endpoints.read_write.url.clone()),
             ("read-only", or_dash(self.endpoints.read_only.as_ref(), |e| e.url.clone())),
@@ -280,7 +282,7 @@ impl Show for Cluster {
         }
         let nodes: Vec<_> = self.endpoints.nodes.iter().map(|e| format!("{}:{}", e.host, e.port)).collect();
         fields.extend((!nodes.is_empty()).then(|| ("endpoints of the nodes", nodes.join(", "))));
-        fields.extend(self.host_failover.iter().map(|f| ("host failure", format!("{} (replication: {})", f.sentence, replication(f)))));
+        fields.extend(self.host_failover.iter().map(|f| ("host failure", host_failure(self, f))));
         fields.extend(self.pooling.iter().map(|p| {
             let problem = p.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
             ("pooled", format!("{} ({} mode, pool size {}){problem}", p.endpoint.url, word(&p.mode), p.size))
@@ -299,7 +301,20 @@ impl Show for Cluster {
         let alerts = self.alerts.iter().map(|a| format!("\nalert: {}", in_local_time(&a.sentence)));
         let warnings: String = alerts.chain(self.warnings.iter().map(|w| format!("\nnote: {}", in_local_time(w)))).collect();
         let gap = if warnings.is_empty() { "" } else { "\n" };
-        format!("{}{nodes}{gap}{warnings}", card(&fields))
+        let shards = if self.shards.is_empty() { String::new() } else { format!("\n\n{}", shards::table(&self.shards)) };
+        format!("{}{shards}{nodes}{gap}{warnings}", card(&fields))
+    }
+}
+
+/// Older servers send no label.
+fn mode(cluster: &Cluster) -> String {
+    if cluster.mode_label.is_empty() { cluster.mode.as_str().into() } else { cluster.mode_label.clone() }
+}
+
+fn host_failure(cluster: &Cluster, failover: &mainstay_api_types::HostFailover) -> String {
+    match cluster.mode {
+        Mode::MultiPrimary | Mode::Sharded => failover.sentence.clone(),
+        Mode::Single | Mode::PrimaryReplica => format!("{} (replication: {})", failover.sentence, replication(failover)),
     }
 }
 

@@ -46,6 +46,7 @@ mod resize;
 mod restore;
 mod schedule;
 mod settings;
+mod shards;
 mod staging;
 mod status;
 mod storage;

@@ -16,7 +16,7 @@ use mainstay_client::segment;
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::List(a) => s.show(&s.list::<Node>(format!("{}/nodes", cluster::path(&a.cluster)), &[]).await?)?,
-        Verb::Add { of, host, size } => add(s, &of.cluster, AddNode { host, size: size.given() }).await?,
+        Verb::Add { of, host, shard, size } => add(s, &of.cluster, AddNode { host, shard, size: size.given() }).await?,
         Verb::Move { one, host } => move_to(s, &one, PlaceNode { host }).await?,
         Verb::Remove(a) => remove(s, &a).await?,
         Verb::Promote { one, allow_data_loss } => promote(s, &one, allow_data_loss).await?,
@@ -122,6 +122,10 @@ pub fn table(nodes: &[Node]) -> String {
     grid(Node::HEADER, nodes.iter().map(Row::cells))
 }
 
+fn role(n: &Node) -> String {
+    format!("{}{}", word(&n.role), n.shard.map(|shard| format!(" of shard {shard}")).unwrap_or_default())
+}
+
 fn status(n: &Node) -> String {
     let reason = n.status_reason.as_ref().map(|r| format!(": {r}")).unwrap_or_default();
     format!("{}{reason}", word(&n.status))
@@ -133,7 +137,7 @@ impl Row for Node {
     fn cells(&self) -> Vec<String> {
         vec![
             self.name.clone(),
-            word(&self.role),
+            role(self),
             status(self),
             self.host.clone(),
             format!("{}:{}", self.address, self.port),
@@ -153,7 +157,7 @@ impl Show for Node {
         card(&[
             ("name", self.name.clone()),
             ("id", self.id.clone()),
-            ("role", word(&self.role)),
+            ("role", role(self)),
             ("status", status(self)),
             ("receives writes", yes_no(self.receives_clients)),
             ("host", self.host.clone()),

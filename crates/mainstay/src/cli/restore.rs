@@ -37,7 +37,7 @@ async fn get(s: &Session, id: &str) -> Outcome<Restore> {
 }
 
 fn request(s: &Session, a: Wanted) -> Outcome<RestoreRequest> {
-    let Wanted { backup, until, from_cluster, to, new, storage, accept_differences } = a;
+    let Wanted { backup, until, from_cluster, to, new, shards, storage, accept_differences } = a;
     let until = input::moment("--until", until)?;
     Ok(RestoreRequest {
         backup,
@@ -45,6 +45,7 @@ fn request(s: &Session, a: Wanted) -> Outcome<RestoreRequest> {
         from_cluster,
         to,
         new,
+        shards,
         storage,
         confirm: None,
         accept_differences,

@@ -2,7 +2,9 @@
 
 use crate::{
     clients::{change, curl, id_of, kill, restore, runs, stubbed, with},
+    fleet::{Fleet, placed},
     support::{Credentials, Mainstay},
+    voting_hosts::{fleet_with, survives},
 };
 use mainstay_testkit::until;
 use serde_json::Value;
@@ -110,6 +112,48 @@ fn the_server_has_a_deleted_realm_back_with_its_users_and_keys() {
 fn the_server_follows_the_primary_and_the_password() {
     let Some(m) = with("keycloak") else { return };
     follows_the_primary_and_the_password(m);
+}
+
+#[test]
+#[ignore = "it takes minutes; make soak runs it"]
+fn the_server_keeps_its_realms_on_three_hosts() {
+    let Some(mut fleet) = fleet_with(&["keycloak", "etcd"]) else { return };
+    let Fleet { m, b, c, .. } = &mut fleet;
+    let is_whole = |m: &Mainstay| (runs(m, "login", 3), until("it would survive", || survives(m, "login")));
+    m.cli(&["cluster", "create", "login", "--engine", "keycloak", "--replicas", "2", "--hosts", "b,c,c"]);
+    change(m, &["node", "move", "login", "login-3", "--host", "a", "--yes"]);
+    is_whole(m);
+    let admin = Admin::of(m, "login");
+    admin.add_realm("first");
+    let lost = std::time::Instant::now();
+    b.plug(false);
+    b.cut_power();
+    until("a replica takes over", || !placed(m, "login").contains("@b*"));
+    until("users log in", || admin.lets_ann_in("first"));
+    eprintln!("users log in {:.0?} after the host was lost", lost.elapsed());
+    b.plug(true);
+    b.start(m);
+    is_whole(m);
+
+    if !placed(m, "login").contains("@c*") {
+        change(m, &["node", "promote", "login", "login-2", "--yes"]);
+        is_whole(m);
+    }
+    admin.add_realm("second");
+    c.plug(false);
+    until("a replica takes over", || !placed(m, "login").contains("@c*"));
+    until("users log in", || admin.lets_ann_in("second"));
+    c.plug(true);
+    is_whole(m);
+
+    admin.add_realm("third");
+    [&mut *b, &mut *c].into_iter().for_each(|host| host.cut_power());
+    m.cut_power();
+    m.up();
+    [&mut *b, &mut *c].into_iter().for_each(|host| host.start(m));
+    is_whole(m);
+    until("users log in after a power cut", || ["first", "second", "third"].iter().all(|realm| admin.lets_ann_in(realm)));
+    restores_a_deleted_realm(m, &admin);
 }
 
 /// Returns the backup.

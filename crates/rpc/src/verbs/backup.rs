@@ -1,6 +1,6 @@
 //! Verbs for backups and storages.
 
-use super::{BuildOn, Deleted, Done, GroupBarrier, LagLimits, Locked, Verb, Verified, peers::Rights};
+use super::{BuildOn, Deleted, Done, GroupBarrier, LagLimits, Locked, ShardSource, Verb, Verified, peers::Rights};
 use mainstay_drivers::{
     engine::NodePlan,
     storage::{Depth, RepositoryKeys, RepositoryRef, SnapshotLabel, StorageReport, StorageSpec, StorageUsage, Stored},
@@ -36,6 +36,8 @@ verbs! {
         #[serde(default)] giving_way: Option<LagLimits>,
         /// Bytes it is expected to add to each of the repositories, by what earlier ones added there.
         #[serde(default)] expected: Vec<Option<u64>>,
+        /// The primaries of a sharded cluster, which are captured at one point in place of `plan`. For the first host only.
+        #[serde(default)] shards: Vec<ShardSource>,
     } -> Vec<Result<Stored, Error>> where on plan.id, using of_capture;
     /// Another copy of a backup: the same point, label and facts, of whatever kinds the two are.
     CopySnapshot { from: RepositoryRef, snapshot: String, to: RepositoryRef, backup: BackupId } -> Stored;
@@ -50,10 +52,10 @@ verbs! {
     RemoveRepository { repository: RepositoryRef } -> Deleted;
     EnsureKeys { repository: RepositoryRef, keys: RepositoryKeys } -> Done;
     RepositoryUsage { repository: RepositoryRef } -> StorageUsage;
-    /// Streams the snapshot as one file (chunks): `.rdb`, or `.tar.zst` of the data directory.
-    DownloadSnapshot { engine: String, repository: RepositoryRef, snapshot: String } -> Done;
+    /// Streams the snapshot as one file (chunks): `.rdb`, or `.tar.zst` of the data directory or of the shards' directories.
+    DownloadSnapshot { engine: String, repository: RepositoryRef, snapshot: String, #[serde(default)] is_sharded: bool } -> Done;
     /// What a person types to restore without Mainstay.
-    ManualCommands { engine: String, version: String, repository: RepositoryRef, snapshot: String } -> Vec<String>;
+    ManualCommands { engine: String, version: String, repository: RepositoryRef, snapshot: String, #[serde(default)] is_sharded: bool } -> Vec<String>;
     /// An error unless the cluster, which runs without Mainstay, could be backed up.
     ExamineAttached { plan: NodePlan } -> Done;
     /// What a person does to restore such a cluster.

@@ -24,6 +24,15 @@ pub struct BuildOn {
     pub snapshots: Vec<Option<String>>,
 }
 
+/// The primary of a shard.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ShardSource {
+    pub number: u32,
+    pub plan: NodePlan,
+    /// `None` is the first host.
+    pub host: Option<HostId>,
+}
+
 /// When a replica that is read from is left alone for a while.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LagLimits {
@@ -211,6 +220,12 @@ pub struct EngineFacts {
     /// Whether no node of a cluster serves before a majority runs.
     #[serde(default)]
     pub votes: bool,
+    /// Whether it has declared its ports between nodes, so that they can be on different hosts in every mode.
+    #[serde(default)]
+    pub has_peer_ports: bool,
+    /// As in [`mainstay_drivers::engine::Info`].
+    #[serde(default)]
+    pub partitions_data: bool,
     /// What a user's question about the data is, for people; nothing where none can be asked.
     #[serde(default)]
     pub questions: Option<String>,
@@ -331,6 +346,9 @@ pub struct RestoredBeside {
     /// are among them.
     #[serde(default)]
     pub proof: Vec<Check>,
+    /// Of the drill of a shard: its answers to the assertions that name no key, by their names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub answers: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! Verbs for promotions and failover.
 
-use super::{Done, EtcdHealth, Verb};
+use super::{Done, EtcdHealth, GroupBarrier, Verb};
 use mainstay_drivers::engine::{LogTaken, NodePlan, Upstream, WritesStopped};
 use mainstay_model::{
     ClusterId, HostId, NodeId, Secret,
@@ -42,5 +42,6 @@ verbs! {
     /// From the agent that chooses a successor: the node is cut off from `primary`, and then says what it has.
     Seal { node: NodeId, epoch: u64, primary: NodeId } -> Option<Sealed>;
     /// A capture for a new replica, as frames of the agent's `relay`. `password` is that of the cluster's replicas.
-    CopyNode { node: NodeId, password: Secret } -> Done;
+    /// With a barrier, it is the capture of a shard. With `lent`, the engine's files of that name are sent in its place.
+    CopyNode { node: NodeId, password: Secret, #[serde(default)] barrier: Option<GroupBarrier>, #[serde(default)] lent: Option<String> } -> Done;
 }

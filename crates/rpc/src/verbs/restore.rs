@@ -11,6 +11,7 @@ use mainstay_model::{
     assertion::Assertion,
     backup::{Check, Facts},
     contents::{BackupContents, ExportFormat},
+    shard::HashSlots,
 };
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +26,8 @@ verbs! {
     /// With a drill, more is asked of it while it runs, and of its log: see [`RestoredBeside::proof`].
     /// With `replay` the log is fetched too, and replayed to its moment before the checks.
     /// With `accept_differences`, counts that differ are failed checks in the reply instead of an error.
-    RestoreBeside { plan: NodePlan, repository: RepositoryRef, snapshot: String, label: String, #[serde(default)] drill: Option<Drill>, #[serde(default)] replay: Option<Replay>, #[serde(default)] accept_differences: bool } -> RestoredBeside where on plan.id, using of_restore;
+    /// With `slots`, only their keys are restored; without, those of all shards of the backup.
+    RestoreBeside { plan: NodePlan, repository: RepositoryRef, snapshot: String, label: String, #[serde(default)] drill: Option<Drill>, #[serde(default)] replay: Option<Replay>, #[serde(default)] accept_differences: bool, #[serde(default)] slots: Option<HashSlots> } -> RestoredBeside where on plan.id, using of_restore;
     /// Runs a user's script on what `RestoreBeside` left in `label`, isolated as there, and once only where it succeeds.
     /// Where it fails, that data must not be served. Says what was left out because the script does not reach it.
     MaskBeside { plan: NodePlan, label: String, script: String, keep_databases: Vec<String> } -> Vec<String> where on plan.id;

@@ -98,6 +98,7 @@ impl FakeEngine {
             engine: self.name().into(),
             engine_version: node.installed.version.clone(),
             history: db.history.clone(),
+            slots: node.plan.shard.as_ref().map(|_| db.hash_slots.clone()),
             start: Some(position.clone()),
             stop: Some(position),
             exact: [("rows".to_string(), rows.len() as u64)].into(),
@@ -186,6 +187,7 @@ impl Backups for FakeEngine {
             db.upstream = None;
             db.timeline += 1;
             db.slots.clear();
+            db.hash_slots = Default::default();
             db.accounts = accounts_of(node);
             db.name = node.plan.accounts.user.database.clone();
         })?;

@@ -2,7 +2,7 @@
 
 use super::extract::Staged;
 use mainstay_drivers::{Result, engine::Upstream};
-use mainstay_model::{Error, node::Position};
+use mainstay_model::{Error, node::Position, shard::HashSlots};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,6 +31,9 @@ pub struct Database {
     /// Copied out of backups, by the name of the copy.
     #[serde(default)]
     pub staged: BTreeMap<String, Staged>,
+    /// Those of its shard.
+    #[serde(default)]
+    pub hash_slots: HashSlots,
 }
 
 pub(crate) fn read_db(data: &Path) -> Result<Database> {

@@ -3,7 +3,7 @@
 
 use crate::{
     FakeWorld,
-    fake_engine::{GROUP, MEMBER, PAUSES, read_db},
+    fake_engine::{GROUP, MEMBER, PAUSES, read_db, shards::SHARD_OF},
     fake_runtime::Process,
     lock,
 };
@@ -181,7 +181,7 @@ fn takes_writes(process: &Process) -> bool {
 }
 
 fn is_one_of_several(processes: &BTreeMap<InstanceId, Process>, node: &NodeId) -> bool {
-    processes.get(&InstanceId(node.to_string())).is_some_and(|p| p.argument(GROUP).is_some())
+    processes.get(&InstanceId(node.to_string())).is_some_and(|p| p.argument(GROUP).or(p.argument(SHARD_OF)).is_some())
 }
 
 fn listens(processes: &BTreeMap<InstanceId, Process>, node: &NodeId, address: &str) -> bool {

@@ -76,7 +76,7 @@ impl Scrutiny<'_> {
         }
         let opened = self.world.store();
         let accounts = store::accounts::get(&mut *opened.read().await?, opened.sealer(), &cluster.id).await?;
-        let topology = Topology { cluster: cluster.clone(), nodes, accounts };
+        let topology = Topology { cluster: cluster.clone(), nodes, accounts, hosts: Default::default() };
         match cluster.wanted {
             Wanted::Running => self.serves(&topology)?,
             _ => {
@@ -85,7 +85,7 @@ impl Scrutiny<'_> {
             }
         }
         self.routed(&topology, route);
-        let rows = self.world.rows(&topology.primary()?.id);
+        let rows = self.world.all_of(&topology)?;
         let lost: Vec<Ack> = self.world.clients.acks(&cluster.id).into_iter().filter(|a| !excused(a) && !rows.contains(&a.row)).collect();
         self.must(lost.is_empty(), || format!("{} lost acknowledged writes: {lost:?} of {rows:?}", cluster.name));
         let distinct: BTreeSet<_> = rows.iter().collect();
@@ -108,9 +108,8 @@ impl Scrutiny<'_> {
             self.world.clients.writable(&self.processes).remove(&cluster.id).unwrap_or_default().into_iter().collect();
         let wanted: BTreeSet<_> = topology.writable().map(|n| n.id.clone()).collect();
         self.must(writable == wanted, || format!("{}: {writable:?} take writes, {wanted:?} should", cluster.name));
-        let rows = self.world.rows(&primary.id);
         for replica in topology.replicas() {
-            let theirs = self.world.rows(&replica.id);
+            let (theirs, rows) = (self.world.rows(&replica.id), self.world.rows(&topology.primary_of(&replica.id)?.id));
             self.must(theirs == rows, || format!("{} has {theirs:?}, its primary {rows:?}", replica.name));
         }
         let user = &topology.accounts.user;

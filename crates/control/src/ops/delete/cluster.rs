@@ -231,5 +231,6 @@ async fn into_bin(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<Option<Bin>> {
         last.expires_at = until;
         store::backups::update(tx, &last).await?;
     }
-    Ok(Some(Bin { until, nodes: u32::try_from(s.nodes.len()).unwrap_or(1) }))
+    let shards = Some(store::clusters::get(tx, &s.cluster).await?.setup.shards.len() as u32).filter(|shards| *shards > 0);
+    Ok(Some(Bin { until, nodes: u32::try_from(s.nodes.len()).unwrap_or(1), shards }))
 }

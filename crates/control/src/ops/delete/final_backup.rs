@@ -8,6 +8,7 @@ use crate::{
     state::{
         copies, members, probe,
         routes::{self, Lead},
+        shards,
         topology::Topology,
     },
 };
@@ -15,7 +16,7 @@ use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, Result,
     backup::{BackupKind, ReadFrom},
     cluster::ClusterStatus,
-    node::{EngineState, Node},
+    node::{EngineState, Node, Observed},
 };
 use mainstay_operations::Cx;
 use mainstay_rpc::verbs::{EnsureAccounts, RefuseClients};
@@ -24,8 +25,8 @@ use mainstay_store as store;
 const WAY_OUT: &str = "or delete the cluster without a final backup (`--skip-final-backup`)";
 
 pub(super) async fn make(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> {
-    let topology = Topology::load(&cx.world, cluster).await?;
-    if topology.cluster.is_multi_primary() {
+    let topology = shards::load(&cx.world, cluster).await?;
+    if topology.cluster.has_own_failover() {
         // After a power failure nobody else does, as it is being deleted.
         start_primary(cx, &topology).await?;
     }
@@ -45,18 +46,17 @@ pub(super) async fn make(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> 
 
 /// An error unless the primary can be read, by its last probe.
 fn may_make(app: &App, topology: &Topology) -> Result<()> {
-    let primary = topology.primary()?;
-    let seen = app.observed(&primary.id);
-    if seen.serves() || seen.state == EngineState::Starting {
-        return Ok(());
-    }
+    let is_down = |seen: &Observed| !seen.serves() && seen.state != EngineState::Starting;
+    let Some((primary, seen)) = topology.primaries().map(|node| (node, app.observed(&node.id))).find(|(_, seen)| is_down(seen)) else {
+        return topology.primary().map(drop);
+    };
     let why = seen.detail.unwrap_or_else(|| "its database does not run".into());
     Err(Error::conflict(ErrorCode::NoFinalBackup, format!("no final backup can be made of {}: {why}; {WAY_OUT}", primary.name)))
 }
 
 /// Also checks it, before the deletion is submitted.
 pub async fn check(app: &App, cluster: &ClusterId) -> Result<()> {
-    let topology = Topology::load(app, cluster).await?;
+    let topology = shards::load(app, cluster).await?;
     probe::look(app, &topology).await?;
     may_make(app, &topology)
 }
@@ -82,7 +82,7 @@ async fn close(cx: &Cx<App>, topology: &Topology) -> Result<()> {
 }
 
 pub(super) async fn open(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
-    let topology = Topology::load(&cx.world, cluster).await?;
+    let topology = shards::load(&cx.world, cluster).await?;
     if topology.cluster.phase.is_none() {
         return Ok(());
     }

@@ -6,7 +6,7 @@
 
 use crate::{
     App,
-    ops::{promote, start_stop::restart_node, submit::child},
+    ops::{promote, shards::promote as in_shard, start_stop::restart_node, submit::child},
     state::{probe, slots, topology::Topology, unlogged},
 };
 use mainstay_model::{ClusterId, NodeId, Result};
@@ -25,11 +25,14 @@ pub struct State {
     /// Whether a limit is lowered that the primary must have before its replicas.
     #[serde(default)]
     pub primary_first: bool,
+    /// Of a sharded cluster, in place of `primary` and `next`: each primary, and the replica that takes over meanwhile.
+    #[serde(default)]
+    pub shards: Vec<(NodeId, Option<NodeId>)>,
 }
 
 impl State {
     pub fn new(cluster: &ClusterId) -> State {
-        State { cluster: cluster.clone(), primary: None, next: None, primary_first: false }
+        State { cluster: cluster.clone(), primary: None, next: None, primary_first: false, shards: vec![] }
     }
 }
 
@@ -58,10 +61,15 @@ impl Operation for RestartCluster {
         }
     }
 
-    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             "note_primary" => {
                 let cluster = store::clusters::get(tx, &s.cluster).await?;
+                if cluster.is_sharded() {
+                    let shards = crate::state::shards::as_seen(&cx.world, cluster).setup.shards.into_iter();
+                    s.shards = shards.map(|shard| (shard.primary.clone(), shard.nodes.into_iter().find(|n| *n != shard.primary))).collect();
+                    return Ok(());
+                }
                 let nodes = store::nodes::of_cluster(tx, &s.cluster).await?;
                 let next = nodes.into_iter().filter(|n| !n.is_fenced()).map(|n| n.id).find(|n| Some(n) != cluster.primary.as_ref());
                 // Where all nodes are primaries, the others serve meanwhile as they are.
@@ -111,7 +119,8 @@ async fn replicas(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 async fn restart_replicas(cx: &Cx<App>, s: &State, topology: &Topology, why: &str) -> Result<()> {
-    for node in topology.nodes.iter().filter(|n| Some(&n.id) != s.primary.as_ref() && !n.is_fenced()) {
+    let is_primary = |id: &NodeId| Some(id) == s.primary.as_ref() || s.shards.iter().any(|(primary, _)| primary == id);
+    for node in topology.nodes.iter().filter(|n| !is_primary(&n.id) && !n.is_fenced()) {
         restart(cx, s, why, &node.id).await?;
     }
     Ok(())
@@ -145,7 +154,7 @@ pub(crate) async fn hand_back(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = Topology::load(&cx.world, &s.cluster).await?;
     let current = &topology.primary()?.id;
     match &s.primary {
-        Some(first) if first != current => promote(cx, s, "hand-back", first, current).await,
+        Some(first) if first != current && !topology.cluster.is_sharded() => promote(cx, s, "hand-back", first, current).await,
         _ => Ok(()),
     }
 }
@@ -156,6 +165,16 @@ async fn promote(cx: &Cx<App>, s: &State, key: &str, node: &NodeId, old: &NodeId
 }
 
 async fn primary(cx: &Cx<App>, s: &State) -> Result<()> {
+    for (primary, next) in &s.shards {
+        if let Some(next) = next {
+            in_shard::as_child(cx, &s.cluster, next).await?;
+        }
+        restart(cx, s, "restart", primary).await?;
+        // The primaries stay spread over the hosts.
+        if next.is_some() {
+            in_shard::as_child(cx, &s.cluster, primary).await?;
+        }
+    }
     let Some(node) = &s.primary else { return Ok(()) };
     restart(cx, s, "restart", node).await?;
     if s.primary_first { lower_replicas(cx, s, node).await } else { Ok(()) }

@@ -61,6 +61,7 @@ impl Operation for StartCluster {
         }
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match step {
+            "start_primary" if topology.cluster.is_sharded() => serving::stop_nodes(cx, topology.replicas_first()).await,
             "start_primary" => serving::stop_nodes(cx, topology.writable()).await,
             "open_endpoint" => routes::lead(cx, &topology, &Lead::Closed).await,
             _ => Err(unknown_step(Self::KIND, step)),
@@ -85,9 +86,9 @@ impl Operation for StartCluster {
 
 /// Starts all replicas at once; one whose host does not answer is started when that is back. Where all nodes are primaries, one after the other joins.
 async fn start_replicas(cx: &Cx<App>, topology: &Topology) -> Result<()> {
-    if topology.cluster.is_multi_primary() {
+    if topology.cluster.has_own_failover() {
         // The first too: where nodes vote, the others may have started without it.
-        return serving::start_nodes(cx, topology, topology.primary_first()).await;
+        return serving::start_nodes(cx, topology, topology.primary_first().filter(|node| members::is_there(cx, node))).await;
     }
     let plans =
         topology.replicas().filter(|n| !cx.world.agent.is_silent(n.host.as_ref())).map(|n| topology.plan(n)).collect::<Result<Vec<_>>>()?;

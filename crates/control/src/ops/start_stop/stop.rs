@@ -3,7 +3,6 @@
 pub use super::State;
 use crate::{
     App,
-    app::act,
     ops::{members, serving},
     state::{
         routes::{self, Lead},
@@ -12,7 +11,6 @@ use crate::{
 };
 use mainstay_model::{Result, cluster::Wanted};
 use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
-use mainstay_rpc::verbs::StopNode;
 
 pub struct StopCluster;
 
@@ -33,7 +31,7 @@ impl Operation for StopCluster {
         match step {
             "close_endpoint" => routes::lead(cx, &topology, &Lead::Closed).await,
             "stop_replicas" => serving::stop_nodes(cx, topology.replicas()).await,
-            "stop_primary" => act(cx, StopNode { node: topology.primary()?.id.clone() }).await.map(drop),
+            "stop_primary" => serving::stop_nodes(cx, topology.primaries()).await,
             _ => Err(unknown_step(Self::KIND, step)),
         }
     }

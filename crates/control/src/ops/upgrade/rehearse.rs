@@ -112,6 +112,7 @@ async fn upgrade(cx: &Cx<App>, s: &mut State) -> Result<()> {
         drill: None,
         replay: None,
         accept_differences: false,
+        slots: None,
     };
     act(cx, restore).await?;
     let to = plan_with(plan.clone(), &s.to);

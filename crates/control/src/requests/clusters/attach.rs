@@ -73,6 +73,7 @@ async fn new_rows(app: &App, project: &Project, name: ClusterName, entry: &Engin
         version,
         mode: Mode::Single,
         replicas: 0,
+        shards: None,
         port: 0,
         plan: None,
         hosts: vec![],
@@ -80,12 +81,12 @@ async fn new_rows(app: &App, project: &Project, name: ClusterName, entry: &Engin
     };
     let mut cluster = clusters::cluster_row(app, project, &deployment);
     (cluster.setup.attached, cluster.auto_failover) = (true, false);
-    let mut nodes = clusters::node_rows(app, &mut cluster, 1, &[]).await?;
+    let mut nodes = clusters::node_rows(app, &mut cluster, None, 1, &[]).await?;
     // Its directories are those of the first host, and it listens nowhere.
     nodes.iter_mut().for_each(|node| (node.host, node.address.host) = (None, "0.0.0.0".into()));
     let mut accounts = clusters::new_accounts(app, &cluster).await?;
     accounts.user = Credentials { user: String::new(), password: Secret::new(""), database: None };
-    Ok(Topology { cluster, nodes, accounts })
+    Ok(Topology { cluster, nodes, accounts, hosts: Default::default() })
 }
 
 /// Users decide where this connects to. Returns the main address.
@@ -104,7 +105,7 @@ async fn judge_addresses(app: &App, entry: &EngineEntry, settings: &BTreeMap<Str
 
 pub async fn attach(app: &App, by: &Actor, project: &Project, wish: Attachment) -> Result<(Topology, OperationId)> {
     let (topology, is_new) = examine(app, project, &wish).await?;
-    let (Topology { cluster, nodes, accounts }, mut schedule) = (&topology, wish.schedule);
+    let (Topology { cluster, nodes, accounts, .. }, mut schedule) = (&topology, wish.schedule);
     let keeps = engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.keeps);
     let state = attach::State { cluster: cluster.id.clone(), node: topology.primary()?.id.clone(), is_new };
     let submit = submit::submission::<attach::AttachCluster>(&state, Some(submit::subject(cluster)), Lock::Exclusive, &by.name)?;

@@ -7,7 +7,7 @@ use crate::{
     requests::{self, pitr, schedules},
     state::{
         clusters::{self, Deployment, MAX_REPLICAS},
-        engines, placement, plans,
+        engines, plans,
     },
 };
 use mainstay_model::{
@@ -34,6 +34,7 @@ pub struct NewCluster {
     pub install: bool,
     pub mode: Option<Mode>,
     pub replicas: Option<u32>,
+    pub shards: Option<u32>,
     pub auto_failover: Option<bool>,
     /// Name of the plan that gives its nodes their size. `None`: they share the whole machine.
     pub plan: Option<String>,
@@ -50,9 +51,11 @@ pub struct NewCluster {
 
 /// The mode and the number of replicas.
 async fn shape(app: &App, new: &NewCluster) -> Result<(Mode, u32)> {
+    let is_sharded = new.shards.is_some() || new.mode == Some(Mode::Sharded);
     let usual = match new.mode {
+        _ if is_sharded => 1,
         None | Some(Mode::Single) => 0,
-        Some(Mode::PrimaryReplica) => 1,
+        Some(Mode::PrimaryReplica | Mode::Sharded) => 1,
         // Two of three are a majority when one fails.
         Some(Mode::MultiPrimary) => 2,
     };
@@ -67,6 +70,14 @@ async fn shape(app: &App, new: &NewCluster) -> Result<(Mode, u32)> {
     let mode = new.mode.unwrap_or(if replicas > 0 { several } else { Mode::Single });
     if replicas > MAX_REPLICAS {
         return Err(Error::invalid("replicas", format!("must be 0 to {MAX_REPLICAS}")));
+    }
+    match (is_sharded, new.mode, new.auto_failover) {
+        (false, ..) => {}
+        (true, Some(mode), _) if mode != Mode::Sharded => {
+            return Err(Error::invalid("mode", "a cluster with shards has the mode sharded; leave the mode out"));
+        }
+        (true, _, Some(false)) => return Err(Error::invalid("auto_failover", "shards always fail over by themselves")),
+        (true, ..) => return Ok((Mode::Sharded, replicas)),
     }
     if mode == Mode::Single && replicas > 0 {
         return Err(Error::invalid("replicas", format!("a single cluster has no replicas; use the mode {}", several.as_str())));
@@ -98,6 +109,7 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
         version,
         mode,
         replicas,
+        shards: (mode == Mode::Sharded).then(|| new.shards.unwrap_or(plan::shards::LEAST_FOR_FAILOVER as u32)),
         port: entry.default_port,
         plan,
         hosts: vec![],
@@ -109,13 +121,14 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
     warnings.extend(installs(app, new, mode, download).await?);
     if app.agent.is_alone() {
         let host = app.description().await?.host;
-        warnings.extend(deployment.plan.as_ref().and_then(|p| sizes::together(p, replicas + 1, &host)));
+        warnings.extend(deployment.plan.as_ref().and_then(|p| sizes::together(p, deployment.hosts.len() as u32, &host)));
         warnings.extend((mode != Mode::Single).then(|| "all nodes run on this host: if it fails, the cluster is down".into()));
     }
     if mode == Mode::MultiPrimary {
         warnings.extend(members::too_few(replicas + 1));
         warnings.extend(entry.multi_primary_notes.clone());
     }
+    warnings.extend(deployment.shards.into_iter().flat_map(|shards| plan::shards::warnings(shards as usize, replicas as usize)));
     warnings.extend(entry.backup_note.into_iter().chain(experimental));
     deployment.warnings = warnings;
     Ok(deployment)
@@ -136,7 +149,7 @@ async fn installs(app: &App, new: &NewCluster, mode: Mode, missing: Option<&Engi
 /// Where its nodes would be.
 pub async fn hosts(app: &App, project: &Project, deployment: &Deployment, new: &NewCluster) -> Result<Placement> {
     let cluster = clusters::cluster_row(app, project, deployment);
-    placement::choose(app, &cluster, deployment.replicas as usize + 1, &new.hosts, None).await
+    clusters::place(app, &cluster, deployment.shards, deployment.replicas + 1, &new.hosts).await
 }
 
 pub async fn create(app: &App, by: &Actor, project: &Project, new: NewCluster) -> Result<(Cluster, OperationId)> {
@@ -151,7 +164,7 @@ pub async fn create(app: &App, by: &Actor, project: &Project, new: NewCluster) -
     cluster.settings.extend(plan::settings::read(&engines::get(app, &deployment.engine).await?, &new.settings)?);
     cluster.log = wal_archive(app, &cluster, &new).await?;
     cluster.allow_list = new.allow_list;
-    let nodes = clusters::node_rows(app, &mut cluster, deployment.replicas + 1, &new.hosts).await?;
+    let nodes = clusters::node_rows(app, &mut cluster, deployment.shards, deployment.replicas + 1, &new.hosts).await?;
     let accounts = clusters::new_accounts(app, &cluster).await?;
     let state = create_cluster::State {
         cluster: cluster.id.clone(),

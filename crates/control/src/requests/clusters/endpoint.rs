@@ -31,6 +31,9 @@ pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<O
 
 pub fn may_move_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
     alive(cluster).and_then(|()| managed(cluster))?;
+    if cluster.is_sharded() {
+        crate::state::shards::check_endpoint_address(app.options.endpoint_address)?;
+    }
     match is_in_place(app, cluster) {
         false if !cluster.setup.node_endpoints.is_empty() && cluster.wanted == Wanted::Running => Err(Error::conflict(
             ErrorCode::ClusterRuns,

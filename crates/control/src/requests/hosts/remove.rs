@@ -43,7 +43,7 @@ fn refuse_first(host: &Host) -> Result<()> {
 fn what_is_lost((cluster, node): &(Cluster, Node)) -> String {
     match (&cluster.name, &node.name) {
         (_, node) if cluster.wanted == Wanted::Deleted => format!("{node} loses its data"),
-        (of, name) if cluster.primary.as_ref() == Some(&node.id) => format!(
+        (of, name) if cluster.depends_on(&node.id) => format!(
             "{name}, the primary of {of}, loses its data; promote a replica with `mainstay node promote {of} NODE --allow-data-loss`, or \
              restore a backup with `mainstay restore run BACKUP --to {of}`"
         ),
@@ -106,7 +106,7 @@ pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> R
     }
     let view = show(app, old.clone()).await?;
     for (cluster, node) in view.nodes.iter().filter(|(cluster, _)| cluster.wanted != Wanted::Deleted) {
-        if view.seen.silent.is_some() && !is_gone && cluster.primary.as_ref() == Some(&node.id) {
+        if view.seen.silent.is_some() && !is_gone && cluster.depends_on(&node.id) {
             let (of, name) = (&cluster.name, &node.name);
             let why = format!(
                 "host {} does not answer, and {name} there is the primary of {of}; promote a replica with `mainstay node promote {of} NODE \
@@ -130,7 +130,7 @@ pub async fn replace(app: &App, by: &Actor, (old, new): (&Host, &Host), is_gone:
     let mut begun = vec![];
     for there in nodes.chunk_by(|a, b| a.0.id == b.0.id).filter(|there| there[0].0.wanted != Wanted::Deleted) {
         let (cluster, names) = (&there[0].0, there.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>());
-        let rebuilt = match there.iter().find(|(_, node)| cluster.primary.as_ref() == Some(&node.id)) {
+        let rebuilt = match there.iter().find(|(_, node)| cluster.depends_on(&node.id)) {
             Some(primary) => Err(Error::conflict(ErrorCode::NoData, what_is_lost(primary))),
             None => nodes::resync(app, by, cluster, &names, Some(cluster.name.as_str()))
                 .await

@@ -55,6 +55,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
     let to = request.source.to.as_deref().ok_or_else(|| Error::invalid("to", "choose the cluster that gets the copy"))?;
     let target = requests::clusters::resolve(app, project, to).await.map_err(|e| e.with_field("to"))?;
     running(&target)?;
+    crate::state::shards::refuse(&target, "single keys cannot be restored into it", "restore them into a cluster without shards")?;
     let Source { backup, replay } = source::find(app, project, &request.source).await?;
     check_engine(&backup, &target.engine, &target.version)?;
     supported(app, &backup.engine).await?;

@@ -43,6 +43,8 @@ pub struct Planned {
     pub(super) accept_differences: bool,
     /// The version that the target gets together with the data.
     pub(super) upgrade: Option<Release>,
+    /// Of a new cluster.
+    pub(super) shards: Option<u32>,
 }
 
 pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Planned> {
@@ -50,11 +52,14 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
     if request.to.is_some() == request.new.is_some() {
         return Err(neither_nor_both());
     }
+    if request.to.is_some() && request.shards.is_some() {
+        return Err(Error::invalid("shards", "an existing cluster keeps its number of shards; change it with `mainstay cluster shards`"));
+    }
     let source = source::find(app, project, request).await?;
     let copy = source::choose_copy(app, project, &source.backup, request.storage.as_deref()).await?;
     let mut planned = match (&request.to, &request.new) {
         (Some(to), None) => plan_into(app, project, source, copy, to, request.follow_version).await,
-        (None, Some(new)) => plan_new(app, project, source, copy, new, request.use_installed).await,
+        (None, Some(new)) => plan_new(app, project, source, copy, new, request).await,
         _ => Err(neither_nor_both()),
     }?;
     if request.accept_differences {
@@ -69,7 +74,9 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
             Some(to) => hosts::of_primary(app, &crate::requests::clusters::resolve(app, project, to).await?.id).await?,
             None => None,
         };
-        refuse_without_space(app, host.as_ref(), planned.plan.space_needed_bytes).await?;
+        // Shards may be on other hosts, whose agents check their own part.
+        let parts = planned.target.as_ref().filter(|_| !app.agent.is_alone()).map_or(1, |target| target.setup.shards.len().max(1));
+        refuse_without_space(app, host.as_ref(), planned.plan.space_needed_bytes / parts as u64).await?;
     }
     Ok(planned)
 }
@@ -169,11 +176,11 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     let returning = state::db_users::returning(app, backup, plan.until, &accounts).await?;
     plan.warnings.extend(crate::plan::db_users::returning(target.name.as_str(), &returning));
     let names = AccountNames { user: accounts.user.user, database: accounts.user.database };
-    plan.warnings.extend(engine_warnings(app, backup, names, &target.settings).await?);
+    plan.warnings.extend(engine_warnings(app, backup, names, &target.settings, target.setup.shards.len().max(1) as u32).await?);
     let basis = format!("{:?}/{is_stopped}/{:?}", target.primary, topology.nodes.iter().map(|n| &n.id).collect::<Vec<_>>());
     let until = source.replay.map(|r| r.until);
     let (hash, backup, target) = (plan.hash(&basis), source.backup, Some(target));
-    Ok(Planned { hash, plan, until, copy_kind: copy.kind, backup, target, origin: None, accept_differences: false, upgrade })
+    Ok(Planned { hash, plan, until, copy_kind: copy.kind, backup, target, origin: None, accept_differences: false, upgrade, shards: None })
 }
 
 /// The restore would succeed, and the tables that use the extension could not be read.
@@ -203,15 +210,18 @@ async fn newer_release(app: &App, topology: &Topology, backup: &Backup) -> Resul
     Ok(Some(Release { version: found.version, settings: found.settings }))
 }
 
-async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, new: &str, use_installed: bool) -> Result<Planned> {
+async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, new: &str, request: &RestoreRequest) -> Result<Planned> {
     let name = ClusterName::parse(new).map_err(|e| e.with_field("new"))?;
     if store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await.is_ok() {
         return Err(
             Error::conflict(ErrorCode::NameTaken, format!("a cluster {name} already exists; restore into it with --to")).with_field("new")
         );
     }
+    let shards = request.shards.or(source.backup.facts.as_ref().map(|facts| facts.shards.len() as u32)).filter(|shards| *shards > 0);
+    shards.map_or(Ok(()), |shards| state::clusters::check_shards(app, shards))?;
+    let mode = if shards.is_some() { Mode::Sharded } else { Mode::Single };
     let (_, version) =
-        engines::choose_for_data(app, &source.backup.engine, &source.backup.engine_version, Mode::Single, use_installed).await?;
+        engines::choose_for_data(app, &source.backup.engine, &source.backup.engine_version, mode, request.use_installed).await?;
     check_engine(&source.backup, &source.backup.engine, &version)?;
     let mut plan = base(&source, &copy, name.as_str(), Action::NewCluster, restore_new::RestoreNew::STEPS);
     plan.warnings.extend(source.emptied());
@@ -224,9 +234,14 @@ async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, ne
     }
     let names = app.agent.look(&NameAccounts { engine: source.backup.engine.clone(), cluster: name }).await?;
     let settings = origin.as_ref().map(|c| c.settings.clone()).unwrap_or_default();
-    plan.warnings.extend(engine_warnings(app, &source.backup, names, &settings).await?);
+    plan.warnings.extend(engine_warnings(app, &source.backup, names, &settings, shards.unwrap_or(1)).await?);
+    if let Some(shards) = shards {
+        plan.warnings.push(format!("{} gets {}, each with one node", plan.target, mainstay_model::text::count(shards, "shard")));
+        plan.warnings.extend(crate::plan::shards::warnings(shards as usize, 0));
+    }
     let basis = origin.as_ref().map(|c| format!("{:?}/{:?}", c.settings, c.allow_list));
-    let (hash, until) = (plan.hash(&basis.unwrap_or_default()), source.replay.map(|r| r.until));
+    let (hash, until) =
+        (plan.hash(&(basis.unwrap_or_default() + &shards.map(|n| format!("/{n}")).unwrap_or_default())), source.replay.map(|r| r.until));
     Ok(Planned {
         hash,
         plan,
@@ -237,12 +252,20 @@ async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, ne
         origin,
         accept_differences: false,
         upgrade: None,
+        shards,
     })
 }
 
 /// Asks the engine for warnings about restoring this data into a cluster with these names and settings.
-async fn engine_warnings(app: &App, backup: &Backup, names: AccountNames, settings: &BTreeMap<String, String>) -> Result<Vec<String>> {
-    let Some(facts) = backup.facts.clone() else { return Ok(vec![]) };
+async fn engine_warnings(
+    app: &App,
+    backup: &Backup,
+    names: AccountNames,
+    settings: &BTreeMap<String, String>,
+    shards: u32,
+) -> Result<Vec<String>> {
+    let Some(mut facts) = backup.facts.clone() else { return Ok(vec![]) };
+    facts.memory_bytes = facts.memory_bytes.map(|bytes| bytes / u64::from(shards));
     app.agent.look(&CheckTarget { names, settings: settings.clone(), facts }).await
 }
 

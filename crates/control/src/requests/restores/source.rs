@@ -38,6 +38,8 @@ pub struct RestoreRequest {
     pub follow_version: bool,
     /// Whether a new cluster may get another build than the one that made the backup.
     pub use_installed: bool,
+    /// Of a new cluster. Default: as many as the backup has. 0 is a cluster without shards.
+    pub shards: Option<u32>,
 }
 
 /// What is restored: a backup, and for a point in time the WAL to replay after it.

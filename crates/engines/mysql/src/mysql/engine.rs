@@ -49,6 +49,7 @@ impl Engine for MySql {
             chunking: Chunking::Fixed(64 * 1024),
             default_port: 3306,
             modes: &Mode::ALL,
+            peer_ports: Some(group::PEER_PORTS),
             url_scheme: "mysql",
             tls_url: "",
             other_parameters: OTHER_PARAMETERS,

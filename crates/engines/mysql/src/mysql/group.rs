@@ -4,8 +4,8 @@
 //! many of them a node has says how new its data is. A stopped node's are counted in its binary log.
 //!
 //! The group talks over a port of its own, at an address that an interface of the host has. The loopback addresses that nodes
-//! have are not among them, so nodes on one host share `127.0.0.1` there and differ by port. A node asks the others for theirs
-//! before it starts.
+//! have are not among them, so nodes share `127.0.0.1` there and differ by port. A node asks the others for theirs
+//! before it starts. Tunnels carry only the port that a node tries first.
 
 use super::{
     MySql, config,
@@ -26,17 +26,20 @@ use mainstay_drivers::{
     Result,
     engine::{Node, Service, Upstream},
     multi_primary::{Bootstrap, Membership, MultiPrimary},
+    peers::PeerPorts,
     progress::Progress,
     runtime::InstanceState,
 };
 use mainstay_engine_support::{host_files, private_file, served_instance};
-use mainstay_model::{Error, ErrorCode, node::Position};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use mainstay_model::{Error, ErrorCode, NodeId, node::Position};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
 /// The usual port, where a node has an address of an interface.
 const PORT: u16 = 33061;
 /// Where nodes that share an address begin to look for a port.
 const SHARED_PORTS: (u16, u16) = (20_000, 10_000);
+
+pub(super) const PEER_PORTS: PeerPorts = PeerPorts { of: |id, at| candidates(id, at.ip()).take(1).collect(), have_login: false };
 
 const MEMBERS: &str = "SELECT MEMBER_ID = @@server_uuid AS own, MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state
  FROM performance_schema.replication_group_members";
@@ -137,9 +140,14 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     let mut seeds = vec![];
     for other in node.plan.peers.iter().flatten() {
         // One that does not answer cannot let anybody in either.
-        if let Ok(mut session) = peer(node, other).await {
-            seeds.extend(session.one("asking for its address", "SELECT @@GLOBAL.group_replication_local_address").await.ok());
+        let Ok(mut session) = peer(node, other).await else { continue };
+        let Ok(theirs) = session.one("asking for its address", "SELECT @@GLOBAL.group_replication_local_address").await else { continue };
+        if node.plan.far.contains_key(&other.node) && candidates(&other.node, other.address).next() != theirs.parse().ok() {
+            let sentence =
+                format!("the usual group port of {} was in use at its start, so other hosts cannot reach it; restart it", other.name);
+            return Err(Error::conflict(ErrorCode::NoPort, sentence));
         }
+        seeds.push(theirs);
     }
     let mut lines: Vec<Line> =
         vec![("group_replication_local_address", own.to_string()), ("group_replication_group_seeds", seeds.join(","))];
@@ -150,18 +158,19 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     node.put_files(vec![private_file(addresses(node), written(&lines))]).await
 }
 
-/// The same port each time, if it is free.
-fn own_address(node: &Node) -> Result<SocketAddr> {
-    if !node.plan.address.is_loopback() {
-        return Ok(SocketAddr::new(node.plan.address, PORT));
-    }
+/// The addresses that a node may have in its group, the preferred one first.
+fn candidates(id: &NodeId, address: IpAddr) -> impl Iterator<Item = SocketAddr> {
     let (first, count) = SHARED_PORTS;
-    let begin = crc32c::crc32c(node.plan.id.as_str().as_bytes()) % u32::from(count);
-    let ports = (0..count).map(|n| first + ((begin + u32::from(n)) % u32::from(count)) as u16);
-    let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::UNSPECIFIED, *port)).is_ok();
-    let found = ports.take(100).find(is_free);
-    let port = found.ok_or_else(|| Error::unavailable(ErrorCode::NoPort, format!("no free port for the group of {}", node.plan.name)))?;
-    Ok(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port))
+    let begin = crc32c::crc32c(id.as_str().as_bytes()) % u32::from(count);
+    let shared = (0..100).map(move |n| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), first + ((begin + n) % u32::from(count)) as u16));
+    (!address.is_loopback()).then_some(SocketAddr::new(address, PORT)).into_iter().chain(shared)
+}
+
+fn own_address(node: &Node) -> Result<SocketAddr> {
+    let is_free = |at: &SocketAddr| !at.ip().is_loopback() || TcpListener::bind((Ipv4Addr::UNSPECIFIED, at.port())).is_ok();
+    let tried: Vec<_> = candidates(&node.plan.id, node.plan.address).take(if node.plan.far.is_empty() { usize::MAX } else { 1 }).collect();
+    let taken = format!("{} needs the port {} for its group, but another program has it", node.plan.name, tried[0].port());
+    tried.into_iter().find(is_free).ok_or_else(|| Error::unavailable(ErrorCode::NoPort, taken))
 }
 
 /// After a start: the server does not begin another group, whatever happens to this one. What its binary logs do not tell when

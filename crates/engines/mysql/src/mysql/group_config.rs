@@ -39,7 +39,7 @@ pub(super) fn lines(node: &Node) -> Vec<Line> {
         ("group_replication_single_primary_mode", "OFF".into()),
         ("group_replication_enforce_update_everywhere_checks", "ON".into()),
         ("group_replication_recovery_use_ssl", "ON".into()),
-        // What the group says stays on the host.
+        // What the group says leaves the host only through tunnels, which encrypt it.
         ("group_replication_ssl_mode", "DISABLED".into()),
     ]
 }

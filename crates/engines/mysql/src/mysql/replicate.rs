@@ -70,7 +70,10 @@ impl Seeds for MySql {
     async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()> {
         let data = &node.paths.data;
         remove_file(&data.join(LIST)).await?;
-        role::settle(node, data, &role::replica_of(node, upstream.address, upstream.port)).await?;
+        match node.plan.peers {
+            Some(_) => role::copied(node, data).await?,
+            None => role::settle(node, data, &role::replica_of(node, upstream.address, upstream.port)).await?,
+        }
         sync_file_system(data).await
     }
 }

@@ -21,7 +21,7 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Node, Seeds},
+    engine::{AccountKeeper, Backups, Node, NodePlan, Seeds},
     progress::Progress,
     storage::Source,
 };
@@ -62,7 +62,7 @@ impl Backups for MySql {
         read_all(node).await
     }
 
-    fn seeds(&self) -> Option<&dyn Seeds> {
+    fn seeds(&self, _plan: &NodePlan) -> Option<&dyn Seeds> {
         Some(self)
     }
 

@@ -123,6 +123,8 @@ impl Late {
         let names = [("role", Some(user.user.clone())), ("database", user.database.clone())];
         Facts {
             users: vec![],
+            shards: vec![],
+            slots: None,
             contents: None,
             engine: node.plan.engine.clone(),
             engine_version: begun.version.clone(),

@@ -51,7 +51,7 @@ pub(super) fn refuses(about: &About, words: &[Vec<u8>]) -> Option<String> {
         "replicaof" | "slaveof" | "failover" => instead(format!("node promote {cluster} NODE")),
         "shutdown" => instead(format!("cluster stop {cluster}")),
         "save" | "bgsave" | "bgrewriteaof" => instead(format!("backup create {cluster}")),
-        "cluster" if sub != "info" => instead(format!("node list {cluster}")),
+        "cluster" if !matches!(sub.as_str(), "info" | "keyslot") => instead(format!("node list {cluster}")),
         "migrate" | "restore-asking" => Some(format!(
             "{} connects to other servers and is not allowed in a terminal; use `mainstay backup create {cluster}` and `mainstay restore \
              run`",

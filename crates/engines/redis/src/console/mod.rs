@@ -9,15 +9,15 @@ mod reply;
 mod words;
 
 use crate::{
-    RedisFamily,
-    connect::{Session, admin},
+    RedisFamily, cluster,
+    connect::{admin, admin_at},
     names::socket,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     console::{Console, Conversation, Interrupter, Listener},
-    engine::Node,
+    engine::{Node, Upstream},
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -27,22 +27,19 @@ use mainstay_model::{
 use redis::cmd;
 use reply::Reader;
 use std::{
-    path::Path,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
 };
 use tokio::{
-    io::{AsyncWriteExt, BufReader},
-    net::{
-        UnixStream,
-        unix::{OwnedReadHalf, OwnedWriteHalf},
-    },
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader},
+    net::{TcpStream, UnixStream},
 };
 
 const LOGIN: Duration = Duration::from_secs(5);
+const REDIRECTS: usize = 5;
 
 #[async_trait]
 impl Console for RedisFamily {
@@ -58,10 +55,8 @@ impl Console for RedisFamily {
 
 async fn open(family: &RedisFamily, node: &Node) -> Result<Box<dyn Conversation>> {
     let info = admin(node).await?.info().await?;
-    let mut link = Link::log_in(node).await?;
-    let ConsoleValue::Integer(id) = link.ask(&["CLIENT", "ID"]).await? else {
-        return Err(Error::failed(ErrorCode::EngineRefused, format!("node {} does not report the id of a connection", node.plan.name)));
-    };
+    let mut link = Link::log_in(node, None).await?;
+    let id = link.id(node).await?;
     let opened = ConsoleOpened {
         node: node.plan.name.clone(),
         engine: node.plan.engine.clone(),
@@ -71,22 +66,31 @@ async fn open(family: &RedisFamily, node: &Node) -> Result<Box<dyn Conversation>
         language: Language::Commands,
         writable: info.role() == Some(NodeRole::Primary),
     };
-    let handle = Arc::new(Handle { node: node.clone(), id, runs_script: AtomicBool::new(false) });
+    let handle = Arc::new(Handle { node: node.clone(), at: Mutex::new((None, id)), runs_script: AtomicBool::new(false) });
     let about = guard::About { cluster: node.plan.cluster_name.to_string(), node: node.plan.name.clone() };
     Ok(Box::new(Talk { link, opened, about, handle, database: 0, queues: false }))
 }
 
 /// A connection of the cluster's user.
 struct Link {
-    reader: Reader<BufReader<OwnedReadHalf>>,
-    writer: OwnedWriteHalf,
+    reader: Reader<BufReader<Box<dyn AsyncRead + Send + Unpin>>>,
+    writer: Box<dyn AsyncWrite + Send + Unpin>,
 }
 
 impl Link {
-    async fn log_in(node: &Node) -> Result<Link> {
+    /// At `other`, or without one at the node itself.
+    async fn log_in(node: &Node, other: Option<&Upstream>) -> Result<Link> {
         let unreachable = |e| Error::unavailable(ErrorCode::EngineUnreachable, format!("node {} does not answer: {e}", node.plan.name));
-        let stream = UnixStream::connect(AsRef::<Path>::as_ref(&socket(node))).await.map_err(unreachable)?;
-        let (reader, writer) = stream.into_split();
+        let (reader, writer): (Box<dyn AsyncRead + Send + Unpin>, Box<dyn AsyncWrite + Send + Unpin>) = match other {
+            None => {
+                let (reader, writer) = UnixStream::connect(socket(node)).await.map_err(unreachable)?.into_split();
+                (Box::new(reader), Box::new(writer))
+            }
+            Some(other) => {
+                let (reader, writer) = TcpStream::connect((other.address, other.port)).await.map_err(unreachable)?.into_split();
+                (Box::new(reader), Box::new(writer))
+            }
+        };
         let mut link = Link { reader: Reader::new(BufReader::new(reader)), writer };
         let user = &node.plan.accounts.user;
         match link.ask(&["AUTH", &user.user, user.password.reveal()]).await? {
@@ -99,6 +103,13 @@ impl Link {
         }
         link.ask(&["CLIENT", "SETNAME", "mainstay-terminal"]).await?;
         Ok(link)
+    }
+
+    async fn id(&mut self, node: &Node) -> Result<i64> {
+        match self.ask(&["CLIENT", "ID"]).await? {
+            ConsoleValue::Integer(id) => Ok(id),
+            _ => Err(Error::failed(ErrorCode::EngineRefused, format!("node {} does not report the id of a connection", node.plan.name))),
+        }
     }
 
     async fn ask(&mut self, words: &[&str]) -> Result<ConsoleValue> {
@@ -167,7 +178,7 @@ impl Conversation for Talk {
         }
         let begun = Instant::now();
         self.handle.runs_script.store(guard::is_script(&name), Ordering::Release);
-        let said = self.link.say(&words, to.is_full()).await;
+        let said = self.send(&words, to.is_full()).await;
         self.handle.runs_script.store(false, Ordering::Release);
         let (value, cut) = said?;
         self.note(&name, &words, &value);
@@ -190,6 +201,31 @@ impl Conversation for Talk {
 }
 
 impl Talk {
+    /// A terminal that may write follows a key to its shard and stays there, as `redis-cli -c` does.
+    async fn send(&mut self, words: &[Vec<u8>], is_full: bool) -> Result<(ConsoleValue, Option<String>)> {
+        let (mut said, node) = (self.link.say(words, is_full).await?, self.handle.node.clone());
+        for _ in 0..REDIRECTS {
+            let ConsoleValue::Error(message) = &said.0 else { break };
+            let Some((kind @ ("MOVED" | "ASK"), place)) = message.split_once(' ').filter(|_| self.opened.writable && !self.queues) else {
+                break;
+            };
+            let Some(port) = place.rsplit(':').next().and_then(|port| port.parse().ok()) else { break };
+            let other = cluster::node_at(&node, port);
+            if other.is_none() && port != node.plan.port {
+                break;
+            }
+            let Ok(Ok(mut link)) = tokio::time::timeout(LOGIN, Link::log_in(&node, other)).await else { break };
+            let id = link.id(&node).await?;
+            if kind == "ASK" {
+                link.ask(&["ASKING"]).await?;
+            }
+            *self.handle.at.lock().unwrap_or_else(PoisonError::into_inner) = (other.cloned(), id);
+            (self.link, self.opened.node) = (link, other.map_or(&node.plan.name, |other| &other.name).clone());
+            said = self.link.say(words, is_full).await?;
+        }
+        Ok(said)
+    }
+
     /// What the prompt shows.
     fn note(&mut self, name: &str, words: &[Vec<u8>], value: &ConsoleValue) {
         let good = !matches!(value, ConsoleValue::Error(_));
@@ -208,7 +244,8 @@ impl Talk {
 /// A way to the command that runs.
 struct Handle {
     node: Node,
-    id: i64,
+    /// The other node that the terminal was sent to, and the ID of its connection.
+    at: Mutex<(Option<Upstream>, i64)>,
     runs_script: AtomicBool,
 }
 
@@ -217,20 +254,24 @@ impl Interrupter for Handle {
     /// One that waits (`BLPOP`, `WAIT`) is let go; a script is killed as its user may do, where it has not
     /// written. Everything else is over before anybody could ask.
     async fn interrupt(&self) -> Result<()> {
+        let (other, id) = self.at.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if self.runs_script.load(Ordering::Acquire) {
-            return self.kill_script().await;
+            return self.kill_script(other.as_ref()).await;
         }
-        let mut session: Session = admin(&self.node).await?;
+        let mut session = match &other {
+            Some(other) => admin_at(&self.node, other).await?,
+            None => admin(&self.node).await?,
+        };
         let mut unblock = cmd("CLIENT");
-        unblock.arg("UNBLOCK").arg(self.id).arg("ERROR");
+        unblock.arg("UNBLOCK").arg(id).arg("ERROR");
         session.ask::<i64>("cancelling a command", &unblock).await.map(drop)
     }
 }
 
 impl Handle {
-    async fn kill_script(&self) -> Result<()> {
+    async fn kill_script(&self, other: Option<&Upstream>) -> Result<()> {
         let asking = async {
-            let mut link = Link::log_in(&self.node).await?;
+            let mut link = Link::log_in(&self.node, other).await?;
             // A server that runs a script listens only when it has run for a while.
             for kind in ["SCRIPT", "FUNCTION"] {
                 link.ask(&[kind, "KILL"]).await?;

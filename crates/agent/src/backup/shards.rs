@@ -1,0 +1,161 @@
+//! The capture of a sharded cluster: those of its primaries, at one point, as one source with a directory for each shard.
+
+use crate::{
+    agent::{Act, Agent},
+    backup::pipe::lock,
+    peers::{
+        relay::{Received, Sender, send_source},
+        seed::{Refusal, receive},
+    },
+};
+use mainstay_drivers::{
+    progress::Progress,
+    storage::{Entry, EntryKind, Source},
+};
+use mainstay_model::{
+    Error, ErrorCode, Result,
+    backup::Facts,
+    shard::{HashSlots, ShardFacts},
+};
+use mainstay_rpc::verbs::{Capture, CopyNode, GroupBarrier, ShardSource};
+use std::{
+    collections::VecDeque,
+    io,
+    path::Path,
+    sync::{Arc, mpsc::sync_channel},
+};
+
+/// How long the first shard waits for the last to begin, and how long writes may be paused.
+const GATHER_MS: u64 = 60_000;
+const HOLD_MS: u64 = 10_000;
+
+impl Agent {
+    /// All captures begin at once, as each waits for the others. They are read one after the other.
+    pub(super) async fn capture_shards(&self, verb: &Capture, act: &Act) -> Result<Box<dyn Source>> {
+        let own = || GroupBarrier {
+            id: format!("{}/{}", verb.label.backup, rand::random::<u64>()),
+            members: verb.shards.len(),
+            gather_ms: GATHER_MS,
+            hold_ms: HOLD_MS,
+        };
+        let (barrier, mut local) = (verb.barrier.clone().unwrap_or_else(own), vec![]);
+        let mut all = Shards { parts: VecDeque::new(), done: vec![], mtime: (self.parts.clock)(), reading: Progress::default() };
+        for shard in &verb.shards {
+            let (source, refusal) = match &shard.host {
+                Some(host) => {
+                    let ShardSource { plan, .. } = shard;
+                    let (node, password) = (plan.id.clone(), plan.accounts.replication.clone());
+                    let copy = CopyNode { node, password, barrier: Some(barrier.clone()), lent: None };
+                    receive(&self.peer(host, &plan.name)?, &copy, &all.reading).await?
+                }
+                None => {
+                    let source = self.member_source(&self.running_node(&shard.plan).await?, &barrier, None, act).await?;
+                    let (send, messages) = sync_channel(1);
+                    local.push((source, Arc::new(move |message| send.send(message).map_err(io::Error::other)) as Sender));
+                    (Received::new(move || messages.recv().ok(), None, None, &all.reading), Refusal::default())
+                }
+            };
+            all.parts.push_back(Part { number: shard.number, source, refusal, has_begun: false });
+        }
+        for (source, send) in local {
+            std::thread::spawn(move || send_source(source, &send));
+        }
+        Ok(Box::new(all))
+    }
+}
+
+struct Part {
+    number: u32,
+    source: Received,
+    refusal: Refusal,
+    has_begun: bool,
+}
+
+struct Shards {
+    parts: VecDeque<Part>,
+    done: Vec<ShardFacts>,
+    mtime: mainstay_model::Time,
+    /// Cancelled at the end, so that no shard waits for a reader.
+    reading: Progress,
+}
+
+impl Drop for Shards {
+    fn drop(&mut self) {
+        self.reading.cancel();
+    }
+}
+
+impl Shards {
+    fn next_entry(&mut self) -> Result<Option<Entry>> {
+        while let Some(part) = self.parts.front_mut() {
+            let directory = ShardFacts::directory(part.number);
+            if !std::mem::replace(&mut part.has_begun, true) {
+                return Ok(Some(Entry { path: directory.into(), mode: 0o700, mtime: self.mtime, kind: EntryKind::Dir }));
+            }
+            if let Some(entry) = part.source.next().transpose()? {
+                return Ok(Some(Entry { path: Path::new(&directory).join(&entry.path), ..entry }));
+            }
+            self.done.push(ShardFacts { number: part.number, facts: part.source.finish()? });
+            self.parts.pop_front();
+        }
+        Ok(None)
+    }
+}
+
+impl Source for Shards {
+    fn next(&mut self) -> Option<Result<Entry>> {
+        let entry = self.next_entry();
+        entry.map_err(|e| self.parts.iter().find_map(|part| lock(&part.refusal).take()).unwrap_or(e)).transpose()
+    }
+
+    fn finish(&mut self) -> Result<Facts> {
+        if !self.parts.is_empty() {
+            return Err(Error::failed(ErrorCode::CaptureIncomplete, "not all shards were read"));
+        }
+        whole(self.done.clone())
+    }
+
+    fn expected_bytes(&self) -> Option<u64> {
+        None
+    }
+}
+
+/// The facts of the cluster. An error unless every slot is in exactly one shard.
+fn whole(shards: Vec<ShardFacts>) -> Result<Facts> {
+    let slots: Vec<HashSlots> = shards.iter().map(ShardFacts::slots).collect();
+    let Some(first) = shards.first().filter(|_| HashSlots::is_partition(slots.iter())) else {
+        let sentence =
+            "the shards do not have every slot exactly once, so the backup would not have all keys; see `mainstay cluster shards`";
+        return Err(Error::unavailable(ErrorCode::ShardsMissing, sentence));
+    };
+    let Facts { engine, engine_version, tools, role, .. } = first.facts.clone();
+    let mut facts = Facts { engine, engine_version, tools, role, ..Facts::default() };
+    for shard in &shards {
+        shard.facts.exact.iter().for_each(|(name, count)| *facts.exact.entry(name.clone()).or_default() += count);
+        shard.facts.estimates.iter().for_each(|(name, count)| *facts.estimates.entry(name.clone()).or_default() += count);
+    }
+    facts
+        .exact
+        .retain(|name, _| shards.iter().all(|shard| shard.facts.exact.contains_key(name) || !shard.facts.estimates.contains_key(name)));
+    facts.node = shards.iter().map(|shard| shard.facts.node.as_str()).collect::<Vec<_>>().join(", ");
+    facts.memory_bytes = shards.iter().map(|shard| shard.facts.memory_bytes).sum();
+    facts.as_of = shards.iter().filter_map(|shard| shard.facts.as_of).min();
+    Ok(Facts { shards, ..facts })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shard(number: u32, slots: &str, keys: u64) -> ShardFacts {
+        ShardFacts { number, facts: Facts { slots: slots.parse().ok(), exact: [("keys".into(), keys)].into(), ..Facts::default() } }
+    }
+
+    #[test]
+    fn a_backup_of_shards_has_every_slot_once() {
+        assert_eq!(whole(vec![shard(1, "0-99", 2), shard(2, "100-16383", 3), shard(3, "", 0)]).unwrap().exact["keys"], 5);
+        for second in ["101-16383", "99-16383"] {
+            assert_eq!(whole(vec![shard(1, "0-99", 2), shard(2, second, 3)]).unwrap_err().code, ErrorCode::ShardsMissing);
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! The number of a cluster's shards.
+
+use crate::{
+    body::Json as Body,
+    endpoint::{ADMIN, Endpoint, Method::*, Noun},
+    problem::Answer,
+    routes::{
+        answers::{Would, accepted},
+        on_cluster::OnCluster,
+    },
+};
+use mainstay_api_types as dto;
+use mainstay_control::{
+    ops::shards::{convert::ConvertToShards, reshard::Reshard},
+    requests::shards::{self, Planned},
+};
+use mainstay_model::{cluster::Cluster, text::count};
+
+pub fn routes() -> Noun {
+    let set_route = Endpoint::new(Put, "/clusters/{id}/shards", "setShards", "Change the number of a cluster's shards", ADMIN);
+    Noun::new("shards").route(set_route.body::<dto::SetShards>().operation().dry().guarded(), set)
+}
+
+async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer {
+    let (s, cluster) = (&on.shared, on.cluster().await?);
+    let planned = shards::plan(&s.app, &cluster, b.shards).await?;
+    if on.is_dry_run() {
+        return would(&cluster, b.shards, planned, s.app.agent.is_alone()).locking(cluster.id.as_str()).planned(s).await;
+    }
+    accepted(s, &shards::set(&s.app, &on.caller.actor, &cluster, planned, b.confirm.as_deref()).await?, None).await
+}
+
+fn would(cluster: &Cluster, shards: u32, planned: Planned, is_alone: bool) -> Would<'static> {
+    let (name, shards, slots) = (&cluster.name, count(shards, "shard"), count(planned.slots_to_move, "slot"));
+    let mut would = match planned.converts {
+        true => Would::of::<ConvertToShards>(format!("cluster {name} gets {shards}, and has no read-only endpoint any more"))
+            .also("its primary restarts, and all connections are closed; clients without cluster support get errors from then on"),
+        false => Would::of::<Reshard>(format!("cluster {name} gets {shards}; clients keep working while {slots} move")),
+    };
+    would = match planned.hosts.len() {
+        0 => would.without(&["reserve", "add_nodes", "ready"]),
+        new if is_alone => would.also(format!("it gets {}", count(new, "new node"))),
+        _ => would.also(format!("hosts of the new nodes: {}", planned.hosts.join(", "))),
+    };
+    would = match planned.removed.is_empty() {
+        true => would.without(&["retire", "forget"]),
+        false => would.also(format!("these nodes are deleted when they have no keys left: {}", planned.removed.join(", "))),
+    };
+    would.warning(planned.warnings).number("slots_to_move", Some(planned.slots_to_move)).number("keys_to_move", planned.keys_to_move)
+}

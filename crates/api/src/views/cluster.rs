@@ -1,0 +1,210 @@
+//! Clusters, their nodes and their alerts in responses.
+
+use mainstay_api_types as dto;
+use mainstay_control::{
+    plan::{pitr::Span, placement::shared_hosts, shards},
+    requests::{
+        clusters::{ClusterView, NodeView},
+        pitr, settings,
+    },
+};
+use mainstay_model::{
+    NodeId,
+    build::{plain, split},
+    cluster::{PreviousVersion, SocketAddress},
+    fleet::Host,
+    node::NodeRole,
+    shard::Shard,
+};
+
+pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
+    let has_replica = v.nodes.len() > 1;
+    let endpoint = |a: &SocketAddress| dto::Endpoint { host: a.host.clone(), port: a.port, url: format!("{}://{a}", v.url_scheme) };
+    let pooling = v.cluster.setup.pooling.as_ref().filter(|_| v.cluster.deleted_at.is_none());
+    let pooling = pooling.map(|p| dto::Pooling {
+        mode: p.mode,
+        size: p.size,
+        endpoint: endpoint(&v.shared_address.of(&p.route.listen)),
+        problem: v.pooler_problem.clone(),
+    });
+    let shards = v.cluster.setup.shards.iter().filter(|_| v.cluster.deleted_at.is_none()).map(|one| shard(&v, one)).collect();
+    let warnings = warnings(&v, hosts);
+    let point_in_time = (v.log.keeping.is_some() || !v.log.spans.is_empty()).then(|| point_in_time(v.log));
+    dto::Cluster {
+        id: v.cluster.id.to_string(),
+        name: v.cluster.name.to_string(),
+        project: v.project,
+        engine: v.cluster.engine.clone(),
+        version: plain(&v.cluster.version).into(),
+        build: split(&v.cluster.version).1.map(Into::into),
+        mode: v.cluster.mode,
+        mode_label: v.cluster.mode.label(v.votes).into(),
+        shards,
+        survives_host_loss: v.host_failover.as_ref().is_some_and(|outlook| outlook.is_ready),
+        plan: v.cluster.setup.plan.as_ref().map(|plan| plan.name.clone()),
+        size: v.cluster.setup.plan,
+        maintenance: v.cluster.setup.maintenance.map(|m| dto::Maintenance {
+            size: m.size,
+            begins_at: v.maintenance_at,
+            problem: m.problem,
+        }),
+        copy_of: v.cluster.setup.copy.map(|copy| copy.source.to_string()),
+        status: v.status,
+        status_reason: v.status_reason,
+        protected: v.cluster.protected,
+        auto_failover: v.cluster.auto_failover,
+        host_failover: v.host_failover.map(host_failover),
+        pooling,
+        endpoints: dto::Endpoints {
+            read_write: endpoint(&v.shared_address.of(&v.cluster.read_write)),
+            read_only: v.cluster.read_only.as_ref().filter(|_| has_replica).map(|a| endpoint(&v.shared_address.of(a))),
+            nodes: v.nodes.iter().filter_map(|n| v.cluster.setup.node_endpoints.get(&n.node.name)).map(endpoint).collect(),
+        },
+        attached: v.cluster.setup.attached,
+        nodes: v.nodes.into_iter().filter(|_| !v.cluster.setup.attached).map(|n| node(n, hosts)).collect(),
+        allow_list: v.cluster.allow_list,
+        created_at: v.cluster.created_at,
+        deleted_at: v.cluster.deleted_at,
+        deleted_until: v.cluster.bin.and_then(|b| b.until),
+        recoverability: recoverability(v.recoverability),
+        point_in_time,
+        previous_version: v.cluster.setup.previous_version.map(previous_version),
+        warnings,
+        alerts: v.alerts.into_iter().map(alert).collect(),
+    }
+}
+
+fn recoverability(r: mainstay_control::plan::recoverability::Recoverability) -> dto::Recoverability {
+    dto::Recoverability {
+        to: r.to,
+        copies_verified: r.copies_verified,
+        copies: r.copies,
+        last_drill_at: r.last_drill_at,
+        last_drill_seconds: r.last_drill_seconds,
+        contents: r.contents,
+        sentence: r.sentence,
+        three_two_one: r.three_two_one,
+    }
+}
+
+fn host_failover(outlook: mainstay_control::plan::leader::Outlook) -> dto::HostFailover {
+    let nodes =
+        outlook.nodes.into_iter().map(|(name, can_take_over, reason)| dto::FailoverCandidate { name, can_take_over, reason }).collect();
+    let timeline = outlook.takeover.map(timeline);
+    dto::HostFailover {
+        ready: outlook.is_ready,
+        replication: outlook.replication,
+        replication_in_force: outlook.in_force,
+        sentence: outlook.sentence,
+        nodes,
+        timeline,
+    }
+}
+
+fn timeline(t: mainstay_control::plan::leader::Takeover) -> dto::FailoverTimeline {
+    let steps = t.steps().map(|(title, seconds)| dto::FailoverStep { title: title.into(), seconds }).into();
+    dto::FailoverTimeline { under_way: t.at.is_none(), at: t.at, from: t.from, to: t.to, steps, lost: t.lost }
+}
+
+fn previous_version(old: PreviousVersion) -> dto::PreviousVersion {
+    dto::PreviousVersion { version: plain(&old.release.version).into(), data_as_of: old.since, kept_until: old.until }
+}
+
+pub fn gap(s: Span) -> dto::Gap {
+    dto::Gap { from: s.from, to: s.to }
+}
+
+pub fn point_in_time(v: pitr::View) -> dto::PointInTime {
+    let (window, gaps) = (v.window(), v.gaps());
+    let place = |p: pitr::PlaceView| dto::LogStorage { storage: p.storage_name, to: p.to, trouble: p.trouble };
+    dto::PointInTime {
+        on: v.keeping.is_some(),
+        keep_days: v.keeping.map(|k| k.keep_days),
+        from: window.map(|w| w.from),
+        to: window.map(|w| w.to),
+        gaps: gaps.into_iter().map(gap).collect(),
+        storages: v.places.into_iter().map(place).collect(),
+        waiting: v.waiting,
+        trouble: v.trouble,
+        breaks: v.breaks.into_iter().map(|b| dto::LogBreak { at: b.at, sentence: b.sentence }).collect(),
+    }
+}
+
+pub fn alert(a: mainstay_model::alert::Alert) -> dto::Alert {
+    let c = a.condition;
+    dto::Alert {
+        id: a.id.to_string(),
+        kind: c.kind,
+        state: if a.cleared_at.is_some() { "cleared".into() } else { "open".into() },
+        object_kind: c.object_kind,
+        object: c.object,
+        object_name: c.object_name,
+        cluster: c.cluster_name,
+        sentence: c.sentence,
+        raised_at: a.raised_at,
+        acknowledged_at: a.acknowledged_at,
+        acknowledged_by: a.acknowledged_by,
+        cleared_at: a.cleared_at,
+    }
+}
+
+fn warnings(v: &ClusterView, hosts: &[Host]) -> Vec<String> {
+    let mut out = v.retention_warnings.clone();
+    if v.cluster.deleted_at.is_some() {
+        return out;
+    }
+    let waiting = v.nodes.iter().find(|n| n.role == NodeRole::Primary).map(|n| &n.observed.waiting);
+    out.extend(settings::notes(&v.cluster, waiting.map_or(&[][..], |w| &w[..])));
+    out.extend(v.notes.iter().cloned());
+    let on: Vec<&str> = v.nodes.iter().map(|n| host_name(&n.node, hosts)).collect();
+    // Nodes of different shards are meant to share hosts.
+    out.extend(shared_hosts(&on).filter(|_| !v.cluster.is_sharded() || on.iter().all(|host| *host == on[0])));
+    if v.cluster.is_open_to_all() {
+        out.push("any IP address can connect to the endpoint; restrict access with `cluster allow`".into());
+    }
+    out
+}
+
+fn host_name<'a>(node: &mainstay_model::node::Node, hosts: &'a [Host]) -> &'a str {
+    hosts.iter().find(|host| host.key() == node.host).map_or("unknown", |host| &host.name)
+}
+
+pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
+    dto::Node {
+        host: host_name(&v.node, hosts).into(),
+        size: v.size,
+        id: v.node.id.to_string(),
+        name: v.node.name,
+        role: v.role,
+        shard: v.shard,
+        receives_clients: v.receives_clients,
+        status: v.status,
+        status_reason: v.status_reason,
+        address: v.node.address.host,
+        port: v.node.address.port,
+        lag_bytes: v.observed.lag_bytes,
+        lag: v.observed.lag_bytes.map(|bytes| v.observed.lag_unit().count(bytes)),
+        lag_unit: v.observed.lag_unit(),
+        lag_seconds: v.observed.lag_seconds,
+        position: v.observed.position.map(|p| p.text),
+        connections: v.observed.connections,
+        created_at: v.node.created_at,
+        observed_at: v.observed.at,
+    }
+}
+
+fn shard(v: &ClusterView, shard: &Shard) -> dto::Shard {
+    let name = |id: &NodeId| v.nodes.iter().find(|n| n.node.id == *id).map(|n| n.node.name.clone());
+    let looks: Vec<_> = v.nodes.iter().filter(|n| n.node.id == shard.primary).map(|n| (&n.node, n.observed.clone())).collect();
+    let state = shards::state(shard, &looks);
+    dto::Shard {
+        number: shard.number,
+        primary: name(&shard.primary).unwrap_or_default(),
+        nodes: shard.nodes.iter().filter_map(name).collect(),
+        slots: state.map(|state| state.slots.to_string()),
+        slot_count: state.map(|state| state.slots.len() as u32),
+        keys: state.map(|state| state.keys),
+        memory_bytes: state.map(|state| state.memory_bytes),
+        memory_limit_bytes: state.and_then(|state| state.memory_limit_bytes),
+    }
+}

@@ -1,0 +1,89 @@
+//! Promote a replica of a shard. The engine hands the role over, and the old primary follows the new one by itself.
+
+use crate::{
+    App,
+    app::act,
+    ops::{sharded, submit::child},
+    plan::{candidate, shards},
+    state::{self, topology::Topology},
+};
+use mainstay_model::{ClusterId, NodeId, Result};
+use mainstay_operations::{Cx, Operation, Step, Undo, steps};
+use mainstay_rpc::verbs::TakeOverShard;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    /// Whether it goes without the old primary, and may lose what only that one has.
+    pub force: bool,
+}
+
+const FORWARD: Undo = Undo::Nothing("past the point of no return; promote the old primary to go back");
+
+steps! {
+    enum Steps {
+        Check = Step::effect("check", "Check that the node is healthy, connected and up to date", Undo::Nothing("only looks")),
+        Promote = Step::effect("promote", "Promote the node", FORWARD).no_return(),
+        Record = Step::effect("record", "Wait until the other nodes know it", FORWARD),
+    }
+}
+
+pub struct PromoteInShard;
+
+impl Operation for PromoteInShard {
+    type World = App;
+    type State = State;
+    const KIND: &'static str = "promote_in_shard";
+    const VERSION: i64 = 1;
+    const STEPS: &'static [Step] = Steps::ALL;
+
+    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = state::shards::load(&cx.world, &s.cluster).await?;
+        let is_done = topology.is_primary(topology.node(&s.node)?);
+        match Steps::named(step)? {
+            Steps::Check | Steps::Promote if is_done => Ok(()),
+            Steps::Check => check(&cx.world, &topology, &s.node, s.force).map(drop),
+            Steps::Promote => {
+                if s.force {
+                    // This step may run long after the check.
+                    check(&cx.world, &topology, &s.node, true)?;
+                }
+                act(cx, TakeOverShard { plan: topology.plan_of(&s.node)?, force: s.force }).await.map(drop)
+            }
+            Steps::Record => {
+                // After a forced promotion, other shards may still be down.
+                if !s.force {
+                    sharded::settled(cx, &s.cluster).await?;
+                }
+                state::shards::record(&cx.world, &s.cluster).await
+            }
+        }
+    }
+
+    fn gives_way(&self, _: bool) -> bool {
+        true
+    }
+
+    fn output(&self, s: &State) -> serde_json::Value {
+        serde_json::json!({ "cluster": s.cluster, "node": s.node })
+    }
+}
+
+/// By the latest probes. Without `force`, returns how many bytes the node lags behind.
+pub fn check(app: &App, topology: &Topology, node: &NodeId, force: bool) -> Result<u64> {
+    let (candidate, primary) = (topology.node(node)?, topology.primary_of(node)?);
+    match force {
+        true => shards::may_force(&topology.cluster, candidate, &state::shards::looks(app, &topology.nodes)).map(|()| 0),
+        false => {
+            candidate::may_promote(&candidate.name, &app.observed(node), &app.observed(&primary.id), app.options.promote_max_lag_bytes)
+        }
+    }
+}
+
+/// A planned promotion as part of another operation.
+pub(crate) async fn as_child(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
+    let state = State { cluster: cluster.clone(), node: node.clone(), force: false };
+    child::<PromoteInShard>(cx, &format!("promote-{node}"), &state).await.map(drop)
+}

@@ -1,0 +1,112 @@
+//! Which shard has which slots, now and after a change of their number.
+
+use mainstay_model::{
+    Error, ErrorCode, NodeId, Result,
+    amount::about,
+    backup::Facts,
+    cluster::Cluster,
+    shard::{HashSlots, ShardFacts, ShardState},
+};
+use std::collections::BTreeMap;
+
+/// By the number of the shard.
+pub type SlotMap = BTreeMap<u32, HashSlots>;
+/// What the primaries report, by the number of their shard.
+pub type States = BTreeMap<u32, ShardState>;
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Move {
+    pub from: u32,
+    pub to: u32,
+    pub slots: HashSlots,
+}
+
+pub fn of(states: &States) -> SlotMap {
+    states.iter().map(|(number, state)| (*number, state.slots.clone())).collect()
+}
+
+/// The numbers of `count` shards: the lowest of those that exist, then new ones.
+pub fn numbers(existing: impl Iterator<Item = u32> + Clone, count: u32) -> Vec<u32> {
+    let next = existing.clone().max().unwrap_or(0) + 1;
+    existing.chain(next..).take(count as usize).collect()
+}
+
+/// The same number of slots for each of these shards, with as few moves as possible.
+pub fn balanced(now: &SlotMap, numbers: &[u32]) -> SlotMap {
+    let mut by_size = numbers.to_vec();
+    by_size.sort_by_key(|number| std::cmp::Reverse(now.get(number).map_or(0, HashSlots::len)));
+    let mut quotas: Vec<usize> = HashSlots::even(numbers.len()).iter().map(HashSlots::len).collect();
+    quotas.sort_by(|a, b| b.cmp(a));
+    let keep =
+        |(number, quota): (u32, usize)| (number, quota, now.get(&number).into_iter().flat_map(HashSlots::iter).take(quota).collect());
+    let kept: Vec<(u32, usize, HashSlots)> = by_size.into_iter().zip(quotas).map(keep).collect();
+    let free = kept.iter().fold(HashSlots::all(), |free, (_, _, slots)| free.without(slots));
+    let mut free = free.iter();
+    kept.iter().map(|(number, quota, slots)| (*number, slots.iter().chain(free.by_ref().take(quota - slots.len())).collect())).collect()
+}
+
+pub fn moves(now: &SlotMap, wanted: &SlotMap) -> Vec<Move> {
+    let between =
+        |(from, has): (&u32, &HashSlots), (to, gets): (&u32, &HashSlots)| Move { from: *from, to: *to, slots: has.intersection(gets) };
+    let all = now.iter().flat_map(|from| wanted.iter().filter(move |to| to.0 != from.0).map(move |to| between(from, to)));
+    all.filter(|one| !one.slots.is_empty()).collect()
+}
+
+/// About how much of `amount` of its source goes with a move, if keys are spread evenly.
+pub fn share(states: &States, one: &Move, amount: fn(&ShardState) -> u64) -> u64 {
+    states.get(&one.from).map_or(0, |from| amount(from) * one.slots.len() as u64 / from.slots.len().max(1) as u64)
+}
+
+/// An error if a shard would need more than its memory: it would refuse writes, or evict keys.
+pub fn refuse_without_memory(states: &States, moves: &[Move]) -> Result<()> {
+    for (number, state) in states {
+        let gained: u64 = moves.iter().filter(|one| one.to == *number).map(|one| share(states, one, |from| from.memory_bytes)).sum();
+        if let Some(limit) = state.memory_limit_bytes.filter(|limit| gained > 0 && state.memory_bytes + gained > limit / 10 * 9) {
+            let (needed, limit) = (about(state.memory_bytes + gained), about(limit));
+            let sentence = format!(
+                "shard {number} would hold about {needed}, more than 90 % of its limit of {limit}; raise the limit with `mainstay cluster \
+                 resize` or `mainstay cluster settings`, or keep more shards"
+            );
+            return Err(Error::conflict(ErrorCode::DoesNotFit, sentence));
+        }
+    }
+    Ok(())
+}
+
+/// The primaries of a sharded cluster, each with the slots that it gets: those of the backup, if that has as many shards.
+pub fn for_restore(cluster: &Cluster, backup: Option<&Facts>) -> Vec<(NodeId, HashSlots)> {
+    let (shards, had) = (&cluster.setup.shards, backup.into_iter().flat_map(|facts| &facts.shards).map(ShardFacts::slots));
+    let had: Vec<HashSlots> = had.filter(|slots| !slots.is_empty()).collect();
+    let slots = if had.len() == shards.len() { had } else { HashSlots::even(shards.len()) };
+    shards.iter().map(|shard| shard.primary.clone()).zip(slots).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::shard::{MAX_SHARDS, SLOT_COUNT};
+
+    #[test]
+    fn every_change_is_balanced_and_moves_no_slot_in_vain() {
+        let mut now: SlotMap = [(1, HashSlots::all())].into();
+        for count in [3, 5, 3, 3, 4, MAX_SHARDS, 7, 1] {
+            let wanted = balanced(&now, &numbers(now.keys().copied(), count));
+            assert!(HashSlots::is_partition(wanted.values()));
+            assert!(wanted.values().all(|slots| slots.len().abs_diff(usize::from(SLOT_COUNT) / count as usize) <= 1), "{count}");
+            let moves = moves(&now, &wanted);
+            assert!(moves.iter().all(|one| moves.iter().all(|other| other.to != one.from)), "{count}: a shard gives and takes");
+            assert_eq!(moves.is_empty(), now.len() == wanted.len());
+            now = wanted;
+        }
+    }
+
+    #[test]
+    fn shards_are_not_merged_beyond_their_memory() {
+        for (each, limit, fits) in [(400, Some(1000), true), (460, Some(1000), false), (900, None, true)] {
+            let state = |slots| ShardState { slots, memory_bytes: each, memory_limit_bytes: limit, ..ShardState::default() };
+            let states: States = (1..).zip(HashSlots::even(2).into_iter().map(state)).collect();
+            let to = |numbers: &[u32]| refuse_without_memory(&states, &moves(&of(&states), &balanced(&of(&states), numbers)));
+            assert_eq!((to(&[1]).is_ok(), to(&[1, 2, 3]).is_ok()), (fits, true), "{each}");
+        }
+    }
+}

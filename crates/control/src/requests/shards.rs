@@ -1,0 +1,93 @@
+//! The number of a cluster's shards.
+
+use crate::{
+    Actor, App, app,
+    ops::shards::{convert, reshard},
+    plan::{self, slot_map},
+    requests::submit::submit,
+    state::{clusters, engines, placement, shards, topology::Topology},
+};
+use mainstay_model::{
+    Error, ErrorCode, NodeId, OperationId, Result,
+    cluster::{Cluster, Mode},
+    shard::HashSlots,
+};
+use mainstay_rpc::verbs::CheckConversion;
+
+pub struct Planned {
+    /// Whether the cluster has no shards yet.
+    pub converts: bool,
+    pub slots_to_move: u64,
+    /// An estimate. `None` for a conversion.
+    pub keys_to_move: Option<u64>,
+    /// The names of the hosts of the new nodes.
+    pub hosts: Vec<String>,
+    /// The names of the nodes that are deleted.
+    pub removed: Vec<String>,
+    pub warnings: Vec<String>,
+    state: reshard::State,
+}
+
+pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
+    clusters::serving(app, cluster).await?;
+    let entry = engines::with_mode(app, &cluster.engine, Mode::Sharded).await?;
+    clusters::check_shards(app, count)?;
+    let topology = shards::load(app, &cluster.id).await?;
+    topology.nodes.iter().try_for_each(|node| app.agent.agent(node.host.as_ref()).map(drop))?;
+    let (cluster, converts) = (&topology.cluster, !topology.cluster.is_sharded());
+    let states =
+        if converts { check_conversion(app, &topology).await.map(|()| Default::default())? } else { shards::states(app, &topology)? };
+    let now = if converts { [(1, HashSlots::all())].into() } else { slot_map::of(&states) };
+    let numbers = slot_map::numbers(now.keys().copied(), count);
+    let moves = slot_map::moves(&now, &slot_map::balanced(&now, &numbers));
+    slot_map::refuse_without_memory(&states, &moves)?;
+    let added: Vec<u32> = numbers.iter().copied().filter(|number| !now.contains_key(number)).collect();
+    let each = cluster.setup.shards.first().map_or(topology.nodes.len(), |shard| shard.nodes.len());
+    let placed = placement::choose_shards(app, &Cluster { mode: Mode::Sharded, ..cluster.clone() }, added.len(), each, &[]).await?;
+    let new =
+        added.into_iter().zip(placed.hosts.chunks(each)).map(|(n, hosts)| (n, hosts.iter().map(|h| (NodeId::new(), h.clone())).collect()));
+    let goes = |node: &NodeId| cluster.shard_of(node).is_some_and(|shard| !numbers.contains(&shard.number));
+    let mut warnings = plan::shards::warnings(count as usize, each - 1);
+    warnings.truncate(if converts || count < plan::shards::LEAST_FOR_FAILOVER as u32 { warnings.len() } else { 0 });
+    warnings.extend(placed.warnings);
+    Ok(Planned {
+        converts,
+        slots_to_move: moves.iter().map(|one| one.slots.len() as u64).sum(),
+        keys_to_move: (!converts).then(|| moves.iter().map(|one| slot_map::share(&states, one, |from| from.keys)).sum()),
+        removed: topology.nodes.iter().filter(|node| goes(&node.id)).map(|node| node.name.clone()).collect(),
+        warnings,
+        state: reshard::State {
+            cluster: cluster.id.clone(),
+            new: new.collect(),
+            numbers,
+            default_port: entry.default_port,
+            placing: Default::default(),
+            safety: None,
+            before: Default::default(),
+            wanted: Default::default(),
+        },
+        hosts: placed.names,
+    })
+}
+
+async fn check_conversion(app: &App, topology: &Topology) -> Result<()> {
+    let cluster = &topology.cluster;
+    let refuse = |why: String| Err(Error::conflict(ErrorCode::NotShardable, format!("{} cannot be sharded: {why}", cluster.name)));
+    if let Some(node) = topology.nodes.iter().find(|node| node.phase.is_some()) {
+        return refuse(format!("{} does not have all data; rebuild it with `mainstay cluster resync {}`", node.name, cluster.name));
+    }
+    if cluster.is_multi_primary() || !cluster.auto_failover {
+        return refuse("it must have one primary, and automatic failover must be on, as shards always fail over".into());
+    }
+    shards::check_endpoint_address(cluster.read_write.host.parse().ok())?;
+    app.agent.look(&CheckConversion { plan: topology.primary_plan()? }).await.map(drop)
+}
+
+/// A conversion must be confirmed, as clients that know no shards stop working.
+pub async fn set(app: &App, by: &Actor, cluster: &Cluster, planned: Planned, confirm: Option<&str>) -> Result<OperationId> {
+    if !planned.converts {
+        return submit::<reshard::Reshard>(app, by, cluster, &planned.state).await;
+    }
+    app::confirmed(confirm, cluster.name.as_str())?;
+    submit::<convert::ConvertToShards>(app, by, cluster, &convert::State { reshard: planned.state, before: None }).await
+}

@@ -1,0 +1,80 @@
+//! Follows what the engines of sharded clusters do by themselves: records their failovers, has them forget former nodes, and
+//! spreads the primaries over the hosts again.
+
+use crate::{
+    Actor, App,
+    app::lock,
+    ops::{shards::promote, submit},
+    plan,
+    state::{
+        alerts, hosts, shards,
+        topology::{Topology, census},
+    },
+};
+use mainstay_model::{
+    Error, Kind, Result,
+    alert::{AlertKind, Condition},
+    cluster::{Cluster, Wanted},
+    node::Node,
+};
+use mainstay_operations::Lock;
+use mainstay_rpc::verbs::ForgetNodes;
+
+/// How long a replica must have been fit before it is promoted, in case its host fails again.
+const SPREAD_DELAY_SECONDS: f64 = 30.0;
+
+pub async fn all(app: &App) -> Result<()> {
+    let (census, mut holding) = (census(app).await?, vec![]);
+    lock(&app.crowded).retain(|cluster, _| census.get(cluster).is_some());
+    for topology in census.all().filter(|t| t.cluster.is_sharded() && t.cluster.wanted == Wanted::Running && t.cluster.phase.is_none()) {
+        let cluster = shards::as_seen(app, topology.cluster.clone());
+        let is_idle = app.runner.holder(cluster.id.as_str()).await?.is_none();
+        if let Err(e) = keep(app, topology, &cluster, is_idle).await {
+            tracing::warn!(inside = e.inside, "the shards of {} are not looked after, retrying: {e}", cluster.name);
+        }
+        holding.extend(crowded(app, &cluster, &topology.nodes, is_idle).await?);
+    }
+    alerts::settle(app, &[AlertKind::PrimariesOnOneHost], &holding).await
+}
+
+async fn keep(app: &App, topology: &Topology, seen: &Cluster, is_idle: bool) -> Result<()> {
+    if *seen != topology.cluster {
+        shards::record(app, &seen.id).await?;
+    }
+    let looks = shards::looks(app, &topology.nodes);
+    for (node, _) in looks.iter().filter(|(_, seen)| is_idle && seen.shard.as_ref().is_some_and(|state| state.knows_former_nodes)) {
+        app.agent.look(&ForgetNodes { plan: topology.plan(node)?, leaving: vec![] }).await?;
+    }
+    let Some(node) = plan::shards::to_spread(seen, &looks).filter(|_| is_idle) else {
+        lock(&app.crowded).remove(&seen.id);
+        return Ok(());
+    };
+    let since = *lock(&app.crowded).entry(seen.id.clone()).or_insert(app.now());
+    if app.now().seconds_since(since) < SPREAD_DELAY_SECONDS {
+        return Ok(());
+    }
+    let state = promote::State { cluster: seen.id.clone(), node: node.id.clone(), force: false };
+    let submit =
+        submit::submission::<promote::PromoteInShard>(&state, Some(submit::subject(seen)), Lock::Exclusive, &Actor::mainstay().name)?;
+    match app.runner.submit(submit).await {
+        Ok(_) | Err(Error { kind: Kind::Conflict, .. }) => Ok(()),
+        Err(e) => Err(e),
+    }
+}
+
+/// An operation such as a restart moves primaries for a moment, which raises no alert.
+async fn crowded(app: &App, cluster: &Cluster, nodes: &[Node], is_idle: bool) -> Result<Option<Condition>> {
+    let (looks, count, name) = (shards::looks(app, nodes), cluster.setup.shards.len(), &cluster.name);
+    let Some((key, most)) = plan::shards::fullest_host(cluster, &looks).filter(|(_, most)| most * 2 > count) else { return Ok(None) };
+    let open = mainstay_store::alerts::all_open(&mut *app.store.read().await?).await?;
+    if !is_idle && !open.iter().any(|alert| alert.condition.is(AlertKind::PrimariesOnOneHost, cluster.id.as_str())) {
+        return Ok(None);
+    }
+    let host = hosts::all(app).await?.into_iter().find(|host| host.key() == *key).map_or("unknown".into(), |host| host.name);
+    let sentence = format!(
+        "host {host} has {most} of the {count} primaries of cluster {name}. If it is lost, no replica takes over and the cluster is down. \
+         Mainstay promotes a replica as soon as one runs on a host with fewer primaries; if there is none, bring the other hosts back, \
+         or add one with `mainstay node add {name} --shard NUMBER --host HOST`"
+    );
+    Ok(Some(Condition::of_cluster(cluster, AlertKind::PrimariesOnOneHost, sentence)))
+}

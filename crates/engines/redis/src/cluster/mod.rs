@@ -1,0 +1,139 @@
+//! Cluster mode. Nodes tell each other of roles and slots over the cluster bus, and elect primaries themselves.
+//!
+//! A node listens at the port of its endpoint, as it announces one port to clients and to other nodes. Clients are told the
+//! endpoint's address as the node's host name. `nodes.conf` lies in the directory of the log, and is in no backup.
+
+pub(crate) mod form;
+mod merge;
+mod moving;
+pub(crate) mod slot;
+pub(crate) mod table;
+
+use crate::{RedisFamily, connect::admin, flavour::VALKEY, info::Info, parameters::Line, role::LOG_DIR};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node, Upstream},
+    peers::PeerPorts,
+    progress::Progress,
+    sharding::{RestoredPart, Sharding},
+};
+use mainstay_engine_support::version_key;
+use mainstay_model::{
+    backup::Check,
+    shard::{HashSlots, ShardState},
+};
+use table::Table;
+
+/// The bus is at a node's port plus this, as is usual.
+const BUS_OFFSET: u16 = 10_000;
+pub(crate) const PEER_PORTS: PeerPorts =
+    PeerPorts { of: |_, address| PeerPorts::at(address, address.port().checked_add(BUS_OFFSET)), have_login: false };
+const NODES_FILE: &str = "nodes.conf";
+
+/// Whether the server runs in cluster mode. An isolated one never does.
+pub(crate) fn is_member(node: &Node) -> bool {
+    node.plan.shard.is_some() && node.exposure == Exposure::Served
+}
+
+fn others(node: &Node) -> &[Upstream] {
+    node.plan.shard.as_ref().map_or(&[], |shard| &shard.others)
+}
+
+/// The other node that has this port. No two of a cluster have the same.
+pub(crate) fn node_at(node: &Node, port: u16) -> Option<&Upstream> {
+    others(node).iter().find(|other| other.port == port)
+}
+
+pub(crate) fn lines(node: &Node) -> Vec<Line> {
+    let address = node.plan.address.to_string();
+    let for_clients = node.plan.endpoint.as_ref().map_or(address.clone(), |endpoint| endpoint.host.clone());
+    let mut lines = vec![
+        ("cluster-enabled", "yes".into()),
+        ("cluster-config-file", format!("{LOG_DIR}/{NODES_FILE}")),
+        ("cluster-announce-ip", address),
+        ("cluster-announce-hostname", for_clients.clone()),
+        ("cluster-preferred-endpoint-type", "hostname".into()),
+        ("cluster-node-timeout", "3000".into()),
+        // Nodes stay in their shard.
+        ("cluster-allow-replica-migration", "no".into()),
+        ("cluster-require-full-coverage", "no".into()),
+    ];
+    if node.plan.engine == VALKEY.name && version_key(&node.installed.version) >= vec![8] {
+        // For clients that read `CLUSTER NODES`.
+        lines.push(("cluster-announce-client-ipv4", for_clients));
+    }
+    lines
+}
+
+/// The node's part in the cluster. `None` if it does not say.
+pub(crate) async fn observe(node: &Node, info: &Info, link: &mut redis::aio::MultiplexedConnection) -> Option<ShardState> {
+    let (state, nodes): (String, String) =
+        redis::pipe().cmd("CLUSTER").arg("INFO").cmd("CLUSTER").arg("NODES").query_async(link).await.ok()?;
+    let table = Table::parse(&nodes).ok()?;
+    let used = info.number::<u64>("used_memory")?.saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
+    Some(ShardState {
+        slots: table.slots_of_own_shard(),
+        open: if table.own().is_primary() { table.own().open() } else { HashSlots::default() },
+        epoch: table.own().epoch,
+        keys: info.keys(),
+        // Each connection changes it a little.
+        memory_bytes: used.next_multiple_of(1 << 20),
+        memory_limit_bytes: info.number("maxmemory").filter(|limit| *limit > 0),
+        is_up: Info::parse(&state).is("cluster_state", "ok"),
+        view: table.view(),
+        knows_former_nodes: table.former(|port| node_at(node, port).is_some()).next().is_some(),
+    })
+}
+
+#[async_trait]
+impl Sharding for RedisFamily {
+    async fn check_conversion(&self, node: &Node) -> Result<()> {
+        merge::only_database_0(&admin(node).await?.info().await?, "the cluster")
+    }
+
+    async fn prepare_conversion(&self, node: &Node) -> Result<()> {
+        self.check_conversion(node).await?;
+        form::prepare_conversion(node).await
+    }
+
+    async fn claim(&self, node: &Node, slots: &HashSlots) -> Result<()> {
+        form::claim(node, slots).await
+    }
+
+    async fn meet(&self, node: &Node) -> Result<()> {
+        form::meet(node, &mut admin(node).await?).await
+    }
+
+    async fn follow(&self, node: &Node, primary: &Upstream) -> Result<()> {
+        form::follow(node, primary).await
+    }
+
+    async fn take_over(&self, node: &Node, force: bool) -> Result<()> {
+        form::take_over(node, force).await
+    }
+
+    async fn forget(&self, node: &Node, leaving: &[Upstream]) -> Result<()> {
+        form::forget(node, leaving).await
+    }
+
+    async fn incoming(&self, node: &Node) -> Result<HashSlots> {
+        moving::incoming(node).await
+    }
+
+    async fn move_slots(&self, node: &Node, target: &Upstream, slots: &HashSlots, progress: &Progress) -> Result<()> {
+        moving::move_slots(node, target, slots, progress).await
+    }
+
+    async fn close_slots(&self, node: &Node) -> Result<()> {
+        moving::close(node).await
+    }
+
+    async fn merge(&self, node: &Node, parts: &[RestoredPart], slots: Option<&HashSlots>) -> Result<Vec<Check>> {
+        merge::merge(self.flavour, node, parts, slots).await
+    }
+
+    async fn slot_of(&self, node: &Node, question: &str) -> Result<Option<u16>> {
+        slot::of_command(&mut admin(node).await?, &crate::command::words(question)?).await
+    }
+}

@@ -1,0 +1,156 @@
+//! The answer to `CLUSTER NODES`: what one node knows of all.
+
+use crate::connect::Session;
+use mainstay_drivers::Result;
+use mainstay_model::{Error, ErrorCode, error::shown, shard::HashSlots};
+use sha2::{Digest, Sha256};
+
+pub(crate) struct Entry {
+    pub id: String,
+    /// 0 for a node whose address another one has now.
+    pub port: u16,
+    flags: Vec<String>,
+    primary: String,
+    pub epoch: u64,
+    pub slots: HashSlots,
+    pub importing: HashSlots,
+    migrating: HashSlots,
+}
+
+impl Entry {
+    /// `id address:port@bus,hostname flags primary ping pong epoch link slots…`
+    fn parse(line: &str) -> Option<Entry> {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let [id, address, flags, primary, _, _, epoch, _, slots @ ..] = &words[..] else { return None };
+        let open = |arrow: &str| slots.iter().filter_map(|word| word.strip_prefix('[')?.split_once(arrow)?.0.parse().ok()).collect();
+        Some(Entry {
+            id: id.to_string(),
+            port: address.split('@').next()?.rsplit(':').next()?.parse().ok()?,
+            flags: flags.split(',').map(String::from).collect(),
+            primary: primary.to_string(),
+            epoch: epoch.parse().ok()?,
+            slots: slots.iter().copied().filter(|word| !word.starts_with('[')).collect::<Vec<_>>().join(",").parse().ok()?,
+            importing: open("-<-"),
+            migrating: open("->-"),
+        })
+    }
+
+    fn has(&self, flag: &str) -> bool {
+        self.flags.iter().any(|own| own == flag)
+    }
+
+    pub fn is_own(&self) -> bool {
+        self.has("myself")
+    }
+
+    pub fn is_primary(&self) -> bool {
+        self.has("master")
+    }
+
+    pub fn answers(&self) -> bool {
+        !["fail", "fail?", "noaddr"].iter().any(|flag| self.has(flag))
+    }
+
+    pub fn open(&self) -> HashSlots {
+        self.importing.iter().chain(self.migrating.iter()).collect()
+    }
+}
+
+/// The node's own entry comes first. Nodes that it has only begun to greet are left out.
+pub(crate) struct Table(Vec<Entry>);
+
+impl Table {
+    pub async fn read(session: &mut Session) -> Result<Table> {
+        Table::parse(&session.ask::<String>("listing the nodes", redis::cmd("CLUSTER").arg("NODES")).await?)
+    }
+
+    pub fn parse(text: &str) -> Result<Table> {
+        let unreadable = |what: &str| Error::failed(ErrorCode::UnexpectedAnswer, format!("CLUSTER NODES answered \"{}\"", shown(what)));
+        let lines = text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with("vars "));
+        let mut all = lines.map(|line| Entry::parse(line).ok_or_else(|| unreadable(line))).collect::<Result<Vec<_>>>()?;
+        all.retain(|entry| !entry.has("handshake"));
+        all.sort_by_key(|entry| !entry.is_own());
+        if all.first().is_some_and(Entry::is_own) { Ok(Table(all)) } else { Err(unreadable(text)) }
+    }
+
+    pub fn own(&self) -> &Entry {
+        &self.0[0]
+    }
+
+    pub fn others(&self) -> &[Entry] {
+        &self.0[1..]
+    }
+
+    pub fn owners(&self) -> impl Iterator<Item = &Entry> {
+        self.0.iter().filter(|entry| !entry.slots.is_empty())
+    }
+
+    pub fn slots_of_own_shard(&self) -> HashSlots {
+        self.0.iter().find(|entry| entry.id == self.own().primary).unwrap_or(self.own()).slots.clone()
+    }
+
+    /// Nodes that were removed or rebuilt. `is_planned` says whether the cluster has a node with that port.
+    pub fn former(&self, is_planned: impl Fn(u16) -> bool) -> impl Iterator<Item = &Entry> {
+        let is_replaced = |entry: &Entry| self.0.iter().any(|other| other.port == entry.port && other.answers());
+        let is_gone = move |entry: &Entry| entry.has("noaddr") || !entry.answers() && (!is_planned(entry.port) || is_replaced(entry));
+        self.others().iter().filter(move |entry| is_gone(entry) && entry.slots.is_empty() && entry.id != self.own().primary)
+    }
+
+    /// A sum of who has which slots, and of the roles of the nodes that answer.
+    pub fn view(&self) -> String {
+        let counts = self.0.iter().filter(|entry| entry.answers() || !entry.slots.is_empty());
+        let mut lines: Vec<_> = counts.map(|entry| format!("{} {} {}\n", entry.id, entry.primary, entry.slots)).collect();
+        lines.sort();
+        hex::encode(&Sha256::digest(lines.concat())[..8])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+    const NODES: &str = "\
+b 10.0.0.1:19102@29102,10.0.0.1 master - 0 1 2 connected 8192-16383
+a 10.0.0.1:19101@29101,10.0.0.1 myself,master - 0 0 7 connected 0-8190 8191 [5->-b] [9000-<-b]
+c 10.0.0.1:19103@29103 slave a 0 1 7 connected
+d :0@0 slave,noaddr b 0 1 2 disconnected
+e 127.0.0.5:19105@29105 master,fail - 0 1 0 disconnected
+f 127.0.0.6:19106@29106 slave,fail b 0 1 2 disconnected
+g 127.0.0.7:19107@29107 handshake - 0 0 0 disconnected
+";
+
+    #[test]
+    fn slots_and_open_moves_are_read() {
+        let table = Table::parse(NODES).unwrap();
+        let own = table.own();
+        assert_eq!((own.id.as_str(), own.port, own.epoch, own.slots.to_string()), ("a", 19101, 7, "0-8191".into()));
+        assert_eq!((own.importing.to_string(), own.open().to_string()), ("9000".into(), "5,9000".into()));
+    }
+
+    #[test]
+    fn a_node_that_is_only_down_is_not_forgotten() {
+        let table = Table::parse(NODES).unwrap();
+        assert_eq!(table.former(|port| port != 19105).map(|entry| &*entry.id).collect::<Vec<_>>(), ["d", "e"]);
+    }
+
+    #[test]
+    fn nodes_that_agree_have_the_same_view() {
+        let view = |text: &str| Table::parse(text).unwrap().view();
+        let of_replica = NODES.replace("myself,", "").replace("slave a", "myself,slave a");
+        assert_eq!(view(NODES), view(&of_replica));
+        assert_eq!(Table::parse(&of_replica).unwrap().slots_of_own_shard().len(), 8192);
+        assert_ne!(view(NODES), view(&NODES.replace(" 8191 ", " ")));
+    }
+
+    #[test]
+    fn any_text_is_a_table_or_an_error() {
+        let (mut rng, mut read) = (StdRng::seed_from_u64(31), 0);
+        for _ in 0..2000 {
+            let mut text = NODES.as_bytes().to_vec();
+            (0..3).for_each(|_| text[rng.random_range(0..NODES.len())] = b" \n-[]9:@,x"[rng.random_range(0..10)]);
+            read += Table::parse(&String::from_utf8_lossy(&text)).map_or(0, |table| usize::from(!table.view().is_empty()));
+        }
+        assert!((1..2000).contains(&read), "{read}");
+    }
+}

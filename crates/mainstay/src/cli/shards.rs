@@ -1,0 +1,51 @@
+//! `mainstay cluster shards`
+
+use super::cluster;
+use crate::{
+    args::shards::Shards,
+    exit::{Exit, Outcome},
+    output::{Row, bytes, grid, or_dash},
+    session::{Ask, Session},
+};
+use mainstay_api_types::{SetShards, Shard};
+
+pub async fn run(s: &Session, a: Shards) -> Outcome {
+    let mut cluster = cluster::get(s, &a.name).await?;
+    if let Some(shards) = a.set {
+        let converts = cluster.shards.is_empty();
+        let body = SetShards { shards, confirm: converts.then(|| cluster.name.clone()) };
+        let ask = Ask::put(format!("{}/shards", cluster::path(&cluster.id)), &body);
+        if converts {
+            s.confirm_warned(&ask, &cluster.name).await?;
+        } else {
+            s.warn(&ask).await?;
+        }
+        if s.perform(ask).await?.is_none() {
+            return Ok(Exit::Done);
+        }
+        cluster = cluster::get(s, &cluster.id).await?;
+    }
+    s.show(&cluster.shards)?;
+    Ok(Exit::Done)
+}
+
+pub fn table(shards: &[Shard]) -> String {
+    grid(Shard::HEADER, shards.iter().map(Row::cells))
+}
+
+impl Row for Shard {
+    const NONE: &'static str = "the cluster has no shards; to see what a conversion would do, add `--set 3 --dry-run`";
+    const HEADER: &'static [&'static str] = &["shard", "primary", "replicas", "slots", "keys", "memory"];
+    fn cells(&self) -> Vec<String> {
+        let replicas: Vec<&str> = self.nodes.iter().filter(|node| **node != self.primary).map(String::as_str).collect();
+        let limit = self.memory_limit_bytes.map(|limit| format!(" of {}", bytes(limit))).unwrap_or_default();
+        vec![
+            self.number.to_string(),
+            self.primary.clone(),
+            if replicas.is_empty() { "-".into() } else { replicas.join(", ") },
+            or_dash(self.slot_count, |count| count.to_string()),
+            or_dash(self.keys, |keys| keys.to_string()),
+            or_dash(self.memory_bytes, |used| format!("{}{limit}", bytes(used))),
+        ]
+    }
+}

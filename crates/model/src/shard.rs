@@ -1,0 +1,208 @@
+//! Shards: each key belongs to a hash slot, and each slot to one shard, which has a primary and replicas of its own.
+
+use crate::{Error, NodeId, Result, backup::Facts};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, fmt, ops::RangeInclusive, str::FromStr};
+
+pub const SLOT_COUNT: u16 = 16384;
+pub const MAX_SHARDS: u32 = 32;
+
+/// A set of hash slots, written as ranges: `0-5460,7000`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct HashSlots(Vec<RangeInclusive<u16>>);
+
+impl HashSlots {
+    pub fn all() -> HashSlots {
+        HashSlots(vec![0..=SLOT_COUNT - 1])
+    }
+
+    /// All slots, in so many parts of the same size.
+    pub fn even(parts: usize) -> Vec<HashSlots> {
+        let border = |n: usize| (usize::from(SLOT_COUNT) * n / parts) as u16;
+        (0..parts).map(|n| HashSlots(vec![border(n)..=border(n + 1) - 1])).collect()
+    }
+
+    /// In ascending order, and none touches the next.
+    pub fn ranges(&self) -> &[RangeInclusive<u16>] {
+        &self.0
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = u16> + '_ {
+        self.0.iter().cloned().flatten()
+    }
+
+    pub fn len(&self) -> usize {
+        self.0.iter().map(ExactSizeIterator::len).sum()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn contains(&self, slot: u16) -> bool {
+        self.0.get(self.0.partition_point(|range| *range.end() < slot)).is_some_and(|range| range.contains(&slot))
+    }
+
+    pub fn intersection(&self, other: &HashSlots) -> HashSlots {
+        self.iter().filter(|slot| other.contains(*slot)).collect()
+    }
+
+    pub fn without(&self, other: &HashSlots) -> HashSlots {
+        self.iter().filter(|slot| !other.contains(*slot)).collect()
+    }
+
+    /// Whether each slot is in exactly one of the sets.
+    pub fn is_partition<'a>(sets: impl Iterator<Item = &'a HashSlots>) -> bool {
+        let mut ranges: Vec<_> = sets.flat_map(HashSlots::ranges).collect();
+        ranges.sort_by_key(|range| range.start());
+        ranges.iter().try_fold(0, |next, range| (*range.start() == next).then(|| range.end() + 1)) == Some(SLOT_COUNT)
+    }
+
+    fn from_ranges(mut ranges: Vec<RangeInclusive<u16>>) -> HashSlots {
+        ranges.sort_by_key(|range| *range.start());
+        let mut merged: Vec<RangeInclusive<u16>> = vec![];
+        for range in ranges {
+            match merged.last_mut() {
+                Some(last) if *range.start() <= last.end() + 1 => *last = *last.start()..=*last.end().max(range.end()),
+                _ => merged.push(range),
+            }
+        }
+        HashSlots(merged)
+    }
+}
+
+impl FromIterator<u16> for HashSlots {
+    fn from_iter<I: IntoIterator<Item = u16>>(slots: I) -> HashSlots {
+        HashSlots::from_ranges(slots.into_iter().filter(|slot| *slot < SLOT_COUNT).map(|slot| slot..=slot).collect())
+    }
+}
+
+impl fmt::Display for HashSlots {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let one = |r: &RangeInclusive<u16>| if r.len() == 1 { r.start().to_string() } else { format!("{}-{}", r.start(), r.end()) };
+        f.write_str(&self.0.iter().map(one).collect::<Vec<_>>().join(","))
+    }
+}
+
+impl FromStr for HashSlots {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<HashSlots> {
+        let range = |part: &str| {
+            let (first, last) = part.split_once('-').unwrap_or((part, part));
+            let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+            (first <= last && last < SLOT_COUNT).then_some(first..=last)
+        };
+        let ranges = text.split(',').filter(|part| !part.is_empty()).map(range).collect::<Option<_>>();
+        ranges.map(HashSlots::from_ranges).ok_or_else(|| Error::malformed(format!("\"{}\" is no list of slots", crate::error::shown(text))))
+    }
+}
+
+impl From<HashSlots> for String {
+    fn from(slots: HashSlots) -> String {
+        slots.to_string()
+    }
+}
+
+impl TryFrom<String> for HashSlots {
+    type Error = Error;
+
+    fn try_from(text: String) -> Result<HashSlots> {
+        text.parse()
+    }
+}
+
+/// The stored shard. The engine decides which slots it has and which node is its primary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shard {
+    pub number: u32,
+    /// As last seen.
+    pub primary: NodeId,
+    pub nodes: Vec<NodeId>,
+}
+
+/// What a probe saw of a node's part in a sharded cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardState {
+    /// Of a replica: those that it believes its primary to have.
+    pub slots: HashSlots,
+    /// Those that are being moved to it or from it.
+    pub open: HashSlots,
+    /// Of two claims to a slot, the one with the higher epoch counts.
+    pub epoch: u64,
+    pub keys: u64,
+    pub memory_bytes: u64,
+    pub memory_limit_bytes: Option<u64>,
+    /// Whether it serves keys. It does not while it reaches no majority of the primaries.
+    pub is_up: bool,
+    /// The same on nodes that agree on the nodes, their roles and their slots.
+    pub view: String,
+    /// Whether it remembers nodes that were removed or rebuilt.
+    pub knows_former_nodes: bool,
+}
+
+/// One shard's part of a backup.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ShardFacts {
+    pub number: u32,
+    pub facts: Facts,
+}
+
+impl ShardFacts {
+    /// Where the files of shard `number` are in the snapshot.
+    pub fn directory(number: u32) -> String {
+        format!("shard-{number:02}")
+    }
+
+    pub fn slots(&self) -> HashSlots {
+        self.facts.slots.clone().unwrap_or_default()
+    }
+}
+
+/// The answer of a cluster to a question that each shard has answered for itself: numbers are added, other answers are listed.
+pub fn total(answers: &[String]) -> String {
+    match answers.iter().map(|answer| answer.trim().parse::<u64>()).collect::<Result<Vec<_>, _>>() {
+        Ok(numbers) => numbers.into_iter().fold(0, u64::saturating_add).to_string(),
+        Err(_) if answers.iter().collect::<BTreeSet<_>>().len() == 1 => answers[0].clone(),
+        Err(_) => answers.join("\n"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn slots(text: &str) -> HashSlots {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn sets_of_slots_are_read_and_written_as_ranges() {
+        for (text, written, len) in [("", "", 0), ("7,3-5,6", "3-7", 5), ("0-16383,9", "0-16383", 16384), ("9,1", "1,9", 2)] {
+            assert_eq!((slots(text).to_string(), slots(text).len()), (written.into(), len));
+        }
+        for wrong in ["16384", "5-4", "a", "1-", "-1", "[5->-abc]"] {
+            assert!(wrong.parse::<HashSlots>().is_err(), "{wrong}");
+        }
+        assert_eq!(slots("0-9,20").intersection(&slots("5-30")), slots("5-9,20"));
+        assert_eq!(slots("0-9,20").without(&slots("5-6")), slots("0-4,7-9,20"));
+    }
+
+    #[test]
+    fn a_partition_has_every_slot_once() {
+        for parts in 1..=MAX_SHARDS as usize {
+            assert!(HashSlots::is_partition(HashSlots::even(parts).iter()), "{parts}");
+        }
+        for sets in [["0-9", "11-16383"], ["0-9", "9-16383"], ["0-9", "10-16382"], ["1-9", "10-16383"]] {
+            assert!(!HashSlots::is_partition(sets.map(slots).iter()), "{sets:?}");
+        }
+    }
+
+    #[test]
+    fn numbers_of_shards_are_added() {
+        for (answers, all) in [(["2", "40"], "42"), (["PONG", "PONG"], "PONG"), (["a", "1"], "a\n1")] {
+            assert_eq!(total(&answers.map(String::from)), all);
+        }
+    }
+}
