@@ -114,7 +114,7 @@ it('shows failover between hosts and changes the replication mode', async () => 
   const page = await world.newPage();
   await page.goto('/p/default/clusters/kept');
   await page.getByRole('region', { name: 'Protection' }).waitFor();
-  expect(await page.getByText('Failover between hosts').count()).toBe(0);
+  await page.getByText('Survives the loss of a host: No. Mainstay has only one host.').waitFor();
 
   const read = <T>(path: string) => page.evaluate(async (p) => (await fetch(`/api/v1/${p}?project=default`)).json() as Promise<T>, path);
   const [cluster, login] = [await read<Cluster>('clusters/kept'), await read<object>('clusters/kept/credentials')];
@@ -130,7 +130,7 @@ it('shows failover between hosts and changes the replication mode', async () => 
   // The event stream would bring the real cluster back.
   await page.route('**/api/v1/events?*', () => undefined);
   await page.reload();
-  await page.getByText('Failover between hosts: Not ready.').waitFor();
+  await page.getByText('Survives the loss of a host: No. No replica takes over by itself').waitFor();
   await page.getByRole('button', { name: 'Show password' }).click();
   expect(await page.getByRole('textbox', { name: 'the URL with all hosts' }).inputValue()).toBe('postgresql://a:1,b:1');
 

@@ -1,3 +1,4 @@
+import { MAX_SHARDS } from './shared/lib/shards';
 import type { Sort } from './shared/ui/DataTable';
 
 /** What addresses may hold, read without trust: what makes no sense is left out. */
@@ -10,6 +11,11 @@ const text = (value: unknown, most = 200): string | undefined => {
 
 function oneOf<T extends string | number>(value: unknown, known: readonly T[]): T | undefined {
   return known.find((k) => k === value);
+}
+
+function whole(value: unknown, least: number, most: number): number | undefined {
+  const read = Number(text(value));
+  return Number.isInteger(read) && read >= least && read <= most ? read : undefined;
 }
 
 /** Names of a list, where there are any. */
@@ -64,6 +70,7 @@ export interface CreateSearch {
   plan?: string;
   host?: string;
   mode?: string;
+  shards?: number;
   replicas?: number;
   name?: string;
   protect?: true;
@@ -75,8 +82,6 @@ export interface CreateSearch {
 }
 
 export function create(raw: Raw): CreateSearch {
-  const replicas = Number(raw['replicas']);
-  const hour = Number(raw['hour'] ?? -1);
   const storages = names(raw['storages']);
   return clean({
     step: oneOf(raw['step'], [2, 3] as const),
@@ -88,10 +93,11 @@ export function create(raw: Raw): CreateSearch {
     plan: text(raw['plan'], 40),
     host: text(raw['host'], 63),
     mode: text(raw['mode'], 40),
-    replicas: Number.isInteger(replicas) && replicas >= 1 && replicas <= 20 ? replicas : undefined,
+    shards: whole(raw['shards'], 1, MAX_SHARDS),
+    replicas: whole(raw['replicas'], 0, 20),
     name: text(raw['name'], 60),
     protect: raw['protect'] === true ? (true as const) : undefined,
-    hour: Number.isInteger(hour) && hour >= 0 && hour <= 23 ? hour : undefined,
+    hour: whole(raw['hour'], 0, 23),
     storages,
     pitr: raw['pitr'] === false ? (false as const) : undefined,
   });

@@ -30,6 +30,7 @@ const kinds: Record<string, string> = {
   unknown_nodes: 'Unknown nodes',
   slot_behind: 'Replication slot behind',
   maintenance_refused: 'Planned maintenance could not start',
+  primaries_on_one_host: 'Most primaries on one host',
   notifier_unwell: 'Notification channel unhealthy',
   control_plane_late: 'Mainstay’s own backup overdue',
 };

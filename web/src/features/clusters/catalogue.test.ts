@@ -38,7 +38,10 @@ it('offers the categories that have anything, in one order', () => {
 });
 
 it('says the modes in words', () => {
-  expect(modesText(['single', 'primary-replica'])).toBe('Single node or primary with replicas');
-  expect(modesText(['single', 'multi-primary'])).toBe('Single node or multi-primary');
-  expect(modesText(['single'])).toBe('Single node');
+  const text = (modes: string[], ...capabilities: string[]) => modesText({ modes, capabilities } as EngineEntry);
+  expect(text(['single', 'primary-replica'])).toBe('Single node or primary with replicas');
+  expect(text(['single', 'primary-replica'], 'shards')).toBe('Single node, primary with replicas or sharded');
+  expect(text(['single', 'multi-primary'])).toBe('Single node or multi-primary');
+  expect(text(['single', 'multi-primary'], 'quorum')).toBe('Single node or cluster');
+  expect(text(['single'])).toBe('Single node');
 });

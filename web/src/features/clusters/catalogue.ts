@@ -71,15 +71,25 @@ export function found(engines: readonly EngineEntry[], { q = '', category }: Pic
   return ordered(engines.filter(fits));
 }
 
+const has = (engine: EngineEntry | undefined, capability: string): boolean => engine?.capabilities.some((c) => c === capability) ?? false;
+
 /** Its clusters run without Mainstay, which only backs them up. */
-export const isAttached = (engine: EngineEntry | undefined): boolean => engine?.capabilities.some((c: string) => c === 'attached') ?? false;
+export const isAttached = (engine: EngineEntry | undefined): boolean => has(engine, 'attached');
+
+export const canShard = (engine: EngineEntry | undefined): boolean => has(engine, 'shards');
+
+/** The API lists no mode `sharded`: a cluster gets that by its number of shards. */
+export const modesOf = (engine: EngineEntry): Mode[] => (canShard(engine) ? [...engine.modes, 'sharded'] : engine.modes);
+
+/** The `mode_label` that a cluster of this engine would have. */
+export const modeLabel = (engine: EngineEntry, mode: Mode): string => (mode === 'multi-primary' && has(engine, 'quorum') ? 'cluster' : mode);
 
 export const canAddNodes = (engine: EngineEntry): boolean => engine.modes.some((m) => m !== 'single');
 
 const MODES: Record<string, string> = { single: 'single node', 'primary-replica': 'primary with replicas' };
 
 /** "Single node or multi-primary". */
-export function modesText(modes: readonly Mode[]): string {
-  const text = new Intl.ListFormat('en-GB', { type: 'disjunction' }).format(modes.map((m) => MODES[m] ?? modeTitle(m)));
+export function modesText(engine: EngineEntry): string {
+  const text = new Intl.ListFormat('en-GB', { type: 'disjunction' }).format(modesOf(engine).map((m) => MODES[m] ?? modeTitle(modeLabel(engine, m))));
   return text.replace(/^./, (c) => c.toUpperCase());
 }

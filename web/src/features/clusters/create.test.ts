@@ -49,7 +49,7 @@ it('asks for a host only if it exists, and warns only if the nodes share one', (
   expect(togetherText(on(undefined, 'a'))).toMatch(/^Both nodes will run on this machine/);
   expect(togetherText(on('b', 'a', 'b'))).toMatch(/^Both nodes will run on host b/);
   expect(togetherText(on(undefined, 'a', 'b'))).toBeUndefined();
-  expect(togetherText({ ...on(undefined, 'a', 'b'), mode: 'multi-primary', replicas: 2 })).toMatch(/^All 3 nodes will run on one host/);
+  expect(togetherText({ ...on(undefined, 'a', 'b'), mode: 'multi-primary', replicas: 2 })).toBeUndefined();
 });
 
 it('asks for no replicas of a single node', () => {
@@ -80,6 +80,15 @@ it('asks for three primaries without point-in-time recovery, and says what the m
   const body = bodyOf(choice, 'shop', true, keptOf({}, choice));
   expect([body.replicas, body.point_in_time]).toEqual([2, undefined]);
   expect(modeNotes(several, choice.mode)).toEqual(['All nodes accept writes.']);
+});
+
+it('asks for shards without a mode, and never turns their failover off', () => {
+  const valkey = { ...engine('valkey'), capabilities: ['shards'] } as unknown as EngineEntry;
+  const usual = chosen({ mode: 'sharded' }, [valkey])!;
+  expect(planOf(usual, false)).toEqual({ engine: 'valkey', version: '17', shards: 3, replicas: 1 });
+  expect(nodesOf(usual)).toBe(6);
+  expect(planOf(chosen({ mode: 'sharded', shards: 5, replicas: 0 }, [valkey])!, true)).toMatchObject({ shards: 5, replicas: 0 });
+  expect(chosen({ shards: 5, replicas: 0 }, [valkey])).toMatchObject({ mode: 'primary-replica', shards: 1, replicas: 1 });
 });
 
 const plan = (name: string, more: Partial<SizePlan> = {}) =>

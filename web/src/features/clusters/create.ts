@@ -1,8 +1,9 @@
 import type { AttachCluster, CreateCluster, EngineEntry, Host, Mode, SetSchedule, SizePlan } from '~/api/schema';
 import { count, engineBytes } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
+import { MAX_SHARD_REPLICAS, USUAL_SHARDS } from '~/shared/lib/shards';
 import type { CreateSearch } from '~/search';
-import { canAddNodes, canChoose, isAttached, isCommon, missingBuild, ordered, POSTGIS, postgisBuild, versionsOf } from './catalogue';
+import { canAddNodes, canChoose, isAttached, isCommon, missingBuild, modeLabel, modesOf, ordered, POSTGIS, postgisBuild, versionsOf } from './catalogue';
 
 /** Why the name cannot be, or nothing. */
 export function nameFault(name: string, taken: readonly string[], project: string): string | undefined {
@@ -14,6 +15,9 @@ export interface Choice {
   version: string;
   postgis: boolean;
   mode: Mode;
+  /** 1 unless the mode is `sharded`. */
+  shards: number;
+  /** Of each shard. */
   replicas: number;
   /** Without one, the nodes share the whole machine. */
   plan?: string;
@@ -29,15 +33,20 @@ export function chosen(search: CreateSearch, engines: readonly EngineEntry[], pl
   if (!engine) return undefined;
   const version = versionsOf(engine).find((v) => v === search.version) ?? versionsOf(engine)[0] ?? '';
   const usual = engine.modes.find((m) => m === 'primary-replica') ?? engine.modes[0] ?? 'single';
-  const mode = engine.modes.find((m) => m === search.mode) ?? usual;
+  const mode = modesOf(engine).find((m) => m === search.mode) ?? usual;
   // A plan is taken at its word until it is known which there are.
   const plan = plans ? plans.find((p) => p.name === search.plan && !p.shared && !p.unavailable)?.name : search.plan;
-  // Of several primaries, more than half must run.
-  const usually = mode === 'multi-primary' ? 2 : 1;
   // So is a host.
   const host = hosts.length === 0 || hosts.some((h) => h.name === search.host) ? search.host : undefined;
   const postgis = search.postgis === true && postgisBuild(engine, version) !== undefined;
-  return { engine, version, postgis, mode, replicas: mode === 'single' ? 0 : (search.replicas ?? usually), plan, host, severalHosts: hosts.length > 1 };
+  return { engine, version, postgis, mode, ...shapeOf(mode, search), plan, host, severalHosts: hosts.length > 1 };
+}
+
+function shapeOf(mode: Mode, { shards = USUAL_SHARDS, replicas }: CreateSearch): Pick<Choice, 'shards' | 'replicas'> {
+  if (mode === 'sharded') return { shards, replicas: Math.min(replicas ?? 1, MAX_SHARD_REPLICAS) };
+  // Of several primaries, more than half must run.
+  const usually = mode === 'multi-primary' ? 2 : 1;
+  return { shards: 1, replicas: mode === 'single' ? 0 : replicas || usually };
 }
 
 /** What is wanted, whatever it is called. */
@@ -46,8 +55,7 @@ export function planOf(choice: Choice, failover: boolean): Omit<CreateCluster, '
     engine: choice.engine.name,
     version: choice.postgis ? `${choice.version}+${POSTGIS}` : choice.version,
     ...(choice.postgis || missingBuild(choice.engine, choice.version) ? { install: true } : {}),
-    mode: choice.mode,
-    auto_failover: failover,
+    ...(choice.mode === 'sharded' ? { shards: choice.shards } : { mode: choice.mode, auto_failover: failover }),
     ...(choice.mode === 'single' ? {} : { replicas: choice.replicas }),
     ...(choice.plan ? { plan: choice.plan } : {}),
     ...(choice.host ? { hosts: [choice.host] } : {}),
@@ -94,26 +102,32 @@ export const scheduleOf = (d: Kept): SetSchedule => ({ name: 'default', times: [
 
 export const dailyText = (d: Kept): string => `Backed up every day at ${hourText(d.hour)} (${d.zone}), kept 7 days in ${d.storages.join(', ')}.`;
 
-export function nodesText({ mode, replicas }: Choice): string {
-  if (mode === 'multi-primary') return `${1 + replicas} primaries`;
+/** What the nodes of the mode `multi-primary` are called: those that vote are no primaries. */
+export const peersWord = ({ engine, mode }: Choice): string => (modeLabel(engine, mode) === 'cluster' ? 'nodes' : 'primaries');
+
+export function nodesText(choice: Choice): string {
+  const { mode, shards, replicas } = choice;
+  if (mode === 'multi-primary') return `${1 + replicas} ${peersWord(choice)}`;
+  if (mode === 'sharded') return `${count(shards, 'shard')}, each with 1 primary and ${count(replicas, 'replica')}`;
   return mode === 'single' ? '1 node' : `1 primary, ${count(replicas, 'replica')}`;
 }
 
 /** What to know before a mode is chosen, one sentence each. */
 export function modeNotes(engine: EngineEntry, mode: Mode): readonly string[] {
   if (mode === 'multi-primary') return engine.multi_primary_notes ?? [];
+  if (mode === 'sharded') return ['The keys are divided among shards. Applications need a cluster client.'];
   return mode === 'single' && canAddNodes(engine) ? [`You can add ${engine.modes.includes('primary-replica') ? 'replicas' : 'nodes'} later without downtime.`] : [];
 }
 
-export const nodesOf = ({ mode, replicas }: Choice): number => (mode === 'single' ? 1 : 1 + replicas);
+export const nodesOf = ({ shards, replicas }: Choice): number => shards * (1 + replicas);
 
-/** Whether the server puts the nodes on different hosts where it can. Several primaries stay together. */
-export const isSpread = (c: Choice): boolean => c.severalHosts && !c.host && c.mode === 'primary-replica';
+/** Whether the server puts the nodes on different hosts where it can. */
+export const isSpread = (c: Choice): boolean => c.severalHosts && !c.host;
 
 /** What is lost with one host, where that is known before the server has chosen. */
 export function togetherText(c: Choice): string | undefined {
-  if (c.mode === 'single' || isSpread(c)) return undefined;
-  const where = !c.severalHosts ? 'this machine' : c.host ? `host ${c.host}` : 'one host';
+  if (nodesOf(c) === 1 || isSpread(c)) return undefined;
+  const where = c.severalHosts ? `host ${c.host}` : 'this machine';
   return `${nodesOf(c) === 2 ? 'Both nodes' : `All ${nodesOf(c)} nodes`} will run on ${where}. If it fails, the cluster is down.`;
 }
 

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest';
-import { failoverText, hostFailoverLook, PROMISE } from './failover';
+import type { HostFailover } from '~/api/schema';
+import { failoverText, hostLossLook, PROMISE, shardFailoverText } from './failover';
 
 it('promises nothing that is switched off, or that nobody is there for', () => {
   expect(failoverText(true, 1)).toBe(PROMISE);
@@ -9,7 +10,16 @@ it('promises nothing that is switched off, or that nobody is there for', () => {
   expect(failoverText(true, 0)).toBe('No replica can take over.');
 });
 
-it('shows failover between hosts as good only when it is ready', () => {
-  expect(hostFailoverLook({ ready: true, sentence: 'a replica takes over' })).toEqual({ tone: 'good', word: 'Ready', text: 'A replica takes over.' });
-  expect(hostFailoverLook({ ready: false, sentence: 'no replica takes over' })).toMatchObject({ tone: 'warn', word: 'Not ready' });
+it('promises a failover only to three shards with replicas', () => {
+  expect(shardFailoverText(3, 0)).toMatch(/takes over automatically\. This cannot be turned off\.$/);
+  expect(shardFailoverText(3, 1)).toMatch(/ 1 shard has no running replica\.$/);
+  expect(shardFailoverText(3, 3)).toBe('No replica can take over.');
+  expect(shardFailoverText(2, 0)).toMatch(/^With fewer than 3 shards/);
+});
+
+it('shows the loss of a host as good only if the cluster survives it', () => {
+  const host_failover = { sentence: 'a replica takes over' } as HostFailover;
+  expect(hostLossLook({ survives_host_loss: true, host_failover })).toEqual({ tone: 'good', word: 'Yes', text: 'A replica takes over.' });
+  expect(hostLossLook({ survives_host_loss: false, host_failover })).toMatchObject({ tone: 'warn', word: 'No' });
+  expect(hostLossLook({ survives_host_loss: false })).toMatchObject({ tone: 'idle', word: 'No' });
 });

@@ -1,6 +1,7 @@
-import type { HostFailover } from '~/api/schema';
+import type { Cluster } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
 import { asSentence } from '~/shared/lib/localTimes';
+import { USUAL_SHARDS } from '~/shared/lib/shards';
 import type { Tone } from '~/shared/lib/statuses';
 
 export const PROMISE = 'If the primary does not come back, a replica takes over automatically.';
@@ -18,7 +19,16 @@ export function failoverText(on: boolean, replicas: number, spread = false): str
   return spread ? `${text} ${NEEDS_ETCD}` : text;
 }
 
-/** What happens if the host of the primary is lost now. */
-export function hostFailoverLook(f: Pick<HostFailover, 'ready' | 'sentence'>): { tone: Tone; word: string; text: string } {
-  return { tone: f.ready ? 'good' : 'warn', word: f.ready ? 'Ready' : 'Not ready', text: asSentence(f.sentence) };
+/** The same for a sharded cluster. `alone`: how many of its shards have no running replica. */
+export function shardFailoverText(shards: number, alone: number): string {
+  if (alone === shards) return failoverText(true, 0);
+  if (shards < USUAL_SHARDS) return `With fewer than ${USUAL_SHARDS} shards, no replica takes over automatically.`;
+  const text = 'If the primary of a shard fails, one of its replicas takes over automatically. This cannot be turned off.';
+  return alone === 0 ? text : `${text} ${count(alone, 'shard has', 'shards have')} no running replica.`;
+}
+
+/** Whether the cluster continues by itself if a host is lost now, and why. The server gives no reason while there is one host. */
+export function hostLossLook(c: Pick<Cluster, 'survives_host_loss' | 'host_failover'>): { tone: Tone; word: string; text: string } {
+  if (!c.host_failover) return { tone: 'idle', word: 'No', text: 'Mainstay has only one host.' };
+  return { tone: c.survives_host_loss ? 'good' : 'warn', word: c.survives_host_loss ? 'Yes' : 'No', text: asSentence(c.host_failover.sentence) };
 }

@@ -16,7 +16,7 @@ export {
   verbPlanQuery,
   type Planned,
 } from './queries';
-export { isAttached } from './catalogue';
+export { canShard, isAttached } from './catalogue';
 export { modeTitle, needsAttention, recoverabilityOf, toneOf, type EngineTitle } from './model';
 export { isLocal } from './reach';
 export { DialogContext, useDialog, type Dialog } from './ui/dialogContext';

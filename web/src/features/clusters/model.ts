@@ -1,5 +1,6 @@
 import type { Backup, Cluster, EngineEntry, Mode } from '~/api/schema';
 import { asSentence } from '~/shared/lib/localTimes';
+import { isSharded } from '~/shared/lib/nodes';
 import { recoverability, type Said } from '~/shared/lib/recoverability';
 import { lookOf, trouble, type Tone } from '~/shared/lib/statuses';
 import type { Clock } from '~/shared/lib/time';
@@ -19,11 +20,15 @@ const modes: Record<string, string> = {
   single: 'single',
   'primary-replica': 'primary and replicas',
   'multi-primary': 'multi-primary',
+  cluster: 'cluster',
   sharded: 'sharded',
   replicated: 'replicated',
 };
 
 export const modeTitle = (mode: Mode | string): string => (Object.hasOwn(modes, mode) ? (modes[mode] ?? mode) : mode);
+
+/** A cluster without shards is converted by the same request that changes their number. */
+export const shardsAction = (c: Cluster): string => (isSharded(c) ? 'Change shards' : 'Convert to shards');
 
 /** When anything of it was last heard of. */
 export function heardAt(c: Cluster): number | undefined {

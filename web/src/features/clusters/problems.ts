@@ -43,6 +43,7 @@ const BY_KIND: Partial<Record<string, Remedy[]>> = {
   settings_refused: [SETTINGS],
   slot_behind: [{ label: 'View replication slots', page: 'users' }],
   maintenance_refused: [NODES],
+  primaries_on_one_host: [NODES, HOSTS],
   operation_stuck: [STUCK],
   disk_filling: [METRICS, BACKUPS],
   disk_critical: [RELEASE, BACKUPS],
@@ -66,8 +67,8 @@ const OUTAGES = ['primary_lost', 'disk_full', 'data_damaged', 'writes_blocked', 
 const logs = (node: string): Remedy => ({ label: 'View logs', page: 'nodes', search: { node } });
 
 /** Of several replicas, the user chooses by their lag. */
-function promote(c: Cluster): Remedy[] {
-  const [only, ...others] = c.nodes.filter((n) => n.role === 'replica' && n.status !== 'fenced');
+function promote(c: Cluster, shard?: number | null): Remedy[] {
+  const [only, ...others] = c.nodes.filter((n) => n.role === 'replica' && n.status !== 'fenced' && (!shard || n.shard === shard));
   if (!only) return [];
   return [others.length === 0 ? act('Promote replica…', { what: 'promote', node: only.name }) : { label: 'Choose a replica to promote', page: 'nodes' }];
 }
@@ -80,7 +81,7 @@ function remediesOf(a: Alert, c: Cluster): Remedy[] {
     if (node.role === 'replica' || node.status === 'fenced') return [logs(node.name), RESYNC];
     // A node without a process is started; one that hangs is restarted.
     const hasProcess = node.status !== 'failed' && node.status !== 'stopped';
-    return [logs(node.name), hasProcess ? act('Restart node…', { what: 'reboot', node: node.name }, 'operator') : START, ...promote(c)];
+    return [logs(node.name), hasProcess ? act('Restart node…', { what: 'reboot', node: node.name }, 'operator') : START, ...promote(c, node.shard)];
   }
   return BY_KIND[a.kind] ?? [];
 }

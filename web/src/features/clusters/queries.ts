@@ -2,7 +2,7 @@ import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query
 import { api, ask, askTagged, askWarned } from '~/api/client';
 import { connection } from '~/api/connection';
 import { keys } from '~/api/keys';
-import type { AttachCluster, Backup, Cluster, CopyCluster, CreateBackup, CreateCluster, DeleteCluster, Operation, PatchCluster, Plan, Schedule, UpgradeCluster } from '~/api/schema';
+import type { AttachCluster, Backup, Cluster, CopyCluster, CreateBackup, CreateCluster, DeleteCluster, Operation, PatchCluster, Plan, Schedule, SetShards, UpgradeCluster } from '~/api/schema';
 import { began } from '~/features/operations';
 
 const NOUN = 'clusters';
@@ -20,8 +20,8 @@ export const clusterQuery = (project: string, name: string) =>
   queryOptions({
     queryKey: keys.one(project, NOUN, name),
     queryFn: () => ask(api.GET('/api/v1/clusters/{id}', { params: { path: { id: name }, query: { project } } })),
-    // `host_failover` depends on hosts and etcd, which are not in the event stream.
-    refetchInterval: (query) => (query.state.data?.host_failover ? 3000 : pace()),
+    // `host_failover` depends on hosts and etcd, which are not in the event stream. Nor are the keys and memory of shards.
+    refetchInterval: ({ state: { data } }) => (data?.host_failover || data?.shards?.length ? 3000 : pace()),
   });
 
 export const enginesQuery = (project: string) =>
@@ -123,6 +123,27 @@ export const verbPlanQuery = (project: string, name: string, verb: Verb) =>
     staleTime: 0,
     retry: false,
   });
+
+export const shardsPlanQuery = (project: string, name: string, shards: number) =>
+  queryOptions({
+    queryKey: keys.plan(project, NOUN, name, 'shards', { shards }),
+    queryFn: async (): Promise<Planned> => {
+      const tag = await tagOf(project, name);
+      const params = { path: { id: name }, query: { project, dry_run: 'true' } };
+      return { plan: (await ask(api.PUT('/api/v1/clusters/{id}/shards', { params, body: { shards } }))) as Plan, tag };
+    },
+    gcTime: 0,
+    staleTime: 0,
+    retry: false,
+  });
+
+export function useSetShards(project: string, name: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: ({ body, tag }: { body: SetShards; tag?: string }) => ask(api.PUT('/api/v1/clusters/{id}/shards', { params: { path: { id: name }, query: { project }, header: { 'If-Match': tag } }, body })),
+    onSuccess: (operation) => began(client, project, operation as Operation),
+  });
+}
 
 export function useVerb(project: string, name: string) {
   const client = useQueryClient();

@@ -44,6 +44,20 @@ function redis({ user, password, host, port }: Login): Snippet[] {
   ];
 }
 
+/** A client without cluster support gets errors for the keys of other shards. */
+function redisCluster({ user, password, host, port }: Login): Snippet[] {
+  const url = `redis://${enc(user)}:${enc(password)}@${bracketed(host)}:${port}`;
+  return [
+    { kind: 'url', label: 'URL', text: url },
+    { kind: 'shell', label: 'redis-cli', text: `redis-cli -c -u '${url}'` },
+    { kind: 'python', label: 'Python', text: `import redis\n\nclient = redis.RedisCluster.from_url("${url}")\nprint(client.ping())` },
+    { kind: 'node', label: 'Node', text: `import { Cluster } from 'ioredis';\n\nconst client = new Cluster([{ host: '${host}', port: ${port} }], {\n  redisOptions: { username: '${user}', password: '${password}' },\n});` },
+    { kind: 'go', label: 'Go', text: `options, err := redis.ParseClusterURL("${url}")\nclient := redis.NewClusterClient(options)` },
+    { kind: 'java', label: 'Java', text: `JedisCluster client = new JedisCluster(Set.of(new HostAndPort("${host}", ${port})),\n    DefaultJedisClientConfig.builder().user("${user}").password("${password}").build());` },
+    { kind: 'env', label: '.env', text: `REDIS_URL=${url}` },
+  ];
+}
+
 /** MariaDB and MySQL: each has a client and a scheme of its name. */
 function mysql({ user, password, host, port, database }: Login, engine: string): Snippet[] {
   const db = database ?? user;
@@ -132,7 +146,8 @@ const bracketed = (host: string) => (host.includes(':') ? `[${host}]` : host);
 /** By the API's `client_family`. */
 const families = new Map<string, (login: Login, engine: string) => Snippet[]>(Object.entries({ postgres: sql, rabbitmq: amqp, redis, mysql, opensearch, etcd, clickhouse, kafka, keycloak }));
 
-export function snippets(engine: Pick<EngineEntry, 'name' | 'client_family'>, login: Login): Snippet[] {
+export function snippets(engine: Pick<EngineEntry, 'name' | 'client_family'>, login: Login, sharded = false): Snippet[] {
+  if (sharded && engine.client_family === 'redis') return redisCluster(login);
   return families.get(engine.client_family ?? '')?.(login, engine.name) ?? [{ kind: 'url', label: 'Address', text: `${bracketed(login.host)}:${login.port}` }];
 }
 

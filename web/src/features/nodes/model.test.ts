@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Cluster, Node } from '~/api/schema';
-import { edge, moveBlocked, promoteBlocked, removeBlocked, together } from './model';
+import { edge, promoteBlocked, removeBlocked, together } from './model';
 
 const node = (name: string, more: Partial<Node> = {}): Node => ({ name, role: 'replica', host: 'a', status: 'running', lag_bytes: 0, ...more }) as Node;
 const cluster = (...nodes: Node[]): Cluster => ({ nodes }) as Cluster;
@@ -23,9 +23,16 @@ it('promotes none of several primaries, and removes each', () => {
   const several = { ...cluster(one, two), mode: 'multi-primary' } as Cluster;
   expect(promoteBlocked(several, two)).toMatch(/accept writes/);
   expect(removeBlocked(several, one)).toBeUndefined();
-  expect([moveBlocked(several), moveBlocked(cluster(one))]).toEqual([expect.stringMatching(/one host/), undefined]);
   expect(edge(two)).toBe('streaming');
   expect([one, node('x-3'), node('x-4', { status: 'stopped' })].map((n) => promoteBlocked(cluster(one, two), n))).toEqual(['This node is already the primary.', undefined, 'The node’s status is “stopped”.']);
+});
+
+it('keeps the primary of each shard, and lets shards share hosts', () => {
+  const nodes = [node('x-1', { role: 'primary', shard: 1 }), node('x-2', { shard: 1, host: 'b' }), node('x-3', { role: 'primary', shard: 2 })];
+  const sharded = { ...cluster(...nodes), mode: 'sharded' } as Cluster;
+  expect(nodes.map((n) => removeBlocked(sharded, n))).toEqual([expect.stringMatching(/^Promote a replica of shard 1/), undefined, expect.stringMatching(/only node of shard 2/)]);
+  expect(together(sharded)).toBeUndefined();
+  expect(together({ ...sharded, nodes: nodes.filter((n) => n.host === 'a') })).toMatch(/the cluster is down/);
 });
 
 it('draws no line as good that nobody knows of', () => {

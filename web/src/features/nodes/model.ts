@@ -1,24 +1,24 @@
 import type { Cluster, Node } from '~/api/schema';
 import { sizeText } from '~/features/clusters/create';
-import { isMultiPrimary } from '~/shared/lib/nodes';
+import { isMultiPrimary, isSharded } from '~/shared/lib/nodes';
 import { lookOf } from '~/shared/lib/statuses';
 
 /** Why a node cannot be taken away, or nothing; the server has the last word. */
 export function removeBlocked(c: Cluster, n: Node): string | undefined {
   if (c.nodes.length === 1) return 'This is the only node. Delete the cluster instead.';
-  return n.role === 'primary' && !isMultiPrimary(c) ? 'Promote another node first: this is the primary.' : undefined;
+  if (n.role !== 'primary' || isMultiPrimary(c)) return undefined;
+  if (!n.shard) return 'Promote another node first: this is the primary.';
+  const hasReplica = c.nodes.some((other) => other.shard === n.shard && other.role !== 'primary');
+  return hasReplica ? `Promote a replica of shard ${n.shard} first: this is its primary.` : `This is the only node of shard ${n.shard}. Change the number of shards instead.`;
 }
 
 /** Why a node cannot be promoted, or nothing. */
 export function promoteBlocked(c: Cluster, n: Node): string | undefined {
   if (isMultiPrimary(c)) return 'All nodes already accept writes.';
-  if (n.role === 'primary') return 'This node is already the primary.';
+  if (n.role === 'primary') return `This node is already the primary${n.shard ? ` of shard ${n.shard}` : ''}.`;
   // A replica that has lost its primary is lagging: the server says what promoting it would cost.
   return n.status === 'running' || n.status === 'lagging' ? undefined : `The node’s status is “${lookOf('node', n.status).word.toLowerCase()}”.`;
 }
-
-/** Why a node cannot go to another host, or nothing. */
-export const moveBlocked = (c: Cluster): string | undefined => (isMultiPrimary(c) ? 'All nodes of a multi-primary cluster must be on one host.' : undefined);
 
 export const planName = (n: Node): string => (n.size ? `${n.size.title}: ${sizeText(n.size)}` : 'Whole machine');
 
@@ -29,7 +29,8 @@ export function together(c: Cluster): string | undefined {
   const hosts = new Map<string, string[]>();
   for (const n of c.nodes) hosts.set(n.host, [...(hosts.get(n.host) ?? []), n.name]);
   const [host, names] = [...hosts].find(([, on]) => on.length > 1) ?? [];
-  if (!host || !names) return undefined;
+  // Nodes of different shards are meant to share hosts.
+  if (!host || !names || (isSharded(c) && hosts.size > 1)) return undefined;
   if (names.length < c.nodes.length) return `${list.format(names)} run on host ${host}. If it fails, all of them are down.`;
   return `${names.length === 2 ? 'Both' : `All ${names.length}`} nodes run on host ${host}. If it fails, the cluster is down.`;
 }

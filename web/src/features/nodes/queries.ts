@@ -18,6 +18,8 @@ interface Act {
   verb: NodeVerb;
   /** Where a node is added or moved to; without one the server chooses. */
   host?: string;
+  /** Of a new replica; without one the server takes the shard with the fewest nodes. */
+  shard?: number;
   /** Of a new node; without one it is like the others. */
   size?: NodeSize;
   /** Promote even if recent writes may be lost. */
@@ -31,12 +33,12 @@ async function tagOf({ project, cluster, node }: Act): Promise<string | undefine
   return (await askTagged(api.GET('/api/v1/clusters/{id}/nodes/{node}', { params: { path: { id: cluster, node }, query } }))).tag;
 }
 
-function send({ project, cluster, node = '', verb, host, size, force }: Act, dry: boolean, key?: string, tag?: string): Promise<Plan | Operation> {
+function send({ project, cluster, node = '', verb, host, shard, size, force }: Act, dry: boolean, key?: string, tag?: string): Promise<Plan | Operation> {
   const query = dry ? { project, dry_run: 'true' } : { project };
   const header = { 'If-Match': tag, ...(key ? { 'Idempotency-Key': key } : {}) };
   const path = { id: cluster, node };
   const body = dry ? {} : { confirm: node };
-  if (verb === 'add') return ask(api.POST('/api/v1/clusters/{id}/nodes', { params: { path: { id: cluster }, query, header }, body: { host, size } }));
+  if (verb === 'add') return ask(api.POST('/api/v1/clusters/{id}/nodes', { params: { path: { id: cluster }, query, header }, body: { host, shard, size } }));
   if (verb === 'move') return ask(api.POST('/api/v1/clusters/{id}/nodes/{node}/move', { params: { path, query, header }, body: { host } }));
   if (verb === 'remove') return ask(api.DELETE('/api/v1/clusters/{id}/nodes/{node}', { params: { path, query, header: { 'If-Match': tag } }, body }));
   if (verb === 'promote') return ask(api.POST('/api/v1/clusters/{id}/nodes/{node}/promote', { params: { path, query, header }, body: { ...body, allow_data_loss: Boolean(force) } }));

@@ -81,6 +81,8 @@ interface Choice {
   until?: string;
   where: Where;
   name: string;
+  /** Of a new cluster, 0 for none. Without it, as many as the backup has. */
+  shards?: number;
   other: string;
   storage?: string;
   cluster: string;
@@ -92,7 +94,7 @@ export function requestOf(c: Choice, fault?: string): RestoreRequest | undefined
   // The server takes the backup that is nearest before a moment.
   const what = c.until ? { until: c.until, from_cluster: c.cluster } : { backup: c.backup?.id };
   const from = { ...what, ...(c.storage ? { storage: c.storage } : {}) };
-  if (c.where === 'new') return fault ? undefined : { ...from, new: c.name };
+  if (c.where === 'new') return fault ? undefined : { ...from, new: c.name, shards: c.shards };
   const to = c.where === 'this' ? c.cluster : c.other;
   return to ? { ...from, to } : undefined;
 }

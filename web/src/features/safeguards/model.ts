@@ -56,11 +56,11 @@ export const policyBody = (d: PolicyDraft): SetBackupPolicy => ({
   min_keep: Number(d.minKeep),
 });
 
-export function policyText(p: BackupPolicy, attached = false): string {
+export function policyText(p: BackupPolicy, fixedSource = false): string {
   const from = p.from === 'primary' ? 'Taken from the primary' : 'Taken from a replica if one is in sync';
   const least = p.min_keep === 1 ? 'The last good backup is' : `The last ${p.min_keep} good backups are`;
   const manual = p.manual_keep_last ? `The last ${count(p.manual_keep_last, 'manual backup')} ${p.manual_keep_last === 1 ? 'is' : 'are'} kept` : 'Manual backups are kept 7 days';
-  return `${attached ? '' : `${from}. `}${least} always kept. ${manual}.${p.manual_limit ? ' At most one manual backup an hour.' : ''}`;
+  return `${fixedSource ? '' : `${from}. `}${least} always kept. ${manual}.${p.manual_limit ? ' At most one manual backup an hour.' : ''}`;
 }
 
 // ---- checks of restore tests ----

@@ -3,10 +3,20 @@ import type { Cluster, Node } from '~/api/schema';
 /** Whether all nodes accept writes. The endpoint leads to one of them. */
 export const isMultiPrimary = (c: Pick<Cluster, 'mode'>): boolean => c.mode === 'multi-primary';
 
+/** Whether the keys are divided among shards, each with its own primary. */
+export const isSharded = (c: Pick<Cluster, 'mode'>): boolean => c.mode === 'sharded';
+
+/** Whether the engine fails over by itself, so that there is nothing to set. */
+export const hasOwnFailover = (c: Pick<Cluster, 'mode'>): boolean => isMultiPrimary(c) || isSharded(c);
+
+/** Why no node can be rebuilt from another one, or nothing. */
+export const resyncBlocked = (c: Cluster): string | undefined => (c.nodes.length > (c.shards?.length || 1) ? undefined : isSharded(c) ? 'No shard has a replica.' : 'Requires a primary and at least one other node.');
+
 /** The node that the read-write endpoint leads to. */
 export const receiver = (nodes: readonly Node[]): Node | undefined => nodes.find((n) => n.receives_clients) ?? nodes.find((n) => n.role === 'primary');
 
 export function roleText(c: Pick<Cluster, 'mode'>, n: Node): string {
-  if (n.role !== 'primary') return 'Replica';
-  return isMultiPrimary(c) && n.receives_clients ? 'Primary, receives clients' : 'Primary';
+  const role = n.role === 'primary' ? 'Primary' : 'Replica';
+  if (n.shard) return `${role} of shard ${n.shard}`;
+  return isMultiPrimary(c) && n.receives_clients ? `${role}, receives clients` : role;
 }

@@ -106,6 +106,7 @@ function About({ backup: b }: { backup: Backup }) {
         ['Kind', backupKind(b.kind)],
         ['Method', b.method],
         ['Engine', engineTitle(b.engine, b.engine_version)],
+        ...(b.shards ? ([['Shards', b.shards]] as const) : []),
         ...(b.contents ? ([['Contains', b.contents]] as const) : []),
         ['Position', b.position ? <code key="o">{b.position}</code> : <Unknown key="o" why="Not recorded" />],
         ['Data', <Bytes key="d" value={b.data_bytes} none="No data was read" />],

@@ -4,6 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import type { BackupItem, ExtractRequest, Operation } from '~/api/schema';
 import { clustersQuery } from '~/features/clusters';
+import { isSharded } from '~/shared/lib/nodes';
 import { duration } from '~/shared/lib/time';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -23,14 +24,17 @@ interface Props {
 /** Puts one table of a backup into a running cluster. Nothing else there changes. */
 export function CopyTable({ project, backup, item, database, onBegun, onClose }: Props) {
   const { data: clusters } = useQuery(clustersQuery(project));
-  const [to, setTo] = useState(backup.cluster);
+  const alike = (clusters?.items ?? []).filter((c) => c.engine === backup.engine);
+  const sharded = alike.filter(isSharded).map((c) => c.name);
+  const [chosen, setTo] = useState(backup.cluster);
+  const to = sharded.includes(chosen) ? '' : chosen;
   const [rename, setRename] = useState('');
   const [replace, setReplace] = useState(false);
   const [key] = useState(newKey);
   const act = useExtract(project);
   const body: ExtractRequest = { ...backup.when, name: item.name, to, replace, ...(rename ? { rename } : {}), ...(database ? { database } : {}) };
   const { data: plan, error } = useQuery(extractPlanQuery(project, body, to !== ''));
-  const names = (clusters?.items ?? []).filter((c) => c.engine === backup.engine).map((c) => c.name);
+  const names = alike.filter((c) => !isSharded(c)).map((c) => c.name);
   return (
     <ConfirmDialog
       opened
@@ -45,12 +49,12 @@ export function CopyTable({ project, backup, item, database, onBegun, onClose }:
       focus={replace ? 'cancel' : 'action'}
       onConfirm={() => act.mutate({ key, body: replace ? { ...body, confirm: to } : body }, { onSuccess: (begun) => onBegun((begun as Operation).id) })}
     >
-      <Select label="Cluster" data={names} value={to} onChange={(next) => setTo(next ?? '')} allowDeselect={false} />
+      <Select label="Cluster" description={sharded.length > 0 ? 'Keys can be copied only to a cluster without shards.' : undefined} placeholder="Choose a cluster" data={names} value={to || null} onChange={(next) => setTo(next ?? '')} allowDeselect={false} />
       <TextInput label="Name of the copy" placeholder="Same as in the backup" value={rename} onChange={(event) => setRename(event.currentTarget.value)} autoComplete="off" spellCheck={false} />
       <Checkbox label="Replace an existing table; its data is lost" checked={replace} onChange={(event) => setReplace(event.currentTarget.checked)} />
       {plan?.numbers?.rows ? <p style={{ margin: 0 }}>The table has about {plan.numbers.rows.toLocaleString('en')} rows in this backup.</p> : null}
       {plan?.numbers?.seconds ? <p style={{ margin: 0 }}>The last restore test took {duration(plan.numbers.seconds)}.</p> : null}
-      {plan ? <PlanText plan={plan} /> : error ? <ActError error={error} /> : <Waiting />}
+      {plan ? <PlanText plan={plan} /> : error ? <ActError error={error} /> : to ? <Waiting /> : null}
     </ConfirmDialog>
   );
 }

@@ -2,6 +2,7 @@ import type { ReactNode } from 'react';
 import { Tooltip } from '@mantine/core';
 import { IconPin } from '@tabler/icons-react';
 import type { Backup } from '~/api/schema';
+import { count } from '~/shared/lib/bytes';
 import { lookOf, trouble as troubleOf } from '~/shared/lib/statuses';
 import { Bytes } from '~/shared/ui/Bytes';
 import type { Column } from '~/shared/ui/DataTable';
@@ -58,6 +59,7 @@ export function backupColumns(link: (b: Backup) => ReactNode, cluster?: (b: Back
         <span className={classes.taken}>
           {link(b)} {b.pinned ? <IconPin size={14} stroke={1.75} role="img" aria-label="Pinned" /> : null}
         </span>
+        {b.shards ? <span className={classes.description}>{count(b.shards, 'shard')}</span> : null}
         {b.contents ? <span className={classes.description}>{b.contents}</span> : null}
         {b.description ? (
           <span className={classes.description} title={b.description}>

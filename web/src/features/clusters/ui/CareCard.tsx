@@ -1,5 +1,6 @@
 import { Group } from '@mantine/core';
 import type { Cluster } from '~/api/schema';
+import { resyncBlocked } from '~/shared/lib/nodes';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { protection } from '../model';
 import { useDialog } from './dialogContext';
@@ -12,7 +13,7 @@ export function CareCard({ cluster: c }: { project: string; cluster: Cluster }) 
     <Section title="Danger zone" order={6}>
       <Group gap="sm">
         {c.attached ? null : (
-          <ActButton needs="admin" variant="default" blocked={c.nodes.length < 2 && 'Requires a primary and at least one other node.'} onClick={() => open({ what: 'resync' })}>
+          <ActButton needs="admin" variant="default" blocked={resyncBlocked(c)} onClick={() => open({ what: 'resync' })}>
             Resync…
           </ActButton>
         )}

@@ -1,10 +1,12 @@
 import { ActionIcon, Menu } from '@mantine/core';
-import { IconArrowBackUp, IconArrowUp, IconCopy, IconDatabaseImport, IconDots, IconKey, IconPlayerPlay, IconPlayerStop, IconRefresh, IconReload, IconResize, IconTrash } from '@tabler/icons-react';
+import { IconArrowBackUp, IconArrowUp, IconCopy, IconDatabaseImport, IconDots, IconKey, IconLayoutGrid, IconPlayerPlay, IconPlayerStop, IconRefresh, IconReload, IconResize, IconTrash } from '@tabler/icons-react';
 import type { Cluster } from '~/api/schema';
+import { isSharded, resyncBlocked } from '~/shared/lib/nodes';
 import { useMay } from '~/shared/lib/role';
 import { Item } from '~/shared/ui/DataTable';
 import { ActButton } from '~/shared/ui/RoleGate';
-import { protection } from '../model';
+import { canShard } from '../catalogue';
+import { protection, shardsAction } from '../model';
 import type { Dialog } from './dialogContext';
 import { useCanAddNodes, useEngine } from './useEngine';
 
@@ -13,8 +15,10 @@ const icon = { size: 16, stroke: 1.75, 'aria-hidden': true };
 export function ClusterActions({ project, cluster: c, open }: { project: string; cluster: Cluster; open: (dialog: Dialog) => void }) {
   const admin = useMay('admin');
   const owner = useMay('owner');
-  const capabilities = useEngine(project, c)?.capabilities;
+  const engine = useEngine(project, c);
+  const capabilities = engine?.capabilities;
   const migrates = capabilities?.includes('migration');
+  const noImport = isSharded(c) ? 'Import into a cluster without shards, then convert that cluster.' : undefined;
   const readsStopped = c.status === 'stopped' && capabilities?.includes('stopped_backups');
   const canAdd = useCanAddNodes(project, c);
   const serving = c.status === 'running' || c.status === 'degraded';
@@ -45,6 +49,7 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
               <>
                 <Item item={{ label: 'Restart…', icon: <IconReload {...icon} />, onClick: () => open({ what: 'restart' }) }} />
                 <Item item={{ label: 'Resize…', icon: <IconResize {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'resize' }) }} />
+                {canShard(engine) ? <Item item={{ label: `${shardsAction(c)}…`, icon: <IconLayoutGrid {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'shards' }) }} /> : null}
                 <Item item={{ label: 'Upgrade…', icon: <IconArrowUp {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'upgrade' }) }} />
                 {c.previous_version ? <Item item={{ label: 'Undo upgrade…', icon: <IconArrowBackUp {...icon} />, onClick: () => open({ what: 'undo-upgrade' }) }} /> : null}
                 {owner && migrates ? (
@@ -53,12 +58,12 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
                       label: 'Migrate a database…',
                       icon: <IconDatabaseImport {...icon} />,
                       // While one is under way, the dialog shows it.
-                      blocked: serving || c.status === 'updating' ? undefined : `${c.name} is not running.`,
+                      blocked: noImport ?? (serving || c.status === 'updating' ? undefined : `${c.name} is not running.`),
                       onClick: () => open({ what: 'migrate' }),
                     }}
                   />
                 ) : null}
-                {owner && migrates ? <Item item={{ label: 'Import a dump…', icon: <IconDatabaseImport {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'dump' }) }} /> : null}
+                {owner && migrates ? <Item item={{ label: 'Import a dump…', icon: <IconDatabaseImport {...icon} />, blocked: noImport ?? (serving ? undefined : `${c.name} is not running.`), onClick: () => open({ what: 'dump' }) }} /> : null}
                 <Item item={{ label: 'Create staging copy…', icon: <IconCopy {...icon} />, onClick: () => open({ what: 'copy' }) }} />
                 {c.copy_of ? <Item item={{ label: 'Refresh copy…', icon: <IconRefresh {...icon} />, blocked: serving ? undefined : `${c.name} is not running.`, onClick: () => open({ what: 'refresh' }) }} /> : null}
                 <Item item={{ label: 'Rotate credentials…', icon: <IconKey {...icon} />, onClick: () => open({ what: 'rotate' }) }} />
@@ -66,7 +71,7 @@ export function ClusterActions({ project, cluster: c, open }: { project: string;
                   item={{
                     label: 'Resync…',
                     icon: <IconRefresh {...icon} />,
-                    blocked: c.nodes.length < 2 ? 'Requires a primary and at least one other node.' : undefined,
+                    blocked: resyncBlocked(c),
                     onClick: () => open({ what: 'resync' }),
                   }}
                 />

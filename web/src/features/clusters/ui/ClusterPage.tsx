@@ -8,6 +8,7 @@ import type { Cluster } from '~/api/schema';
 import { useCommands, type Command } from '~/app/palette';
 import { deletedClustersQuery } from '~/features/bin';
 import { useKeys } from '~/shared/lib/hotkeys';
+import { isSharded, resyncBlocked } from '~/shared/lib/nodes';
 import { useMay } from '~/shared/lib/role';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
@@ -16,6 +17,7 @@ import { CardsSkeleton, Waiting } from '~/shared/ui/Skeletons';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { LinkButton } from '~/shared/ui/LinkButton';
 import { clean, type RestoreSearch } from '~/search';
+import { canShard } from '../catalogue';
 import { heardAt, modeTitle } from '../model';
 import { clusterQuery, clustersQuery } from '../queries';
 import { Banners } from './Banners';
@@ -23,7 +25,7 @@ import { ClusterActions } from './ClusterActions';
 import { ClusterTabs, useTabs } from './ClusterTabs';
 import { DialogContext, type Dialog } from './dialogContext';
 import { ClusterDialogs } from './lazyDialogs';
-import { useCanAddNodes, useEngineTitle } from './useEngine';
+import { useCanAddNodes, useEngine, useEngineTitle } from './useEngine';
 import classes from './ClusterPage.module.css';
 
 const RestoreDialog = lazy(async () => ({ default: (await import('~/features/restores')).RestoreDialog }));
@@ -156,7 +158,7 @@ function Head({ project, cluster: c, open }: { project: string; cluster: Cluster
             {c.protected ? <IconLock size={16} stroke={1.75} role="img" aria-label="Protected" /> : null}
             <StatusBadge noun="cluster" status={c.status} observedAt={heard ? new Date(heard).toISOString() : undefined} />
             <span className={classes.engine}>
-              {engineTitle(c.engine, c.version)} · {c.attached ? 'attached' : modeTitle(c.mode)}
+              {engineTitle(c.engine, c.version)} · {c.attached ? 'attached' : modeTitle(c.mode_label || c.mode)}
               {c.plan ? ` · plan ${c.plan}` : ''}
               {c.copy_of ? ` · staging copy${source ? ` of ${source.name}` : ''}` : ''}
             </span>
@@ -181,6 +183,7 @@ function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => voi
   const live = c.status !== 'deleted';
   const manages = admin && !c.attached;
   const canAdd = useCanAddNodes(project, c);
+  const engine = useEngine(project, c);
   const restore = () => open({ what: 'restore', backup: 'newest' });
   useKeys({
     ...Object.fromEntries(tabs.map((tab, n) => [String(n + 1), () => go(tab.to)])),
@@ -195,12 +198,13 @@ function useShortcuts(project: string, c: Cluster, open: (dialog: Dialog) => voi
     canAdd && command('add', `Add node to ${c.name}…`, { what: 'add' }),
     ...c.nodes.filter((n) => n.role !== 'primary').map((n) => command(`promote-${n.id}`, `Promote ${n.name}…`, { what: 'promote', node: n.name })),
     ...c.nodes.map((n) => command(`reboot-${n.id}`, `Restart ${n.name}…`, { what: 'reboot', node: n.name }, operator)),
-    c.nodes.length > 1 && command('resync', `Resync ${c.name}…`, { what: 'resync' }),
+    !resyncBlocked(c) && command('resync', `Resync ${c.name}…`, { what: 'resync' }),
     command('copy', `Create a staging copy of ${c.name}…`, { what: 'copy' }),
     command('rotate', `Rotate credentials of ${c.name}…`, { what: 'rotate' }),
     c.status === 'stopped' ? command('start', `Start ${c.name}`, { what: 'start' }) : command('stop', `Stop ${c.name}…`, { what: 'stop' }),
     command('restart', `Restart ${c.name}…`, { what: 'restart' }),
     command('resize', `Resize ${c.name}…`, { what: 'resize' }),
+    canShard(engine) && command('shards', isSharded(c) ? `Change shards of ${c.name}…` : `Convert ${c.name} to shards…`, { what: 'shards' }),
     command('delete', `Delete ${c.name}…`, { what: 'delete' }, admin),
     ...tabs.map((tab): Command => ({ id: `tab-${tab.label}`, label: `${c.name}: ${tab.label}`, run: () => go(tab.to) })),
   ];

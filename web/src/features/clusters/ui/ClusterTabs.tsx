@@ -2,6 +2,7 @@ import { useEffect, useRef } from 'react';
 import { useMediaQuery } from '@mantine/hooks';
 import { Link, useLocation } from '@tanstack/react-router';
 import type { Cluster, EngineEntry } from '~/api/schema';
+import { isSharded } from '~/shared/lib/nodes';
 import classes from './ClusterTabs.module.css';
 import { useEngine } from './useEngine';
 
@@ -39,7 +40,7 @@ export function useTabs(project: string, c: Cluster): Tab[] {
     { label: 'Settings', to: `${base}/settings` },
     { label: 'Audit', to: `${base}/audit` },
   ];
-  const capabilities = useEngine(project, c)?.capabilities;
+  const capabilities = useEngine(project, c)?.capabilities.filter((can) => can !== 'browse' || !isSharded(c));
   if (c.attached) return all.filter((tab) => ATTACHED.includes(tab.label));
   return all.filter((tab) => (c.status === 'deleted' ? LEFT.includes(tab.label) : !tab.needs || (capabilities?.includes(tab.needs) ?? true)));
 }

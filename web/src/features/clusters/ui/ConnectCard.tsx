@@ -1,6 +1,7 @@
 import { useCallback, useState } from 'react';
 import { Anchor, Button, Group, SegmentedControl, Stack, Text } from '@mantine/core';
 import type { Cluster, Credentials } from '~/api/schema';
+import { isSharded } from '~/shared/lib/nodes';
 import { CopyField } from '~/shared/ui/CopyField';
 import { LinkButton } from '~/shared/ui/LinkButton';
 import { RoleGate } from '~/shared/ui/RoleGate';
@@ -48,7 +49,7 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
   const open = useDialog();
   const { read_write: rw, read_only: ro, nodes = [] } = c.endpoints;
   const engine = useEngine(project, c);
-  const all = engine ? snippets(engine, login ?? guessed(engine, c.name, rw.host, rw.port)) : [];
+  const all = engine ? snippets(engine, login ?? guessed(engine, c.name, rw.host, rw.port), isSharded(c)) : [];
   const snippet = all.find((s) => s.kind === kind) ?? all[0];
   const load = useCallback(async () => {
     const found = await loadCredentials(project, c.name);
@@ -62,6 +63,7 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
     <Section title="Connect" order={2}>
       <Stack gap="sm">
         {rw.host ? <Reach project={project} cluster={c} /> : null}
+        {isSharded(c) ? <Sentence tone="idle">Applications need a cluster client. A sharded cluster has no read-only endpoint.</Sentence> : null}
         <div>
           <div className={classes.endpoint}>
             <span>Read and write</span>

@@ -4,12 +4,15 @@ import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
+import { MAX_SHARD_REPLICAS, MAX_SHARDS } from '~/shared/lib/shards';
+import { CountSelect } from '~/shared/ui/CountSelect';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { ActButton, useBlocked } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import type { CreateSearch } from '~/search';
-import { bodyOf, isSpread, keptOf, modeNotes, nameFault } from '../create';
-import { failoverText, SENT_PAST } from '../failover';
+import { modeLabel, modesOf } from '../catalogue';
+import { bodyOf, isSpread, keptOf, modeNotes, nameFault, peersWord } from '../create';
+import { failoverText, SENT_PAST, shardFailoverText } from '../failover';
 import { modeTitle } from '../model';
 import { clustersQuery, useCreateCluster } from '../queries';
 import { CreateBackups } from './CreateBackups';
@@ -64,18 +67,25 @@ export function CreateName({ project, choice, search, change }: Part & { project
           spellCheck={false}
           maw={400}
         />
-        <Radio.Group label="Mode" value={choice.mode} onChange={(mode) => change({ mode: String(mode), replicas: undefined })}>
+        <Radio.Group label="Mode" value={choice.mode} onChange={(mode) => change({ mode: String(mode), shards: undefined, replicas: undefined })}>
           <Stack gap="xs" mt={4}>
-            {choice.engine.modes.map((m) => (
-              <Radio key={m} value={m} label={modeTitle(m).replace(/^./, (c) => c.toUpperCase())} description={described(modeNotes(choice.engine, m))} />
+            {modesOf(choice.engine).map((m) => (
+              <Radio key={m} value={m} label={modeTitle(modeLabel(choice.engine, m)).replace(/^./, (c) => c.toUpperCase())} description={described(modeNotes(choice.engine, m))} />
             ))}
           </Stack>
         </Radio.Group>
-        {choice.mode === 'single' ? null : (
-          <NumberInput label={choice.mode === 'multi-primary' ? 'Other primaries' : 'Replicas'} value={choice.replicas} onChange={(n) => change({ replicas: Number(n) || 1 })} min={1} max={20} clampBehavior="strict" maw={160} />
+        {choice.mode === 'single' ? null : choice.mode === 'sharded' ? (
+          <Group grow maw={360} align="flex-end">
+            <CountSelect label="Shards" min={1} max={MAX_SHARDS} value={choice.shards} onChange={(shards) => change({ shards })} />
+            <CountSelect label="Replicas for each shard" min={0} max={MAX_SHARD_REPLICAS} value={choice.replicas} onChange={(replicas) => change({ replicas })} />
+          </Group>
+        ) : (
+          <NumberInput label={choice.mode === 'multi-primary' ? `Other ${peersWord(choice)}` : 'Replicas'} value={choice.replicas} onChange={(n) => change({ replicas: Number(n) || 1 })} min={1} max={20} clampBehavior="strict" maw={160} />
         )}
         {choice.mode === 'single' ? null : choice.mode === 'multi-primary' ? (
           <Sentence tone="idle">{SENT_PAST}</Sentence>
+        ) : choice.mode === 'sharded' ? (
+          <Sentence tone="idle">{shardFailoverText(choice.shards, choice.replicas === 0 ? choice.shards : 0)}</Sentence>
         ) : (
           <Switch
             label="Automatic failover"

@@ -17,7 +17,7 @@ export function CreatePlace({ project, hosts, choice, change }: Part & { project
   return (
     <Stack gap="lg">
       {choice.severalHosts ? (
-        <HostSelect hosts={hosts} automatic={choice.mode === 'primary-replica' ? 'the nodes are spread over hosts and regions.' : 'Mainstay chooses a host.'} value={choice.host} onChange={(host) => change({ host })} />
+        <HostSelect hosts={hosts} automatic={choice.mode === 'single' ? 'Mainstay chooses a host.' : 'if possible, the nodes are spread over hosts and regions.'} value={choice.host} onChange={(host) => change({ host })} />
       ) : (
         <Radio.Group label="Provider" value="here">
           <Radio.Card value="here" className={classes.choice} mt={4} aria-label="This machine">

@@ -19,7 +19,7 @@ interface Props {
 
 const EXPERIMENTAL = <Badge look={{ word: 'Experimental', tone: 'warn', icon: IconFlask }} />;
 
-const runsAs = (e: EngineEntry) => (isAttached(e) ? 'Runs without Mainstay, which only backs it up' : modesText(e.modes));
+const runsAs = (e: EngineEntry) => (isAttached(e) ? 'Runs without Mainstay, which only backs it up' : modesText(e));
 
 /** A service that can be chosen. Only the chosen one shows its options. */
 export function EngineCard({ engine: e, plans, choice, change }: Props) {

@@ -2,6 +2,7 @@ import type { ReactNode } from 'react';
 import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import type { Cluster, EngineEntry } from '~/api/schema';
+import { isSharded } from '~/shared/lib/nodes';
 import { useTitle } from '~/shared/lib/title';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Loaded } from '~/shared/ui/Loaded';
@@ -35,6 +36,7 @@ export function EngineTab({ title, needs, page: Page }: Props) {
         const engine = items.find((e) => e.name === cluster.engine);
         const has = (capability: Capability) => engine?.capabilities.includes(capability) ?? false;
         if (needs && !has(needs)) return <EmptyState>This page is not available for {engine?.title ?? cluster.engine}.</EmptyState>;
+        if (needs === 'browse' && isSharded(cluster)) return <EmptyState>The keys of a sharded cluster cannot be listed here. Use the terminal or a cluster client.</EmptyState>;
         if (cluster.status === 'deleted' || (needs && ['creating', 'stopped'].includes(cluster.status))) {
           return <EmptyState>This page is available while {cluster.name} is running.</EmptyState>;
         }

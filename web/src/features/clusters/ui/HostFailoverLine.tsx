@@ -1,12 +1,12 @@
-import type { HostFailover } from '~/api/schema';
+import type { Cluster } from '~/api/schema';
 import { Sentence } from '~/shared/ui/Sentence';
-import { hostFailoverLook } from '../failover';
+import { hostLossLook } from '../failover';
 
-export function HostFailoverLine({ failover }: { failover: HostFailover }) {
-  const { tone, word, text } = hostFailoverLook(failover);
+export function HostFailoverLine({ cluster }: { cluster: Cluster }) {
+  const { tone, word, text } = hostLossLook(cluster);
   return (
     <Sentence tone={tone}>
-      <strong>Failover between hosts: {word}.</strong> {text}
+      <strong>Survives the loss of a host: {word}.</strong> {text}
     </Sentence>
   );
 }

@@ -1,5 +1,7 @@
+import { lazy, Suspense } from 'react';
 import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
+import { isSharded } from '~/shared/lib/nodes';
 import { useTitle } from '~/shared/lib/title';
 import { useMay } from '~/shared/lib/role';
 import { clusterQuery } from '../queries';
@@ -12,6 +14,8 @@ import { ProtectionCard } from './ProtectionCard';
 import { RecoverabilityCard } from './RecoverabilityCard';
 import { Section } from './Section';
 import classes from './Overview.module.css';
+
+const ShardsCard = lazy(async () => ({ default: (await import('./ShardsCard')).ShardsCard }));
 
 /** Is it well, and can I get it back? */
 export function Overview() {
@@ -31,6 +35,7 @@ export function Overview() {
   }
   return (
     <div className={classes.grid}>
+      <Suspense>{isSharded(cluster) ? <ShardsCard cluster={cluster} /> : null}</Suspense>
       <div className={classes.column}>
         <RecoverabilityCard {...common} />
         {cluster.attached ? null : <NodesCard {...common} />}

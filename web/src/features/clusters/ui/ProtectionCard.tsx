@@ -1,11 +1,11 @@
 import { Switch } from '@mantine/core';
 import type { Cluster } from '~/api/schema';
 import { asSentence } from '~/shared/lib/localTimes';
-import { isMultiPrimary } from '~/shared/lib/nodes';
+import { hasOwnFailover, isSharded } from '~/shared/lib/nodes';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { useBlocked } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
-import { failoverText, SENT_PAST } from '../failover';
+import { failoverText, SENT_PAST, shardFailoverText } from '../failover';
 import { usePatchCluster } from '../queries';
 import { HostFailoverLine } from './HostFailoverLine';
 import { Section } from './Section';
@@ -29,22 +29,22 @@ export function ProtectionCard({ project, cluster: c }: { project: string; clust
       <span className={classes.value}>{why ?? text}</span>
     </div>
   );
-  const replicas = c.nodes.filter((n) => n.role !== 'primary' && n.status === 'running').length;
+  const replicas = c.nodes.filter((n) => n.role !== 'primary' && n.status === 'running');
+  const shards = c.shards ?? [];
+  const alone = shards.filter((s) => !replicas.some((n) => n.shard === s.number));
   return (
     <Section title="Protection" order={4}>
       {row('Termination protection', 'protected', c.protected, c.protected ? 'cannot be stopped or deleted' : 'can be stopped and deleted')}
-      {isMultiPrimary(c) ? (
+      {hasOwnFailover(c) ? (
         <div className={classes.line}>
-          <Sentence tone="idle">{SENT_PAST}</Sentence>
+          <Sentence tone="idle">{isSharded(c) ? shardFailoverText(shards.length, alone.length) : SENT_PAST}</Sentence>
         </div>
       ) : (
-        row('Automatic failover', 'auto_failover', c.auto_failover, failoverText(c.auto_failover, replicas))
+        row('Automatic failover', 'auto_failover', c.auto_failover, failoverText(c.auto_failover, replicas.length))
       )}
-      {c.host_failover ? (
-        <div className={classes.line}>
-          <HostFailoverLine failover={c.host_failover} />
-        </div>
-      ) : null}
+      <div className={classes.line}>
+        <HostFailoverLine cluster={c} />
+      </div>
       {(c.warnings ?? [])
         .filter((w) => !w.includes('any IP address can connect'))
         .map((w) => (

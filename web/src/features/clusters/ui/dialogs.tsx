@@ -8,6 +8,7 @@ import { DeleteDialog } from './DeleteDialog';
 import type { Dialog } from './dialogContext';
 import { NetworkDialog } from './NetworkDialog';
 import { ReleaseDialog } from './ReleaseDialog';
+import { ShardsDialog } from './ShardsDialog';
 import { UndoUpgradeDialog, UpgradeDialog } from './UpgradeDialog';
 import { VerbDialog } from './VerbDialog';
 
@@ -26,6 +27,8 @@ export function ClusterDialogs({ project, cluster, dialog, onClose }: { project:
     case 'resize':
     case 'restart':
       return <MaintenanceDialog {...common} verb={dialog.what} />;
+    case 'shards':
+      return <ShardsDialog {...common} />;
     case 'resync':
       return <ResyncDialog {...common} />;
     case 'delete':

@@ -1,5 +1,5 @@
 import { useState } from 'react';
-import { Checkbox } from '@mantine/core';
+import { Checkbox, NativeSelect } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
@@ -7,7 +7,8 @@ import type { Cluster, Node } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
 import { HostSelect, useHosts } from '~/features/hosts';
 import { NO_SIZE, SizeFields, sizeOf } from '~/features/maintenance';
-import { isMultiPrimary } from '~/shared/lib/nodes';
+import { count } from '~/shared/lib/bytes';
+import { isMultiPrimary, isSharded } from '~/shared/lib/nodes';
 import { useSettled } from '~/shared/lib/settled';
 import { duration } from '~/shared/lib/time';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -33,9 +34,22 @@ function behind(node?: Node): string {
   return node.lag_bytes === 0 ? `The replica is ${lag}: no data is lost.` : `The replica is ${lag}. It catches up before it is promoted.`;
 }
 
+/** With shards, where the plan's summary says the rest of an addition or a promotion. */
+function saysOfShard(verb: NodeVerb, cluster: Cluster, node?: Node): string | undefined {
+  const shard = cluster.shards?.find((s) => s.number === node?.shard);
+  if (verb === 'add') return 'The new replica gets a copy of the keys of one shard. There is no downtime.';
+  if (!node || !shard) return undefined;
+  if (verb === 'promote') return `${node.name} replaces ${shard.primary} as the primary of shard ${shard.number}. ${behind(node)}`;
+  if (verb === 'remove') return `${node.name} is removed from shard ${shard.number}, and its data is deleted. ${shard.nodes.length > 2 ? 'The other nodes of the shard keep their data.' : `The primary ${shard.primary} keeps its data, and has no replica left.`}`;
+  if (verb === 'reboot' && node.role === 'primary') return `${node.name} is the primary of shard ${shard.number}: its sessions are closed, and the keys of this shard are unavailable until it has restarted or a replica has taken over.`;
+  return undefined;
+}
+
 function says(verb: NodeVerb, cluster: Cluster, keeps: boolean, node?: Node): string {
   if (isMultiPrimary(cluster) && verb === 'add') return `The new node gets a copy of the data of ${cluster.name}. After that, it accepts writes like the others.`;
   if (isMultiPrimary(cluster) && verb === 'reboot') return `${node?.name} restarts, and its sessions are closed. During the restart, clients are sent to another node.`;
+  const ofShard = isSharded(cluster) && saysOfShard(verb, cluster, node);
+  if (ofShard) return ofShard;
   const primary = cluster.nodes.find((n) => n.role === 'primary');
   switch (verb) {
     case 'add':
@@ -57,13 +71,15 @@ function says(verb: NodeVerb, cluster: Cluster, keeps: boolean, node?: Node): st
 export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const hosts = useHosts(project);
   const [host, setHost] = useState<string>();
+  const [shard, setShard] = useState<number>();
   const [force, setForce] = useState(false);
   const [choice, setChoice] = useState(NO_SIZE);
   const { settled: size, current } = useSettled(sizeOf(choice));
   const keeps = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === cluster.engine)?.capabilities.includes('sessions') ?? false;
-  const act = { project, cluster: cluster.name, node, verb, host, size, force };
+  const act = { project, cluster: cluster.name, node, verb, host, shard, size, force };
   const found = cluster.nodes.find((n) => n.name === node);
   const placing = (verb === 'add' || verb === 'move') && hosts.length > 1;
+  const inShard = isSharded(cluster) && (verb === 'add' || verb === 'promote');
   const { data, error, isPending, refetch } = useQuery(nodePlanQuery(act));
   const run = useNodeAct(act);
   const [key] = useState(newKey);
@@ -84,9 +100,18 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
       onConfirm={confirm}
     >
       {force ? null : <p style={{ margin: 0 }}>{says(verb, cluster, keeps, found)}</p>}
-      {placing && !isMultiPrimary(cluster) ? <HostSelect hosts={hosts} automatic="if possible, a host and a region without a node of this cluster." current={found?.host} value={host} onChange={setHost} /> : null}
+      {inShard && verb === 'add' ? (
+        <NativeSelect
+          label="Shard"
+          description="Automatic: the shard with the fewest nodes."
+          data={[{ value: '', label: 'Automatic' }, ...(cluster.shards ?? []).map((s) => ({ value: String(s.number), label: `Shard ${s.number} (${count(s.nodes.length, 'node')})` }))]}
+          value={shard ?? ''}
+          onChange={(event) => setShard(Number(event.currentTarget.value) || undefined)}
+        />
+      ) : null}
+      {placing ? <HostSelect hosts={hosts} automatic={`if possible, a host and a region without a node of this ${isSharded(cluster) ? 'shard' : 'cluster'}.`} current={found?.host} value={host} onChange={setHost} /> : null}
       {verb === 'add' ? <SizeFields project={project} cluster={cluster} none="Same as the cluster" value={choice} onChange={setChoice} /> : null}
-      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={placing || force || size !== undefined} /> : <ActError error={error} />}
+      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={placing || inShard || force || size !== undefined} /> : <ActError error={error} />}
       {verb === 'promote' && (force || error) ? (
         <Checkbox
           label="Promote even if recent writes may be lost"

@@ -9,7 +9,7 @@ import { PlannedMaintenance } from '~/features/maintenance';
 import { latest, useCurves } from '~/features/metrics';
 import { percent } from '~/shared/lib/bytes';
 import { useKeys } from '~/shared/lib/hotkeys';
-import { roleText } from '~/shared/lib/nodes';
+import { resyncBlocked, roleText } from '~/shared/lib/nodes';
 import { lookOf, trouble } from '~/shared/lib/statuses';
 import { useTitle } from '~/shared/lib/title';
 import { useMay } from '~/shared/lib/role';
@@ -20,7 +20,7 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { StatusBadge } from '~/shared/ui/StatusBadge';
 import { Time, Unknown } from '~/shared/ui/Time';
 import { clean, sortOf, sortText } from '~/search';
-import { moveBlocked, planName, promoteBlocked, removeBlocked, together } from '../model';
+import { planName, promoteBlocked, removeBlocked, together } from '../model';
 import { NodeDrawer } from './NodeDrawer';
 import { TakeoverCard } from './TakeoverCard';
 import { TakeoverTimeline } from './TakeoverTimeline';
@@ -68,7 +68,7 @@ export function NodesPage() {
           <ActButton needs="admin" variant="default" blocked={!['running', 'degraded'].includes(cluster.status) && `${cluster.name} is not running.`} onClick={() => open({ what: 'resize' })}>
             Resize…
           </ActButton>
-          <ActButton needs="admin" variant="default" blocked={cluster.nodes.length < 2 && 'Requires a primary and at least one other node.'} onClick={() => open({ what: 'resync' })}>
+          <ActButton needs="admin" variant="default" blocked={resyncBlocked(cluster)} onClick={() => open({ what: 'resync' })}>
             Resync…
           </ActButton>
         </Group>
@@ -83,7 +83,7 @@ export function NodesPage() {
           {lost}
         </Sentence>
       ) : null}
-      {cluster.host_failover ? <TakeoverCard failover={cluster.host_failover} /> : null}
+      {cluster.host_failover ? <TakeoverCard cluster={cluster} /> : null}
       {timeline?.under_way ? <TakeoverTimeline timeline={timeline} /> : null}
       {search.view === 'topology' ? (
         <Topology cluster={cluster} hosts={hosts} onOpen={show} />
@@ -135,7 +135,7 @@ function columns(cluster: Cluster, hosts: readonly Host[], link: (n: Node) => Re
   };
   return [
     { id: 'name', head: 'Name', name: true, width: 140, sort: (n) => n.name, cell: link },
-    { id: 'role', head: 'Role', sort: (n) => n.role, cell: (n) => roleText(cluster, n) },
+    { id: 'role', head: 'Role', sort: (n) => `${n.shard ?? ''} ${n.role}`, cell: (n) => roleText(cluster, n) },
     {
       id: 'status',
       head: 'Status',
@@ -175,7 +175,7 @@ function useNodeMenu(cluster: Cluster | undefined, severalHosts: boolean, read: 
         onClick: () => open({ what: 'promote', node: n.name }),
       },
       operator && { label: 'Restart…', onClick: () => open({ what: 'reboot', node: n.name }) },
-      admin && severalHosts && { label: 'Move…', blocked: moveBlocked(cluster), onClick: () => open({ what: 'move', node: n.name }) },
+      admin && severalHosts && { label: 'Move…', onClick: () => open({ what: 'move', node: n.name }) },
       admin && { label: 'Remove…', danger: true, blocked: removeBlocked(cluster, n), onClick: () => open({ what: 'remove', node: n.name }) },
     ];
     return items.filter((i) => i !== false);

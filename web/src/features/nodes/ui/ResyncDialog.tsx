@@ -5,7 +5,7 @@ import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Cluster } from '~/api/schema';
 import { count } from '~/shared/lib/bytes';
-import { isMultiPrimary, receiver } from '~/shared/lib/nodes';
+import { isMultiPrimary, isSharded, receiver, roleText } from '~/shared/lib/nodes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
@@ -15,7 +15,8 @@ import { resyncPlanQuery, useResync } from '../queries';
 /** Replaces the data of nodes by a copy of the data of the node that receives writes. */
 export function ResyncDialog({ project, cluster, onClose }: { project: string; cluster: Cluster; onClose: () => void }) {
   const primary = receiver(cluster.nodes);
-  const others = cluster.nodes.filter((n) => n !== primary);
+  const sharded = isSharded(cluster);
+  const others = cluster.nodes.filter((n) => (sharded ? n.role !== 'primary' : n !== primary));
   const noun = isMultiPrimary(cluster) ? 'node' : 'replica';
   const [nodes, setNodes] = useState(others.map((n) => n.name));
   const { data, error, isLoading, refetch } = useQuery(resyncPlanQuery(project, cluster.name, nodes));
@@ -36,13 +37,13 @@ export function ResyncDialog({ project, cluster, onClose }: { project: string; c
       onConfirm={() => act.mutate({ key, tag: data?.tag, nodes }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) })}
     >
       <p style={{ margin: 0 }}>
-        The data on the selected {noun}s is replaced by a copy of {primary?.name ?? 'the primary'}, one node at a time. Writes that exist only on these nodes are
+        The data on the selected {noun}s is replaced by a copy of {sharded ? 'the primary of their shard' : (primary?.name ?? 'the primary')}, one node at a time. Writes that exist only on these nodes are
         lost. The old data is kept until the copies are healthy.
       </p>
       <Checkbox.Group label={noun === 'node' ? 'Nodes' : 'Replicas'} value={nodes} onChange={setNodes}>
         <Stack gap="xs" mt={4}>
           {others.map((n) => (
-            <Checkbox key={n.id} value={n.name} label={n.name} />
+            <Checkbox key={n.id} value={n.name} label={n.name} description={sharded ? roleText(cluster, n) : undefined} />
           ))}
         </Stack>
       </Checkbox.Group>

@@ -8,22 +8,34 @@ import { BOX, FRAME, layout, type Placed } from '../layout';
 import { edge } from '../model';
 import classes from './Topology.module.css';
 
-/** A drawing of what the table says, from the same data. */
-export function Topology({ cluster, hosts, onOpen }: { cluster: Cluster; hosts: readonly Host[]; onOpen: (n: Node) => void }) {
+interface Props {
+  cluster: Cluster;
+  hosts: readonly Host[];
+  onOpen: (n: Node) => void;
+}
+
+/** A drawing of what the table says, from the same data. Each shard has its own. */
+export function Topology(props: Props) {
+  const { shards = [] } = props.cluster;
+  return shards.length === 0 ? <Drawing {...props} /> : shards.map((s) => <Drawing key={s.number} {...props} shard={s.number} />);
+}
+
+function Drawing({ cluster, hosts, onOpen, shard }: Props & { shard?: number }) {
+  const nodes = cluster.nodes.filter((n) => !shard || n.shard === shard);
   const small = useMediaQuery('(max-width: 767px)') ?? false;
-  const { placed, frames, width, height } = layout(cluster.nodes, small);
-  const first = receiver(cluster.nodes);
+  const { placed, frames, width, height } = layout(nodes, small);
+  const first = receiver(nodes);
   const primary = placed.find((p) => p.node === first);
   const others = placed.filter((p) => p.node !== first);
   // Lines begin below the name of the host where it stands under the primary.
   const foot = others.some((p) => p.node.host === first?.host) ? 0 : FRAME.foot;
   return (
     <div className={classes.place}>
-      <svg viewBox={`0 0 ${width} ${height}`} width={width} height={height} role="group" aria-label={`Topology of ${cluster.name}`}>
+      <svg viewBox={`0 0 ${width} ${height}`} width={width} height={height} role="group" aria-label={`Topology of ${shard ? `shard ${shard}` : cluster.name}`}>
         {frames.map(({ host, ...box }) => (
           <rect key={host} className={classes.frame} rx={12} {...box} />
         ))}
-        {primary ? <EndpointMark label="Read and write" x={primary.x} y={primary.y + BOX.h / 2} small={small} /> : null}
+        {primary ? <EndpointMark label={shard ? `Shard ${shard}` : 'Read and write'} x={primary.x} y={primary.y + BOX.h / 2} small={small} /> : null}
         {cluster.endpoints.read_only && others[0] && !small ? <EndpointMark label="Read only" x={others[0].x} y={others[0].y + BOX.h / 2} small={small} /> : null}
         {primary ? others.map((r) => <Way key={r.node.id} from={primary} to={r} foot={foot} />) : null}
         {frames.map((f) => (

@@ -6,11 +6,13 @@ import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
 import type { Backup, Cluster, PointInTime } from '~/api/schema';
 import { backupsOfQuery, restorable } from '~/features/backups';
-import { clustersQuery } from '~/features/clusters';
+import { canShard, clustersQuery, useEngine } from '~/features/clusters';
 import { serverNow } from '~/shared/lib/now';
 import { useMay } from '~/shared/lib/role';
 import { useSettled } from '~/shared/lib/settled';
+import { MAX_SHARDS } from '~/shared/lib/shards';
 import { parse } from '~/shared/lib/time';
+import { CountSelect } from '~/shared/ui/CountSelect';
 import { EmptyState } from '~/shared/ui/EmptyState';
 import { Loaded } from '~/shared/ui/Loaded';
 import type { RestoreSearch } from '~/search';
@@ -56,6 +58,8 @@ function Inside({ project, cluster, asked, onChange, onClose, backups, clusters,
   const where = (admin ? asked.to : undefined) ?? 'new';
   const taken = clusters.map((c) => c.name);
   const [name, setName] = useState(() => freeName(cluster.name, taken));
+  const [shards, setShards] = useState<number>();
+  const engine = useEngine(project, cluster);
   const [other, setOther] = useState('');
   const [storage, setStorage] = useState<string>();
   const run = useRestore(project);
@@ -65,7 +69,7 @@ function Inside({ project, cluster, asked, onChange, onClose, backups, clusters,
   const chosen = asked.restore === 'newest' ? newestGood(backups) : backups.find((b) => b.id === asked.restore);
   const fault = where === 'new' ? nameFault(name, taken, project) : undefined;
   const when = window && at !== undefined ? (momentFault(window, at, serverNow()) ? {} : { until: written(at) }) : { backup: chosen, storage };
-  const wish = where === 'tables' ? undefined : requestOf({ ...when, where, name, other, cluster: cluster.name }, fault);
+  const wish = where === 'tables' ? undefined : requestOf({ ...when, where, name, shards, other, cluster: cluster.name }, fault);
   const { settled, current } = useSettled(wish);
   const plan = useQuery(restorePlanQuery(project, settled));
   // Another plan is another order; the same one sent twice is one.
@@ -104,7 +108,9 @@ function Inside({ project, cluster, asked, onChange, onClose, backups, clusters,
         <h3 className={classes.legend}>
           <span className={classes.number}>2</span>Where
         </h3>
-        <RestoreWhere cluster={cluster} clusters={clusters} where={where} setWhere={(to) => onChange({ ...asked, to: to === 'new' ? undefined : to })} name={name} setName={setName} other={other} setOther={setOther} fault={fault} />
+        <RestoreWhere cluster={cluster} clusters={clusters} where={where} setWhere={(to) => onChange({ ...asked, to: to === 'new' ? undefined : to })} name={name} setName={setName} other={other} setOther={setOther} fault={fault}>
+          {canShard(engine) ? <CountSelect label="Shards" description={`Shards in the backup: ${chosen?.shards ?? 'none'}.`} min={0} max={MAX_SHARDS} value={shards ?? chosen?.shards ?? 0} onChange={setShards} /> : null}
+        </RestoreWhere>
         {admin ? null : (
           <Text size="sm" c="dimmed" mt="sm">
             Restoring into an existing cluster requires the admin role.

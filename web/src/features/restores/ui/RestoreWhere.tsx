@@ -1,3 +1,4 @@
+import type { ReactNode } from 'react';
 import { Radio, Select, Stack, TextInput } from '@mantine/core';
 import type { Cluster } from '~/api/schema';
 import { useMay } from '~/shared/lib/role';
@@ -13,10 +14,12 @@ interface Props {
   other: string;
   setOther: (name: string) => void;
   fault?: string;
+  /** More options of a new cluster. */
+  children: ReactNode;
 }
 
 /** A new cluster comes first: nothing is lost by it. */
-export function RestoreWhere({ cluster, clusters, where, setWhere, name, setName, other, setOther, fault }: Props) {
+export function RestoreWhere({ cluster, clusters, where, setWhere, name, setName, other, setOther, fault, children }: Props) {
   const admin = useMay('admin');
   const others = clusters.filter((c) => c.name !== cluster.name && c.engine === cluster.engine).map((c) => c.name);
   return (
@@ -24,7 +27,10 @@ export function RestoreWhere({ cluster, clusters, where, setWhere, name, setName
       <Stack gap="sm">
         <Radio value="new" label="A new cluster" description="Existing clusters and their data are not changed." />
         {where === 'new' ? (
-          <TextInput label="Name of the new cluster" value={name} onChange={(e) => setName(e.currentTarget.value)} error={fault} maw={360} ml={28} autoComplete="off" spellCheck={false} />
+          <Stack gap="sm" maw={360} ml={28}>
+            <TextInput label="Name of the new cluster" value={name} onChange={(e) => setName(e.currentTarget.value)} error={fault} autoComplete="off" spellCheck={false} />
+            {children}
+          </Stack>
         ) : null}
         {admin ? <Radio value="this" label={`This cluster, ${cluster.name}`} description="Its data is replaced. A safety backup is made first, and the current data is kept for a few days." /> : null}
         {admin && others.length > 0 ? <Radio value="other" label="Another cluster" description="Its data is replaced by this backup." /> : null}

@@ -15,7 +15,8 @@ import { policyPlanQuery, useSetPolicy } from '../queries';
 interface Props {
   project: string;
   cluster: string;
-  attached?: boolean;
+  /** The node that backups are read from cannot be chosen. */
+  fixedSource: boolean;
   policy: BackupPolicy;
   tag?: string;
   onStale: () => void;
@@ -23,7 +24,7 @@ interface Props {
 }
 
 /** What a change would delete is listed before it is saved; where it deletes, the name is typed. */
-export function PolicyDialog({ project, cluster, attached, policy, tag, onStale, onClose }: Props) {
+export function PolicyDialog({ project, cluster, fixedSource, policy, tag, onStale, onClose }: Props) {
   const [draft, setDraft] = useState<PolicyDraft>(() => policyDraft(policy));
   const set = useSetPolicy(project, cluster);
   const change = (part: Partial<PolicyDraft>) => setDraft((before) => ({ ...before, ...part }));
@@ -49,7 +50,7 @@ export function PolicyDialog({ project, cluster, attached, policy, tag, onStale,
       onConfirm={() => set.mutate({ body: goes ? { ...body, confirm: cluster } : body, tag }, { onSuccess: onClose, onError: (e) => isProblem(e, 412) && onStale() })}
     >
       <Stack gap="md">
-        {attached ? null : (
+        {fixedSource ? null : (
           <Radio.Group label="Take backups from" value={draft.from} onChange={(from) => change({ from: from as PolicyDraft['from'] })}>
             <Stack gap="xs" mt={4}>
               <Radio value="replica" label="A replica" description="Used if a replica is in sync. This has the least effect on writes." />

@@ -1,6 +1,7 @@
 import { useState } from 'react';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster } from '~/api/schema';
+import { isSharded } from '~/shared/lib/nodes';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { policyText } from '../model';
@@ -13,6 +14,8 @@ export function PolicyRow({ project, cluster }: { project: string; cluster: Clus
   const query = useQuery(policyQuery(project, cluster.name));
   const [open, setOpen] = useState(false);
   const p = query.data;
+  // Shards are always read from their primaries.
+  const fixedSource = cluster.attached || isSharded(cluster);
   const action = p ? (
     <ActButton needs="admin" variant="default" size="compact-sm" onClick={() => setOpen(true)}>
       Change rules…
@@ -20,8 +23,8 @@ export function PolicyRow({ project, cluster }: { project: string; cluster: Clus
   ) : null;
   return (
     <Row label="Rules" action={action}>
-      {p ? policyText(p, cluster.attached) : query.error ? <Sentence tone="bad">{query.error.message}</Sentence> : null}
-      {open && p ? <PolicyDialog project={project} cluster={cluster.name} attached={cluster.attached} policy={p} tag={p.tag} onStale={() => void query.refetch()} onClose={() => setOpen(false)} /> : null}
+      {p ? policyText(p, fixedSource) : query.error ? <Sentence tone="bad">{query.error.message}</Sentence> : null}
+      {open && p ? <PolicyDialog project={project} cluster={cluster.name} fixedSource={fixedSource} policy={p} tag={p.tag} onStale={() => void query.refetch()} onClose={() => setOpen(false)} /> : null}
     </Row>
   );
 }

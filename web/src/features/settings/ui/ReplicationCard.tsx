@@ -3,7 +3,7 @@ import { Card, Radio, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import type { Cluster, Replication } from '~/api/schema';
 import { enginesQuery, useEngineTitle, usePatchCluster } from '~/features/clusters';
-import { isMultiPrimary } from '~/shared/lib/nodes';
+import { hasOwnFailover } from '~/shared/lib/nodes';
 import { useMay } from '~/shared/lib/role';
 import { ActError } from '~/shared/ui/ErrorCard';
 import { ActButton } from '~/shared/ui/RoleGate';
@@ -18,7 +18,7 @@ export function ReplicationCard({ project, cluster: c }: { project: string; clus
   const patch = usePatchCluster(project, c.name);
   const admin = useMay('admin');
   const [draft, setDraft] = useState<Replication>();
-  if (!c.host_failover || !engine || isMultiPrimary(c)) return null;
+  if (!c.host_failover || !engine || hasOwnFailover(c)) return null;
   const { replication: saved, replication_in_force: inForce, ready } = c.host_failover;
   const chosen = draft ?? saved;
   const modes = replicationModes(engine.capabilities);

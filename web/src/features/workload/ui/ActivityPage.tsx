@@ -1,7 +1,9 @@
 import { Button, Stack, Text } from '@mantine/core';
 import { useNavigate, useSearch } from '@tanstack/react-router';
 import { EngineTab, type TabProps } from '~/features/clusters/ui/EngineTab';
+import { isSharded } from '~/shared/lib/nodes';
 import { useMay } from '~/shared/lib/role';
+import { EmptyState } from '~/shared/ui/EmptyState';
 import { clean } from '~/search';
 import type { ActivitySearch } from '../search';
 import { Largest } from './Largest';
@@ -36,6 +38,8 @@ function Views({ project, cluster, has }: TabProps) {
       {seesQueries ? null : <Text c="dimmed">{hasKeys ? 'Commands and key names' : 'Query texts'} can contain secrets, so they are hidden from viewers.</Text>}
       {search.view === 'queries' ? (
         <TopQueries project={project} cluster={cluster.name} period={search} onChange={change} />
+      ) : search.view === 'largest' && isSharded(cluster) ? (
+        <EmptyState>The largest keys of a sharded cluster cannot be listed here. Use a cluster client.</EmptyState>
       ) : search.view === 'largest' ? (
         <Largest project={project} cluster={cluster.name} hasKeys={hasKeys} />
       ) : (
