@@ -22,9 +22,10 @@ use mainstay_drivers::{
     runtime::{InstanceState, Runtime},
     storage::Storages,
 };
-use mainstay_model::{NodeId, Result, Seal, Time, fleet::FarNode};
+use mainstay_model::{ClusterId, NodeId, Result, Seal, Time, fleet::FarNode, route::ClusterRoute};
 use mainstay_rpc::Out;
 use std::{
+    collections::BTreeMap,
     path::PathBuf,
     sync::{Arc, Mutex, OnceLock},
 };
@@ -82,6 +83,8 @@ pub struct Agent {
     pub(crate) samplers: Samplers,
     /// Nodes on other hosts whose addresses the gateway listens on.
     pub(crate) far_nodes: Mutex<Vec<FarNode>>,
+    /// The last route and the engine of each cluster that may have firewall rules.
+    pub(crate) guarded: tokio::sync::Mutex<BTreeMap<ClusterId, (ClusterRoute, String)>>,
     pub(crate) calls: crate::host::calls::Calls,
     /// Not set on the first host itself.
     pub(crate) first_host: OnceLock<mainstay_rpc::Agent>,
@@ -124,6 +127,7 @@ impl Agent {
             answers: Default::default(),
             samplers: Samplers::new(own.join("queries")),
             far_nodes: Mutex::default(),
+            guarded: Default::default(),
             calls: Default::default(),
             first_host: OnceLock::new(),
             parts,

@@ -31,11 +31,27 @@ const PROGRAMS: [&str; 3] = ["/usr/sbin/nft", "/sbin/nft", "/usr/bin/nft"];
 impl Agent {
     /// If this is not possible, the endpoint still checks the allow list.
     pub(crate) async fn guard_ports(&self, route: &ClusterRoute, engine: &str) {
-        let guarded = async {
+        let mut guarded = self.guarded.lock().await;
+        self.set_rules(route, engine).await;
+        guarded.remove(&route.cluster);
+        if !route.allow_list.is_empty() || !self.peer_ports(engine).have_login {
+            guarded.insert(route.cluster.clone(), (route.clone(), engine.into()));
+        }
+    }
+
+    /// After a node has come or gone. A rule that is left would shut out the next cluster that gets the node's address.
+    pub(crate) async fn guard_again(&self, cluster: &ClusterId) {
+        if let Some((route, engine)) = self.guarded.lock().await.get(cluster) {
+            self.set_rules(route, engine).await;
+        }
+    }
+
+    async fn set_rules(&self, route: &ClusterRoute, engine: &str) {
+        let set = async {
             let script = self.rules(&table(&self.installation, &route.cluster), route, engine).await?;
             apply(&*self.parts.runtime, script).await
         };
-        if let Err(e) = guarded.await {
+        if let Err(e) = set.await {
             tracing::warn!(cluster = %route.cluster, "the firewall rules for the nodes' own ports could not be set: {e}");
         }
     }
@@ -47,6 +63,7 @@ impl Agent {
     }
 
     pub(crate) async fn free_ports(&self, cluster: &ClusterId) {
+        self.guarded.lock().await.remove(cluster);
         if let Err(e) = apply(&*self.parts.runtime, removal(&table(&self.installation, cluster))).await {
             tracing::warn!(%cluster, "the firewall rules for the nodes' own ports could not be removed: {e}");
         }
@@ -75,17 +92,13 @@ impl Agent {
         Ok(rules(table, &ports, &private, &users, &route.allow_list))
     }
 
-    /// Ports between nodes that ask for no login: of these nodes, and of the others that they know.
+    /// Ports between nodes that ask for no login: of these nodes, and of their peers on other hosts.
     fn private_ports(&self, plans: &[NodePlan], engine: &str) -> BTreeSet<SocketAddr> {
-        let mut all = BTreeSet::new();
-        for plan in plans.iter().filter(|_| !self.peer_ports(engine).have_login) {
-            let Some(others) = plan.peers.as_ref().or(plan.shard.as_ref().map(|shard| &shard.others)) else { continue };
-            let mut nodes: Vec<_> = others.iter().map(|other| (other.node.clone(), (other.address, other.port).into())).collect();
-            nodes.push((plan.id.clone(), (plan.address, plan.port).into()));
-            nodes.extend(lock(&self.far_nodes).iter().filter(|far| far.cluster == plan.cluster).map(|far| (far.node.clone(), far.address)));
-            all.extend(nodes.into_iter().flat_map(|(node, address)| self.peer_addresses(engine, &node, address)));
-        }
-        all
+        let has_peers = |plan: &&NodePlan| plan.peers.is_some() || plan.shard.is_some();
+        let Some(one) = plans.iter().find(has_peers).filter(|_| !self.peer_ports(engine).have_login) else { return BTreeSet::new() };
+        let mut nodes: Vec<_> = plans.iter().map(|plan| (plan.id.clone(), (plan.address, plan.port).into())).collect();
+        nodes.extend(lock(&self.far_nodes).iter().filter(|far| far.cluster == one.cluster).map(|far| (far.node.clone(), far.address)));
+        nodes.into_iter().flat_map(|(node, address)| self.peer_addresses(engine, &node, address)).collect()
     }
 }
 

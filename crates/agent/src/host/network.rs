@@ -11,12 +11,16 @@ use crate::{
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_gateway::{Foreign, Identity, Role};
-use mainstay_model::{Error, ErrorCode, HostId, Kind, Result, fleet::TunnelProblems, leader::EtcdLogin};
+use mainstay_model::{
+    Error, ErrorCode, HostId, Kind, Result,
+    fleet::{FarNode, TunnelProblems},
+    leader::EtcdLogin,
+};
 use mainstay_rpc::{
     Dial, Io,
     verbs::{Done, SetCertificate, SetStandby, SetTunnels},
 };
-use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 /// In the data directory of a host that may run the control plane.
 pub const STANDBY: &str = "agent/standby.json";
@@ -76,7 +80,12 @@ impl Agent {
             return Err(Error::conflict(ErrorCode::GatewayVersion, sentence));
         }
         let problems = set?;
-        *lock(&self.far_nodes) = verb.tunnels.far.into_iter().filter(|far| !problems.contains_key(&far.address)).collect();
+        let far: Vec<_> = verb.tunnels.far.into_iter().filter(|far| !problems.contains_key(&far.address)).collect();
+        let placed = |nodes: &[FarNode]| nodes.iter().map(|far| (far.cluster.clone(), far.address)).collect::<BTreeSet<_>>();
+        let (now, before) = (placed(&far), placed(&std::mem::replace(&mut *lock(&self.far_nodes), far)));
+        for cluster in now.symmetric_difference(&before).map(|(cluster, _)| cluster).collect::<BTreeSet<_>>() {
+            self.guard_again(cluster).await;
+        }
         Ok(problems)
     }
 

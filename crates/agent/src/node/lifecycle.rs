@@ -42,6 +42,7 @@ impl Agent {
     pub(crate) async fn prepare_node(&self, verb: PrepareNode, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::New).await?;
         self.prepared(&verb.plan).await?;
+        self.guard_again(&verb.plan.cluster).await;
         Ok(Done {})
     }
 
@@ -245,6 +246,7 @@ impl Agent {
         self.samplers.forget(&id).await?;
         self.registry.remove(&id).await?;
         if let Some(cluster) = cluster {
+            self.guard_again(&cluster).await;
             self.delete_users(&cluster, &[Runs::Nodes, Runs::Companion]).await?;
         }
         Ok(Done {})
