@@ -13,7 +13,7 @@ use mainstay_drivers::{
     storage::{Entry, EntryKind, Source},
 };
 use mainstay_model::{
-    Error, ErrorCode, Result,
+    Error, ErrorCode, Result, Time,
     backup::Facts,
     shard::{HashSlots, ShardFacts},
 };
@@ -21,7 +21,7 @@ use mainstay_rpc::verbs::{Capture, CopyNode, GroupBarrier, ShardSource};
 use std::{
     collections::VecDeque,
     io,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{Arc, mpsc::sync_channel},
 };
 
@@ -39,7 +39,7 @@ impl Agent {
             hold_ms: HOLD_MS,
         };
         let (barrier, mut local) = (verb.barrier.clone().unwrap_or_else(own), vec![]);
-        let mut all = Shards { parts: VecDeque::new(), done: vec![], mtime: (self.parts.clock)(), reading: Progress::default() };
+        let mut all = Shards { parts: VecDeque::new(), done: vec![], mtime: Some((self.parts.clock)()), reading: Progress::default() };
         for shard in &verb.shards {
             let (source, refusal) = match &shard.host {
                 Some(host) => {
@@ -55,7 +55,7 @@ impl Agent {
                     (Received::new(move || messages.recv().ok(), None, None, &all.reading), Refusal::default())
                 }
             };
-            all.parts.push_back(Part { number: shard.number, source, refusal, has_begun: false });
+            all.parts.push_back(Part { number: shard.number, source, refusal, ahead: VecDeque::new() });
         }
         for (source, send) in local {
             std::thread::spawn(move || send_source(source, &send));
@@ -68,13 +68,29 @@ struct Part {
     number: u32,
     source: Received,
     refusal: Refusal,
-    has_begun: bool,
+    /// Entries that were taken from the source early.
+    ahead: VecDeque<Entry>,
+}
+
+impl Part {
+    /// Takes its directory and its first entry, and opens that.
+    fn begin(&mut self, mtime: Time) -> Result<()> {
+        self.ahead.push_back(Entry { path: PathBuf::new(), mode: 0o700, mtime, kind: EntryKind::Dir });
+        let Some(mut first) = self.source.next().transpose()? else { return Ok(()) };
+        if let EntryKind::File { size, may_vanish, open, keep } = first.kind {
+            let reader = open()?;
+            first.kind = EntryKind::File { size, may_vanish, keep, open: Box::new(|| Ok(reader)) };
+        }
+        self.ahead.push_back(first);
+        Ok(())
+    }
 }
 
 struct Shards {
     parts: VecDeque<Part>,
     done: Vec<ShardFacts>,
-    mtime: mainstay_model::Time,
+    /// Taken when reading begins.
+    mtime: Option<Time>,
     /// Cancelled at the end, so that no shard waits for a reader.
     reading: Progress,
 }
@@ -86,14 +102,22 @@ impl Drop for Shards {
 }
 
 impl Shards {
+    /// One shard that fails makes all fail, so only all of their errors together have the reason.
+    fn begin(&mut self, mtime: Time) -> Result<()> {
+        let failure = |part: &mut Part| {
+            let e = part.begin(mtime).err()?;
+            Some(lock(&part.refusal).take().unwrap_or(e).context(format!("shard {}", part.number)))
+        };
+        let all = self.parts.iter_mut().filter_map(failure);
+        all.reduce(|all, next| Error { message: format!("{}; {}", all.message, next.message), ..all }).map_or(Ok(()), Err)
+    }
+
     fn next_entry(&mut self) -> Result<Option<Entry>> {
+        self.mtime.take().map_or(Ok(()), |mtime| self.begin(mtime))?;
         while let Some(part) = self.parts.front_mut() {
-            let directory = ShardFacts::directory(part.number);
-            if !std::mem::replace(&mut part.has_begun, true) {
-                return Ok(Some(Entry { path: directory.into(), mode: 0o700, mtime: self.mtime, kind: EntryKind::Dir }));
-            }
-            if let Some(entry) = part.source.next().transpose()? {
-                return Ok(Some(Entry { path: Path::new(&directory).join(&entry.path), ..entry }));
+            if let Some(entry) = part.ahead.pop_front().map(Ok).or_else(|| part.source.next()).transpose()? {
+                let path = Path::new(&ShardFacts::directory(part.number)).components().chain(entry.path.components()).collect();
+                return Ok(Some(Entry { path, ..entry }));
             }
             self.done.push(ShardFacts { number: part.number, facts: part.source.finish()? });
             self.parts.pop_front();

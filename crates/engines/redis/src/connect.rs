@@ -58,7 +58,11 @@ impl Access {
             link.set_read_timeout(Some(ANSWER))?;
             redis::cmd("INFO").query::<String>(&mut link)
         };
-        look().map(|text| Info::parse(&text)).map_err(|e| reading(&self.name, "reading its state", &e))
+        // It fails once if this process is suspended meanwhile.
+        look()
+            .or_else(|e| if e.is_timeout() { Err(e) } else { look() })
+            .map(|text| Info::parse(&text))
+            .map_err(|e| reading(&self.name, "reading its state", &e))
     }
 }
 

@@ -156,6 +156,8 @@ impl SnapshotStream {
                 self.end += n;
                 Ok(n)
             }
+            // A read with a timeout is not continued after the process was suspended.
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => self.fill(limit),
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                 Err(io::Error::new(io::ErrorKind::TimedOut, format!("the server sent nothing for {SILENCE:?}")))
             }
