@@ -46,9 +46,9 @@ pub async fn clients(app: &App, topology: &Topology, nodes: &[NodeId]) -> Option
     nodes.iter().map(|n| app.observed(n).connections).sum()
 }
 
-/// The number of replicas without this node.
+/// The number of replicas without this node, in its shard if there are shards.
 pub fn replicas_without(topology: &Topology, node: &NodeId) -> u64 {
-    topology.replicas().filter(|n| &n.id != node).count() as u64
+    topology.replicas().filter(|n| &n.id != node && topology.cluster.shard_of(&n.id) == topology.cluster.shard_of(node)).count() as u64
 }
 
 /// The number of backups that can be restored.

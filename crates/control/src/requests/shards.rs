@@ -48,7 +48,10 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
         added.into_iter().zip(placed.hosts.chunks(each)).map(|(n, hosts)| (n, hosts.iter().map(|h| (NodeId::new(), h.clone())).collect()));
     let goes = |node: &NodeId| cluster.shard_of(node).is_some_and(|shard| !numbers.contains(&shard.number));
     let mut warnings = plan::shards::warnings(count as usize, each - 1);
-    warnings.truncate(if converts || count < plan::shards::LEAST_FOR_FAILOVER as u32 { warnings.len() } else { 0 });
+    // A sharded cluster has its clients, and loses only its failover.
+    if !converts {
+        warnings = warnings.split_off(if count < plan::shards::LEAST_FOR_FAILOVER as u32 { 1 } else { warnings.len() });
+    }
     warnings.extend(placed.warnings);
     Ok(Planned {
         converts,

@@ -93,7 +93,10 @@ pub(crate) async fn place(app: &App, cluster: &Cluster, shards: Option<u32>, cou
 /// An error unless a cluster can have so many shards here.
 pub(crate) fn check_shards(app: &App, shards: u32) -> Result<()> {
     if !(1..=MAX_SHARDS).contains(&shards) {
-        return Err(Error::invalid("shards", format!("a cluster can have 1 to {MAX_SHARDS} shards")));
+        return Err(Error::invalid(
+            "shards",
+            format!("a cluster can have 1 to {MAX_SHARDS} shards; for none, restore a backup with `--new NAME --shards 0`"),
+        ));
     }
     super::shards::check_endpoint_address(app.options.endpoint_address)
 }

@@ -72,7 +72,8 @@ pub(crate) async fn with_mode(app: &App, name: &str, mode: Mode) -> Result<Engin
     }
     if mode != Mode::Sharded && !entry.modes.contains(&mode) {
         let modes: Vec<&str> = entry.modes.iter().map(|m| m.label(can("quorum"))).collect();
-        return Err(Error::invalid("mode", format!("{} supports the modes {}", entry.title, modes.join(", "))));
+        let shards = if can("shards") { "; for its cluster mode, use --shards" } else { "" };
+        return Err(Error::invalid("mode", format!("{} supports the modes {}{shards}", entry.title, modes.join(", "))));
     }
     Ok(entry)
 }

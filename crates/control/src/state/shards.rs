@@ -7,7 +7,7 @@ use crate::{
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Result,
-    cluster::Cluster,
+    cluster::{Cluster, Failover},
     node::{Node, Observed},
 };
 use mainstay_store as store;
@@ -41,12 +41,23 @@ pub fn states(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Result<S
     Ok(cluster.setup.shards.iter().filter_map(|shard| Some((shard.number, shards::state(shard, &looks)?.clone()))).collect())
 }
 
-/// Stores the primaries of the latest probes. An operation that has set a phase decides them itself.
-pub async fn record(app: &App, cluster: &ClusterId) -> Result<()> {
+/// Stores the primaries of the latest probes. An operation that has set a phase decides them itself. Unless it `is_planned`, a change
+/// is stored as a failover.
+pub async fn record(app: &App, cluster: &ClusterId, is_planned: bool) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let stored = store::clusters::get(&mut tx, cluster).await?;
+    let mut seen = as_seen(app, stored.clone());
+    if let Some((old, new)) = stored.setup.shards.iter().zip(&seen.setup.shards).find(|(old, new)| !is_planned && old != new) {
+        let (from, to) = (store::nodes::get(&mut tx, &old.primary).await?, store::nodes::get(&mut tx, &new.primary).await?);
+        let outcome = format!(
+            "{} took over shard {} of cluster {} from {}. Writes that it had not received are lost; how many is unknown. When {} runs, \
+             it is a replica",
+            to.name, old.number, stored.name, from.name, from.name
+        );
+        seen.failover = Some(Failover { at: app.now(), from: from.id, outcome: Some(outcome) });
+    }
     if stored.phase.is_none() {
-        store::clusters::update(&mut tx, &as_seen(app, stored)).await?;
+        store::clusters::update(&mut tx, &seen).await?;
     }
     store::commit(tx).await
 }

@@ -38,7 +38,7 @@ pub async fn all(app: &App) -> Result<()> {
     app.outages.keep_only(census.clusters());
     let (mut holding, mut looks) = (vec![], vec![]);
     for topology in census.all() {
-        holding.extend(taken_over(topology));
+        holding.extend(taken_over(app, topology));
         if let Some(primary) = in_doubt(app, &topology.cluster) {
             looks.push(Box::pin(async move { (&topology.cluster, check_cluster(app, &topology.cluster, primary).await) }));
         }
@@ -164,10 +164,11 @@ async fn promote(app: &App, topology: &Topology, node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// The alert stays open until the old primary is a replica or deleted.
-fn taken_over(Topology { cluster, nodes, .. }: &Topology) -> Option<Condition> {
-    let Failover { from, outcome, .. } = cluster.failover.as_ref()?;
-    let old = nodes.iter().find(|n| &n.id == from && n.is_fenced())?;
+/// The alert stays open until the old primary is a replica or deleted. That of a shard becomes one by itself, so it stays for an hour.
+fn taken_over(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Option<Condition> {
+    let Failover { at, from, outcome } = cluster.failover.as_ref()?;
+    let is_recent = cluster.is_sharded() && app.now().seconds_since(*at) < 3600.0;
+    let old = nodes.iter().find(|n| &n.id == from && (n.is_fenced() || is_recent))?;
     Some(condition(cluster, "node", old.id.as_str(), &old.name, outcome.clone()?))
 }
 

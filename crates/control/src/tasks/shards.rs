@@ -39,7 +39,7 @@ pub async fn all(app: &App) -> Result<()> {
 
 async fn keep(app: &App, topology: &Topology, seen: &Cluster, is_idle: bool) -> Result<()> {
     if *seen != topology.cluster {
-        shards::record(app, &seen.id).await?;
+        shards::record(app, &seen.id, !is_idle).await?;
     }
     let looks = shards::looks(app, &topology.nodes);
     for (node, _) in looks.iter().filter(|(_, seen)| is_idle && seen.shard.as_ref().is_some_and(|state| state.knows_former_nodes)) {

@@ -20,7 +20,22 @@ use std::collections::{HashMap, HashSet};
 /// So many keys are looked at to find the largest.
 const SAMPLE: u64 = 50_000;
 /// What Mainstay and replicas send all the time.
-const ROUTINE: [&str; 11] = ["acl", "auth", "client", "config", "info", "memory", "ping", "psync", "replconf", "role", "slowlog"];
+const ROUTINE: [&str; 14] = [
+    "cluster",
+    "migrate",
+    "restore-asking",
+    "acl",
+    "auth",
+    "client",
+    "config",
+    "info",
+    "memory",
+    "ping",
+    "psync",
+    "replconf",
+    "role",
+    "slowlog",
+];
 
 /// From a line of `CLIENT LIST`.
 fn session(node: &Node, line: &str) -> Option<DbSession> {

@@ -95,7 +95,7 @@ pub struct Wanted {
     /// Restore to a new cluster with this name
     #[arg(long, value_name = "NAME", group = "target")]
     pub new: Option<String>,
-    /// Number of shards of the new cluster; 0 for none [default: as many as the backup has]
+    /// Number of shards of the cluster of --new; 0 for none [default: as many as the backup has]
     #[arg(long, value_name = "N", conflicts_with = "to")]
     pub shards: Option<u32>,
     /// Storage to read the backup from [default: any storage with a good copy]

@@ -119,6 +119,10 @@ fn other_users_of_the_host_cannot_join_the_cluster_bus() {
         Command::new("bash").args(["-c", &open]).uid(uid).current_dir("/").output().unwrap().status.success()
     };
     assert_eq!([connects(0, 10_000), connects(54_321, 0), connects(54_321, 10_000)], [true, true, false]);
+
+    // The next cluster gets the address and the port of a removed node.
+    change(&m, &["node", "remove", NAME, "cache-2", "--yes"]);
+    m.cli(&["cluster", "create", "next", "--engine", "valkey", "--shards", "2", "--replicas", "0"]);
 }
 
 #[test]
@@ -143,6 +147,7 @@ fn on_three_hosts_one_is_lost_and_the_primaries_are_spread_again() {
     loads.iter().for_each(|load| load.more(40));
     assert_fast("writes after a lost host of three shards", lost.elapsed(), Duration::from_secs(10));
     until("it is told", || m.cli(&["alert", "list"]).to_string().contains("primaries_on_one_host") && !survives(m, NAME));
+    until("the failover is told", || m.cli(&["alert", "list"]).to_string().contains("took over shard"));
     b.plug(true);
     b.start(m);
     until("the primaries are spread", || is_spread(m) && survives(m, NAME));

@@ -1,12 +1,15 @@
-//! Sharded Valkey and Redis on one host: the whole job.
+//! Sharded Valkey and Redis: the whole job.
 
 use crate::{
+    checked::signal,
     clients::{change, restore, runs, with},
     kills::follow,
     sharded::{Follower, IOREDIS, NAME, REDIS_PY, create, library, load, primary, replica, session, shards, size},
-    support::{Credentials, Mainstay, Resp},
+    support::{Credentials, Load, Mainstay, Resp},
+    voting_hosts::fleet_with,
 };
 use mainstay_testkit::{assert_fast, until};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::{
     io::Write,
@@ -77,15 +80,15 @@ fn three_become_five_and_three_again_under_two_clients_and_kills() {
     assert_eq!(m.remnants().len(), 6, "{:?}", m.remnants());
 }
 
-/// Runs `work` while one client sets `n:0`, `n:1` and so on. Returns also its longest wait.
-fn while_counting<T>(m: &Mainstay, work: impl FnOnce() -> T) -> (T, Duration) {
+/// Runs `work` while the client sets `n:0`, `n:1` and so on. Returns also its longest wait.
+fn while_counting<T>(mut client: Follower, work: impl FnOnce() -> T) -> (T, Duration) {
     struct Stop<'a>(&'a AtomicBool);
     impl Drop for Stop<'_> {
         fn drop(&mut self) {
             self.0.store(true, Relaxed);
         }
     }
-    let (mut client, stop) = (Follower::of(m, NAME), AtomicBool::new(false));
+    let stop = AtomicBool::new(false);
     (0..20).for_each(|n| _ = client.call(&["GET", &n.to_string()]));
     let mut write = |n: u64| {
         let begun = Instant::now();
@@ -99,16 +102,28 @@ fn while_counting<T>(m: &Mainstay, work: impl FnOnce() -> T) -> (T, Duration) {
     })
 }
 
+/// The agent of one host is slow, as on a busy machine. Otherwise the snapshots begin so close together that even without the pause
+/// hardly any write falls between them.
 #[test]
 fn twenty_backups_under_a_writer_of_consecutive_numbers_have_no_hole() {
     const HIGHEST: &str =
         "local top = -1 for _, key in ipairs(redis.call('KEYS', 'n:*')) do top = math.max(top, key:sub(3)) end return top";
-    let Some(m) = with("valkey") else { return };
-    create(&m, "valkey", "3", "0");
-    let (backups, _) = while_counting(&m, || (0..20).map(|_| m.cli(&["backup", "create", NAME])).collect::<Vec<_>>());
-    change(&m, &["restore", "run", backups[0]["id"].as_str().unwrap(), "--new", "whole", "--shards", "0", "--yes"]);
+    let Some(fleet) = fleet_with(&["valkey"]) else { return };
+    let m = &fleet.m;
+    create(m, "valkey", "3", "0");
+    let agent = fleet.c.pids("agent run");
+    let stuttering = Load::start(move |_| {
+        signal(&agent, Signal::STOP);
+        std::thread::sleep(Duration::from_millis(30));
+        signal(&agent, Signal::CONT);
+        std::thread::sleep(Duration::from_millis(10));
+        true
+    });
+    let (backups, _) = while_counting(Follower::of(m, NAME), || (0..20).map(|_| m.cli(&["backup", "create", NAME])).collect::<Vec<_>>());
+    stuttering.end();
+    change(m, &["restore", "run", backups[0]["id"].as_str().unwrap(), "--new", "whole", "--shards", "0", "--yes"]);
     let counted = backups.iter().map(|backup| {
-        restore(&m, backup, "--to", "whole");
+        restore(m, backup, "--to", "whole");
         [m.redis("whole", &["DBSIZE"]), m.redis("whole", &["EVAL", HIGHEST, "0"])].map(|number| number.parse::<i64>().unwrap())
     });
     let counted: Vec<_> = counted.collect();
@@ -123,7 +138,7 @@ fn a_backup_of_100000_keys_pauses_writes_briefly() {
     create(&m, "valkey", "3", "1");
     let mut client = Follower::of(&m, NAME);
     (0..100).for_each(|tag| client.fill(&tag.to_string(), 1000));
-    let mut waits: Vec<_> = (0..5).map(|_| while_counting(&m, || m.cli(&["backup", "create", NAME])).1).collect();
+    let mut waits: Vec<_> = (0..5).map(|_| while_counting(Follower::of(&m, NAME), || m.cli(&["backup", "create", NAME])).1).collect();
     waits.sort();
     assert_fast("the longest wait of a writer during a backup of three shards", waits[2], Duration::from_millis(100));
     assert_eq!(m.cli(&["backup", "list", NAME])[0]["shards"], 3);
@@ -181,9 +196,11 @@ fn redis_comes_back_in_any_number_of_shards() {
 }
 
 fn terminal(m: &Mainstay, input: &str) -> String {
-    let mut console = m.command(&["cluster", "connect", NAME]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut console =
+        m.command(&["cluster", "connect", NAME]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     console.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-    String::from_utf8(console.wait_with_output().unwrap().stdout).unwrap()
+    let said = crate::support::said(console.wait_with_output().unwrap());
+    said.out + &said.err
 }
 
 fn endpoints(m: &Mainstay) -> Vec<Credentials> {
@@ -204,13 +221,15 @@ fn nodes_users_and_access_work_as_without_shards() {
     change(&m, &["node", "remove", NAME, &old, "--yes"]);
     assert_eq!(replica(&m, 2), "cache-7");
     assert!(m.say(&["node", "remove", NAME, &new, "--yes"]).err.contains("promote"));
+    assert!(m.cli(&["node", "remove", NAME, "cache-7", "--dry-run"])["warnings"].to_string().contains("shard 2 has no replica"));
     change(&m, &["cluster", "restart", NAME, "--yes"]);
+    assert!(!m.cli(&["alert", "list"]).to_string().contains("primary_lost"), "planned promotions are no failover");
     load.more(20);
     let written = load.end();
     until("the replica has the keys", || size(&mut session(&m, "cache-7")) == size(&mut session(&m, &primary(&m, 2))));
 
-    let said = terminal(&m, "GET key:101\nGET key:102\nGET key:103\nGET key:104\n");
-    assert!(["101", "102", "103", "104"].iter().all(|value| said.contains(value)), "{said}");
+    let said = terminal(&m, "GET key:101\nGET key:102\nGET key:103\nGET key:104\nDBSIZE\n");
+    assert!(["101", "102", "103", "104", "only the shard of"].iter().all(|value| said.contains(value)), "{said}");
 
     assert!(m.cli(&["cluster", "activity", NAME])["sessions"].is_array());
     change(&m, &["db-user", "create", NAME, "reader", "--access", "read-only"]);

@@ -57,7 +57,7 @@ impl Operation for PromoteInShard {
                 if !s.force {
                     sharded::settled(cx, &s.cluster).await?;
                 }
-                state::shards::record(&cx.world, &s.cluster).await
+                state::shards::record(&cx.world, &s.cluster, true).await
             }
         }
     }

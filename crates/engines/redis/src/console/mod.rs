@@ -40,6 +40,8 @@ use tokio::{
 
 const LOGIN: Duration = Duration::from_secs(5);
 const REDIRECTS: usize = 5;
+/// Commands that look as if they were about all keys.
+const OF_ONE_SHARD: [&str; 7] = ["dbsize", "flushall", "flushdb", "function", "keys", "scan", "script"];
 
 #[async_trait]
 impl Console for RedisFamily {
@@ -185,6 +187,10 @@ impl Conversation for Talk {
         if let ConsoleValue::Error(message) = value {
             let code = message.split_whitespace().next().map(String::from);
             return to.say(ConsoleSaid::Error(ConsoleError { message, code, ..ConsoleError::default() })).await;
+        }
+        if cluster::is_member(&self.handle.node) && OF_ONE_SHARD.contains(&name.as_str()) {
+            let text = format!("this reached only the shard of {}; for another, connect with --node", self.opened.node);
+            to.say(ConsoleSaid::Notice { text }).await?;
         }
         to.say(ConsoleSaid::Reply { value }).await?;
         to.say(ConsoleSaid::Done(ConsoleDone { cut, seconds: begun.elapsed().as_secs_f64(), ..ConsoleDone::default() })).await
