@@ -47,8 +47,8 @@ pub(super) fn service(flavour: &Flavour, node: &Node) -> Service {
         spec: InstanceSpec {
             env: environment(node),
             working_dir: node.paths.root.clone(),
-            // One of several primaries would come back with its old data.
-            restarts: if served && node.plan.peers.is_none() { 5 } else { 0 },
+            // One of several primaries would come back with its old data. That of a shard must pass `startable` each time.
+            restarts: if served && node.plan.peers.is_none() && node.plan.shard.is_none() { 5 } else { 0 },
             ..node.instance(
                 format!("{}-server", flavour.name),
                 vec![text(&main_file(node))],

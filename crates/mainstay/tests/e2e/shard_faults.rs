@@ -104,6 +104,12 @@ fn a_primary_without_its_log_does_not_empty_its_replica_and_only_people_force_a_
     change(&m, &["cluster", "resync", NAME, "--node", &old, "--yes"]);
     runs(&m, NAME, 4);
     assert_eq!(Follower::of(&m, NAME).call(&["GET", "{b}100"]), "100");
+
+    // With its log, a crashed primary comes back by itself.
+    let crashed = pid(&m, &new);
+    kill_process(crashed, Signal::KILL).unwrap();
+    assert_eq!(Follower::of(&m, NAME).call(&["GET", "{b}100"]), "100");
+    assert_ne!(pid(&m, &new), crashed);
 }
 
 #[test]
