@@ -166,6 +166,10 @@ fn comes_back(m: &Mainstay, engine: &str) {
         calls_function(m, name);
         change(m, &["cluster", "delete", name, "--skip-final-backup", "--yes"]);
     }
+    m.cli(&["cluster", "create", "plain", "--engine", engine]);
+    change(m, &["restore", "extract", id, "--keys", "key:1?", "--to", "plain", "--yes"]);
+    assert_eq!(m.redis("plain", &["DBSIZE"]), "10");
+    change(m, &["cluster", "delete", "plain", "--skip-final-backup", "--yes"]);
     // A copy that knew the nodes of its source would have joined them.
     assert_eq!((client.call(&["GET", "key:1"]), client.call(&["GET", "later"])), ("$-1".into(), "1".into()));
 
@@ -193,6 +197,19 @@ fn valkey_comes_back_in_any_number_of_shards() {
 #[test]
 fn redis_comes_back_in_any_number_of_shards() {
     comes_back(&Mainstay::start(), "redis");
+}
+
+#[test]
+fn another_installation_recovers_the_shards_from_the_storage_alone() {
+    let (m, other) = (Mainstay::start(), Mainstay::start());
+    let (storage, key) = (m.data().join("storages/local"), m.dir.join("recovery.key"));
+    m.cli(&["project", "recovery-key", "default", "--file", key.to_str().unwrap()]);
+    create(&m, "redis", "3", "0");
+    let filled = fill(&m, 100);
+    m.cli(&["backup", "create", NAME]);
+    other.cli(&["recover", "--from", storage.to_str().unwrap(), "--key", key.to_str().unwrap(), "--cluster", NAME, "--yes"]);
+    is_balanced(&other, NAME, 3);
+    Follower::of(&other, NAME).has("key", &filled);
 }
 
 fn terminal(m: &Mainstay, input: &str) -> String {

@@ -46,8 +46,11 @@ pub(super) async fn merge(flavour: &Flavour, node: &Node, parts: &[RestoredPart]
             keep_only(&mut session, slots).await?;
         }
     }
-    // It has other keys than the server.
-    remove_file(&dump).await?;
+    // The file has other keys than the server. A backup that is opened, or whose keys are extracted, is started from it again.
+    match slots {
+        Some(_) => remove_file(&dump).await?,
+        None => session.ask("saving the keys", &cmd("SAVE")).await?,
+    }
     let detail = format!("{} keys from {}", session.info().await?.keys(), mainstay_model::text::count(parts.len(), "snapshot"));
     Ok(vec![Check::new("key_counts", wrong.is_empty(), if wrong.is_empty() { detail } else { wrong.join("; ") })])
 }
