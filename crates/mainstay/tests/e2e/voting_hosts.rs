@@ -85,7 +85,8 @@ fn keeps_its_writes(engine: &str, election: u64) {
     until("it is told", || !survives(m, "shop") && m.cli(&["cluster", "show", "shop"])["status"] == "degraded");
     b.plug(true);
     b.start(m);
-    is_whole(m);
+    // MySQL needs 5 s to notice that it does not hear a node that has just joined. Until then, it survives no second failure.
+    until("it stays whole", || (0..10).all(|_| (std::thread::sleep(Duration::from_secs(1)), survives(m, "shop")).1));
 
     c.plug(false);
     assert!(!writes_on_c(&of_c, &client, 2), "a minority has acknowledged a write");
