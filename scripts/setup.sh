@@ -68,6 +68,8 @@ if [ "$level" = test ]; then
   [ -x /sbin/mkfs.btrfs ] || want btrfs-progs
   [ -x /sbin/mkfs.xfs ] || want xfsprogs
   command -v ip >/dev/null || want iproute2
+  [ -x /usr/sbin/nft ] || want nftables
+  command -v sudo >/dev/null || want sudo
   [ -x /usr/sbin/pgbouncer ] || want pgbouncer
   command -v zstd >/dev/null || want zstd
   command -v curl >/dev/null || want curl

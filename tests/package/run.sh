@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs, upgrades, removes and purges Mainstay's packages in a fresh Debian that is booted as a container.
 #
-#   tests/package/run.sh [package|adoption|trouble|archive|engines|hosts]...    all of them by default
+#   tests/package/run.sh [package|adoption|trouble|archive|engines|ssh|hosts]...    all of them by default
 #
 #   MAINSTAY_BINARY    the program to pack [default: target/release/mainstay]
 #   DEBIAN_SUITE       [default: bookworm]
@@ -29,13 +29,15 @@ declare -A leaders=() nspawns=()
 make_system() {
   [ -e "$system/ready" ] && return
   echo "making a Debian $suite (some minutes)"
-  debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,ca-certificates,procps "$suite" "$system" "$mirror" >"$work/debootstrap.log" ||
+  debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,ca-certificates,procps,openssh-server "$suite" "$system" "$mirror" >"$work/debootstrap.log" ||
     { tail "$work/debootstrap.log"; exit 1; }
   # Only downloaded: the packages come with Mainstay, as they would for a user.
   chroot "$system" apt-get -q update >"$work/apt.log"
   local redis=redis-server
   chroot "$system" apt-cache show valkey-server >/dev/null 2>&1 && redis=valkey-server
   chroot "$system" apt-get -q -y install --download-only postgresql "$redis" nftables etcd-server >>"$work/apt.log"
+  # The container of `engines` shares this machine's ports.
+  chroot "$system" systemctl disable -q ssh
   touch "$system/ready"
 }
 
@@ -75,6 +77,17 @@ end() {
   machine=''
 }
 
+end_hosts() {
+  local name
+  for name in "${!leaders[@]}"; do
+    kill -KILL "${leaders[$name]}" 2>/dev/null || true
+    wait "${nspawns[$name]}" 2>/dev/null || true
+    umount "$work/$name/root" && rm -rf "${work:?}/$name"
+  done
+  leaders=()
+  for name in switch db1 db2 db3; do ip netns delete "mainstay-$$-$name" 2>/dev/null || true; done
+}
+
 clean_up() {
   local status=$?
   set +e
@@ -83,12 +96,7 @@ clean_up() {
     wait "$nspawn" 2>/dev/null
     umount "$root" 2>/dev/null
   fi
-  for name in "${!leaders[@]}"; do
-    kill -KILL "${leaders[$name]}" 2>/dev/null
-    wait "${nspawns[$name]}" 2>/dev/null
-    umount "$work/$name/root" 2>/dev/null
-  done
-  for name in switch db1 db2 db3; do ip netns delete "mainstay-$$-$name" 2>/dev/null; done
+  end_hosts
   rm -rf --one-file-system "$work"
   exit $status
 }
@@ -327,19 +335,67 @@ on() {
   in_ "$@"
 }
 
-# As docs/hosts/several-hosts.md says. It comes last, as its machines stay until the end.
+# Machine N of 3, at 10.77.0.N.
+begin_host() {
+  if [ "$1" = 1 ]; then
+    ip netns add "mainstay-$$-switch"
+    ip -n "mainstay-$$-switch" link add br0 up type bridge
+  fi
+  ip netns add "mainstay-$$-db$1"
+  ip -n "mainstay-$$-switch" link add "to$1" master br0 up type veth peer name eth0 netns "mainstay-$$-db$1"
+  ip -n "mainstay-$$-db$1" address add "10.77.0.$1/24" dev eth0
+  ip -n "mainstay-$$-db$1" link set eth0 up
+  ip -n "mainstay-$$-db$1" link set lo up
+  network=--network-namespace-path=/run/netns/mainstay-$$-db$1 host_name=db$1 begin "db$1"
+  leaders[db$1]=$leader nspawns[db$1]=$nspawn machine=''
+}
+
+# Mainstay is on one machine, and nothing was set there. A bundle stands in for the internet.
+test_ssh() {
+  local n began fingerprints=()
+  "${MAINSTAY_BINARY:-target/release/mainstay}" engine bundle postgres@18 --file "$work/engines.tar" >/dev/null 2>&1
+  begin_host 1
+  says "the package is installed on db1" "Mainstay runs" in_ apt-get install -y --no-install-recommends /srv/mainstay_1.deb
+  cp "$work/engines.tar" "$root/srv/"
+  in_ ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
+  for n in 2 3; do
+    begin_host $n
+    on db1 cat /root/.ssh/id_ed25519.pub | in_ tee /root/.ssh/authorized_keys >/dev/null
+    in_ sh -c 'rm /etc/ssh/ssh_host_*; ssh-keygen -A >/dev/null; systemctl start ssh'
+    fingerprints[n]=$(in_ ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub)
+  done
+  began=$SECONDS
+  on db1 mainstay engine install --from /srv/engines.tar >/dev/null 2>&1
+  for n in 2 3; do
+    says "db$n is added" ready on db1 mainstay host add "db$n" --ssh "root@10.77.0.$n" --fingerprint "${fingerprints[n]}"
+  done
+  says "a cluster is spread" db3 on db1 mainstay cluster create shop --engine postgres --replicas 2 --host db2,db1,db3
+  for _ in $(seq 120); do on db1 mainstay cluster show shop --output json | grep -q '"survives_host_loss": true' && break; sleep 1; done
+  is "the package's own etcd does not run" "$(on db1 systemctl is-active etcd; on db3 systemctl is-active etcd)" $'inactive\ninactive'
+  url=$(on db1 mainstay cluster credentials shop --output json | sed -n 's/^ *"url": "\(.*\)",\{0,1\}$/\1/p')
+  in_ sh -c 'ln -s /var/lib/mainstay/engines/postgres-*/usr/bin/psql /usr/local/bin/'
+  sql "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id" >/dev/null
+  kill -KILL "${leaders[db2]}"
+  for _ in $(seq 30); do sql "INSERT INTO orders VALUES (1001)" >/dev/null && break; sleep 1; done
+  is "it survives the loss of its primary's host" "$(sql 'SELECT count(*) FROM orders')" 1001
+  is "in less than five minutes ($((SECONDS - began)) s)" "$((SECONDS - began < 300))" 1
+
+  local before
+  before=$(service)
+  on db1 sh -c 'cp /usr/bin/mainstay /srv/next && echo >>/srv/next && mv /srv/next /usr/bin/mainstay && systemctl restart mainstay'
+  for _ in $(seq 60); do on db1 mainstay status >/dev/null 2>&1 && break; sleep 1; done
+  says "db3 is upgraded" "upgraded on db3" on db1 mainstay host upgrade db3
+  is "to the first host's program" "$(in_ sh -c "sha256sum </proc/$(service)/exe")" "$(on db1 sh -c 'sha256sum </usr/bin/mainstay')"
+  [ "$(service)" != "$before" ] || fail "the upgrade did not restart Mainstay"
+  is "and the rows are there" "$(sql 'SELECT count(*) FROM orders')" 1001
+  end_hosts
+}
+
+# As docs/hosts/several-hosts.md says.
 test_hosts() {
   local n join began=$SECONDS
-  ip netns add "mainstay-$$-switch"
-  ip -n "mainstay-$$-switch" link add br0 up type bridge
   for n in 1 2 3; do
-    ip netns add "mainstay-$$-db$n"
-    ip -n "mainstay-$$-switch" link add "to$n" master br0 up type veth peer name eth0 netns "mainstay-$$-db$n"
-    ip -n "mainstay-$$-db$n" address add "10.77.0.$n/24" dev eth0
-    ip -n "mainstay-$$-db$n" link set eth0 up
-    ip -n "mainstay-$$-db$n" link set lo up
-    network=--network-namespace-path=/run/netns/mainstay-$$-db$n host_name=db$n begin "db$n"
-    leaders[db$n]=$leader nspawns[db$n]=$nspawn machine=''
+    begin_host $n
     says "the package is installed" "Mainstay runs" in_ apt-get install -y /srv/mainstay_1.deb etcd-server
     in_ systemctl disable -q --now etcd
   done
@@ -359,6 +415,7 @@ test_hosts() {
   for _ in $(seq 30); do sql "INSERT INTO orders VALUES (1001)" >/dev/null && break; sleep 1; done
   is "it survives the loss of its primary's host" "$(sql 'SELECT count(*) FROM orders')" 1001
   is "in less than ten minutes ($((SECONDS - began)) s)" "$((SECONDS - began < 600))" 1
+  end_hosts
 }
 
 make_system
@@ -369,7 +426,7 @@ for build in 1 2; do
 done
 mv "$work/dist/mainstay-$version.2"-*.tar.gz "$work/mainstay.tar.gz"
 rm -r "$work/dist"
-[ $# -gt 0 ] || set -- package adoption trouble archive engines hosts
+[ $# -gt 0 ] || set -- package adoption trouble archive engines ssh hosts
 for name; do "test_$name"; done
 echo
 echo "package test passed: $*"

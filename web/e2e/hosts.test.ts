@@ -21,6 +21,7 @@ it('shows hosts, adds one, drains one and removes one that is gone', async () =>
   await page.getByRole('listitem').filter({ hasText: 'kept-1 · Primary' }).locator('a[href="/p/default/clusters/kept/nodes"]').waitFor();
   await page.getByRole('button', { name: 'Add host' }).click();
   const add = new Asking(page, 'Add host');
+  await add.dialog.getByRole('radio', { name: 'With a command' }).check();
   await add.button('Create command').click();
   await add.dialog.getByText(/mainstay up --host-address/).waitFor();
 

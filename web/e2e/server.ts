@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { saw, until } from './wait';
 
-const BINARY = process.env.MAINSTAY_BIN ?? join(import.meta.dirname, '../../target/debug/mainstay');
+export const BINARY = process.env.MAINSTAY_BIN ?? join(import.meta.dirname, '../../target/debug/mainstay');
 /** No backup starts by the clock. Except in `make soak`, nothing else starts that a test did not ask for, and no backup starves. */
 const FLAGS = process.env.MAINSTAY_SOAK ? ['--disable-task=schedule'] : ['--disable-task=schedule,self_backup,scrub,refresh', '--task-period=archive_wal=3s', '--backup-priority=normal'];
 const RUNNING = /Mainstay is running at (\S+) /;
@@ -32,22 +32,31 @@ export class Server implements Address {
   session?: Session;
   private process?: ChildProcess;
   private readonly dir: string;
+  private readonly namespace?: string;
+  private readonly flags: string[];
 
-  constructor() {
+  /** `namespace` is the path of the network namespace to run in. */
+  constructor(namespace?: string, flags: string[] = []) {
+    this.namespace = namespace;
+    this.flags = flags;
     this.dir = mkdtempSync(join(tmpdir(), 'mainstay-web-'));
     // Engines run as users of their own and have to get to their directories.
     chmodSync(this.dir, 0o755);
   }
 
-  async start() {
+  private command(...args: string[]): [string, string[]] {
+    return this.namespace ? ['nsenter', [`--net=${this.namespace}`, BINARY, ...args]] : [BINARY, args];
+  }
+
+  async start(port = 0) {
     if (!existsSync(BINARY)) throw new Error(`${BINARY} is not there: cargo build -p mainstay`);
-    await this.up(0);
+    await this.up(port);
     this.token = readFileSync(join(this.dir, 'admin.token'), 'utf8').trim();
   }
 
   /** Starts it, for the first time or again; what it prints holds its address and the first link. */
   async up(port = this.port) {
-    const server = spawn(BINARY, ['up', '--data-dir', this.dir, '--listen', `127.0.0.1:${port}`, ...FLAGS], { stdio: ['ignore', 'pipe', 'pipe'] });
+    const server = spawn(...this.command('up', '--data-dir', this.dir, '--listen', `127.0.0.1:${port}`, ...FLAGS, ...this.flags), { stdio: ['ignore', 'pipe', 'pipe'] });
     this.process = server;
     let said = '';
     const hear = (chunk: Buffer) => {
@@ -103,7 +112,7 @@ export class Server implements Address {
 
   async stop() {
     try {
-      execFileSync(BINARY, ['down', '--engines', '--data-dir', this.dir], { timeout: 200_000, stdio: ['ignore', 'ignore', 'pipe'] });
+      execFileSync(...this.command('down', '--engines', '--data-dir', this.dir), { timeout: 200_000, stdio: ['ignore', 'ignore', 'pipe'] });
     } finally {
       await this.down();
       rmSync(this.dir, { recursive: true, force: true });

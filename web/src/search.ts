@@ -69,6 +69,11 @@ export interface CreateSearch {
   postgis?: true;
   plan?: string;
   host?: string;
+  /** New machines, in place of `plan` and `host`. `machine` is their plan at the provider. */
+  rent?: true;
+  provider?: string;
+  region?: string;
+  machine?: string;
   mode?: string;
   shards?: number;
   replicas?: number;
@@ -92,6 +97,10 @@ export function create(raw: Raw): CreateSearch {
     postgis: raw['postgis'] === true ? (true as const) : undefined,
     plan: text(raw['plan'], 40),
     host: text(raw['host'], 63),
+    rent: raw['rent'] === true ? (true as const) : undefined,
+    provider: text(raw['provider']),
+    region: text(raw['region']),
+    machine: text(raw['machine']),
     mode: text(raw['mode'], 40),
     shards: whole(raw['shards'], 1, MAX_SHARDS),
     replicas: whole(raw['replicas'], 0, 20),

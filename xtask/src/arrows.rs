@@ -15,7 +15,9 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("engines", &["checksums", "drivers", "engine-support", "model", "mysql", "postgres", "redis"]),
         ("builds", &["drivers", "model"]),
         ("runtimes", &["drivers", "model"]),
-        ("storages", &["drivers", "model"]),
+        ("logins", &["model"]),
+        ("storages", &["drivers", "logins", "model"]),
+        ("providers", &["drivers", "logins", "model"]),
         ("notifiers", &["drivers", "model"]),
         // See docs/decisions/0001: the error, time and id types only.
         ("operations", &["model"]),
@@ -38,6 +40,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
                 "runtimes",
                 "storages",
                 "notifiers",
+                "providers",
                 "operations",
                 "store",
                 "control",

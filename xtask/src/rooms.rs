@@ -27,6 +27,7 @@ const RULES: &[Rule] = &[
             "mainstay",
             "operations/src/clock.rs",
             "storages",
+            "providers",
             "runtimes",
             "engines",
             "gateway/src/saved.rs",

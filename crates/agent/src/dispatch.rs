@@ -120,6 +120,7 @@ table! {
     Follow => follow,
     SetCoordination => set_coordination,
     CheckEtcd => check_etcd,
+    InstallEtcd => install_etcd,
     SetMembers => set_members,
     BeginLead => begin_lead,
     PauseLead => pause_lead,

@@ -232,6 +232,9 @@ pub struct CreateCluster {
     /// hosts and regions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<String>,
+    /// Machines to rent, one for each node, in place of `hosts` and `plan`. Default: the nodes run on existing hosts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machines: Option<crate::MachineOrder>,
     /// Engine parameters by name, such as `{"max_connections": "200"}`. `GET /engines/{name}` lists the parameters. Default: values that
     /// suit the machine.
     #[serde(default)]

@@ -25,6 +25,15 @@ pub struct Host {
     pub drained: bool,
     /// IP address at which other hosts reach it. `null` if Mainstay was never started with `--host-address`.
     pub address: Option<String>,
+    /// IP address on which the host listens. `null` if that is `address`.
+    #[serde(default)]
+    pub listen_address: Option<String>,
+    /// SSH login with which Mainstay upgrades the host, such as `root@192.0.2.7`. `null` if it has none.
+    #[serde(default)]
+    pub ssh: Option<String>,
+    /// The machine that Mainstay rents for the host. `null` for a machine of yours.
+    #[serde(default)]
+    pub machine: Option<crate::HostMachine>,
     /// Region of the host. Nodes of a cluster are spread over regions. `null` if none is set.
     pub region: Option<String>,
     /// Labels of the host, for your own use.
@@ -128,6 +137,9 @@ pub struct ChangeHost {
     /// Whether the host becomes the first host if that one fails. It then has the keys to all secrets and backups.
     #[serde(default)]
     pub standby: Option<bool>,
+    /// SSH login for upgrades, or its new host key. It is tried before it is saved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ssh: Option<crate::SshAccess>,
 }
 
 /// Result of starting to drain a host. The host is empty when all operations have succeeded and `refused` is empty.
@@ -183,6 +195,9 @@ pub struct RemoveHost {
     /// Whether the machine is gone for good. Required if the host has nodes; their data is given up. Default: `false`.
     #[serde(default)]
     pub gone: bool,
+    /// Whether the machine that Mainstay rents for the host is destroyed. Default: `false`; it is then still paid for.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub destroy: bool,
 }
 
 /// Result of removing a host.
@@ -190,6 +205,9 @@ pub struct RemoveHost {
 pub struct HostRemoved {
     /// What to do about each node that was on the host, one sentence each.
     pub lost: Vec<String>,
+    /// Operation that destroys the machine. `null` without `destroy`.
+    #[serde(default)]
+    pub operation: Option<Operation>,
 }
 
 /// Where to put a node.

@@ -35,6 +35,9 @@ pub struct AddNode {
     /// Size of the node. Default: the size of the cluster's nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<NodeSize>,
+    /// Machine to rent for the node, in place of `host` and `size`. Default: the node runs on an existing host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<crate::MachineOrder>,
 }
 
 /// A restart or resize for the next maintenance window.

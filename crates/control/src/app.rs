@@ -17,10 +17,15 @@ pub mod traffic;
 pub mod write_queue;
 
 use crate::plan::{candidate::LastKnown, certificate, pending};
-use mainstay_drivers::notifier::Notifiers;
+use mainstay_drivers::{
+    notifier::Notifiers,
+    provider::{FirewallRule, Providers},
+    ssh::Ssh,
+};
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, HostId, NodeId, OperationId, ProjectId, Result, Secret, SessionId, Time, TokenId, UserId,
+    ClusterId, Error, ErrorCode, HostId, NodeId, OperationId, ProjectId, ProviderId, Result, Secret, SessionId, Time, TokenId, UserId,
     node::Observed,
+    provider::MachinePlan,
     role::Role,
     user::{Session, User},
 };
@@ -31,7 +36,7 @@ use std::{
     collections::HashMap,
     net::{IpAddr, SocketAddr},
     sync::{Arc, Mutex, MutexGuard},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 /// Limits and intervals that a user may change. The names say the unit.
@@ -67,6 +72,8 @@ pub struct Options {
     pub copy_again_seconds: i64,
     /// The lease of primaries if it is not the default. Only the first start of etcd reads it; users have `coordination set`.
     pub lease_ms: Option<u64>,
+    /// How long a machine may take to appear at its provider or to disappear there, and a host to answer. A boot may take twice as long.
+    pub machine_timeout: Duration,
     /// How much WAL may wait on its host while the storage does not respond. Beyond it, the oldest is deleted.
     pub log_spool_bytes: u64,
     /// Where endpoints listen instead of the loopback block, for clients on other machines.
@@ -117,6 +124,7 @@ impl Default for Options {
             reread_interval_days: 7,
             copy_again_seconds: 600,
             lease_ms: None,
+            machine_timeout: Duration::from_secs(300),
             log_spool_bytes: 4 << 30,
             endpoint_address: None,
             shared_address: Default::default(),
@@ -141,6 +149,8 @@ pub struct Parts {
     pub options: Options,
     pub runner_options: RunnerOptions,
     pub notifiers: Arc<dyn Notifiers>,
+    pub providers: Arc<dyn Providers>,
+    pub ssh: Arc<dyn Ssh>,
 }
 
 pub struct App {
@@ -150,6 +160,8 @@ pub struct App {
     pub clock: Arc<dyn Clock>,
     pub options: Options,
     pub notifiers: Arc<dyn Notifiers>,
+    pub providers: Arc<dyn Providers>,
+    pub ssh: Arc<dyn Ssh>,
     /// Wakes the scheduler after a schedule was created, changed or resumed.
     pub schedules_changed: tokio::sync::Notify,
     /// Wakes the task that backs up the control plane.
@@ -158,6 +170,12 @@ pub struct App {
     pub drill_ended: tokio::sync::Notify,
     /// Wakes the task for alerts after an operation has ended.
     pub something_ended: tokio::sync::Notify,
+    /// Wakes whoever opens the first host's port, after that host got its first address.
+    pub host_address_set: tokio::sync::Notify,
+    /// What the firewall in each region of a provider was last given. Locked while one is changed, so that older rules never come last.
+    pub(crate) firewalls: tokio::sync::Mutex<ByRegion<Firewall>>,
+    /// With the time of the question.
+    pub(crate) machine_plans: Mutex<ByRegion<(Time, Vec<MachinePlan>)>>,
     /// Clusters whose backups changed. Retention checks them next.
     pub dirty: dirty::DirtySet,
     /// Receives the cluster whenever a probe shows a change.
@@ -200,6 +218,15 @@ pub struct App {
     /// The last known position of each node, for nodes that do not respond.
     positions: Mutex<HashMap<NodeId, LastKnown>>,
     description: Mutex<Option<Description>>,
+}
+
+type ByRegion<T> = HashMap<(ProviderId, String), T>;
+
+pub(crate) struct Firewall {
+    pub rules: Vec<FirewallRule>,
+    pub at: Time,
+    /// Its ID at the provider.
+    pub result: Result<String>,
 }
 
 /// The caller of a request, identified by a token or a session. The API has already checked the role.
@@ -247,6 +274,11 @@ impl App {
             clock: parts.clock,
             options: parts.options,
             notifiers: parts.notifiers,
+            providers: parts.providers,
+            ssh: parts.ssh,
+            host_address_set: tokio::sync::Notify::new(),
+            firewalls: Default::default(),
+            machine_plans: Mutex::default(),
             schedules_changed: tokio::sync::Notify::new(),
             control_plane_changed: tokio::sync::Notify::new(),
             drill_ended: tokio::sync::Notify::new(),
@@ -354,7 +386,7 @@ pub(crate) async fn act_on<V: Verb>(cx: &Cx<App>, host: Option<&HostId>, verb: V
     cx.world.agent.on(host).perform(cx.operation.as_str(), cx.generation, &verb, |p| report(cx, &p)).await
 }
 
-fn report(cx: &Cx<App>, p: &mainstay_drivers::progress::Snapshot) {
+pub(crate) fn report(cx: &Cx<App>, p: &mainstay_drivers::progress::Snapshot) {
     cx.progress((p.total > 0).then(|| (p.done as f64 / p.total as f64).min(1.0)), &p.sentence);
 }
 

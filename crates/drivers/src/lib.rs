@@ -1,6 +1,6 @@
-//! The contracts between Mainstay and the outside: engines, runtimes, storages, notifiers, endpoint. Traits and
+//! The contracts between Mainstay and the outside: engines, runtimes, storages, notifiers, providers, endpoint. Traits and
 //! their plain data, how work for them gives way to others ([`background`]), and which addresses they may connect to
-//! ([`outgoing`]) and which [`files`] they may open, nothing else; implementations live in `engines`, `runtimes`, `storages` and `notifiers`.
+//! ([`outgoing`]) and which [`files`] they may open, nothing else; implementations live in `engines`, `runtimes`, `storages`, `notifiers` and `providers`.
 //!
 //! Every verb is `ensure`-shaped: a second call with the same arguments finds its work done and
 //! changes nothing. What only some implementations can do is a narrow trait in `Abilities`, and
@@ -31,6 +31,7 @@ pub mod peers;
 mod place;
 pub mod pooler;
 pub mod progress;
+pub mod provider;
 pub mod runtime;
 pub mod script;
 mod server;
@@ -38,6 +39,7 @@ pub mod server_log;
 pub mod sessions;
 mod settings;
 pub mod sharding;
+pub mod ssh;
 pub mod storage;
 pub mod synchronous;
 pub mod tested;

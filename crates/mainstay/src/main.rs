@@ -146,6 +146,7 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Con
         endpoint_address: a.endpoint_address,
         shared_address: mainstay_model::fleet::SharedAddress::new(a.endpoint_name.as_deref(), a.floating_address)?,
         host_address: a.host_address,
+        host_listen_address: a.host_listen_address,
         etcd: process::external_etcd::read(&a.etcd)?,
         store_file: a.store_file,
         is_of_agent: false,
@@ -157,6 +158,7 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Con
         tls: a.tls_cert.zip(a.tls_key),
         copy_again_after: a.copy_again_after,
         storage_roots: named_dirs(&a.storage_roots),
+        machine_timeout: a.testing.machine_timeout,
         lease_ms: a.testing.lease_ms,
         tasks: a.testing.task_overrides(),
     })

@@ -197,8 +197,7 @@ impl Session {
             (true, true) => note(format!("installing {label} ({size} to download)")),
             (true, false) if !can_ask() => return Err(refusal.with_hint("to install it now, repeat this command with --yes").into()),
             (true, false) => {
-                let answer = asked(format!("{label} is not installed. Download {size} and install it? [y/N]")).await?;
-                if !["y", "yes"].contains(&answer.to_lowercase().as_str()) {
+                if !is_agreed(&format!("{label} is not installed. Download {size} and install it?")).await? {
                     return Err(Failure::usage(format!("{label} was not installed; nothing was changed")));
                 }
             }
@@ -264,6 +263,20 @@ impl Session {
         Ok(())
     }
 
+    /// Says what a request does. If that costs money, a person at a terminal is asked; scripts meant it.
+    pub async fn announce(&self, ask: &Ask, costs_money: bool) -> Outcome<()> {
+        if self.common.dry_run {
+            return Ok(());
+        }
+        let Plan { summary, warnings, .. } = self.send(ask, true).await?;
+        let warnings = warnings.into_iter().map(|warning| format!("warning: {warning}"));
+        summary.into_iter().take(if costs_money { 2 } else { usize::MAX }).chain(warnings).for_each(|line| note(output::clean(&line)));
+        match costs_money && !self.common.yes && can_ask() && !is_agreed("Go on?").await? {
+            true => Err(Failure::usage("no machine was created")),
+            false => Ok(()),
+        }
+    }
+
     /// As [`confirm`](Self::confirm), and `--yes` still prints the warnings.
     pub async fn confirm_warned(&self, ask: &Ask, name: &str) -> Outcome<()> {
         if self.common.yes || !can_ask() {
@@ -298,6 +311,11 @@ impl Session {
 /// Both ends: the question is asked on standard error and answered on standard input.
 fn can_ask() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+}
+
+/// `false` without a terminal.
+pub async fn is_agreed(question: &str) -> Outcome<bool> {
+    Ok(can_ask() && ["y", "yes"].contains(&asked(format!("{question} [y/N]")).await?.to_lowercase().as_str()))
 }
 
 async fn typed(name: &str) -> Outcome<()> {

@@ -83,6 +83,12 @@ pub enum AlertKind {
     MaintenanceRefused,
     /// One host has most primaries of a sharded cluster, so that no replica takes over if it is lost.
     PrimariesOnOneHost,
+    /// A provider has machines, disks or addresses with the label of this installation, of which Mainstay has no record.
+    UnknownMachines,
+    /// The machines of a provider could not be listed.
+    ProviderUnreachable,
+    /// The firewall at a provider could not be updated.
+    FirewallOutdated,
 }
 
 impl AlertKind {
@@ -124,6 +130,9 @@ impl AlertKind {
             AlertKind::SlotBehind => "slot_behind",
             AlertKind::MaintenanceRefused => "maintenance_refused",
             AlertKind::PrimariesOnOneHost => "primaries_on_one_host",
+            AlertKind::UnknownMachines => "unknown_machines",
+            AlertKind::ProviderUnreachable => "provider_unreachable",
+            AlertKind::FirewallOutdated => "firewall_outdated",
         }
     }
 
@@ -143,7 +152,8 @@ impl AlertKind {
 pub struct Condition {
     pub project: ProjectId,
     pub kind: AlertKind,
-    /// `cluster`, `node`, `operation`, `disk`, `machine`, `host`, `certificate`, `storage`, `schedule`, `group`, `notifier`, `task`.
+    /// `cluster`, `node`, `operation`, `disk`, `machine`, `host`, `certificate`, `storage`, `schedule`, `group`, `notifier`, `task`,
+    /// `provider`.
     pub object_kind: String,
     pub object: String,
     pub object_name: String,

@@ -63,6 +63,9 @@ pub enum ErrorCode {
     VersionMismatch, VersionTooOld, WebhookFailed, WebhookRefused, WebhookUnreachable, WindowTooShort, WritersBusy, WrongDirectory,
     WrongEngine, WrongHost, WrongKey, WrongPassword, WrongToken, WrongVersion,
     NotShardable, ShardDown, Sharded, SlotsMoving, SlotsOutdated,
+    HostKeyUnknown, MachineInUse, MachineLimit, MachineNotOurs, MachineSilent, MachineUnfit, PriceChanged, ProviderCredentials,
+    ProviderInUse, ProviderProtocol, ProviderQuota, ProviderRateLimit, ProviderRefused, ProviderUnreachable, SoldOut, SshFailed, SshRefused,
+    SshUnreachable,
     /// A code of another version of Mainstay.
     #[strum(default, transparent)]
     Other(String),

@@ -26,6 +26,12 @@ pub struct Host {
     /// Where other hosts reach it. The first host has none until it is given one.
     pub address: Option<IpAddr>,
     pub region: Option<String>,
+    /// Where it listens, if `address` is on none of its interfaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listen_address: Option<IpAddr>,
+    /// Where Mainstay's own SSH key signs in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ssh: Option<SshLogin>,
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
     /// Whether it gets no new nodes.
@@ -39,6 +45,43 @@ pub struct Host {
     #[serde(default)]
     pub to_fence: Vec<(NodeId, i64)>,
     pub joined_at: Time,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SshLogin {
+    pub user: String,
+    pub host: String,
+    pub port: u16,
+    /// Of its host key, such as `SHA256:…`.
+    pub fingerprint: Option<String>,
+}
+
+impl SshLogin {
+    /// `[ssh://][USER@]HOST[:PORT]`. A fingerprint may be the whole line of `ssh-keygen -l`.
+    pub fn parse(text: &str, fingerprint: Option<&str>) -> Result<SshLogin> {
+        let text = text.trim().trim_start_matches("ssh://").trim_start_matches("ssh ").trim_end_matches('/');
+        let (user, rest) = text.split_once('@').unwrap_or(("root", text));
+        if user.is_empty() || !user.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b)) {
+            return Err(Error::invalid("ssh", format!("\"{}\" is not a user name; write USER@HOST, such as root@192.0.2.7", shown(user))));
+        }
+        let (host, port) = crate::host::with_port("ssh", rest)?;
+        let read = |text: &str| {
+            let word =
+                text.split_whitespace().map(|word| word.trim_matches(['"', '\'', '.', '='])).find(|word| word.starts_with("SHA256:"));
+            let why = "a fingerprint is SHA256: and 43 characters, as `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` prints it";
+            word.filter(|word| word.len() == 50).map(String::from).ok_or_else(|| Error::invalid("fingerprint", why))
+        };
+        Ok(SshLogin { user: user.into(), host, port: port.unwrap_or(22), fingerprint: fingerprint.map(read).transpose()? })
+    }
+}
+
+impl std::fmt::Display for SshLogin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.port {
+            22 => write!(f, "{}@{}", self.user, self.host),
+            port => write!(f, "{}@{}", self.user, SocketAddress { host: self.host.clone(), port }),
+        }
+    }
 }
 
 /// What a standby keeps, to take over from the first host.
@@ -63,6 +106,10 @@ impl Host {
     /// As nodes name their host: the first one is `None`.
     pub fn key(&self) -> Option<HostId> {
         self.member.as_ref().map(|_| self.id.clone())
+    }
+
+    pub fn local_address(&self) -> Option<IpAddr> {
+        self.listen_address.or(self.address)
     }
 }
 
@@ -218,6 +265,16 @@ pub fn reachable(field: &str, address: IpAddr) -> Result<IpAddr> {
     Ok(address)
 }
 
+/// Whether machines in other networks can connect to it.
+pub fn is_public(address: IpAddr) -> bool {
+    let is_private = match address {
+        // Also 100.64.0.0/10, which carriers and VPNs use.
+        IpAddr::V4(v4) => v4.is_private() || (v4.octets()[0] == 100 && v4.octets()[1] & 0xc0 == 64),
+        IpAddr::V6(v6) => v6.is_unique_local(),
+    };
+    !is_private && reachable("address", address).is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -248,6 +305,29 @@ mod tests {
         for bad in ["control.mainstay.invalid", "Control.Mainstay.INVALID.", "*.example.com", "db:5432", ""] {
             assert_eq!(SharedAddress::new(Some(bad), None).unwrap_err().field.as_deref(), Some("endpoint_name"), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_login_is_read_as_people_write_it() {
+        let read = |text| SshLogin::parse(text, None).map(|login| login.to_string()).ok();
+        for (text, login) in
+            [("db2", "root@db2"), (" ssh ada@10.0.0.2 ", "ada@10.0.0.2"), ("ssh://a.b@[fd00::2]:2222/", "a.b@[fd00::2]:2222")]
+        {
+            assert_eq!(read(text).as_deref(), Some(login));
+        }
+        assert!(["", "@db", "root@", "a b@db", "root:secret@db", "root@db:0", "root@db;id"].into_iter().all(|bad| read(bad).is_none()));
+        let print = format!("SHA256:{}", "a".repeat(43));
+        let of = |text: &str| SshLogin::parse("db", Some(text)).map(|login| login.fingerprint);
+        for text in [format!("{print}="), format!("256 {print} root@db (ED25519)\n"), format!("ED25519 key fingerprint is {print}.")] {
+            assert_eq!(of(&text), Ok(Some(print.clone())));
+        }
+        assert!([&print[..40], "MD5:aa:bb", ""].into_iter().all(|bad| of(bad).is_err()));
+    }
+
+    #[test]
+    fn private_networks_are_not_public() {
+        let public = ["10.0.0.1", "172.16.0.1", "192.168.1.1", "100.100.0.1", "fd00::1", "127.0.0.1", "203.0.113.5", "100.128.0.1"];
+        assert_eq!(public.map(|text| is_public(text.parse().unwrap())), [false, false, false, false, false, false, true, true]);
     }
 
     #[test]

@@ -92,6 +92,8 @@ id!(GroupBackupId, "gb");
 id!(UserId, "us");
 id!(SessionId, "se");
 id!(LinkId, "ln");
+id!(ProviderId, "pv");
+id!(MachineId, "mc");
 
 #[cfg(test)]
 mod tests {

@@ -151,6 +151,9 @@ pub struct Coordination {
     #[serde(default)]
     pub external: Vec<String>,
     pub hosts: BTreeMap<HostId, IpAddr>,
+    /// Where the host that is told this listens, if that is not its address in `hosts`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listen: Option<IpAddr>,
     /// The address of the first host, which changes when a standby takes over.
     #[serde(default)]
     pub first: Option<IpAddr>,

@@ -37,6 +37,7 @@ pub mod node;
 pub mod notice;
 pub mod pooling;
 pub mod project;
+pub mod provider;
 pub mod reading;
 pub mod restore;
 pub mod retention;

@@ -73,9 +73,11 @@ pub fn count<N: Display + PartialEq + From<u8>>(n: N, noun: &str) -> String {
 /// What an operation of this kind does, in words.
 pub fn operation_title(kind: &str) -> String {
     match kind {
+        "add_node_on_machine" => "add node".into(),
         "back_up" => "backup".into(),
         "back_up_group" => "group backup".into(),
         "configure" => "apply settings".into(),
+        "create_cluster_on_machines" => "create cluster".into(),
         "drill" => "restore test".into(),
         "expire_backups" => "delete expired backups".into(),
         "extract" => "restore of one table".into(),

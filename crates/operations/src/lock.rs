@@ -49,7 +49,7 @@ impl Lock {
 
 /// What a second one is told: who holds it, how that stands, and what to do.
 pub(crate) fn held_by(holder: &Record) -> Error {
-    let cluster = holder.cluster.as_deref().unwrap_or("it");
+    let cluster = holder.cluster.as_deref().filter(|name| !name.is_empty()).unwrap_or("it");
     let out = ways_out(&holder.id);
     let cancel = format!("wait for it to end, or cancel it: `mainstay operation cancel {}`", holder.id);
     let (state, mend) = match holder.status {

@@ -25,6 +25,7 @@ const MIGRATIONS: &[Migration] = &[
     Migration { version: 8, name: "proof", sql: include_str!("../migrations/0008_proof.sql") },
     Migration { version: 9, name: "metrics", sql: include_str!("../migrations/0009_metrics.sql") },
     Migration { version: 10, name: "hosts", sql: include_str!("../migrations/0010_hosts.sql") },
+    Migration { version: 11, name: "providers", sql: include_str!("../migrations/0011_providers.sql") },
 ];
 
 /// Held while migrating, so that of two control planes that start at once one waits. The number

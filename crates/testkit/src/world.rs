@@ -7,10 +7,12 @@
 //! with its runner.
 
 mod clients;
+pub mod cloud;
 mod facts;
 mod snapshot;
 
 pub use clients::{Ack, Clients};
+pub use cloud::FakeCloud;
 
 use crate::{FakeNotifiers, FakeWorld, fake_engine::read_log, lock};
 use mainstay_agent::{Agent, Parts as AgentParts};
@@ -47,13 +49,14 @@ pub struct World {
     pub outside: Arc<FakeWorld>,
     pub clients: Arc<Clients>,
     pub notifiers: Arc<FakeNotifiers>,
+    pub cloud: FakeCloud,
     store: Mutex<Store>,
     clock: Mutex<Arc<dyn Clock>>,
     agent: Mutex<Option<tokio::runtime::Runtime>>,
 }
 
 /// A world at one moment, the store included.
-pub struct Saved(crate::fake_world::Saved);
+pub struct Saved(crate::fake_world::Saved, cloud::Account);
 
 /// A control plane that runs.
 pub struct Desk {
@@ -88,8 +91,16 @@ impl World {
         let outside = Arc::new(FakeWorld::new());
         let store = Mutex::new(open_store(&outside).await?);
         let clients = Arc::new(Clients::new(outside.clone()));
-        let world =
-            World { outside, clients, notifiers: Arc::default(), store, clock: Mutex::new(Arc::new(SystemClock)), agent: Mutex::default() };
+        let cloud = FakeCloud { faults: outside.faults.clone(), ..FakeCloud::default() };
+        let world = World {
+            outside,
+            clients,
+            notifiers: Arc::default(),
+            cloud,
+            store,
+            clock: Mutex::new(Arc::new(SystemClock)),
+            agent: Mutex::default(),
+        };
         world.start_agent().await?;
         Ok(world)
     }
@@ -98,7 +109,7 @@ impl World {
     pub async fn save(&self) -> Result<Saved> {
         self.kill_agent().await;
         self.store().close().await;
-        Ok(Saved(self.outside.save()?))
+        Ok(Saved(self.outside.save()?, lock(&self.cloud.account).clone()))
     }
 
     /// All is as it was when it was saved, and nobody remembers anything else.
@@ -106,6 +117,7 @@ impl World {
         self.kill_agent().await;
         self.store().close().await;
         self.outside.put_back(&saved.0)?;
+        *lock(&self.cloud.account) = saved.1.clone();
         *lock(&self.store) = open_store(&self.outside).await?;
         self.clients.forget();
         self.start_agent().await
@@ -179,13 +191,27 @@ impl World {
             options: Options {
                 catch_up_ms: 2_000,
                 group_gather_ms: 1_000,
+                machine_timeout: Duration::from_millis(500),
                 default_storage: self.outside.scratch().join("storage"),
                 ..Options::default()
             },
             runner_options: options,
             notifiers: self.notifiers.clone(),
+            providers: Arc::new(self.cloud.clone()),
+            ssh: Arc::new(self.cloud.clone()),
         };
-        App::open(parts).await
+        let app = App::open(parts).await?;
+        *lock(&self.cloud.app) = Arc::downgrade(&app);
+        if lock(&self.cloud.account).is_open {
+            self.allow_hosts(&app).await?;
+        }
+        Ok(app)
+    }
+
+    /// For this control plane and all later ones.
+    pub async fn allow_hosts(&self, app: &App) -> Result<()> {
+        lock(&self.cloud.account).is_open = true;
+        requests::hosts::open(app, Arc::new(cloud::OneAgent(self.socket())), Some(cloud::FIRST_HOST), None).await
     }
 
     /// A control plane that works without disturbance.

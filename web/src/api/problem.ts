@@ -7,6 +7,8 @@ export class ApiProblem extends Error {
   readonly title: string;
   readonly detail: string;
   readonly field?: string;
+  /** Values with which the request can be repeated. */
+  readonly choices?: string[];
   /** The operation that holds the lock. */
   readonly operation?: string;
   /** What to install before the request can succeed. */
@@ -25,6 +27,7 @@ export class ApiProblem extends Error {
     this.title = said.title ?? `HTTP ${status}`;
     this.detail = this.message;
     this.field = said.field ?? undefined;
+    this.choices = said.choices;
     this.operation = said.operation ?? undefined;
     this.install = said.install ?? undefined;
     this.requestId = said.request_id;

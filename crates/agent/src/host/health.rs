@@ -50,7 +50,11 @@ impl Agent {
 
     fn address_among_hosts(&self) -> Option<IpAddr> {
         let setup = lock(&self.leads.setup);
-        setup.coordination.hosts.get(setup.own.as_ref()?).copied().filter(|_| setup.coordination.hosts.len() > 1)
+        setup
+            .coordination
+            .listen
+            .or(setup.coordination.hosts.get(setup.own.as_ref()?).copied())
+            .filter(|_| setup.coordination.hosts.len() > 1)
     }
 
     /// `None` without an etcd.

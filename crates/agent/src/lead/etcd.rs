@@ -82,8 +82,10 @@ impl Agent {
             format!("--initial-cluster={}", all.join(",")),
             format!("--initial-cluster-token=mainstay-{}", coordination.life),
         ];
-        args.extend(["listen-client", "advertise-client"].map(|flag| format!("--{flag}-urls={}", url(own, ETCD_PORT))));
-        args.extend(["listen-peer", "initial-advertise-peer"].map(|flag| format!("--{flag}-urls={}", url(own, ETCD_PEER_PORT))));
+        for (side, advertise, port) in [("client", "advertise", ETCD_PORT), ("peer", "initial-advertise", ETCD_PEER_PORT)] {
+            let listen = coordination.listen.map_or_else(|| url(own, port), |ip| format!("https://{}", SocketAddr::new(ip, port)));
+            args.extend([format!("--listen-{side}-urls={listen}"), format!("--{advertise}-{side}-urls={}", url(own, port))]);
+        }
         let [chain, key, ca] = Identity::of(&self.parts.data_dir).files().map(|file| file.display().to_string());
         for side in ["", "peer-"] {
             args.extend([format!("--{side}cert-file={chain}"), format!("--{side}key-file={key}"), format!("--{side}trusted-ca-file={ca}")]);

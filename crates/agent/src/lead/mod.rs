@@ -2,6 +2,7 @@
 //! endpoints by what etcd says. None of that needs the control plane.
 
 pub mod etcd;
+mod etcd_package;
 pub mod routes;
 pub mod runner;
 pub mod state;

@@ -51,7 +51,8 @@ impl Agent {
         let urgent = self.leads.urgent();
         let _entered = urgent.enter();
         let Setup { own, coordination, login } = lock(&self.leads.setup).clone();
-        let to = |host, port| Some(dial(&self.parts.data_dir, (*coordination.hosts.get(host)?, port).into(), Some(host)));
+        let address = |host| coordination.listen.filter(|_| Some(host) == own.as_ref()).or(coordination.hosts.get(host).copied());
+        let to = |host, port| Some(dial(&self.parts.data_dir, (address(host)?, port).into(), Some(host)));
         let others = coordination.hosts.keys().filter(|host| Some(*host) != own.as_ref());
         let peers = others.filter_map(|host| Some((host.clone(), self.dial_peer(host)?))).collect();
         *lock(&self.leads.peers) = peers;

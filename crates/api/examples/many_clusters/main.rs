@@ -180,18 +180,24 @@ fn oldest_probe(app: &App, all: &[Placed]) -> Option<f64> {
     all.iter().step_by(20).flat_map(|placed| &placed.nodes).try_fold(0.0, |oldest: f64, (node, _)| Some(oldest.max(age(node)?)))
 }
 
-async fn run(clusters: usize, host_count: usize, seconds: u64) -> Result<bool> {
-    let temporary = tempfile::tempdir()?;
-    let dir = temporary.path();
-    let app = App::open(Parts {
+async fn open(dir: &std::path::Path) -> Result<Arc<App>> {
+    App::open(Parts {
         store: Store::open(&store::sqlite_url(&dir.join("db"))?, Sealer::from_key([5; 32])).await?,
         agent: Agent::on_socket(dir.join("h0"))?,
         clock: Arc::new(SystemClock),
         options: Options { default_storage: dir.join("storage"), ..Options::default() },
         runner_options: RunnerOptions::default(),
         notifiers: Arc::new(mainstay_testkit::FakeNotifiers::default()),
+        providers: Arc::new(mainstay_testkit::world::FakeCloud::default()),
+        ssh: Arc::new(mainstay_testkit::world::FakeCloud::default()),
     })
-    .await?;
+    .await
+}
+
+async fn run(clusters: usize, host_count: usize, seconds: u64) -> Result<bool> {
+    let temporary = tempfile::tempdir()?;
+    let dir = temporary.path();
+    let app = open(dir).await?;
     let token = tokens::ensure_administrator(&app, None).await?.expect("a new store");
     let all = add_clusters(&app, &add_hosts(&app, host_count).await?, clusters).await?;
     std::fs::write(dir.join(agents::PLACED), serde_json::to_vec(&all).map_err(Error::internal)?)?;
@@ -206,7 +212,7 @@ async fn run(clusters: usize, host_count: usize, seconds: u64) -> Result<bool> {
         println!("{what} after {:.1} s", began.elapsed().as_secs_f64());
     };
     until("the agents answer", &|| (0..host_count).all(|n| dir.join(format!("h{n}")).exists())).await;
-    hosts::open(&app, Arc::new(Sockets(dir.into())), None).await?;
+    hosts::open(&app, Arc::new(Sockets(dir.into())), None, None).await?;
     let runner = app.runner.start(stop.clone()).await;
     tasks::start(&app, tasks::Overrides::default(), &stop)?;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;

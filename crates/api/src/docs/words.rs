@@ -10,6 +10,7 @@ use utoipa::openapi::{RefOr, Schema, schema::ArrayItems};
 type Words = Vec<Value>;
 
 const STORAGES: [&str; 5] = ["local", "s3", "sftp", "borg", "snapshot"];
+const PROVIDERS: [&str; 3] = ["hetzner", "digitalocean", "ec2"];
 const CHANNELS: [&str; 6] = ["email", "webhook", "slack", "discord", "teams", "ntfy"];
 
 /// Schema, field and words. For a list, the words are those of its items.
@@ -21,6 +22,7 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
     vec![
         ("AddNotifier", "events", events()),
         ("AddNotifier", "kind", words(CHANNELS)),
+        ("AddProvider", "kind", words(PROVIDERS)),
         ("AddStorage", "kind", words(STORAGES)),
         ("AddStorage", "path_style", words(["auto", "on", "off"])),
         ("Alert", "state", words(["open", "cleared"])),
@@ -64,6 +66,7 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
         ("Notifier", "kind", words(CHANNELS)),
         ("OperationError", "kind", words(Kind::ALL)),
         ("PatchNotifier", "events", events()),
+        ("Provider", "kind", words(PROVIDERS)),
         ("RestorePlan", "action", words(["new_cluster", "in_place", "other_cluster"])),
         ("Step", "status", words(["pending", "running", "done", "failed", "undoing", "undone", "skipped"])),
         ("Storage", "kind", words(STORAGES)),

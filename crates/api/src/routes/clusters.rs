@@ -25,7 +25,9 @@ use mainstay_control::{
     ops::{
         create_cluster,
         delete::cluster,
-        move_endpoint, reindex, resync, rotate,
+        move_endpoint,
+        on_machines::OnMachines,
+        reindex, resync, rotate,
         start_stop::{restart, start, stop},
     },
     plan::activity::Event,
@@ -35,7 +37,7 @@ use mainstay_control::{
             self, Deletion,
             create::{self, NewCluster},
         },
-        impact, nodes, settings, staging,
+        impact, machines, nodes, settings, staging,
     },
     state::{
         clusters::{alive, managed, running, unprotected},
@@ -126,6 +128,7 @@ async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Que
         auto_failover: b.auto_failover,
         plan: b.plan,
         hosts: b.hosts,
+        machines: b.machines.map(|order| super::providers::order(&c, order)).transpose()?,
         locale: b.locale,
         settings: b.settings,
         allow_list: entries(b.allow_list)?,
@@ -133,7 +136,7 @@ async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Que
         pitr: log::wish(b.point_in_time.unwrap_or_default()),
     };
     if q.is_true("dry_run") {
-        let p = create::plan_create(&s.app, &c.project, &new).await?;
+        let (p, ordered) = create::plan_create(&s.app, &c.project, &new).await?;
         let size = p.plan.as_ref().map(|plan| format!(", plan {}", plan.name)).unwrap_or_default();
         let replicas = count(p.replicas, "replica");
         let replicas = p.shards.map(|shards| format!("{} with {replicas} each", count(shards, "shard"))).unwrap_or(replicas);
@@ -142,9 +145,13 @@ async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Que
         let backups = create::plan_backups(&s.app, &c.project, &p, &new).await?;
         let fitting = create::for_new(&s.app, &p, &new).await?;
         let assumed = settings::assumed_units(&s.app, &p.engine, &new.settings).await?;
-        let would = Would::of::<create_cluster::CreateCluster>(summary).warning(p.warnings.clone()).warning(assumed);
-        let hosts = create::hosts(&s.app, &c.project, &p, &new).await?.names;
-        let would = if s.app.agent.is_alone() { would } else { would.also(format!("hosts of the nodes: {}", hosts.join(", "))) };
+        let would = match ordered {
+            Some(ordered) => Would::of::<OnMachines<create_cluster::CreateCluster>>(summary).also(ordered.sentence),
+            None if s.app.agent.is_alone() => Would::of::<create_cluster::CreateCluster>(summary),
+            None => Would::of::<create_cluster::CreateCluster>(summary)
+                .also(format!("hosts of the nodes: {}", create::hosts(&s.app, &c.project, &p, &new).await?.names.join(", "))),
+        };
+        let would = would.warning(p.warnings.clone()).warning(assumed);
         let would = backups.into_iter().fold(would, Would::also);
         let sentence = |r: mainstay_model::engine::RecommendedSetting| format!("{}={}: {}", r.name, r.value, r.reason);
         return fitting.into_iter().fold(would, |would, r| would.also(sentence(r))).planned(&s).await;
@@ -219,13 +226,16 @@ async fn delete(
         clusters::may_delete(&s.app, &cluster, &how).await?;
         return would_delete(&s, &cluster, &b).await;
     }
-    let lacks = final_backup_lacks(&s, &cluster, &b).await?;
+    let lacks = deletion_warnings(&s, &cluster, &b).await?;
     Ok(super::answers::warned(accepted(&s, &clusters::delete(&s.app, &c.actor, &cluster, how).await?, None).await?, lacks))
 }
 
-async fn final_backup_lacks(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> mainstay_model::Result<Vec<String>> {
+async fn deletion_warnings(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> mainstay_model::Result<Vec<String>> {
     let note = engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| !b.skip_final_backup);
-    Ok(Vec::from_iter(note.map(|note| format!("the final backup is made of the running cluster. {note}"))))
+    let nodes: Vec<_> =
+        mainstay_store::nodes::of_cluster(&mut *s.app.store.read().await?, &cluster.id).await?.into_iter().map(|node| node.id).collect();
+    let lacks = note.map(|note| format!("the final backup is made of the running cluster. {note}"));
+    Ok(lacks.into_iter().chain(machines::left_idle(&s.app, &nodes).await?).collect())
 }
 
 async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> Answer {
@@ -246,7 +256,7 @@ async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> 
             .await;
     }
     would
-        .warning(final_backup_lacks(s, cluster, b).await?)
+        .warning(deletion_warnings(s, cluster, b).await?)
         .also(what_is_made(b))
         .also(what_stays(s, b, left, removed))
         .number("connections_cut", impact::sessions(&s.app, &cluster.id, false).await)

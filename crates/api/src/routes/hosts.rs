@@ -6,7 +6,7 @@ use crate::{
     body::{Json as Body, Query},
     endpoint::{Endpoint, Need, Noun, VIEWER},
     problem::Answer,
-    routes::answers::part,
+    routes::answers::{part, warned},
     shared::Shared,
     views,
 };
@@ -19,9 +19,13 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::{
     Actor,
-    requests::hosts::{self, Change, HostView, join, remove},
+    requests::{
+        hosts::{self, Change, HostView, join, remove},
+        machines,
+    },
+    state::providers,
 };
-use mainstay_model::{OperationId, Result, cluster::Cluster, fleet::Host, node::Node};
+use mainstay_model::{Error, OperationId, Result, cluster::Cluster, fleet::Host, node::Node, provider::Machine};
 
 pub fn routes() -> Noun {
     let change = |method, path, id, summary| Endpoint::new(method, path, id, summary, Need::Administrator);
@@ -50,7 +54,7 @@ pub fn routes() -> Noun {
         )
 }
 
-fn view(HostView { host, status, status_reason, seen, nodes }: HostView, actor: &Actor) -> dto::Host {
+fn view(HostView { host, status, status_reason, seen, nodes, machine }: HostView, actor: &Actor) -> dto::Host {
     let capacity = seen.facts.map(|facts| dto::HostCapacity {
         cpus: facts.cpus,
         memory_bytes: facts.memory_bytes,
@@ -80,6 +84,9 @@ fn view(HostView { host, status, status_reason, seen, nodes }: HostView, actor: 
         standby: host.standby && host.member.is_some(),
         drained: host.drained,
         address: host.address.map(|address| address.to_string()),
+        listen_address: host.listen_address.map(|address| address.to_string()),
+        ssh: host.ssh.filter(|_| actor.administrator).map(|login| login.to_string()),
+        machine: machine.map(|(machine, provider)| rented(machine, provider)),
         region: host.region,
         labels: host.labels,
         capacity,
@@ -97,6 +104,10 @@ fn view(HostView { host, status, status_reason, seen, nodes }: HostView, actor: 
         certificate_until: host.member.map(|member| member.certificate_until),
         joined_at: host.joined_at,
     }
+}
+
+fn rented(machine: Machine, provider: String) -> dto::HostMachine {
+    dto::HostMachine { id: machine.id.to_string(), provider, plan: machine.plan.name, price: machine.plan.price }
 }
 
 async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Host> {
@@ -129,7 +140,11 @@ async fn update(
     Body(b): Body<dto::ChangeHost>,
 ) -> Answer {
     let change = Change { name: b.name, region: b.region, labels: b.labels, drained: b.drained, standby: b.standby };
-    let host = hosts::change(&s.app, &find(&s, &c, &id).await?, change).await?;
+    let host = find(&s, &c, &id).await?;
+    if let Some(ssh) = b.ssh {
+        hosts::add::set_login(&s.app, &host, super::host_setup::access(ssh)?).await?;
+    }
+    let host = hosts::change(&s.app, &host, change).await?;
     Ok(Json(view(hosts::show(&s.app, host).await?, &c.actor)).into_response())
 }
 
@@ -185,12 +200,31 @@ async fn remove(
     Body(b): Body<dto::RemoveHost>,
 ) -> Answer {
     let host = find(&s, &c, &id).await?;
+    let (mut warnings, machine) = (remove::plan_remove(&s.app, &host, b.gone).await?, providers::machine_of(&s.app, &host.id).await?);
+    let destroyed = machine.as_ref().filter(|_| b.destroy);
+    match destroyed {
+        Some(machine) => machines::check_destroy(&s.app, machine).await?,
+        None if b.destroy => {
+            return Err(Error::invalid("destroy", format!("host {} is not on a machine that Mainstay rents", host.name)).into());
+        }
+        None => {}
+    }
+    let kept = machine
+        .as_ref()
+        .filter(|_| !b.destroy)
+        .map(|machine| format!("its machine costs {} until you run `mainstay provider destroy-machine {}`", machine.cost(), machine.name));
     if q.is_true("dry_run") {
-        let summary = vec![format!("host {} is removed, and its certificate is no longer accepted", host.name)];
-        let warnings = remove::plan_remove(&s.app, &host, b.gone).await?;
+        let mut summary = vec![format!("host {} is removed, and its certificate is no longer accepted", host.name)];
+        summary.extend(destroyed.map(|machine| format!("its machine and its disk are destroyed, which saves {}", machine.cost())));
+        warnings.extend(remove::ends_failover(&s.app, &host).await?.into_iter().chain(kept));
         return Ok(
             Json(dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings, numbers: Default::default() }).into_response()
         );
     }
-    Ok(Json(dto::HostRemoved { lost: remove::remove(&s.app, &host, b.gone, b.confirm.as_deref()).await? }).into_response())
+    let mut removed = dto::HostRemoved { lost: remove::remove(&s.app, &host, b.gone, b.confirm.as_deref()).await?, operation: None };
+    if let Some(machine) = destroyed {
+        let operation = machines::destroy(&s.app, &c.actor, &c.project.id, machine, Some(&machine.name)).await?;
+        removed.operation = Some(views::operation(s.app.runner.get(&operation).await?));
+    }
+    Ok(warned(Json(removed).into_response(), kept))
 }

@@ -18,6 +18,7 @@ pub mod engines;
 pub mod events;
 pub mod extensions;
 pub mod groups;
+mod host_setup;
 pub mod hosts;
 pub mod log;
 pub mod me;
@@ -32,6 +33,7 @@ pub mod opened_backups;
 pub mod operations;
 pub mod plans;
 pub mod projects;
+mod providers;
 pub mod recovery;
 mod resize;
 pub mod restores;
@@ -81,6 +83,8 @@ pub fn all() -> Vec<Noun> {
         nodes::routes(),
         node_logs::routes(),
         hosts::routes(),
+        host_setup::routes(),
+        providers::routes(),
         coordination::routes(),
         metrics::routes(),
         disks::routes(),

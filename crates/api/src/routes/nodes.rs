@@ -6,7 +6,7 @@ use crate::{
     endpoint::{ADMIN, Endpoint, Method::*, Noun, OPERATOR, VIEWER},
     problem::Answer,
     routes::{
-        answers::{Would, accepted, etag, part, still, with_etag},
+        answers::{Would, accepted, etag, part, still, warned, with_etag},
         on_cluster::{find, host, tag},
     },
     shared::Shared,
@@ -22,6 +22,7 @@ use mainstay_api_types as dto;
 use mainstay_control::{
     ops::{
         add_node, move_node,
+        on_machines::OnMachines,
         promote::{self, forced},
         remove_node,
         shards::promote::PromoteInShard,
@@ -29,7 +30,7 @@ use mainstay_control::{
     },
     plan::{candidate::Loss, damage, leader::spans_hosts, resize::in_words},
     requests::{
-        impact,
+        impact, machines,
         nodes::{self, Promotion},
         resize,
     },
@@ -110,6 +111,18 @@ async fn add(
 ) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     still(&headers, &[&tag(&cluster)])?;
+    if let Some(order) = b.machine {
+        if b.host.is_some() || b.size.is_some() {
+            return Err(Error::invalid("machine", "a new machine takes the place of host and size; leave those out").into());
+        }
+        let (state, sentence) = nodes::plan_on_machine(&s.app, &cluster, b.shard, &super::providers::order(&c, order)?).await?;
+        if q.is_true("dry_run") {
+            let would = Would::of::<OnMachines<add_node::AddNode>>(format!("a node is added to {}, on a new machine", cluster.name));
+            return would.also(sentence).locking(cluster.id.as_str()).planned(&s).await;
+        }
+        return accepted(&s, &nodes::add_on_machine(&s.app, &c.actor, &cluster, &state).await?, Some(("node", state.then.node.as_str())))
+            .await;
+    }
     let size = resize::of_new_node(&s.app, &cluster, &super::resize::wish(b.size.unwrap_or_default())).await?;
     if q.is_true("dry_run") {
         let placed = nodes::plan_add(&s.app, &cluster, (b.host.as_deref(), b.shard), size.as_ref()).await?;
@@ -176,6 +189,7 @@ async fn remove(
     Body(b): Body<dto::Confirm>,
 ) -> Answer {
     let (cluster, topology) = seen(&s, &c, &id, &node, &headers).await?;
+    let idle = machines::left_idle(&s.app, std::slice::from_ref(&nodes::find(&topology, &node)?.id)).await?;
     if q.is_true("dry_run") {
         let node = nodes::removable(&s.app, &topology, &node).await?;
         let left = impact::replicas_without(&topology, &node.id);
@@ -183,7 +197,7 @@ async fn remove(
         let alone = cluster.shard_of(&node.id).filter(|_| left == 0);
         let alone = alone.map(|shard| format!("shard {} has no replica then, so nothing takes over if its primary fails", shard.number));
         return Would::of::<remove_node::RemoveNode>(format!("node {} and its data are deleted", node.name))
-            .warning(alone.into_iter().collect())
+            .warning(alone.into_iter().chain(idle).collect())
             .number("connections_cut", clients)
             .number("replicas_left", Some(left))
             .number("backups_left", Some(impact::restorable(&s.app, &cluster.id).await?))
@@ -191,7 +205,7 @@ async fn remove(
             .planned(&s)
             .await;
     }
-    accepted(&s, &nodes::remove(&s.app, &c.actor, &cluster, &node, b.confirm.as_deref()).await?, None).await
+    Ok(warned(accepted(&s, &nodes::remove(&s.app, &c.actor, &cluster, &node, b.confirm.as_deref()).await?, None).await?, idle))
 }
 
 async fn promote(

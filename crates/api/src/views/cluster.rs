@@ -17,6 +17,9 @@ use mainstay_model::{
     shard::Shard,
 };
 
+/// The host of a node whose machine is not ready yet.
+const UNKNOWN: &str = "unknown";
+
 pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let has_replica = v.nodes.len() > 1;
     let endpoint = |a: &SocketAddress| dto::Endpoint { host: a.host.clone(), port: a.port, url: format!("{}://{a}", v.url_scheme) };
@@ -158,7 +161,7 @@ fn warnings(v: &ClusterView, hosts: &[Host]) -> Vec<String> {
     out.extend(v.notes.iter().cloned());
     let on: Vec<&str> = v.nodes.iter().map(|n| host_name(&n.node, hosts)).collect();
     // Nodes of different shards are meant to share hosts.
-    out.extend(shared_hosts(&on).filter(|_| !v.cluster.is_sharded() || on.iter().all(|host| *host == on[0])));
+    out.extend(shared_hosts(&on).filter(|_| !on.contains(&UNKNOWN) && (!v.cluster.is_sharded() || on.iter().all(|host| *host == on[0]))));
     if v.cluster.is_open_to_all() {
         out.push("any IP address can connect to the endpoint; restrict access with `cluster allow`".into());
     }
@@ -166,7 +169,7 @@ fn warnings(v: &ClusterView, hosts: &[Host]) -> Vec<String> {
 }
 
 fn host_name<'a>(node: &mainstay_model::node::Node, hosts: &'a [Host]) -> &'a str {
-    hosts.iter().find(|host| host.key() == node.host).map_or("unknown", |host| &host.name)
+    hosts.iter().find(|host| host.key() == node.host).map_or(UNKNOWN, |host| &host.name)
 }
 
 pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {

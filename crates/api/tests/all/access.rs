@@ -30,6 +30,8 @@ pub fn body(endpoint: &Endpoint) -> serde_json::Value {
         "lookForBackups" => json!({ "storage": "nobody", "key": "x" }),
         "recoverCluster" => json!({ "storage": "nobody", "key": "x", "cluster": "abc" }),
         "addNotifier" => json!({ "name": "x", "kind": "pigeon" }),
+        "addProvider" => json!({ "name": "x", "kind": "none" }),
+        "addHost" => json!({ "name": "x" }),
         "addStorage" => json!({ "name": "x", "kind": "tape" }),
         "createDbUser" => json!({ "name": "x", "access": "read-only" }),
         "planMaintenance" => json!({ "window": "sun 03:00-05:00" }),

@@ -2,6 +2,7 @@
 //!
 //! [`registry`] lists all of them. The fault tests run every operation in it.
 
+pub mod add_host;
 pub mod add_node;
 pub mod attach;
 pub mod back_up;
@@ -11,14 +12,17 @@ pub mod configure;
 pub mod copy_backup;
 pub mod create_cluster;
 pub mod delete;
+pub mod destroy_machine;
 pub mod drill;
 pub mod extract;
 pub mod install_engine;
+pub mod machine;
 pub mod members;
 pub mod migrate;
 pub mod move_endpoint;
 pub mod move_node;
 pub mod notices;
+pub mod on_machines;
 pub mod open_backup;
 pub mod placing;
 pub mod promote;
@@ -52,6 +56,7 @@ pub mod together;
 pub mod undelete_cluster;
 pub mod undo_restore;
 pub mod upgrade;
+pub mod upgrade_hosts;
 pub mod verify;
 
 use crate::{
@@ -67,6 +72,7 @@ use mainstay_operations::Registry;
 
 pub fn registry() -> Registry<App> {
     Registry::default()
+        .with(add_host::AddHost)
         .with(add_node::AddNode)
         .with(attach::AttachCluster)
         .with(back_up::BackUp)
@@ -76,6 +82,7 @@ pub fn registry() -> Registry<App> {
         .with(create_cluster::CreateCluster)
         .with(backup::DeleteBackup)
         .with(cluster::DeleteCluster)
+        .with(destroy_machine::DestroyMachine)
         .with(drill::Drill)
         .with(expired::ExpireBackups)
         .with(extract::Extract)
@@ -84,6 +91,8 @@ pub fn registry() -> Registry<App> {
         .with(migrate::Migrate)
         .with(move_endpoint::MoveEndpoint)
         .with(move_node::MoveNode)
+        .with(on_machines::OnMachines(add_node::AddNode))
+        .with(on_machines::OnMachines(create_cluster::CreateCluster))
         .with(open_backup::OpenBackup)
         .with(promote::Promote)
         .with(purge::PurgeCluster)
@@ -119,5 +128,6 @@ pub fn registry() -> Registry<App> {
         .with(major::UpgradeCluster)
         .with(minor::UpdateCluster)
         .with(rehearse::RehearseUpgrade)
+        .with(upgrade_hosts::UpgradeHosts)
         .with(verify::Verify)
 }

@@ -208,7 +208,7 @@ async fn find_port(
         let wished = address.port;
         for host in &hosts {
             let known = host.as_ref().and_then(|host| cx.world.agent.known(host));
-            let there = known.and_then(|known| routes::address_on(address, &known.host).host.parse().ok());
+            let there = known.and_then(|known| routes::listen_on(address, &known.host).host.parse().ok());
             let verb = FindPort { address: there.unwrap_or(ip), port: address.port, node: node.clone(), cluster: cluster.clone() };
             let found = act_on(cx, host.as_ref(), verb).await?;
             if let Some(holder) = found.holder.filter(|_| found.port != address.port) {

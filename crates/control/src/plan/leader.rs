@@ -214,6 +214,8 @@ mod tests {
                 id,
                 name,
                 address: None,
+                listen_address: None,
+                ssh: None,
                 region: Some(region.into()),
                 labels,
                 drained: false,

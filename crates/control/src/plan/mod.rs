@@ -15,6 +15,7 @@ pub mod drill;
 pub mod failover;
 pub mod health;
 pub mod leader;
+pub mod machines;
 pub mod members;
 pub mod metrics;
 pub mod migration;

@@ -145,6 +145,11 @@ pub fn address_on(address: &SocketAddress, host: &Host) -> SocketAddress {
     own.map_or(address.clone(), |own| SocketAddress { host: own.to_string(), port: address.port })
 }
 
+/// Where the host listens for that.
+pub fn listen_on(address: &SocketAddress, host: &Host) -> SocketAddress {
+    address_on(address, &Host { address: host.local_address(), ..host.clone() })
+}
+
 fn address(node: &Node) -> Result<IpAddr> {
     node.address.host.parse().map_err(|_| Error::internal(format!("node {} has no address yet", node.name)))
 }

@@ -11,7 +11,10 @@ use std::{
 };
 
 pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> Tunnels {
-    let mut table = Tunnels { listen: gateway(host).filter(|_| hosts.len() > 1), ..Tunnels::default() };
+    let mut table = Tunnels {
+        listen: host.local_address().filter(|_| hosts.len() > 1).map(|address| (address, TUNNEL_PORT).into()),
+        ..Tunnels::default()
+    };
     for node in nodes {
         let Ok(ip) = node.address.host.parse() else { continue };
         let address = SocketAddr::new(ip, node.address.port);
@@ -55,6 +58,8 @@ mod tests {
             id: HostId::new(),
             name: format!("h{n}"),
             address: Some([10, 0, 0, n].into()),
+            listen_address: None,
+            ssh: None,
             region: None,
             labels: Default::default(),
             drained: false,

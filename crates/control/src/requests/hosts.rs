@@ -1,14 +1,16 @@
 //! Hosts: list, change, drain and remove them.
 
+pub mod add;
 pub mod first;
 pub mod join;
 pub mod remove;
+pub mod upgrade;
 
 use crate::{
     Actor, App,
     app::agents::{Network, Seen},
     requests::nodes,
-    state::hosts,
+    state::{hosts, providers},
 };
 use futures::future::join_all;
 use mainstay_model::{
@@ -16,6 +18,7 @@ use mainstay_model::{
     cluster::Cluster,
     fleet::{self, Host, HostStatus},
     node::Node,
+    provider::Machine,
 };
 use mainstay_rpc::verbs::{Describe, Description, Measure};
 use mainstay_store as store;
@@ -29,14 +32,16 @@ pub struct HostView {
     pub status_reason: Option<String>,
     pub seen: Seen,
     pub nodes: Vec<(Cluster, Node)>,
+    /// The rented one, and the name of its provider.
+    pub machine: Option<(Machine, String)>,
 }
 
 /// Lets the control plane use other hosts; call it before the runner starts. The first host keeps `address` from now on.
-pub async fn open(app: &App, network: Arc<dyn Network>, address: Option<IpAddr>) -> Result<()> {
+pub async fn open(app: &App, network: Arc<dyn Network>, address: Option<IpAddr>, listen_address: Option<IpAddr>) -> Result<()> {
     app.agent.set_network(network);
     let first = hosts::first(app).await?;
-    if address.is_some() && address != first.address {
-        hosts::change(app, &first.id, |first| first.address = address).await?;
+    if address.is_some() && (address, listen_address) != (first.address, first.listen_address) {
+        hosts::change(app, &first.id, |first| (first.address, first.listen_address) = (address, listen_address)).await?;
     }
     hosts::all(app).await?.iter().try_for_each(|host| app.agent.remember(host))
 }
@@ -86,12 +91,16 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
     let is_blind = is_standby && !store::lease::is_watched_by(&mut *app.store.read().await?, &host.id).await?;
     let blind = "it cannot take over as a standby until it reaches Mainstay's database; if this lasts, its log says why";
     let status_reason = status_reason.or(is_blind.then(|| blind.into())).or_else(|| other_version(seen.description.as_ref()?));
-    Ok(HostView { nodes: nodes_on(app, &host).await?, host, status, status_reason, seen })
+    let machine = match providers::machine_of(app, &host.id).await? {
+        Some(machine) => Some((machine.clone(), providers::resolve(app, machine.provider.as_str()).await?.name)),
+        None => None,
+    };
+    Ok(HostView { nodes: nodes_on(app, &host).await?, host, status, status_reason, seen, machine })
 }
 
 fn other_version(description: &Description) -> Option<String> {
     match description.protocol.cmp(&mainstay_rpc::PROTOCOL) {
-        Ordering::Less => Some("it runs an older version of Mainstay than the first host; upgrade it".into()),
+        Ordering::Less => Some("it runs an older version of Mainstay than the first host; see `mainstay host upgrade --help`".into()),
         Ordering::Greater => Some("it runs a newer version of Mainstay than the first host; upgrade the first host".into()),
         Ordering::Equal => description.old_gateway.map(|pid| {
             format!(
@@ -137,15 +146,15 @@ pub async fn change(app: &App, host: &Host, change: Change) -> Result<Host> {
     let region = change.region.as_deref().map(join::region).transpose()?;
     let labels = change.labels.map(fleet::labels).transpose()?;
     if change.drained == Some(true) && app.agent.is_alone() {
-        return Err(Error::conflict(
-            ErrorCode::OnlyHost,
-            format!("{} is the only host; add another with `mainstay host token`", host.name),
-        ));
+        return Err(Error::conflict(ErrorCode::OnlyHost, format!("{} is the only host; add another with `mainstay host add`", host.name)));
     }
     match change.standby {
         Some(true) if app.options.for_standbys.is_none() => {
             let why = "a standby needs Mainstay's own database in PostgreSQL; see --store-file in `mainstay up --help`";
             return Err(Error::conflict(ErrorCode::StoreNotShared, why));
+        }
+        Some(true) if host.listen_address.is_some() => {
+            return Err(Error::conflict(ErrorCode::NotSupported, "a host whose address is on none of its interfaces cannot be a standby"));
         }
         Some(false) if host.member.is_none() => {
             return Err(Error::conflict(ErrorCode::FirstHost, format!("{} is the first host now", host.name)));

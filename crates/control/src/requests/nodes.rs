@@ -3,7 +3,7 @@
 use crate::{
     Actor, App, app,
     ops::{
-        add_node, move_node,
+        add_node, move_node, on_machines,
         promote::{self, forced},
         remove_node, resync,
         shards::promote as in_shard,
@@ -16,12 +16,13 @@ use crate::{
     requests::{
         self,
         clusters::NodeView,
+        machines,
         submit::{submit, submit_to},
     },
     state::{self, engines, members, placement, probe, shards, topology::Topology},
 };
 use mainstay_model::{
-    Error, ErrorCode, NodeId, OperationId, Result,
+    Error, ErrorCode, HostId, NodeId, OperationId, Result, build,
     cluster::{Cluster, NodeSize},
     error::shown,
     node::Node,
@@ -118,8 +119,46 @@ pub async fn plan_add(app: &App, cluster: &Cluster, (host, shard): Where<'_>, si
 }
 
 pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, at: Where<'_>, size: Option<NodeSize>) -> Result<(NodeId, OperationId)> {
-    let (host, shard) = (plan_add(app, cluster, at, size.as_ref()).await?.hosts.remove(0), shard_for(cluster, at.1)?);
-    let topology = Topology::load(app, &cluster.id).await?;
+    let host = plan_add(app, cluster, at, size.as_ref()).await?.hosts.remove(0);
+    let state = new_node(app, cluster, host, at.1, size).await?;
+    Ok((state.node.clone(), submit::<add_node::AddNode>(app, by, cluster, &state).await?))
+}
+
+/// For a node on a machine that is rented for it. Returns also what that costs.
+pub async fn plan_on_machine(
+    app: &App,
+    cluster: &Cluster,
+    shard: Option<u32>,
+    order: &machines::Order,
+) -> Result<(on_machines::State<add_node::State>, String)> {
+    state::clusters::running(cluster)?;
+    several_nodes(app, cluster).await?;
+    if !build::is_pinned(&cluster.version) || engines::stays_together(app, cluster).await? {
+        let why = format!("{} runs on packages, which a new machine does not have; {}", cluster.name, engines::BY_HAND);
+        return Err(Error::conflict(ErrorCode::EngineNotInstalled, why));
+    }
+    let machines::Ordered { hosts, plan, sentence } = machines::plan(app, order, 1, None).await?;
+    let size = Some(plan.node_size()).filter(|size| Some(size) != cluster.setup.plan.as_ref());
+    let size = match size {
+        Some(size) => Some(requests::resize::of_size(app, cluster, size).await?),
+        None => None,
+    };
+    let then = new_node(app, cluster, hosts.first().map(|host| host.host.clone()), shard, size).await?;
+    Ok((on_machines::State { hosts, nodes: vec![], is_placed: false, then }, sentence))
+}
+
+pub async fn add_on_machine(app: &App, by: &Actor, cluster: &Cluster, state: &on_machines::State<add_node::State>) -> Result<OperationId> {
+    submit::<on_machines::OnMachines<add_node::AddNode>>(app, by, cluster, state).await
+}
+
+async fn new_node(
+    app: &App,
+    cluster: &Cluster,
+    host: Option<HostId>,
+    shard: Option<u32>,
+    size: Option<NodeSize>,
+) -> Result<add_node::State> {
+    let (shard, topology) = (shard_for(cluster, shard)?, Topology::load(app, &cluster.id).await?);
     if shard.map_or(topology.nodes.len(), |shard| shard.nodes.len()) as u32 > state::clusters::MAX_REPLICAS {
         return Err(Error::conflict(
             ErrorCode::TooManyNodes,
@@ -127,10 +166,9 @@ pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, at: Where<'_>, siz
         ));
     }
     let entry = engines::get(app, &cluster.engine).await?;
-    let node = NodeId::new();
-    let state = add_node::State {
+    Ok(add_node::State {
         cluster: cluster.id.clone(),
-        node: node.clone(),
+        node: NodeId::new(),
         host,
         default_port: entry.default_port,
         placing: Default::default(),
@@ -138,8 +176,7 @@ pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, at: Where<'_>, siz
         had_read_only: cluster.read_only.is_some(),
         size,
         shard: shard.map(|shard| shard.number),
-    };
-    Ok((node, submit::<add_node::AddNode>(app, by, cluster, &state).await?))
+    })
 }
 
 /// Where these nodes, which are on one host, would go.

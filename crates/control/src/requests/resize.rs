@@ -104,14 +104,18 @@ pub async fn of_new_node(app: &App, cluster: &Cluster, wish: &SizeWish) -> Resul
     if wish.is_empty() {
         return Ok(None);
     }
-    let (size, topology) = (choose(app, cluster, wish).await?, Topology::load(app, &cluster.id).await?);
+    of_size(app, cluster, choose(app, cluster, wish).await?).await.map(Some)
+}
+
+pub(crate) async fn of_size(app: &App, cluster: &Cluster, size: SizePlan) -> Result<NodeSize> {
+    let topology = Topology::load(app, &cluster.id).await?;
     let shared = engines::facts(app, &cluster.engine).await?.map(|facts| facts.shared_settings).unwrap_or_default();
     let own =
         changes(app, cluster, &size, &[topology.primary()?.host.clone()]).await?.into_iter().filter(|(name, _)| !shared.contains(name));
     let own = NodeSize { plan: size, settings: own.map(|(name, recommended)| (name, recommended.map(|r| r.value))).collect() };
     let (mut with_node, node) = (cluster.clone(), mainstay_model::NodeId::new());
     with_node.setup.node_sizes.insert(node.clone(), own.clone());
-    check(app, &topology, &own.plan, &with_node.settings_of(&node)).await.map(|()| Some(own))
+    check(app, &topology, &own.plan, &with_node.settings_of(&node)).await.map(|()| own)
 }
 
 /// Replaces what was planned before. Without a size it is a restart.

@@ -2,7 +2,7 @@
 
 use crate::{App, app, plan::placement::Placement, state::placement};
 use mainstay_model::{
-    ClusterId, ClusterName, Error, ErrorCode, NodeId, Result,
+    ClusterId, ClusterName, Error, ErrorCode, HostId, NodeId, Result,
     cluster::{Cluster, ClusterStatus, Mode, Setup, SocketAddress, Wanted},
     credentials::{Accounts, Credentials},
     node::{Node, NodeStatus},
@@ -103,9 +103,13 @@ pub(crate) fn check_shards(app: &App, shards: u32) -> Result<()> {
 
 /// As [`place`] has them. The first node of the cluster, and of each shard, is the primary.
 pub(crate) async fn node_rows(app: &App, cluster: &mut Cluster, shards: Option<u32>, count: u32, hosts: &[String]) -> Result<Vec<Node>> {
-    let first = cluster.next_node;
     cluster.mode = if shards.is_some() { Mode::Sharded } else { cluster.mode };
     let hosts = place(app, cluster, shards, count, hosts).await?.hosts;
+    Ok(node_rows_on(app, cluster, shards, count, hosts))
+}
+
+pub(crate) fn node_rows_on(app: &App, cluster: &mut Cluster, shards: Option<u32>, count: u32, hosts: Vec<Option<HostId>>) -> Vec<Node> {
+    let first = cluster.next_node;
     let nodes: Vec<Node> = (0..)
         .zip(hosts)
         .map(|(i, host)| Node {
@@ -127,7 +131,7 @@ pub(crate) async fn node_rows(app: &App, cluster: &mut Cluster, shards: Option<u
         nodes: nodes.iter().map(|n| n.id.clone()).collect(),
     };
     cluster.set_shards((1..=shards.unwrap_or(0)).zip(nodes.chunks(count as usize)).map(shard).collect());
-    Ok(nodes)
+    nodes
 }
 
 pub(crate) async fn new_accounts(app: &App, cluster: &Cluster) -> Result<Accounts> {

@@ -143,3 +143,15 @@ pub async fn refuse_attached(app: &App, backup: &Backup) -> Result<()> {
 pub async fn backup_note(app: &App, engine: &str) -> Result<Option<String>> {
     Ok(app.description().await?.engines.into_iter().find(|entry| entry.name == engine).and_then(|entry| entry.backup_note))
 }
+
+/// The version for nodes on new machines, which have no packages: a build, installed or not.
+pub(crate) async fn choose_build(app: &App, name: &str, version: Option<&str>, mode: Mode) -> Result<String> {
+    let mut entry = with_mode(app, name, mode).await?;
+    entry.versions.retain(|version| build::is_pinned(version));
+    let has = if entry.builds.is_empty() { "has none".into() } else { format!("has {}", build::summary(&entry.builds)) };
+    let why = format!("new machines need a build of {} that Mainstay installs, and it {has}; {BY_HAND}", entry.title);
+    let choice = plan::builds::for_new(&entry, &Wanted::parse(version.unwrap_or_default()));
+    choice.map(|choice| choice.version()).ok_or_else(|| Error::invalid("version", why))
+}
+
+pub(crate) const BY_HAND: &str = "to use packages, run `mainstay host add --provider`, install them there, and name that host";

@@ -42,8 +42,8 @@ pub(crate) fn row(app: &App, name: String) -> Host {
 }
 
 pub(crate) fn row_at(joined_at: mainstay_model::Time, name: String) -> Host {
-    let (labels, to_fence) = Default::default();
-    Host { id: HostId::new(), name, address: None, region: None, labels, drained: false, standby: false, member: None, to_fence, joined_at }
+    let (id, address, listen_address, ssh, region, labels, to_fence) = Default::default();
+    Host { id, name, address, listen_address, ssh, region, labels, drained: false, standby: false, member: None, to_fence, joined_at }
 }
 
 pub(crate) async fn change(app: &App, id: &HostId, change: impl FnOnce(&mut Host)) -> Result<()> {

@@ -1,6 +1,6 @@
 //! Tells the gateway where a cluster's endpoints lead.
 
-pub use crate::plan::topology::address_on;
+pub use crate::plan::topology::{address_on, listen_on};
 use crate::{
     App,
     app::{act, act_on, lock},
@@ -94,8 +94,8 @@ pub(crate) fn on_host(mut route: ClusterRoute, host: &Host) -> ClusterRoute {
     std::iter::once(&mut route.read_write)
         .chain(&mut route.read_only)
         .chain(&mut route.nodes)
-        .for_each(|route| route.listen = address_on(&route.listen, host));
-    route.pooled.iter_mut().for_each(|pooled| pooled.listen = address_on(&pooled.listen, host));
+        .for_each(|route| route.listen = listen_on(&route.listen, host));
+    route.pooled.iter_mut().for_each(|pooled| pooled.listen = listen_on(&pooled.listen, host));
     route
 }
 

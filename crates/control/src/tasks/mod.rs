@@ -23,6 +23,7 @@ pub mod measure;
 pub mod observe;
 pub mod overdue;
 pub mod pooling;
+pub mod providers;
 pub mod recovery_keys;
 pub mod refresh;
 pub mod resume_stuck;
@@ -94,6 +95,7 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     tasks.every("bring_back", Duration::from_secs(2), |app| async move { bring_back::all(&app).await });
     tasks.every("shards", Duration::from_secs(2), |app| async move { shards::all(&app).await });
     tasks.every("pooling", Duration::from_secs(3), |app| async move { pooling::all(&app).await });
+    tasks.every("firewalls", Duration::from_secs(3), |app| async move { providers::firewalls(&app).await });
     tasks.every("observe", Duration::from_secs(3), |app| async move { observe::all(&app).await });
     tasks.every("settings", Duration::from_secs(3), |app| async move { settings::all(&app).await });
     tasks.every("health", Duration::from_secs(5), |app| async move { health::all(&app).await });
@@ -111,6 +113,7 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     tasks.every("check_storages", Duration::from_secs(600), |app| async move { check_storages::all(&app).await });
     tasks.every("lock", Duration::from_secs(600), |app| async move { lock::all(&app).await });
     tasks.every("recovery_keys", Duration::from_secs(3600), |app| async move { recovery_keys::all(&app).await });
+    tasks.every("unknown_machines", Duration::from_secs(3600), |app| async move { providers::unknown_machines(&app).await });
     tasks.every("undeletable", Duration::from_secs(3600), |app| async move { undeletable::all(&app).await });
     tasks.every("scrub", Duration::from_secs(3600), |app| async move { scrub::all(&app).await });
     tasks.every("forget_deliveries", Duration::from_secs(3600), |app| async move { deliver::forget(&app).await });

@@ -266,6 +266,8 @@ pub struct Create {
     /// [default: nodes are spread over hosts and regions]
     #[arg(long = "host", value_name = "HOST", visible_alias = "hosts")]
     pub hosts: Vec<String>,
+    #[command(flatten)]
+    pub machines: super::provider::NewMachines,
     /// Sort order of text (collation): a language such as de or en-US, "und" for language-neutral, "C" for byte order [default: und]
     #[arg(long, value_name = "LOCALE")]
     pub locale: Option<String>,

@@ -17,7 +17,31 @@ pub enum Verb {
     /// Show a host, its engines and its nodes
     #[command(after_help = "Example:\n  mainstay host show db2")]
     Show(One),
-    /// Print the command that adds another machine as a host
+    /// Install Mainstay on a machine and add it as a host: over SSH, or on a new machine of a provider
+    #[command(after_help = "\
+The machine needs systemd, and the same kind of processor as the first host. etcd, which failover needs, is installed
+with apt, there and on the first host. Hosts must reach each other on the ports 8421 to 8424.
+
+Examples:
+  mainstay host add db2 --ssh root@10.0.0.2
+  mainstay host add db2 --ssh admin@10.0.0.2 --key-file id_ed25519 --fingerprint SHA256:…
+  mainstay host add db3 --provider hz --region fsn1 --plan cx23")]
+    Add(Box<Add>),
+    /// Give hosts the first host's version of Mainstay over SSH, one at a time
+    #[command(after_help = "\
+Upgrade the first host yourself, then run this. Databases keep running. A host that does not come back gets its previous
+version again. A host that joined with a token needs a login first: `mainstay host set NAME --ssh USER@ADDRESS`.
+
+Example:
+  mainstay host upgrade")]
+    Upgrade {
+        /// Host names or IDs [default: all hosts]
+        hosts: Vec<String>,
+    },
+    /// Print the public SSH key with which Mainstay signs in to machines
+    #[command(after_help = "Example:\n  mainstay host ssh-key | ssh root@10.0.0.2 'cat >> .ssh/authorized_keys'")]
+    SshKey,
+    /// Print the command that adds a machine as a host, if you have installed Mainstay there
     #[command(after_help = "\
 Run the printed command as root on the new machine within 15 minutes. It works once.
 Mainstay must have been started once with --host-address, so that other machines can reach it.
@@ -32,7 +56,7 @@ Example:
         #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::assignment)]
         labels: Vec<(String, String)>,
     },
-    /// Change the name, region or labels of a host
+    /// Change the name, region, labels or SSH login of a host
     #[command(after_help = "Example:\n  mainstay host set db2 --region eu-west --label rack=7")]
     #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
     Set {
@@ -50,6 +74,11 @@ Example:
         /// Whether the host takes over API, dashboard and backups if the first host fails; needs `mainstay up --store-file`
         #[arg(long, value_parser = ["on", "off"], num_args = 0..=1, default_missing_value = "on", group = "change")]
         standby: Option<String>,
+        /// SSH login with which `host upgrade` reaches the host; give it again after its host key has changed
+        #[arg(long, value_name = "USER@ADDRESS[:PORT]", group = "change")]
+        ssh: Option<String>,
+        #[command(flatten)]
+        sign_in: SignIn,
     },
     /// Move all nodes to other hosts, and place no new ones on this host
     #[command(after_help = "\
@@ -64,7 +93,7 @@ Example:
     Undrain(One),
     /// Move all nodes of a host to another host, and remove the old host
     #[command(after_help = "\
-Add the new host first; see `mainstay host token`. If the old host answers, its nodes are moved as by `host drain`.
+Add the new host first; see `mainstay host add`. If the old host answers, its nodes are moved as by `host drain`.
 If it does not answer, it is removed, and its replicas are rebuilt on the new host.
 
 Example:
@@ -80,18 +109,69 @@ Example:
     },
     /// Remove a host; its certificate is no longer accepted
     #[command(after_help = "\
-Drain the host first. Afterwards, stop Mainstay on that machine.
+Drain the host first. Afterwards, stop Mainstay on that machine, unless it is destroyed.
 
 Examples:
   mainstay host remove db2
-  mainstay host remove db2 --gone      the machine and its data are lost")]
+  mainstay host remove db2 --gone      the machine and its data are lost
+  mainstay host remove db3 --destroy   also destroys the machine at its provider")]
     Remove {
         #[command(flatten)]
         one: One,
         /// Remove a host that does not answer although it has nodes, and give up their data
         #[arg(long)]
         gone: bool,
+        /// Destroy the machine that Mainstay rents for the host
+        #[arg(long)]
+        destroy: bool,
+        /// Keep the rented machine, and go on paying for it [default without a terminal]
+        #[arg(long, conflicts_with = "destroy")]
+        keep_machine: bool,
     },
+}
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("machine").required(true))]
+pub struct Add {
+    /// Name of the new host
+    pub name: String,
+    /// SSH login of the machine: root, or a user who may use sudo without a password
+    #[arg(long, value_name = "USER@ADDRESS[:PORT]", group = "machine")]
+    pub ssh: Option<String>,
+    #[command(flatten)]
+    pub sign_in: SignIn,
+    /// IP address at which other hosts reach the machine; it need not be on an interface there [default: chosen by Mainstay]
+    #[arg(long, value_name = "IP", conflicts_with = "provider")]
+    pub address: Option<IpAddr>,
+    /// Rent the machine from this provider
+    #[arg(long, group = "machine", requires_all = ["region", "plan"])]
+    pub provider: Option<String>,
+    /// Plan of the machine; see `mainstay provider plans`
+    #[arg(long, conflicts_with = "ssh")]
+    pub plan: Option<String>,
+    /// Region of the host; with --provider, one of `mainstay provider regions`
+    #[arg(long)]
+    pub region: Option<String>,
+    /// Label of the new host; may be repeated
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::assignment)]
+    pub labels: Vec<(String, String)>,
+    /// Do not install etcd, which failover between hosts needs
+    #[arg(long)]
+    pub no_etcd: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct SignIn {
+    /// Private key that the machine accepts. It is used once to add Mainstay's own key, and is not stored [default: on the first
+    /// host, your keys in ~/.ssh]
+    #[arg(long, value_name = "FILE", requires = "ssh")]
+    pub key_file: Option<PathBuf>,
+    /// File with the user's password, in place of --key-file; - reads standard input
+    #[arg(long, value_name = "FILE", requires = "ssh", conflicts_with = "key_file")]
+    pub password_file: Option<PathBuf>,
+    /// Fingerprint of the machine's host key [default: that in ~/.ssh/known_hosts, or you are asked]
+    #[arg(long, value_name = "SHA256:…", requires = "ssh")]
+    pub fingerprint: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -139,6 +219,9 @@ pub struct Join {
     /// IP address at which other hosts reach this one [default: the address from which it reaches the first host]
     #[arg(long, value_name = "IP")]
     pub address: Option<IpAddr>,
+    /// Allow an --address that is on no interface, but is forwarded to this machine, such as a public address at EC2
+    #[arg(long, requires = "address")]
+    pub nat: bool,
     /// Data directory [default: $XDG_DATA_HOME/mainstay, or /var/lib/mainstay for root]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,

@@ -20,6 +20,7 @@ pub mod nouns;
 pub mod people;
 pub mod pooling;
 pub mod process;
+pub mod provider;
 pub mod recover;
 pub mod resize;
 pub mod restore;
@@ -102,6 +103,8 @@ pub enum Command {
     DbUser(db_user::DbUser),
     /// Add, drain and remove the machines that run nodes
     Host(host::Host),
+    /// Rent machines from Hetzner, DigitalOcean or AWS EC2 (experimental)
+    Provider(provider::Provider),
     /// Make this machine a host of another Mainstay server
     Agent(host::Agent),
     /// Show or rebuild the etcd that failover between hosts needs
@@ -229,7 +232,7 @@ impl OfCluster {
 }
 
 /// The nouns whose verbs talk to a server.
-const NOUNS: [&str; 25] = [
+const NOUNS: [&str; 26] = [
     "status",
     "engine",
     "plan",
@@ -238,6 +241,7 @@ const NOUNS: [&str; 25] = [
     "database",
     "db-user",
     "host",
+    "provider",
     "coordination",
     "backup",
     "restore",

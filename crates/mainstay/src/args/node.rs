@@ -15,7 +15,7 @@ pub enum Verb {
     List(Of),
     /// Add a node to a cluster: a replica, or another primary in multi-primary mode
     #[command(
-        after_help = "The mode of a single-node cluster changes to primary-replica, or to multi-primary if its engine has no replicas.\n\nExamples:\n  mainstay node add shop\n  mainstay node add shop --plan large"
+        after_help = "The mode of a single-node cluster changes to primary-replica, or to multi-primary if its engine has no replicas.\n\nExamples:\n  mainstay node add shop\n  mainstay node add shop --plan large\n  mainstay node add shop --provider hz --region fsn1 --plan cx23"
     )]
     Add {
         #[command(flatten)]
@@ -28,6 +28,8 @@ pub enum Verb {
         shard: Option<u32>,
         #[command(flatten)]
         size: super::resize::Size,
+        #[command(flatten)]
+        machines: super::provider::NewMachines,
     },
     /// Move a node to another host
     #[command(after_help = "\
@@ -50,7 +52,16 @@ if the remaining nodes still have a majority (quorum).
 
 Example:
   mainstay node remove shop shop-3")]
-    Remove(One),
+    Remove {
+        #[command(flatten)]
+        one: One,
+        /// If it is the last node on a rented machine, remove that host and destroy the machine
+        #[arg(long)]
+        destroy: bool,
+        /// Keep such a machine, and go on paying for it [default without a terminal]
+        #[arg(long, conflicts_with = "destroy")]
+        keep_machine: bool,
+    },
     /// Promote a replica to primary
     #[command(after_help = "\
 New connections wait during the promotion. Open connections continue on the new primary, except those of MySQL and

@@ -63,6 +63,9 @@ pub struct Up {
     /// Hosts talk to each other on the ports 8421 and 8424, with mutual TLS. See `mainstay host token`.
     #[arg(long, value_name = "IP")]
     pub host_address: Option<IpAddr>,
+    /// Local IP address to which --host-address is forwarded, if that is on no interface, such as a public address at EC2
+    #[arg(long, value_name = "IP", requires = "host_address", conflicts_with = "store_file")]
+    pub host_listen_address: Option<IpAddr>,
     /// File with the URL of an empty PostgreSQL database, to which Mainstay moves its own database; it is remembered
     ///
     /// Other hosts can then be standbys of this one: `mainstay host set NAME --standby on`. They must reach that database too.

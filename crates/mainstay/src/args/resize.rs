@@ -45,7 +45,7 @@ pub struct Restart {
 pub struct Size {
     /// Plan that sets the size, as listed by `mainstay plan list`
     #[arg(long, conflicts_with_all = ["cpus", "memory", "disk"])]
-    plan: Option<String>,
+    pub plan: Option<String>,
     /// Number of CPUs [default: as the cluster's nodes have now]
     #[arg(long, value_name = "NUMBER")]
     cpus: Option<u64>,

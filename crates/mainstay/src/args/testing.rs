@@ -10,6 +10,9 @@ pub struct TestFlags {
     /// Lease of primaries on all hosts; read when etcd starts for the first time
     #[arg(long, hide = true, value_parser = clap::value_parser!(u64).range(DEFAULT_LEASE_MS..=60_000))]
     pub lease_ms: Option<u64>,
+    /// How long a machine may take to appear at its provider, to boot, and to answer as a host
+    #[arg(long, hide = true, value_name = "TIME", value_parser = super::duration)]
+    pub machine_timeout: Option<Duration>,
     /// Background tasks that do not run, such as schedule,scrub
     #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
     disable_task: Vec<String>,

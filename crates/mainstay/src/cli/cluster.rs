@@ -120,7 +120,8 @@ async fn list(s: &Session, deleted: bool) -> Outcome {
     Ok(Exit::Done)
 }
 
-async fn create(s: &Session, a: Create) -> Outcome {
+async fn create(s: &Session, mut a: Create) -> Outcome {
+    let machines = super::provider::order(s, a.machines, &mut a.plan).await?;
     let body = CreateCluster {
         name: a.name.clone(),
         engine: a.engine,
@@ -132,13 +133,18 @@ async fn create(s: &Session, a: Create) -> Outcome {
         auto_failover: a.no_auto_failover.then_some(false),
         plan: a.plan,
         hosts: crate::input::list(&a.hosts),
+        machines,
         locale: a.locale,
         settings: a.settings.into_iter().collect(),
         allow_list: input::list(&a.allow).into_iter().map(|cidr| AllowListEntry { cidr, note: String::new() }).collect(),
         schedule: first_schedule(a.schedule),
         point_in_time: a.pitr.then(|| SetPointInTime { on: true, ..SetPointInTime::default() }),
     };
-    let Some(o) = s.perform(Ask::post("/clusters", &body)).await? else { return Ok(Exit::Done) };
+    let ask = Ask::post("/clusters", &body);
+    if body.machines.is_some() {
+        s.announce(&ask, true).await?;
+    }
+    let Some(o) = s.perform(ask).await? else { return Ok(Exit::Done) };
     shown(s, &get(s, id_in(&o, "cluster", &a.name)).await?)?;
     note(format!("automatic backups are enabled; to see the schedule: mainstay schedule show {}", a.name));
     note(format!("next: mainstay cluster credentials {}", a.name));

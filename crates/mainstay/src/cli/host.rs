@@ -1,15 +1,16 @@
 //! `mainstay host …`
 
+use super::host_setup;
 use crate::{
     args::host::Verb,
     exit::{Exit, Failure, Outcome},
     follow,
     output::{Row, Show, bytes, card, local, note, or_dash, word},
-    session::{Ask, Session, nothing},
+    session::{self, Ask, Session, nothing},
 };
 use mainstay_api_types::{
-    ChangeHost, CreateHostToken, Host, HostDrain, HostMove, HostRemoved, HostReplacement, HostToken, OperationStatus, Plan, RemoveHost,
-    ReplaceHost,
+    ChangeHost, CreateHostToken, Host, HostDrain, HostMove, HostRemoved, HostReplacement, HostToken, OperationStatus, Plan, Price,
+    RemoveHost, ReplaceHost, SshKey,
 };
 use mainstay_client::segment;
 use mainstay_model::text::count;
@@ -18,6 +19,9 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::List => s.show(&s.list::<Host>("/hosts", &[]).await?)?,
         Verb::Show(one) => s.show(&s.get::<Host>(path(&one.host)).await?)?,
+        Verb::Add(a) => host_setup::add(s, *a).await?,
+        Verb::Upgrade { hosts } => host_setup::upgrade(s, &hosts).await?,
+        Verb::SshKey => s.show(&s.get::<SshKey>("/ssh-key").await?)?,
         Verb::Token { region, labels } => {
             let ask = Ask::post("/hosts/tokens", &CreateHostToken { region, labels: labels.into_iter().collect() });
             if let Some(token) = s.at_once::<HostToken>(ask, "create a token for a new host").await? {
@@ -25,14 +29,19 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
                 s.show(&token)?;
             }
         }
-        Verb::Set { one, name, region, labels, standby } => {
+        Verb::Set { one, name, region, labels, standby, ssh, sign_in } => {
+            let request = |ssh| Ask::patch(path(&one.host), &ChangeHost { ssh: Some(ssh), ..ChangeHost::default() });
+            let ssh = match ssh {
+                Some(login) => Some(host_setup::access(s, login, sign_in, request).await?),
+                None => None,
+            };
             let mut all = s.get::<Host>(path(&one.host)).await?.labels;
             all.extend(labels.into_iter().map(|(name, value)| (name.to_lowercase(), value)));
             all.retain(|_, value| !value.is_empty());
             change(
                 s,
                 &one.host,
-                ChangeHost { name, region, labels: Some(all), drained: None, standby: standby.as_ref().map(|on| on == "on") },
+                ChangeHost { name, region, labels: Some(all), drained: None, standby: standby.as_ref().map(|on| on == "on"), ssh },
             )
             .await?;
             if standby.is_some_and(|on| on == "on") {
@@ -42,7 +51,11 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Drain(one) => drain(s, &one.host).await?,
         Verb::Undrain(one) => change(s, &one.host, ChangeHost { drained: Some(false), ..ChangeHost::default() }).await?,
         Verb::Replace { old, new, gone } => replace(s, &old, new, gone).await?,
-        Verb::Remove { one, gone } => remove(s, &one.host, gone).await?,
+        Verb::Remove { one, gone, destroy, keep_machine } => {
+            let host: Host = s.get(path(&one.host)).await?;
+            let destroy = destroy || !keep_machine && (host.node_count == 0 || gone) && offer_to_destroy(s, &host).await?;
+            remove(s, &host, gone, destroy).await?;
+        }
     }
     Ok(Exit::Done)
 }
@@ -106,7 +119,8 @@ async fn replace(s: &Session, old: &str, new: String, gone: bool) -> Outcome<()>
     } else {
         refused.extend(failures(s, moves).await?);
         if !removed && refused.is_empty() {
-            s.send::<HostRemoved>(&Ask::delete(path(&id), &RemoveHost { confirm: Some(name.clone()), gone: false }), false).await?;
+            s.send::<HostRemoved>(&Ask::delete(path(&id), &RemoveHost { confirm: Some(name.clone()), ..RemoveHost::default() }), false)
+                .await?;
             removed = true;
         }
         s.show(&s.get::<Host>(path(&new)).await?)?;
@@ -121,15 +135,34 @@ async fn replace(s: &Session, old: &str, new: String, gone: bool) -> Outcome<()>
     }
 }
 
-async fn remove(s: &Session, host: &str, gone: bool) -> Outcome<()> {
-    let host: Host = s.get(path(host)).await?;
-    let ask = Ask::delete(path(&host.id), &RemoveHost { confirm: Some(host.name.clone()), gone });
+/// `--yes` does not agree to that.
+pub(super) async fn offer_to_destroy(s: &Session, host: &Host) -> Outcome<bool> {
+    let Some(machine) = host.machine.as_ref().filter(|_| !s.common.yes && !s.is_dry_run()) else { return Ok(false) };
+    session::is_agreed(&format!("The machine of host {} costs {}. Destroy it?", host.name, Price::in_words(machine.price.as_ref(), 1)))
+        .await
+}
+
+pub(super) fn removal(host: &Host, gone: bool, destroy: bool) -> Ask {
+    Ask::delete(path(&host.id), &RemoveHost { confirm: Some(host.name.clone()), gone, destroy })
+}
+
+async fn remove(s: &Session, host: &Host, gone: bool, destroy: bool) -> Outcome<()> {
+    let ask = removal(host, gone, destroy);
     if s.is_dry_run() {
         return s.show(&s.send::<Plan>(&ask, true).await?);
     }
     s.confirm(&ask, &host.name).await?;
-    s.show(&s.send::<HostRemoved>(&ask, false).await?)?;
-    note(format!("host {} removed; if that machine still runs, stop Mainstay there with `mainstay down --engines`", host.name));
+    let removed: HostRemoved = s.send(&ask, false).await?;
+    s.show(&removed)?;
+    finish_removal(s, host, removed).await
+}
+
+pub(super) async fn finish_removal(s: &Session, host: &Host, removed: HostRemoved) -> Outcome<()> {
+    match removed.operation {
+        None => note(format!("host {} removed; if that machine still runs, stop Mainstay there with `mainstay down --engines`", host.name)),
+        Some(operation) if s.common.no_wait => note(format!("to follow the machine's end: mainstay operation watch {}", operation.id)),
+        Some(operation) => s.finish(operation).await.map(|_| note(format!("host {} removed, and its machine destroyed", host.name)))?,
+    }
     Ok(())
 }
 
@@ -173,12 +206,18 @@ fn role(host: &Host) -> String {
 impl Show for Host {
     fn people(&self) -> String {
         let [cpus, memory, disk] = usage(self);
+        let listens = self.listen_address.as_ref().map(|local| format!(", forwarded to {local}"));
         let listed = |all: Vec<String>| or_dash(Some(all.join(", ")).filter(|all| !all.is_empty()), |all| all);
         card(&[
             ("host", format!("{} ({})", self.name, self.id)),
             ("role", role(self)),
             ("status", word(&self.status) + &self.status_reason.as_ref().map(|why| format!(": {why}")).unwrap_or_default()),
-            ("address", or_dash(self.address.clone(), |address| address)),
+            ("address", or_dash(self.address.clone(), |address| address) + &listens.unwrap_or_default()),
+            ("SSH login", or_dash(self.ssh.clone(), |login| login)),
+            (
+                "machine",
+                or_dash(self.machine.as_ref(), |m| format!("{} at {}, {}", m.plan, m.provider, Price::in_words(m.price.as_ref(), 1))),
+            ),
             ("region", or_dash(self.region.clone(), |region| region)),
             ("labels", listed(self.labels.iter().map(|(name, value)| format!("{name}={value}")).collect())),
             ("CPUs", cpus),

@@ -27,6 +27,7 @@ mod extensions;
 mod extract;
 mod group;
 mod host;
+mod host_setup;
 mod kit;
 mod log;
 pub mod man;
@@ -40,6 +41,7 @@ mod operation;
 mod plan;
 mod plans;
 mod project;
+mod provider;
 pub mod recover;
 mod recovery_key;
 mod resize;
@@ -68,6 +70,7 @@ pub async fn run(s: &Session, command: Command) -> Outcome {
         Command::Database(a) => db_user::database(s, a.verb).await,
         Command::DbUser(a) => db_user::user(s, a.verb).await,
         Command::Host(a) => host::run(s, a.verb).await,
+        Command::Provider(a) => provider::run(s, a.verb).await,
         Command::Coordination(a) => coordination::run(s, a.verb).await,
         Command::Backup(a) => backup::run(s, a.verb).await,
         Command::Restore(a) => restore::run(s, a.verb).await,

@@ -2,23 +2,26 @@
 
 use super::{
     cluster::{self, id_in},
-    metrics,
+    host, metrics, provider,
 };
 use crate::{
     args::node::{One, Verb},
-    exit::{Exit, Outcome},
+    exit::{Exit, Failure, Outcome},
     output::{Row, Show, bytes, card, grid, local, note, or_dash, seconds, word, yes_no},
     session::{Ask, Session},
 };
-use mainstay_api_types::{AddNode, Confirm, Node, NodeMetrics, Operation, PlaceNode, PromoteNode};
+use mainstay_api_types::{AddNode, Confirm, Host, Node, NodeMetrics, Operation, PlaceNode, PromoteNode};
 use mainstay_client::segment;
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::List(a) => s.show(&s.list::<Node>(format!("{}/nodes", cluster::path(&a.cluster)), &[]).await?)?,
-        Verb::Add { of, host, shard, size } => add(s, &of.cluster, AddNode { host, shard, size: size.given() }).await?,
+        Verb::Add { of, host, shard, mut size, machines } => {
+            let machine = provider::order(s, machines, &mut size.plan).await?;
+            add(s, &of.cluster, AddNode { host, shard, size: size.given(), machine }).await?;
+        }
         Verb::Move { one, host } => move_to(s, &one, PlaceNode { host }).await?,
-        Verb::Remove(a) => remove(s, &a).await?,
+        Verb::Remove { one, destroy, keep_machine } => remove(s, &one, destroy, keep_machine).await?,
         Verb::Promote { one, allow_data_loss } => promote(s, &one, allow_data_loss).await?,
         Verb::Reboot(a) => reboot(s, &a).await?,
         Verb::Logs(a) => return super::node_logs::run(s, a).await,
@@ -49,6 +52,9 @@ async fn show_node(s: &Session, cluster: &str, o: &Operation, node: &str) -> Out
 
 async fn add(s: &Session, cluster: &str, place: AddNode) -> Outcome<()> {
     let ask = Ask::post(format!("{}/nodes", cluster::path(cluster)), &place);
+    if place.machine.is_some() {
+        s.announce(&ask, true).await?;
+    }
     if let Some(o) = s.perform(ask).await? {
         show_node(s, cluster, &o, "").await?;
         note(format!("next: mainstay node list {cluster}"));
@@ -66,13 +72,26 @@ async fn move_to(s: &Session, a: &One, place: PlaceNode) -> Outcome<()> {
     Ok(())
 }
 
-async fn remove(s: &Session, a: &One) -> Outcome<()> {
+async fn remove(s: &Session, a: &One, destroy: bool, keep_machine: bool) -> Outcome<()> {
     let node: Node = s.get(path(a)).await?;
+    let hosts = s.list::<Host>("/hosts", &[]).await?;
+    let rented = hosts.into_iter().find(|host| host.name == node.host && host.machine.is_some() && host.node_count == 1 && !host.first);
+    if destroy && (rented.is_none() || s.common.no_wait) {
+        let why = if rented.is_none() { "the last node on a rented machine" } else { "a command that waits; leave --no-wait out" };
+        return Err(Failure::usage(format!("--destroy is only for {why}; nothing was changed")));
+    }
     let ask = Ask::delete(path(a), &confirmation(&node));
     s.confirm(&ask, &node.name).await?;
     if s.perform(ask).await?.is_some() {
         s.show(&cluster::get(s, &a.cluster).await?)?;
         note(format!("node {} removed", node.name));
+        if let Some(rented) = rented.filter(|_| !keep_machine)
+            && (destroy || host::offer_to_destroy(s, &rented).await?)
+        {
+            let ask = host::removal(&rented, false, true);
+            s.warn(&ask).await?;
+            host::finish_removal(s, &rented, s.send(&ask, false).await?).await?;
+        }
     }
     Ok(())
 }

@@ -30,6 +30,8 @@ struct Membership {
     host: HostId,
     name: String,
     address: IpAddr,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    listen_address: Option<IpAddr>,
     first_host: IpAddr,
 }
 
@@ -49,8 +51,11 @@ pub async fn join(asked: Join, data_dir: &Path) -> Result<()> {
     let (dial, own) = connect(server, &token).await?;
     let address = fleet::reachable("address", asked.address.unwrap_or(own))?;
     let running = data_dir::holder(&data_dir);
+    let is_elsewhere = || std::net::UdpSocket::bind((address, 0)).is_err_and(|e| e.kind() == std::io::ErrorKind::AddrNotAvailable);
+    let listen_address = (asked.nat && is_elsewhere()).then_some(own);
     if running.is_none() {
-        network::listen(address, "use another address with --address").await?;
+        let way_out = "use another address with --address, or add --nat if that one is forwarded to this machine";
+        network::listen(listen_address.unwrap_or(address), way_out).await?;
     }
     let identity = Identity::of(&data_dir);
     let name = asked.name.unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned());
@@ -60,6 +65,7 @@ pub async fn join(asked: Join, data_dir: &Path) -> Result<()> {
         public_key: identity.public_key()?,
         name,
         address,
+        listen_address,
         has_nodes,
         protocol: mainstay_rpc::PROTOCOL,
     };
@@ -67,7 +73,7 @@ pub async fn join(asked: Join, data_dir: &Path) -> Result<()> {
     identity.install(&joined.chain)?;
     // It may be of another installation. A standby gets it again.
     let _ = std::fs::remove_file(data_dir.join(mainstay_agent::STANDBY));
-    let membership = Membership { host: joined.host, name: joined.name, address, first_host: server.ip() };
+    let membership = Membership { host: joined.host, name: joined.name, address, listen_address, first_host: server.ip() };
     data_dir::write_secret(&file(&data_dir), &serde_json::to_vec(&membership).map_err(Error::internal)?)?;
     let _ = output::write(&format!("This machine is now the host {}, at {address}.", membership.name));
     match running {
@@ -130,7 +136,8 @@ pub(super) fn step_back(data_dir: &Path, own: &Standby) -> Result<()> {
     if has_joined(data_dir) {
         return Ok(());
     }
-    let membership = Membership { host: own.host.clone(), name: own.name.clone(), address: own.address, first_host: own.address };
+    let membership =
+        Membership { host: own.host.clone(), name: own.name.clone(), address: own.address, listen_address: None, first_host: own.address };
     data_dir::write_secret(&file(data_dir), &serde_json::to_vec(&membership).map_err(Error::internal)?)
 }
 
@@ -140,10 +147,11 @@ pub(super) async fn run(data_dir: &Path, config: &up::Config, shutdown: tokio_ut
     orphans::refuse(&data_dir).await?;
     let lock = data_dir::Lock::take(&data_dir)?;
     let damaged = |_| Error::integrity(format!("{} is damaged; join again", file(&data_dir).display()));
-    let Membership { name, address, first_host, .. } = serde_json::from_slice(&std::fs::read(file(&data_dir))?).map_err(damaged)?;
+    let Membership { name, address, listen_address, first_host, .. } =
+        serde_json::from_slice(&std::fs::read(file(&data_dir))?).map_err(damaged)?;
     // The package's empty installation may have left it.
     let _ = std::fs::remove_file(data_dir.join("server.json"));
-    let listener = network::listen(address, "if this machine has another address now, join again").await?;
+    let listener = network::listen(listen_address.unwrap_or(address), "if this machine has another address now, join again").await?;
     let [chain, key, _] = Identity::of(&data_dir).files();
     TlsNotes { names: vec![], given: Some((chain, key)), clients: tls::of_clients() }.write(&tls::authority_dir(&data_dir))?;
     let silent = format!("host {name} cannot reach the first host on port {AGENT_PORT}");

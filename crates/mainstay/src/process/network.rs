@@ -7,6 +7,7 @@ use mainstay_control::{
     App,
     app::agents::{Network, silence},
     requests::hosts::join,
+    state::hosts,
 };
 use mainstay_drivers::progress::Progress;
 use mainstay_gateway::{Authority, Identity, Peer, Role};
@@ -113,18 +114,32 @@ where
     tokio::select! { served = mainstay_rpc::serve_connections(connections) => served, never = accept => never }
 }
 
-/// Opens the first host's port, if it has an address. Where that fails, the nodes on this host are still looked after.
-pub async fn open(app: &Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: &Path, shutdown: &CancellationToken) -> Result<()> {
-    let first = mainstay_control::state::hosts::first(app).await?;
-    let Some(address) = first.address else { return Ok(()) };
-    let hosts = Hosts(data_dir.into(), vec![]);
+/// Opens the first host's port, as soon as it has an address. Where that fails, the nodes on this host are still looked after.
+pub async fn open(app: Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: PathBuf, shutdown: CancellationToken) -> Result<()> {
+    let mut first = hosts::first(&app).await?;
+    if first.address.is_some() {
+        open_at(first, app, agent, data_dir, shutdown);
+        return Ok(());
+    }
+    tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
+        while first.address.is_none() {
+            app.host_address_set.notified().await;
+            first = hosts::first(&app).await.unwrap_or(first);
+        }
+        open_at(first, app, agent, data_dir, shutdown);
+    }));
+    Ok(())
+}
+
+fn open_at(first: Host, app: Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: PathBuf, shutdown: CancellationToken) {
+    let (Some(address), Some(local)) = (first.address, first.local_address()) else { return };
+    let hosts = Hosts(data_dir.clone(), vec![]);
     let renew = move || {
         if let Err(e) = hosts.sign_own(&first.id, address) {
             tracing::error!(inside = e.inside, "the certificate of this host could not be renewed: {e}");
         }
     };
     renew();
-    let (app, data_dir) = (app.clone(), data_dir.to_owned());
     let admit = move |peer: &Peer, from| {
         let host = app.agent.others().into_iter().map(|known| known.host.id).find(|id| peer.is(Role::Host(id)));
         let limit = host.is_none().then_some(TO_JOIN);
@@ -132,8 +147,7 @@ pub async fn open(app: &Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: &
     };
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
         loop {
-            let serving =
-                async { serve(listen(address, "use another address with --host-address").await?, &data_dir, admit.clone()).await };
+            let serving = async { serve(listen(local, "use another address with --host-address").await?, &data_dir, admit.clone()).await };
             if let Err(e) = serving.await {
                 tracing::error!(inside = e.inside, "other hosts cannot reach this one: {e}");
             }
@@ -146,7 +160,6 @@ pub async fn open(app: &Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: &
             renew();
         }
     }));
-    Ok(())
 }
 
 /// What one caller of the first host may ask for.

@@ -41,6 +41,7 @@ pub struct Config {
     pub shared_address: fleet::SharedAddress,
     /// Where other hosts reach this one. It is remembered.
     pub host_address: Option<IpAddr>,
+    pub host_listen_address: Option<IpAddr>,
     /// The members of the user's own etcd, and the login there.
     pub etcd: Option<(Vec<String>, mainstay_model::leader::EtcdLogin)>,
     pub store_file: Option<PathBuf>,
@@ -57,6 +58,7 @@ pub struct Config {
     /// Below these a project's owner may add storages.
     pub storage_roots: Vec<PathBuf>,
     pub lease_ms: Option<u64>,
+    pub machine_timeout: Option<Duration>,
     pub tasks: tasks::Overrides,
 }
 
@@ -69,6 +71,7 @@ impl Config {
             endpoint_address: None,
             shared_address: Default::default(),
             host_address: None,
+            host_listen_address: None,
             etcd: None,
             store_file: None,
             is_of_agent: false,
@@ -81,6 +84,7 @@ impl Config {
             copy_again_after: 600,
             storage_roots: vec![],
             lease_ms: None,
+            machine_timeout: None,
             tasks: tasks::Overrides::default(),
         }
     }
@@ -155,7 +159,9 @@ async fn serve_as(
     tls::note_for_gateway(&config, &data_dir, &host_name)?;
     let listener = listen(config.listen).await?;
     if let Some(address) = config.host_address {
-        network::listen(fleet::reachable("host_address", address)?, "use another address with --host-address").await?;
+        let local = config.host_listen_address.unwrap_or(fleet::reachable("host_address", address)?);
+        let way_out = "use another address with --host-address, or add --host-listen-address if that one is forwarded to this machine";
+        network::listen(fleet::reachable("host_listen_address", local)?, way_out).await?;
     }
     let agent = serve_agent(&config, &data_dir, seat).await?;
     finish::note(&config, &data_dir)?;
@@ -165,7 +171,7 @@ async fn serve_as(
     if let Err(e) = set_back::check(&app).await {
         tracing::warn!(inside = e.inside, "could not check whether the database of Mainstay was set back to an older state: {e}");
     }
-    network::open(&app, agent.agent.clone(), &data_dir, &shutdown).await?;
+    network::open(app.clone(), agent.agent.clone(), data_dir.clone(), shutdown.clone()).await?;
     let runner = app.runner.start(shutdown.clone()).await;
     let fatal = stop_without_data(&app, lock.lost(&data_dir), &shutdown);
     tasks::start(&app, config.tasks.clone(), &shutdown)?;
@@ -388,15 +394,24 @@ pub(super) async fn open_app(
         copy_again_seconds: config.copy_again_after.into(),
         storage_roots: config.storage_roots.clone(),
         lease_ms: config.lease_ms,
+        machine_timeout: config.machine_timeout.unwrap_or(Options::default().machine_timeout),
         external_etcd: config.etcd.clone(),
         for_standbys: seat.map(|seat| seat.own.shared.clone()),
         ..Options::default()
     };
     let agent = mainstay_rpc::Agent::on_socket(socket)?;
     let notifiers = Arc::new(mainstay_notifiers::OpenNotifiers);
-    let parts = Parts { store, agent, clock: Arc::new(SystemClock), options, runner_options: RunnerOptions::default(), notifiers };
+    let (providers, ssh) = (Arc::new(mainstay_providers::OpenProviders), Arc::new(mainstay_providers::OpenSsh));
+    let (clock, runner_options) = (Arc::new(SystemClock), RunnerOptions::default());
+    let parts = Parts { store, agent, clock, options, runner_options, notifiers, providers, ssh };
     let app = App::open(parts).await?;
-    hosts::open(&app, Arc::new(network::Hosts(data_dir.into(), config.shared_address.names())), config.host_address).await?;
+    hosts::open(
+        &app,
+        Arc::new(network::Hosts(data_dir.into(), config.shared_address.names())),
+        config.host_address,
+        config.host_listen_address,
+    )
+    .await?;
     Ok(app)
 }
 

@@ -39,7 +39,7 @@ fn tar(args: &[&str], dir: &Path) {
     assert!(Command::new("tar").args(args).current_dir(dir).status().unwrap().success());
 }
 
-fn bundle(dir: &Path, engine: &str) -> PathBuf {
+pub fn bundle(dir: &Path, engine: &str) -> PathBuf {
     let file = dir.join("engines.tar");
     let made = said(Command::new(BIN).args(["engine", "bundle", engine, "--file"]).arg(&file).output().unwrap());
     assert_eq!(made.code, 0, "{made:?}");

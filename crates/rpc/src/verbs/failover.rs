@@ -25,6 +25,8 @@ verbs! {
     /// With a new life of etcd, nodes that led and are not among `primaries` are fenced.
     SetCoordination { own: HostId, coordination: Coordination, primaries: Vec<NodeId>, login: Option<EtcdLogin> } -> Done;
     CheckEtcd {} -> EtcdHealth;
+    /// From the machine's packages, unless it has an etcd.
+    InstallEtcd {} -> Done;
     /// The nodes of this host among them take part in failover, and its endpoint goes by the cluster's key. With `primary`, the
     /// reply waits until that node, if it runs, keeps their mode of replication.
     SetMembers { members: Members, primary: Option<NodeId> } -> Done;

@@ -5,6 +5,7 @@ import { actionTitle, pieces, span } from './model';
 it('reads actions and actors as words', () => {
   expect(actionTitle('setSchedule')).toBe('Set schedule');
   expect(['createHostToken', 'joinHost', 'moveNode'].map(actionTitle)).toEqual(['Create host token', 'Join host', 'Move node']);
+  expect(['addProvider', 'destroyMachine', 'upgradeHosts'].map(actionTitle)).toEqual(['Add provider', 'Destroy machine', 'Upgrade hosts']);
   expect(actionTitle('rebuildCoordination')).toBe('Rebuild etcd');
   expect(actionTitle('sign_in')).toBe('Sign in');
   expect(actorName('token:administrator')).toBe('administrator (token)');

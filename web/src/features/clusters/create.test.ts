@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { EngineEntry, Host, SizePlan } from '~/api/schema';
-import { attachmentOf, bodyOf, chosen, dailyText, keptOf, modeNotes, nameFault, nodesOf, nodesText, planOf, planText, priceText, scheduleOf, togetherText } from './create';
+import { attachmentOf, bodyOf, chosen, dailyText, keptOf, modeNotes, nameFault, nodesOf, nodesText, planOf, planText, priceText, rentBlocked, scheduleOf, togetherText } from './create';
 
 const engine = (name: string, available = true): EngineEntry =>
   ({ name, available, versions: available ? ['17', '15'] : [], modes: ['single', 'primary-replica'], capabilities: name === 'postgres' ? ['point_in_time'] : [] }) as unknown as EngineEntry;
@@ -50,6 +50,16 @@ it('asks for a host only if it exists, and warns only if the nodes share one', (
   expect(togetherText(on('b', 'a', 'b'))).toMatch(/^Both nodes will run on host b/);
   expect(togetherText(on(undefined, 'a', 'b'))).toBeUndefined();
   expect(togetherText({ ...on(undefined, 'a', 'b'), mode: 'multi-primary', replicas: 2 })).toBeUndefined();
+});
+
+it('orders machines with a build, and without a plan or a host', () => {
+  const order = { provider: 'hz', region: 'fsn1', plan: 'cx23', price_per_month: 4.75 };
+  const postgres = { ...engine('postgres'), builds: [{ version: '18', extensions: [], installed: false }] } as unknown as EngineEntry;
+  const choice = chosen({ plan: 'small', host: 'a', version: '15' }, [postgres], undefined, [], { order })!;
+  expect(planOf(choice, true)).toEqual({ engine: 'postgres', version: '18', install: true, mode: 'primary-replica', auto_failover: true, replicas: 1, machines: order });
+  expect([rentBlocked(choice), togetherText(choice)]).toEqual([undefined, undefined]);
+  expect(rentBlocked({ ...choice, rented: {} })).toMatch(/^Choose a region/);
+  expect(rentBlocked(chosen({}, [engine('postgres')], undefined, [], { order })!)).toMatch(/no build/);
 });
 
 it('asks for no replicas of a single node', () => {

@@ -1,4 +1,5 @@
 import type { AttachCluster, CreateCluster, EngineEntry, Host, Mode, SetSchedule, SizePlan } from '~/api/schema';
+import type { Rented } from '~/features/providers';
 import { count, engineBytes } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 import { MAX_SHARD_REPLICAS, USUAL_SHARDS } from '~/shared/lib/shards';
@@ -24,13 +25,16 @@ export interface Choice {
   /** Of all nodes. Without one, the server chooses. */
   host?: string;
   severalHosts: boolean;
+  /** A new machine for each node, in place of `plan` and `host`. */
+  rented?: Rented;
 }
 
 /** What the address says, with what there is for the rest. */
-export function chosen(search: CreateSearch, engines: readonly EngineEntry[], plans?: readonly SizePlan[], hosts: readonly Host[] = []): Choice | undefined {
+export function chosen(search: CreateSearch, engines: readonly EngineEntry[], plans?: readonly SizePlan[], hosts: readonly Host[] = [], rented?: Rented): Choice | undefined {
   const own = ordered(engines).filter((e) => !isAttached(e) && !e.experimental);
-  const engine = engines.find((e) => e.name === search.engine && canChoose(e)) ?? own.find((e) => e.available && isCommon(e)) ?? own.find(canChoose);
-  if (!engine) return undefined;
+  const entry = engines.find((e) => e.name === search.engine && canChoose(e)) ?? own.find((e) => e.available && isCommon(e)) ?? own.find(canChoose);
+  if (!entry) return undefined;
+  const engine = rented ? withoutPackages(entry) : entry;
   const version = versionsOf(engine).find((v) => v === search.version) ?? versionsOf(engine)[0] ?? '';
   const usual = engine.modes.find((m) => m === 'primary-replica') ?? engine.modes[0] ?? 'single';
   const mode = modesOf(engine).find((m) => m === search.mode) ?? usual;
@@ -39,7 +43,16 @@ export function chosen(search: CreateSearch, engines: readonly EngineEntry[], pl
   // So is a host.
   const host = hosts.length === 0 || hosts.some((h) => h.name === search.host) ? search.host : undefined;
   const postgis = search.postgis === true && postgisBuild(engine, version) !== undefined;
-  return { engine, version, postgis, mode, ...shapeOf(mode, search), plan, host, severalHosts: hosts.length > 1 };
+  return { engine, version, postgis, mode, ...shapeOf(mode, search), ...(rented ? { rented } : { plan, host }), severalHosts: hosts.length > 1 };
+}
+
+/** New machines have no packages: they get builds. */
+const withoutPackages = (e: EngineEntry): EngineEntry => ({ ...e, versions: e.versions.filter((v) => e.builds?.some((b) => b.installed && b.version === v)) });
+
+/** Why the new machines cannot be ordered yet, or nothing. */
+export function rentBlocked({ rented, engine, version }: Choice): string | undefined {
+  if (rented && !version) return `Mainstay has no build of ${engine.title} to install on new machines. Add a host, install the packages there, and choose Existing hosts.`;
+  return rented && !rented.order ? 'Choose a region and a plan for the new machines.' : undefined;
 }
 
 function shapeOf(mode: Mode, { shards = USUAL_SHARDS, replicas }: CreateSearch): Pick<Choice, 'shards' | 'replicas'> {
@@ -59,6 +72,7 @@ export function planOf(choice: Choice, failover: boolean): Omit<CreateCluster, '
     ...(choice.mode === 'single' ? {} : { replicas: choice.replicas }),
     ...(choice.plan ? { plan: choice.plan } : {}),
     ...(choice.host ? { hosts: [choice.host] } : {}),
+    ...(choice.rented ? { machines: choice.rented.order } : {}),
   };
 }
 
@@ -122,7 +136,7 @@ export function modeNotes(engine: EngineEntry, mode: Mode): readonly string[] {
 export const nodesOf = ({ shards, replicas }: Choice): number => shards * (1 + replicas);
 
 /** Whether the server puts the nodes on different hosts where it can. */
-export const isSpread = (c: Choice): boolean => c.severalHosts && !c.host;
+export const isSpread = (c: Choice): boolean => c.rented !== undefined || (c.severalHosts && !c.host);
 
 /** What is lost with one host, where that is known before the server has chosen. */
 export function togetherText(c: Choice): string | undefined {

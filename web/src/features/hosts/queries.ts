@@ -1,7 +1,8 @@
 import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
 import { api, ask, askResult } from '~/api/client';
 import { keys } from '~/api/keys';
-import type { ChangeHost, Host, Plan } from '~/api/schema';
+import type { ChangeHost, Host, Plan, RemoveHost } from '~/api/schema';
+import { began } from '~/features/operations';
 
 const NOUN = 'hosts';
 
@@ -37,6 +38,8 @@ export function useChangeHost(project: string, id: string) {
     mutationFn: (body: ChangeHost) => ask(api.PATCH('/api/v1/hosts/{id}', { params: { path: { id }, query: { project } }, body })),
     // Nodes carry the name of their host.
     onSuccess: () => Promise.all([reload(), client.invalidateQueries({ queryKey: keys.all(project, 'clusters') })]),
+    // The body may hold a password.
+    gcTime: 0,
   });
 }
 
@@ -47,20 +50,25 @@ export function useDrainHost(project: string, id: string) {
   });
 }
 
-export const removePlanQuery = (project: string, id: string, gone: boolean) =>
+export const removePlanQuery = (project: string, id: string, how: RemoveHost) =>
   queryOptions({
-    queryKey: keys.plan(project, NOUN, id, 'remove', { gone }),
+    queryKey: keys.plan(project, NOUN, id, 'remove', { ...how }),
     // The contract names only the answer of the act itself.
-    queryFn: async () => (await ask(api.DELETE('/api/v1/hosts/{id}', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: { gone } }))) as unknown as Plan,
+    queryFn: async () => (await ask(api.DELETE('/api/v1/hosts/{id}', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: how }))) as unknown as Plan,
     gcTime: 0,
     staleTime: 0,
     retry: false,
   });
 
 export function useRemoveHost(project: string, { id, name }: Host) {
+  const client = useQueryClient();
+  const reload = useReload(project);
   return useMutation({
-    mutationFn: (gone: boolean) => ask(api.DELETE('/api/v1/hosts/{id}', { params: { path: { id }, query: { project } }, body: { gone, confirm: name } })),
-    onSuccess: useReload(project),
+    mutationFn: (how: RemoveHost) => askResult(api.DELETE('/api/v1/hosts/{id}', { params: { path: { id }, query: { project } }, body: { ...how, confirm: name } })),
+    onSuccess: ({ operation }) => {
+      if (operation) began(client, project, operation);
+      return reload();
+    },
   });
 }
 

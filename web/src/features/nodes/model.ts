@@ -27,7 +27,8 @@ const list = new Intl.ListFormat('en', { type: 'conjunction' });
 /** Which nodes go together when one host is lost. */
 export function together(c: Cluster): string | undefined {
   const hosts = new Map<string, string[]>();
-  for (const n of c.nodes) hosts.set(n.host, [...(hosts.get(n.host) ?? []), n.name]);
+  // The host is unknown until the machine of the node is ready.
+  for (const n of c.nodes.filter(({ host }) => host !== 'unknown')) hosts.set(n.host, [...(hosts.get(n.host) ?? []), n.name]);
   const [host, names] = [...hosts].find(([, on]) => on.length > 1) ?? [];
   // Nodes of different shards are meant to share hosts.
   if (!host || !names || (isSharded(c) && hosts.size > 1)) return undefined;

@@ -1,7 +1,7 @@
 import { queryOptions, useMutation, useQueryClient } from '@tanstack/react-query';
 import { api, ask, askTagged } from '~/api/client';
 import { keys } from '~/api/keys';
-import type { NodeSize, Operation, Plan } from '~/api/schema';
+import type { MachineOrder, NodeSize, Operation, Plan } from '~/api/schema';
 import { began } from '~/features/operations';
 
 export type NodeVerb = 'add' | 'move' | 'promote' | 'reboot' | 'remove';
@@ -22,6 +22,8 @@ interface Act {
   shard?: number;
   /** Of a new node; without one it is like the others. */
   size?: NodeSize;
+  /** To rent for a new node, in place of `host` and `size`. */
+  machine?: MachineOrder;
   /** Promote even if recent writes may be lost. */
   force?: boolean;
 }
@@ -33,12 +35,12 @@ async function tagOf({ project, cluster, node }: Act): Promise<string | undefine
   return (await askTagged(api.GET('/api/v1/clusters/{id}/nodes/{node}', { params: { path: { id: cluster, node }, query } }))).tag;
 }
 
-function send({ project, cluster, node = '', verb, host, shard, size, force }: Act, dry: boolean, key?: string, tag?: string): Promise<Plan | Operation> {
+function send({ project, cluster, node = '', verb, host, shard, size, machine, force }: Act, dry: boolean, key?: string, tag?: string): Promise<Plan | Operation> {
   const query = dry ? { project, dry_run: 'true' } : { project };
   const header = { 'If-Match': tag, ...(key ? { 'Idempotency-Key': key } : {}) };
   const path = { id: cluster, node };
   const body = dry ? {} : { confirm: node };
-  if (verb === 'add') return ask(api.POST('/api/v1/clusters/{id}/nodes', { params: { path: { id: cluster }, query, header }, body: { host, shard, size } }));
+  if (verb === 'add') return ask(api.POST('/api/v1/clusters/{id}/nodes', { params: { path: { id: cluster }, query, header }, body: machine ? { shard, machine } : { host, shard, size } }));
   if (verb === 'move') return ask(api.POST('/api/v1/clusters/{id}/nodes/{node}/move', { params: { path, query, header }, body: { host } }));
   if (verb === 'remove') return ask(api.DELETE('/api/v1/clusters/{id}/nodes/{node}', { params: { path, query, header: { 'If-Match': tag } }, body }));
   if (verb === 'promote') return ask(api.POST('/api/v1/clusters/{id}/nodes/{node}/promote', { params: { path, query, header }, body: { ...body, allow_data_loss: Boolean(force) } }));

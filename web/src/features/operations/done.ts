@@ -3,15 +3,19 @@ import { kindTitle } from '~/shared/lib/kinds';
 
 /** The verb while it runs, the verb once it is done, and what stands between the verb and the cluster's name. */
 const words: Record<string, [doing: string, done: string, object?: string]> = {
+  add_host: ['Adding', 'Added', 'the host'],
   add_node: ['Adding', 'Added', 'a node to'],
+  add_node_on_machine: ['Adding', 'Added', 'a node on a new machine to'],
   attach_cluster: ['Attaching', 'Attached'],
   back_up: ['Backing', 'Backed', 'up'],
   configure: ['Applying', 'Applied', 'the settings of'],
   convert_to_shards: ['Sharding', 'Sharded'],
   copy_backup: ['Copying', 'Copied', 'a backup of'],
   create_cluster: ['Creating', 'Created'],
+  create_cluster_on_machines: ['Creating', 'Created'],
   delete_backup: ['Deleting', 'Deleted', 'a backup of'],
   delete_cluster: ['Deleting', 'Deleted'],
+  destroy_machine: ['Destroying', 'Destroyed', 'the machine'],
   drill: ['Testing', 'Tested', 'a restore of'],
   extract: ['Restoring', 'Restored', 'a table to'],
   migrate: ['Migrating', 'Migrated', 'a database into'],
@@ -46,6 +50,7 @@ const words: Record<string, [doing: string, done: string, object?: string]> = {
   undo_upgrade: ['Undoing', 'Undid', 'the upgrade of'],
   update_cluster: ['Updating', 'Updated'],
   upgrade_cluster: ['Upgrading', 'Upgraded'],
+  upgrade_hosts: ['Upgrading', 'Upgraded'],
   verify: ['Verifying', 'Verified', 'a backup of'],
 };
 

@@ -1,6 +1,8 @@
 /** What operations are called. The server's own sentence counts where it has one. */
 const kinds: Record<string, string> = {
+  add_host: 'Add host',
   add_node: 'Add node',
+  add_node_on_machine: 'Add node on a new machine',
   attach_cluster: 'Attach cluster',
   back_up: 'Back up',
   back_up_group: 'Back up group',
@@ -8,8 +10,10 @@ const kinds: Record<string, string> = {
   convert_to_shards: 'Convert to shards',
   copy_backup: 'Copy backup',
   create_cluster: 'Create cluster',
+  create_cluster_on_machines: 'Create cluster on new machines',
   delete_backup: 'Delete backup',
   delete_cluster: 'Delete cluster',
+  destroy_machine: 'Destroy machine',
   drill: 'Restore test',
   expire_backups: 'Remove expired backups',
   extract: 'Restore one table',
@@ -50,6 +54,7 @@ const kinds: Record<string, string> = {
   undo_upgrade: 'Undo upgrade',
   update_cluster: 'Update',
   upgrade_cluster: 'Upgrade',
+  upgrade_hosts: 'Upgrade hosts',
   verify: 'Verify backup',
 };
 

@@ -2,16 +2,24 @@
 
 use crate::{
     Actor, App,
-    ops::{create_cluster, submit},
+    ops::{
+        create_cluster::{self, CreateCluster},
+        on_machines::{self, OnMachines},
+        submit,
+    },
     plan::{self, members, placement::Placement, sizes},
-    requests::{self, pitr, schedules},
+    requests::{
+        self,
+        machines::{self, Order, Ordered},
+        pitr, schedules,
+    },
     state::{
         clusters::{self, Deployment, MAX_REPLICAS},
         engines, plans,
     },
 };
 use mainstay_model::{
-    AllowEntry, ClusterName, Error, ErrorCode, OperationId, Result,
+    AllowEntry, ClusterName, Error, ErrorCode, HostId, OperationId, Result,
     amount::about,
     build::EngineBuild,
     cluster::{Cluster, Mode},
@@ -40,6 +48,8 @@ pub struct NewCluster {
     pub plan: Option<String>,
     /// Names of hosts: one for all nodes, or one for each. Empty: they are spread.
     pub hosts: Vec<String>,
+    /// In place of `hosts` and `plan`: a new machine for each node.
+    pub machines: Option<Order>,
     /// How text is sorted, where the engine can be told.
     pub locale: Option<String>,
     pub settings: BTreeMap<String, String>,
@@ -88,9 +98,14 @@ async fn shape(app: &App, new: &NewCluster) -> Result<(Mode, u32)> {
     Ok((mode, replicas))
 }
 
-pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Result<Deployment> {
+pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Result<(Deployment, Option<Ordered>)> {
     let name = ClusterName::parse(&new.name)?;
     let (mode, replicas) = shape(app, new).await?;
+    let mut new = new.clone();
+    if new.machines.is_some() {
+        new.version = Some(engines::choose_build(app, &new.engine, new.version.as_deref(), mode).await?);
+    }
+    let new = &new;
     let (entry, version) = engines::choose(app, &new.engine, new.version.as_deref(), mode, true).await?;
     if new.locale.is_some() && !entry.capabilities.iter().any(|c| c == "locale") {
         return Err(Error::invalid("locale", format!("{} sorts by bytes and does not support a locale", entry.title)));
@@ -115,15 +130,11 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
         hosts: vec![],
         warnings: vec![],
     };
-    let Placement { mut warnings, hosts, .. } = hosts(app, project, &deployment, new).await?;
-    requests::settings::check(app, (&deployment.engine, &deployment.version), &hosts, &set, &set).await?;
-    deployment.hosts = hosts;
+    let (ordered, mut warnings) = match &new.machines {
+        Some(order) => (Some(on_new_machines(app, &mut deployment, new, order).await?), closed_to_clients(app, new)),
+        None => (None, on_hosts(app, project, &mut deployment, new, &set).await?),
+    };
     warnings.extend(installs(app, new, mode, download).await?);
-    if app.agent.is_alone() {
-        let host = app.description().await?.host;
-        warnings.extend(deployment.plan.as_ref().and_then(|p| sizes::together(p, deployment.hosts.len() as u32, &host)));
-        warnings.extend((mode != Mode::Single).then(|| "all nodes run on this host: if it fails, the cluster is down".into()));
-    }
     if mode == Mode::MultiPrimary {
         warnings.extend(members::too_few(replicas + 1));
         warnings.extend(entry.multi_primary_notes.clone());
@@ -131,7 +142,46 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
     warnings.extend(deployment.shards.into_iter().flat_map(|shards| plan::shards::warnings(shards as usize, replicas as usize)));
     warnings.extend(entry.backup_note.into_iter().chain(experimental));
     deployment.warnings = warnings;
-    Ok(deployment)
+    Ok((deployment, ordered))
+}
+
+/// Chooses the hosts, and returns the warnings.
+async fn on_hosts(
+    app: &App,
+    project: &Project,
+    deployment: &mut Deployment,
+    new: &NewCluster,
+    set: &BTreeMap<String, String>,
+) -> Result<Vec<String>> {
+    let Placement { mut warnings, hosts, .. } = hosts(app, project, deployment, new).await?;
+    requests::settings::check(app, (&deployment.engine, &deployment.version), &hosts, set, set).await?;
+    deployment.hosts = hosts;
+    if app.agent.is_alone() {
+        let host = app.description().await?.host;
+        warnings.extend(deployment.plan.as_ref().and_then(|p| sizes::together(p, deployment.hosts.len() as u32, &host)));
+        warnings.extend((deployment.mode != Mode::Single).then(|| "all nodes run on this host: if it fails, the cluster is down".into()));
+    }
+    Ok(warnings)
+}
+
+async fn on_new_machines(app: &App, deployment: &mut Deployment, new: &NewCluster, order: &Order) -> Result<Ordered> {
+    if !new.hosts.is_empty() || new.plan.is_some() {
+        return Err(Error::invalid("machines", "new machines take the place of hosts and plan; leave those out"));
+    }
+    deployment.shards.map_or(Ok(()), |shards| clusters::check_shards(app, shards))?;
+    let ordered = machines::plan(app, order, (deployment.shards.unwrap_or(1) * (deployment.replicas + 1)) as usize, None).await?;
+    deployment.plan = Some(ordered.plan.node_size());
+    Ok(ordered)
+}
+
+fn closed_to_clients(app: &App, new: &NewCluster) -> Vec<String> {
+    match app.options.endpoint_address {
+        None => vec!["only programs on the hosts themselves can connect; for others, start Mainstay with --endpoint-address".into()],
+        Some(_) if new.allow_list.is_empty() => {
+            vec!["the provider's firewall lets no client reach the new machines until the cluster has an allow-list".into()]
+        }
+        Some(_) => vec![],
+    }
 }
 
 /// What is said of a build that is missing. It is offered only after all other checks, so that no download is in vain.
@@ -153,7 +203,17 @@ pub async fn hosts(app: &App, project: &Project, deployment: &Deployment, new: &
 }
 
 pub async fn create(app: &App, by: &Actor, project: &Project, new: NewCluster) -> Result<(Cluster, OperationId)> {
-    let deployment = plan_create(app, project, &new).await?;
+    let planned = plan_create(app, project, &new).await?;
+    submit_planned(app, by, project, new, planned).await
+}
+
+pub async fn submit_planned(
+    app: &App,
+    by: &Actor,
+    project: &Project,
+    new: NewCluster,
+    (deployment, ordered): (Deployment, Option<Ordered>),
+) -> Result<(Cluster, OperationId)> {
     let mut cluster = clusters::cluster_row(app, project, &deployment);
     cluster.auto_failover = new.auto_failover.unwrap_or(true);
     cluster.setup.locale = new.locale.as_deref().map(locale::parse).transpose()?;
@@ -164,7 +224,14 @@ pub async fn create(app: &App, by: &Actor, project: &Project, new: NewCluster) -
     cluster.settings.extend(plan::settings::read(&engines::get(app, &deployment.engine).await?, &new.settings)?);
     cluster.log = wal_archive(app, &cluster, &new).await?;
     cluster.allow_list = new.allow_list;
-    let nodes = clusters::node_rows(app, &mut cluster, deployment.shards, deployment.replicas + 1, &new.hosts).await?;
+    let (shards, count) = (deployment.shards, deployment.replicas + 1);
+    let nodes = match &ordered {
+        // On hosts that never exist, until the machines are ready: one that fails must not seem to have a node.
+        Some(ordered) => {
+            clusters::node_rows_on(app, &mut cluster, shards, count, ordered.hosts.iter().map(|_| Some(HostId::new())).collect())
+        }
+        None => clusters::node_rows(app, &mut cluster, shards, count, &new.hosts).await?,
+    };
     let accounts = clusters::new_accounts(app, &cluster).await?;
     let state = create_cluster::State {
         cluster: cluster.id.clone(),
@@ -172,7 +239,15 @@ pub async fn create(app: &App, by: &Actor, project: &Project, new: NewCluster) -
         placing: Default::default(),
         with_read_only: deployment.replicas > 0,
     };
-    let submit = submit::submission::<create_cluster::CreateCluster>(&state, Some(submit::subject(&cluster)), Lock::Exclusive, &by.name)?;
+    let subject = Some(submit::subject(&cluster));
+    let submit = match ordered {
+        Some(Ordered { hosts, .. }) => {
+            let state =
+                on_machines::State { hosts, nodes: nodes.iter().map(|node| node.id.clone()).collect(), is_placed: false, then: state };
+            submit::submission::<OnMachines<CreateCluster>>(&state, subject, Lock::Exclusive, &by.name)?
+        }
+        None => submit::submission::<CreateCluster>(&state, subject, Lock::Exclusive, &by.name)?,
+    };
     let mut tx = app.store.begin_write().await?;
     clusters::insert_rows(app, &mut tx, &cluster, &nodes, &accounts).await?;
     schedules::insert_first(app, &mut tx, &cluster, new.schedule).await?;

@@ -1,74 +1,27 @@
-//! Tokens that let a machine become a host.
+//! A machine becomes a host with a token.
 
 use crate::{
-    App, app,
-    state::{hosts, leaders, projects, tunnels},
+    App,
+    state::{
+        host_tokens::{self, Invitation, Kept, hash, keep, tokens},
+        hosts, leaders, projects,
+    },
 };
 use mainstay_model::{
-    AuditId, Error, ErrorCode, HostId, Result, Secret, Time,
+    AuditId, Error, ErrorCode, HostId, Result, Time,
     audit::{AuditEntry, AuditResult},
-    fleet::{self, Host, JoinToken, Member},
+    fleet::{self, Host, Member},
 };
-use mainstay_operations::Tx;
 use mainstay_rpc::verbs::peers::{Join, Joined};
 use mainstay_store as store;
-use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use std::{collections::BTreeMap, net::IpAddr};
 
-const TOKENS: &str = "host_tokens";
-const TOKEN_SECONDS: i64 = 15 * 60;
-
-#[derive(Debug, Clone, Serialize, Deserialize)]
-struct Kept {
-    hash: String,
-    until: Time,
-    by: String,
-    region: Option<String>,
-    labels: BTreeMap<String, String>,
-    /// The public key that used it. The same machine may ask again, as the reply may have been lost.
-    used_by: Option<String>,
-}
-
-pub struct Invitation {
-    pub token: JoinToken,
-    /// Of the first host.
-    pub address: IpAddr,
-    pub until: Time,
-}
-
 pub async fn invite(app: &App, by: &str, region: Option<&str>, labels: BTreeMap<String, String>) -> Result<Invitation> {
-    let (region, labels) = (region.map(self::region).transpose()?.flatten(), fleet::labels(labels)?);
-    let unknown = "Mainstay does not know where other machines reach it; start it once with `mainstay up --host-address IP`";
-    let address = hosts::first(app).await?.address.ok_or_else(|| Error::conflict(ErrorCode::NoHostAddress, unknown))?;
-    if let Some(trouble) = tunnels::update(app).await?.into_iter().find(|trouble| trouble.host.member.is_none()) {
-        return Err(trouble.error);
-    }
-    let token = JoinToken { fingerprint: app.agent.network()?.fingerprint()?, secret: app::new_password() };
-    let until = app.now().plus_seconds(TOKEN_SECONDS);
-    let mut tx = app.store.begin_write().await?;
-    let mut all = tokens(&mut tx, app.now()).await?;
-    all.push(Kept { hash: hash(&token.secret), until, by: by.into(), region, labels, used_by: None });
-    keep(&mut tx, &all).await?;
-    store::commit(tx).await.map(|()| Invitation { token, address, until })
+    host_tokens::issue(app, by, region.map(self::region).transpose()?.flatten(), fleet::labels(labels)?, None).await
 }
 
 pub(super) fn region(text: &str) -> Result<Option<String>> {
     Some(text).filter(|text| !text.trim().is_empty()).map(|text| fleet::word("region", text)).transpose()
-}
-
-fn hash(secret: &Secret) -> String {
-    hex::encode(Sha256::digest(secret.reveal()))
-}
-
-async fn tokens(tx: &mut Tx, now: Time) -> Result<Vec<Kept>> {
-    let text = store::kv::get(tx, TOKENS).await?;
-    let all: Vec<Kept> = text.map(|text| serde_json::from_str(&text)).transpose().map_err(Error::internal)?.unwrap_or_default();
-    Ok(all.into_iter().filter(|kept| now < kept.until).collect())
-}
-
-async fn keep(tx: &mut Tx, all: &[Kept]) -> Result<()> {
-    store::kv::put(tx, TOKENS, &serde_json::to_string(all).map_err(Error::internal)?).await
 }
 
 pub(super) fn refuse_taken(all: &[Host], name: &str, own: Option<&HostId>) -> Result<()> {
@@ -102,7 +55,7 @@ pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
 }
 
 fn row(app: &App, asked: &Join, token: &Kept, all: &[Host]) -> Result<Host> {
-    let address = Some(fleet::reachable("address", asked.address)?);
+    let (address, listen_address) = (Some(fleet::reachable("address", asked.address)?), asked.listen_address);
     let before = all.iter().find(|host| host.member.as_ref().is_some_and(|member| member.public_key == asked.public_key));
     let own = before.map(|host| &host.id);
     if let Some(other) = all.iter().find(|host| host.address == address && Some(&host.id) != own) {
@@ -111,7 +64,7 @@ fn row(app: &App, asked: &Join, token: &Kept, all: &[Host]) -> Result<Host> {
         return Err(Error::conflict(ErrorCode::AddressTaken, why));
     }
     if let Some(before) = before {
-        return Ok(Host { address, ..before.clone() });
+        return Ok(Host { address, listen_address, ..before.clone() });
     }
     if asked.has_nodes {
         let why = "this data directory has nodes of a host that was removed, or of another installation; stop them with `mainstay down \
@@ -120,7 +73,9 @@ fn row(app: &App, asked: &Join, token: &Kept, all: &[Host]) -> Result<Host> {
     }
     let name = fleet::word("name", &asked.name)?;
     refuse_taken(all, &name, None)?;
-    Ok(Host { address, region: token.region.clone(), labels: token.labels.clone(), ..hosts::row(app, name) })
+    let (id, drained, region, labels) =
+        (token.host.clone().unwrap_or_default(), token.host.is_some(), token.region.clone(), token.labels.clone());
+    Ok(Host { id, address, listen_address, region, labels, drained, ..hosts::row(app, name) })
 }
 
 fn entry(at: Time, host: &Host, by: &str, from: IpAddr) -> AuditEntry {

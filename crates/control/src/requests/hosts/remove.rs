@@ -4,7 +4,7 @@ use super::{HostView, drain_to, show};
 use crate::{
     Actor, App, app,
     requests::nodes,
-    state::{leaders, placement, tunnels},
+    state::{forget_host::forget, leaders, placement},
 };
 use mainstay_model::{
     Error, ErrorCode, OperationId, Result,
@@ -12,10 +12,6 @@ use mainstay_model::{
     fleet::Host,
     node::Node,
 };
-use mainstay_store as store;
-
-/// No certificate of a host lasts longer.
-const CERTIFICATE_DAYS: i64 = 91;
 
 /// What removing the host means for each of its nodes. An error if it cannot be removed.
 pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<String>> {
@@ -58,35 +54,6 @@ pub async fn remove(app: &App, host: &Host, is_gone: bool, confirm: Option<&str>
     forget(app, host, !lost.is_empty(), None).await.map(|()| lost)
 }
 
-/// Its nodes become nodes without data on `heir`, or else on the first host.
-async fn forget(app: &App, host: &Host, may_have_nodes: bool, heir: Option<&Host>) -> Result<()> {
-    // It has the logins of notification channels, and would report the first host as silent.
-    let _ = app.agent.on(Some(&host.id)).look(&mainstay_rpc::verbs::SetWatch { watch: None }).await;
-    if host.standby {
-        // One that does not hear it cannot take over either: it has no row.
-        let _ = app.agent.on(Some(&host.id)).look(&mainstay_rpc::verbs::SetStandby { standby: None }).await;
-    }
-    let (mut tx, mut homeless) = (app.store.begin_write().await?, vec![]);
-    for node in store::nodes::all(&mut tx).await?.into_iter().filter(|node| node.host == host.key()) {
-        let is_deleted = store::clusters::get(&mut tx, &node.cluster).await?.deleted_at.is_some();
-        if !may_have_nodes && !is_deleted {
-            return Err(Error::conflict(ErrorCode::HostInUse, format!("{} was just placed on host {}", node.name, host.name)));
-        }
-        homeless.extend((heir.is_none() && !is_deleted).then(|| node.id.clone()));
-        store::nodes::update(&mut tx, &Node { host: heir.and_then(Host::key), ..node }).await?;
-    }
-    let note = |stored: &mut leaders::Stored| {
-        stored.homeless.extend(homeless);
-        stored.removed.retain(|_, until| *until > app.now());
-        stored.removed.extend(host.member.iter().map(|member| (member.public_key.clone(), app.now().plus_days(CERTIFICATE_DAYS))));
-    };
-    leaders::change_in(&mut tx, note).await?;
-    store::hosts::delete(&mut tx, &host.id).await?;
-    store::commit(tx).await?;
-    app.agent.forget(&host.id);
-    tunnels::update(app).await.map(drop)
-}
-
 /// What replacing a host has begun.
 pub struct Replacement {
     /// For each cluster with nodes there: the operation that fills those of the new host, or what is left to do.
@@ -99,10 +66,7 @@ pub struct Replacement {
 pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> Result<HostView> {
     refuse_first(old)?;
     if old.id == new.id {
-        return Err(Error::invalid(
-            "with",
-            format!("host {} cannot replace itself; add the new host with `mainstay host token`", old.name),
-        ));
+        return Err(Error::invalid("with", format!("host {} cannot replace itself; add the new host with `mainstay host add`", old.name)));
     }
     let view = show(app, old.clone()).await?;
     for (cluster, node) in view.nodes.iter().filter(|(cluster, _)| cluster.wanted != Wanted::Deleted) {
@@ -139,4 +103,10 @@ pub async fn replace(app: &App, by: &Actor, (old, new): (&Host, &Host), is_gone:
         begun.push((cluster.clone(), rebuilt));
     }
     Ok(Replacement { begun, is_removed: true })
+}
+
+/// A warning if failover between hosts would end without this host.
+pub async fn ends_failover(app: &App, host: &Host) -> Result<Option<String>> {
+    let is_needed = leaders::stored(app).await?.coordination.etcd.contains(&host.id) && app.agent.others().len() < 3;
+    Ok(is_needed.then(|| "fewer than three hosts are left, so that no cluster fails over between hosts".into()))
 }

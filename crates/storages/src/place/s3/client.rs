@@ -9,7 +9,6 @@
 use super::{
     multipart_journal::Begun,
     place::{Door, Target},
-    sign::{EMPTY, Signed, Signer, encoded},
     xml,
 };
 use crate::{
@@ -20,6 +19,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
 use mainstay_drivers::storage::S3Place;
+use mainstay_logins::sigv4::{EMPTY, Signed, Signer, encoded};
 use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, error::shown};
 use md5::Md5;
 use reqwest::{Method, header::HeaderMap};
@@ -305,7 +305,7 @@ impl Client {
 
     async fn exchange(&self, door: &Door, ask: &Ask, payload: &str, beat: &Beat) -> Result<Reply, (String, Option<Error>)> {
         let Target { url, path } = door.target(&ask.key, &ask.query_text()).map_err(|e| (e.message.clone(), Some(e)))?;
-        let signer = Signer { access_key: &self.place.access_key, secret: &self.secret, region: &door.region };
+        let signer = Signer { access_key: &self.place.access_key, secret: &self.secret, region: &door.region, service: "s3" };
         let query = ask.query_text();
         let what = Signed { method: ask.method.as_str(), host: &door.host, path: &path, query: &query, headers: &ask.headers, payload };
         let signed = signer.headers(&what, jiff::Timestamp::now());

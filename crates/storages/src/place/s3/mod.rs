@@ -14,7 +14,6 @@ mod locks;
 mod multipart;
 mod multipart_journal;
 mod place;
-mod sign;
 mod xml;
 
 pub use bucket::open_bucket;

@@ -2,11 +2,11 @@
 
 use super::{
     client::{Ask, Client, Reply},
-    sign::encoded,
     xml,
 };
 use crate::place::outgoing;
 use mainstay_drivers::storage::{PathStyle, S3Place};
+use mainstay_logins::sigv4::encoded;
 use mainstay_model::{Error, Result};
 use reqwest::{Certificate, Method, Url};
 use std::{net::IpAddr, time::Duration};

@@ -3,13 +3,14 @@
 //! is not spoken to.
 
 use super::host;
-use crate::{place::beat::Beat, rate_limiter::RateLimiter};
-use mainstay_drivers::storage::{PASSWORD, SftpPlace};
-use mainstay_model::{Error, ErrorCode, Result, Secret};
-use russh::{
-    client::{self, AuthResult, Handler, KeyboardInteractiveAuthResponse as Asked},
-    keys::{HashAlg, PrivateKey, PrivateKeyWithHashAlg, PublicKey, PublicKeyOrCertificate, decode_secret_key},
+use crate::{
+    place::{beat::Beat, outgoing},
+    rate_limiter::RateLimiter,
 };
+use mainstay_drivers::storage::{PASSWORD, SftpPlace};
+use mainstay_logins::ssh::{self, Connection};
+use mainstay_model::{Error, ErrorCode, Result, Secret};
+use russh::keys::{PrivateKey, PublicKey};
 use russh_sftp::client::{Config, RawSftpSession, error::Error as Fault};
 use std::{
     collections::HashMap,
@@ -47,7 +48,7 @@ pub struct Session {
     pub heard: Beat,
     extensions: HashMap<String, String>,
     /// Dropped, it closes the connection.
-    _ssh: client::Handle<Pinned>,
+    _ssh: Connection,
 }
 
 impl Session {
@@ -179,13 +180,9 @@ impl Link {
         let SftpPlace { host, port, user, host_key, .. } = &self.place;
         let login = Login::read(&self.secret)?;
         let pinned = self.known.get_or_try_init(|| host::pinned(Some(&self.name), host, *port, host_key)).await?;
-        let stream = host::connect(host, *port).await?;
-        let shown = Arc::new(Mutex::new(None));
-        let handler = Pinned { pinned: pinned.clone(), shown: shown.clone() };
-        let mut ssh = match client::connect_stream(Arc::new(self.config(pinned)), stream, handler).await {
-            Ok(ssh) => ssh,
-            Err(e) => return Err(self.stranger(pinned, &shown).unwrap_or_else(|| transient(e))),
-        };
+        let (to, wanted) = (outgoing::resolve(host, *port).await?, ssh::fingerprint(pinned));
+        let connected = ssh::connect(&to, Some(&wanted), Some(pinned.algorithm()), Some(self.patience / 4)).await;
+        let (mut ssh, _) = connected.map_err(|e| host::not_connected(Some(&self.name), host, &wanted, e))?;
         self.sign_in(&mut ssh, user, login).await?;
         let channel = ssh.channel_open_session().await.map_err(transient)?;
         channel.request_subsystem(true, "sftp").await.map_err(transient)?;
@@ -197,24 +194,10 @@ impl Link {
         Ok(Session { sftp, pace: self.pace.clone(), heard, extensions: version.extensions, _ssh: ssh })
     }
 
-    /// The pinned kind of key first, so that a host with several shows that one.
-    fn config(&self, pinned: &PublicKey) -> client::Config {
-        let mut config = client::Config { keepalive_interval: Some(self.patience / 4), ..client::Config::default() };
-        let mut kinds = config.preferred.key.to_vec();
-        kinds.sort_by_key(|kind| !host::is_kind(kind, &pinned.algorithm()));
-        config.preferred.key = kinds.into();
-        config
-    }
-
-    fn stranger(&self, pinned: &PublicKey, shown: &Mutex<Option<String>>) -> Option<Error> {
-        let shown = shown.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
-        Some(host::stranger(Some(&self.name), &self.place.host, &shown, &pinned.fingerprint(HashAlg::Sha256).to_string()))
-    }
-
-    async fn sign_in(&self, ssh: &mut client::Handle<Pinned>, user: &str, login: Login<'_>) -> Result<()> {
+    async fn sign_in(&self, ssh: &mut Connection, user: &str, login: Login<'_>) -> Result<()> {
         let key = match login {
             Login::Key(key) => *key,
-            Login::Password(password) if password_fits(ssh, user, password).await? => return Ok(()),
+            Login::Password(password) if ssh::password_fits(ssh, user, password).await.map_err(transient)? => return Ok(()),
             Login::Password(_) => {
                 return Err(Error::forbidden(format!(
                     "storage {}: {} rejected the password of {user}; set the right one with `mainstay storage set {} --password-file \
@@ -223,14 +206,9 @@ impl Link {
                 )));
             }
         };
-        let hash = match key.algorithm().is_rsa() {
-            true => ssh.best_supported_rsa_hash().await.map_err(transient)?.flatten(),
-            false => None,
-        };
-        let key = PrivateKeyWithHashAlg::new(Arc::new(key), hash);
-        match ssh.authenticate_publickey(user, key).await.map_err(transient)? {
-            AuthResult::Success => Ok(()),
-            AuthResult::Failure { .. } => Err(Error::forbidden(format!(
+        match ssh::key_fits(ssh, user, key).await.map_err(transient)? {
+            true => Ok(()),
+            false => Err(Error::forbidden(format!(
                 "storage {}: {} rejected the SSH key of {user}; add its public key to the user's authorized_keys there",
                 self.name, self.place.host
             ))),
@@ -249,30 +227,8 @@ impl Login<'_> {
         if let Some(password) = secret.reveal().strip_prefix(PASSWORD) {
             return Ok(Login::Password(password));
         }
-        let key = decode_secret_key(secret.reveal(), None).map_err(|_| {
-            Error::invalid("ssh_key", "the private key is not readable; it must be in OpenSSH or PEM format, without a passphrase")
-        })?;
-        Ok(Login::Key(Box::new(key)))
+        Ok(Login::Key(Box::new(ssh::private_key(secret.reveal())?)))
     }
-}
-
-/// Some servers ask for the password as a question to the keyboard, and only so.
-async fn password_fits(ssh: &mut client::Handle<Pinned>, user: &str, password: &str) -> Result<bool> {
-    if matches!(ssh.authenticate_password(user, password).await.map_err(transient)?, AuthResult::Success) {
-        return Ok(true);
-    }
-    let mut answer = ssh.authenticate_keyboard_interactive_start(user, None).await.map_err(transient)?;
-    for _ in 0..3 {
-        answer = match answer {
-            Asked::Success => return Ok(true),
-            Asked::Failure { .. } => return Ok(false),
-            Asked::InfoRequest { prompts, .. } => {
-                let answers = prompts.iter().map(|_| password.to_owned()).collect();
-                ssh.authenticate_keyboard_interactive_respond(answers).await.map_err(transient)?
-            }
-        };
-    }
-    Ok(false)
 }
 
 const NEVER: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -303,25 +259,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Listening<S> {
     }
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.inner).poll_shutdown(cx)
-    }
-}
-
-/// Lets one key pass, and tells which one was shown.
-struct Pinned {
-    pinned: PublicKey,
-    shown: Arc<Mutex<Option<String>>>,
-}
-
-impl Handler for Pinned {
-    type Error = russh::Error;
-
-    async fn check_server_key(&mut self, shown: &PublicKeyOrCertificate) -> Result<bool, russh::Error> {
-        let PublicKeyOrCertificate::PublicKey { key, .. } = shown else { return Ok(false) };
-        let known = key.key_data() == self.pinned.key_data();
-        if !known {
-            *self.shown.lock().unwrap_or_else(PoisonError::into_inner) = Some(key.fingerprint(HashAlg::Sha256).to_string());
-        }
-        Ok(known)
     }
 }
 

@@ -90,7 +90,7 @@ function About({ project, alert: a }: { project: string; alert: Alert }) {
       </Link>
     );
   }
-  if (a.object_kind === 'storage' || a.object_kind === 'host' || a.object_kind === 'coordination') {
+  if (['storage', 'host', 'coordination', 'provider'].includes(a.object_kind)) {
     return (
       <Link to={a.object_kind === 'storage' ? '/p/$project/storages' : '/p/$project/hosts'} params={{ project }}>
         {a.object_name}

@@ -4,6 +4,7 @@ import { useQuery } from '@tanstack/react-query';
 import { useNavigate } from '@tanstack/react-router';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
+import { useFreshPrices } from '~/features/providers';
 import { MAX_SHARD_REPLICAS, MAX_SHARDS } from '~/shared/lib/shards';
 import { CountSelect } from '~/shared/ui/CountSelect';
 import { ActError } from '~/shared/ui/ErrorCard';
@@ -11,7 +12,7 @@ import { ActButton, useBlocked } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import type { CreateSearch } from '~/search';
 import { modeLabel, modesOf } from '../catalogue';
-import { bodyOf, isSpread, keptOf, modeNotes, nameFault, peersWord } from '../create';
+import { bodyOf, isSpread, keptOf, modeNotes, nameFault, peersWord, rentBlocked } from '../create';
 import { failoverText, SENT_PAST, shardFailoverText } from '../failover';
 import { modeTitle } from '../model';
 import { clustersQuery, useCreateCluster } from '../queries';
@@ -31,7 +32,9 @@ export function CreateName({ project, choice, search, change }: Part & { project
   const name = search.name ?? '';
   const fault = nameFault(name, clusters?.items.map((c) => c.name) ?? [], project);
   const refused = isProblem(act.error) && act.error.field === 'name' ? act.error.detail : undefined;
-  const why = useBlocked('admin');
+  const unready = rentBlocked(choice);
+  const why = useBlocked('admin', unready);
+  useFreshPrices(act.error);
   const create = () => {
     setChecked(true);
     // The Enter key sends a form whose button cannot be pressed.
@@ -96,12 +99,13 @@ export function CreateName({ project, choice, search, change }: Part & { project
         )}
         <CreateBackups project={project} kept={kept} choice={choice} change={change} />
         <Sentence tone="idle">Only this server can connect, unless Mainstay runs with --endpoint-address. You can allow network access later.</Sentence>
+        {unready ? <Sentence tone="warn">{unready}</Sentence> : null}
         {refused ? null : <ActError error={act.error} />}
         <Group justify="space-between" className={classes.buttons}>
           <Button variant="default" onClick={() => change({ step: 2 }, false)}>
             Back
           </Button>
-          <ActButton needs="admin" type="submit" loading={act.isPending}>
+          <ActButton needs="admin" blocked={unready} type="submit" loading={act.isPending}>
             Create cluster
           </ActButton>
         </Group>

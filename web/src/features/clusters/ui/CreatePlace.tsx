@@ -1,25 +1,94 @@
 import { Button, Group, Radio, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
+import { Link } from '@tanstack/react-router';
 import type { Host, SizePlan } from '~/api/schema';
 import { HostSelect } from '~/features/hosts';
+import { MachinePicker, useProviders } from '~/features/providers';
 import { asSentence } from '~/shared/lib/localTimes';
+import { useStanding } from '~/shared/lib/role';
 import { Loaded } from '~/shared/ui/Loaded';
 import { Sentence } from '~/shared/ui/Sentence';
-import { monthText, planText, planWords, togetherText } from '../create';
+import { monthText, planText, planWords, rentBlocked, togetherText } from '../create';
 import { plansQuery } from '../queries';
 import type { Part } from './createParts';
 import classes from './CreateWizard.module.css';
 
-/** Where its nodes stand, and what they may use. */
-export function CreatePlace({ project, hosts, choice, change }: Part & { project: string; hosts: readonly Host[] }) {
+type Props = Part & { project: string; hosts: readonly Host[] };
+
+const PLACES = [
+  ['existing', 'Existing hosts', 'Machines that Mainstay already manages.'],
+  ['new', 'New machines', 'One for each node, rented from a provider.'],
+] as const;
+
+/** Where its nodes stand, and what they may use. `wanted` is the version that was chosen. */
+export function CreatePlace({ wanted, ...props }: Props & { wanted?: string }) {
+  const { project, choice, change } = props;
+  const { rented, engine, version } = choice;
+  const providers = useProviders(project);
+  const { administrator } = useStanding();
+  const blocked = rentBlocked(choice);
+  return (
+    <Stack gap="lg">
+      {rented || providers?.length ? (
+        <Radio.Group label="Location" value={rented ? 'new' : 'existing'} onChange={(where) => change({ rent: where === 'new' || undefined })}>
+          <Group grow gap="sm" mt={4} maw={520} align="stretch">
+            {PLACES.map(([value, title, text]) => (
+              <Radio.Card key={value} value={value} className={classes.choice} aria-label={title}>
+                <Group wrap="nowrap" gap="sm" align="flex-start">
+                  <Radio.Indicator mt={2} />
+                  <span>
+                    <span className={classes.title}>{title}</span>
+                    <span className={classes.dim} style={{ display: 'block' }}>
+                      {text}
+                    </span>
+                  </span>
+                </Group>
+              </Radio.Card>
+            ))}
+          </Group>
+        </Radio.Group>
+      ) : null}
+      {!rented ? (
+        <OnHosts {...props} />
+      ) : version ? (
+        <MachinePicker project={project} value={rented} onChange={({ provider, region, plan }) => change({ provider, region, machine: plan })} />
+      ) : (
+        <Sentence tone="warn">{blocked}</Sentence>
+      )}
+      {rented && version ? (
+        <Sentence tone={wanted && wanted !== version ? 'warn' : 'idle'}>
+          New machines get Mainstay’s build of {engine.title}, version {version}.{wanted && wanted !== version ? ` There is no build of version ${wanted}.` : ''}
+        </Sentence>
+      ) : null}
+      {administrator && providers?.length === 0 ? (
+        <p className={classes.dim}>
+          <Link to="/p/$project/hosts" params={{ project }} style={{ textDecoration: 'underline' }}>
+            Add a provider
+          </Link>{' '}
+          to create clusters on rented machines.
+        </p>
+      ) : null}
+      <Group justify="space-between" className={classes.buttons}>
+        <Button variant="default" onClick={() => change({ step: undefined }, false)}>
+          Back
+        </Button>
+        <Button disabled={blocked !== undefined} onClick={() => change({ step: 3 }, false)}>
+          Continue
+        </Button>
+      </Group>
+    </Stack>
+  );
+}
+
+function OnHosts({ project, hosts, choice, change }: Props) {
   const query = useQuery(plansQuery(project));
   const together = togetherText(choice);
   return (
-    <Stack gap="lg">
+    <>
       {choice.severalHosts ? (
         <HostSelect hosts={hosts} automatic={choice.mode === 'single' ? 'Mainstay chooses a host.' : 'if possible, the nodes are spread over hosts and regions.'} value={choice.host} onChange={(host) => change({ host })} />
       ) : (
-        <Radio.Group label="Provider" value="here">
+        <Radio.Group label="Host" value="here">
           <Radio.Card value="here" className={classes.choice} mt={4} aria-label="This machine">
             <Group wrap="nowrap" gap="sm">
               <Radio.Indicator />
@@ -42,13 +111,7 @@ export function CreatePlace({ project, hosts, choice, change }: Part & { project
           </>
         )}
       </Loaded>
-      <Group justify="space-between" className={classes.buttons}>
-        <Button variant="default" onClick={() => change({ step: undefined }, false)}>
-          Back
-        </Button>
-        <Button onClick={() => change({ step: 3 }, false)}>Continue</Button>
-      </Group>
-    </Stack>
+    </>
   );
 }
 

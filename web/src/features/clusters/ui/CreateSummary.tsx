@@ -1,4 +1,5 @@
 import { useQuery } from '@tanstack/react-query';
+import { priceText as machinesPrice, sizeText } from '~/features/providers';
 import { count } from '~/shared/lib/bytes';
 import { asSentence } from '~/shared/lib/localTimes';
 import { Sentence } from '~/shared/ui/Sentence';
@@ -10,13 +11,14 @@ import classes from './CreateWizard.module.css';
 
 /** What will be made, as the server sees it. */
 export function CreateSummary({ project, choice, kept, name }: { project: string; choice: Choice; kept: Kept; name?: string }) {
-  const data = useCreatePlan(project, choice);
+  const { data, error } = useCreatePlan(project, choice);
+  const { rented } = choice;
   const plans = useQuery(plansQuery(project)).data?.items;
-  const plan = plans?.find((p) => p.name === choice.plan) ?? plans?.[0];
+  const plan = rented ? undefined : (plans?.find((p) => p.name === choice.plan) ?? plans?.[0]);
   const words = plan && planWords(plan, choice.severalHosts);
   const price = plan?.price_per_month;
-  // The first line is what stands here already; the second is the schedule where none was chosen.
-  const settings = data?.summary.slice(2) ?? [];
+  // The first line is what stands here already; then come the hosts or machines, if any, and the schedule where none was chosen.
+  const settings = data?.summary.slice(rented || choice.severalHosts ? 3 : 2) ?? [];
   // These stand beside the mode.
   const notes = modeNotes(choice.engine, choice.mode);
   const warnings = data?.warnings.filter((w) => !notes.includes(w)) ?? [];
@@ -28,7 +30,20 @@ export function CreateSummary({ project, choice, kept, name }: { project: string
       </strong>
       {name ? <span>{name}</span> : null}
       <span>{nodesText(choice)}</span>
-      {choice.severalHosts ? <span>Host: {choice.host ?? 'automatic'}</span> : null}
+      {rented ? (
+        <span>
+          {count(nodesOf(choice), 'new machine')}
+          {rented.order ? ` at ${rented.provider} in ${rented.region}` : ''}
+        </span>
+      ) : null}
+      {rented?.offer ? (
+        <>
+          <span>{sizeText(rented.offer)}</span>
+          <strong>Total: {machinesPrice(rented.offer.price, nodesOf(choice))}</strong>
+        </>
+      ) : null}
+      {rented && error ? <Sentence tone="bad">{asSentence(error.message)}</Sentence> : null}
+      {choice.severalHosts && !rented ? <span>Host: {choice.host ?? 'automatic'}</span> : null}
       {words ? (
         <span>
           {words.title}: {words.size}

@@ -1,6 +1,7 @@
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
 import { useHosts } from '~/features/hosts';
+import { useRented } from '~/features/providers';
 import { useTitle } from '~/shared/lib/title';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
 import { PageHead } from '~/shared/ui/PageHead';
@@ -28,7 +29,8 @@ export function CreateWizard() {
   const engines = query.data?.items ?? [];
   const plans = useQuery(plansQuery(project)).data?.items;
   const hosts = useHosts(project);
-  const choice = chosen(search, engines, plans, hosts);
+  const rented = useRented(project, search.rent && { provider: search.provider, region: search.region, plan: search.machine });
+  const choice = chosen(search, engines, plans, hosts, rented);
   const change = (part: CreateSearch, replace = true) => void navigate({ search: (before) => clean({ ...before, ...part }), replace });
   // An attached engine has a dialog in place of the later steps.
   const attached = isAttached(choice?.engine);
@@ -45,7 +47,7 @@ export function CreateWizard() {
           <div>
             <Steps step={step} last={attached ? 1 : 3} go={(to) => change({ step: to === 1 ? undefined : to }, false)} />
             {step === 1 ? <CreateService engines={engines} plans={plans ?? []} search={search} choice={choice} change={change} /> : null}
-            {step === 2 ? <CreatePlace project={project} hosts={hosts} choice={choice} change={change} /> : null}
+            {step === 2 ? <CreatePlace project={project} hosts={hosts} wanted={search.version} choice={choice} change={change} /> : null}
             {step === 3 ? <CreateName project={project} choice={choice} search={search} change={change} /> : null}
           </div>
           {attached ? (

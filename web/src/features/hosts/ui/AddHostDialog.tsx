@@ -1,52 +1,103 @@
 import { useState } from 'react';
-import { TextInput } from '@mantine/core';
+import { Button, Checkbox, Group, Radio, Stack, TextInput } from '@mantine/core';
 import { newKey } from '~/api/client';
-import type { Host, HostToken } from '~/api/schema';
-import { serverNow, useNow } from '~/shared/lib/now';
+import type { AddHost, Host } from '~/api/schema';
+import { OperationDialog } from '~/features/operations/ui/OperationDialog';
+import { MachinePicker, useFreshPrices, useReloadProviders, useRented, type MachineDraft } from '~/features/providers';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
-import { CopyField } from '~/shared/ui/CopyField';
+import { PlanText } from '~/shared/ui/PlanText';
 import { Sentence } from '~/shared/ui/Sentence';
-import { Time } from '~/shared/ui/Time';
 import { useCreateHostToken } from '../queries';
-import classes from './Hosts.module.css';
+import { useAddHost, usePlanHost } from '../setup';
+import { accessOf, hostKeyOf, NO_SSH, sshBlocked } from '../ssh';
+import { HostKey } from './HostKey';
+import { JoinDialog } from './JoinDialog';
+import { SshFields } from './SshFields';
 
+/** The form, then the plan, then the operation; or the form, then the join command. */
 export function AddHostDialog({ project, hosts, onClose }: { project: string; hosts: readonly Host[]; onClose: () => void }) {
-  const [region, setRegion] = useState('');
-  const act = useCreateHostToken(project);
-  if (act.data) return <Join token={act.data} hosts={hosts} onClose={onClose} />;
-  return (
-    <ConfirmDialog opened onClose={onClose} title="Add host" action="Create command" busy={act.isPending} error={act.error} focus="action" onConfirm={() => act.mutate({ key: newKey(), region: region.trim() })}>
-      <p style={{ margin: 0 }}>Install Mainstay and the database engines on the new machine. Then run the join command there to add the machine as a host.</p>
-      <TextInput label="Region (optional)" description="The nodes of a cluster are spread over regions." placeholder="eu-west" value={region} onChange={(e) => setRegion(e.currentTarget.value)} autoComplete="off" />
-    </ConfirmDialog>
-  );
-}
+  const [key] = useState(newKey);
+  const [way, setWay] = useState('ssh');
+  const [draft, setDraft] = useState({ name: '', region: '', address: '' });
+  const [noEtcd, setNoEtcd] = useState(false);
+  const [ssh, setSsh] = useState(NO_SSH);
+  const [machine, setMachine] = useState<MachineDraft>({});
+  const rented = useRented(project, way === 'provider' ? machine : undefined);
+  const [token, plan, add] = [useCreateHostToken(project), usePlanHost(project), useAddHost(project)];
+  const reload = useReloadProviders();
+  const error = token.error ?? plan.error ?? add.error;
+  useFreshPrices(error);
+  if (token.data) return <JoinDialog token={token.data} hosts={hosts} onClose={onClose} />;
+  if (add.data) return <OperationDialog project={project} operation={add.data} onEnd={rented && reload} onClose={onClose} />;
 
-function Join({ token, hosts, onClose }: { token: HostToken; hosts: readonly Host[]; onClose: () => void }) {
-  const [before] = useState(hosts);
-  useNow(1000);
-  const joined = hosts.find((h) => !before.some((b) => b.id === h.id));
-  const expired = Date.parse(token.expires_at) <= serverNow();
+  const dialog = { opened: true, onClose, title: 'Add host', busy: token.isPending || plan.isPending || add.isPending, error: hostKeyOf(error) ? undefined : error };
+  const onError = (e: Error) => setSsh((now) => (now.login === ssh.login ? { ...now, hostKey: hostKeyOf(e) ?? now.hostKey } : now));
+  if (plan.data) {
+    const back = (e: Error) => {
+      onError(e);
+      plan.reset();
+    };
+    return (
+      <ConfirmDialog {...dialog} action={rented ? 'Rent machine' : 'Add host'} onConfirm={() => add.mutate({ key, body: plan.variables }, { onError: back })}>
+        <PlanText plan={plan.data} />
+        <Button variant="default" size="compact-md" style={{ alignSelf: 'start' }} disabled={add.isPending} onClick={plan.reset}>
+          Back
+        </Button>
+      </ConfirmDialog>
+    );
+  }
+
+  const reset = () => [token, plan, add].forEach((act) => act.reset());
+  const next = () => {
+    reset();
+    const [name, region, address] = [draft.name.trim(), draft.region.trim(), draft.address.trim()];
+    const where: Partial<AddHost> = way === 'ssh' ? { ssh: accessOf(ssh), region: region || undefined, address: address || undefined } : { machine: rented?.order };
+    if (way === 'command') token.mutate({ key: newKey(), region });
+    else plan.mutate({ name, no_etcd: noEtcd, ...where }, { onError });
+  };
+  const choose = (chosen: string) => {
+    reset();
+    setWay(chosen);
+  };
+  const field = (name: keyof typeof draft) => ({
+    value: draft[name],
+    onChange: (e: { currentTarget: { value: string } }) => setDraft({ ...draft, [name]: e.currentTarget.value }),
+    autoComplete: 'off',
+    spellCheck: false,
+  });
+  const region = <TextInput label="Region (optional)" description="The nodes of a cluster are spread over regions." placeholder="eu-west" {...field('region')} />;
+  const blocked = way === 'command' ? undefined : !draft.name.trim() ? 'Enter a name.' : way === 'ssh' ? sshBlocked(ssh) : rented?.order ? undefined : 'Choose a plan.';
   return (
-    <ConfirmDialog opened onClose={onClose} title="Add host" action="Done" onConfirm={onClose} result>
-      <p style={{ margin: 0 }}>
-        Run this command as root on the new machine. It works once, expires at <Time at={token.expires_at} />, and is not shown again.
-      </p>
-      <div className={classes.command}>
-        <CopyField value={token.command} what="the command" command multiline />
-      </div>
-      <p style={{ margin: 0 }}>
-        Then start the agent there with <code>mainstay agent run</code>, and keep it running.
-      </p>
-      <div role="status">
-        {joined ? (
-          <Sentence tone="good">Host {joined.name} has joined.</Sentence>
-        ) : expired ? (
-          <Sentence tone="warn">The command has expired. Close this dialog and create a new command.</Sentence>
-        ) : (
-          <Sentence tone="busy">Waiting for the new host…</Sentence>
-        )}
-      </div>
+    <ConfirmDialog {...dialog} action={way === 'command' ? 'Create command' : 'Continue'} blocked={blocked} onConfirm={next}>
+      <Radio.Group aria-label="How to add the host" value={way} onChange={choose}>
+        <Group gap="md">
+          <Radio value="ssh" label="Over SSH" />
+          <Radio value="provider" label="At a provider" />
+          <Radio value="command" label="With a command" />
+        </Group>
+      </Radio.Group>
+      {way === 'command' ? (
+        <>
+          <p style={{ margin: 0 }}>Install Mainstay and the database engines on the new machine. Then run the join command there to add the machine as a host.</p>
+          {region}
+        </>
+      ) : way === 'provider' && !rented ? (
+        <Sentence tone="idle">No providers yet. Close this dialog and choose Add provider, below the hosts.</Sentence>
+      ) : (
+        <>
+          <TextInput label="Name" placeholder="db2" {...field('name')} />
+          {rented ? <MachinePicker project={project} value={rented} onChange={setMachine} /> : <SshFields project={project} value={ssh} onChange={setSsh} />}
+          <details>
+            <summary>More options</summary>
+            <Stack gap="md" mt="sm">
+              {rented ? null : region}
+              {rented ? null : <TextInput label="Announced address (optional)" description="The IP address at which other hosts reach the machine. Leave empty to detect." {...field('address')} />}
+              <Checkbox label="Do not install etcd" description="Failover between hosts needs etcd." checked={noEtcd} onChange={(e) => setNoEtcd(e.currentTarget.checked)} />
+            </Stack>
+          </details>
+          {!rented && ssh.hostKey ? <HostKey key={ssh.hostKey.fingerprint} hostKey={ssh.hostKey} onChange={(hostKey) => setSsh({ ...ssh, hostKey })} /> : null}
+        </>
+      )}
     </ConfirmDialog>
   );
 }

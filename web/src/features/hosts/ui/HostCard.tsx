@@ -3,6 +3,7 @@ import { useQuery } from '@tanstack/react-query';
 import { Link } from '@tanstack/react-router';
 import type { Host, HostNode } from '~/api/schema';
 import { clustersQuery, useEngineTitle } from '~/features/clusters';
+import { monthlyText } from '~/features/providers';
 import { count } from '~/shared/lib/bytes';
 import { asSentence } from '~/shared/lib/localTimes';
 import { useStanding } from '~/shared/lib/role';
@@ -17,7 +18,7 @@ import { useChangeHost } from '../queries';
 import { useProjectName } from './useProjectName';
 import classes from './Hosts.module.css';
 
-export type HostAsk = 'edit' | 'drain' | 'replace' | 'remove';
+export type HostAsk = 'edit' | 'ssh' | 'drain' | 'replace' | 'remove';
 
 const UNMEASURED = 'No current measurement';
 
@@ -27,6 +28,7 @@ export function HostCard({ project, host: h, hosts, onAsk }: { project: string; 
   const change = useChangeHost(project, h.id);
   const items: MenuItem[] = [
     { label: 'Edit…', onClick: () => onAsk('edit') },
+    ...(h.first ? [] : [{ label: 'SSH login…', onClick: () => onAsk('ssh') }]),
     { label: 'Drain…', blocked: drainBlocked(h, hosts), onClick: () => onAsk('drain') },
     ...(h.drained ? [{ label: 'Allow new nodes', onClick: () => change.mutate({ drained: false }) }] : []),
     { label: 'Replace…', blocked: h.first ? removeBlocked(h) : undefined, onClick: () => onAsk('replace') },
@@ -53,6 +55,9 @@ export function HostCard({ project, host: h, hosts, onAsk }: { project: string; 
           <Facts
             facts={[
               ['Address', h.address ? <code key="a">{h.address}</code> : <Unknown key="a" why="Mainstay was not started with --host-address" />],
+              ...(h.listen_address ? [['Listens on', <code key="l">{h.listen_address}</code>] as const] : []),
+              ...(h.ssh ? [['SSH login', <code key="s">{h.ssh}</code>] as const] : []),
+              ...(h.machine ? [['Machine', `${h.machine.plan} at ${h.machine.provider} · ${monthlyText(h.machine.price)}`] as const] : []),
               ['Region', h.region ?? <Unknown key="r" why="No region set" />],
               ['Labels', labelLines(h.labels).join(', ') || <Unknown key="l" why="No labels" />],
               ['CPUs', h.capacity?.cpus ?? <Unknown key="c" why={UNMEASURED} />],

@@ -4,6 +4,7 @@ import { IconPlus } from '@tabler/icons-react';
 import { useQuery } from '@tanstack/react-query';
 import { useParams } from '@tanstack/react-router';
 import type { Host } from '~/api/schema';
+import { ProvidersSection } from '~/features/providers/ui/ProvidersSection';
 import { useStanding } from '~/shared/lib/role';
 import { useTitle } from '~/shared/lib/title';
 import { ErrorCard } from '~/shared/ui/ErrorCard';
@@ -20,6 +21,8 @@ import { EditHostDialog } from './EditHostDialog';
 import { HostCard, type HostAsk } from './HostCard';
 import { RemoveHostDialog } from './RemoveHostDialog';
 import { ReplaceHostDialog } from './ReplaceHostDialog';
+import { SshLoginDialog } from './SshLoginDialog';
+import { UpgradeHostsDialog } from './UpgradeHostsDialog';
 import classes from './Hosts.module.css';
 
 /** Which machines are there, and what runs on them? */
@@ -29,6 +32,7 @@ export function HostsPage() {
   const query = useQuery(hostsQuery(project));
   const { administrator } = useStanding();
   const [adding, setAdding] = useState(false);
+  const [upgrading, setUpgrading] = useState(false);
   const [asked, setAsked] = useState<{ what: HostAsk; host: Host }>();
   const hosts = query.data?.items;
   // A dialog follows its host, and outlasts its removal.
@@ -36,6 +40,11 @@ export function HostsPage() {
   return (
     <>
       <PageHead title="Hosts">
+        {administrator && hosts && hosts.length > 1 ? (
+          <ActButton variant="default" onClick={() => setUpgrading(true)}>
+            Upgrade hosts…
+          </ActButton>
+        ) : null}
         <ActButton blocked={!administrator && 'Requires an administrator of the installation.'} leftSection={<IconPlus size={16} stroke={1.75} />} onClick={() => setAdding(true)}>
           Add host
         </ActButton>
@@ -58,8 +67,11 @@ export function HostsPage() {
           </Stack>
         )}
       </Loaded>
+      {administrator ? <ProvidersSection project={project} /> : null}
+      {upgrading ? <UpgradeHostsDialog project={project} onClose={() => setUpgrading(false)} /> : null}
       {adding && hosts ? <AddHostDialog project={project} hosts={hosts} onClose={() => setAdding(false)} /> : null}
       {dialog && asked.what === 'edit' ? <EditHostDialog {...dialog} /> : null}
+      {dialog && asked.what === 'ssh' ? <SshLoginDialog {...dialog} /> : null}
       {dialog && asked.what === 'drain' ? <DrainHostDialog {...dialog} /> : null}
       {dialog && asked.what === 'replace' ? <ReplaceHostDialog {...dialog} /> : null}
       {dialog && asked.what === 'remove' ? <RemoveHostDialog {...dialog} /> : null}

@@ -1,7 +1,9 @@
 import { useState } from 'react';
-import { Checkbox } from '@mantine/core';
+import { Checkbox, Radio, Stack } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import type { Host } from '~/api/schema';
+import type { Host, HostRemoved } from '~/api/schema';
+import { OperationDialog } from '~/features/operations/ui/OperationDialog';
+import { monthlyText, useReloadProviders } from '~/features/providers';
 import { count } from '~/shared/lib/bytes';
 import { asSentence } from '~/shared/lib/localTimes';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -15,17 +17,32 @@ import { removePlanQuery, useRemoveHost } from '../queries';
 export function RemoveHostDialog({ project, host: h, onClose }: { project: string; host: Host; onClose: () => void }) {
   const [checked, setChecked] = useState(false);
   const gone = checked && mayBeGone(h);
-  const undecided = mayBeGone(h) && !gone;
+  const [machine, setMachine] = useState('');
+  const undecided = mayBeGone(h) && !gone ? 'The host still has nodes.' : h.machine && !machine ? 'Choose what happens to the machine.' : undefined;
+  const how = { gone, ...(machine === 'destroy' ? { destroy: true } : {}) };
+  const reload = useReloadProviders();
   const act = useRemoveHost(project, h);
-  const { data, error } = useQuery({ ...removePlanQuery(project, h.id, gone), enabled: !undecided && !act.isPending && !act.isSuccess });
-  if (act.data?.lost.length) {
+  const { data, error } = useQuery({ ...removePlanQuery(project, h.id, how), enabled: !undecided && !act.isPending && !act.isSuccess });
+  const lost = act.data?.lost.map((line) => (
+    <Sentence key={line} tone="warn">
+      {asSentence(line)}
+    </Sentence>
+  ));
+  const removed = (result: HostRemoved) => {
+    if (h.machine) reload();
+    if (result.lost.length === 0 && !result.operation) onClose();
+  };
+  if (act.data?.operation) {
+    return (
+      <OperationDialog project={project} operation={act.data.operation} onEnd={reload} onClose={onClose}>
+        {lost}
+      </OperationDialog>
+    );
+  }
+  if (lost?.length) {
     return (
       <ConfirmDialog key="result" opened onClose={onClose} title={`Removed ${h.name}`} action="Done" onConfirm={onClose} result>
-        {act.data.lost.map((line) => (
-          <Sentence key={line} tone="warn">
-            {asSentence(line)}
-          </Sentence>
-        ))}
+        {lost}
       </ConfirmDialog>
     );
   }
@@ -39,8 +56,8 @@ export function RemoveHostDialog({ project, host: h, onClose }: { project: strin
       danger
       busy={act.isPending}
       error={act.error}
-      blocked={undecided ? 'The host still has nodes.' : error ? error.message : data ? undefined : 'Checking what will change…'}
-      onConfirm={() => act.mutate(gone, { onSuccess: ({ lost }) => void (lost.length === 0 && onClose()) })}
+      blocked={undecided ?? (error ? error.message : data ? undefined : 'Checking what will change…')}
+      onConfirm={() => act.mutate(how, { onSuccess: removed })}
     >
       {mayBeGone(h) ? (
         <>
@@ -49,6 +66,14 @@ export function RemoveHostDialog({ project, host: h, onClose }: { project: strin
           </p>
           <Checkbox label="The machine is gone for good" description="The data of its nodes is given up. This cannot be undone." checked={checked} onChange={(e) => setChecked(e.currentTarget.checked)} />
         </>
+      ) : null}
+      {h.machine ? (
+        <Radio.Group label={`Machine at ${h.machine.provider}`} description={`${h.machine.plan} · ${monthlyText(h.machine.price)}`} value={machine} onChange={setMachine}>
+          <Stack gap="sm" mt="sm">
+            <Radio value="destroy" label="Destroy the machine" description="Its disk is deleted, and you stop paying for it. This cannot be undone." />
+            <Radio value="keep" label="Keep the machine" description="It keeps running, and you keep paying for it." />
+          </Stack>
+        </Radio.Group>
       ) : null}
       {undecided ? null : error ? <ActError error={error} /> : data ? <PlanText plan={data} /> : <Waiting />}
     </ConfirmDialog>

@@ -1,14 +1,17 @@
 import { useState } from 'react';
-import { Checkbox, NativeSelect } from '@mantine/core';
+import { Checkbox, Group, NativeSelect, Radio } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { newKey } from '~/api/client';
 import { isProblem } from '~/api/problem';
-import type { Cluster, Node } from '~/api/schema';
+import type { Cluster, Node, Operation } from '~/api/schema';
 import { enginesQuery } from '~/features/clusters';
 import { HostSelect, useHosts } from '~/features/hosts';
+import { useDestroyAfter } from '~/features/hosts/setup';
 import { NO_SIZE, SizeFields, sizeOf } from '~/features/maintenance';
+import { MachinePicker, monthlyText, useFreshPrices, useProviders, useRented, type MachineDraft } from '~/features/providers';
 import { count } from '~/shared/lib/bytes';
 import { isMultiPrimary, isSharded } from '~/shared/lib/nodes';
+import { useStanding } from '~/shared/lib/role';
 import { useSettled } from '~/shared/lib/settled';
 import { duration } from '~/shared/lib/time';
 import { ConfirmDialog } from '~/shared/ui/ConfirmDialog';
@@ -17,6 +20,7 @@ import { ActError } from '~/shared/ui/ErrorCard';
 import { PlanText } from '~/shared/ui/PlanText';
 import { Waiting } from '~/shared/ui/Skeletons';
 import { nodePlanQuery, useNodeAct, type NodeVerb } from '../queries';
+import { DestroyingDialog } from './DestroyingDialog';
 
 interface Props {
   project: string;
@@ -76,16 +80,33 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
   const [choice, setChoice] = useState(NO_SIZE);
   const { settled: size, current } = useSettled(sizeOf(choice));
   const keeps = useQuery(enginesQuery(project)).data?.items.find((e) => e.name === cluster.engine)?.capabilities.includes('sessions') ?? false;
-  const act = { project, cluster: cluster.name, node, verb, host, shard, size, force };
+  const [machine, setMachine] = useState<MachineDraft>();
+  const providers = useProviders(project);
+  const rented = useRented(project, machine);
+  const incomplete = rented !== undefined && !rented.order;
+  const act = { project, cluster: cluster.name, node, verb, host, shard, size, machine: rented?.order, force };
   const found = cluster.nodes.find((n) => n.name === node);
-  const placing = (verb === 'add' || verb === 'move') && hosts.length > 1;
+  const { administrator } = useStanding();
+  const emptied = verb === 'remove' && administrator ? hosts.find((h) => h.name === found?.host && h.machine && h.node_count === 1 && !h.first) : undefined;
+  const [destroy, setDestroy] = useState(false);
+  const doomed = destroy ? emptied : undefined;
+  const destroying = useDestroyAfter(project);
+  const placing = (verb === 'add' || verb === 'move') && hosts.length > 1 && !rented;
   const inShard = isSharded(cluster) && (verb === 'add' || verb === 'promote');
-  const { data, error, isPending, refetch } = useQuery(nodePlanQuery(act));
+  const { data, error, isPending, refetch } = useQuery({ ...nodePlanQuery(act), enabled: !incomplete && destroying.isIdle });
   const run = useNodeAct(act);
+  useFreshPrices(error);
+  useFreshPrices(run.error);
   const [key] = useState(newKey);
   const target = node ?? cluster.name;
-  const confirm = () => run.mutate({ key, tag: data?.tag }, { onSuccess: onClose, onError: (e) => void (isProblem(e, 412) && refetch()) });
+  const started = (operation: unknown) => (doomed ? destroying.mutate({ host: doomed, after: operation as Operation }) : onClose());
+  const confirm = () => run.mutate({ key, tag: data?.tag }, { onSuccess: started, onError: (e) => void (isProblem(e, 412) && refetch()) });
   const button = verb === 'add' ? 'Add node' : `${titles[verb]} ${target}`;
+  if (destroying.variables) {
+    const { host: leaving, after } = destroying.variables;
+    return <DestroyingDialog project={project} host={leaving} removal={after} destruction={destroying.data} error={destroying.error} onClose={onClose} />;
+  }
+  const plan = data?.plan;
   return (
     <ConfirmDialog
       opened
@@ -96,7 +117,7 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
       danger={verb === 'remove' || force}
       busy={run.isPending}
       error={run.error}
-      blocked={error ? error.message : data && current ? undefined : 'Checking what will change…'}
+      blocked={incomplete ? 'Choose a plan.' : error ? error.message : data && current ? undefined : 'Checking what will change…'}
       onConfirm={confirm}
     >
       {force ? null : <p style={{ margin: 0 }}>{says(verb, cluster, keeps, found)}</p>}
@@ -109,9 +130,26 @@ export function NodeDialog({ project, cluster, verb, node, onClose }: Props) {
           onChange={(event) => setShard(Number(event.currentTarget.value) || undefined)}
         />
       ) : null}
+      {verb === 'add' && providers?.length ? (
+        <Radio.Group label="Location" value={rented ? 'new' : 'existing'} onChange={(where) => setMachine(where === 'new' ? {} : undefined)}>
+          <Group gap="md" mt={4}>
+            <Radio value="existing" label="Existing host" />
+            <Radio value="new" label="New machine" />
+          </Group>
+        </Radio.Group>
+      ) : null}
+      {rented ? <MachinePicker project={project} value={rented} onChange={setMachine} /> : null}
       {placing ? <HostSelect hosts={hosts} automatic={`if possible, a host and a region without a node of this ${isSharded(cluster) ? 'shard' : 'cluster'}.`} current={found?.host} value={host} onChange={setHost} /> : null}
-      {verb === 'add' ? <SizeFields project={project} cluster={cluster} none="Same as the cluster" value={choice} onChange={setChoice} /> : null}
-      {isPending ? <Waiting /> : data ? <PlanText plan={data.plan} summary={placing || inShard || force || size !== undefined} /> : <ActError error={error} />}
+      {verb === 'add' && !rented ? <SizeFields project={project} cluster={cluster} none="Same as the cluster" value={choice} onChange={setChoice} /> : null}
+      {emptied ? (
+        <Checkbox
+          label="Also destroy the machine"
+          description={`Host ${emptied.name} is removed, its disk is deleted, and you stop paying for it. ${monthlyText(emptied.machine?.price)}.${hosts.length === 3 ? ' Failover between hosts ends, as it needs three hosts.' : ''}`}
+          checked={destroy}
+          onChange={(event) => setDestroy(event.currentTarget.checked)}
+        />
+      ) : null}
+      {incomplete ? null : isPending ? <Waiting /> : plan ? <PlanText plan={plan} summary={rented !== undefined || placing || inShard || force || size !== undefined} /> : <ActError error={error} />}
       {verb === 'promote' && (force || error) ? (
         <Checkbox
           label="Promote even if recent writes may be lost"

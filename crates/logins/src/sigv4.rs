@@ -1,4 +1,4 @@
-//! AWS Signature Version 4, as every S3-compatible server checks it. Written here rather than taken
+//! AWS Signature Version 4, as EC2 and every S3-compatible server check it. Written here rather than taken
 //! from a library because the libraries that sign do not list unfinished uploads, do not show the
 //! server's clock and do not say what a bucket can do, and all three are needed.
 
@@ -14,6 +14,7 @@ pub struct Signer<'a> {
     pub access_key: &'a str,
     pub secret: &'a Secret,
     pub region: &'a str,
+    pub service: &'a str,
 }
 
 /// What is signed. `path` and `query` are encoded already, the query in order of its names; `headers`
@@ -43,7 +44,7 @@ impl Signer<'_> {
             let _ = writeln!(canonical, "{name}:{value}");
         }
         let _ = write!(canonical, "\n{names}\n{}", what.payload);
-        let scope = format!("{day}/{}/s3/aws4_request", self.region);
+        let scope = format!("{day}/{}/{}/aws4_request", self.region, self.service);
         let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex::encode(Sha256::digest(&canonical)));
         let signature = hex::encode(mac(&self.key(&day), &text));
         let credential = format!("{}/{scope}", self.access_key);
@@ -53,7 +54,7 @@ impl Signer<'_> {
 
     fn key(&self, day: &str) -> Vec<u8> {
         let first = format!("AWS4{}", self.secret.reveal());
-        [day, self.region, "s3", "aws4_request"].iter().fold(first.into_bytes(), |key, part| mac(&key, part))
+        [day, self.region, self.service, "aws4_request"].iter().fold(first.into_bytes(), |key, part| mac(&key, part))
     }
 }
 
@@ -84,7 +85,7 @@ mod tests {
     #[test]
     fn signs_as_documented() {
         let secret = Secret::new("wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY");
-        let signer = Signer { access_key: "AKIAIOSFODNN7EXAMPLE", secret: &secret, region: "us-east-1" };
+        let signer = Signer { access_key: "AKIAIOSFODNN7EXAMPLE", secret: &secret, region: "us-east-1", service: "s3" };
         let headers = [("range", "bytes=0-9".to_owned())];
         let what = Signed {
             method: "GET",

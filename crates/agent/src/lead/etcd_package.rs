@@ -1,0 +1,52 @@
+//! Installs the etcd of Debian or Ubuntu.
+
+use crate::{
+    agent::{Act, Agent},
+    host::owner::is_root,
+};
+use mainstay_drivers::runtime::Exec;
+use mainstay_model::{Error, ErrorCode, Result};
+use mainstay_rpc::verbs::{Done, InstallEtcd};
+use std::{path::Path, time::Duration};
+
+const APT: &str = "/usr/bin/apt-get";
+const SYSTEMCTL: &str = "/usr/bin/systemctl";
+/// A new machine may still be installing its updates.
+const INSTALL: &str = "-q -y -o DPkg::Lock::Timeout=240 install --no-install-recommends --no-remove etcd-server";
+const TIMEOUT: Duration = Duration::from_secs(300);
+const UPDATE_ATTEMPTS: u64 = 4;
+
+impl Agent {
+    pub(crate) async fn install_etcd(&self, _: InstallEtcd, act: &Act) -> Result<Done> {
+        let _held = self.locks.hold("etcd-package".to_string(), &act.progress).await?;
+        if self.etcd_program().is_some() {
+            return Ok(Done {});
+        }
+        if !is_root() || !Path::new(APT).exists() {
+            return Err(Error::conflict(ErrorCode::NoEtcd, "Mainstay installs it only as root, with apt"));
+        }
+        if Path::new("/run/systemd/system").exists() {
+            // The package would start a server of its own, without a password.
+            self.run_as_root(SYSTEMCTL, "mask etcd.service").await?;
+        }
+        let mut installed = self.run_as_root(APT, INSTALL).await;
+        // The lists of packages may be missing, old, or locked.
+        for attempt in 0..UPDATE_ATTEMPTS {
+            if installed.is_err() {
+                tokio::time::sleep(Duration::from_secs(5 * attempt)).await;
+                act.progress.say("updating the lists of packages");
+                let _ = self.run_as_root(APT, "-q update").await;
+                installed = self.run_as_root(APT, INSTALL).await;
+            }
+        }
+        installed.map(|()| Done {})
+    }
+
+    async fn run_as_root(&self, program: &str, args: &str) -> Result<()> {
+        let env = [("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"), ("DEBIAN_FRONTEND", "noninteractive"), ("NEEDRESTART_SUSPEND", "1")];
+        let env = env.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        let out = self.parts.runtime.exec(Exec { env, timeout: TIMEOUT, ..Exec::new(program.into(), args.split(' ')) }).await?;
+        let why = out.stderr.trim().lines().last().unwrap_or_default();
+        if out.status == 0 { Ok(()) } else { Err(Error::failed(ErrorCode::ToolFailed, format!("{program} failed: {why}"))) }
+    }
+}

@@ -1,0 +1,112 @@
+//! Hosts that Mainstay sets up and upgrades over SSH.
+
+use crate::{
+    auth::Caller,
+    body::{Json as Body, Query},
+    endpoint::{Endpoint, Method::*, Need, Noun},
+    problem::Answer,
+    routes::{
+        answers::{Would, accepted, warned},
+        providers,
+    },
+    shared::Shared,
+};
+use axum::{Extension, Json, extract::State, response::IntoResponse};
+use mainstay_api_types as dto;
+use mainstay_control::{
+    ops::{
+        add_host::{self, AddHost},
+        upgrade_hosts::UpgradeHosts,
+    },
+    requests::{
+        hosts::{
+            add::{self, Access, Wish},
+            upgrade,
+        },
+        machines,
+    },
+    state::ssh,
+};
+use mainstay_drivers::ssh::SignIn;
+use mainstay_model::{
+    Error, Result,
+    fleet::{self, SshLogin},
+};
+use mainstay_operations::Operation;
+
+pub fn routes() -> Noun {
+    let route = |method, path, id, summary| Endpoint::new(method, path, id, summary, Need::Administrator);
+    Noun::new("hosts")
+        .route(route(Post, "/hosts", "addHost", "Set up a machine as a host").body::<dto::AddHost>().operation().dry(), add)
+        .route(
+            route(Post, "/host-upgrades", "upgradeHosts", "Give hosts the first host's version")
+                .body::<dto::UpgradeHosts>()
+                .operation()
+                .dry(),
+            upgrade,
+        )
+        .route(route(Get, "/ssh-key", "showSshKey", "Show the public SSH key of Mainstay").reply::<dto::SshKey>(), key)
+}
+
+pub(super) fn access(dto::SshAccess { login, fingerprint, ssh_key, password }: dto::SshAccess) -> Result<Access> {
+    if ssh_key.is_some() && password.is_some() {
+        return Err(Error::invalid("password", "give a key or a password, not both"));
+    }
+    let fingerprint = fingerprint.filter(|text| !text.trim().is_empty());
+    Ok(Access {
+        login: SshLogin::parse(&login, fingerprint.as_deref())?,
+        once: ssh_key.map(SignIn::Key).or(password.map(SignIn::Password)),
+    })
+}
+
+async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::AddHost>) -> Answer {
+    let dto::AddHost { name, ssh, machine, address, region, labels, no_etcd } = b;
+    let (host, operation) = match (ssh, machine) {
+        (Some(ssh), None) => {
+            let unread = |_| Error::invalid("address", "must be an IP address, such as 192.0.2.7");
+            let address = address.map(|text| text.trim().parse().map_err(unread)).transpose()?;
+            let planned = add::plan(&s.app, Wish { name, address, region, labels, no_etcd }, access(ssh)?).await?;
+            if q.is_true("dry_run") {
+                return would(&planned.state, &planned.summary).warning(planned.warnings).planned(&s).await;
+            }
+            (planned.state.clone(), add::add(&s.app, &c.actor, &c.project.id, planned).await?)
+        }
+        (None, Some(order)) if address.is_none() && region.is_none() => {
+            let order = providers::order(&c, dto::MachineOrder { no_etcd: no_etcd || order.no_etcd, ..order })?;
+            let mut ordered = machines::plan(&s.app, &order, 1, Some(&name)).await?;
+            let state = add_host::State { labels: fleet::labels(labels)?, ..ordered.hosts.remove(0) };
+            if q.is_true("dry_run") {
+                return would(&state, &[ordered.sentence, format!("it joins as host {}", state.name)]).planned(&s).await;
+            }
+            (state.clone(), add::submit(&s.app, &c.actor, &c.project.id, &state).await?)
+        }
+        _ => return Err(Error::invalid("ssh", "give either ssh or machine; address and region go with ssh").into()),
+    };
+    c.on("host", host.host.as_str(), &host.name);
+    accepted(&s, &operation, Some(("host", host.host.as_str()))).await
+}
+
+fn would<'a>(state: &add_host::State, summary: &[String]) -> Would<'a> {
+    let idle: Vec<&str> = AddHost::STEPS.iter().map(|step| step.name).filter(|step| !AddHost.needs(step, state)).collect();
+    summary[1..].iter().fold(Would::of::<AddHost>(&summary[0]), Would::also).without(&idle)
+}
+
+async fn upgrade(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::UpgradeHosts>) -> Answer {
+    let planned = upgrade::plan(&s.app, &b.hosts).await?;
+    let names = planned.hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
+    c.on("host", &names, &names);
+    if q.is_true("dry_run") {
+        let would = match names.is_empty() {
+            true => {
+                Would::of::<UpgradeHosts>("no host is upgraded: all that have a login run the first host's version").without(&["upgrade"])
+            }
+            false => Would::of::<UpgradeHosts>(format!("Mainstay is upgraded on {names}, one host at a time; databases keep running")),
+        };
+        return would.number("hosts", Some(planned.hosts.len() as u64)).warning(planned.warnings).planned(&s).await;
+    }
+    Ok(warned(accepted(&s, &upgrade::upgrade(&s.app, &c.actor, &c.project.id, &planned).await?, None).await?, planned.warnings))
+}
+
+async fn key(State(s): State<Shared>) -> Answer {
+    Ok(Json(dto::SshKey { public_key: ssh::public_key(&s.app).await?.line }).into_response())
+}

@@ -1,0 +1,206 @@
+//! Providers and their machines.
+
+use crate::{
+    auth::Caller,
+    body::{Json as Body, Query},
+    endpoint::{Endpoint, Method::*, Need, Noun},
+    problem::Answer,
+    routes::answers::{Would, accepted, part, warned},
+    shared::Shared,
+};
+use axum::{
+    Extension, Json,
+    extract::{Path, State},
+    http::StatusCode,
+    response::IntoResponse,
+};
+use mainstay_api_types as dto;
+use mainstay_control::{
+    ops::destroy_machine::DestroyMachine,
+    requests::{
+        machines::{self, MachineView, Order},
+        providers::{self, Wish},
+    },
+    state::providers as accounts,
+};
+use mainstay_model::{Error, Result, provider::Account};
+
+pub fn routes() -> Noun {
+    let route = |method, path, id, summary| Endpoint::new(method, path, id, summary, Need::Administrator);
+    Noun::new("providers")
+        .route(route(Get, "/providers", "listProviders", "List providers").list::<dto::Provider>(), list)
+        .route(
+            route(Post, "/providers", "addProvider", "Add a provider").checked().body::<dto::AddProvider>().created::<dto::Provider>(),
+            add,
+        )
+        .route(
+            route(Patch, "/providers/{id}", "changeProvider", "Change a provider")
+                .checked()
+                .body::<dto::ChangeProvider>()
+                .reply::<dto::Provider>(),
+            change,
+        )
+        .route(
+            route(Delete, "/providers/{id}", "removeProvider", "Remove a provider").checked().body::<dto::RemoveProvider>().status(204),
+            remove,
+        )
+        .route(
+            route(Post, "/providers/{id}/check", "checkProvider", "Try the read-only calls of a provider").reply::<dto::ProviderCheck>(),
+            check,
+        )
+        .route(
+            route(Get, "/providers/{id}/regions", "listProviderRegions", "List the regions of a provider").list::<dto::ProviderRegion>(),
+            regions,
+        )
+        .route(
+            route(Get, "/providers/{id}/plans", "listMachinePlans", "List the plans of a provider, the cheapest first")
+                .list::<dto::MachinePlan>()
+                .query(&[("region", "Name of the region. Required.")]),
+            plans,
+        )
+        .route(
+            route(Get, "/machines", "listMachines", "List the machines at providers")
+                .list::<dto::Machine>()
+                .query(&[("provider", "Name or ID of a provider. Default: all providers.")]),
+            list_machines,
+        )
+        .route(
+            route(Delete, "/machines/{id}", "destroyMachine", "Destroy a machine that is not a host")
+                .body::<dto::Confirm>()
+                .operation()
+                .dry(),
+            destroy,
+        )
+}
+
+/// Machines cost money, whichever route orders them.
+pub(super) fn order(
+    c: &Caller,
+    dto::MachineOrder { provider, region, plan, price_per_month, no_etcd }: dto::MachineOrder,
+) -> Result<Order> {
+    match c.actor.administrator {
+        true => Ok(Order { provider, region, plan, price_per_month, no_etcd }),
+        false => Err(Error::forbidden("only an administrator can rent machines; use existing hosts, or ask one")),
+    }
+}
+
+async fn view(s: &Shared, account: Account) -> Result<dto::Provider> {
+    let machine_count = accounts::machines(&s.app).await?.iter().filter(|machine| machine.provider == account.id).count() as u32;
+    let Account { id, name, kind, endpoint, access_key, image, ssh_keys: ssh_public_keys, max_machines, created_at } = account;
+    let (id, experimental) = (id.to_string(), true);
+    Ok(dto::Provider {
+        id,
+        name,
+        kind,
+        experimental,
+        endpoint,
+        access_key,
+        image,
+        ssh_public_keys,
+        machine_count,
+        max_machines,
+        created_at,
+    })
+}
+
+async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Account> {
+    let account = accounts::resolve(&s.app, id).await?;
+    c.on("provider", account.id.as_str(), &account.name);
+    Ok(account)
+}
+
+async fn list(State(s): State<Shared>, q: Query) -> Answer {
+    let mut items = vec![];
+    for account in accounts::all(&s.app).await? {
+        items.push(view(&s, account).await?);
+    }
+    Ok(part(&q, items, |provider| &provider.id)?.into_response())
+}
+
+async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddProvider>) -> Answer {
+    let dto::AddProvider { name, kind, token, access_key, secret_key, endpoint, image, ssh_public_keys, max_machines } = b;
+    let wish = Wish { token, access_key, secret_key, image, ssh_keys: Some(ssh_public_keys), max_machines };
+    let account = providers::add(&s.app, &name, &kind, endpoint.as_deref(), wish).await?;
+    c.on("provider", account.id.as_str(), &account.name);
+    let warning = "providers are experimental: they were tested against their published API descriptions, and not with real accounts";
+    Ok(warned((StatusCode::CREATED, Json(view(&s, account).await?)).into_response(), [warning]))
+}
+
+async fn change(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    Body(b): Body<dto::ChangeProvider>,
+) -> Answer {
+    let dto::ChangeProvider { token, access_key, secret_key, image, ssh_public_keys: ssh_keys, max_machines } = b;
+    let wish = Wish { token, access_key, secret_key, image, ssh_keys, max_machines };
+    Ok(Json(view(&s, providers::change(&s.app, find(&s, &c, &id).await?, wish).await?).await?).into_response())
+}
+
+async fn remove(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    Body(b): Body<dto::RemoveProvider>,
+) -> Answer {
+    let left = providers::remove(&s.app, &find(&s, &c, &id).await?, b.keep_machines, b.confirm.as_deref()).await?;
+    Ok(warned(StatusCode::NO_CONTENT.into_response(), left))
+}
+
+async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+    let call = |(name, found): (&str, Result<String>)| dto::ProviderCall {
+        name: name.into(),
+        ok: found.is_ok(),
+        sentence: found.unwrap_or_else(|e| e.message),
+    };
+    let calls: Vec<_> = providers::check(&s.app, &find(&s, &c, &id).await?).await?.into_iter().map(call).collect();
+    Ok(Json(dto::ProviderCheck { ok: calls.iter().all(|call| call.ok), calls }).into_response())
+}
+
+async fn regions(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+    let mut all = accounts::open(&s.app, &find(&s, &c, &id).await?.id).await?.regions().await?;
+    all.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(part(&q, all, |region| &region.name)?.into_response())
+}
+
+async fn plans(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+    let (_, all) = providers::plans(&s.app, &find(&s, &c, &id).await?.id, q.get("region").unwrap_or_default()).await?;
+    Ok(part(&q, all, |plan| &plan.name)?.into_response())
+}
+
+fn machine(MachineView { row, found, provider, host, status, reason }: MachineView) -> Option<dto::Machine> {
+    let address = found.as_ref().map_or(row.as_ref().and_then(|row| row.address), |found| found.address).map(|address| address.to_string());
+    let (id, name, region, plan, price, remote_id) = match (row, found) {
+        (Some(row), _) => (row.id.to_string(), row.name, row.region, row.plan.name, row.plan.price, row.remote_id),
+        (None, found) => found.map(|found| (found.remote_id.clone(), found.name, found.region, found.plan, None, Some(found.remote_id)))?,
+    };
+    let host = host.map(|host| host.name);
+    Some(dto::Machine { id, name, provider, region, plan, price, status, status_reason: reason, remote_id, address, host })
+}
+
+async fn list_machines(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+    let accounts = match q.get("provider") {
+        Some(id) => vec![find(&s, &c, id).await?],
+        None => accounts::all(&s.app).await?,
+    };
+    let (all, failures) = machines::list(&s.app, &accounts).await?;
+    let answer = part(&q, all.into_iter().filter_map(machine).collect(), |machine| &machine.id)?.into_response();
+    Ok(warned(answer, failures.iter().map(|e| format!("the list may be incomplete: {e}"))))
+}
+
+async fn destroy(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+    Body(b): Body<dto::Confirm>,
+) -> Answer {
+    let machine = machines::resolve(&s.app, &id).await?;
+    c.on("machine", machine.id.as_str(), &machine.name);
+    machines::plan_destroy(&s.app, &machine).await?;
+    if q.is_true("dry_run") {
+        let summary = format!("machine {} and its disk are destroyed, which saves {}", machine.name, machine.cost());
+        return Would::of::<DestroyMachine>(summary).planned(&s).await;
+    }
+    accepted(&s, &machines::destroy(&s.app, &c.actor, &c.project.id, &machine, b.confirm.as_deref()).await?, None).await
+}

@@ -1,0 +1,134 @@
+//! What a machine needs to become a host, what it boots with, and what the firewalls of providers let in.
+
+use mainstay_drivers::{
+    provider::FirewallRule,
+    ssh::{MachineFacts, PublicKey},
+};
+use mainstay_model::{
+    Error, ErrorCode, Result, Secret, build,
+    cluster::Cluster,
+    fleet::{AGENT_PORT, Host, TUNNEL_PORT, is_public},
+    provider::Machine,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+/// Not root, whose password has expired at providers that send one by mail.
+pub const USER: &str = "admin";
+pub const SSH_PORT: u16 = 22;
+/// Of this program, as `uname -m` has it.
+pub const ARCH: &str = if cfg!(target_arch = "aarch64") { "aarch64" } else { "x86_64" };
+const OLDEST_GLIBC: &str = "2.34";
+const MAX_CLOCK_SECONDS: u64 = 60;
+
+/// An error unless this program can be installed on the machine, and run there.
+pub fn check(facts: &MachineFacts, architecture: &str) -> Result<()> {
+    let by_hand = "install Mainstay there yourself, and use `mainstay host token`";
+    let why = match &facts.glibc {
+        _ if facts.architecture != architecture => {
+            format!(
+                "its processor is {}, and the first host's is {architecture}; {by_hand}",
+                mainstay_model::error::shown(&facts.architecture)
+            )
+        }
+        None => "it does not have the GNU C library; use Debian 12, Ubuntu 22.04 or later".into(),
+        Some(glibc) if build::order(glibc, OLDEST_GLIBC).is_lt() => {
+            format!("its C library is older than {OLDEST_GLIBC}; use Debian 12, Ubuntu 22.04 or later")
+        }
+        _ if !facts.has_systemd => format!("it does not run systemd; {by_hand}"),
+        _ if facts.clock_seconds.unsigned_abs() > MAX_CLOCK_SECONDS => format!(
+            "its clock differs from the first host's by {} s; run `timedatectl set-ntp true` on both",
+            facts.clock_seconds.unsigned_abs()
+        ),
+        _ if facts.is_packaged && !facts.has_program => {
+            "it has another version of Mainstay as a package; install the first host's version there with apt".into()
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::conflict(ErrorCode::MachineUnfit, format!("Mainstay cannot be installed on this machine: {why}")))
+}
+
+/// The address that a machine announces, if it is reached at `reached`. `None`: the one from which it reaches the first host.
+pub fn announced(first: IpAddr, reached: IpAddr) -> Option<IpAddr> {
+    Some(reached).filter(|_| is_public(first) && is_public(reached))
+}
+
+/// It brings only keys. The host key is replaced after the first connection, because user data stays readable.
+pub fn cloud_config(logins: &[String], host_key: &Secret, public: &PublicKey) -> Secret {
+    let user = serde_json::json!({
+        "name": USER, "shell": "/bin/bash", "sudo": "ALL=(ALL) NOPASSWD:ALL", "lock_passwd": true, "ssh_authorized_keys": logins,
+    });
+    let keys = serde_json::json!({ "ed25519_private": host_key.reveal(), "ed25519_public": public.line });
+    let config = serde_json::json!({ "users": [user], "ssh_keys": keys, "ssh_deletekeys": true, "ssh_pwauth": false });
+    Secret::new(format!("#cloud-config\n{config}\n"))
+}
+
+/// The same for all machines, as every host has every endpoint. An empty allow-list opens nothing.
+pub fn firewall<'a>(hosts: &[Host], machines: &[Machine], clusters: impl Iterator<Item = &'a Cluster>) -> Vec<FirewallRule> {
+    let mut ports = BTreeMap::<u16, BTreeSet<String>>::new();
+    let single = |address: IpAddr| ipnet::IpNet::from(address).to_string();
+    let leading = hosts.iter().filter(|host| host.member.is_none() || host.standby);
+    ports.entry(SSH_PORT).or_default().extend(leading.filter_map(|host| host.address).map(single));
+    let peers = hosts.iter().filter_map(|host| host.address).chain(machines.iter().filter_map(|machine| machine.address));
+    for port in AGENT_PORT..=TUNNEL_PORT {
+        ports.entry(port).or_default().extend(peers.clone().map(single));
+    }
+    for cluster in clusters.filter(|cluster| !cluster.setup.attached) {
+        let pooled = cluster.setup.pooling.iter().map(|pooling| &pooling.route.listen);
+        let endpoints =
+            [&cluster.read_write].into_iter().chain(&cluster.read_only).chain(pooled).chain(cluster.setup.node_endpoints.values());
+        for endpoint in endpoints.filter(|endpoint| !endpoint.host.is_empty() && !endpoint.is_local()) {
+            ports.entry(endpoint.port).or_default().extend(cluster.allow_list.iter().map(|entry| entry.cidr.trunc().to_string()));
+        }
+    }
+    let mut rules: Vec<FirewallRule> = vec![];
+    for (port, sources) in ports.into_iter().filter(|(_, sources)| !sources.is_empty()) {
+        match rules.last_mut().filter(|last| last.ports.end() + 1 == port && last.sources.iter().eq(&sources)) {
+            Some(last) => last.ports = *last.ports.start()..=port,
+            None => rules.push(FirewallRule { ports: port..=port, sources: sources.into_iter().collect() }),
+        }
+    }
+    rules
+}
+
+/// Names such as `hz-fsn1-1` that are not taken.
+pub fn names(provider: &str, region: &str, taken: &[String], count: usize) -> Vec<String> {
+    let stem: String = format!("{provider}-{region}").to_ascii_lowercase().chars().take(56).collect();
+    (1..).map(|number| format!("{stem}-{number}")).filter(|name| !taken.contains(name)).take(count).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_obstacle_is_named() {
+        let fit = MachineFacts { architecture: "x86_64".into(), glibc: Some("2.36".into()), has_systemd: true, ..Default::default() };
+        for (facts, word) in [
+            (fit.clone(), None),
+            (MachineFacts { is_packaged: true, has_program: true, clock_seconds: -60, ..fit.clone() }, None),
+            (MachineFacts { architecture: "aarch64".into(), ..fit.clone() }, Some("aarch64")),
+            (MachineFacts { glibc: None, ..fit.clone() }, Some("GNU C")),
+            (MachineFacts { glibc: Some("2.4".into()), ..fit.clone() }, Some("older")),
+            (MachineFacts { has_systemd: false, ..fit.clone() }, Some("systemd")),
+            (MachineFacts { clock_seconds: -61, ..fit.clone() }, Some("61 s")),
+            (MachineFacts { is_packaged: true, ..fit.clone() }, Some("apt")),
+        ] {
+            let why = check(&facts, "x86_64").err().map(|e| e.message);
+            assert!(why.is_some() == word.is_some() && why.iter().zip(word).all(|(why, word)| why.contains(word)), "{facts:?}: {why:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_public_address_is_announced_to_a_public_host() {
+        let (public, other, private) = ([203, 0, 113, 1].into(), [198, 51, 100, 1].into(), [10, 0, 0, 1].into());
+        assert_eq!([announced(public, other), announced(private, other), announced(public, private)], [Some(other), None, None]);
+    }
+
+    #[test]
+    fn names_fill_gaps() {
+        assert_eq!(names("hz", "fsn1", &["hz-fsn1-2".into()], 2), ["hz-fsn1-1", "hz-fsn1-3"]);
+    }
+}

@@ -1,0 +1,167 @@
+//! Adding a host over SSH, and the login of a host.
+
+use crate::{
+    Actor, App,
+    ops::{
+        add_host::{self, AddHost},
+        submit::{subject_of, submission},
+        upgrade_hosts::check_identity,
+    },
+    plan,
+    state::{hosts, providers, ssh},
+};
+use mainstay_drivers::ssh::{MachineFacts, Remote, SignIn};
+use mainstay_model::{
+    Error, ErrorCode, HostId, OperationId, ProjectId, Result,
+    fleet::{self, Host, SshLogin},
+};
+use mainstay_operations::Lock;
+use std::net::IpAddr;
+
+pub struct Access {
+    pub login: SshLogin,
+    /// Used if the machine does not accept Mainstay's own key yet.
+    pub once: Option<SignIn>,
+}
+
+struct Reached {
+    remote: Box<dyn Remote>,
+    facts: MachineFacts,
+    has_own_key: bool,
+}
+
+async fn reach(app: &App, Access { login, once }: &Access) -> Result<Reached> {
+    let (remote, has_own_key) = match (ssh::connect(app, login).await, once) {
+        (Err(e), Some(once)) if e.code == ErrorCode::SshRefused => {
+            (app.ssh.connect(login, once, app.options.own_addresses.clone()).await?, false)
+        }
+        (Err(e), None) if e.code == ErrorCode::SshRefused => {
+            let why = format!(
+                "{login} does not accept Mainstay's key; give a key or password that it accepts, or add this line to that user's \
+                 ~/.ssh/authorized_keys: {}",
+                ssh::public_key(app).await?.line
+            );
+            return Err(Error::conflict(ErrorCode::SshRefused, why));
+        }
+        (connected, _) => (connected?, true),
+    };
+    Ok(Reached { facts: remote.facts().await?, remote, has_own_key })
+}
+
+async fn authorize(app: &App, login: &SshLogin, reached: &Reached) -> Result<()> {
+    mainstay_store::dry_run::before_effect().await;
+    if !reached.has_own_key {
+        reached.remote.authorize(&ssh::public_key(app).await?).await?;
+        let hint = "it was added to ~/.ssh/authorized_keys, which sshd does not seem to read; `mainstay host ssh-key` prints it";
+        ssh::connect(app, login).await.map_err(|e| if e.code == ErrorCode::SshRefused { e.with_hint(hint) } else { e })?;
+    }
+    Ok(())
+}
+
+pub async fn set_login(app: &App, host: &Host, mut access: Access) -> Result<()> {
+    if host.member.is_none() {
+        return Err(Error::conflict(ErrorCode::FirstHost, format!("{} runs Mainstay itself and needs no login", host.name)));
+    }
+    access.login.fingerprint = access.login.fingerprint.or(host.ssh.as_ref().and_then(|login| login.fingerprint.clone()));
+    let reached = reach(app, &access).await?;
+    check_identity(host, &reached.facts)?;
+    authorize(app, &access.login, &reached).await?;
+    hosts::change(app, &host.id, |host| host.ssh = Some(access.login)).await
+}
+
+/// The name as it is stored. An error if a host or a machine has it.
+pub async fn free_name(app: &App, name: &str) -> Result<String> {
+    let name = fleet::word("name", name)?;
+    match taken_names(app).await?.contains(&name) {
+        true => Err(Error::conflict(ErrorCode::NameTaken, format!("a host or a machine named {name} already exists; choose another name"))),
+        false => Ok(name),
+    }
+}
+
+pub(crate) async fn taken_names(app: &App) -> Result<Vec<String>> {
+    let hosts = hosts::all(app).await?.into_iter().map(|host| host.name.to_ascii_lowercase());
+    Ok(hosts.chain(providers::machines(app).await?.into_iter().map(|machine| machine.name)).collect())
+}
+
+#[derive(Default)]
+pub struct Wish {
+    pub name: String,
+    pub address: Option<IpAddr>,
+    pub region: Option<String>,
+    pub labels: std::collections::BTreeMap<String, String>,
+    pub no_etcd: bool,
+}
+
+pub struct Planned {
+    pub state: add_host::State,
+    pub summary: Vec<String>,
+    pub warnings: Vec<String>,
+    reached: Reached,
+    /// The address that the first host gets, as it has none.
+    first_address: Option<IpAddr>,
+}
+
+/// Signs in and checks the machine, and changes nothing there.
+pub async fn plan(app: &App, wish: Wish, access: Access) -> Result<Planned> {
+    let (name, labels) = (free_name(app, &wish.name).await?, fleet::labels(wish.labels)?);
+    let region = wish.region.as_deref().map(super::join::region).transpose()?.flatten();
+    let given = wish.address.map(|address| fleet::reachable("address", address)).transpose()?;
+    let (reached, all) = (reach(app, &access).await?, hosts::all(app).await?);
+    let (here, there) = reached.remote.addresses();
+    refuse_used(&all, &reached.facts, (here, there), given)?;
+    plan::machines::check(&reached.facts, plan::machines::ARCH)?;
+    let known = all.first().and_then(|first| first.address);
+    if known.is_none() && (fleet::reachable("ssh", here).is_err() || fleet::is_public(there) && !fleet::is_public(here)) {
+        let why = "Mainstay does not know where that machine reaches it; start it once with `mainstay up --host-address IP`";
+        return Err(Error::conflict(ErrorCode::NoHostAddress, why));
+    }
+    let (address, installs_etcd) = (given.or(plan::machines::announced(known.unwrap_or(here), there)), installs_etcd(app, wish.no_etcd));
+    let mut summary = vec![format!("Mainstay is installed on {} as a service, and joins as host {name}", access.login)];
+    summary.extend(
+        (!reached.has_own_key).then(|| "Mainstay's SSH key is added there; the key or password that you gave is not stored".into()),
+    );
+    summary.extend(known.is_none().then(|| format!("other hosts reach the first host at {here} from now on")));
+    let warnings = reached.facts.host.iter().map(|_| "the machine was a host before, here or in another installation".into()).collect();
+    let state =
+        add_host::State { host: HostId::new(), name, region, labels, machine: None, ssh: Some(access.login), address, installs_etcd };
+    Ok(Planned { state, summary, warnings, reached, first_address: known.is_none().then_some(here) })
+}
+
+pub(crate) fn installs_etcd(app: &App, is_refused: bool) -> bool {
+    !is_refused && app.options.external_etcd.is_none()
+}
+
+fn refuse_used(all: &[Host], facts: &MachineFacts, (here, there): (IpAddr, IpAddr), given: Option<IpAddr>) -> Result<()> {
+    let is_first = |host: &Host| host.member.is_none() && here == there && !there.is_loopback();
+    if let Some(Host { name, .. }) = all.iter().find(|host| facts.host.as_ref() == Some(&host.id) || is_first(host)) {
+        return Err(Error::conflict(ErrorCode::AlreadyMember, format!("this machine is already the host {name}")));
+    }
+    if let Some(Host { name, .. }) = all.iter().find(|host| host.address == Some(given.unwrap_or(there))) {
+        let why = format!("host {name} has this address; if this machine replaces it, run `mainstay host remove {name}` first");
+        return Err(Error::conflict(ErrorCode::AddressTaken, why));
+    }
+    let why = "this machine has nodes of a host that was removed, or of another installation; stop them there with `mainstay down \
+               --engines`, then delete /var/lib/mainstay";
+    if facts.has_nodes { Err(Error::conflict(ErrorCode::HasNodes, why)) } else { Ok(()) }
+}
+
+pub async fn add(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    Planned { state, reached, first_address, .. }: Planned,
+) -> Result<OperationId> {
+    if let Some(login) = &state.ssh {
+        authorize(app, login, &reached).await?;
+    }
+    if let Some(address) = first_address {
+        hosts::change(app, &hosts::first(app).await?.id, |first| _ = first.address.get_or_insert(address)).await?;
+        app.host_address_set.notify_one();
+    }
+    submit(app, by, project, &state).await
+}
+
+pub async fn submit(app: &App, by: &Actor, project: &ProjectId, state: &add_host::State) -> Result<OperationId> {
+    let subject = subject_of(project, "", &format!("host {}", state.name));
+    app.runner.submit(submission::<AddHost>(state, Some(subject), Lock::Exclusive, &by.name)?).await
+}

@@ -1,0 +1,216 @@
+//! Whatever goes wrong, every machine that runs has a row, and no row is left without its machine.
+
+use crate::{
+    MEMO,
+    scene::{Story, wrong},
+};
+use async_trait::async_trait;
+use mainstay_control::{
+    App,
+    ops::{
+        add_host::AddHost,
+        add_node::{self, AddNode},
+        create_cluster::CreateCluster,
+        destroy_machine::DestroyMachine,
+        on_machines::{self, OnMachines},
+        upgrade_hosts::UpgradeHosts,
+    },
+    plan,
+    requests::{
+        clusters::create,
+        hosts::{self, add, remove, upgrade},
+        machines::{self, Order, Ordered},
+        nodes, providers,
+    },
+    state,
+};
+use mainstay_model::{AllowEntry, Error, ErrorCode, NodeId, OperationId, Result, Secret, cluster::SocketAddress};
+use mainstay_operations::{Operation, Status};
+use mainstay_testkit::{
+    World,
+    world::{Desk, cluster, ended, project, somebody, wish},
+};
+
+async fn open(world: &World, app: &App) -> Result<()> {
+    world.allow_hosts(app).await?;
+    providers::add(app, "cloud", "hetzner", None, providers::Wish { token: Some(Secret::new("t")), ..Default::default() }).await.map(drop)
+}
+
+async fn order(app: &App, count: usize) -> Result<Ordered> {
+    let order = Order { provider: "cloud".into(), region: "here".into(), plan: "small".into(), price_per_month: None, no_etcd: true };
+    machines::plan(app, &order, count, None).await
+}
+
+async fn add_host(app: &App) -> Result<OperationId> {
+    add::submit(app, &somebody(), &project(app).await?.id, &order(app, 1).await?.hosts[0]).await
+}
+
+async fn destroy(app: &App) -> Result<OperationId> {
+    let machine = state::providers::machines(app).await?.remove(0);
+    machines::destroy(app, &somebody(), &project(app).await?.id, &machine, Some(&machine.name)).await
+}
+
+/// Machines that run, their rows and their hosts. None was created twice.
+async fn has(world: &World, app: &App, allowed: &[usize]) -> Result<()> {
+    let (running, rows, hosts) = (world.cloud.running().len(), state::providers::machines(app).await?.len(), state::hosts::all(app).await?);
+    let ready = hosts.iter().filter(|host| host.ssh.is_some() && !host.drained).count();
+    let created = world.cloud.account.lock().unwrap().machines.len();
+    let is_exact = allowed.contains(&running) && [rows, ready, hosts.len() - 1] == [running; 3] && allowed.iter().max() >= Some(&created);
+    if is_exact { Ok(()) } else { wrong(format!("{created} created, {running} run, {rows} rows, hosts {hosts:?}")) }
+}
+
+#[derive(Clone, Copy)]
+pub enum Rented {
+    Host,
+    Cluster,
+    Node,
+    Upgrade,
+    Destroy,
+}
+
+#[async_trait(?Send)]
+impl Story for Rented {
+    fn kind(&self) -> &'static str {
+        match self {
+            Rented::Host => AddHost::KIND,
+            Rented::Cluster => OnMachines::<CreateCluster>::KIND,
+            Rented::Node => OnMachines::<AddNode>::KIND,
+            Rented::Upgrade => UpgradeHosts::KIND,
+            Rented::Destroy => DestroyMachine::KIND,
+        }
+    }
+
+    async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
+        let app = &*desk.app;
+        open(world, app).await?;
+        match self {
+            Rented::Host | Rented::Cluster => Ok(()),
+            Rented::Node => MEMO.open(world, desk).await.map(drop),
+            Rented::Upgrade => {
+                desk.done(&add_host(app).await?).await?;
+                let facts = &mut world.cloud.account.lock().unwrap().machines[0].facts;
+                (facts.has_program, facts.runs_program) = (false, false);
+                Ok(())
+            }
+            Rented::Destroy => {
+                desk.done(&add_host(app).await?).await?;
+                remove::remove(app, &hosts::resolve(app, "cloud-here-1").await?, false, Some("cloud-here-1")).await.map(drop)
+            }
+        }
+    }
+
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        let (by, project) = (somebody(), project(app).await?);
+        match self {
+            Rented::Host => add_host(app).await,
+            Rented::Upgrade => upgrade::upgrade(app, &by, &project.id, &upgrade::plan(app, &[]).await?).await,
+            Rented::Destroy => destroy(app).await,
+            // The requests would refuse these engines, which have no builds.
+            Rented::Cluster => {
+                let new = wish("shop", "memo", 0);
+                let planned = (create::plan_create(app, &project, &new).await?.0, Some(order(app, 1).await?));
+                Ok(create::submit_planned(app, &by, &project, new, planned).await?.1)
+            }
+            Rented::Node => {
+                let (shop, hosts) = (cluster(app, "shop").await?, order(app, 1).await?.hosts);
+                let then = add_node::State {
+                    cluster: shop.id.clone(),
+                    node: NodeId::new(),
+                    host: Some(hosts[0].host.clone()),
+                    default_port: shop.read_write.port,
+                    placing: Default::default(),
+                    mode_before: shop.mode,
+                    had_read_only: false,
+                    size: None,
+                    shard: None,
+                };
+                nodes::add_on_machine(app, &by, &shop, &on_machines::State { hosts, nodes: vec![], is_placed: false, then }).await
+            }
+        }
+    }
+
+    async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
+        match (self, succeeded) {
+            (Rented::Upgrade, true) if !world.cloud.running()[0].facts.runs_program => wrong("it runs the old program"),
+            (Rented::Destroy, _) if world.cloud.running().len() + state::providers::machines(app).await?.len() > 0 => wrong("it is left"),
+            (Rented::Destroy, _) => Ok(()),
+            (Rented::Upgrade, _) | (_, true) => has(world, app, &[1]).await,
+            (_, false) if matches!(self, Rented::Host) && !world.cloud.running().is_empty() => wrong("a machine is left"),
+            (_, false) => has(world, app, &[0, 1]).await,
+        }
+    }
+}
+
+async fn opened() -> (World, Desk) {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    open(&world, &desk.app).await.unwrap();
+    (world, desk)
+}
+
+#[tokio::test]
+async fn a_create_without_an_answer_gives_one_machine() {
+    for was_done in [true, false] {
+        let (world, desk) = opened().await;
+        match was_done {
+            true => world.outside.faults.lose_reply("provider.create"),
+            false => world.outside.faults.fail("provider.create", 1, Error::unavailable(ErrorCode::ProviderUnreachable, "lost")),
+        }
+        desk.done(&add_host(&desk.app).await.unwrap()).await.unwrap();
+        has(&world, &desk.app, &[1]).await.unwrap();
+        assert_eq!(world.outside.faults.visits("provider.create"), if was_done { 1 } else { 2 });
+    }
+}
+
+#[tokio::test]
+async fn if_one_machine_is_refused_the_others_are_destroyed() {
+    let (world, desk) = opened().await;
+    let (app, new) = (&*desk.app, wish("shop", "memo", 2));
+    world.outside.faults.fail("provider.create", 1, Error::conflict(ErrorCode::ProviderQuota, "no more"));
+    let project = project(app).await.unwrap();
+    let planned = (create::plan_create(app, &project, &new).await.unwrap().0, Some(order(app, 3).await.unwrap()));
+    let view = ended(&app.runner, &create::submit_planned(app, &somebody(), &project, new, planned).await.unwrap().1).await.unwrap();
+    assert_eq!((view.status, view.error.unwrap().code), (Status::Failed, ErrorCode::ProviderQuota));
+    has(&world, app, &[0, 2]).await.unwrap();
+    assert!(world.cloud.running().is_empty() && cluster(app, "shop").await.is_err());
+}
+
+#[tokio::test]
+async fn a_row_stays_unless_the_right_account_says_that_the_machine_is_gone() {
+    for code in [ErrorCode::MachineInUse, ErrorCode::MachineNotOurs, ErrorCode::ProviderCredentials] {
+        let (world, desk) = opened().await;
+        let app = &*desk.app;
+        desk.done(&add_host(app).await.unwrap()).await.unwrap();
+        if code != ErrorCode::MachineInUse {
+            remove::remove(app, &hosts::resolve(app, "cloud-here-1").await.unwrap(), false, Some("cloud-here-1")).await.unwrap();
+            let account = &mut *world.cloud.account.lock().unwrap();
+            match code {
+                ErrorCode::MachineNotOurs => account.machines[0].found.is_labelled = false,
+                _ => (account.machines, account.firewall) = (vec![], None),
+            }
+        }
+        let view = ended(&app.runner, &destroy(app).await.unwrap()).await.unwrap();
+        assert_eq!((view.status, view.error.unwrap().code), (Status::Stuck, code));
+        assert_eq!((world.outside.faults.visits("provider.destroy"), state::providers::machines(app).await.unwrap().len()), (0, 1));
+    }
+}
+
+#[tokio::test]
+async fn the_firewall_opens_endpoints_only_to_their_allow_lists() {
+    let (_world, desk) = opened().await;
+    let (app, mut shop) = (&*desk.app, desk.deploy("shop", "memo", 0).await.unwrap());
+    desk.done(&add_host(app).await.unwrap()).await.unwrap();
+    let (hosts, machines) = (state::hosts::all(app).await.unwrap(), state::providers::machines(app).await.unwrap());
+    let rules = |shop: &_| {
+        let all = plan::machines::firewall(&hosts, &machines, [shop].into_iter());
+        all.iter().map(|rule| format!("{:?} {}", rule.ports, rule.sources.join(" "))).collect::<Vec<_>>()
+    };
+    let between = ["22..=22 203.0.113.1/32", "8421..=8424 203.0.113.1/32 203.0.113.10/32"];
+    shop.allow_list = vec![AllowEntry::parse("198.51.100.0/24", "", 0).unwrap()];
+    assert_eq!(rules(&shop), between, "a loopback endpoint");
+    let at = |port| SocketAddress { host: "203.0.113.1".into(), port };
+    (shop.read_write, shop.read_only) = (at(5432), Some(at(5433)));
+    assert_eq!(rules(&shop), [between[0], "5432..=5433 198.51.100.0/24", between[1]]);
+    shop.allow_list.clear();
+    assert_eq!(rules(&shop), between, "an empty list");
+}

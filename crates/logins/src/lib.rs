@@ -1,0 +1,4 @@
+//! How storages and providers sign in to other servers.
+
+pub mod sigv4;
+pub mod ssh;

@@ -1,0 +1,106 @@
+//! SSH connections to a server whose host key is known by its fingerprint.
+
+use mainstay_model::{Error, Result};
+use russh::{
+    client::{self, AuthResult, Config, Handler, KeyboardInteractiveAuthResponse as Asked},
+    keys::{Algorithm, HashAlg, PrivateKey, PrivateKeyWithHashAlg, PublicKey, PublicKeyOrCertificate, decode_secret_key},
+};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+use tokio::net::TcpStream;
+
+/// Dropped, it closes the connection.
+pub type Connection = client::Handle<Pinned>;
+
+pub enum NotConnected {
+    /// The fingerprints of the keys that the server has instead.
+    OtherKeys(Vec<String>),
+    Failed(russh::Error),
+}
+
+pub fn fingerprint(key: &PublicKey) -> String {
+    key.fingerprint(HashAlg::Sha256).to_string()
+}
+
+/// Asks the server for one kind of host key after the other, `first` before the others, until one has the fingerprint. Without a
+/// fingerprint, it asks for one key only, and does not connect.
+pub async fn connect(
+    to: &[SocketAddr],
+    wanted: Option<&str>,
+    first: Option<Algorithm>,
+    keepalive_interval: Option<Duration>,
+) -> Result<(Connection, PublicKey), NotConnected> {
+    let (mut kinds, mut others) = (Config::default().preferred.key.to_vec(), vec![]);
+    kinds.sort_by_key(|kind| !first.as_ref().is_some_and(|first| is_kind(kind, first)));
+    while !kinds.is_empty() && (wanted.is_some() || others.is_empty()) {
+        let mut config = Config { keepalive_interval, ..Config::default() };
+        config.preferred.key = kinds.clone().into();
+        let stream = TcpStream::connect(to).await.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
+        let shown = Arc::new(Mutex::new(None));
+        let handler = Pinned { wanted: wanted.map(String::from), shown: shown.clone() };
+        let connected = client::connect_stream(Arc::new(config), stream.map_err(|e| NotConnected::Failed(e.into()))?, handler).await;
+        let shown = shown.lock().unwrap_or_else(PoisonError::into_inner).take();
+        match (connected, shown) {
+            (_, Some(key)) if wanted != Some(&fingerprint(&key)) => {
+                kinds.retain(|kind| !is_kind(kind, &key.algorithm()));
+                others.push(fingerprint(&key));
+            }
+            (Ok(connection), Some(key)) => return Ok((connection, key)),
+            (Ok(_) | Err(russh::Error::NoCommonAlgo { .. }), _) => break,
+            (Err(e), _) => return Err(NotConnected::Failed(e)),
+        }
+    }
+    Err(NotConnected::OtherKeys(others))
+}
+
+fn is_kind(kind: &Algorithm, other: &Algorithm) -> bool {
+    kind == other || [kind, other].iter().all(|k| matches!(k, Algorithm::Rsa { .. }))
+}
+
+/// Lets one key pass, and tells which one was shown.
+pub struct Pinned {
+    wanted: Option<String>,
+    shown: Arc<Mutex<Option<PublicKey>>>,
+}
+
+impl Handler for Pinned {
+    type Error = russh::Error;
+
+    async fn check_server_key(&mut self, shown: &PublicKeyOrCertificate) -> Result<bool, russh::Error> {
+        let PublicKeyOrCertificate::PublicKey { key, .. } = shown else { return Ok(false) };
+        *self.shown.lock().unwrap_or_else(PoisonError::into_inner) = Some(key.clone());
+        Ok(self.wanted == Some(fingerprint(key)))
+    }
+}
+
+pub fn private_key(text: &str) -> Result<PrivateKey> {
+    decode_secret_key(text, None).map_err(|_| {
+        Error::invalid("ssh_key", "the private key is not readable; it must be in OpenSSH or PEM format, without a passphrase")
+    })
+}
+
+pub async fn key_fits(ssh: &mut Connection, user: &str, key: PrivateKey) -> Result<bool, russh::Error> {
+    let hash = if key.algorithm().is_rsa() { ssh.best_supported_rsa_hash().await?.flatten() } else { None };
+    Ok(matches!(ssh.authenticate_publickey(user, PrivateKeyWithHashAlg::new(Arc::new(key), hash)).await?, AuthResult::Success))
+}
+
+/// Some servers ask for the password as a question to the keyboard, and only so.
+pub async fn password_fits(ssh: &mut Connection, user: &str, password: &str) -> Result<bool, russh::Error> {
+    if matches!(ssh.authenticate_password(user, password).await?, AuthResult::Success) {
+        return Ok(true);
+    }
+    let mut answer = ssh.authenticate_keyboard_interactive_start(user, None).await?;
+    for _ in 0..3 {
+        answer = match answer {
+            Asked::Success => return Ok(true),
+            Asked::Failure { .. } => return Ok(false),
+            Asked::InfoRequest { prompts, .. } => {
+                ssh.authenticate_keyboard_interactive_respond(prompts.iter().map(|_| password.to_owned()).collect()).await?
+            }
+        };
+    }
+    Ok(false)
+}

@@ -1,0 +1,95 @@
+//! `mainstay host add` and `mainstay host upgrade`
+
+use super::provider;
+use crate::{
+    args::{
+        host::{Add, SignIn},
+        provider::NewMachines,
+    },
+    exit::{Failure, Outcome},
+    input,
+    output::{Show, clean, note},
+    session::{self, Ask, Session},
+};
+use mainstay_api_types::{AddHost, Coordination, Host, Plan, SshAccess, SshKey, UpgradeHosts};
+use mainstay_model::{ErrorCode, Secret, fleet::SshLogin, host};
+use std::path::PathBuf;
+
+const USUAL_KEYS: [&str; 3] = ["id_ed25519", "id_ecdsa", "id_rsa"];
+
+pub(super) async fn add(s: &Session, a: Add) -> Outcome<()> {
+    let (address, labels) = (a.address.map(|address| address.to_string()), a.labels.into_iter().collect());
+    let mut body = AddHost { name: a.name, address, labels, no_etcd: a.no_etcd, ..AddHost::default() };
+    if let Some(login) = a.ssh {
+        body.region = a.region;
+        body.ssh = Some(access(s, login, a.sign_in, |ssh| Ask::post("/hosts", &AddHost { ssh: Some(ssh), ..body.clone() })).await?);
+    } else {
+        body.machine =
+            provider::order(s, NewMachines { provider: a.provider, region: a.region, no_etcd: false }, &mut a.plan.clone()).await?;
+    }
+    let ask = Ask::post("/hosts", &body);
+    s.announce(&ask, body.machine.is_some()).await?;
+    let Some(operation) = s.perform(ask).await? else { return Ok(()) };
+    s.show(&s.get::<Host>(format!("/hosts/{}", super::cluster::id_in(&operation, "host", &body.name))).await?)?;
+    if s.list::<Host>("/hosts", &[]).await?.len() < 3 && !s.get::<Coordination>("/coordination").await?.available {
+        note("failover between hosts needs three hosts; add one more");
+    }
+    Ok(())
+}
+
+/// Finds a host key that the user trusts, and a way to sign in, by dry runs of the request.
+pub(super) async fn access(s: &Session, login: String, a: SignIn, request: impl Fn(SshAccess) -> Ask) -> Outcome<SshAccess> {
+    let known = mainstay_providers::known_fingerprint(&SshLogin::parse(&login, None)?);
+    let (ssh_key, password) = (input::optional(a.key_file)?.map(Secret::new), input::secret(a.password_file.as_deref())?);
+    let is_given = ssh_key.is_some() || password.is_some();
+    let (mut keys, mut refusal) = (if is_given { vec![] } else { usual_keys(s) }.into_iter(), None);
+    let mut access = SshAccess { login, fingerprint: a.fingerprint.or(known), ssh_key, password };
+    loop {
+        let Err(e) = s.answer::<Plan>(&request(access.clone()), true).await else { return Ok(access) };
+        match (&e.code, e.choices.first()) {
+            (ErrorCode::HostKeyUnknown, Some(shown)) if access.fingerprint.is_none() => {
+                if !session::is_agreed(&format!("{}. Is it the same?", clean(&e.message))).await? {
+                    return Err(Failure::usage(format!("{e}. If it is the same, repeat the command with --fingerprint {}", clean(shown))));
+                }
+                access.fingerprint = Some(shown.clone());
+            }
+            (ErrorCode::HostKeyChanged, _) => return Err(e.with_hint("give the right one with --fingerprint").into()),
+            // A key of `usual_keys` may have a passphrase.
+            (code, _) if !is_given && (*code == ErrorCode::SshRefused || e.field.as_deref() == Some("ssh_key")) => {
+                let refusal = refusal.get_or_insert(e).clone();
+                let hint = "the flags for those are --key-file and --password-file";
+                let file =
+                    keys.next().ok_or_else(|| Failure::from(mainstay_model::Error { message: format!("{refusal}\n{hint}"), ..refusal }))?;
+                access.ssh_key = Some(Secret::new(input::read(&file)?));
+            }
+            _ => return s.heard(Err(e)),
+        }
+    }
+}
+
+/// A private key is sent unasked only to a server on this machine.
+fn usual_keys(s: &Session) -> Vec<PathBuf> {
+    let server =
+        host::with_port("server", host::of_url(s.client.server())).ok().and_then(|(host, _)| host.parse::<std::net::IpAddr>().ok());
+    let dir = std::env::home_dir().filter(|_| server.is_some_and(|server| server.is_loopback())).map(|home| home.join(".ssh"));
+    dir.iter().flat_map(|dir| USUAL_KEYS.map(|name| dir.join(name))).filter(|file| file.is_file()).collect()
+}
+
+pub(super) async fn upgrade(s: &Session, hosts: &[String]) -> Outcome<()> {
+    let ask = Ask::post("/host-upgrades", &UpgradeHosts { hosts: input::list(hosts) });
+    let plan: Plan = s.send(&ask, true).await?;
+    if s.is_dry_run() || plan.steps.is_empty() {
+        return s.show(&plan);
+    }
+    note(clean(&plan.summary.join("\n")));
+    match s.perform(ask).await? {
+        Some(_) => s.show(&s.list::<Host>("/hosts", &[]).await?),
+        None => Ok(()),
+    }
+}
+
+impl Show for SshKey {
+    fn people(&self) -> String {
+        self.public_key.clone()
+    }
+}

@@ -1,0 +1,201 @@
+//! Machines of providers, at a mock whose machines are test hosts.
+
+use crate::{
+    builds::bundle,
+    cloud::{Cloud, FIRST, http, refused},
+    voting_hosts::survives,
+};
+use mainstay_testkit::until;
+use serde_json::{Value, json};
+
+macro_rules! for_each_provider {
+    ($($test:ident),*) => {
+        $(mod $test {
+            #[test]
+            fn hetzner() {
+                super::$test("hetzner");
+            }
+            #[test]
+            fn digitalocean() {
+                super::$test("digitalocean");
+            }
+            #[test]
+            fn ec2() {
+                super::$test("ec2");
+            }
+        })*
+    };
+}
+
+for_each_provider!(a_host_comes_and_goes, refusals_leave_no_machine, kills_and_lost_replies_leave_the_exact_number);
+
+fn a_host_comes_and_goes(kind: &'static str) {
+    let Some(c) = Cloud::with_provider(kind, &[]) else { return };
+    c.has(0);
+    assert_eq!(c.cli("provider check cloud")["ok"], true);
+    assert!(c.cli("provider regions").as_array().unwrap().len() >= 3, "more than a page");
+    let plans = c.cli(&format!("provider plans --region {}", c.fact("region").to_uppercase()));
+    let plan = plans.as_array().unwrap().iter().find(|plan| plan["name"] == c.fact("plan")).unwrap();
+    let cost = plan["price"]["per_month"].as_f64().map_or("an unknown amount".into(), |price| format!("{price:.2}"));
+    assert!(kind == "ec2" || !plan["price"].is_null());
+    assert!(c.cli(&format!("host add db2 {} --dry-run", c.order()))["summary"][0].as_str().unwrap().contains(&cost));
+    assert_eq!(c.state()["created"], 0);
+
+    c.control("faults", json!({ "rate_limit": 2 }));
+    let host = c.cli(&format!("host add db2 {}", c.order()));
+    assert_eq!((&host["status"], &host["region"], &host["machine"]["plan"]), (&json!("ready"), &json!(c.fact("region")), &plan["name"]));
+    let own = format!("{FIRST}/32");
+    let between = json!({ "ports": "8421-8424", "sources": [own, format!("{}/32", host["address"].as_str().unwrap())] });
+    assert_eq!(c.state()["firewall"], json!([{ "ports": "22", "sources": [own] }, between]));
+    c.has(1);
+    assert_eq!(c.cli("host upgrade")["numbers"]["hosts"], 0, "the host key that Mainstay has kept is the machine's");
+
+    refused(c.say(&format!("provider set cloud {}", c.credentials("other_account_token"))), &["another account"]);
+    refused(c.say("provider remove cloud --yes"), &["has 1 machine"]);
+    refused(c.say("provider destroy-machine db2 --yes"), &["host remove db2 --destroy"]);
+    assert!(c.say("host remove db2 --yes").err.contains(&cost));
+    assert_eq!(c.cli("provider machines")[0]["status"], "no_host");
+    c.cli("provider destroy-machine db2 --yes");
+    c.has(0);
+    c.cli("provider remove cloud --yes");
+    assert!(!c.m.log().contains(c.fact("token")) && !c.cli("audit list").to_string().contains(c.fact("token")));
+    if !c.is_described() {
+        mainstay_testkit::skipped("the requests were not checked against the provider's description; see tests/cloud/description.py");
+    }
+}
+
+fn refusals_leave_no_machine(kind: &'static str) {
+    let flags = ["--host-address", FIRST, "--machine-timeout=6s", "--task-period=unknown_machines=2s"];
+    let Some(c) = Cloud::start(kind, true, &flags) else { return };
+    let add = || c.say(&format!("host add db2 {}", c.order()));
+    refused(c.add_provider("wrong"), &["rejected the credentials", "nothing was saved"]);
+    assert_eq!(c.add_provider("read_only_token").code, 0);
+    refused(add(), &["write access"]);
+    c.cli(&format!("provider set cloud {} --max-machines 0", c.credentials("token")));
+    refused(add(), &["--max-machines 1"]);
+    c.cli("provider set cloud --max-machines 5");
+    refused(c.say("host add db2 --provider cloud --region nowhere --plan x"), &["the regions are"]);
+    for plan in [c.fact("sold_out_plan"), c.fact("arm_plan")].into_iter().filter(|plan| !plan.is_empty()) {
+        refused(c.say(&format!("host add db2 --provider cloud --region {} --plan {plan}", c.fact("region"))), &[plan, "provider plans"]);
+    }
+    assert_eq!(c.state()["created"], 0);
+    for (fault, text) in [("quota", "limit"), ("sold_out", "provider cloud"), ("never_boots", "to boot"), ("wrong_host_key", "host key")] {
+        c.control("faults", json!({ fault: true }));
+        refused(add(), &[text]);
+        c.has(0);
+    }
+
+    c.control("faults", json!({}));
+    assert_eq!(add().code, 0);
+    let machine = c.running().remove(0);
+    c.control("unlabel", json!({ "id": machine["id"] }));
+    refused(c.say("host remove db2 --destroy --yes"), &["does not have Mainstay's labels"]);
+    c.control("plant", json!({ "installation": machine["labels"]["mainstay-installation"] }));
+    let alert = until("it is told", || c.cli("alert list").as_array().unwrap().iter().find(|a| a["kind"] == "unknown_machines").cloned());
+    assert!(["machine planted", "volume"].iter().all(|what| alert["sentence"].as_str().unwrap().contains(what)), "{alert}");
+    let foreign = c.cli("provider machines").as_array().unwrap().iter().find(|machine| machine["status"] == "foreign").cloned().unwrap();
+    refused(c.say(&format!("provider destroy-machine {} --yes", foreign["id"].as_str().unwrap())), &["no record of"]);
+    assert_eq!((c.running().len(), &c.state()["touched_bystanders"]), (1, &json!([])));
+}
+
+/// Kills Mainstay once in each step that it sees running, and returns those steps and the end.
+fn kill_in_each_step(c: &mut Cloud, operation: &Value) -> (Vec<String>, Value) {
+    let url = format!("{}/api/v1/operations/{}", c.m.url, operation["id"].as_str().unwrap());
+    let (token, mut killed) = (std::fs::read_to_string(c.m.data().join("admin.token")).unwrap(), vec![]);
+    let began = std::time::Instant::now();
+    loop {
+        let now = http(&url, token.trim(), None).unwrap();
+        assert!(began.elapsed().as_secs() < 240, "{now}");
+        if ["succeeded", "failed", "stuck"].iter().any(|end| now["status"] == *end) {
+            return (killed, now);
+        }
+        let running = now["steps"].as_array().unwrap().iter().find(|step| step["status"] == "running" || step["status"] == "undoing");
+        if let Some(step) =
+            running.map(|step| format!("{} {}", step["status"], step["name"]).replace('"', "")).filter(|s| !killed.contains(s))
+        {
+            c.m.kill();
+            killed.push(step);
+            c.m.spawn();
+            while !c.m.is_ready() {
+                assert!(began.elapsed().as_secs() < 240, "{}", c.m.log());
+            }
+        }
+    }
+}
+
+fn kills_and_lost_replies_leave_the_exact_number(kind: &'static str) {
+    let Some(mut c) = Cloud::with_provider(kind, &["--machine-timeout=15s"]) else { return };
+    let begin = |c: &Cloud, name: &str| c.cli(&format!("host add {name} {} --no-wait", c.order()));
+    let operation = begin(&c, "killed");
+    let (steps, end) = kill_in_each_step(&mut c, &operation);
+    println!("killed in {steps:?}");
+    assert_eq!(end["status"], "succeeded", "{end}");
+    assert!(["create", "boot", "host_key", "install", "join"].iter().all(|step| steps.contains(&format!("running {step}"))), "{steps:?}");
+    c.has(1);
+
+    // The machine exists, its reply is lost, it is not listed yet, and Mainstay is killed.
+    c.control("faults", json!({ "drop_reply": { "create": 1, "firewall": 1 }, "list_late": 5 }));
+    let operation = begin(&c, "unanswered");
+    until("the machine exists", || c.running().len() == 2);
+    c.m.kill();
+    c.m.up();
+    c.cli(&format!("operation watch {}", operation["id"].as_str().unwrap()));
+    c.control("faults", json!({ "drop_request": { "create": 1 } }));
+    c.cli(&format!("host add unheard {}", c.order()));
+    c.has(3);
+    assert_eq!(c.state()["created"], 3);
+
+    c.control("faults", json!({ "never_boots": true, "drop_reply": { "destroy": 1 } }));
+    let operation = begin(&c, "undone");
+    let (steps, end) = kill_in_each_step(&mut c, &operation);
+    assert!(end["status"] == "failed" && steps.contains(&"undoing create".into()), "{steps:?} {end}");
+    c.has(3);
+
+    for (left, name, faults) in [(2, "killed", json!({})), (1, "unanswered", json!({ "drop_reply": { "destroy": 1 } }))] {
+        c.control("faults", faults);
+        let operation = c.cli(&format!("host remove {name} --destroy --yes --no-wait"))["operation"].clone();
+        c.m.kill();
+        c.m.up();
+        c.cli(&format!("operation watch {}", operation["id"].as_str().unwrap()));
+        c.has(left);
+    }
+    c.control("faults", json!({ "drop_request": { "destroy": 1 } }));
+    c.cli("host remove unheard --destroy --yes");
+    c.has(0);
+    assert_eq!(c.state()["created"], 4);
+}
+
+#[test]
+fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = bundle(dir.path(), "postgres@18");
+    let Some(c) = Cloud::with_provider("hetzner", &["--endpoint-address", FIRST]) else { return };
+    refused(c.say(&format!("cluster create shop --engine clickhouse {}", c.order())), &["need a build"]);
+    c.cli(&format!("engine install --from {}", file.display()));
+    let operation = c.cli(&format!("cluster create shop --engine postgres --replicas 1 {} --no-wait", c.order()));
+    let waiting = c.cli("cluster show shop");
+    assert_eq!((&waiting["status"], &waiting["nodes"][0]["host"]), (&json!("creating"), &json!("unknown")));
+    c.cli(&format!("operation watch {}", operation["id"].as_str().unwrap()));
+    c.m.psql("shop", "create table t as select generate_series(1, 100) i");
+    c.cli(&format!("node add shop {}", c.order()));
+    c.has(3);
+    until("it survives a host", || survives(&c.m, "shop"));
+
+    let address = c.running()[0]["address"].as_str().unwrap().to_string();
+    let login = crate::support::Credentials { host: address, ..c.m.credentials("shop") };
+    let to = format!("{}:{}", login.host, login.port).parse().unwrap();
+    let is_open = || std::net::TcpStream::connect_timeout(&to, std::time::Duration::from_millis(500)).is_ok();
+    assert!(!is_open(), "an empty allow-list opens nothing");
+    c.cli(&format!("cluster allow shop --set {FIRST} --yes"));
+    until("the firewall is open", is_open);
+    assert_eq!(login.psql("select count(*) from t").out.trim(), "100");
+
+    c.cli("node remove shop shop-3 --destroy --yes");
+    c.has(2);
+    assert!(c.say("node remove shop shop-2 --yes").err.contains("per month"));
+    assert!(c.say("cluster delete shop --yes --skip-final-backup").err.contains("per month"));
+    c.has(2);
+    assert!(c.cli("provider machines").as_array().unwrap().iter().all(|machine| machine["status"] == "idle"));
+    let log = c.m.log();
+    assert!(!log.contains("ERROR") && !log.contains("was removed"), "{log}");
+}

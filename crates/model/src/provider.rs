@@ -1,0 +1,142 @@
+//! Providers, and the machines that Mainstay rents from them.
+
+use crate::{HostId, MachineId, ProviderId, Time, size_plan::SizePlan};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+pub const DEFAULT_MAX_MACHINES: u32 = 10;
+/// A month, where a provider names only the price of an hour.
+pub const HOURS_PER_MONTH: f64 = 730.0;
+
+/// An account at a provider. Its token or secret key is kept with the secrets.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Account {
+    pub id: ProviderId,
+    pub name: String,
+    /// A driver's name.
+    pub kind: String,
+    /// In place of the provider's own URL.
+    pub endpoint: Option<String>,
+    pub access_key: Option<String>,
+    /// In place of the newest Debian.
+    pub image: Option<String>,
+    /// Public keys with which people sign in to new machines.
+    pub ssh_keys: Vec<String>,
+    pub max_machines: u32,
+    pub created_at: Time,
+}
+
+/// A location where a provider has machines.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct ProviderRegion {
+    /// Name of the region at the provider, such as `fsn1`.
+    pub name: String,
+    /// Display name of the region.
+    pub title: String,
+}
+
+/// What one machine costs, with its IPv4 address and its disk, and without traffic.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct Price {
+    /// Price of one hour.
+    pub per_hour: f64,
+    /// Price of one month.
+    pub per_month: f64,
+    /// Currency, such as `EUR`.
+    pub currency: String,
+    /// Whether the price includes VAT.
+    pub includes_vat: bool,
+}
+
+impl Price {
+    /// For so many machines. `None` is a price that the provider does not tell.
+    pub fn in_words(price: Option<&Price>, machines: usize) -> String {
+        let Some(Price { per_hour, per_month, currency, includes_vat }) = price else { return "an unknown amount".into() };
+        let (hour, month, vat) = (per_hour * machines as f64, per_month * machines as f64, if *includes_vat { "with" } else { "without" });
+        format!("{month:.2} {currency} per month ({hour:.4} per hour, {vat} VAT)")
+    }
+}
+
+/// A size of machine that a provider offers in a region.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct MachinePlan {
+    /// Name of the plan at the provider, such as `cx23`.
+    pub name: String,
+    /// Number of CPUs.
+    pub cpus: u64,
+    /// Memory in bytes.
+    pub memory_bytes: u64,
+    /// Disk space in bytes.
+    pub storage_bytes: u64,
+    /// Kind of processor: `x86_64` or `aarch64`.
+    pub architecture: String,
+    /// Price of one machine. `null` if it is unknown.
+    pub price: Option<Price>,
+    /// Why the plan cannot be chosen now, such as `sold out`. `null` if it can.
+    pub unavailable: Option<String>,
+}
+
+impl MachinePlan {
+    /// Of a node that has the machine for itself.
+    pub fn node_size(&self) -> SizePlan {
+        let MachinePlan { name, cpus, memory_bytes, storage_bytes, .. } = self.clone();
+        let (price_per_hour, price_per_month, unavailable) = (None, None, None);
+        SizePlan {
+            title: name.clone(),
+            name,
+            cpus,
+            memory_bytes,
+            storage_bytes,
+            shared: false,
+            price_per_hour,
+            price_per_month,
+            unavailable,
+        }
+    }
+}
+
+/// Is stored before the provider is asked for the machine, and until the provider says that it is gone.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Machine {
+    pub id: MachineId,
+    pub provider: ProviderId,
+    pub name: String,
+    pub region: String,
+    /// As it was when the machine was ordered.
+    pub plan: MachinePlan,
+    /// The ID that it joins with.
+    pub host: HostId,
+    /// When it was last asked for. `None`: never, or the provider has refused.
+    pub requested_at: Option<Time>,
+    /// The provider's ID for it.
+    pub remote_id: Option<String>,
+    /// Set once the provider has shown it with an address.
+    pub address: Option<IpAddr>,
+    pub created_at: Time,
+}
+
+impl Machine {
+    /// Whether the provider's machine with this label and ID is this one. A copy has the same labels.
+    pub fn is(&self, label: Option<&MachineId>, remote_id: &str) -> bool {
+        self.remote_id.as_ref().map_or(label == Some(&self.id), |own| own == remote_id)
+    }
+
+    pub fn cost(&self) -> String {
+        Price::in_words(self.plan.price.as_ref(), 1)
+    }
+}
+
+/// Status of a machine: `creating` (it is not a host yet); `in_use` (its host has nodes); `idle` (its host has no nodes); `no_host` (its
+/// host was removed, and it is still paid for); `missing` (the provider does not list it); `foreign` (it has the label of this
+/// installation, but Mainstay has no record of it); `unknown` (the provider could not be asked).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MachineStatus {
+    Creating,
+    InUse,
+    Idle,
+    NoHost,
+    Missing,
+    Foreign,
+    Unknown,
+}

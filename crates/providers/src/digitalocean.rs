@@ -1,0 +1,300 @@
+//! DigitalOcean. Labels are tags, which a droplet gets only after its creation. One firewall serves all regions, by tag.
+
+use crate::{
+    http::{Cause, Http, JsonApi, Refusal, not_ordered},
+    names::{self, GIB, MIB, SOLD_OUT, X86_64},
+};
+use async_trait::async_trait;
+use mainstay_drivers::provider::{FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine, Provider, ProviderSpec};
+use mainstay_logins::sigv4::encoded;
+use mainstay_model::{
+    Result,
+    provider::{MachinePlan, Price, ProviderRegion},
+};
+use reqwest::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+pub(crate) fn open(spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
+    let api = JsonApi { http: Http::new(spec, false, read_refusal)?, base: "https://api.digitalocean.com", per_page: 200, has_more };
+    Ok(Arc::new(DigitalOcean { api, installation: spec.installation.clone(), tag: format!("{INSTALLATION_LABEL}:{}", spec.installation) }))
+}
+
+struct DigitalOcean {
+    api: JsonApi,
+    installation: String,
+    /// Of the installation.
+    tag: String,
+}
+
+#[derive(Deserialize)]
+struct Region {
+    slug: String,
+    name: String,
+    available: bool,
+    sizes: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+struct Size {
+    slug: String,
+    vcpus: u64,
+    memory: u64,
+    disk: u64,
+    price_hourly: f64,
+    price_monthly: f64,
+    regions: Option<Vec<String>>,
+    available: bool,
+    gpu_info: Option<Value>,
+}
+
+#[derive(Deserialize)]
+struct Image {
+    slug: Option<String>,
+    status: Option<String>,
+    regions: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+struct Droplet {
+    id: u64,
+    name: String,
+    status: String,
+    size_slug: String,
+    region: Slug,
+    networks: Networks,
+    tags: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+struct Slug {
+    slug: String,
+}
+
+#[derive(Deserialize)]
+struct Networks {
+    v4: Option<Vec<Network>>,
+}
+
+#[derive(Deserialize)]
+struct Network {
+    ip_address: String,
+    #[serde(rename = "type")]
+    kind: String,
+}
+
+#[derive(Deserialize)]
+struct Volume {
+    id: String,
+    droplet_ids: Option<Vec<u64>>,
+    tags: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+struct Firewall {
+    id: String,
+    name: String,
+}
+
+fn read_refusal(status: u16, body: &[u8]) -> Refusal {
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+    let code = body["id"].as_str().unwrap_or_default();
+    // Errors about tags have `error` in place of `message`.
+    let message = body["message"].as_str().or(body["error"].as_str()).unwrap_or_default();
+    Refusal::new(status, (status == 404 && code == "not_found").then_some(Cause::NotFound), code, message)
+}
+
+/// `links` is optional, `meta.total` is not.
+fn has_more(page: &Value, count: usize, so_far: usize) -> Option<bool> {
+    if page["links"]["pages"]["next"].is_string() {
+        return Some(true);
+    }
+    page["meta"]["total"].as_u64().map(|total| count > 0 && total > so_far as u64)
+}
+
+fn contains(list: &Option<Vec<String>>, wanted: &str) -> bool {
+    list.iter().flatten().any(|item| item == wanted)
+}
+
+impl Size {
+    /// Sizes with GPUs are left out: the list of droplets does not show such machines, so `find` would miss them.
+    fn plan(&self, region: &Region) -> Option<MachinePlan> {
+        let (lists_region, is_listed) = (contains(&self.regions, &region.slug), contains(&region.sizes, &self.slug));
+        (self.gpu_info.is_none() && (lists_region || is_listed)).then(|| MachinePlan {
+            name: self.slug.clone(),
+            cpus: self.vcpus,
+            memory_bytes: self.memory.saturating_mul(MIB),
+            storage_bytes: self.disk.saturating_mul(GIB),
+            architecture: X86_64.into(),
+            price: Some(Price { per_hour: self.price_hourly, per_month: self.price_monthly, currency: "USD".into(), includes_vat: false }),
+            unavailable: (!(self.available && region.available && lists_region && is_listed)).then(|| SOLD_OUT.into()),
+        })
+    }
+}
+
+impl Image {
+    fn is_available(&self, region: &str) -> bool {
+        contains(&self.regions, region) && self.status.as_deref().is_none_or(|status| status == "available")
+    }
+
+    fn debian_release(self) -> Option<(u32, String)> {
+        let slug = self.slug?;
+        let release = slug.strip_prefix("debian-")?.strip_suffix("-x64")?.parse().ok()?;
+        Some((release, slug))
+    }
+}
+
+impl DigitalOcean {
+    fn found(&self, droplet: Droplet) -> FoundMachine {
+        let label = droplet.tags.iter().flatten().find_map(|tag| tag.strip_prefix(MACHINE_LABEL)?.strip_prefix(':'));
+        let (machine, is_labelled) = names::identify(&self.installation, &droplet.name, contains(&droplet.tags, &self.tag), label);
+        let public = droplet.networks.v4.iter().flatten().find(|network| network.kind == "public");
+        FoundMachine {
+            remote_id: droplet.id.to_string(),
+            address: public.and_then(|network| network.ip_address.parse().ok()),
+            name: droplet.name,
+            region: droplet.region.slug,
+            plan: droplet.size_slug,
+            state: droplet.status,
+            machine,
+            is_labelled,
+        }
+    }
+
+    /// Names are not unique. A droplet gets the rules of all firewalls with its tag, so all of them are kept up to date.
+    async fn firewalls(&self) -> Result<Vec<String>> {
+        let name = names::firewall_name(&self.installation);
+        let firewalls: Vec<Firewall> = self.api.list("/v2/firewalls", "firewalls", &[]).await?;
+        Ok(firewalls.into_iter().filter(|firewall| firewall.name == name).map(|firewall| firewall.id).collect())
+    }
+
+    fn firewall_body(&self, rules: &[FirewallRule]) -> Value {
+        let inbound = |rule: &FirewallRule| {
+            let sources = json!({ "addresses": names::canonical_networks(&rule.sources) });
+            json!({ "protocol": "tcp", "ports": names::port_range(&rule.ports), "sources": sources })
+        };
+        let outbound =
+            |protocol: &str| json!({ "protocol": protocol, "ports": "0", "destinations": { "addresses": ["0.0.0.0/0", "::/0"] } });
+        let (inbound, outbound) = (rules.iter().map(inbound).collect::<Vec<_>>(), ["tcp", "udp", "icmp"].map(outbound));
+        let name = names::firewall_name(&self.installation);
+        json!({ "name": name, "tags": [self.tag], "inbound_rules": inbound, "outbound_rules": outbound })
+    }
+
+    async fn create_tag(&self) -> Result<()> {
+        match self.api.write(Method::POST, "/v2/tags", Some(&json!({ "name": self.tag }))).await? {
+            // The API does not describe its reply for a tag that exists. If there is no tag, the firewall is refused.
+            Err(refusal) if matches!(refusal.status, 409 | 422) => Ok(()),
+            reply => self.api.http.accept(reply).map(drop),
+        }
+    }
+}
+
+#[async_trait]
+impl Provider for DigitalOcean {
+    async fn regions(&self) -> Result<Vec<ProviderRegion>> {
+        let regions: Vec<Region> = self.api.list("/v2/regions", "regions", &[]).await?;
+        let available = regions.into_iter().filter(|region| region.available);
+        Ok(available.map(|region| ProviderRegion { name: region.slug, title: region.name }).collect())
+    }
+
+    async fn plans(&self, region: &str) -> Result<Vec<MachinePlan>> {
+        let regions: Vec<Region> = self.api.list("/v2/regions", "regions", &[]).await?;
+        let region =
+            regions.iter().find(|known| known.slug == region).ok_or_else(|| names::unknown_region(self.api.http.name(), region))?;
+        let sizes: Vec<Size> = self.api.list("/v2/sizes", "sizes", &[]).await?;
+        Ok(sizes.iter().filter_map(|size| size.plan(region)).collect())
+    }
+
+    async fn image(&self, region: &str, architecture: &str) -> Result<String> {
+        let found = match &self.api.http.spec.account.image {
+            _ if architecture != X86_64 => None,
+            Some(chosen) => {
+                let image: Option<Image> = self.api.get(&format!("/v2/images/{}", encoded(chosen, false)), "image").await?;
+                image.filter(|image| image.is_available(region)).map(|_| chosen.clone())
+            }
+            None => {
+                let images: Vec<Image> = self.api.list("/v2/images", "images", &[("type", "distribution")]).await?;
+                images.into_iter().filter(|image| image.is_available(region)).filter_map(Image::debian_release).max().map(|(_, slug)| slug)
+            }
+        };
+        found.ok_or_else(|| self.api.http.no_image(region, architecture))
+    }
+
+    async fn find(&self, region: Option<&str>) -> Result<Vec<FoundMachine>> {
+        let mut droplets: Vec<Droplet> = self.api.list("/v2/droplets", "droplets", &[]).await?;
+        droplets
+            .retain(|droplet| contains(&droplet.tags, &self.tag) || names::machine_in_name(&self.installation, &droplet.name).is_some());
+        droplets.retain(|droplet| region.is_none_or(|region| droplet.region.slug == region));
+        Ok(droplets.into_iter().map(|droplet| self.found(droplet)).collect())
+    }
+
+    async fn get(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
+        let path = format!("/v2/droplets/{}", names::numeric_id(remote_id)?);
+        Ok(self.api.get::<Droplet>(&path, "droplet").await?.map(|droplet| self.found(droplet)))
+    }
+
+    /// Reserved addresses have no tags.
+    async fn leftovers(&self) -> Result<Vec<String>> {
+        let mut volumes: Vec<Volume> = self.api.list("/v2/volumes", "volumes", &[]).await?;
+        volumes.retain(|volume| contains(&volume.tags, &self.tag) && volume.droplet_ids.as_ref().is_none_or(Vec::is_empty));
+        Ok(volumes.iter().map(|volume| format!("volume {}", volume.id)).collect())
+    }
+
+    async fn create(&self, new: &NewMachine) -> Result<String> {
+        let image = self.image(&new.region, &new.plan.architecture).await.map_err(not_ordered)?;
+        let image = image.parse::<u64>().map_or_else(|_| json!(image), Value::from);
+        let body = json!({
+            "name": names::machine_name(&self.installation, new),
+            "region": new.region,
+            "size": new.plan.name,
+            "image": image,
+            "tags": [self.tag, format!("{MACHINE_LABEL}:{}", new.id)],
+            "user_data": new.user_data.reveal(),
+        });
+        self.api.create_machine("/v2/droplets", "droplet", &new.region, &body).await
+    }
+
+    async fn destroy(&self, _: &str, remote_id: &str) -> Result<()> {
+        let path = format!("/v2/droplets/{}", names::numeric_id(remote_id)?);
+        self.api.http.accept_unless(Cause::NotFound, self.api.write(Method::DELETE, &path, None).await?).map(drop)
+    }
+
+    async fn set_firewall(&self, _: &str, rules: &[FirewallRule]) -> Result<String> {
+        let (http, body) = (&self.api.http, self.firewall_body(rules));
+        let _lock = http.lock_firewall(None).await;
+        self.create_tag().await?;
+        let ids = self.firewalls().await?;
+        for id in &ids {
+            http.accept(self.api.write(Method::PUT, &format!("/v2/firewalls/{}", encoded(id, false)), Some(&body)).await?)?;
+        }
+        if let Some(id) = ids.into_iter().min() {
+            return Ok(id);
+        }
+        let created = http.accept(self.api.write(Method::POST, "/v2/firewalls", Some(&body)).await?)?;
+        Ok(self.api.read::<Firewall>(&created, "firewall")?.id)
+    }
+
+    async fn has_firewall(&self, _: &str) -> Result<bool> {
+        Ok(!self.firewalls().await?.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_providers_own_error_means_not_found() {
+        assert_eq!(read_refusal(404, br#"{"id":"not_found","message":"gone"}"#).cause, Cause::NotFound);
+        assert_eq!(read_refusal(404, b"<html>Not Found</html>").cause, Cause::Other);
+    }
+
+    #[test]
+    fn a_list_ends_only_where_the_reply_says_so() {
+        assert_eq!(has_more(&json!({ "links": { "pages": { "next": "x" } } }), 2, 2), Some(true));
+        assert_eq!(has_more(&json!({ "meta": { "total": 3 } }), 2, 2), Some(true));
+        assert_eq!(has_more(&json!({ "meta": { "total": 3 } }), 1, 3), Some(false));
+        assert_eq!(has_more(&json!({}), 2, 2), None);
+    }
+}

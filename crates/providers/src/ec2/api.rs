@@ -1,0 +1,174 @@
+//! EC2's query protocol: signed forms are sent, and XML comes back.
+
+use crate::{
+    http::{Cause, Effect, Http, MAX_PAGES, Refusal, Reply, Request},
+    names,
+};
+use jiff::Timestamp;
+use mainstay_logins::sigv4::{Signed, Signer, encoded};
+use mainstay_model::Result;
+use reqwest::{Method, Url};
+use roxmltree::{Document, Node};
+use sha2::{Digest, Sha256};
+
+const VERSION: &str = "2016-11-15";
+
+#[derive(Clone)]
+pub struct Query {
+    action: &'static str,
+    pub form: String,
+    filters: usize,
+}
+
+impl Query {
+    pub fn new(action: &'static str) -> Self {
+        Query { action, form: format!("Action={action}&Version={VERSION}"), filters: 0 }
+    }
+
+    pub fn with(mut self, name: &str, value: &str) -> Self {
+        self.form.push_str(&format!("&{name}={}", encoded(value, false)));
+        self
+    }
+
+    pub fn filter(mut self, name: &str, value: &str) -> Self {
+        self.filters += 1;
+        let filter = format!("Filter.{}", self.filters);
+        self.with(&format!("{filter}.Name"), name).with(&format!("{filter}.Value.1"), value)
+    }
+
+    pub fn tags(self, number: usize, resource: &str, tags: &[(&str, &str)]) -> Self {
+        let prefix = format!("TagSpecification.{number}");
+        tags.iter().zip(1..).fold(self.with(&format!("{prefix}.ResourceType"), resource), |query, ((key, value), n): (_, usize)| {
+            query.with(&format!("{prefix}.Tag.{n}.Key"), key).with(&format!("{prefix}.Tag.{n}.Value"), value)
+        })
+    }
+}
+
+pub struct Api {
+    pub http: Http,
+}
+
+impl Api {
+    pub fn signed(
+        &self,
+        effect: Effect,
+        service: &str,
+        region: &str,
+        url: Url,
+        headers: &[(&'static str, String)],
+        body: String,
+    ) -> Request {
+        let (spec, name) = (&self.http.spec, url.host_str().unwrap_or_default());
+        let host = url.port().map_or_else(|| name.to_owned(), |port| format!("{name}:{port}"));
+        let signer = Signer { access_key: spec.account.access_key.as_deref().unwrap_or_default(), secret: &spec.secret, region, service };
+        let payload = hex::encode(Sha256::digest(&body));
+        let what = Signed { method: "POST", host: &host, path: url.path(), query: "", headers, payload: &payload };
+        let mut all = signer.headers(&what, Timestamp::now());
+        all.extend_from_slice(headers);
+        Request { effect, method: Method::POST, url, headers: all, body: Some(body) }
+    }
+
+    pub async fn send(&self, effect: Effect, region: &str, query: Query) -> Result<Reply> {
+        // The region becomes a part of the host name.
+        if region.is_empty() || !region.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')) {
+            return Err(names::unknown_region(self.http.name(), region));
+        }
+        let url = self.http.url(&format!("https://ec2.{region}.amazonaws.com"), "/")?;
+        let headers = [("content-type", "application/x-www-form-urlencoded; charset=utf-8".to_owned())];
+        self.http.send(&self.signed(effect, "ec2", region, url, &headers, query.form)).await
+    }
+
+    /// The items of `set` on all pages, as `read` reads them. An item that it cannot read is an error.
+    pub async fn list<T>(&self, region: &str, query: Query, set: &str, read: fn(Node) -> Option<T>) -> Result<Vec<T>> {
+        let (mut all, mut next) = (vec![], query.clone());
+        for _ in 0..MAX_PAGES {
+            let body = self.http.accept(self.send(Effect::Read, region, next).await?)?;
+            let (page, token) = self.page(&body, query.action, set, read)?;
+            all.extend(page);
+            let Some(token) = token else { return Ok(all) };
+            next = query.clone().with("NextToken", &token);
+        }
+        Err(self.http.endless_list())
+    }
+
+    /// The same for a query that names one ID. The list is empty if EC2 does not know the ID.
+    pub async fn by_id<T>(&self, region: &str, query: Query, set: &str, read: fn(Node) -> Option<T>) -> Result<Vec<T>> {
+        let action = query.action;
+        match self.http.accept_unless(Cause::NotFound, self.send(Effect::Read, region, query).await?)? {
+            Some(body) => Ok(self.page(&body, action, set, read)?.0),
+            None => Ok(vec![]),
+        }
+    }
+
+    fn page<T>(&self, body: &[u8], action: &str, set: &str, read: fn(Node) -> Option<T>) -> Result<(Vec<T>, Option<String>)> {
+        let page = parse(body, |root| {
+            child(root, set)?;
+            Some((items(root, set).into_iter().map(read).collect::<Option<Vec<T>>>()?, text(root, "nextToken")))
+        });
+        page.ok_or_else(|| self.http.unreadable(format!("{action}: {set} is missing or incomplete")))
+    }
+}
+
+pub fn parse<T>(body: &[u8], read: impl FnOnce(Node) -> Option<T>) -> Option<T> {
+    let document = Document::parse(std::str::from_utf8(body).ok()?.trim_start()).ok()?;
+    read(document.root_element())
+}
+
+/// `path` is names with `/` between them. Namespaces are ignored.
+pub fn child<'a, 'input>(node: Node<'a, 'input>, path: &str) -> Option<Node<'a, 'input>> {
+    path.split('/').try_fold(node, |node, name| node.children().find(|child| child.tag_name().name() == name))
+}
+
+/// `None` also for an empty element.
+pub fn text(node: Node, path: &str) -> Option<String> {
+    child(node, path)?.text().map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned)
+}
+
+pub fn items<'a, 'input>(node: Node<'a, 'input>, path: &str) -> Vec<Node<'a, 'input>> {
+    child(node, path).map(|set| set.children().filter(|item| item.is_element()).collect()).unwrap_or_default()
+}
+
+pub fn read_refusal(status: u16, body: &[u8]) -> Refusal {
+    let error = parse(body, |root| Some((text(root, "Errors/Error/Code")?, text(root, "Errors/Error/Message").unwrap_or_default())));
+    let (code, message) = error.unwrap_or_else(|| {
+        // The Price List API answers in JSON.
+        let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+        let field = |name: &str| body[name].as_str().unwrap_or_default().to_owned();
+        (field("__type"), field("Message"))
+    });
+    let cause = match code.rsplit('#').next().unwrap_or_default() {
+        "AuthFailure" | "InvalidClientTokenId" | "SignatureDoesNotMatch" => Some(Cause::Credentials),
+        "UnauthorizedOperation" | "AccessDenied" => Some(Cause::Permission),
+        "RequestLimitExceeded" | "Throttling" | "ThrottlingException" => Some(Cause::RateLimit),
+        "InvalidInstanceID.NotFound" | "InvalidAMIID.NotFound" | "InvalidAMIID.Unavailable" => Some(Cause::NotFound),
+        "IdempotentParameterMismatch" | "InvalidGroup.Duplicate" => Some(Cause::Exists),
+        // A new security group is not visible everywhere at once.
+        "InvalidGroup.NotFound" => Some(Cause::Busy),
+        code if code.starts_with("Insufficient") && code.ends_with("Capacity") => Some(Cause::SoldOut),
+        code if code.ends_with("LimitExceeded") => Some(Cause::Quota),
+        _ => None,
+    };
+    Refusal::new(status, cause, &code, &message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_code_decides_before_the_status() {
+        for (status, code, cause) in [
+            (401, "AuthFailure", Cause::Credentials),
+            (403, "UnauthorizedOperation", Cause::Permission),
+            (503, "RequestLimitExceeded", Cause::RateLimit),
+            (400, "VcpuLimitExceeded", Cause::Quota),
+            (500, "InsufficientInstanceCapacity", Cause::SoldOut),
+            (400, "InvalidInstanceID.NotFound", Cause::NotFound),
+            (400, "InvalidInstanceID.Malformed", Cause::Other),
+            (500, "InternalError", Cause::Server),
+        ] {
+            let body = format!("<Response><Errors><Error><Code>{code}</Code><Message>m</Message></Error></Errors></Response>");
+            assert_eq!(read_refusal(status, body.as_bytes()).cause, cause, "{code}");
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! The security group of the installation in the default VPC of a region.
+
+use super::{
+    Ec2,
+    api::{Query, items, parse, text},
+};
+use crate::{
+    http::{Cause, Effect},
+    names,
+};
+use mainstay_drivers::provider::{FirewallRule, INSTALLATION_LABEL};
+use mainstay_model::{Error, ErrorCode, Result};
+use roxmltree::Node;
+use std::{collections::BTreeSet, time::Duration};
+
+const ATTEMPTS: u32 = 4;
+const IPV4: &str = "IpRanges.1.CidrIp";
+const IPV6: &str = "Ipv6Ranges.1.CidrIpv6";
+/// The list and its field in a reply, and the parameter in a request.
+const PEERS: [(&str, &str, &str); 4] = [
+    ("ipRanges", "cidrIp", IPV4),
+    ("ipv6Ranges", "cidrIpv6", IPV6),
+    ("groups", "groupId", "Groups.1.GroupId"),
+    ("prefixListIds", "prefixListId", "PrefixListIds.1.PrefixListId"),
+];
+
+/// A rule with one peer.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Permission {
+    protocol: String,
+    ports: Option<(String, String)>,
+    parameter: &'static str,
+    peer: String,
+}
+
+struct Group {
+    id: String,
+    inbound: BTreeSet<Permission>,
+    outbound: BTreeSet<Permission>,
+}
+
+fn all_outbound() -> BTreeSet<Permission> {
+    BTreeSet::from([Permission { protocol: "-1".into(), ports: None, parameter: IPV4, peer: "0.0.0.0/0".into() }])
+}
+
+fn wanted_permissions(rules: &[FirewallRule]) -> BTreeSet<Permission> {
+    let mut all = BTreeSet::new();
+    for rule in rules {
+        for peer in names::canonical_networks(&rule.sources) {
+            let ports = Some((rule.ports.start().to_string(), rule.ports.end().to_string()));
+            all.insert(Permission { protocol: "tcp".into(), ports, parameter: if peer.contains(':') { IPV6 } else { IPV4 }, peer });
+        }
+    }
+    all
+}
+
+fn read_permissions(group: Node, set: &str) -> Option<BTreeSet<Permission>> {
+    let mut all = BTreeSet::new();
+    for rule in items(group, set) {
+        let (protocol, ports) = (text(rule, "ipProtocol")?, text(rule, "fromPort").zip(text(rule, "toPort")));
+        for (list, field, parameter) in PEERS {
+            for peer in items(rule, list) {
+                all.insert(Permission { protocol: protocol.clone(), ports: ports.clone(), parameter, peer: text(peer, field)? });
+            }
+        }
+    }
+    Some(all)
+}
+
+fn read_group(group: Node) -> Option<Group> {
+    let (inbound, outbound) = (read_permissions(group, "ipPermissions")?, read_permissions(group, "ipPermissionsEgress")?);
+    Some(Group { id: text(group, "groupId")?, inbound, outbound })
+}
+
+/// Rules are added first, so that traffic which stays allowed is never interrupted.
+fn changes(group: &Group, wanted: &BTreeSet<Permission>) -> Vec<Query> {
+    let (outbound, mut queries) = (all_outbound(), vec![]);
+    for (action, permissions) in [
+        ("AuthorizeSecurityGroupEgress", outbound.difference(&group.outbound)),
+        ("AuthorizeSecurityGroupIngress", wanted.difference(&group.inbound)),
+        ("RevokeSecurityGroupIngress", group.inbound.difference(wanted)),
+    ] {
+        let mut change = None;
+        for (index, permission) in permissions.enumerate() {
+            let name = |field: &str| format!("IpPermissions.{}.{field}", index + 1);
+            let mut query = change.unwrap_or_else(|| Query::new(action).with("GroupId", &group.id));
+            query = query.with(&name("IpProtocol"), &permission.protocol).with(&name(permission.parameter), &permission.peer);
+            if let Some((from, to)) = &permission.ports {
+                query = query.with(&name("FromPort"), from).with(&name("ToPort"), to);
+            }
+            change = Some(query);
+        }
+        queries.extend(change);
+    }
+    queries
+}
+
+impl Ec2 {
+    pub(super) async fn has_group(&self, region: &str) -> Result<bool> {
+        let Some(vpc) = self.default_vpc(region).await? else { return Ok(false) };
+        Ok(self.group(region, &vpc).await?.is_some())
+    }
+
+    pub(super) async fn set_group(&self, region: &str, rules: &[FirewallRule]) -> Result<String> {
+        let (http, wanted) = (&self.api.http, wanted_permissions(rules));
+        let _lock = http.lock_firewall(Some(region)).await;
+        let Some(vpc) = self.default_vpc(region).await? else {
+            let message = format!("provider {} has no default VPC in {region}", http.name());
+            let hint = format!("create one with `aws ec2 create-default-vpc --region {region}`");
+            return Err(Error::failed(ErrorCode::ProviderRefused, message).with_hint(hint));
+        };
+        for attempt in 0..ATTEMPTS {
+            tokio::time::sleep(Duration::from_secs(1) * attempt).await;
+            if let Some(id) = self.try_set_group(region, &vpc, &wanted).await? {
+                return Ok(id);
+            }
+        }
+        let message = format!("the security group of provider {} in {region} was changed by another request", http.name());
+        Err(Error::unavailable(ErrorCode::ProviderRefused, message).with_hint("try again later"))
+    }
+
+    /// `None` if what EC2 listed was out of date.
+    async fn try_set_group(&self, region: &str, vpc: &str, wanted: &BTreeSet<Permission>) -> Result<Option<String>> {
+        let group = match self.group(region, vpc).await? {
+            None => self.create_group(region, vpc).await?,
+            found => found,
+        };
+        let Some(group) = group else { return Ok(None) };
+        for query in changes(&group, wanted) {
+            match self.api.send(Effect::Write, region, query).await? {
+                Ok(_) => {}
+                Err(refusal) if matches!(refusal.code.as_str(), "InvalidPermission.Duplicate" | "InvalidPermission.NotFound") => {
+                    return Ok(None);
+                }
+                Err(refusal) => return Err(self.api.http.refused(&refusal)),
+            }
+        }
+        Ok(Some(group.id))
+    }
+
+    async fn default_vpc(&self, region: &str) -> Result<Option<String>> {
+        let query = Query::new("DescribeVpcs").filter("is-default", "true");
+        Ok(self.api.list(region, query, "vpcSet", |vpc| text(vpc, "vpcId")).await?.pop())
+    }
+
+    async fn group(&self, region: &str, vpc: &str) -> Result<Option<Group>> {
+        let query =
+            Query::new("DescribeSecurityGroups").filter("group-name", &names::firewall_name(&self.installation)).filter("vpc-id", vpc);
+        Ok(self.api.list(region, query, "securityGroupInfo", read_group).await?.pop())
+    }
+
+    /// `None` if it exists.
+    async fn create_group(&self, region: &str, vpc: &str) -> Result<Option<Group>> {
+        let query = Query::new("CreateSecurityGroup")
+            .with("GroupName", &names::firewall_name(&self.installation))
+            .with("GroupDescription", "Managed by Mainstay. Manual changes are overwritten.")
+            .with("VpcId", vpc)
+            .tags(1, "security-group", &[(INSTALLATION_LABEL, self.installation.as_str())]);
+        let reply = self.api.send(Effect::Write, region, query).await?;
+        let Some(body) = self.api.http.accept_unless(Cause::Exists, reply)? else { return Ok(None) };
+        let id = parse(&body, |root| text(root, "groupId")).ok_or_else(|| self.api.http.unreadable("groupId is missing"))?;
+        Ok(Some(Group { id, inbound: BTreeSet::new(), outbound: all_outbound() }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GROUP: &str = "<item><groupId>sg-1</groupId>
+        <ipPermissionsEgress><item><ipProtocol>-1</ipProtocol><ipRanges><item><cidrIp>0.0.0.0/0</cidrIp></item></ipRanges></item>
+        </ipPermissionsEgress>
+        <ipPermissions><item><ipProtocol>tcp</ipProtocol><fromPort>22</fromPort><toPort>22</toPort>
+        <ipRanges><item><cidrIp>10.0.0.0/8</cidrIp></item></ipRanges></item></ipPermissions></item>";
+
+    fn forms(source: &str) -> Vec<String> {
+        let wanted = wanted_permissions(&[FirewallRule { ports: 22..=22, sources: vec![source.into()] }]);
+        changes(&parse(GROUP.as_bytes(), read_group).unwrap(), &wanted).into_iter().map(|query| query.form).collect()
+    }
+
+    #[test]
+    fn equal_rules_need_no_request() {
+        assert!(forms("10.1.2.3/8").is_empty());
+    }
+
+    #[test]
+    fn rules_are_added_before_others_are_revoked() {
+        let [add, revoke]: [String; 2] = forms("::/0").try_into().unwrap();
+        assert!(add.starts_with("Action=AuthorizeSecurityGroupIngress") && add.contains("CidrIpv6=%3A%3A%2F0"), "{add}");
+        assert!(revoke.starts_with("Action=RevokeSecurityGroupIngress") && revoke.contains("CidrIp=10.0.0.0%2F8"), "{revoke}");
+    }
+}

@@ -1,0 +1,415 @@
+//! Hetzner Cloud. One firewall serves all locations.
+
+use crate::{
+    http::{Cause, Http, JsonApi, Refusal, not_ordered},
+    names::{self, AARCH64, GIB, SOLD_OUT, X86_64},
+};
+use async_trait::async_trait;
+use jiff::Timestamp;
+use mainstay_drivers::provider::{FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine, Provider, ProviderSpec};
+use mainstay_model::{
+    Error, ErrorCode, Result,
+    provider::{MachinePlan, Price, ProviderRegion},
+};
+use reqwest::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
+
+const ACTION_TIMEOUT: Duration = Duration::from_secs(60);
+const ACTION_POLL: Duration = Duration::from_millis(500);
+const MAX_SOURCES_PER_RULE: usize = 100;
+/// Hetzner's names, and ours.
+const ARCHITECTURES: [(&str, &str); 2] = [("x86", X86_64), ("arm", AARCH64)];
+
+pub(crate) fn open(spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
+    let api = JsonApi { http: Http::new(spec, false, read_refusal)?, base: "https://api.hetzner.cloud/v1", per_page: 50, has_more };
+    Ok(Arc::new(Hetzner { api, installation: spec.installation.clone() }))
+}
+
+struct Hetzner {
+    api: JsonApi,
+    installation: String,
+}
+
+#[derive(Deserialize)]
+struct Named {
+    name: String,
+}
+
+#[derive(Deserialize)]
+struct Location {
+    name: String,
+    description: String,
+}
+
+#[derive(Deserialize)]
+struct Server {
+    id: u64,
+    name: String,
+    status: String,
+    location: Named,
+    server_type: Named,
+    public_net: PublicNet,
+    labels: HashMap<String, String>,
+}
+
+#[derive(Deserialize)]
+struct PublicNet {
+    ipv4: Option<Address>,
+}
+
+#[derive(Deserialize)]
+struct Address {
+    ip: IpAddr,
+}
+
+#[derive(Deserialize)]
+struct ServerType {
+    name: String,
+    cores: f64,
+    memory: f64,
+    disk: f64,
+    architecture: String,
+    locations: Vec<Offer>,
+}
+
+#[derive(Deserialize)]
+struct Offer {
+    name: String,
+    available: bool,
+    deprecation: Option<Deprecation>,
+}
+
+#[derive(Deserialize)]
+struct Deprecation {
+    unavailable_after: Timestamp,
+}
+
+#[derive(Deserialize)]
+struct Pricing {
+    currency: String,
+    primary_ips: Vec<Priced>,
+    server_types: Vec<Priced>,
+}
+
+#[derive(Deserialize)]
+struct Priced {
+    #[serde(alias = "type")]
+    name: String,
+    prices: Vec<LocalPrice>,
+}
+
+#[derive(Deserialize)]
+struct LocalPrice {
+    location: String,
+    price_hourly: Amount,
+    price_monthly: Amount,
+}
+
+#[derive(Deserialize)]
+struct Amount {
+    gross: String,
+}
+
+#[derive(Deserialize)]
+struct Image {
+    name: Option<String>,
+    status: String,
+    architecture: String,
+    os_flavor: String,
+    os_version: Option<String>,
+    deprecated: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Firewall {
+    id: u64,
+    name: String,
+}
+
+/// A volume or an IP address.
+#[derive(Deserialize)]
+struct Attachable {
+    id: u64,
+    #[serde(alias = "assignee_id")]
+    server: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct Action {
+    id: u64,
+    status: String,
+    error: Option<ActionError>,
+}
+
+#[derive(Deserialize)]
+struct ActionError {
+    code: String,
+    message: String,
+}
+
+fn read_refusal(status: u16, body: &[u8]) -> Refusal {
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+    let code = body["error"]["code"].as_str().unwrap_or_default();
+    let cause = match code {
+        "token_readonly" => Some(Cause::Permission),
+        "resource_limit_exceeded" => Some(Cause::Quota),
+        "resource_unavailable" | "placement_error" => Some(Cause::SoldOut),
+        "not_found" if status == 404 => Some(Cause::NotFound),
+        "uniqueness_error" => Some(Cause::Exists),
+        "conflict" | "locked" | "maintenance" => Some(Cause::Busy),
+        _ => None,
+    };
+    Refusal::new(status, cause, code, body["error"]["message"].as_str().unwrap_or_default())
+}
+
+fn has_more(page: &Value, _: usize, _: usize) -> Option<bool> {
+    page.pointer("/meta/pagination/next_page").map(|next| !next.is_null())
+}
+
+impl Pricing {
+    fn price(&self, plan: &str, region: &str) -> Option<Price> {
+        let gross = |list: &[Priced], name: &str| {
+            let price = list.iter().find(|priced| priced.name == name)?.prices.iter().find(|price| price.location == region)?;
+            Some((price.price_hourly.gross.parse::<f64>().ok()?, price.price_monthly.gross.parse::<f64>().ok()?))
+        };
+        let (server, address) = (gross(&self.server_types, plan)?, gross(&self.primary_ips, "ipv4")?);
+        Some(Price { per_hour: server.0 + address.0, per_month: server.1 + address.1, currency: self.currency.clone(), includes_vat: true })
+    }
+}
+
+impl ServerType {
+    fn plan(&self, region: &str, pricing: &Pricing, now: Timestamp) -> Option<MachinePlan> {
+        let offer = self.locations.iter().find(|offer| offer.name == region)?;
+        if offer.deprecation.as_ref().is_some_and(|deprecation| deprecation.unavailable_after <= now) {
+            return None;
+        }
+        Some(MachinePlan {
+            name: self.name.clone(),
+            cpus: self.cores as u64,
+            memory_bytes: (self.memory * GIB as f64) as u64,
+            storage_bytes: (self.disk * GIB as f64) as u64,
+            architecture: ARCHITECTURES.iter().find(|(theirs, _)| *theirs == self.architecture)?.1.into(),
+            price: pricing.price(&self.name, region),
+            unavailable: (!offer.available).then(|| SOLD_OUT.into()),
+        })
+    }
+}
+
+impl Image {
+    fn debian_release(self) -> Option<(u32, String)> {
+        let release = self.os_version?.split('.').next()?.parse().ok()?;
+        (self.os_flavor == "debian" && self.deprecated.is_none()).then_some((release, self.name?))
+    }
+}
+
+/// Without rules for outgoing traffic, all of it is allowed.
+fn inbound_rules(rules: &[FirewallRule]) -> Vec<Value> {
+    let mut all = vec![];
+    for rule in rules {
+        for sources in names::canonical_networks(&rule.sources).chunks(MAX_SOURCES_PER_RULE) {
+            all.push(json!({ "direction": "in", "protocol": "tcp", "port": names::port_range(&rule.ports), "source_ips": sources }));
+        }
+    }
+    all
+}
+
+impl Hetzner {
+    fn selector(&self) -> String {
+        format!("{INSTALLATION_LABEL}={}", self.installation)
+    }
+
+    fn found(&self, server: Server) -> FoundMachine {
+        let is_ours = server.labels.get(INSTALLATION_LABEL) == Some(&self.installation);
+        let label = server.labels.get(MACHINE_LABEL).map(String::as_str);
+        let (machine, is_labelled) = names::identify(&self.installation, &server.name, is_ours, label);
+        FoundMachine {
+            remote_id: server.id.to_string(),
+            name: server.name,
+            region: server.location.name,
+            plan: server.server_type.name,
+            state: server.status,
+            address: server.public_net.ipv4.map(|address| address.ip),
+            machine,
+            is_labelled,
+        }
+    }
+
+    async fn firewall(&self) -> Result<Option<u64>> {
+        let name = names::firewall_name(&self.installation);
+        let firewalls: Vec<Firewall> = self.api.list("/firewalls", "firewalls", &[("name", name.as_str())]).await?;
+        Ok(firewalls.iter().find(|firewall| firewall.name == name).map(|firewall| firewall.id))
+    }
+
+    async fn wait_for_rules(&self, actions: Vec<Action>) -> Result<()> {
+        let (http, deadline) = (&self.api.http, Instant::now() + ACTION_TIMEOUT);
+        for mut action in actions {
+            let mut pause = Duration::ZERO;
+            while action.status == "running" {
+                if Instant::now() >= deadline {
+                    let message =
+                        format!("provider {} did not apply the firewall rules within {} s", http.name(), ACTION_TIMEOUT.as_secs());
+                    return Err(Error::unavailable(ErrorCode::ProviderUnreachable, message).with_hint("try again later"));
+                }
+                sleep(pause).await;
+                pause += ACTION_POLL;
+                let path = format!("/actions/{}", action.id);
+                action = self.api.get::<Action>(&path, "action").await?.ok_or_else(|| http.unreadable("an action is missing"))?;
+            }
+            if action.status != "success" {
+                let why = http.clean(&action.error.map_or(action.status, |e| format!("{}: {}", e.code, e.message)));
+                let message = format!("provider {} could not apply the firewall rules ({why})", http.name());
+                return Err(Error::failed(ErrorCode::ProviderRefused, message).with_hint("try again later"));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Provider for Hetzner {
+    async fn regions(&self) -> Result<Vec<ProviderRegion>> {
+        let locations: Vec<Location> = self.api.list("/locations", "locations", &[]).await?;
+        Ok(locations.into_iter().map(|location| ProviderRegion { name: location.name, title: location.description }).collect())
+    }
+
+    async fn plans(&self, region: &str) -> Result<Vec<MachinePlan>> {
+        names::check_region(self.api.http.name(), &self.regions().await?, region)?;
+        let types: Vec<ServerType> = self.api.list("/server_types", "server_types", &[]).await?;
+        let pricing: Pricing = self.api.get("/pricing", "pricing").await?.ok_or_else(|| self.api.http.unreadable("prices are missing"))?;
+        Ok(types.iter().filter_map(|server_type| server_type.plan(region, &pricing, Timestamp::now())).collect())
+    }
+
+    async fn image(&self, region: &str, architecture: &str) -> Result<String> {
+        let missing = || self.api.http.no_image(region, architecture);
+        let theirs = ARCHITECTURES.iter().find(|(_, ours)| *ours == architecture).ok_or_else(missing)?.0;
+        let fits = |image: &Image| image.status == "available" && image.architecture == theirs;
+        let Some(chosen) = &self.api.http.spec.account.image else {
+            let images: Vec<Image> = self.api.list("/images", "images", &[("type", "system"), ("architecture", theirs)]).await?;
+            return images.into_iter().filter(fits).filter_map(Image::debian_release).max().map(|(_, name)| name).ok_or_else(missing);
+        };
+        let exists = if let Ok(id) = chosen.parse::<u64>() {
+            self.api.get::<Image>(&format!("/images/{id}"), "image").await?.as_ref().is_some_and(fits)
+        } else {
+            let query = [("name", chosen.as_str()), ("architecture", theirs), ("include_deprecated", "true")];
+            let images: Vec<Image> = self.api.list("/images", "images", &query).await?;
+            images.iter().any(|image| fits(image) && image.name.as_ref() == Some(chosen))
+        };
+        if exists { Ok(chosen.clone()) } else { Err(missing()) }
+    }
+
+    async fn find(&self, region: Option<&str>) -> Result<Vec<FoundMachine>> {
+        let servers: Vec<Server> = self.api.list("/servers", "servers", &[("label_selector", self.selector().as_str())]).await?;
+        Ok(servers.into_iter().map(|server| self.found(server)).filter(|found| region.is_none_or(|name| found.region == name)).collect())
+    }
+
+    async fn get(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
+        let path = format!("/servers/{}", names::numeric_id(remote_id)?);
+        Ok(self.api.get::<Server>(&path, "server").await?.map(|server| self.found(server)))
+    }
+
+    async fn leftovers(&self) -> Result<Vec<String>> {
+        let (selector, mut all) = (self.selector(), vec![]);
+        for (key, noun) in [("volumes", "volume"), ("primary_ips", "primary IP"), ("floating_ips", "floating IP")] {
+            let items: Vec<Attachable> = self.api.list(&format!("/{key}"), key, &[("label_selector", selector.as_str())]).await?;
+            all.extend(items.iter().filter(|item| item.server.is_none()).map(|item| format!("{noun} {}", item.id)));
+        }
+        Ok(all)
+    }
+
+    async fn create(&self, new: &NewMachine) -> Result<String> {
+        let firewall = names::numeric_id(&new.firewall)?;
+        let image = self.image(&new.region, &new.plan.architecture).await.map_err(not_ordered)?;
+        let body = json!({
+            "name": names::machine_name(&self.installation, new),
+            "location": new.region,
+            "server_type": new.plan.name,
+            "image": image,
+            "labels": { INSTALLATION_LABEL: self.installation, MACHINE_LABEL: new.id.as_str() },
+            "firewalls": [{ "firewall": firewall }],
+            "public_net": { "enable_ipv4": true, "enable_ipv6": false },
+            "user_data": new.user_data.reveal(),
+        });
+        self.api.create_machine("/servers", "server", &new.region, &body).await
+    }
+
+    async fn destroy(&self, region: &str, remote_id: &str) -> Result<()> {
+        let path = format!("/servers/{}", names::numeric_id(remote_id)?);
+        let reply = self.api.write(Method::DELETE, &path, None).await?;
+        // A server is also locked while it is being deleted.
+        let is_locked = reply.as_ref().is_err_and(|refusal| refusal.cause == Cause::Busy);
+        if is_locked && self.get(region, remote_id).await?.is_none_or(|found| found.state == "deleting") {
+            return Ok(());
+        }
+        self.api.http.accept_unless(Cause::NotFound, reply).map(drop)
+    }
+
+    async fn set_firewall(&self, _: &str, rules: &[FirewallRule]) -> Result<String> {
+        let (http, rules) = (&self.api.http, inbound_rules(rules));
+        let _lock = http.lock_firewall(None).await;
+        let mut id = self.firewall().await?;
+        if id.is_none() {
+            let name = names::firewall_name(&self.installation);
+            let body = json!({ "name": name, "labels": { INSTALLATION_LABEL: self.installation }, "rules": rules });
+            let reply = self.api.write(Method::POST, "/firewalls", Some(&body)).await?;
+            if let Some(created) = http.accept_unless(Cause::Exists, reply)? {
+                return Ok(self.api.read::<Firewall>(&created, "firewall")?.id.to_string());
+            }
+            id = self.firewall().await?;
+        }
+        let id = id.ok_or_else(|| http.unreadable("the firewall exists but is not listed"))?;
+        let (path, body) = (format!("/firewalls/{id}/actions/set_rules"), json!({ "rules": rules }));
+        let reply = http.accept(self.api.write(Method::POST, &path, Some(&body)).await?)?;
+        self.wait_for_rules(self.api.read(&reply, "actions")?).await?;
+        Ok(id.to_string())
+    }
+
+    async fn has_firewall(&self, _: &str) -> Result<bool> {
+        Ok(self.firewall().await?.is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_code_decides_before_the_status() {
+        for (status, code, cause) in [
+            (401, "unauthorized", Cause::Credentials),
+            (401, "token_readonly", Cause::Permission),
+            (403, "resource_limit_exceeded", Cause::Quota),
+            (403, "maintenance", Cause::Busy),
+            (404, "not_found", Cause::NotFound),
+            (404, "", Cause::Other),
+            (412, "resource_unavailable", Cause::SoldOut),
+            (429, "rate_limit_exceeded", Cause::RateLimit),
+            (504, "timeout", Cause::Server),
+        ] {
+            assert_eq!(read_refusal(status, json!({ "error": { "code": code } }).to_string().as_bytes()).cause, cause, "{code}");
+        }
+    }
+
+    #[test]
+    fn a_plan_depends_on_the_location() {
+        let prices = |gross: &str| json!([{ "location": "a", "price_hourly": { "gross": gross }, "price_monthly": { "gross": gross } }]);
+        let pricing = json!({
+            "currency": "EUR",
+            "primary_ips": [{ "type": "ipv4", "prices": prices("0.5") }],
+            "server_types": [{ "name": "small", "prices": prices("4") }],
+        });
+        let locations = json!([
+            { "name": "a", "available": true },
+            { "name": "b", "available": false },
+            { "name": "c", "available": true, "deprecation": { "unavailable_after": "2020-01-01T00:00:00Z" } },
+        ]);
+        let small = json!({ "name": "small", "cores": 2, "memory": 4, "disk": 40, "architecture": "arm", "locations": locations });
+        let (small, pricing) = (ServerType::deserialize(small).unwrap(), Pricing::deserialize(pricing).unwrap());
+        let plan = |region| small.plan(region, &pricing, Timestamp::now());
+        assert_eq!(plan("a").unwrap().price.unwrap().per_month, 4.5);
+        assert_eq!(plan("b").unwrap().unavailable.as_deref(), Some(SOLD_OUT));
+        assert_eq!((plan("c"), plan("d")), (None, None));
+    }
+}

@@ -1,0 +1,32 @@
+//! Where machines come from: the APIs of providers, and SSH to make a machine a host. A new provider is one file and one line here.
+
+mod digitalocean;
+mod ec2;
+mod hetzner;
+mod http;
+mod names;
+mod ssh;
+
+pub use ssh::{OpenSsh, known_fingerprint};
+
+use mainstay_drivers::provider::{Provider, ProviderSpec, Providers};
+use mainstay_model::{Error, Result, error::shown};
+use std::sync::Arc;
+
+type Open = fn(&ProviderSpec) -> Result<Arc<dyn Provider>>;
+
+const ALL: [(&str, Open); 3] = [("hetzner", hetzner::open), ("digitalocean", digitalocean::open), ("ec2", ec2::open)];
+
+pub fn kinds() -> Vec<&'static str> {
+    ALL.iter().map(|(kind, _)| *kind).collect()
+}
+
+pub struct OpenProviders;
+
+impl Providers for OpenProviders {
+    fn open(&self, spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
+        let wanted = &spec.account.kind;
+        let unknown = || Error::invalid("kind", format!("\"{}\" is not a kind of provider; use {}", shown(wanted), kinds().join(", ")));
+        ALL.iter().find(|(kind, _)| kind == wanted).ok_or_else(unknown).and_then(|(_, open)| open(spec))
+    }
+}

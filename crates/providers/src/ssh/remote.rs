@@ -1,0 +1,218 @@
+//! Runs the functions of `host.sh` on a machine. The command line is a fixed text; the script and its values go through standard input.
+
+use async_trait::async_trait;
+use mainstay_drivers::{
+    progress::Progress,
+    ssh::{Joining, MachineFacts, PublicKey, Remote},
+};
+use mainstay_logins::ssh::Connection;
+use mainstay_model::{Error, ErrorCode, HostId, Result, Secret, fleet::SshLogin};
+use russh::ChannelMsg;
+use sha2::{Digest, Sha256};
+use std::{
+    collections::HashMap,
+    io::Read,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    time::Duration,
+};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt},
+    sync::OnceCell,
+    time::timeout,
+};
+
+const SCRIPT: &str = include_str!("host.sh");
+const UNIT: &str = include_str!("../../../../packaging/mainstay.service");
+const OPTIONS: &str = include_str!("../../../../packaging/mainstay.default");
+const UPLOAD: &str = "dd of=/usr/local/bin/mainstay.new bs=64k status=none";
+/// Also after an upgrade has replaced its file.
+const OWN_PROGRAM: &str = "/proc/self/exe";
+/// How long the machine may take no input, or not end a command after its input.
+const TIMEOUT: Duration = Duration::from_secs(180);
+const MAX_OUTPUT: usize = 64 << 10;
+
+pub(super) struct Machine {
+    connection: Connection,
+    login: SshLogin,
+    addresses: (IpAddr, IpAddr),
+}
+
+pub(super) fn unreachable(to: &SshLogin, why: impl std::fmt::Display) -> Error {
+    let hint = "check the address, that sshd runs there, and that no firewall blocks the first host";
+    Error::unavailable(ErrorCode::SshUnreachable, format!("no SSH connection to {to}: {why}; {hint}"))
+}
+
+impl Machine {
+    pub(super) fn new(connection: Connection, login: SshLogin, peer: SocketAddr) -> Result<Machine> {
+        // The socket only asks for the route; nothing is sent.
+        let socket = UdpSocket::bind((if peer.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() }, 0))?;
+        socket.connect(peer)?;
+        Ok(Machine { connection, login, addresses: (socket.local_addr()?.ip(), peer.ip()) })
+    }
+
+    fn as_root(&self, command: &str) -> String {
+        if self.login.user == "root" { command.into() } else { format!("sudo -n {command}") }
+    }
+
+    async fn call(&self, function: &str, values: &[&str]) -> Result<String> {
+        self.run(&self.as_root("sh -s"), script(function, values).as_bytes(), &Progress::default()).await
+    }
+
+    /// Its output. An error has the end of that.
+    async fn run(&self, command: &str, mut input: impl AsyncRead + Unpin + Send, progress: &Progress) -> Result<String> {
+        let lost = |e: russh::Error| unreachable(&self.login, e);
+        let silent = |_| unreachable(&self.login, format!("no progress for {} s", TIMEOUT.as_secs()));
+        let (mut from, to) = timeout(TIMEOUT, self.connection.channel_open_session()).await.map_err(silent)?.map_err(lost)?.split();
+        to.exec(true, command).await.map_err(lost)?;
+        let send = async {
+            let mut part = vec![0; 256 << 10];
+            while let read @ 1.. = input.read(&mut part).await? {
+                // A command that has ended says why.
+                if timeout(TIMEOUT, to.data_bytes(part[..read].to_vec())).await.map_err(silent)?.is_err() {
+                    break;
+                }
+                progress.add(read as u64);
+            }
+            let _ = to.eof().await;
+            timeout(TIMEOUT, std::future::pending::<Error>()).await.map_err(silent)
+        };
+        let receive = async {
+            let (mut output, mut status) = (vec![], None);
+            while let Some(message) = from.wait().await {
+                match message {
+                    ChannelMsg::Data { data } | ChannelMsg::ExtendedData { data, .. } if output.len() < MAX_OUTPUT => {
+                        output.extend(&data[..])
+                    }
+                    ChannelMsg::ExitStatus { exit_status } => status = Some(exit_status),
+                    _ => {}
+                }
+            }
+            (String::from_utf8_lossy(&output).into_owned(), status)
+        };
+        match tokio::select! { failed = send => return Err(failed?), ended = receive => ended } {
+            (output, Some(0)) => Ok(output),
+            (output, Some(status)) => Err(Error::failed(ErrorCode::SshFailed, format!("{}: {}", self.login, last_lines(&output, status)))),
+            (_, None) => Err(unreachable(&self.login, "the connection was lost")),
+        }
+    }
+}
+
+fn script(function: &str, values: &[&str]) -> String {
+    let quoted: String = values.iter().map(|value| format!(" '{}'", value.replace('\'', r"'\''"))).collect();
+    format!("{SCRIPT}\n{function}{quoted}\n")
+}
+
+fn last_lines(output: &str, status: u32) -> String {
+    let lines: Vec<String> = output.lines().map(|line| line.chars().filter(|c| !c.is_control()).take(400).collect()).collect();
+    let last = lines[lines.len().saturating_sub(4)..].join(" ");
+    if last.trim().is_empty() { format!("exit status {status}") } else { last.trim().trim_start_matches("error: ").into() }
+}
+
+async fn own_sha256() -> Result<&'static str> {
+    static SUM: OnceCell<String> = OnceCell::const_new();
+    let compute = || {
+        let (mut file, mut hash, mut part) = (std::fs::File::open(OWN_PROGRAM)?, Sha256::new(), vec![0; 1 << 20]);
+        while let read @ 1.. = file.read(&mut part)? {
+            hash.update(&part[..read]);
+        }
+        Ok(hex::encode(hash.finalize()))
+    };
+    SUM.get_or_try_init(|| async { tokio::task::spawn_blocking(compute).await.map_err(Error::internal)? }).await.map(String::as_str)
+}
+
+/// The user's shell may print other lines too.
+fn facts(output: &str, own: &str, now: i64) -> Option<MachineFacts> {
+    let said: HashMap<&str, &str> = output.lines().filter_map(|line| line.trim().split_once('=')).collect();
+    let has = |name: &str| said.get(name).copied().filter(|value| !value.is_empty());
+    Some(MachineFacts {
+        architecture: has("architecture")?.into(),
+        glibc: has("libc").and_then(|libc| libc.strip_prefix("glibc ")).map(String::from),
+        clock_seconds: has("time")?.parse::<i64>().ok()?.saturating_sub(now),
+        has_systemd: has("systemd").is_some(),
+        is_packaged: has("packaged").is_some(),
+        has_program: has("installed") == Some(own),
+        runs_program: has("running") == Some(own),
+        has_nodes: has("nodes").is_some(),
+        host: has("host").and_then(HostId::parse),
+    })
+}
+
+#[async_trait]
+impl Remote for Machine {
+    fn addresses(&self) -> (IpAddr, IpAddr) {
+        self.addresses
+    }
+
+    async fn facts(&self) -> Result<MachineFacts> {
+        let (own, login) = (own_sha256().await?, &self.login);
+        let output = self.call("facts", &[]).await.map_err(|e| match e.code {
+            ErrorCode::SshFailed => Error::conflict(ErrorCode::MachineUnfit, e.message)
+                .context("no command runs as root")
+                .with_hint("sign in as root, or as a user who may use sudo without a password"),
+            _ => e,
+        })?;
+        let unread = || Error::conflict(ErrorCode::MachineUnfit, format!("{login} does not run commands: {}", last_lines(&output, 0)));
+        facts(&output, own, jiff::Timestamp::now().as_second()).ok_or_else(unread)
+    }
+
+    async fn authorize(&self, key: &PublicKey) -> Result<()> {
+        self.run("sh -s", script("authorize", &[&key.line]).as_bytes(), &Progress::default()).await.map(drop)
+    }
+
+    async fn replace_host_key(&self, private: &Secret) -> Result<()> {
+        self.call("replace_host_key", &[private.reveal().trim()]).await.map(drop)
+    }
+
+    async fn install(&self, progress: &Progress) -> Result<()> {
+        let MachineFacts { has_program, is_packaged, .. } = self.facts().await?;
+        if !has_program {
+            let program = tokio::fs::File::open(OWN_PROGRAM).await?;
+            progress.total(program.metadata().await?.len());
+            self.call("prepare_upload", &[]).await?;
+            self.run(&self.as_root(UPLOAD), program, progress).await?;
+            self.call("replace_program", &[own_sha256().await?]).await?;
+        }
+        let unit = UNIT.replace("ExecStart=/usr/bin/", "ExecStart=/usr/local/bin/");
+        if is_packaged { Ok(()) } else { self.call("add_service", &[&unit, OPTIONS]).await.map(drop) }
+    }
+
+    async fn roll_back(&self) -> Result<()> {
+        self.call("roll_back", &[]).await.map(drop)
+    }
+
+    async fn join(&self, Joining { server, token, name, address }: &Joining) -> Result<()> {
+        let address = address.map(|address| address.to_string()).unwrap_or_default();
+        self.call("join", &[&server.to_string(), token.reveal(), name, &address]).await.map(drop)
+    }
+
+    async fn restart(&self) -> Result<()> {
+        self.call("restart", &[]).await.map(drop)
+    }
+
+    async fn log(&self) -> Result<String> {
+        self.call("log", &[]).await.map(|output| last_lines(&output, 0))
+    }
+
+    async fn leave(&self, host: &HostId) -> Result<()> {
+        self.call("leave", &[host.as_str()]).await.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_one_word_whatever_it_contains() {
+        assert!(script("f", &["a'; b", "", "$(c)\n"]).ends_with("\nf 'a'\\''; b' '' '$(c)\n'\n"));
+    }
+
+    #[test]
+    fn facts_are_found_among_other_output() {
+        let found =
+            facts("Welcome\r\narchitecture=x86_64\nlibc=glibc 2.36\nnodes=\ninstalled=ab\nrunning=cd\ntime=90\n", "ab", 100).unwrap();
+        let expected = MachineFacts { architecture: "x86_64".into(), glibc: Some("2.36".into()), clock_seconds: -10, ..Default::default() };
+        assert_eq!(found, MachineFacts { has_program: true, ..expected });
+        assert_eq!(facts("Please login as the user \"admin\"", "ab", 0), None);
+    }
+}

@@ -1,0 +1,219 @@
+//! A provider and its machines. A machine that joins gets the world's one agent.
+
+use crate::{Faults, lock};
+use async_trait::async_trait;
+use mainstay_control::{App, app::agents::Network, requests::hosts::join};
+use mainstay_drivers::{
+    progress::Progress,
+    provider::{FirewallRule, FoundMachine, NewMachine, Provider, ProviderSpec, Providers},
+    ssh::{Joining, MachineFacts, PublicKey, Remote, SignIn, Ssh},
+};
+use mainstay_model::{
+    Error, ErrorCode, HostId, Result, Secret, Time,
+    fleet::{Host, JoinToken, SshLogin},
+    provider::{MachinePlan, ProviderRegion},
+};
+use mainstay_rpc::verbs::peers::Join;
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    sync::{Arc, Mutex, Weak},
+};
+
+pub const FIRST_HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1));
+
+#[derive(Debug, Clone)]
+pub struct FakeMachine {
+    pub found: FoundMachine,
+    pub is_gone: bool,
+    pub host_key: String,
+    pub facts: MachineFacts,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Account {
+    /// Whether control planes can have other hosts.
+    pub is_open: bool,
+    pub machines: Vec<FakeMachine>,
+    pub firewall: Option<Vec<FirewallRule>>,
+}
+
+/// Its fault points are `provider.create` and `provider.destroy`.
+#[derive(Clone, Default)]
+pub struct FakeCloud {
+    pub account: Arc<Mutex<Account>>,
+    pub(super) app: Arc<Mutex<Weak<App>>>,
+    pub(super) faults: Faults,
+}
+
+impl FakeCloud {
+    pub fn running(&self) -> Vec<FakeMachine> {
+        lock(&self.account).machines.iter().filter(|machine| !machine.is_gone).cloned().collect()
+    }
+}
+
+impl Providers for FakeCloud {
+    fn open(&self, spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
+        if spec.account.kind == "hetzner" { Ok(Arc::new(self.clone())) } else { Err(Error::invalid("kind", "unknown")) }
+    }
+}
+
+#[async_trait]
+impl Provider for FakeCloud {
+    async fn regions(&self) -> Result<Vec<ProviderRegion>> {
+        Ok(vec![ProviderRegion { name: "here".into(), title: "Here".into() }])
+    }
+
+    async fn plans(&self, _: &str) -> Result<Vec<MachinePlan>> {
+        let (name, architecture) = ("small".into(), std::env::consts::ARCH.into());
+        Ok(vec![MachinePlan { name, cpus: 1, memory_bytes: 1 << 30, storage_bytes: 1 << 30, architecture, price: None, unavailable: None }])
+    }
+
+    async fn image(&self, _: &str, _: &str) -> Result<String> {
+        Ok("debian".into())
+    }
+
+    async fn find(&self, _: Option<&str>) -> Result<Vec<FoundMachine>> {
+        Ok(self.running().into_iter().map(|machine| machine.found).filter(|found| found.is_labelled).collect())
+    }
+
+    async fn get(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
+        Ok(self.running().into_iter().map(|machine| machine.found).find(|found| found.remote_id == remote_id))
+    }
+
+    async fn leftovers(&self) -> Result<Vec<String>> {
+        Ok(vec![])
+    }
+
+    async fn create(&self, new: &NewMachine) -> Result<String> {
+        self.faults.before("provider.create").await?;
+        let config: serde_json::Value =
+            serde_json::from_str(new.user_data.reveal().trim_start_matches("#cloud-config")).map_err(Error::internal)?;
+        let (machines, NewMachine { id, name, region, plan, .. }) = (&mut lock(&self.account).machines, new.clone());
+        let (remote_id, address) = (machines.len().to_string(), Some([203, 0, 113, 10 + machines.len() as u8].into()));
+        let found =
+            FoundMachine { remote_id, name, region, plan: plan.name, state: "on".into(), address, machine: Some(id), is_labelled: true };
+        let facts = MachineFacts { architecture: plan.architecture, glibc: Some("2.41".into()), has_systemd: true, ..Default::default() };
+        let host_key = config["ssh_keys"]["ed25519_private"].as_str().unwrap_or_default().into();
+        machines.push(FakeMachine { found, is_gone: false, host_key, facts });
+        self.faults.after("provider.create").map(|()| (machines.len() - 1).to_string())
+    }
+
+    async fn destroy(&self, _: &str, remote_id: &str) -> Result<()> {
+        self.faults.before("provider.destroy").await?;
+        lock(&self.account)
+            .machines
+            .iter_mut()
+            .filter(|machine| machine.found.remote_id == remote_id)
+            .for_each(|machine| machine.is_gone = true);
+        self.faults.after("provider.destroy")
+    }
+
+    async fn set_firewall(&self, _: &str, rules: &[FirewallRule]) -> Result<String> {
+        lock(&self.account).firewall = Some(rules.to_vec());
+        Ok("firewall".into())
+    }
+
+    async fn has_firewall(&self, _: &str) -> Result<bool> {
+        Ok(lock(&self.account).firewall.is_some())
+    }
+}
+
+#[async_trait]
+impl Ssh for FakeCloud {
+    fn new_key(&self) -> Result<Secret> {
+        Ok(mainstay_control::app::new_password())
+    }
+
+    fn public_key(&self, private: &Secret) -> Result<PublicKey> {
+        Ok(PublicKey { line: "ssh-ed25519 AAAA mainstay".into(), fingerprint: private.reveal().into() })
+    }
+
+    async fn connect(&self, to: &SshLogin, _: &SignIn, _: Vec<SocketAddr>) -> Result<Box<dyn Remote>> {
+        let machine = self.running().into_iter().find(|machine| machine.found.address == to.host.parse().ok());
+        let machine = machine.ok_or_else(|| Error::unavailable(ErrorCode::SshUnreachable, "nobody answers"))?;
+        if to.fingerprint.as_ref() != Some(&machine.host_key) {
+            return Err(Error::conflict(ErrorCode::HostKeyChanged, "another host key"));
+        }
+        Ok(Box::new(Connected(self.clone(), machine.found.remote_id.parse().map_err(Error::internal)?)))
+    }
+}
+
+struct Connected(FakeCloud, usize);
+
+impl Connected {
+    fn with<T>(&self, work: impl FnOnce(&mut FakeMachine) -> T) -> T {
+        work(&mut lock(&self.0.account).machines[self.1])
+    }
+}
+
+#[async_trait]
+impl Remote for Connected {
+    fn addresses(&self) -> (IpAddr, IpAddr) {
+        (FIRST_HOST, self.with(|machine| machine.found.address.unwrap_or(FIRST_HOST)))
+    }
+
+    async fn facts(&self) -> Result<MachineFacts> {
+        Ok(self.with(|machine| machine.facts.clone()))
+    }
+
+    async fn authorize(&self, _: &PublicKey) -> Result<()> {
+        Ok(())
+    }
+
+    async fn replace_host_key(&self, private: &Secret) -> Result<()> {
+        self.with(|machine| machine.host_key = private.reveal().into());
+        Ok(())
+    }
+
+    async fn install(&self, _: &Progress) -> Result<()> {
+        self.with(|machine| machine.facts.has_program = true);
+        Ok(())
+    }
+
+    async fn roll_back(&self) -> Result<()> {
+        self.with(|machine| (machine.facts.has_program, machine.facts.runs_program) = (false, false));
+        Ok(())
+    }
+
+    async fn join(&self, joining: &Joining) -> Result<()> {
+        let app = lock(&self.0.app).upgrade().ok_or_else(|| Error::unavailable(ErrorCode::ServerUnreachable, "no control plane"))?;
+        let (secret, name, address) = (JoinToken::parse(joining.token.reveal())?.secret, joining.name.clone(), self.addresses().1);
+        let (public_key, protocol) = (self.1.to_string(), mainstay_rpc::PROTOCOL);
+        let joined =
+            join::join(&app, Join { secret, public_key, name, address, listen_address: None, has_nodes: false, protocol }, address).await?;
+        self.with(|machine| machine.facts.host = Some(joined.host));
+        Ok(())
+    }
+
+    async fn restart(&self) -> Result<()> {
+        self.with(|machine| machine.facts.runs_program = machine.facts.has_program);
+        Ok(())
+    }
+
+    async fn log(&self) -> Result<String> {
+        Ok(String::new())
+    }
+
+    async fn leave(&self, _: &HostId) -> Result<()> {
+        self.with(|machine| machine.facts.runs_program = false);
+        Ok(())
+    }
+}
+
+/// Every host is the agent at this socket.
+pub(super) struct OneAgent(pub PathBuf);
+
+impl Network for OneAgent {
+    fn agent(&self, _: &Host) -> mainstay_rpc::Agent {
+        mainstay_rpc::Agent::on_socket(self.0.clone()).expect("the path of a socket")
+    }
+
+    fn fingerprint(&self) -> Result<String> {
+        Ok("0".repeat(64))
+    }
+
+    fn sign(&self, _: &Host, _: &str) -> Result<(String, Time)> {
+        Ok((String::new(), crate::now().plus_days(90)))
+    }
+}

@@ -1,0 +1,32 @@
+import type { SshAccess } from '~/api/schema';
+
+export interface SshDraft {
+  login: string;
+  signIn: 'own' | 'key' | 'password';
+  key: string;
+  password: string;
+  /** The host key that the machine at `login` showed. */
+  hostKey?: { fingerprint: string; changed: boolean; confirmed: boolean };
+}
+
+export const NO_SSH: SshDraft = { login: '', signIn: 'own', key: '', password: '' };
+
+/** A fingerprint is sent only once it is confirmed. */
+export const accessOf = (d: SshDraft): SshAccess => ({
+  login: d.login.trim(),
+  fingerprint: d.hostKey?.confirmed ? d.hostKey.fingerprint : undefined,
+  ssh_key: d.signIn === 'key' ? d.key : undefined,
+  password: d.signIn === 'password' ? d.password : undefined,
+});
+
+export function sshBlocked(d: SshDraft): string | undefined {
+  if (!d.login.trim() || (d.signIn !== 'own' && !d[d.signIn])) return 'Complete the form.';
+  return d.hostKey && !d.hostKey.confirmed ? 'Confirm the fingerprint.' : undefined;
+}
+
+/** The host key that a refusal asks about. */
+export function hostKeyOf(error: unknown): SshDraft['hostKey'] {
+  const { code, choices } = (error ?? {}) as { code?: string; choices?: string[] };
+  const changed = code === 'host_key_changed';
+  return choices?.[0] && (changed || code === 'host_key_unknown') ? { fingerprint: choices[0], changed, confirmed: false } : undefined;
+}

@@ -1,0 +1,135 @@
+import { useEffect } from 'react';
+import { queryOptions, useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
+import { api, ask, askResult, askWarned } from '~/api/client';
+import { keys } from '~/api/keys';
+import { isProblem } from '~/api/problem';
+import type { AddProvider, ChangeProvider, Machine, Operation, Plan, Provider } from '~/api/schema';
+import { began } from '~/features/operations';
+import { useStanding } from '~/shared/lib/role';
+import { rentedOf, type MachineDraft, type Rented } from './model';
+
+/** In place of a project in keys, so that what reloads a project does not ask the providers' rate-limited APIs. */
+const SHARED = '*';
+const SPARING = { staleTime: 300_000, retry: false, refetchOnWindowFocus: false } as const;
+
+async function allPages<T>(page: (paging: { limit: string; cursor?: string }) => Promise<{ items: T[]; next?: string | null }>): Promise<T[]> {
+  const all: T[] = [];
+  let cursor: string | undefined;
+  do {
+    const { items, next } = await page({ limit: '500', cursor });
+    all.push(...items);
+    cursor = next ?? undefined;
+  } while (cursor);
+  return all;
+}
+
+export const providersQuery = (project: string) =>
+  queryOptions({
+    queryKey: keys.list(SHARED, 'providers'),
+    queryFn: () => allPages((paging) => ask(api.GET('/api/v1/providers', { params: { query: { project, ...paging } } }))),
+    staleTime: 5000,
+  });
+
+/** Empty for all but administrators, and undefined until they are known. */
+export function useProviders(project: string): readonly Provider[] | undefined {
+  const { administrator } = useStanding();
+  const { data } = useQuery({ ...providersQuery(project), enabled: administrator });
+  return administrator ? data : [];
+}
+
+export const regionsQuery = (project: string, id = '') =>
+  queryOptions({
+    queryKey: keys.list(SHARED, 'regions', { id }),
+    queryFn: () => allPages((paging) => ask(api.GET('/api/v1/providers/{id}/regions', { params: { path: { id }, query: { project, ...paging } } }))),
+    enabled: id !== '',
+    ...SPARING,
+  });
+
+export const machinePlansQuery = (project: string, id = '', region = '') =>
+  queryOptions({
+    queryKey: keys.list(SHARED, 'plans', { id, region }),
+    queryFn: () => allPages((paging) => ask(api.GET('/api/v1/providers/{id}/plans', { params: { path: { id }, query: { project, region, ...paging } } }))),
+    enabled: id !== '' && region !== '',
+    ...SPARING,
+  });
+
+/** What a draft orders. The only provider needs no choice. Without a draft, nothing is rented. */
+export function useRented(project: string, draft?: MachineDraft): Rented | undefined {
+  const providers = useProviders(project);
+  const provider = draft && (providers?.find((p) => p.name === draft.provider) ?? (providers?.length === 1 ? providers[0] : undefined))?.name;
+  const plans = useQuery(machinePlansQuery(project, provider, draft?.region)).data;
+  return draft && providers?.length !== 0 ? rentedOf({ ...draft, provider }, plans) : undefined;
+}
+
+/** Reloads the plans when a request was refused because they are outdated. */
+export function useFreshPrices(error: unknown) {
+  const client = useQueryClient();
+  useEffect(() => {
+    if (isProblem(error) && ['price_changed', 'sold_out'].includes(error.code)) void client.invalidateQueries({ queryKey: keys.all(SHARED, 'plans') });
+  }, [client, error]);
+}
+
+export const machinesQuery = (project: string) =>
+  queryOptions({
+    queryKey: keys.list(SHARED, 'machines'),
+    queryFn: async () => {
+      let warning: string | undefined;
+      const items = await allPages(async (paging) => {
+        const page = await askWarned(api.GET('/api/v1/machines', { params: { query: { project, ...paging } } }));
+        warning ??= page.warning;
+        return page.data;
+      });
+      return { items, warning };
+    },
+    ...SPARING,
+    staleTime: 60_000,
+    refetchInterval: 60_000,
+  });
+
+export function useReloadProviders() {
+  const client = useQueryClient();
+  return () => void client.invalidateQueries({ queryKey: [SHARED] });
+}
+
+export function useAddProvider(project: string) {
+  return useMutation({
+    mutationFn: ({ key, body }: { key: string; body: AddProvider }) => askResult(api.POST('/api/v1/providers', { params: { query: { project }, header: { 'Idempotency-Key': key } }, body })),
+    onSuccess: useReloadProviders(),
+    gcTime: 0,
+  });
+}
+
+export function useChangeProvider(project: string, id: string) {
+  return useMutation({
+    mutationFn: (body: ChangeProvider) => askResult(api.PATCH('/api/v1/providers/{id}', { params: { path: { id }, query: { project } }, body })),
+    onSuccess: useReloadProviders(),
+    gcTime: 0,
+  });
+}
+
+export function useRemoveProvider(project: string, { id, name }: Provider) {
+  return useMutation({
+    mutationFn: (keep: boolean) => ask(api.DELETE('/api/v1/providers/{id}', { params: { path: { id }, query: { project } }, body: { confirm: name, keep_machines: keep } })),
+    onSuccess: useReloadProviders(),
+  });
+}
+
+export function useCheckProvider(project: string, id: string) {
+  return useMutation({ mutationFn: () => askResult(api.POST('/api/v1/providers/{id}/check', { params: { path: { id }, query: { project } } })) });
+}
+
+export const destroyPlanQuery = (project: string, id: string) =>
+  queryOptions({
+    queryKey: keys.plan(SHARED, 'machines', id, 'destroy'),
+    queryFn: async () => (await ask(api.DELETE('/api/v1/machines/{id}', { params: { path: { id }, query: { project, dry_run: 'true' } }, body: {} }))) as Plan,
+    ...SPARING,
+    gcTime: 0,
+  });
+
+export function useDestroyMachine(project: string, { id, name }: Machine) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: async () => (await ask(api.DELETE('/api/v1/machines/{id}', { params: { path: { id }, query: { project } }, body: { confirm: name } }))) as Operation,
+    onSuccess: (operation) => began(client, project, operation),
+  });
+}
