@@ -109,6 +109,8 @@ describe.skipIf(!isRoot || isMissing('/usr/bin/sudo', '/usr/sbin/nft', '/usr/sbi
     await terminal.type('select * from t;');
     await terminal.sees('rented');
 
+    // The disks of test hosts may be smaller than the plan's.
+    expectComplaints(page, /status of 409 .*\/nodes\?/);
     await clusters.open('shop', 'nodes');
     await mouse.press(/^Add (node|replica)/);
     const add = new Asking(page, 'Add a node to shop');
@@ -155,13 +157,11 @@ describe.skipIf(!isRoot || isMissing('/usr/bin/sudo', '/usr/sbin/nft', '/usr/sbi
     await add.dialog.getByText(/joins as host own/).waitFor();
     await shot(page, 'ssh-plan');
     await add.button('Add host').click();
-    await succeeds(page, 'Add host, own', 'ssh-added');
+    await succeeds(page, 'Add host', 'ssh-added');
     await page.getByRole('region', { name: 'Host own', exact: true }).getByRole('status', { name: 'Ready' }).waitFor();
 
     await mouse.menu('More actions for own', 'SSH login…');
     const login = new Asking(page, 'SSH login of own');
-    await login.button('Continue').click();
-    await login.dialog.getByRole('textbox', { name: 'Fingerprint that the command prints' }).fill(`256 ${fingerprint} root@own (ED25519)`);
     await shot(page, 'ssh-login');
     await login.confirm('Save');
 

@@ -77,6 +77,9 @@ impl Handler for Pinned {
 }
 
 pub fn private_key(text: &str) -> Result<PrivateKey> {
+    if PublicKey::from_openssh(text.trim()).is_ok() {
+        return Err(Error::invalid("ssh_key", "this is a public key; give the private key, which is the file without .pub"));
+    }
     decode_secret_key(text, None).map_err(|_| {
         Error::invalid("ssh_key", "the private key is not readable; it must be in OpenSSH or PEM format, without a passphrase")
     })

@@ -36,6 +36,9 @@ pub fn optional(file: Option<PathBuf>) -> Outcome<Option<String>> {
 /// are taken, and told.
 pub fn secret(file: Option<&Path>) -> Outcome<Option<Secret>> {
     let Some(file) = file else { return Ok(None) };
+    if !file.exists() && file.to_str().is_some_and(|name| name.len() >= 30 && !name.contains(['/', '.'])) {
+        return Err(Failure::usage("there is no such file; give the name of a file with the secret, or - for standard input"));
+    }
     let text = read(file)?;
     let line = text::one_line(&text).map_err(|e| about(file, &e))?;
     if line.trim() != line || line.contains(|c: char| c != ' ' && c.is_whitespace()) {

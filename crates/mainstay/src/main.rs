@@ -173,7 +173,9 @@ async fn ask(common: Common, verb: Command) -> Outcome {
     let takes_interrupts = matches!(&verb, Command::Cluster(args::cluster::Cluster { verb: args::cluster::Verb::Connect(_) }));
     let follows = matches!(&verb, Command::Node(args::node::Node { verb: args::node::Verb::Logs(logs) }) if logs.follow);
     let operation = || begun.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let goes_on = |id: &str| format!("operation {id} continues; to follow it: mainstay operation watch {id}");
+    let goes_on = |id: &str| {
+        format!("operation {id} continues; to follow it: mainstay operation watch {id}; to cancel it: mainstay operation cancel {id}")
+    };
     tokio::select! {
         outcome = cli::run(&session, verb) => outcome,
         () = interrupted(), if follows => Ok(Exit::Done),

@@ -89,6 +89,8 @@ pub enum AlertKind {
     ProviderUnreachable,
     /// The firewall at a provider could not be updated.
     FirewallOutdated,
+    /// A rented machine has no nodes.
+    MachineUnused,
 }
 
 impl AlertKind {
@@ -133,6 +135,7 @@ impl AlertKind {
             AlertKind::UnknownMachines => "unknown_machines",
             AlertKind::ProviderUnreachable => "provider_unreachable",
             AlertKind::FirewallOutdated => "firewall_outdated",
+            AlertKind::MachineUnused => "machine_unused",
         }
     }
 

@@ -112,6 +112,8 @@ pub struct Machine {
     pub remote_id: Option<String>,
     /// Set once the provider has shown it with an address.
     pub address: Option<IpAddr>,
+    /// Whether it has become a host.
+    pub is_set_up: bool,
     pub created_at: Time,
 }
 

@@ -110,6 +110,10 @@ fn rented(machine: Machine, provider: String) -> dto::HostMachine {
     dto::HostMachine { id: machine.id.to_string(), provider, plan: machine.plan.name, price: machine.plan.price }
 }
 
+fn still_paid(machine: &Machine) -> String {
+    format!("its machine costs {} until you run `mainstay provider destroy-machine {}`", machine.cost(), machine.name)
+}
+
 async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Host> {
     let host = hosts::resolve(&s.app, id).await?;
     c.on("host", host.id.as_str(), &host.name);
@@ -175,7 +179,8 @@ async fn replace(
     }
     let replaced = remove::replace(&s.app, &c.actor, (&old, &new), b.gone, b.confirm.as_deref()).await?;
     let dto::HostDrain { moves, refused } = moves(&s, replaced.begun).await?;
-    Ok(Json(dto::HostReplacement { moves, refused, removed: replaced.is_removed }).into_response())
+    let kept = providers::machine_of(&s.app, &old.id).await?.filter(|_| replaced.is_removed).as_ref().map(still_paid);
+    Ok(warned(Json(dto::HostReplacement { moves, refused, removed: replaced.is_removed }).into_response(), kept))
 }
 
 async fn moves(s: &Shared, all: Vec<(Cluster, Result<OperationId>)>) -> Result<dto::HostDrain> {
@@ -209,10 +214,7 @@ async fn remove(
         }
         None => {}
     }
-    let kept = machine
-        .as_ref()
-        .filter(|_| !b.destroy)
-        .map(|machine| format!("its machine costs {} until you run `mainstay provider destroy-machine {}`", machine.cost(), machine.name));
+    let kept = machine.as_ref().filter(|_| !b.destroy).map(still_paid);
     if q.is_true("dry_run") {
         let mut summary = vec![format!("host {} is removed, and its certificate is no longer accepted", host.name)];
         summary.extend(destroyed.map(|machine| format!("its machine and its disk are destroyed, which saves {}", machine.cost())));

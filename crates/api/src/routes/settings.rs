@@ -28,6 +28,7 @@ use mainstay_model::{
     allow_list::{self, MAX_ENTRIES},
     cluster::Cluster,
 };
+use std::net::IpAddr;
 
 pub fn routes() -> Noun {
     Noun::new("settings")
@@ -126,8 +127,12 @@ async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowList>) -> Answ
         1 => "only this address or range can connect; other open connections are closed".into(),
         n => format!("only these {n} addresses or ranges can connect; other open connections are closed"),
     };
+    let mut own = on.caller.actor.from;
     let check = async |cluster: &Cluster| {
         alive(cluster)?;
+        // A caller on this machine reaches an endpoint for other machines from that endpoint's address.
+        let endpoint = cluster.read_write.host.parse::<IpAddr>().ok().filter(|ip| !ip.is_loopback() && !ip.is_unspecified());
+        own = own.map(|own| endpoint.filter(|_| own.is_loopback()).unwrap_or(own));
         match on.is_dry_run() {
             true => Ok::<_, Error>(vec![(
                 "connections_cut",
@@ -137,6 +142,6 @@ async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowList>) -> Answ
         }
     };
     let answer = on.counted::<set_allow_list::SetAllowList, _, _>(&summary, check, act).await?;
-    let locked_out = clusters::locks_out(&list, on.caller.actor.from).then_some(LOCKED_OUT);
+    let locked_out = clusters::locks_out(&list, own).then_some(LOCKED_OUT);
     Ok(warned(answer, locked_out.into_iter().chain(allow_list::notes(&list))))
 }

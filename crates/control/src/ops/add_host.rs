@@ -116,11 +116,12 @@ impl Operation for AddHost {
     }
 
     async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match s.machine.as_ref().filter(|_| end == End::Succeeded) {
-            // Only the machine keeps its private host key.
-            Some(machine) => store::secrets::delete_owner(tx, machine.id.as_str()).await,
-            None => Ok(()),
+        let Some(Machine { id, .. }) = s.machine.as_ref().filter(|_| end == End::Succeeded) else { return Ok(()) };
+        if let Some(machine) = store::machines::get(tx, id).await.optional()? {
+            store::machines::put(tx, &Machine { is_set_up: true, ..machine }).await?;
         }
+        // Only the machine keeps its private host key.
+        store::secrets::delete_owner(tx, id.as_str()).await
     }
 
     fn needs(&self, step: &str, s: &State) -> bool {

@@ -1,5 +1,6 @@
-//! Chooses hosts for new nodes: hosts that have none of the cluster's nodes, then regions that have none, then hosts with
-//! enough memory left, then for a primary those with the fewest primaries, then the emptiest.
+//! Chooses hosts for new nodes: hosts that have none of the cluster's nodes, then those that were not rented for another node, then
+//! regions that have none, then hosts with enough memory left, then for a primary those with the fewest primaries, then the
+//! emptiest.
 
 use mainstay_model::{Error, ErrorCode, HostId, Result, error::shown};
 
@@ -17,6 +18,7 @@ pub struct Room {
     pub primaries: usize,
     /// How many more nodes of this size fit into its memory beside the plans of those it has.
     pub room_for: usize,
+    pub is_rented: bool,
 }
 
 pub struct Wish<'a> {
@@ -106,7 +108,7 @@ fn best<'a>(rooms: &'a [Room], taken: &[&Room], before: usize) -> Result<&'a Roo
         let on = |some: &[&Room]| some.iter().filter(|other| other.key == room.key).count();
         let in_region = taken.iter().filter(|other| other.region == room.region).count();
         let primaries = if taken.is_empty() { room.primaries } else { 0 };
-        (on(taken), in_region, on(&taken[before..]) >= room.room_for, primaries, room.nodes)
+        (on(taken), room.is_rented && room.nodes > 0, in_region, on(&taken[before..]) >= room.room_for, primaries, room.nodes)
     };
     rooms.iter().filter(|room| room.unfit.is_none()).min_by_key(crowding).ok_or_else(|| {
         let all: Vec<String> = rooms.iter().map(|room| format!("{}: {}", room.name, room.unfit.as_deref().unwrap_or_default())).collect();
@@ -138,10 +140,10 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// `name/region/nodes/primaries`; a `!` in front cannot take the node, a `-` has no memory left.
+    /// `name/region/nodes/primaries`; a `!` in front cannot take the node, a `-` has no memory left, a `$` is rented.
     fn rooms(text: &str) -> Vec<Room> {
         let room = |text: &str| {
-            let parts: Vec<&str> = text.trim_start_matches(['!', '-']).split('/').collect();
+            let parts: Vec<&str> = text.trim_start_matches(['!', '-', '$']).split('/').collect();
             Room {
                 key: Some(HostId::new()),
                 name: parts[0].into(),
@@ -150,6 +152,7 @@ mod tests {
                 nodes: parts.get(2).map_or(0, |n| n.parse().unwrap()),
                 primaries: parts.get(3).map_or(0, |n| n.parse().unwrap()),
                 room_for: if text.starts_with('-') { 0 } else { 9 },
+                is_rented: text.starts_with('$'),
             }
         };
         text.split(' ').map(room).collect()
@@ -163,6 +166,12 @@ mod tests {
             }
             Err(e) => e.message,
         }
+    }
+
+    #[test]
+    fn a_machine_that_was_rented_for_a_node_is_shared_last() {
+        let second = |hosts| placed(hosts, 2, "", false).split(' ').nth(1).map(String::from);
+        assert_eq!([second("a/eu $r/us/1 b/eu/5"), second("a/eu $r/us/0 b/eu/5")], [Some("b".into()), Some("r".into())]);
     }
 
     #[test]

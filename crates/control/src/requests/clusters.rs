@@ -139,6 +139,7 @@ struct Shared {
     /// Installed versions of each engine.
     versions: BTreeMap<String, Vec<String>>,
     leaders: std::sync::Arc<leaders::Stored>,
+    has_machines: bool,
 }
 
 impl Shared {
@@ -153,6 +154,7 @@ impl Shared {
             facts,
             versions: engines.into_iter().map(|e| (e.name, e.versions)).collect(),
             leaders,
+            has_machines: !store::machines::all(&mut conn).await?.is_empty(),
         })
     }
 }
@@ -204,6 +206,8 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     let is_scheduled = schedules.iter().any(|schedule| schedule.enabled);
     let mut notes = notes::notes(&cluster, installed, app.now());
     notes.extend(notes::unscheduled(&cluster).filter(|_| !is_scheduled));
+    let closed = "on rented machines, the provider's firewall lets no client in until the cluster has an allow-list; see `cluster allow`";
+    notes.extend((shared.has_machines && cluster.is_open_to_all()).then(|| closed.into()));
     notes.extend(crate::app::lock(&app.unlimited).get(&cluster.id).cloned());
     Ok(ClusterView {
         maintenance_at: notes::maintenance_at(&cluster, app.now()),

@@ -50,7 +50,12 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<Host> {
     let all = hosts::all(app).await?;
     let names = all.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
     let found = all.into_iter().find(|host| host.id.as_str() == id_or_name || host.name.eq_ignore_ascii_case(id_or_name));
-    found.ok_or_else(|| Error::not_found("host", id_or_name).with_hint(format!("the hosts are {names}")))
+    let Some(host) = found else {
+        let kept = providers::machines(app).await?.into_iter().find(|machine| machine.name.eq_ignore_ascii_case(id_or_name));
+        let hint = kept.map_or(format!("the hosts are {names}"), |_| "a machine has this name; see `mainstay provider machines`".into());
+        return Err(Error::not_found("host", id_or_name).with_hint(hint));
+    };
+    Ok(host)
 }
 
 /// By the latest checks.

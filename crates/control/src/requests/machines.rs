@@ -21,7 +21,7 @@ use mainstay_model::{
     provider::{Account, Machine, MachinePlan, MachineStatus, Price},
     text::count,
 };
-use mainstay_operations::{Filter, Lock};
+use mainstay_operations::{Filter, Lock, Operation};
 use mainstay_store as store;
 
 #[derive(Debug, Clone, Default)]
@@ -67,7 +67,7 @@ pub async fn plan(app: &App, order: &Order, machines: usize, name: Option<&str>)
         let (id, host, provider, (requested_at, remote_id, address)) =
             (MachineId::new(), HostId::new(), account.id.clone(), Default::default());
         let (plan, region, created_at) = (plan.clone(), region.clone(), app.now());
-        let machine = Machine { id, provider, name, region, plan, host, requested_at, remote_id, address, created_at };
+        let machine = Machine { id, provider, name, region, plan, host, requested_at, remote_id, address, is_set_up: false, created_at };
         add_host::State {
             host: machine.host.clone(),
             name: machine.name.clone(),
@@ -118,8 +118,7 @@ pub async fn list(app: &App, accounts: &[Account]) -> Result<(Vec<MachineView>, 
     let ask = |id| async move { providers::open(app, id).await?.find(None).await };
     let answers = join_all(accounts.iter().map(|account| ask(&account.id))).await;
     let (rows, hosts, mut all) = (providers::machines(app).await?, hosts::all(app).await?, vec![]);
-    let active = app.runner.list(Filter { active_only: true, ..Filter::default() }, None, 500).await?.items;
-    let is_adding = active.iter().any(|operation| operation.kind == <add_host::AddHost as mainstay_operations::Operation>::KIND);
+    let is_adding = adding(app).await?.is_some();
     for (account, answer) in accounts.iter().zip(&answers) {
         let listed = answer.as_deref().unwrap_or_default();
         for row in rows.iter().filter(|row| row.provider == account.id) {
@@ -147,6 +146,12 @@ pub async fn list(app: &App, accounts: &[Account]) -> Result<(Vec<MachineView>, 
     Ok((all, answers.into_iter().filter_map(Result::err).collect()))
 }
 
+/// An operation that adds a host.
+async fn adding(app: &App) -> Result<Option<OperationId>> {
+    let active = app.runner.list(Filter { active_only: true, ..Filter::default() }, None, 500).await?.items;
+    Ok(active.into_iter().find(|operation| operation.kind == add_host::AddHost::KIND).map(|operation| operation.id))
+}
+
 /// `has_nodes` is `None` without a host.
 fn status(row: &Machine, found: Option<&FoundMachine>, has_nodes: Option<bool>, is_adding: bool) -> (MachineStatus, Option<String>) {
     let name = &row.name;
@@ -156,11 +161,12 @@ fn status(row: &Machine, found: Option<&FoundMachine>, has_nodes: Option<bool>, 
     };
     let unused = Some(format!("it costs {}; to end that, run {way_out}", row.cost()));
     match (found, has_nodes) {
-        (_, None) if is_adding => (MachineStatus::Creating, None),
+        _ if is_adding && !row.is_set_up => (MachineStatus::Creating, None),
         (None, _) => (MachineStatus::Missing, Some(format!("it was deleted or lost its labels; to remove its record, run {way_out}"))),
-        (Some(found), Some(_)) if found.address != row.address => {
-            (MachineStatus::InUse, Some(format!("it is {} and has another address now; see `mainstay host show {name}`", found.state)))
-        }
+        (Some(found), Some(has_nodes)) if found.address != row.address => (
+            if has_nodes { MachineStatus::InUse } else { MachineStatus::Idle },
+            Some(format!("it is {} and has another address now; see `mainstay host show {name}`", found.state)),
+        ),
         (_, Some(true)) => (MachineStatus::InUse, None),
         (_, Some(false)) => (MachineStatus::Idle, unused),
         (_, None) => (MachineStatus::NoHost, unused),
@@ -188,10 +194,9 @@ pub async fn plan_destroy(app: &App, machine: &Machine) -> Result<()> {
             format!("this machine is a host; run `mainstay host remove {name} --destroy`"),
         ));
     }
-    let active = app.runner.list(Filter { active_only: true, ..Filter::default() }, None, 500).await?.items;
-    if let Some(adding) = active.iter().find(|operation| operation.kind == <add_host::AddHost as mainstay_operations::Operation>::KIND) {
-        let why = format!("a host is being added; wait for {0}, or end it with `mainstay operation cancel {0}`", adding.id);
-        return Err(Error::conflict(ErrorCode::OperationInProgress, why).with_operation(adding.id.as_str()));
+    if let Some(adding) = adding(app).await?.filter(|_| !machine.is_set_up) {
+        let why = format!("a host is being added; wait for {0}, or end it with `mainstay operation cancel {0}`", adding);
+        return Err(Error::conflict(ErrorCode::OperationInProgress, why).with_operation(adding.as_str()));
     }
     check_destroy(app, machine).await
 }

@@ -138,6 +138,9 @@ pub async fn plan_on_machine(
         return Err(Error::conflict(ErrorCode::EngineNotInstalled, why));
     }
     let machines::Ordered { hosts, plan, sentence } = machines::plan(app, order, 1, None).await?;
+    let is_smaller = cluster.setup.plan.as_ref().is_some_and(|own| plan.memory_bytes < own.memory_bytes);
+    let sentence =
+        if is_smaller { format!("{sentence}; it has less memory than the other nodes, also if it becomes the primary") } else { sentence };
     let size = Some(plan.node_size()).filter(|size| Some(size) != cluster.setup.plan.as_ref());
     let size = match size {
         Some(size) => Some(requests::resize::of_size(app, cluster, size).await?),

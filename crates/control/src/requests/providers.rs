@@ -113,7 +113,7 @@ pub async fn change(app: &App, old: Account, wish: Wish) -> Result<Account> {
 pub async fn remove(app: &App, account: &Account, keeps_machines: bool, confirm: Option<&str>) -> Result<Vec<String>> {
     let mut tx = app.store.begin_write().await?;
     let machines: Vec<_> = store::machines::all(&mut tx).await?.into_iter().filter(|machine| machine.provider == account.id).collect();
-    if !machines.is_empty() && (!keeps_machines || machines.iter().any(|machine| machine.address.is_none())) {
+    if !machines.is_empty() && (!keeps_machines || machines.iter().any(|machine| !machine.is_set_up)) {
         let why = format!(
             "provider {0} has {1}; see `mainstay provider machines {0}`. To leave machines that run to you, add --keep-machines",
             account.name,

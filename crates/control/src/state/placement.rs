@@ -6,7 +6,7 @@ use crate::{
         placement::{self, Placement, Room, Wish},
         sizes,
     },
-    state::{engines, hosts, leaders, probe, topology::Topology, tunnels},
+    state::{engines, hosts, leaders, probe, providers, topology::Topology, tunnels},
 };
 use futures::future::join_all;
 use mainstay_model::{
@@ -124,7 +124,8 @@ async fn room(app: &App, host: &Host, cluster: &Cluster, (nodes, primaries): (us
     // On one machine the request has checked all that.
     let fit = if app.agent.is_alone() { Ok(usize::MAX) } else { room_for(app, host, cluster, planned_bytes).await };
     let (key, name, region) = (host.key(), host.name.clone(), host.region.clone());
-    Room { key, name, region, nodes, primaries, room_for: fit.clone().unwrap_or_default(), unfit: fit.err() }
+    let is_rented = providers::machine_of(app, &host.id).await.is_ok_and(|machine| machine.is_some());
+    Room { key, name, region, nodes, primaries, is_rented, room_for: fit.clone().unwrap_or_default(), unfit: fit.err() }
 }
 
 async fn room_for(app: &App, host: &Host, cluster: &Cluster, planned_bytes: u64) -> Result<usize, String> {

@@ -104,6 +104,7 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     tasks.every("slots", Duration::from_secs(10), |app| async move { slots::all(&app).await });
     tasks.every("maintenance", Duration::from_secs(15), |app| async move { maintenance::all(&app).await });
     tasks.every("lock_newest", Duration::from_secs(15), |app| async move { lock::newest(&app).await });
+    tasks.every("unused_machines", Duration::from_secs(60), |app| async move { providers::unused_machines(&app).await });
     tasks.every("task_alerts", Duration::from_secs(60), |app| async move { supervisor::settle_alerts(&app).await });
     tasks.every("upgrade", Duration::from_secs(60), |app| async move { upgrade::all(&app).await });
     tasks.every("refresh", Duration::from_secs(60), |app| async move { refresh::all(&app).await });

@@ -3,14 +3,18 @@
 
 use crate::{
     App,
-    state::{alerts, firewalls, projects, providers},
+    state::{alerts, firewalls, hosts, projects, providers, topology::census},
 };
 use mainstay_model::{
     ProjectId, Result,
     alert::{AlertKind, Condition},
+    fleet::Host,
     provider::Account,
 };
 use mainstay_store as store;
+
+/// A new machine may wait so long for its first node.
+const UNUSED_SECONDS: f64 = 3600.0;
 
 pub async fn firewalls(app: &App) -> Result<()> {
     let results = firewalls::update_all(app, firewalls::Send::IfDue).await?;
@@ -22,6 +26,23 @@ pub async fn firewalls(app: &App) -> Result<()> {
     }
     holding.dedup_by(|a, b| a.object == b.object);
     alerts::settle(app, &[AlertKind::FirewallOutdated], &holding).await
+}
+
+/// A drained host is meant to have no nodes.
+pub async fn unused_machines(app: &App) -> Result<()> {
+    let (machines, mut holding) = (providers::machines(app).await?, vec![]);
+    let (hosts, census, project) = (hosts::all(app).await?, census(app).await?, project(app).await?);
+    for machine in machines.iter().filter(|machine| app.now().seconds_since(machine.created_at) > UNUSED_SECONDS) {
+        let has_nodes = |host: &Host| census.all().any(|cluster| cluster.nodes.iter().any(|node| node.host == host.key()));
+        let way_out = match hosts.iter().find(|host| host.id == machine.host) {
+            Some(host) if host.drained || host.member.is_none() || has_nodes(host) => continue,
+            Some(Host { name, .. }) => format!("run `mainstay host remove {name} --destroy`, or keep it with `mainstay host drain {name}`"),
+            None => format!("run `mainstay provider destroy-machine {}`", machine.name),
+        };
+        let sentence = format!("machine {} has no nodes, and costs {}; {way_out}", machine.name, machine.cost());
+        holding.push(Condition::of_object(&project, AlertKind::MachineUnused, ("provider", machine.id.as_str(), &machine.name), sentence));
+    }
+    alerts::settle(app, &[AlertKind::MachineUnused], &holding).await
 }
 
 pub async fn unknown_machines(app: &App) -> Result<()> {

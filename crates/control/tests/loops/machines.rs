@@ -214,3 +214,23 @@ async fn the_firewall_opens_endpoints_only_to_their_allow_lists() {
     shop.allow_list.clear();
     assert_eq!(rules(&shop), between, "an empty list");
 }
+
+#[tokio::test]
+async fn a_machine_without_nodes_is_told_after_an_hour_unless_it_is_drained() {
+    let (world, desk) = opened().await;
+    let app = &*desk.app;
+    desk.done(&add_host(app).await.unwrap()).await.unwrap();
+    let alerts = async || {
+        mainstay_control::tasks::providers::unused_machines(app).await.unwrap();
+        mainstay_store::alerts::all_open(&mut world.store().read().await.unwrap()).await.unwrap().len()
+    };
+    assert_eq!(alerts().await, 0);
+    let mut machine = state::providers::machines(app).await.unwrap().remove(0);
+    machine.created_at = machine.created_at.plus_days(-1);
+    let mut tx = app.store.begin_write().await.unwrap();
+    mainstay_store::machines::put(&mut tx, &machine).await.unwrap();
+    mainstay_store::commit(tx).await.unwrap();
+    assert_eq!(alerts().await, 1);
+    hosts::drain(app, &somebody(), &hosts::resolve(app, &machine.name).await.unwrap()).await.unwrap();
+    assert_eq!(alerts().await, 0);
+}

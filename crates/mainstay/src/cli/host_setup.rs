@@ -57,9 +57,8 @@ pub(super) async fn access(s: &Session, login: String, a: SignIn, request: impl 
             // A key of `usual_keys` may have a passphrase.
             (code, _) if !is_given && (*code == ErrorCode::SshRefused || e.field.as_deref() == Some("ssh_key")) => {
                 let refusal = refusal.get_or_insert(e).clone();
-                let hint = "the flags for those are --key-file and --password-file";
-                let file =
-                    keys.next().ok_or_else(|| Failure::from(mainstay_model::Error { message: format!("{refusal}\n{hint}"), ..refusal }))?;
+                let hint = "neither --key-file nor --password-file was given";
+                let file = keys.next().ok_or_else(|| Failure::from(refusal.context(hint)))?;
                 access.ssh_key = Some(Secret::new(input::read(&file)?));
             }
             _ => return s.heard(Err(e)),

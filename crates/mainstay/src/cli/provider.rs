@@ -37,7 +37,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
             let ask = Ask::delete(path(&name), &RemoveProvider { confirm: Some(name.clone()), keep_machines });
             s.confirm(&ask, &name).await?;
             if s.at_once::<()>(ask, &format!("remove provider {name}")).await?.is_some() {
-                note(format!("provider {name} removed; its firewall mainstay-… costs nothing, and stays until you delete it there"));
+                note(format!("provider {name} removed; Mainstay's firewall costs nothing, and stays until you delete it there"));
             }
         }
     }

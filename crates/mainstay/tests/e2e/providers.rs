@@ -186,7 +186,9 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     let to = format!("{}:{}", login.host, login.port).parse().unwrap();
     let is_open = || std::net::TcpStream::connect_timeout(&to, std::time::Duration::from_millis(500)).is_ok();
     assert!(!is_open(), "an empty allow-list opens nothing");
-    c.cli(&format!("cluster allow shop --set {FIRST} --yes"));
+    assert!(c.cli("cluster show shop")["warnings"].to_string().contains("firewall lets no client in"));
+    let allowed = c.say(&format!("cluster allow shop --set {FIRST} --yes"));
+    assert!(allowed.code == 0 && !allowed.err.contains("your own IP address"), "{allowed:?}");
     until("the firewall is open", is_open);
     assert_eq!(login.psql("select count(*) from t").out.trim(), "100");
 

@@ -59,10 +59,17 @@ export function ConnectCard({ project, cluster: c }: { project: string; cluster:
   const shown = useCallback((value?: string) => {
     if (value === undefined) setLogin(undefined);
   }, []);
+  if (!rw.host) {
+    return (
+      <Section title="Connect" order={2}>
+        <Sentence tone="idle">The cluster has no address yet.</Sentence>
+      </Section>
+    );
+  }
   return (
     <Section title="Connect" order={2}>
       <Stack gap="sm">
-        {rw.host ? <Reach project={project} cluster={c} /> : null}
+        <Reach project={project} cluster={c} />
         {isSharded(c) ? <Sentence tone="idle">Applications need a cluster client. A sharded cluster has no read-only endpoint.</Sentence> : null}
         <div>
           <div className={classes.endpoint}>

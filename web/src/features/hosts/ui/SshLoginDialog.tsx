@@ -11,7 +11,7 @@ export function SshLoginDialog({ project, host: h, onClose }: { project: string;
   const act = useChangeHost(project, h.id);
   const save = () => act.mutate({ ssh: accessOf(ssh) }, { onSuccess: onClose, onError: (e) => setSsh((now) => (now.login === ssh.login ? { ...now, hostKey: hostKeyOf(e) ?? now.hostKey } : now)) });
   return (
-    <ConfirmDialog opened onClose={onClose} title={`SSH login of ${h.name}`} action={ssh.hostKey ? 'Save' : 'Continue'} busy={act.isPending} error={hostKeyOf(act.error) ? undefined : act.error} blocked={sshBlocked(ssh)} onConfirm={save}>
+    <ConfirmDialog opened onClose={onClose} title={`SSH login of ${h.name}`} action={ssh.hostKey || h.ssh ? 'Save' : 'Continue'} busy={act.isPending} error={hostKeyOf(act.error) ? undefined : act.error} blocked={sshBlocked(ssh)} onConfirm={save}>
       <p style={{ margin: 0 }}>Mainstay uses this login to upgrade the host. The login is tested before it is saved.</p>
       <SshFields project={project} value={ssh} onChange={setSsh} />
       {ssh.hostKey ? <HostKey key={ssh.hostKey.fingerprint} hostKey={ssh.hostKey} onChange={(hostKey) => setSsh({ ...ssh, hostKey })} /> : null}
