@@ -20,7 +20,8 @@ def main() -> None:
     for line in sys.stdin:
         try:
             print("ok", client.execute_command(*line.rstrip(";\n").split()), flush=True)
-        except (RedisError, RedisClusterException) as error:
+        # redis-py raises AttributeError on an ASK that names a node it does not know yet, such as a new shard.
+        except (RedisError, RedisClusterException, AttributeError) as error:
             print("error", repr(error), flush=True)
 
 

@@ -326,7 +326,7 @@ pub struct Session {
 impl Session {
     /// An engine's own client that is fed line by line.
     pub fn of(mut client: Command) -> Session {
-        let mut child = client.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut child = client.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let out = BufReader::new(child.stdout.take().unwrap());
         Session { child, out }
     }
