@@ -74,4 +74,5 @@ def main():
         figures(f"Backup of PostgreSQL, {kind}: {step}", row, f"{read / 1e6:.0f} MB. Mainstay reads every new byte back before the backup counts; its peers do not.")
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -1,24 +1,24 @@
 """Seconds from a fault to the next acknowledged write: Mainstay beside Patroni and Sentinel, all on the same three hosts and hit by the
-same fault. The hosts are network namespaces without a way out, so this needs root. Every round has new installations."""
+same fault. The hosts are network namespaces without a way out, so this needs root. Every round has new installations,
+with the primaries on the second host."""
 
 import json
 import os
-import signal
-import subprocess
 import sys
 import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
 
+import namespaces
 import psycopg2
 from common import BIN, ROOT, Scratch, arguments, pg, run, table
+from namespaces import HOSTS, A, B, C, Hosts, isolate
 
 # The library, not the benchmark of that name.
 sys.path.pop(0)
 import redis  # noqa: E402
 
-A, B, C = HOSTS = ["10.77.0.1", "10.77.0.2", "10.77.0.3"]
 ETCD = os.path.realpath(f"{ROOT}/.deps/etcd")
 # Its port, and ttl, loop_wait and retry_timeout: the defaults, and the least that it accepts.
 PATRONI = {"Patroni, default": (5501, 30, 10, 10), "Patroni, tuned": (5502, 20, 1, 3)}
@@ -28,56 +28,7 @@ Write = Callable[[], object]
 
 
 def until(what: str, holds: Callable[[], object]) -> None:
-    end = time.monotonic() + 180
-    while True:
-        try:
-            if holds():
-                return
-        except (psycopg2.Error, redis.RedisError, SystemExit):
-            pass
-        if time.monotonic() > end:
-            raise SystemExit(f"not within 180 s: {what}")
-        time.sleep(0.3)
-
-
-class Hosts:
-    """This process is on the first one. The primaries are on the second."""
-
-    def __init__(self, scratch: str) -> None:
-        self.dir, self.pids, self.children = scratch, {A: os.getpid()}, list[subprocess.Popen[bytes]]()
-        for address in (B, C):
-            self.children.append(subprocess.Popen(["unshare", "--net", "sleep", "infinity"]))
-            pid = self.pids[address] = self.children[-1].pid
-            until("a namespace", lambda pid=pid: os.readlink(f"/proc/{pid}/ns/net") != os.readlink("/proc/self/ns/net"))  # type: ignore[misc]
-            self.ip(A, f"link add to{pid} master br0 up type veth peer name eth0 netns {pid}")
-            for words in (f"address add {address}/24 dev eth0", "link set eth0 up", "link set lo up"):
-                self.ip(address, words)
-
-    def on(self, host: str, *argv: str) -> list[str]:
-        return ["nsenter", f"--net=/proc/{self.pids[host]}/ns/net", *argv]
-
-    def ip(self, host: str, words: str) -> None:
-        run(*self.on(host, "ip", *words.split()))
-
-    def start(self, host: str, *argv: str) -> None:
-        with open(f"{self.dir}/{host}.log", "ab") as log:
-            self.children.append(subprocess.Popen(self.on(host, *argv), stdout=log, stderr=log, cwd=self.dir))
-
-    def kill(self, hosts: list[str], names: tuple[str, ...] = ()) -> None:
-        namespaces = [os.readlink(f"/proc/{self.pids[host]}/ns/net") for host in hosts]
-        for process in Path("/proc").glob("[0-9]*"):
-            try:
-                is_meant = not names or (process / "comm").read_text().strip() in names
-                if is_meant and os.readlink(process / "ns/net") in namespaces and int(process.name) != os.getpid():
-                    os.kill(int(process.name), signal.SIGKILL)
-            except OSError:
-                pass
-
-    def end(self) -> None:
-        self.kill(HOSTS)
-        for child in self.children:
-            child.wait()
-        self.kill([A])
+    namespaces.until(what, holds, (psycopg2.Error, redis.RedisError))
 
 
 def sql(statement: str, **login: object) -> Write:
@@ -198,10 +149,7 @@ def one_round(scratch: str) -> tuple[dict[str, float], dict[str, float]]:
 
 def main() -> None:
     rounds = arguments(rounds=10).rounds
-    if "IN_NAMESPACE" not in os.environ:
-        os.execvpe("unshare", ["unshare", "--net", sys.executable, *sys.argv], {**os.environ, "IN_NAMESPACE": "1"})
-    for words in ("link set lo up", "link add br0 up type bridge", f"address add {A}/24 dev br0"):
-        run("ip", *words.split())
+    isolate()
     results = []
     for _ in range(rounds):
         with Scratch() as scratch:

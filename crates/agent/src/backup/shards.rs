@@ -45,7 +45,7 @@ impl Agent {
                 Some(host) => {
                     let ShardSource { plan, .. } = shard;
                     let (node, password) = (plan.id.clone(), plan.accounts.replication.clone());
-                    let copy = CopyNode { node, password, barrier: Some(barrier.clone()), lent: None };
+                    let copy = CopyNode { node, password, barrier: Some(barrier.clone()), lent: None, compress: true };
                     receive(&self.peer(host, &plan.name)?, &copy, &all.reading).await?
                 }
                 None => {

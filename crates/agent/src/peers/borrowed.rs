@@ -19,7 +19,7 @@ use mainstay_drivers::{
 use mainstay_model::{Error, Result, Secret, backup::Facts};
 use mainstay_rpc::{
     Agent, Chunks,
-    verbs::peers::{RepositoryWork, UseRepository},
+    verbs::peers::{Opened, RepositoryWork, UseRepository},
 };
 use serde::de::DeserializeOwned;
 use std::sync::{
@@ -46,8 +46,9 @@ impl Storages for BorrowedStorages {
     }
 
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
-        let borrowed = Borrowed { first: self.0.clone(), ticket: repository.keys.own.clone(), has_bases: false, moved: AtomicU64::new(0) };
-        Ok(Arc::new(Borrowed { has_bases: borrowed.ask(RepositoryWork::Open { create }).await?, ..borrowed }))
+        let (first, ticket) = (self.0.clone(), repository.keys.own.clone());
+        let borrowed = Borrowed { first, ticket, opened: Opened::Plain(false), moved: AtomicU64::new(0) };
+        Ok(Arc::new(Borrowed { opened: borrowed.ask(RepositoryWork::Open { create, can_compress: true }).await?, ..borrowed }))
     }
 
     async fn remove(&self, _: &RepositoryRef) -> Result<()> {
@@ -58,7 +59,7 @@ impl Storages for BorrowedStorages {
 struct Borrowed {
     first: Agent,
     ticket: Secret,
-    has_bases: bool,
+    opened: Opened,
     moved: AtomicU64,
 }
 
@@ -102,6 +103,7 @@ impl Storage for Borrowed {
         let (frames, input) = mpsc::channel(4);
         let chunks = self.begin(work, Some(input), progress).await?;
         let send: Sender = Arc::new(move |message| frames.blocking_send(message).map_err(std::io::Error::other));
+        let send = relay::compressing(send, matches!(self.opened, Opened::Compressed { .. }));
         // It ends at its next message once the call is over; what went wrong is in the reply.
         std::thread::spawn(move || relay::send_source(source, &send));
         self.reply(chunks, progress).await
@@ -112,7 +114,7 @@ impl Storage for Borrowed {
     }
 
     async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
-        let mut chunks = self.begin(RepositoryWork::Get { snapshot: snapshot.into() }, None, progress).await?;
+        let mut chunks = self.begin(RepositoryWork::Get { snapshot: snapshot.into(), compress: true }, None, progress).await?;
         let (runtime, progress) = (tokio::runtime::Handle::current(), progress.clone());
         blocking(move || relay::write_all(|| runtime.block_on(next(&mut chunks, &progress)), &*sink)).await
     }
@@ -154,7 +156,8 @@ impl Storage for Borrowed {
     }
 
     fn bases(&self) -> Option<&dyn Bases> {
-        self.has_bases.then_some(self)
+        let (Opened::Plain(has_bases) | Opened::Compressed { has_bases }) = self.opened;
+        has_bases.then_some(self)
     }
 }
 

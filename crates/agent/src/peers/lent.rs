@@ -6,7 +6,7 @@ use crate::{
         copies::{PATIENCE, within},
         pipe::CHUNK,
     },
-    peers::relay::{Frame, Received, Sender, Sending, bytes_frame},
+    peers::relay::{Frame, Received, Sender, Sending, bytes_frame, compressing},
 };
 use mainstay_drivers::storage::{SnapshotLabel, Storage, Stored};
 use mainstay_model::{Error, ErrorCode, HostId, Result, Secret};
@@ -14,7 +14,7 @@ use mainstay_rpc::{
     Out,
     verbs::{
         Done,
-        peers::{RepositoryWork, Rights, Ticket, UseRepository},
+        peers::{Opened, RepositoryWork, Rights, Ticket, UseRepository},
     },
 };
 use serde::Serialize;
@@ -23,11 +23,14 @@ use std::{sync::Arc, time::Duration};
 impl Agent {
     pub(crate) async fn use_repository(&self, host: &HostId, verb: UseRepository, act: &Act) -> Result<Done> {
         let Ticket { repository, rights, .. } = self.ticket(host, &verb.ticket)?;
-        let create = rights.store.is_some() && matches!(verb.work, RepositoryWork::Open { create: true } | RepositoryWork::Put { .. });
+        let create = rights.store.is_some() && matches!(verb.work, RepositoryWork::Open { create: true, .. } | RepositoryWork::Put { .. });
         let storage = within(PATIENCE, self.parts.storages.open(&repository, create)).await?;
         let work = async {
             match verb.work {
-                RepositoryWork::Open { .. } => reply(&act.out, &storage.bases().is_some()).await,
+                RepositoryWork::Open { can_compress, .. } => {
+                    let has_bases = storage.bases().is_some();
+                    reply(&act.out, &if can_compress { Opened::Compressed { has_bases } } else { Opened::Plain(has_bases) }).await
+                }
                 RepositoryWork::List => reply(&act.out, &storage.list().await?).await,
                 RepositoryWork::Free => reply(&act.out, &storage.free().await?).await,
                 RepositoryWork::Facts { snapshot } => reply(&act.out, &storage.facts(&snapshot).await?).await,
@@ -36,8 +39,8 @@ impl Agent {
                     let lists: Vec<&str> = lists.iter().map(String::as_str).collect();
                     reply(&act.out, &storage.bases().ok_or_else(refused)?.base(&snapshot, &lists).await?).await
                 }
-                RepositoryWork::Get { snapshot } => {
-                    storage.get(&snapshot, Arc::new(Sending::new(sender(&act.out))), &act.progress).await?;
+                RepositoryWork::Get { snapshot, compress } => {
+                    storage.get(&snapshot, Arc::new(Sending::new(compressing(sender(&act.out), compress))), &act.progress).await?;
                     act.out.chunk(Frame::Whole.write()?).await
                 }
                 RepositoryWork::Put { label, base, expected_bytes } => {

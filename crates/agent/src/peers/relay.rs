@@ -24,6 +24,11 @@ use std::{
 const BUFFERED_BYTES: usize = 8 << 20;
 const ENTRIES_AHEAD: usize = 256;
 const BYTES: u8 = 0;
+/// Followed by a frame of bytes, in zstd.
+const COMPRESSED: u8 = 1;
+const ZSTD_LEVEL: i32 = 1;
+/// The longest frame of bytes.
+const MAX_FRAME: usize = 5 + CHUNK;
 
 /// Files are numbered, as a storage writes several at once. A source sends one after the other, all as 0.
 #[derive(Debug, Serialize, Deserialize)]
@@ -72,7 +77,8 @@ impl Frame {
     }
 
     pub fn read(message: &[u8]) -> io::Result<Frame> {
-        match *message {
+        let plain = message.strip_prefix(&[COMPRESSED]).map(|packed| zstd::bulk::decompress(packed, MAX_FRAME)).transpose()?;
+        match *plain.as_deref().unwrap_or(message) {
             [BYTES, a, b, c, d, ref bytes @ ..] => Ok(Frame::Bytes(u32::from_be_bytes([a, b, c, d]), bytes.to_vec())),
             _ => Ok(serde_json::from_slice(message)?),
         }
@@ -85,6 +91,20 @@ pub(crate) fn bytes_frame(file: u32, bytes: &[u8]) -> Vec<u8> {
 
 /// Sends a message and waits for room. An error if the other side is gone.
 pub(crate) type Sender = Arc<dyn Fn(Vec<u8>) -> io::Result<()> + Send + Sync>;
+
+/// Compresses the frames of bytes that get shorter by it. Older hosts cannot read these, so the receiver has to agree.
+pub(crate) fn compressing(send: Sender, is_agreed: bool) -> Sender {
+    if !is_agreed {
+        return send;
+    }
+    Arc::new(move |message| {
+        if message.first() != Some(&BYTES) {
+            return send(message);
+        }
+        let packed = [&[COMPRESSED][..], &zstd::bulk::compress(&message, ZSTD_LEVEL)?].concat();
+        send(if packed.len() < message.len() { packed } else { message })
+    })
+}
 
 fn broken_off() -> io::Error {
     io::Error::other("the connection between the hosts was lost")

@@ -9,7 +9,7 @@ use crate::{
     peers::{
         borrowed::next,
         lent::sender,
-        relay::{Received, send_source},
+        relay::{Received, compressing, send_source},
     },
     restore::sinks::DirectorySink,
 };
@@ -47,7 +47,7 @@ impl Agent {
                 (None, Some(name)) => self.multi_primary(&node)?.lend(&node, name).await?,
                 (None, None) => self.backups(&plan.engine)?.capture(&node, &act.progress).await?,
             };
-            let send = sender(&act.out);
+            let send = compressing(sender(&act.out), verb.compress);
             blocking(move || Ok(send_source(source, &send)?)).await
         };
         let abandoned = async {
@@ -69,7 +69,13 @@ impl Agent {
     ) -> Result<()> {
         let peer = self.peer(host, &upstream.name)?;
         progress.say(&format!("copying the data of {}", upstream.name));
-        let verb = CopyNode { node: upstream.node.clone(), password: node.plan.accounts.replication.clone(), barrier: None, lent: None };
+        let verb = CopyNode {
+            node: upstream.node.clone(),
+            password: node.plan.accounts.replication.clone(),
+            barrier: None,
+            lent: None,
+            compress: false,
+        };
         let (engine, owner) = (Arc::clone(self.engine(&node.plan.engine)?), Owner::of(node.installed.user.as_deref())?);
         let place = move |captured: &Path| engine.abilities().backups?.restored_path(captured);
         let sink = DirectorySink::new(self.volumes.own_root(&node.plan)?.open(DATA)?, owner, place);
@@ -106,7 +112,8 @@ struct Lenders {
 impl FarFiles for Lenders {
     async fn fetch(&self, peer: &NodeId, name: &str, into: &Path) -> Result<()> {
         let host = self.hosts.get(peer).ok_or_else(|| unknown_host(peer.as_str()))?;
-        let verb = CopyNode { node: peer.clone(), password: self.password.clone(), barrier: None, lent: Some(name.into()) };
+        let verb =
+            CopyNode { node: peer.clone(), password: self.password.clone(), barrier: None, lent: Some(name.into()), compress: false };
         let sink = DirectorySink::new(files::open(into)?.into(), None, |path: &Path| Some(path.into()));
         copy(host, &verb, sink, &Progress::default()).await.map(drop)
     }

@@ -187,7 +187,8 @@ async fn another_host_gets_a_copy_only_with_the_password_of_the_replicas() {
     let (one, _) = pair(&host, "memo").await;
     let copy = async |node: &mainstay_model::NodeId, password: &mainstay_model::Secret| {
         let arguments =
-            serde_json::to_string(&CopyNode { node: node.clone(), password: password.clone(), barrier: None, lent: None }).unwrap();
+            serde_json::to_string(&CopyNode { node: node.clone(), password: password.clone(), barrier: None, lent: None, compress: false })
+                .unwrap();
         let call = mainstay_rpc::Call { verb: CopyNode::NAME.into(), arguments, operation: String::new(), generation: 0 };
         let ((out, mut heard), other) = (mainstay_rpc::Out::pair(), mainstay_model::HostId::new());
         let frames = async {

@@ -118,6 +118,13 @@ impl Machine {
         m.cli(&["host", "show", self.name])
     }
 
+    /// What has passed its link so far, in both directions.
+    pub fn link_bytes(&self) -> u64 {
+        let devices = std::fs::read_to_string(format!("/proc/{}/net/dev", self.namespace.0.id())).unwrap();
+        let counters = devices.lines().find_map(|line| line.trim().strip_prefix("eth0:")).unwrap();
+        counters.split_whitespace().step_by(8).map(|bytes| bytes.parse::<u64>().unwrap()).sum()
+    }
+
     pub fn kill_agent(&mut self) {
         let mut agent = self.agent.take().expect("the agent runs");
         agent.kill().unwrap();

@@ -95,6 +95,25 @@ fn everything_works_away_from_the_first_host() {
 }
 
 #[test]
+fn a_backup_and_its_restore_cross_the_link_compressed() {
+    let Some(Fleet { m, b, .. }) = &Fleet::start(&[]) else { return };
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--host", "b"]);
+    m.psql("shop", "create table big as select n, md5(n::text), repeat(' ', 80) from generate_series(1, 400000) n");
+    let digest = || m.psql("shop", "select md5(string_agg(big::text, '' order by n)) from big");
+    let (rows, before) = (digest(), b.link_bytes());
+    let backup = m.cli(&["backup", "create", "shop"]);
+    let (stored, sent) = (backup["copies"][0]["added_bytes"].as_u64().unwrap(), b.link_bytes() - before);
+    assert!((stored / 2..stored * 13 / 10).contains(&sent), "{sent} bytes on the link for {stored} stored");
+
+    m.psql("shop", "truncate big");
+    let before = b.link_bytes();
+    m.cli(&["restore", "run", id(&backup), "--to", "shop", "--yes"]);
+    // The safety backup takes the link too.
+    assert!(b.link_bytes() - before < stored * 3, "{} bytes on the link for {stored} stored", b.link_bytes() - before);
+    assert_eq!(digest(), rows);
+}
+
+#[test]
 fn a_host_is_drained_under_load_and_removed() {
     let Some(Fleet { m, b, c, .. }) = &mut Fleet::start(&[]) else { return };
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres", "--replicas", "1", "--host", "b,c"]);

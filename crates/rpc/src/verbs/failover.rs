@@ -45,5 +45,6 @@ verbs! {
     Seal { node: NodeId, epoch: u64, primary: NodeId } -> Option<Sealed>;
     /// A capture for a new replica, as frames of the agent's `relay`. `password` is that of the cluster's replicas.
     /// With a barrier, it is the capture of a shard. With `lent`, the engine's files of that name are sent in its place.
-    CopyNode { node: NodeId, password: Secret, #[serde(default)] barrier: Option<GroupBarrier>, #[serde(default)] lent: Option<String> } -> Done;
+    /// Older hosts ignore `compress`.
+    CopyNode { node: NodeId, password: Secret, #[serde(default)] barrier: Option<GroupBarrier>, #[serde(default)] lent: Option<String>, #[serde(default)] compress: bool } -> Done;
 }

@@ -34,15 +34,46 @@ pub struct Joined {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum RepositoryWork {
-    Open { create: bool },
+    /// The reply is [`Opened`].
+    Open {
+        create: bool,
+        #[serde(default)]
+        can_compress: bool,
+    },
     List,
     Free,
-    Facts { snapshot: String },
-    Entries { snapshot: String },
-    Base { snapshot: String, lists: Vec<String> },
-    Get { snapshot: String },
-    Put { label: SnapshotLabel, base: Option<String>, expected_bytes: Option<u64> },
-    Delete { snapshots: Vec<String> },
+    Facts {
+        snapshot: String,
+    },
+    Entries {
+        snapshot: String,
+    },
+    Base {
+        snapshot: String,
+        lists: Vec<String>,
+    },
+    Get {
+        snapshot: String,
+        #[serde(default)]
+        compress: bool,
+    },
+    Put {
+        label: SnapshotLabel,
+        base: Option<String>,
+        expected_bytes: Option<u64>,
+    },
+    Delete {
+        snapshots: Vec<String>,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Opened {
+    /// Whether the storage has bases. The reply if either host is too old to compress.
+    Plain(bool),
+    /// The first host takes compressed frames.
+    Compressed { has_bases: bool },
 }
 
 /// What a ticket allows. Only the first host can read it, so no other host ever has a storage's login or a repository's
@@ -66,4 +97,18 @@ pub struct Rights {
     pub store: Option<BackupId>,
     /// Snapshots that may be deleted.
     pub delete: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_that_do_not_compress_are_understood() {
+        let work = |json| serde_json::from_str::<RepositoryWork>(json).unwrap();
+        assert!(matches!(work(r#"{"Open":{"create":true}}"#), RepositoryWork::Open { create: true, can_compress: false }));
+        assert!(matches!(work(r#"{"Get":{"snapshot":"a"}}"#), RepositoryWork::Get { compress: false, .. }));
+        assert_eq!(serde_json::from_str::<Opened>("true").unwrap(), Opened::Plain(true));
+        assert_eq!(serde_json::to_string(&Opened::Plain(false)).unwrap(), "false");
+    }
 }

@@ -37,10 +37,10 @@ fn recorded(write: impl FnOnce(&Sender)) -> Vec<Vec<u8>> {
     messages.lock().unwrap().clone()
 }
 
-fn sent() -> Vec<Vec<u8>> {
+fn sent(is_compressed: bool) -> Vec<Vec<u8>> {
     let whole = file("whole", Box::new(|| Ok(Box::new(io::Cursor::new(content())))));
     let gone = file("gone", Box::new(|| Err(io::ErrorKind::NotFound.into())));
-    recorded(|send| send_source(Box::new(Files(vec![whole, gone])), send).unwrap())
+    recorded(|send| send_source(Box::new(Files(vec![whole, gone])), &compressing(send.clone(), is_compressed)).unwrap())
 }
 
 /// What a storage makes of these messages.
@@ -59,11 +59,31 @@ fn stored(messages: Vec<Vec<u8>>) -> Result<(Vec<u8>, Facts)> {
 
 #[test]
 fn a_source_arrives_whole_or_fails() {
-    let (bytes, facts) = stored(sent()).unwrap();
-    assert!(bytes == content() && facts.node == "shop-2");
-    for cut in 0..sent().len() {
-        assert!(stored(sent()[..cut].to_vec()).is_err(), "after {cut} messages");
+    for all in [sent(false), sent(true)] {
+        let (bytes, facts) = stored(all.clone()).unwrap();
+        assert!(bytes == content() && facts.node == "shop-2");
+        for cut in 0..all.len() {
+            assert!(stored(all[..cut].to_vec()).is_err(), "after {cut} messages");
+        }
     }
+}
+
+#[test]
+fn bytes_are_compressed_only_if_that_is_agreed_and_shorter() {
+    assert!(sent(false).concat().len() > content().len());
+    assert!(sent(true).concat().len() < content().len() / 100);
+    let mut random = StdRng::seed_from_u64(1);
+    let noise = bytes_frame(0, &(0..CHUNK).map(|_| random.random()).collect::<Vec<u8>>());
+    assert!(recorded(|send| compressing(send.clone(), true)(noise.clone()).unwrap()) == [noise]);
+}
+
+#[test]
+fn a_compressed_frame_that_is_cut_or_too_long_is_refused() {
+    let packed = |length| recorded(|send| compressing(send.clone(), true)(bytes_frame(7, &vec![9; length])).unwrap()).concat();
+    let whole = packed(CHUNK);
+    assert!(matches!(Frame::read(&whole), Ok(Frame::Bytes(7, bytes)) if bytes == vec![9; CHUNK]));
+    assert!((0..whole.len()).all(|cut| Frame::read(&whole[..cut]).is_err()));
+    assert!(Frame::read(&packed(CHUNK + 1)).is_err());
 }
 
 #[test]
@@ -84,7 +104,7 @@ fn what_is_written_arrives_whole_or_fails() {
 
 #[test]
 fn messages_in_any_order_end_without_bytes_that_were_not_sent() {
-    let all = sent();
+    let all = sent(false);
     for seed in 0..200 {
         let mut random = StdRng::seed_from_u64(seed);
         let mut messages: Vec<_> = (0..8).map(|_| all[random.random_range(0..all.len())].clone()).collect();
