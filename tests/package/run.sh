@@ -357,10 +357,10 @@ test_ssh() {
   begin_host 1
   says "the package is installed on db1" "Mainstay runs" in_ apt-get install -y --no-install-recommends /srv/mainstay_1.deb
   cp "$work/engines.tar" "$root/srv/"
-  in_ ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
+  in_ ssh-keygen -q -t ed25519 -N '' -f ~root/.ssh/id_ed25519
   for n in 2 3; do
     begin_host $n
-    on db1 cat /root/.ssh/id_ed25519.pub | in_ tee /root/.ssh/authorized_keys >/dev/null
+    on db1 cat ~root/.ssh/id_ed25519.pub | in_ tee ~root/.ssh/authorized_keys >/dev/null
     in_ sh -c 'rm /etc/ssh/ssh_host_*; ssh-keygen -A >/dev/null; systemctl start ssh'
     fingerprints[n]=$(in_ ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub)
   done

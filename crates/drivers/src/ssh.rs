@@ -87,6 +87,6 @@ pub trait Remote: Send + Sync {
     /// The last error in the service's log, or else its last line.
     async fn log(&self) -> Result<String>;
 
-    /// Stops Mainstay for good, if the machine has joined as this host.
+    /// Stops Mainstay permanently, if the machine has joined as this host.
     async fn leave(&self, host: &HostId) -> Result<()>;
 }

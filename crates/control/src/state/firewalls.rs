@@ -9,7 +9,7 @@ use crate::{
 use mainstay_model::{ProviderId, Result};
 use std::collections::BTreeSet;
 
-/// Rules that somebody has changed at the provider are replaced after that.
+/// Rules that were changed at the provider are replaced after that.
 const REFRESH_SECONDS: f64 = 3600.0;
 const RETRY_SECONDS: f64 = 60.0;
 

@@ -10,8 +10,8 @@ use mainstay_store as store;
 /// No certificate of a host lasts longer.
 const CERTIFICATE_DAYS: i64 = 91;
 
-/// Its nodes become nodes without data on `heir`, or else on the first host.
-pub(crate) async fn forget(app: &App, host: &Host, may_have_nodes: bool, heir: Option<&Host>) -> Result<()> {
+/// Its nodes become nodes without data on `replacement`, or else on the first host.
+pub(crate) async fn forget(app: &App, host: &Host, may_have_nodes: bool, replacement: Option<&Host>) -> Result<()> {
     // It has the logins of notification channels, and would report the first host as silent.
     let _ = app.agent.on(Some(&host.id)).look(&mainstay_rpc::verbs::SetWatch { watch: None }).await;
     if host.standby {
@@ -24,8 +24,8 @@ pub(crate) async fn forget(app: &App, host: &Host, may_have_nodes: bool, heir: O
         if !may_have_nodes && !is_deleted {
             return Err(Error::conflict(ErrorCode::HostInUse, format!("{} was just placed on host {}", node.name, host.name)));
         }
-        homeless.extend((heir.is_none() && !is_deleted).then(|| node.id.clone()));
-        store::nodes::update(&mut tx, &Node { host: heir.and_then(Host::key), ..node }).await?;
+        homeless.extend((replacement.is_none() && !is_deleted).then(|| node.id.clone()));
+        store::nodes::update(&mut tx, &Node { host: replacement.and_then(Host::key), ..node }).await?;
     }
     let note = |stored: &mut leaders::Stored| {
         stored.homeless.extend(homeless);

@@ -59,7 +59,7 @@ fn what_cannot_become_a_host_is_refused_and_stays_as_it_is() {
     assert!(c.cli(&format!("host add db2 --ssh {address} --dry-run"))["summary"][1].as_str().unwrap().contains("is not stored"));
     for host in [&other, &arm] {
         assert_eq!(
-            run_on(host, "grep -c mainstay /root/.ssh/authorized_keys || true; ls /usr/local/bin/mainstay 2>/dev/null || true"),
+            run_on(host, "grep -c mainstay ~root/.ssh/authorized_keys || true; ls /usr/local/bin/mainstay 2>/dev/null || true"),
             "0"
         );
     }
