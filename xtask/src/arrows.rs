@@ -16,7 +16,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("builds", &["drivers", "model"]),
         ("runtimes", &["drivers", "model"]),
         ("logins", &["model"]),
-        ("storages", &["drivers", "logins", "model"]),
+        ("storages", &["checksums", "drivers", "logins", "model"]),
         ("providers", &["drivers", "logins", "model"]),
         ("notifiers", &["drivers", "model"]),
         // See docs/decisions/0001: the error, time and id types only.

@@ -1,7 +1,9 @@
 //! Work that nobody waits for. It leaves one processor to the databases, and shares the others with them as an equal. With a higher nice
 //! value, a backup of a busy machine takes many times as long, just when it matters most.
 
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::sync::atomic::{AtomicBool, Ordering};
+use thread_priority::{NormalThreadSchedulePolicy, ThreadPriority, ThreadSchedulePolicy, set_thread_priority_and_policy, thread_native_id};
 
 static LOW_PRIORITY: AtomicBool = AtomicBool::new(true);
 
@@ -16,12 +18,31 @@ pub fn leave_a_processor() {
     if !LOW_PRIORITY.load(Ordering::Relaxed) {
         return;
     }
-    if let Ok(mut allowed) = rustix::thread::sched_getaffinity(None)
+    if let Ok(mut allowed) = sched_getaffinity(None)
         && allowed.count() > 1
-        && let Some(first) = (0..rustix::thread::CpuSet::MAX_CPU).find(|n| allowed.is_set(*n))
+        && let Some(first) = (0..CpuSet::MAX_CPU).find(|n| allowed.is_set(*n))
     {
         allowed.unset(first);
-        let _ = rustix::thread::sched_setaffinity(None, &allowed);
+        let _ = sched_setaffinity(None, &allowed);
+    }
+}
+
+/// The processor that [`leave_a_processor`] left to the others.
+pub struct SpareProcessor(CpuSet);
+
+impl SpareProcessor {
+    /// `None` if the calling thread may use all processors of its process.
+    pub fn find() -> Option<SpareProcessor> {
+        let (mine, mut spare) = (sched_getaffinity(None).ok()?, sched_getaffinity(Some(rustix::process::getpid())).ok()?);
+        (0..CpuSet::MAX_CPU).filter(|n| mine.is_set(*n)).for_each(|n| spare.unset(n));
+        (spare.count() > 0).then_some(SpareProcessor(spare))
+    }
+
+    /// Moves the calling thread there, to run only while nothing else wants to. On a busy machine it stands still for seconds, so no
+    /// other thread may wait for it. `false` if the system refuses.
+    pub fn use_while_idle(&self) -> bool {
+        let idle = ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Idle);
+        set_thread_priority_and_policy(thread_native_id(), ThreadPriority::Min, idle).is_ok() && sched_setaffinity(None, &self.0).is_ok()
     }
 }
 
@@ -42,5 +63,19 @@ mod tests {
         });
         assert_eq!(of_a_child.join().unwrap(), (before.0, before.1.saturating_sub(1).max(1)));
         assert_eq!(now(), before);
+    }
+
+    #[test]
+    fn the_processor_that_was_left_is_used_only_while_it_is_idle() {
+        const SCHED_IDLE: &str = "5";
+        assert!(SpareProcessor::find().is_none());
+        let on_spare = std::thread::spawn(|| {
+            leave_a_processor();
+            assert!(SpareProcessor::find()?.use_while_idle());
+            let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+            let policy = stat.rsplit_once(") ").unwrap().1.split(' ').nth(38).unwrap();
+            Some((policy == SCHED_IDLE, now().1))
+        });
+        assert_eq!(on_spare.join().unwrap(), (now().1 > 1).then_some((true, 1)));
     }
 }

@@ -18,6 +18,7 @@ mod record;
 mod restic;
 mod snapshot;
 mod source;
+mod workers;
 
 pub use borg::Borg;
 pub use memory::MemoryStorages;
@@ -77,6 +78,7 @@ pub struct OpenStorages {
     borg: Option<borg::Repositories>,
     /// Where the databases' files lie, which snapshots share blocks with.
     nodes: Option<PathBuf>,
+    scratch: Option<PathBuf>,
     /// A directory of another host, and that host's name.
     elsewhere: Option<(PathBuf, String)>,
 }
@@ -127,6 +129,7 @@ impl OpenStorages {
             owner: Owner::default(),
             borg: None,
             nodes: None,
+            scratch: None,
         }
     }
 
@@ -144,6 +147,11 @@ impl OpenStorages {
     /// was in the middle of is found and taken back. By the directory the locks it left are known too.
     pub fn with_uploads(self, dir: PathBuf) -> Self {
         OpenStorages { owner: Owner::of(&dir), uploads: Some(s3::Notes::new(dir)), ..self }
+    }
+
+    /// Keeps the index of a large repository in nameless files in this directory while it is in use. Without it, all is in memory.
+    pub fn with_scratch(self, dir: PathBuf) -> Self {
+        OpenStorages { scratch: Some(dir), ..self }
     }
 
     /// And Borg repositories, if `borg` is on this host.
@@ -212,6 +220,7 @@ impl OpenStorages {
             keep_delete: self.keep_delete,
             owner: self.owner.clone(),
             patience: self.limits.patience,
+            scratch: self.scratch.clone(),
         };
         let pool = self.pool.clone();
         let opened = Arc::new(self.pool.run(Lane::Ask, move |_| opening.run(way, pool)).await?);

@@ -165,9 +165,7 @@ impl Pending {
             return Err(io::Error::other("the backup has ended"));
         }
         match (self.open)() {
-            Ok(inner) => {
-                Ok(Some(Counted { inner, path: self.path, seen: 0, kept: self.kept, drained: false, ended: false, ticket: self.ticket }))
-            }
+            Ok(inner) => Ok(Some(Counted { inner, path: self.path, seen: 0, kept: self.kept, ended: false, ticket: self.ticket })),
             Err(e) if self.may_vanish && e.kind() == io::ErrorKind::NotFound => {
                 tally.vanished.fetch_add(1, Ordering::AcqRel);
                 Ok(None)
@@ -191,26 +189,8 @@ pub struct Counted {
     path: PathBuf,
     seen: u64,
     kept: u64,
-    /// `inner` is at its end; `ended` once the storage has been told so.
-    drained: bool,
     ended: bool,
     ticket: Ticket,
-}
-
-impl Counted {
-    /// The library's chunker shrinks its buffer to the shortest read for good, and a pipe may give a single byte.
-    fn fill(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let mut filled = 0;
-        while filled < buf.len() && !self.drained {
-            match self.inner.read(&mut buf[filled..]) {
-                Ok(0) => self.drained = true,
-                Ok(n) => filled += n,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted && filled > 0 => {}
-                Err(e) => return Err(e),
-            }
-        }
-        Ok(filled)
-    }
 }
 
 impl Read for Counted {
@@ -218,7 +198,7 @@ impl Read for Counted {
         if self.ticket.0.is_over() {
             return Err(io::Error::other("the backup has ended"));
         }
-        let (read, tally) = (self.fill(buf), &self.ticket.0);
+        let (read, tally) = (self.inner.read(buf), &self.ticket.0);
         match read {
             Ok(0) if !buf.is_empty() => {
                 if !std::mem::replace(&mut self.ended, true) {
@@ -327,16 +307,6 @@ mod tests {
             order.admit(&dir(good)).expect(good);
         }
         assert!(order.admit(&dir("b")).is_err() && order.admit(&dir("a/z")).is_err());
-    }
-
-    #[test]
-    fn short_reads_are_not_passed_on() {
-        let tally = Tally::new(&Progress::default(), Arc::default());
-        let open = Box::new(|| Ok(Box::new(io::Cursor::new([1]).chain(&[2, 3][..]).chain(&[4, 5][..])) as Box<dyn Read + Send>));
-        let mut reader =
-            Pending { path: "x".into(), may_vanish: false, open, kept: 0, ticket: Ticket::new(&tally) }.open().unwrap().unwrap();
-        assert_eq!([(); 3].map(|()| reader.read(&mut [0; 4]).unwrap()), [4, 1, 0]);
-        assert_eq!((tally.bytes(), tally.files()), (5, 1));
     }
 
     #[test]

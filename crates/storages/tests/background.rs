@@ -1,4 +1,4 @@
-//! Who writes a backup leaves a processor free, with every thread there is in it; who restores one does not.
+//! Who writes a backup leaves a processor free, with every thread but the one for idle time; who restores one does not.
 
 mod common;
 
@@ -75,7 +75,9 @@ async fn a_backup_leaves_a_processor_and_a_restore_does_not() {
     assert!(seen.0.lock().unwrap().iter().all(|count| *count == fewer), "the reader: {:?}", seen.0.lock().unwrap());
     let threads = seen.1.lock().unwrap().clone();
     let begun: Vec<_> = threads.iter().filter(|(id, (name, _))| !before.contains(id) && !name.starts_with("tokio")).collect();
-    assert!(begun.len() >= 3 && begun.iter().all(|(_, (_, count))| *count == fewer), "{begun:?}");
+    let (spare, others): (Vec<_>, Vec<_>) = begun.into_iter().partition(|(_, (name, _))| name == "backup spare");
+    assert!(others.len() >= 3 && others.iter().all(|(_, (_, count))| *count == fewer), "{others:?}");
+    assert_eq!(spare.len(), usize::from(normal > 1));
 
     let restored = Arc::new(Mutex::new(vec![]));
     place.storage.get(&stored.snapshot, Arc::new(Listening(restored.clone())), &quiet()).await.unwrap();

@@ -292,7 +292,7 @@ pub(super) async fn serve_agent_of(
     let own = mainstay_storages::OpenStorages::new().with_borg(borg).with_nodes(data_dir.join("nodes"));
     let own = own.with_elsewhere(seat.and_then(Seat::elsewhere));
     let storages: Arc<dyn Storages> = match &first {
-        None => Arc::new(own.with_uploads(data_dir.join("agent/uploads"))),
+        None => Arc::new(own.with_uploads(data_dir.join("agent/uploads")).with_scratch(data_dir.join("agent"))),
         Some(first) => Arc::new(BorrowedStorages(first.clone())),
     };
     let agent = Agent::open(mainstay_agent::Parts {

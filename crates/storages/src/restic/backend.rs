@@ -1,58 +1,11 @@
-//! The library's view of a place, and the two tricks the design rests on.
-//!
-//! During a backup the snapshot record that the library writes stays in memory. It goes to the
-//! place only after all it refers to was read back; until then nobody can see a snapshot.
-//!
-//! And no index is believed about a pack that is gone or known to be damaged: it is left out of
-//! what the library reads. Else every later backup would refer to the lost data instead of storing
-//! it again, and one bad sector would be the end of a cluster's backups.
+//! The library's view of a place, for opening, creating and pruning. Like [`super::index`], it has no packs that are gone or damaged.
 
 use super::{Repo, seal::Seal};
-use crate::{place::Objects, source::Tally};
+use crate::place::Objects;
 use bytes::Bytes;
 use mainstay_model::{Error, ErrorCode, Result};
 use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RepositoryBackends, RusticError, RusticResult, WriteBackend};
-use std::{
-    collections::HashSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
-
-/// What one backup wrote, and the record it holds back.
-#[derive(Default)]
-pub struct Ledger {
-    inner: Mutex<Written>,
-}
-
-#[derive(Default, Clone)]
-pub struct Written {
-    pub packs: Vec<(Id, u64)>,
-    pub indexes: Vec<(Id, u64)>,
-    pub record: Option<(Id, Bytes)>,
-}
-
-impl Ledger {
-    fn lock(&self) -> MutexGuard<'_, Written> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub fn note(&self, kind: FileType, id: Id, size: u64) {
-        match kind {
-            FileType::Pack => self.lock().packs.push((id, size)),
-            FileType::Index => self.lock().indexes.push((id, size)),
-            _ => {}
-        }
-    }
-
-    pub fn written(&self) -> Written {
-        self.lock().clone()
-    }
-}
-
-impl Written {
-    pub fn bytes(&self) -> u64 {
-        self.packs.iter().chain(&self.indexes).map(|(_, size)| size).sum()
-    }
-}
+use std::{collections::HashSet, sync::Arc};
 
 /// What may be believed of an index.
 pub struct View {
@@ -94,22 +47,16 @@ impl View {
 pub struct Backend {
     objects: Arc<dyn Objects>,
     view: Option<View>,
-    put: Option<(Arc<Ledger>, Arc<Tally>)>,
 }
 
 impl Backend {
     /// The place as it is, for opening and creating.
     pub fn plain(objects: &Arc<dyn Objects>) -> RepositoryBackends {
-        Backend { objects: objects.clone(), view: None, put: None }.wrap()
+        Backend { objects: objects.clone(), view: None }.wrap()
     }
 
     pub fn sound(repo: &Repo) -> Result<RepositoryBackends> {
-        Ok(Backend { objects: repo.objects.clone(), view: Some(View::new(repo)?), put: None }.wrap())
-    }
-
-    pub fn holding(repo: &Repo, ledger: &Arc<Ledger>, tally: &Arc<Tally>) -> Result<RepositoryBackends> {
-        let put = Some((ledger.clone(), tally.clone()));
-        Ok(Backend { objects: repo.objects.clone(), view: Some(View::new(repo)?), put }.wrap())
+        Ok(Backend { objects: repo.objects.clone(), view: Some(View::new(repo)?) }.wrap())
     }
 
     fn wrap(self) -> RepositoryBackends {
@@ -154,22 +101,7 @@ impl WriteBackend for Backend {
     }
 
     fn write_bytes(&self, tpe: FileType, id: &Id, _cacheable: bool, content: BytesList) -> RusticResult<()> {
-        let Some((ledger, tally)) = &self.put else {
-            return self.objects.write(tpe, id, content.slice()).map_err(wrapped);
-        };
-        tally.verdict().map_err(wrapped)?;
-        if tpe == FileType::Snapshot {
-            ledger.lock().record = Some((*id, content.slice().concat().into()));
-            return Ok(());
-        }
-        let size = content.size() as u64;
-        self.objects.write(tpe, id, content.slice()).map_err(|e| {
-            // The library goes on reading the source to its end after a failed write; this stops it.
-            tally.fail(e.clone());
-            wrapped(e)
-        })?;
-        ledger.note(tpe, *id, size);
-        Ok(())
+        self.objects.write(tpe, id, content.slice()).map_err(wrapped)
     }
 
     /// What is locked stays for now: it is unused, and a later prune finds it again.

@@ -1,41 +1,44 @@
-//! Streaming a snapshot out: one thread plans, two fetch and decode whole stretches of packs ahead,
-//! and the calling thread writes in order. Memory is bounded by the length of the queues, not by
-//! the snapshot.
+//! Streaming a snapshot out. The calling thread plans and writes in order; others fetch whole stretches of packs ahead of it, and
+//! others decode them. Memory is bounded by what is under way, not by the snapshot.
 
-use super::{
-    Repo,
-    blobs::{Blobs, Run},
-    nodes, snapshots,
+use super::{Repo, blobs::Blobs, nodes, snapshots, table::IndexBlob};
+use crate::{
+    record,
+    source::cancelled,
+    workers::{Workers, processors},
 };
-use crate::{record, source::cancelled};
 use bytes::Bytes;
 use mainstay_drivers::{
     progress::Progress,
     storage::{FileSink, Sink, SnapshotEntry, SnapshotEntryKind},
 };
 use mainstay_model::{Error, Result};
-use rustic_core::repofile::Node;
+use rustic_core::{FileType, Id, repofile::BlobType};
 use std::{
+    collections::HashMap,
     io,
+    ops::Range,
     path::Path,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
-        mpsc::{Receiver, SyncSender, sync_channel},
     },
-    thread,
 };
 
-const DECODERS: usize = 2;
-/// Where most of the time goes into waiting for a reply.
-const FAR_DECODERS: usize = 4;
-const AHEAD: usize = 8;
+/// A batch ends with this many bytes to fetch, or this many steps.
+const BATCH_BYTES: u64 = 1 << 20;
+const FAR_BATCH_BYTES: u64 = 4 << 20;
+const BATCH_STEPS: usize = 4096;
+/// A hole up to this size is read over rather than around.
+const HOLE: u64 = 64 << 10;
+/// So much is decoded and written at once. It still is in the processor's cache then.
+const PART_BYTES: u64 = 1 << 20;
 
 /// The snapshot's entries in path order, our own file left out.
 pub fn entries(repo: &Repo, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
     let found = snapshots::get(repo, snapshot)?;
     let mut entries = Vec::new();
-    Blobs::open(repo)?.walk(&found.file.tree, |path, node| {
+    Blobs::open(repo)?.walk(&found.file.tree, |path, node, _| {
         entries.extend(nodes::entry(path, node).filter(|e| !is_ours(e)));
         Ok(())
     })?;
@@ -46,85 +49,143 @@ fn is_ours(entry: &SnapshotEntry) -> bool {
     entry.path == Path::new(record::NAME)
 }
 
-enum Step {
-    Entry(SnapshotEntry),
-    Data(Receiver<Result<Vec<Bytes>>>),
-    Failed(Error),
-}
-
-type Job = (Run, SyncSender<Result<Vec<Bytes>>>);
-
 pub fn get(repo: &Repo, snapshot: &str, sink: &dyn Sink, progress: &Progress, abandoned: &AtomicBool) -> Result<()> {
     let found = snapshots::get(repo, snapshot)?;
-    let blobs = Blobs::open(repo)?;
+    let blobs = Arc::new(Blobs::open(repo)?);
     progress.say("restoring");
     progress.total(found.file.summary.as_ref().map_or(0, |s| s.total_bytes_processed));
-    let (steps_tx, steps) = sync_channel(AHEAD);
-    let (jobs_tx, jobs) = sync_channel::<Job>(AHEAD);
-    let jobs = Arc::new(Mutex::new(jobs));
-    thread::scope(|scope| {
-        for _ in 0..if blobs.objects.is_far() { FAR_DECODERS } else { DECODERS } {
-            let (jobs, blobs) = (jobs.clone(), &blobs);
-            scope.spawn(move || decode(&jobs, blobs));
+    let (objects, opener, readers, decoders) = (repo.objects.clone(), blobs.clone(), repo.readers(), processors());
+    let fetch = move |batch: &Batch| {
+        let read =
+            |(pack, bytes): &(Id, Range<u64>)| objects.read_at(FileType::Pack, pack, bytes.start, (bytes.end - bytes.start) as usize);
+        batch.stretches.iter().map(read).collect()
+    };
+    let mut pipeline = Pipeline {
+        batch: Batch::default(),
+        batch_bytes: if repo.objects.is_far() { FAR_BATCH_BYTES } else { BATCH_BYTES },
+        fetchers: Workers::new(readers, readers, fetch)?,
+        decoders: Workers::new(decoders, 2 * decoders + 2, move |part| decode(&opener, part))?,
+        writer: Writer { sink, progress, abandoned, file: None },
+    };
+    blobs.walk(&found.file.tree, |path, node, content| {
+        let Some(entry) = nodes::entry(path, node).filter(|e| !is_ours(e) && sink.wants(e)) else { return Ok(()) };
+        pipeline.batch.steps.push(Step::Entry(entry));
+        for id in content.filter(|_| node.is_file()) {
+            let (pack, blob) = blobs.find(BlobType::Data, &id?)?;
+            pipeline.batch.add(pack.id, blob);
+            pipeline.advance()?;
         }
-        drop(jobs);
-        let plan = Plan { blobs: &blobs, sink, steps: steps_tx, jobs: jobs_tx };
-        let root = &found.file.tree;
-        scope.spawn(move || plan.run(root));
-        let stop = || progress.is_cancelled() || abandoned.load(Ordering::Acquire);
-        // Dropped here at the latest: it ends the planner, the planner's end ends the decoders.
-        Writer { sink, progress, file: None }.run(steps, &stop)
-    })
+        pipeline.advance()
+    })?;
+    pipeline.finish()
 }
 
-fn decode(jobs: &Mutex<Receiver<Job>>, blobs: &Blobs) {
-    loop {
-        let job = jobs.lock().unwrap_or_else(PoisonError::into_inner).recv();
-        let Ok((run, reply)) = job else { return };
-        // Fails if the writer has given up.
-        let _ = reply.send(blobs.read(&run));
+enum Step {
+    Entry(SnapshotEntry),
+    /// With the number of the stretch that it lies in.
+    Blob(IndexBlob, usize),
+}
+
+/// The chunks of a later backup lie in the packs of all earlier ones, so a batch has a stretch of each.
+#[derive(Default)]
+struct Batch {
+    steps: Vec<Step>,
+    stretches: Vec<(Id, Range<u64>)>,
+    /// The number of each pack's last stretch.
+    last: HashMap<Id, usize>,
+    bytes: u64,
+}
+
+impl Batch {
+    fn add(&mut self, pack: Id, blob: IndexBlob) {
+        let start = u64::from(blob.offset);
+        let is_near = |number: &usize| (self.stretches[*number].1.start..=self.stretches[*number].1.end + HOLE).contains(&start);
+        let number = self.last.get(&pack).copied().filter(is_near).unwrap_or(self.stretches.len());
+        if number == self.stretches.len() {
+            self.stretches.push((pack, start..start));
+            self.last.insert(pack, number);
+        }
+        let stretch = &mut self.stretches[number].1;
+        self.bytes += blob.end().saturating_sub(stretch.end);
+        stretch.end = stretch.end.max(blob.end());
+        self.steps.push(Step::Blob(blob, number));
     }
 }
 
-struct Plan<'a> {
-    blobs: &'a Blobs,
-    sink: &'a dyn Sink,
-    steps: SyncSender<Step>,
-    jobs: SyncSender<Job>,
+/// Some steps of a batch that was fetched.
+struct Part {
+    batch: Arc<Batch>,
+    fetched: Arc<Vec<Bytes>>,
+    steps: Range<usize>,
+    size: u64,
 }
 
-impl Plan<'_> {
-    fn run(self, root: &rustic_core::TreeId) {
-        let walked = self.blobs.walk(root, |path, node| {
-            let Some(entry) = nodes::entry(path, node).filter(|e| !is_ours(e) && self.sink.wants(e)) else { return Ok(()) };
-            let is_file = matches!(entry.kind, SnapshotEntryKind::File { .. });
-            self.step(Step::Entry(entry))?;
-            if is_file { self.file(node) } else { Ok(()) }
-        });
-        if let Err(e) = walked {
-            let _ = self.steps.send(Step::Failed(e));
+impl Part {
+    fn steps(&self) -> &[Step] {
+        &self.batch.steps[self.steps.clone()]
+    }
+}
+
+/// The content of all blobs of the part, each checked.
+fn decode(blobs: &Blobs, part: &Part) -> Result<Vec<u8>> {
+    let (mut plain, mut at, mut previous) = (vec![0; part.size as usize], 0, None);
+    for step in part.steps() {
+        let Step::Blob(blob, number) = step else { continue };
+        let ((pack, stretch), size) = (&part.batch.stretches[*number], blob.size() as usize);
+        // Files of databases have long runs of zeros.
+        if previous.replace(blob.id) == Some(blob.id) {
+            plain.copy_within(at - size..at, at);
+        } else {
+            let sealed = &part.fetched[*number][(u64::from(blob.offset) - stretch.start) as usize..][..blob.length as usize];
+            blobs.open_blob(pack, blob, sealed, &mut plain[at..at + size])?;
         }
+        at += size;
+    }
+    Ok(plain)
+}
+
+struct Pipeline<'a> {
+    batch: Batch,
+    batch_bytes: u64,
+    fetchers: Workers<Batch, Vec<Bytes>>,
+    decoders: Workers<Part, Vec<u8>>,
+    writer: Writer<'a>,
+}
+
+impl Pipeline<'_> {
+    /// Passes the batch on if it is full.
+    fn advance(&mut self) -> Result<()> {
+        if self.batch.bytes >= self.batch_bytes || self.batch.steps.len() >= BATCH_STEPS { self.fetch() } else { Ok(()) }
     }
 
-    fn file(&self, node: &Node) -> Result<()> {
-        let mut open: Option<Run> = None;
-        for spot in self.blobs.pieces(node) {
-            let spot = spot?;
-            if !open.as_mut().is_some_and(|run| run.push(spot)) {
-                open.replace(Run::new(spot)).map_or(Ok(()), |run| self.fetch(run))?;
+    fn fetch(&mut self) -> Result<()> {
+        self.fetchers.push(std::mem::take(&mut self.batch))?.map_or(Ok(()), |(batch, fetched)| self.decode(&batch, fetched))
+    }
+
+    fn decode(&mut self, batch: &Arc<Batch>, fetched: Vec<Bytes>) -> Result<()> {
+        let (fetched, mut first, mut size) = (Arc::new(fetched), 0, 0);
+        for (number, step) in batch.steps.iter().enumerate() {
+            if let Step::Blob(blob, _) = step {
+                size += blob.size();
+            }
+            if size >= PART_BYTES || number + 1 == batch.steps.len() {
+                let part = Part { batch: batch.clone(), fetched: fetched.clone(), steps: first..number + 1, size };
+                (first, size) = (number + 1, 0);
+                self.decoders.push(part)?.map_or(Ok(()), |(part, plain)| self.writer.write(&part, &plain))?;
             }
         }
-        open.map_or(Ok(()), |run| self.fetch(run))
+        Ok(())
     }
 
-    fn fetch(&self, run: Run) -> Result<()> {
-        let (tx, rx) = sync_channel(1);
-        self.step(Step::Data(rx))?;
-        self.jobs.send((run, tx)).map_err(|_| cancelled())
-    }
-
-    fn step(&self, step: Step) -> Result<()> {
-        self.steps.send(step).map_err(|_| cancelled())
+    fn finish(mut self) -> Result<()> {
+        self.fetch()?;
+        while let Some((batch, fetched)) = self.fetchers.pop()? {
+            self.decode(&batch, fetched)?;
+        }
+        while let Some((part, plain)) = self.decoders.pop()? {
+            self.writer.write(&part, &plain)?;
+        }
+        self.writer.close()
     }
 }
 
@@ -137,22 +198,27 @@ struct Open {
 struct Writer<'a> {
     sink: &'a dyn Sink,
     progress: &'a Progress,
+    abandoned: &'a AtomicBool,
     file: Option<Open>,
 }
 
 impl Writer<'_> {
-    fn run(mut self, steps: Receiver<Step>, stop: &dyn Fn() -> bool) -> Result<()> {
-        for step in steps {
-            if stop() {
-                return Err(cancelled());
-            }
+    fn write(&mut self, part: &Part, plain: &[u8]) -> Result<()> {
+        if self.progress.is_cancelled() || self.abandoned.load(Ordering::Acquire) {
+            return Err(cancelled());
+        }
+        let mut unwritten = 0..0;
+        for step in part.steps() {
             match step {
-                Step::Entry(entry) => self.entry(entry)?,
-                Step::Data(rx) => self.data(rx.recv().map_err(|_| Error::internal("a decoder stopped"))??)?,
-                Step::Failed(e) => return Err(e),
+                Step::Blob(blob, _) => unwritten.end += blob.size() as usize,
+                Step::Entry(entry) => {
+                    self.data(&plain[unwritten.clone()])?;
+                    unwritten.start = unwritten.end;
+                    self.entry(entry.clone())?;
+                }
             }
         }
-        self.close()
+        self.data(&plain[unwritten])
     }
 
     fn entry(&mut self, entry: SnapshotEntry) -> Result<()> {
@@ -169,13 +235,14 @@ impl Writer<'_> {
         }
     }
 
-    fn data(&mut self, blobs: Vec<Bytes>) -> Result<()> {
-        let open = self.file.as_mut().ok_or_else(|| Error::internal("data without a file"))?;
-        for blob in blobs {
-            open.out.write(&blob).map_err(|e| write_error(&open.entry.path, e))?;
-            open.written += blob.len() as u64;
-            self.progress.add(blob.len() as u64);
+    fn data(&mut self, bytes: &[u8]) -> Result<()> {
+        if bytes.is_empty() {
+            return Ok(());
         }
+        let open = self.file.as_mut().ok_or_else(|| Error::internal("data without a file"))?;
+        open.out.write(bytes).map_err(|e| write_error(&open.entry.path, e))?;
+        open.written += bytes.len() as u64;
+        self.progress.add(bytes.len() as u64);
         Ok(())
     }
 

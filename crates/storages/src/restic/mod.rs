@@ -1,23 +1,28 @@
-//! One repository in the restic format, version 2, written with `rustic_core` and readable by
-//! restic itself with any of its keys.
+//! One repository in the restic format, version 2, readable by restic itself with any of its keys.
 //!
-//! The library is kept at arm's length: it chunks, packs and prunes. When a backup counts as one,
-//! what is read back, and what a reader believes, is decided here.
+//! `rustic_core` creates, opens and prunes it. Backups are written and read here (decision 0027).
 
+mod archive;
+mod assemble;
 mod backend;
 mod base;
 mod blobs;
+mod chunker;
 mod feed;
 mod get;
+mod index;
 mod keys;
 mod lock;
 mod locks;
 mod nodes;
+mod packer;
 mod put;
 mod release;
 mod seal;
 mod snapshots;
+mod spool;
 mod survey;
+mod table;
 mod trees;
 mod upkeep;
 mod verify;
@@ -30,6 +35,7 @@ use crate::{
     Way,
     place::{Manual, Objects},
     pool::{Lane, Pool},
+    workers::processors,
 };
 use async_trait::async_trait;
 use backend::{Backend, unwrapped};
@@ -45,11 +51,12 @@ use mainstay_drivers::{
 use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, Time, backup::Facts};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, Repository, RepositoryBackends, RepositoryOptions, RusticError,
-    repofile::{Chunker, MasterKey},
+    repofile::{Chunker, ConfigFile, MasterKey},
 };
 use seal::Seal;
 use std::{
     collections::{HashMap, HashSet},
+    path::PathBuf,
     sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
     time::{Duration, Instant},
 };
@@ -74,6 +81,9 @@ pub struct Site {
 pub(crate) struct Repo {
     objects: Arc<dyn Objects>,
     seal: Seal,
+    config: ConfigFile,
+    /// Where large tables are kept while they are in use.
+    scratch: Option<PathBuf>,
     site: Arc<Site>,
     keep_delete: Duration,
     owner: Owner,
@@ -85,20 +95,24 @@ pub(crate) struct Repo {
 const STALE: Duration = Duration::from_secs(24 * 3600);
 const LATELY: Duration = Duration::from_secs(3600);
 /// Whole packs are held in memory, several at a time.
-const PACK_BYTES: u64 = 16 << 20;
+const PACK_BYTES: usize = 16 << 20;
+/// Requests under way to a place where most of the time goes into waiting for a reply.
+const FAR_READERS: usize = 8;
 
 fn options() -> RepositoryOptions {
     RepositoryOptions::default().no_cache(true)
 }
 
 impl Repo {
-    fn library(&self) -> Result<Repository<OpenStatus>> {
-        self.library_with(&Backend::sound(self)?)
+    /// How many threads read from the place.
+    fn readers(&self) -> usize {
+        if self.objects.is_far() { FAR_READERS } else { processors().max(2) }
     }
 
     /// Opened with the master key: without a key derivation, which costs half a second for key files that restic or earlier versions wrote.
-    fn library_with(&self, backends: &RepositoryBackends) -> Result<Repository<OpenStatus>> {
-        let open = || Repository::new(&options(), backends)?.open(&Credentials::Masterkey(self.seal.master()));
+    fn library(&self) -> Result<Repository<OpenStatus>> {
+        let backends = Backend::sound(self)?;
+        let open = || Repository::new(&options(), &backends)?.open(&Credentials::Masterkey(self.seal.master()));
         open().map_err(|e| unwrapped("opening the repository", e))
     }
 
@@ -134,6 +148,7 @@ pub struct Opening {
     /// How long space that is not needed any more waits for others to be done with the repository; then it comes
     /// back with a later deletion.
     pub patience: Duration,
+    pub scratch: Option<PathBuf>,
 }
 
 impl Opening {
@@ -152,7 +167,8 @@ impl Opening {
         };
         let seal = Seal::new(library.key());
         let opened = (seal.fingerprint(self.keys.own.reveal()), library.key_id().map(|id| id.into_inner()));
-        let repo = Repo { objects: self.objects, seal, site: self.site, keep_delete: self.keep_delete, owner: self.owner, opened };
+        let Opening { objects, scratch, site, keep_delete, owner, patience, .. } = self;
+        let repo = Repo { objects, seal, config: library.config().clone(), scratch, site, keep_delete, owner, opened };
         if way != Way::AsItIs {
             keys::ensure(&repo, &keys, false)?;
             repo.set_aside();
@@ -160,7 +176,7 @@ impl Opening {
         if let Err(e) = repo.objects.sweep(STALE) {
             tracing::warn!("{e}");
         }
-        Ok(Restic { repo: Arc::new(repo), pool, patience: self.patience })
+        Ok(Restic { repo: Arc::new(repo), pool, patience })
     }
 
     /// With its own key, or, where that was never let in (nothing can be written there), with a recovery key.
@@ -215,8 +231,11 @@ impl Opening {
 
     /// The chunker is chosen once: blobs cut otherwise would not be found again.
     fn config(&self) -> ConfigOptions {
-        let mut config =
-            ConfigOptions::default().set_version(2).set_compression(1).set_datapack_size(ByteSize(PACK_BYTES)).set_datapack_growfactor(0);
+        let mut config = ConfigOptions::default()
+            .set_version(2)
+            .set_compression(1)
+            .set_datapack_size(ByteSize(PACK_BYTES as u64))
+            .set_datapack_growfactor(0);
         if let Chunking::Fixed(bytes) = self.chunking {
             config = config.set_chunker(Chunker::FixedSize).set_chunk_size(ByteSize(bytes.into()));
         }

@@ -7,7 +7,10 @@ use rustic_core::{
     jiff::Timestamp,
     repofile::{Metadata, Node, NodeType},
 };
-use std::path::{Path, PathBuf};
+use std::{
+    ffi::OsStr,
+    path::{Path, PathBuf},
+};
 
 const GO_DIR: u32 = 1 << 31;
 const GO_SYMLINK: u32 = 1 << 27;
@@ -21,17 +24,21 @@ fn unix_mode(mode: u32) -> u32 {
     SPECIAL.iter().filter(|(_, go)| mode & go != 0).fold(mode & 0o777, |m, (unix, _)| m | unix)
 }
 
-/// The node of an entry. A size that is not known yet is a large one: the library takes it as an
-/// upper bound for its buffers, and the true one is set before the snapshot is published.
+/// The size of a file is set when it was read.
 pub fn node(entry: &Entry) -> Node {
-    let (kind, bits, size) = match &entry.kind {
-        EntryKind::Dir => (NodeType::Dir, GO_DIR, 0),
-        EntryKind::Symlink { target } => (NodeType::from_link(target), GO_SYMLINK, 0),
-        EntryKind::File { size, .. } => (NodeType::File, 0, size.unwrap_or(i64::MAX as u64)),
+    let (kind, bits) = match &entry.kind {
+        EntryKind::Dir => (NodeType::Dir, GO_DIR),
+        EntryKind::Symlink { target } => (NodeType::from_link(target), GO_SYMLINK),
+        EntryKind::File { .. } => (NodeType::File, 0),
     };
     let mtime = Timestamp::from_microsecond(entry.mtime.micros()).ok();
-    let meta = Metadata { mode: Some(go_mode(entry.mode, bits)), mtime, atime: mtime, ctime: mtime, size, ..Default::default() };
+    let meta = Metadata { mode: Some(go_mode(entry.mode, bits)), mtime, atime: mtime, ctime: mtime, ..Default::default() };
     Node::new_node(entry.path.file_name().unwrap_or_default(), kind, meta)
+}
+
+/// A directory that a source did not name.
+pub fn implied_dir(name: &OsStr) -> Node {
+    Node::new_node(name, NodeType::Dir, Metadata { mode: Some(GO_DIR | 0o755), ..Default::default() })
 }
 
 /// `None` for kinds of nodes no source of ours yields.

@@ -1,42 +1,41 @@
-//! A backup: archive, put the trees right, read everything back, publish the record.
+//! A backup: store the files, write the trees, look at the result as a reader does, publish the record.
 //!
-//! The library's word is never taken for success: it drops files it cannot read and says nothing.
-//! What counts is that the source came to a good end, that the files and bytes the stored trees
-//! hold are the ones that were counted on the way in, and that what was written reads back from the
-//! place. Only then the record is written, and with it the backup exists.
+//! What counts is that the source came to a good end, that what was written reads back from the place, and that the files and bytes
+//! in the stored trees are the ones that were counted on the way in. Only then the record is written, and with it the backup exists.
 
 use super::{
     Repo,
-    backend::{Backend, Ledger, Written, unwrapped},
-    base::Splices,
-    blobs::{Blobs, check_object, read_object},
-    feed::{self, Pump},
+    archive::Archiver,
+    assemble::{Assembler, Listed},
+    backend::unwrapped,
+    base::LOST,
+    blobs::{Blobs, read_object},
+    feed::Feed,
     locks::{self, Lock},
+    nodes,
+    packer::{Packer, Uploader, Written},
     snapshots,
+    spool::Spool,
     survey::{self, Survey},
-    trees,
 };
 use crate::{
     record::Record,
-    source::{Tally, admit_label},
+    source::{Pending, Tally, admit_label},
 };
 use mainstay_drivers::{
     progress::Progress,
-    storage::{SnapshotLabel, Source, Stored},
+    storage::{EntryKind, Keep, SnapshotLabel, Source, Stored},
 };
-use mainstay_model::{Error, Result, Time, backup::Check};
+use mainstay_model::{Error, ErrorCode, Result, Time, backup::Check};
 use rustic_core::{
-    BackupOptions, FileType, Id, ParentOptions, SnapshotOptions,
+    FileType, SnapshotOptions, TreeId,
     jiff::{Timestamp, tz::TimeZone},
     repofile::SnapshotFile,
 };
 use std::{
     collections::HashSet,
-    path::PathBuf,
-    sync::{
-        Arc, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-    },
+    path::Path,
+    sync::{Arc, PoisonError, atomic::AtomicBool},
     thread,
     time::{Duration, Instant},
 };
@@ -52,9 +51,9 @@ pub fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress
     }
     let tally = Tally::new(progress, abandoned);
     let lock = locked(repo, progress, &tally)?;
-    let ledger = Arc::new(Ledger::default());
-    let stored = attempt(repo, &lock, label, source, progress, &tally, &ledger);
-    stored.inspect_err(|_| abandon(repo, &ledger.written()))
+    let uploader = Uploader::new(repo, &tally);
+    let stored = attempt(repo, &lock, label, source, progress, &tally, &uploader);
+    stored.inspect_err(|_| abandon(repo, &uploader.written()))
 }
 
 /// The right to write there. Who removes data there is waited for as long as that one is alive.
@@ -80,77 +79,89 @@ fn attempt(
     source: Box<dyn Source>,
     progress: &Progress,
     tally: &Arc<Tally>,
-    ledger: &Arc<Ledger>,
+    uploader: &Arc<Uploader>,
 ) -> Result<Stored> {
     progress.say("reading");
     progress.total(source.expected_bytes().unwrap_or(0));
-    let splices = Arc::new(Splices::on(repo, source.base())?);
-    let (mut snapshot, record) = archive(repo, label, source, &splices, tally, ledger)?;
-    let raw = Blobs::open(repo)?;
-    snapshot.tree = trees::settle(&raw, &snapshot.tree, &splices, ledger)?;
-    drop(raw);
+    let mut snapshot = blank(label)?;
+    let (tree, record) = store(repo, label, source, tally, uploader).or_else(|e| tally.verdict().and(Err(e)))?;
+    snapshot.tree = tree;
 
     progress.say("verifying");
-    let survey = survey::take(repo, &snapshot.tree)?;
+    let survey = survey::take(&Blobs::open(repo)?, &tree)?;
     compare(&survey, tally)?;
-    let mut checks = record.checks.clone();
-    checks.push(read_back(repo, &survey, &ledger.written(), progress, tally)?);
     // Another process may have ignored the lock and deleted data of the unfinished backup.
     let again = match lock.has_lapsed() {
         true => Some(locked(repo, progress, tally)?),
         false => None,
     };
     if again.is_some() {
-        survey.check_presence(repo)?;
+        survey::take(&Blobs::open(repo)?, &tree)?;
     }
-    publish(repo, snapshot, label, ledger, tally, survey.bytes).map(|published| match published {
+    let written = uploader.written().clone();
+    publish(repo, snapshot, label, &written, tally, &survey).map(|published| match published {
         Published::New { snapshot, verified_at } => Stored {
             snapshot,
             facts: record.facts,
             data_bytes: record.data_bytes,
-            added_bytes: ledger.written().bytes(),
+            added_bytes: written.bytes(),
             files: record.files,
-            checks,
+            checks: record.checks.into_iter().chain([read_back(&survey, &written)]).collect(),
             verified_at,
         },
         Published::Already(stored) => *stored,
     })
 }
 
-/// Runs the archiver; its snapshot record is held back by the backend.
-fn archive(
+/// Writes everything but the snapshot's record, and returns its root.
+fn store(
     repo: &Repo,
     label: &SnapshotLabel,
     source: Box<dyn Source>,
-    splices: &Arc<Splices>,
     tally: &Arc<Tally>,
-    ledger: &Arc<Ledger>,
-) -> Result<(SnapshotFile, Record)> {
-    let library = repo.library_with(&Backend::holding(repo, ledger, tally)?)?;
-    let library = library.to_indexed_ids().map_err(|e| unwrapped("reading the repository's index", e))?;
-    let (feed, pump) = feed::start(source, label.clone(), splices, tally)?;
-    // No parent: a file is left unread only on the engine's word, and the library would go by its own.
-    let parents = ParentOptions::default().force(true);
-    let options = BackupOptions::default().parent_opts(parents).no_scan(true);
-    let archived = library.archive(&options, &feed, blank(label)?, &[PathBuf::from("/")]);
-    drop(feed);
-    finish(archived.map_err(|e| unwrapped("writing to the repository", e)), pump, tally)
+    uploader: &Arc<Uploader>,
+) -> Result<(TreeId, Record)> {
+    let lost = |e: Error| Error::failed(LOST, format!("the previous backup is missing: {}", e.message));
+    let base = source.base().map(|id| snapshots::get(repo, id).map(|found| found.file.tree)).transpose().map_err(lost)?;
+    let (blobs, mut packer) = (Arc::new(Blobs::open(repo)?), Packer::new(repo, uploader)?);
+    let archiver = Archiver::new(repo, &blobs, &mut packer)?;
+    let feed = Feed::start(source, label.clone(), tally)?;
+    let read = read_files(&feed, archiver, tally).inspect_err(|e| tally.fail(e.clone()));
+    let record = feed.finish()?;
+    let (listed, ids) = read?;
+    let root =
+        Assembler { blobs: &blobs, packer: &mut packer, ids: &ids, listed: listed.into_iter().peekable() }.tree(Path::new(""), base)?;
+    packer.finish()?;
+    Ok((root, record))
 }
 
-/// The first error that was seen, whichever side saw it.
-fn finish(archived: Result<SnapshotFile>, pump: Pump, tally: &Tally) -> Result<(SnapshotFile, Record)> {
-    if let Err(e) = &archived {
-        tally.fail(e.clone());
+/// Returns the entries, and the IDs of their chunks.
+fn read_files(feed: &Feed, mut archiver: Archiver, tally: &Tally) -> Result<(Vec<Listed>, Spool)> {
+    let mut listed = vec![];
+    while let Some((entry, ticket)) = feed.next() {
+        let (mut node, path) = (nodes::node(&entry), entry.path);
+        let EntryKind::File { size, may_vanish, open, keep } = entry.kind else {
+            if node.is_symlink() {
+                tally.count_link();
+            }
+            listed.push(Listed::without_content(path, node));
+            continue;
+        };
+        let no_size = || Error::failed(ErrorCode::SourceInvalid, "an unchanged file has no size");
+        let kept_size = (keep != Keep::Nothing).then(|| size.ok_or_else(no_size)).transpose()?;
+        let kept = keep.bytes(kept_size.unwrap_or(0));
+        if let Some(mut reader) = (Pending { path: path.clone(), may_vanish, open, kept, ticket }).open()? {
+            // Before the reader is dropped, which would else be the first error.
+            let (read, fresh) = archiver.file(&mut reader).inspect_err(|e| tally.fail(e.clone()))?;
+            node.meta.size = kept_size.unwrap_or(read);
+            listed.push(Listed { path, node, fresh, keep });
+        }
     }
-    if let Err(e) = tally.verdict() {
-        pump.settle();
-        return Err(e);
-    }
-    let record = pump.outcome(tally)?;
-    Ok((archived?, record))
+    tally.verdict()?;
+    Ok((listed, archiver.finish()?))
 }
 
-/// The record before the library fills in what it stored.
+/// The record without its tree.
 fn blank(label: &SnapshotLabel) -> Result<SnapshotFile> {
     let time = Timestamp::from_microsecond(label.created_at.micros()).map_err(Error::internal)?;
     let options = SnapshotOptions::default()
@@ -161,7 +172,9 @@ fn blank(label: &SnapshotLabel) -> Result<SnapshotFile> {
         .time(time.to_zoned(TimeZone::UTC))
         .add_tags(&snapshots::tags(label))
         .map_err(|e| unwrapped("labelling the snapshot", e))?;
-    options.to_snapshot().map_err(|e| unwrapped("labelling the snapshot", e))
+    let mut snapshot = options.to_snapshot().map_err(|e| unwrapped("labelling the snapshot", e))?;
+    snapshot.paths.add("/".into());
+    Ok(snapshot)
 }
 
 /// What the trees hold must be what was read, our own file included.
@@ -178,38 +191,17 @@ fn compare(survey: &Survey, tally: &Tally) -> Result<()> {
     )))
 }
 
-/// Reads everything this backup wrote back from the place, and looks that the older packs it
-/// builds on are there in full size. (Their content is what `verify` with depth `Data` reads.)
-fn read_back(repo: &Repo, survey: &Survey, written: &Written, progress: &Progress, tally: &Tally) -> Result<Check> {
-    let packs = written.packs.iter().map(|&(id, size)| (FileType::Pack, id, size));
-    let work: Vec<_> = packs.chain(written.indexes.iter().map(|&(id, size)| (FileType::Index, id, size))).collect();
-    progress.total(written.bytes());
-    let new: HashSet<Id> = written.packs.iter().map(|(id, _)| *id).collect();
-    let older = survey.check_presence(repo)?.into_keys().filter(|id| !new.contains(id)).count();
-    let next = AtomicUsize::new(0);
-    thread::scope(|scope| {
-        for _ in 0..2 {
-            scope.spawn(|| {
-                while let Some(&(kind, id, size)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    if tally.is_over() {
-                        break;
-                    }
-                    match check_object(repo.objects.as_ref(), kind, &id, size) {
-                        Ok(()) => progress.add(size),
-                        Err(e) => tally.fail(e),
-                    }
-                }
-            });
-        }
-    });
-    tally.verdict()?;
+/// The content of older packs is what `verify` with depth `Data` reads.
+fn read_back(survey: &Survey, written: &Written) -> Check {
+    let new: HashSet<_> = written.packs.iter().map(|(id, _)| id).collect();
+    let older = survey.packs.keys().filter(|id| !new.contains(id)).count();
     let detail = format!(
         "{} packs and {} indexes, {} bytes, read back from the storage and verified; {older} older packs that it uses are complete",
         written.packs.len(),
         written.indexes.len(),
         written.bytes()
     );
-    Ok(Check::new("read_back", true, detail))
+    Check::new("read_back", true, detail)
 }
 
 enum Published {
@@ -222,15 +214,14 @@ fn publish(
     repo: &Repo,
     mut snapshot: SnapshotFile,
     label: &SnapshotLabel,
-    ledger: &Ledger,
+    written: &Written,
     tally: &Arc<Tally>,
-    bytes: u64,
+    survey: &Survey,
 ) -> Result<Published> {
     let verified_at = Time::from(Timestamp::now());
     if let Some(summary) = &mut snapshot.summary {
-        summary.data_added_packed = ledger.written().bytes();
-        // What was kept passed by the library unseen.
-        summary.total_bytes_processed = bytes;
+        summary.data_added_packed = written.bytes();
+        (summary.total_files_processed, summary.total_bytes_processed) = (survey.files, survey.bytes);
         summary.backup_end = Timestamp::now().to_zoned(TimeZone::UTC);
     }
     let plain = serde_json::to_vec(&SnapshotFile { id: Default::default(), ..snapshot }).map_err(Error::internal)?;

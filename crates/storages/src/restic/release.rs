@@ -9,13 +9,13 @@
 use super::{
     Repo,
     blobs::{Blobs, read_object},
-    seal::name_of,
+    seal::{name_of, raw},
     snapshots,
 };
 use mainstay_model::{Error, ErrorCode, Kind, Result};
 use rustic_core::{
     FileType, Id, TreeId,
-    repofile::{IndexFile, NodeType},
+    repofile::{BlobType, IndexFile},
 };
 use std::collections::HashSet;
 
@@ -57,13 +57,13 @@ fn needed(repo: &Repo) -> Result<HashSet<Id>> {
         if !seen.insert(id) {
             continue;
         }
-        packs.insert(blobs.find(&id)?.pack);
-        for node in blobs.tree(&id)?.nodes {
-            // What is lost already keeps nothing.
-            for piece in node.content.iter().flatten().filter(|piece| blobs.has(*piece)) {
-                packs.insert(blobs.find(piece)?.pack);
+        packs.insert(blobs.find(BlobType::Tree, &raw(&id))?.0.id);
+        for (node, content) in blobs.tree(&id)?.nodes() {
+            for piece in content {
+                // What is lost already keeps nothing.
+                packs.extend(blobs.index.find(BlobType::Data, &piece?)?.map(|(pack, _)| pack.id));
             }
-            open.extend(node.subtree.filter(|_| node.node_type == NodeType::Dir));
+            open.extend(node.subtree.filter(|_| node.is_dir()));
         }
     }
     Ok(packs)

@@ -1,22 +1,45 @@
 //! The format's cryptography: AES-256-CTR with Poly1305-AES under the repository's master key, and
 //! SHA-256 as every object's and every blob's name.
-//!
-//! The library has all of this inside, but hands out neither raw blobs to a reader that wants whole
-//! stretches of a pack nor a way to write a corrected tree.
 
-use aes256ctr_poly1305aes::{
-    Aes256CtrPoly1305Aes, Key, Nonce,
-    aead::{Aead, AeadInPlace},
-};
+use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes, Key, Nonce, Tag, aead::AeadInPlace};
+use aws_lc_rs::digest::{Context, Digest, SHA256, digest};
 use mainstay_model::{Error, Result};
 use rand::Rng;
 use rustic_core::{Id, repofile::MasterKey};
-use sha2::{Digest, Sha256};
+use std::{
+    cell::RefCell,
+    io::{self, Read, Write},
+    thread::LocalKey,
+};
+use zstd::bulk::{Compressor, Decompressor};
 
 /// Bytes of nonce before and of tag after every sealed text.
 pub const OVERHEAD: usize = 32;
-const NONCE: usize = 16;
-const LEVEL: i32 = 1;
+pub const NONCE: usize = 16;
+/// Of zstd.
+pub const LEVEL: i32 = 1;
+
+/// The hash of a blob's content.
+pub type BlobId = [u8; 32];
+
+thread_local! {
+    // Setting these up takes about as long as their work on a small blob.
+    static COMPRESSOR: RefCell<Compressor<'static>> = RefCell::default();
+    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+    // Fresh memory costs a page fault for every 4 KiB, a fifth of the time of a backup with large chunks.
+    static SEALED: RefCell<Vec<u8>> = RefCell::default();
+    static PLAIN: RefCell<Vec<u8>> = RefCell::default();
+}
+
+/// Calls `work` with `size` bytes of a buffer that is used again.
+fn with_buffer<T>(buffer: &'static LocalKey<RefCell<Vec<u8>>>, size: usize, work: impl FnOnce(&mut [u8]) -> T) -> T {
+    buffer.with_borrow_mut(|buffer| {
+        if buffer.len() < size {
+            *buffer = vec![0; size.next_power_of_two()];
+        }
+        work(&mut buffer[..size])
+    })
+}
 
 #[derive(Clone)]
 pub struct Seal {
@@ -49,39 +72,71 @@ impl Seal {
     }
 
     pub fn open(&self, sealed: &[u8]) -> Result<Vec<u8>> {
+        let mut bytes = sealed.to_vec();
+        Ok(self.open_in_place(&mut bytes)?.to_vec())
+    }
+
+    pub fn open_in_place<'a>(&self, sealed: &'a mut [u8]) -> Result<&'a [u8]> {
         let broken = || Error::integrity("it cannot be decrypted, because its content was changed");
-        let (nonce, text) = sealed.split_at_checked(NONCE).ok_or_else(broken)?;
-        Aes256CtrPoly1305Aes::new(&self.key).decrypt(Nonce::from_slice(nonce), text).map_err(|_| broken())
+        let length = sealed.len().checked_sub(OVERHEAD).ok_or_else(broken)?;
+        let (nonce, rest) = sealed.split_at_mut(NONCE);
+        let (text, tag) = rest.split_at_mut(length);
+        let opened =
+            Aes256CtrPoly1305Aes::new(&self.key).decrypt_in_place_detached(Nonce::from_slice(nonce), &[], text, Tag::from_slice(tag));
+        opened.map(|()| &*text).map_err(|_| broken())
     }
 
     pub fn close(&self, plain: &[u8]) -> Result<Vec<u8>> {
-        let mut nonce = Nonce::default();
-        rand::rng().fill_bytes(&mut nonce);
-        let mut out = Vec::with_capacity(plain.len() + OVERHEAD);
-        out.extend_from_slice(&nonce);
-        out.extend_from_slice(plain);
-        let tag =
-            Aes256CtrPoly1305Aes::new(&self.key).encrypt_in_place_detached(&nonce, &[], &mut out[NONCE..]).map_err(Error::internal)?;
-        out.extend_from_slice(&tag);
-        Ok(out)
+        let mut bytes = Vec::with_capacity(plain.len() + OVERHEAD);
+        bytes.extend_from_slice(&[0; NONCE]);
+        bytes.extend_from_slice(plain);
+        self.close_in_place(bytes)
     }
 
-    /// Opens a blob and holds it against its name.
-    pub fn open_blob(&self, sealed: &[u8], plain: Option<u32>, id: &Id) -> Result<Vec<u8>> {
-        let mut bytes = self.open(sealed)?;
-        if let Some(length) = plain {
-            bytes = zstd::bulk::decompress(&bytes, length as usize)
-                .map_err(|e| Error::integrity(format!("it cannot be decompressed to {length} bytes: {e}")))?;
-        }
-        match name_of(&bytes) == *id {
-            true => Ok(bytes),
-            false => Err(Error::integrity("its content does not match its hash")),
+    /// `bytes` begin with room for the nonce.
+    pub fn close_in_place(&self, mut bytes: Vec<u8>) -> Result<Vec<u8>> {
+        let (nonce, text) = bytes.split_at_mut(NONCE);
+        rand::rng().fill_bytes(nonce);
+        let tag = Aes256CtrPoly1305Aes::new(&self.key).encrypt_in_place_detached(Nonce::from_slice(nonce), &[], text);
+        bytes.extend_from_slice(&tag.map_err(Error::internal)?);
+        Ok(bytes)
+    }
+
+    /// Opens a blob into `plain`, which has its size, and holds it against its name.
+    pub fn open_blob(&self, sealed: &[u8], is_compressed: bool, id: &BlobId, plain: &mut [u8]) -> Result<()> {
+        self.unpack(sealed, is_compressed, plain)?;
+        if hash(plain) == *id { Ok(()) } else { Err(Error::integrity("its content does not match its hash")) }
+    }
+
+    fn unpack(&self, sealed: &[u8], is_compressed: bool, plain: &mut [u8]) -> Result<()> {
+        let size = plain.len();
+        let length = with_buffer(&SEALED, sealed.len(), |copy| {
+            copy.copy_from_slice(sealed);
+            self.open_in_place(copy).map(|mut text| match is_compressed {
+                true => DECOMPRESSOR.with_borrow_mut(|decompressor| decompressor.decompress_to_buffer(text, plain)),
+                false => text.read(plain),
+            })
+        })?;
+        match length {
+            Ok(length) if length == size => Ok(()),
+            Ok(length) => Err(Error::integrity(format!("it has {length} bytes instead of {size}"))),
+            Err(e) => Err(Error::integrity(format!("it cannot be decompressed to {size} bytes: {e}"))),
         }
     }
 
-    /// Seals a blob compressed.
+    /// Compresses and seals a blob. The result is opened again, as faulty memory would else go unnoticed until a restore.
     pub fn close_blob(&self, plain: &[u8]) -> Result<Vec<u8>> {
-        self.close(&zstd::bulk::compress(plain, LEVEL).map_err(Error::internal)?)
+        let sealed = with_buffer(&SEALED, zstd::zstd_safe::compress_bound(plain.len()), |compressed| {
+            let length = COMPRESSOR.with_borrow_mut(|compressor| {
+                compressor.set_compression_level(LEVEL)?;
+                compressor.compress_to_buffer(plain, compressed)
+            });
+            self.close(&compressed[..length.map_err(Error::internal)?])
+        })?;
+        match with_buffer(&PLAIN, plain.len(), |again| self.unpack(&sealed, true, again).is_ok() && again == plain) {
+            true => Ok(sealed),
+            false => Err(Error::integrity("data changed while it was compressed and encrypted; check the memory of this host")),
+        }
     }
 
     /// Opens a whole object: an index, a snapshot record.
@@ -102,21 +157,70 @@ impl Seal {
 
     /// A short name for a password that says nothing about it to anyone without the master key.
     pub fn fingerprint(&self, password: &str) -> String {
-        let mut hash = Sha256::new();
-        hash.update(b"mainstay key fingerprint 1");
-        hash.update(self.key);
-        hash.update(password);
-        hex::encode(&hash.finalize()[..12])
+        hex::encode(&hash(&[b"mainstay key fingerprint 1", &self.key[..], password.as_bytes()].concat())[..12])
     }
 }
 
+pub fn hash(bytes: &[u8]) -> BlobId {
+    to_id(&digest(&SHA256, bytes))
+}
+
+fn to_id(digest: &Digest) -> BlobId {
+    let mut id = BlobId::default();
+    id.copy_from_slice(digest.as_ref());
+    id
+}
+
 pub fn name_of(bytes: &[u8]) -> Id {
-    Id::new(Sha256::digest(bytes).into())
+    Id::new(hash(bytes))
 }
 
 /// The 32 bytes behind an id.
-pub fn raw(id: &Id) -> Vec<u8> {
-    hex::decode(&*id.to_hex()).unwrap_or_default()
+pub fn raw(id: &Id) -> BlobId {
+    hex::FromHex::from_hex(&*id.to_hex()).unwrap_or_default()
+}
+
+/// Hashes and counts what is read from a stream or written to it.
+pub struct Hashing<T> {
+    stream: T,
+    context: Context,
+    length: u64,
+}
+
+impl<T> Hashing<T> {
+    pub fn new(stream: T) -> Hashing<T> {
+        Hashing { stream, context: Context::new(&SHA256), length: 0 }
+    }
+
+    pub fn len(&self) -> u64 {
+        self.length
+    }
+
+    pub fn finish(self) -> (T, BlobId) {
+        (self.stream, to_id(&self.context.finish()))
+    }
+
+    fn note(&mut self, bytes: &[u8]) -> usize {
+        self.context.update(bytes);
+        self.length += bytes.len() as u64;
+        bytes.len()
+    }
+}
+
+impl<T: Read> Read for Hashing<T> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.stream.read(buffer).map(|read| self.note(&buffer[..read]))
+    }
+}
+
+impl<T: Write> Write for Hashing<T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.stream.write(bytes).map(|written| self.note(&bytes[..written]))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.stream.flush()
+    }
 }
 
 #[cfg(test)]
@@ -128,8 +232,11 @@ mod tests {
         let seal = Seal::new(MasterKey::new());
         let plain = vec![7; 100_000];
         let mut sealed = seal.close_blob(&plain).unwrap();
-        assert_eq!(seal.open_blob(&sealed, Some(100_000), &name_of(&plain)).unwrap(), plain);
-        assert!(seal.open_blob(&sealed, Some(100_000), &name_of(b"other")).is_err());
+        let mut opened = vec![0; 100_000];
+        seal.open_blob(&sealed, true, &hash(&plain), &mut opened).unwrap();
+        assert_eq!(opened, plain);
+        assert!(seal.open_blob(&sealed, true, &hash(b"other"), &mut opened).is_err());
+        seal.open_blob(&seal.close(&plain).unwrap(), false, &hash(&plain), &mut opened).unwrap();
         assert_eq!(seal.open_object(&seal.close_object(b"{}").unwrap()).unwrap(), b"{}");
         sealed[20] ^= 1;
         assert!(seal.open(&sealed).is_err());

@@ -8,6 +8,7 @@ use super::{
 use crate::{
     place::Objects,
     record::{self, Record},
+    workers::Workers,
 };
 use mainstay_drivers::storage::{Snapshot, SnapshotLabel};
 use mainstay_model::{BackupId, ClusterId, Error, Result, Time};
@@ -41,23 +42,26 @@ fn label(file: &SnapshotFile) -> Option<SnapshotLabel> {
     })
 }
 
-fn read(repo: &Repo, id: &Id) -> Result<Found> {
-    let sealed = read_object(repo.objects.as_ref(), FileType::Snapshot, id)?;
-    let name = || repo.objects.name(FileType::Snapshot, id);
-    let plain = repo.seal.open_object(&sealed).map_err(|e| damaged(&name(), &e.message))?;
+fn read(objects: &dyn Objects, seal: &Seal, id: &Id) -> Result<Found> {
+    let sealed = read_object(objects, FileType::Snapshot, id)?;
+    let name = || objects.name(FileType::Snapshot, id);
+    let plain = seal.open_object(&sealed).map_err(|e| damaged(&name(), &e.message))?;
     let file: SnapshotFile = serde_json::from_slice(&plain).map_err(|e| damaged(&name(), &e.to_string()))?;
     Ok(Found { id: *id, label: label(&file), file })
 }
 
 fn each(repo: &Repo) -> Result<Vec<Result<Found>>> {
-    let mut found = Vec::new();
-    for object in repo.objects.list(FileType::Snapshot)? {
-        let one = read(repo, &object.id);
-        let gone = one.is_err() && !repo.objects.list(FileType::Snapshot)?.iter().any(|o| o.id == object.id);
-        if !gone {
-            found.push(one);
-        }
-    }
+    let (objects, seal, readers, mut found) = (repo.objects.clone(), repo.seal.clone(), repo.readers(), Vec::new());
+    let unless_gone = move |id: &Id| {
+        let one = read(objects.as_ref(), &seal, id);
+        let is_gone = one.is_err() && !objects.list(FileType::Snapshot)?.iter().any(|o| o.id == *id);
+        Ok((!is_gone).then_some(one))
+    };
+    let ids = repo.objects.list(FileType::Snapshot)?.into_iter().map(|object| object.id);
+    Workers::new(readers, 2 * readers, unless_gone)?.for_each(ids, |one| {
+        found.extend(one);
+        Ok(())
+    })?;
     Ok(found)
 }
 
@@ -97,16 +101,16 @@ pub fn get(repo: &Repo, snapshot: &str) -> Result<Found> {
     if !repo.objects.list(FileType::Snapshot)?.iter().any(|o| o.id == id) {
         return Err(Error::not_found("snapshot", snapshot));
     }
-    read(repo, &id)
+    read(repo.objects.as_ref(), &repo.seal, &id)
 }
 
 /// Our own file in the snapshot.
 pub fn record(blobs: &Blobs, found: &Found) -> Result<Record> {
     let root = blobs.tree(&found.file.tree)?;
-    let node = root.nodes.iter().find(|n| n.name == record::NAME).ok_or_else(|| {
+    let (_, content) = root.nodes().find(|(node, _)| node.name == record::NAME).ok_or_else(|| {
         Error::integrity(format!("snapshot {} has no {}: it was not made by Mainstay", &found.id.to_hex()[..8], record::NAME))
     })?;
-    Record::from_json(&blobs.content(node)?)
+    Record::from_json(&blobs.read(content)?)
 }
 
 /// The packs an index file names.

@@ -1,157 +1,253 @@
-//! Puts the trees right that the archiver wrote.
-//!
-//! It stores the size a file had when it was listed. A stream has none, a relation file grows while
-//! it is read, and a reader that trusts the number (restic itself restores a file of size 0 as an
-//! empty one) would lose data. And our own file comes last in time but not in name, while readers
-//! search directories by name. So every tree is read back, corrected where needed, and what
-//! changed goes into one more pack with an index of its own.
+//! Directories as the format stores them: one blob of JSON that has the IDs of all chunks of all its files. For a database of a
+//! terabyte that is a gigabyte, so it is read and written as a stream, and the IDs lie in a [`Spool`].
 
 use super::{
-    backend::Ledger,
-    base::Splices,
-    blobs::Blobs,
-    seal::{name_of, raw},
+    seal::{BlobId, Hashing, LEVEL, NONCE, Seal},
+    spool::Spool,
 };
 use mainstay_model::{Error, ErrorCode, Result};
-use rustic_core::{
-    FileType, Id, TreeId,
-    repofile::{Node, NodeType, Tree},
+use rustic_core::repofile::Node;
+use serde::{
+    Deserialize, Deserializer,
+    de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor},
 };
-use serde_json::json;
-use std::{collections::HashSet, path::Path};
+use std::{
+    fmt,
+    io::{BufReader, BufWriter, Read, Write},
+    ops::Range,
+    path::Path,
+};
 
-/// The root of the corrected trees; `root` itself when nothing was wrong. What was not read but kept
-/// gets its pieces here.
-pub fn settle(blobs: &Blobs, root: &TreeId, splices: &Splices, ledger: &Ledger) -> Result<TreeId> {
-    let mut mender = Mender { blobs, ledger, splices, pack: Pack::default(), made: HashSet::new() };
-    let settled = mender.tree(root, Path::new(""), splices.root())?;
-    mender.flush()?;
-    Ok(settled)
+const ID: usize = size_of::<BlobId>();
+/// So many IDs are read from a spool at once.
+const BLOCK: u64 = 1024;
+const BUFFER: usize = 128 << 10;
+
+/// The chunks of one file.
+#[derive(Clone)]
+pub struct Content<'a> {
+    ids: &'a Spool,
+    /// Of the spool's bytes.
+    unread: Range<u64>,
+    block: std::vec::IntoIter<BlobId>,
 }
 
-struct Mender<'a> {
-    blobs: &'a Blobs,
-    ledger: &'a Ledger,
-    splices: &'a Splices,
-    pack: Pack,
-    made: HashSet<Id>,
-}
-
-#[derive(Default)]
-struct Pack {
-    bytes: Vec<u8>,
-    blobs: Vec<PackBlob>,
-}
-
-struct PackBlob {
-    id: Id,
-    offset: u32,
-    length: u32,
-    plain: u32,
-}
-
-const PACK_BYTES: usize = 16 << 20;
-
-impl Mender<'_> {
-    /// `base` is the same directory in the earlier snapshot. If it cannot be read, it counts as empty.
-    fn tree(&mut self, id: &TreeId, path: &Path, base: Option<TreeId>) -> Result<TreeId> {
-        let mut tree = self.blobs.tree(id)?;
-        let base = base.and_then(|id| self.blobs.tree(&id).ok());
-        let mut changed = false;
-        for node in &mut tree.nodes {
-            let at = path.join(node.name());
-            changed |= self.node(node, &at, base.as_ref())?;
-        }
-        if !tree.nodes.is_sorted_by(|a, b| a.name < b.name) {
-            tree.nodes.sort_by(|a, b| a.name.cmp(&b.name));
-            changed = true;
-        }
-        if changed { self.store(&tree) } else { Ok(*id) }
+impl<'a> Content<'a> {
+    pub fn new(ids: &'a Spool, bytes: Range<u64>) -> Content<'a> {
+        Content { ids, unread: bytes, block: vec![].into_iter() }
     }
+}
 
-    fn node(&mut self, node: &mut Node, path: &Path, base: Option<&Tree>) -> Result<bool> {
-        match node.node_type {
-            NodeType::Dir => {
-                let old = node.subtree.ok_or_else(|| Error::integrity("a directory was stored without content"))?;
-                let below = base.and_then(|tree| tree.nodes.iter().find(|n| n.name == node.name)?.subtree);
-                let new = self.tree(&old, path, below)?;
-                node.subtree = Some(new);
-                Ok(new != old)
+impl Iterator for Content<'_> {
+    type Item = Result<BlobId>;
+
+    fn next(&mut self) -> Option<Result<BlobId>> {
+        if self.block.len() == 0 && !self.unread.is_empty() {
+            let mut block = vec![[0; ID]; BLOCK.min((self.unread.end - self.unread.start) / ID as u64) as usize];
+            if let Err(e) = self.ids.read(self.unread.start, block.as_flattened_mut()) {
+                return Some(Err(e));
             }
-            NodeType::File => {
-                let stored = node.content.clone();
-                self.splices.fill(self.blobs, path, node, base)?;
-                let size = self.blobs.pieces(node).try_fold(0, |sum, spot| Ok::<_, Error>(sum + spot?.size()))?;
-                Ok(std::mem::replace(&mut node.meta.size, size) != size || node.content != stored)
-            }
-            _ => Ok(false),
+            self.unread.start += (block.len() * ID) as u64;
+            self.block = block.into_iter();
         }
+        self.block.next().map(Ok)
+    }
+}
+
+pub struct Tree {
+    /// Without their content, which is that range of `ids`.
+    nodes: Vec<(Node, Range<u64>)>,
+    ids: Spool,
+}
+
+impl Tree {
+    /// An error unless `json` has the hash `id`.
+    pub fn parse(json: impl Read, id: &BlobId, scratch: Option<&Path>) -> Result<Tree> {
+        let (mut tree, mut json) = (Tree { nodes: vec![], ids: Spool::new(scratch) }, Hashing::new(json));
+        let mut parser = serde_json::Deserializer::from_reader(BufReader::with_capacity(BUFFER, &mut json));
+        let parsed = Parse(&mut tree, Level::Tree).deserialize(&mut parser).and_then(|()| parser.end());
+        parsed.map_err(|e| Error::integrity(format!("a directory in it is not readable: {e}")))?;
+        if json.finish().1 == *id { Ok(tree) } else { Err(Error::integrity("its content does not match its hash")) }
     }
 
-    fn store(&mut self, tree: &Tree) -> Result<TreeId> {
-        let (plain, id) = tree.serialize().map_err(Error::internal)?;
-        let blob = id.into_inner();
-        if self.blobs.has(&id) || !self.made.insert(blob) {
-            return Ok(id);
-        }
-        let sealed = self.blobs.seal.close_blob(&plain)?;
-        self.pack.blobs.push(PackBlob {
-            id: blob,
-            offset: self.pack.bytes.len() as u32,
-            length: sealed.len() as u32,
-            plain: u32::try_from(plain.len())
-                .map_err(|_| Error::failed(ErrorCode::TooLarge, "a directory has too many entries to be stored"))?,
-        });
-        self.pack.bytes.extend_from_slice(&sealed);
-        if self.pack.bytes.len() >= PACK_BYTES {
-            self.flush()?;
-        }
-        Ok(id)
+    pub fn get(&self, place: usize) -> Option<(&Node, Content<'_>)> {
+        self.nodes.get(place).map(|(node, bytes)| (node, Content::new(&self.ids, bytes.clone())))
     }
 
-    /// Writes the pack, and only then the index that names it.
-    fn flush(&mut self) -> Result<()> {
-        let mut pack = std::mem::take(&mut self.pack);
-        if pack.blobs.is_empty() {
-            return Ok(());
+    pub fn nodes(&self) -> impl Iterator<Item = (&Node, Content<'_>)> {
+        (0..).map_while(|place| self.get(place))
+    }
+}
+
+/// What a value of the JSON is.
+#[derive(Clone, Copy)]
+enum Level {
+    Tree,
+    Nodes,
+    Node,
+    Content,
+}
+
+struct Parse<'a>(&'a mut Tree, Level);
+
+#[derive(Deserialize)]
+struct HexId(#[serde(with = "const_hex")] BlobId);
+
+impl<'de> DeserializeSeed<'de> for Parse<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
+        match self.1 {
+            Level::Tree | Level::Node => json.deserialize_map(self),
+            Level::Nodes | Level::Content => json.deserialize_option(self),
         }
-        let header = self.blobs.seal.close(&pack.header())?;
-        pack.bytes.extend_from_slice(&header);
-        pack.bytes.extend_from_slice(&(header.len() as u32).to_le_bytes());
-        let id = self.write(FileType::Pack, std::mem::take(&mut pack.bytes))?;
-        let index = serde_json::to_vec(&pack.index(&id)).map_err(Error::internal)?;
-        self.write(FileType::Index, self.blobs.seal.close_object(&index)?)?;
+    }
+}
+
+impl<'de> Visitor<'de> for Parse<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        f.write_str("a part of a directory")
+    }
+
+    fn visit_none<E>(self) -> Result<(), E> {
         Ok(())
     }
 
-    fn write(&self, kind: FileType, bytes: Vec<u8>) -> Result<Id> {
-        let (id, size) = (name_of(&bytes), bytes.len() as u64);
-        self.blobs.objects.write(kind, &id, &[bytes.into()])?;
-        self.ledger.note(kind, id, size);
-        Ok(id)
+    fn visit_some<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
+        json.deserialize_seq(self)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
+        if let Level::Nodes = self.1 {
+            while list.next_element_seed(Parse(self.0, Level::Node))?.is_some() {}
+            return Ok(());
+        }
+        while let Some(HexId(id)) = list.next_element()? {
+            self.0.ids.push(&id);
+        }
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        let (from, mut fields) = (self.0.ids.len(), serde_json::Map::new());
+        while let Some(key) = map.next_key::<String>()? {
+            match (self.1, key.as_str()) {
+                (Level::Tree, "nodes") => map.next_value_seed(Parse(self.0, Level::Nodes))?,
+                (Level::Tree, _) => map.next_value::<IgnoredAny>().map(drop)?,
+                (_, "content") => map.next_value_seed(Parse(self.0, Level::Content))?,
+                _ => drop(fields.insert(key, map.next_value()?)),
+            }
+        }
+        if let Level::Node = self.1 {
+            self.0.nodes.push((serde_json::from_value(fields.into()).map_err(de::Error::custom)?, from..self.0.ids.len()));
+        }
+        Ok(())
     }
 }
 
-impl Pack {
-    /// Type 3, a compressed tree blob; its stored and its plain length; its id.
-    fn header(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        for blob in &self.blobs {
-            out.push(3);
-            out.extend_from_slice(&blob.length.to_le_bytes());
-            out.extend_from_slice(&blob.plain.to_le_bytes());
-            out.extend_from_slice(&raw(&blob.id));
-        }
-        out
+/// A tree that is ready for a pack.
+pub struct SealedTree {
+    pub id: BlobId,
+    pub bytes: Vec<u8>,
+    pub size: u32,
+}
+
+/// Nodes have to come in the order of their names, as readers search by them.
+pub struct TreeWriter {
+    json: BufWriter<Hashing<zstd::Encoder<'static, Vec<u8>>>>,
+    has_nodes: bool,
+}
+
+impl TreeWriter {
+    pub fn new() -> Result<TreeWriter> {
+        let mut json = BufWriter::with_capacity(BUFFER, Hashing::new(zstd::Encoder::new(vec![0; NONCE], LEVEL)?));
+        json.write_all(br#"{"nodes":["#)?;
+        Ok(TreeWriter { json, has_nodes: false })
     }
 
-    fn index(&self, id: &Id) -> serde_json::Value {
-        let blob = |b: &PackBlob| {
-            json!({
-                "id": &*b.id.to_hex(), "type": "tree", "offset": b.offset, "length": b.length, "uncompressed_length": b.plain,
-            })
+    /// `content` is for a file.
+    pub fn add(&mut self, mut node: Node, content: impl Iterator<Item = Result<BlobId>>) -> Result<()> {
+        const CONTENT: &str = r#""content":["#;
+        if std::mem::replace(&mut self.has_nodes, true) {
+            self.json.write_all(b",")?;
+        }
+        node.content = node.is_file().then(Vec::new);
+        let text = serde_json::to_string(&node).map_err(Error::internal)?;
+        // In a name, these quotes would be escaped.
+        let (head, tail) = text.split_at(text.find(CONTENT).map_or(0, |at| at + CONTENT.len()));
+        self.json.write_all(head.as_bytes())?;
+        let mut quoted = [b'"'; 2 * ID + 3];
+        quoted[0] = b',';
+        for (place, id) in content.enumerate() {
+            const_hex::encode_to_slice(id?, &mut quoted[2..2 + 2 * ID]).map_err(Error::internal)?;
+            self.json.write_all(&quoted[usize::from(place == 0)..])?;
+        }
+        Ok(self.json.write_all(tail.as_bytes())?)
+    }
+
+    pub fn finish(mut self, seal: &Seal) -> Result<SealedTree> {
+        self.json.write_all(b"]}\n")?;
+        let json = self.json.into_inner().map_err(|e| e.into_error())?;
+        let too_large = |_| Error::failed(ErrorCode::TooLarge, "a directory has too many files or too much data to be stored");
+        let size = u32::try_from(json.len()).map_err(too_large)?;
+        let (compressing, id) = json.finish();
+        Ok(SealedTree { id, bytes: seal.close_in_place(compressing.finish()?)?, size })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::restic::seal::hash;
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
+    use rustic_core::{
+        Id,
+        repofile::{self, MasterKey, Metadata, NodeType},
+    };
+
+    fn sample() -> repofile::Tree {
+        let node = |name: &str, kind, ids: Option<u32>| Node {
+            content: ids.map(|count| (0..count).map(|n| Id::new(hash(&n.to_le_bytes())).into()).collect()),
+            ..Node::new_node(name.as_ref(), kind, Metadata { size: 7, mode: Some(0o600), ..Metadata::default() })
         };
-        let blobs: Vec<_> = self.blobs.iter().map(blob).collect();
-        json!({ "packs": [{ "id": &*id.to_hex(), "blobs": blobs, "time": jiff::Timestamp::now().to_string() }] })
+        let dir = Node { subtree: Some(Id::new([1; 32]).into()), ..node("d", NodeType::Dir, None) };
+        let link = node("l", NodeType::from_link(Path::new(r#""content":["#)), None);
+        let files = [("a\"content\":[", 2), ("empty", 0), ("large", 2500)].map(|(name, ids)| node(name, NodeType::File, Some(ids)));
+        repofile::Tree { nodes: [&files[..], &[dir, link]].concat() }
+    }
+
+    #[test]
+    fn trees_are_read_and_written_as_the_library_does_it() {
+        let (json, _) = sample().serialize().unwrap();
+        let tree = Tree::parse(&json[..], &hash(&json), None).unwrap();
+        let (mut writer, seal) = (TreeWriter::new().unwrap(), Seal::new(MasterKey::new()));
+        tree.nodes().for_each(|(node, content)| writer.add(node.clone(), content).unwrap());
+        let sealed = writer.finish(&seal).unwrap();
+        assert!(zstd::decode_all(&seal.open(&sealed.bytes).unwrap()[..]).unwrap() == json);
+        assert_eq!((sealed.id, sealed.size as usize), (hash(&json), json.len()));
+        assert!(Tree::parse(&json[..], &[0; 32], None).is_err());
+        let empty = br#"{"nodes":null}"#;
+        assert_eq!(Tree::parse(&empty[..], &hash(empty), None).unwrap().nodes().count(), 0);
+    }
+
+    #[test]
+    fn changed_bytes_are_read_as_the_library_reads_them_or_refused() {
+        let mut tree = sample();
+        tree.nodes.remove(2);
+        let (json, _) = tree.serialize().unwrap();
+        for seed in 0..2000 {
+            let (mut rng, mut json) = (StdRng::seed_from_u64(seed), json.clone());
+            let at = rng.random_range(0..json.len());
+            json[at] = b"\"[]{},:0an\\"[rng.random_range(0..11)];
+            if let (Ok(ours), Ok(theirs)) = (Tree::parse(&json[..], &hash(&json), None), serde_json::from_slice::<repofile::Tree>(&json)) {
+                let with_content =
+                    |(node, content): (&Node, Content)| (node.name.clone(), content.map(|id| Id::new(id.unwrap())).collect());
+                let wanted =
+                    theirs.nodes.into_iter().map(|n| (n.name, n.content.into_iter().flatten().map(|id| id.into_inner()).collect()));
+                assert_eq!(ours.nodes().map(with_content).collect::<Vec<(_, Vec<_>)>>(), wanted.collect::<Vec<_>>(), "seed {seed}");
+            }
+        }
     }
 }

@@ -2,20 +2,22 @@
 
 use super::{
     Repo,
-    blobs::{Blobs, Spot, damaged},
+    blobs::{Blobs, SLICE, check_object},
+    index::{self, IndexPack},
     seal::name_of,
-    snapshots,
-    survey::{self, Survey},
+    snapshots, survey,
 };
-use crate::source::Tally;
+use crate::{source::Tally, workers::Workers};
 use mainstay_drivers::{progress::Progress, storage::Depth};
-use mainstay_model::Result;
-use rustic_core::{FileType, Id, repofile::IndexPack};
+use mainstay_model::{Kind, Result};
+use rustic_core::{FileType, Id, repofile::BlobType};
 use std::{
-    collections::HashSet,
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicBool, atomic::AtomicU64, atomic::Ordering, mpsc::Receiver, mpsc::sync_channel},
-    thread,
+    collections::HashMap,
+    sync::{Arc, atomic::AtomicBool},
 };
+
+/// Each has a whole pack in memory.
+const READERS: usize = 2;
 
 pub fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<u64> {
     loop {
@@ -35,86 +37,60 @@ pub fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, ab
 fn attempt(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<u64> {
     let found = snapshots::get(repo, snapshot)?;
     progress.say("checking the structure");
-    let survey = survey::take(repo, &found.file.tree)?;
-    let packs = survey.check_presence(repo)?;
-    snapshots::record(&Blobs::open(repo)?, &found)?;
-    match depth {
-        Depth::Structure => Ok(survey.tree_bytes),
-        Depth::Data | Depth::Unread => {
-            progress.say("reading all data");
-            progress.total(packs.values().sum());
-            let known = if depth == Depth::Unread { repo.site.read_lately() } else { HashSet::new() };
-            data(repo, &survey, &known, progress, abandoned)
-        }
+    let blobs = Blobs::open(repo)?;
+    let mut survey = survey::take(&blobs, &found.file.tree)?;
+    snapshots::record(&blobs, &found)?;
+    if depth == Depth::Structure {
+        return Ok(survey.tree_bytes);
     }
+    progress.say("reading all data");
+    progress.total(survey.packs.values().sum());
+    if depth == Depth::Unread {
+        let known = repo.site.read_lately();
+        survey.packs.retain(|id, _| !known.contains(id));
+    }
+    data(repo, blobs, survey.packs, progress, &Tally::new(progress, abandoned))
 }
 
 /// Reads every pack whole: its hash covers each byte of it; and each blob: decrypted, decompressed
-/// and held against its own hash. But for the `known` ones.
-fn data(repo: &Repo, survey: &Survey, known: &HashSet<Id>, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<u64> {
-    let tally = Tally::new(progress, abandoned);
-    let blobs = Blobs::open(repo)?;
-    let good = AtomicU64::new(0);
-    let (tx, rx) = sync_channel::<IndexPack>(2);
-    let rx = Mutex::new(rx);
-    thread::scope(|scope| {
-        for _ in 0..2 {
-            scope.spawn(|| work(&rx, (repo, &blobs), &tally, &good, progress));
+/// and held against its own hash.
+fn data(repo: &Repo, blobs: Blobs, mut unread: HashMap<Id, u64>, progress: &Progress, tally: &Tally) -> Result<u64> {
+    let (site, shown, total) = (repo.site.clone(), progress.clone(), unread.values().sum());
+    let mut readers = Workers::new(READERS, READERS, move |pack: &IndexPack| {
+        let checked = check_pack(&blobs, pack);
+        if checked.as_ref().is_err_and(|e| e.kind == Kind::Integrity) {
+            site.note_damaged(pack.id);
         }
-        let mut seen = HashSet::new();
-        let sent = survey.each_pack(repo, |pack| {
-            if !tally.is_over() && !known.contains(&pack.id.into_inner()) && seen.insert(pack.id) {
-                // The workers only go away when the tally is over.
-                let _ = tx.send(pack);
-            }
-            Ok(())
-        });
-        drop(tx);
-        if let Err(e) = sent {
-            tally.fail(e);
-        }
-    });
-    tally.verdict()?;
-    Ok(good.into_inner())
+        checked?;
+        shown.add(pack.size());
+        site.note_read(pack.id);
+        Ok(())
+    })?;
+    index::each_pack(repo, |pack| {
+        tally.verdict()?;
+        unread.remove(&pack.id).map_or(Ok(()), |_| readers.push(pack).map(drop))
+    })?;
+    while readers.pop()?.is_some() {}
+    // The index may have been rewritten meanwhile.
+    unread.iter().try_for_each(|(id, size)| check_object(repo.objects.as_ref(), FileType::Pack, id, *size))?;
+    Ok(total)
 }
 
-fn work(rx: &Mutex<Receiver<IndexPack>>, (repo, blobs): (&Repo, &Blobs), tally: &Tally, good: &AtomicU64, progress: &Progress) {
-    loop {
-        let next = rx.lock().unwrap_or_else(PoisonError::into_inner).recv();
-        let Ok(pack) = next else { return };
-        if tally.is_over() {
-            continue;
-        }
-        match check_pack(blobs, &pack) {
-            Ok(size) => {
-                good.fetch_add(size, Ordering::Relaxed);
-                progress.add(size);
-                repo.site.note_read(pack.id.into_inner());
-            }
-            Err(e) => {
-                blobs.note_damaged(pack.id.into_inner());
-                tally.fail(e);
-            }
-        }
+fn check_pack(blobs: &Blobs, pack: &IndexPack) -> Result<()> {
+    let (id, size) = (&pack.id, pack.size());
+    // The survey has opened the snapshot's trees, and those of a large database would not fit into memory twice.
+    if size > SLICE && pack.blobs.iter().all(|blob| blob.kind == BlobType::Tree) {
+        return check_object(blobs.objects.as_ref(), FileType::Pack, id, size);
     }
-}
-
-fn check_pack(blobs: &Blobs, pack: &IndexPack) -> Result<u64> {
-    let (id, size) = (pack.id.into_inner(), u64::from(pack.pack_size()));
-    let objects = blobs.objects.as_ref();
-    let name = || objects.name(FileType::Pack, &id);
     // Once, and whole: what is hashed is what is opened, and over a wire it is one request.
-    let bytes = objects.read_at(FileType::Pack, &id, 0, size as usize)?;
-    if name_of(&bytes) != id {
-        return Err(damaged(&name(), "its content does not match its hash"));
+    let bytes = blobs.objects.read_at(FileType::Pack, id, 0, size as usize)?;
+    if name_of(&bytes) != *id {
+        return Err(blobs.damaged(id, "its content does not match its hash"));
     }
     for blob in &pack.blobs {
-        let at = blob.location;
-        let plain = at.uncompressed_length.map(|n| n.get());
-        let spot = Spot { id: blob.id.into_inner(), pack: id, offset: at.offset, length: at.length, plain };
-        let sealed = bytes.get(at.offset as usize..).and_then(|rest| rest.get(..at.length as usize));
-        let sealed = sealed.ok_or_else(|| damaged(&name(), "the index refers to data after its end"))?;
-        blobs.open_blob(sealed, &spot)?;
+        let sealed = bytes.get(blob.offset as usize..blob.end() as usize);
+        let sealed = sealed.ok_or_else(|| blobs.damaged(id, "the index refers to data after its end"))?;
+        blobs.open_blob(id, blob, sealed, &mut vec![0; blob.size() as usize])?;
     }
-    Ok(size)
+    Ok(())
 }

@@ -1,5 +1,5 @@
-//! Small reads of a far place, gathered into large ones. A restore of ten thousand small files reads
-//! their packs from front to end; asked for one by one they would take ten thousand round trips.
+//! Small reads of a far place, gathered into large ones. A snapshot's directories lie side by side in a pack; asked for one by one,
+//! each would take a round trip.
 
 use crate::place::Objects;
 use bytes::Bytes;

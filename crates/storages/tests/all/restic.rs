@@ -1,5 +1,6 @@
 //! The local repository against restic itself, against damage, and against interruption.
 
+mod format;
 mod locks;
 
 use crate::common::*;

@@ -25,8 +25,11 @@ async fn a_missing_checksum_is_not_taken_for_a_refused_condition() {
     server.script(|s| if s.is("PUT", "/data/") { Fault::Answer(400, OTHER) } else { Fault::None });
     let error = storage.put(&label(), source(), &quiet()).await.unwrap_err();
     assert!(error.message.contains("Content-MD5"), "{error:?}");
-    let asked = server.seen().iter().filter(|s| s.is("PUT", "/data/")).count();
-    assert_eq!(asked, 1, "it is not written again without a condition");
+    let asked: Vec<_> = server.seen().into_iter().filter(|s| s.is("PUT", "/data/")).map(|s| s.what).collect();
+    assert!(
+        asked.iter().all(|pack| asked.iter().filter(|other| *other == pack).count() == 1),
+        "written again without a condition: {asked:?}"
+    );
 }
 
 /// The end of an upload that met another's, or that a proxy answered.

@@ -1,0 +1,133 @@
+//! The memory that backups and restores of a terabyte take, as rows of a table: `terabyte DIR [GB]`.
+//!
+//! Chunks have 64 bytes instead of 64 KiB, so the index and the trees are those of a database that is 1024 times as large as the data.
+
+#![allow(clippy::result_large_err, reason = "the product's one error is as large as it is")]
+
+use mainstay_drivers::{Result, engine::Chunking, progress::Progress, storage::*};
+use mainstay_model::{BackupId, ClusterId, ProjectId, Secret, StorageId, Time, backup::Facts};
+use mainstay_storages::OpenStorages;
+use std::{
+    fs,
+    io::{self, Cursor},
+    path::Path,
+    sync::Arc,
+};
+
+const CHUNK: u64 = 64;
+/// As in a file of PostgreSQL.
+const CHUNKS_IN_FILE: u64 = 16_384;
+/// Each day, one chunk in so many changes.
+const CHANGE_EVERY: u64 = 50;
+const DAYS: u64 = 30;
+
+fn is_changed(chunk: u64) -> bool {
+    chunk % CHANGE_EVERY == 1
+}
+
+/// The chunks of a file on a day, or only those that change.
+fn content(file: u64, day: u64, is_whole: bool) -> Vec<u8> {
+    let chunks = (0..CHUNKS_IN_FILE).filter(|chunk| is_whole || is_changed(*chunk));
+    chunks.flat_map(|chunk| [file, chunk, if is_changed(chunk) { day } else { 0 }, 0, 0, 0, 0, 0]).flat_map(u64::to_le_bytes).collect()
+}
+
+struct Database {
+    files: std::ops::Range<u64>,
+    day: u64,
+    is_whole: bool,
+    base: Option<String>,
+}
+
+impl Source for Database {
+    fn next(&mut self) -> Option<Result<Entry>> {
+        let (file, day, is_whole) = (self.files.next()?, self.day, self.is_whole);
+        let changed = (0..CHUNKS_IN_FILE).filter(|chunk| is_changed(*chunk)).map(|chunk| chunk * CHUNK..(chunk + 1) * CHUNK);
+        let keep = if self.base.is_some() { Keep::Except(changed.collect()) } else { Keep::Nothing };
+        let open: Opener = Box::new(move || Ok(Box::new(Cursor::new(content(file, day, is_whole)))));
+        let kind = EntryKind::File { size: Some(CHUNKS_IN_FILE * CHUNK), may_vanish: false, open, keep };
+        Some(Ok(Entry { path: format!("base/{file:06}").into(), mode: 0o600, mtime: Time(0), kind }))
+    }
+    fn finish(&mut self) -> Result<Facts> {
+        Ok(Facts::default())
+    }
+    fn expected_bytes(&self) -> Option<u64> {
+        None
+    }
+    fn base(&self) -> Option<&str> {
+        self.base.as_deref()
+    }
+}
+
+/// Compares each file with what it has to be on the last day.
+struct Compare(Cursor<Vec<u8>>);
+
+impl Sink for Compare {
+    fn dir(&self, _: &SnapshotEntry) -> io::Result<()> {
+        Ok(())
+    }
+    fn symlink(&self, _: &SnapshotEntry, _: &Path) -> io::Result<()> {
+        Ok(())
+    }
+    fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
+        let file = entry.path.to_string_lossy().trim_start_matches("base/").parse().map_err(io::Error::other)?;
+        Ok(Box::new(Compare(Cursor::new(content(file, DAYS, true)))))
+    }
+}
+
+impl FileSink for Compare {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let mut wanted = vec![0; bytes.len()];
+        io::Read::read_exact(&mut self.0, &mut wanted)?;
+        if wanted == bytes { Ok(()) } else { Err(io::Error::other("other bytes were restored")) }
+    }
+    fn finish(self: Box<Self>) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+async fn measure<T>(name: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+    fs::write("/proc/self/clear_refs", "5")?;
+    let done = work.await?;
+    let status = fs::read_to_string("/proc/self/status")?;
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse::<u64>().ok());
+    println!("| {name} | {} |", peak.expect("the peak of memory") * 1024 / 1_000_000);
+    Ok(done)
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let dir = std::path::PathBuf::from(std::env::args().nth(1).expect("a directory"));
+    let gigabytes: u64 = std::env::args().nth(2).map_or(1000, |n| n.parse().expect("gigabytes"));
+    let files = 0..gigabytes * 1_000_000_000 / (CHUNKS_IN_FILE * CHUNK * 1024);
+    let place = Place::Local { path: dir.join("repository") };
+    let reference = RepositoryRef {
+        storage: StorageSpec {
+            id: StorageId::new(),
+            name: "here".into(),
+            place,
+            secret: None,
+            limits: Default::default(),
+            edition: 1,
+            holds_backups: false,
+        },
+        project: ProjectId::new(),
+        cluster: ClusterId::new(),
+        chunking: Chunking::Fixed(CHUNK as u32),
+        keys: RepositoryKeys { own: Secret::new("example"), recovery: Vec::new() },
+    };
+    let (storage, progress) = (OpenStorages::new().with_scratch(dir).open(&reference, true).await?, Progress::default());
+    let put = async |files, day, is_whole, base| {
+        let (backup, cluster, kind) = (BackupId::new(), reference.cluster.clone(), "manual".into());
+        let label = SnapshotLabel { backup, cluster, cluster_name: "large".into(), kind, description: String::new(), created_at: Time(0) };
+        Ok(storage.put(&label, Box::new(Database { files, day, is_whole, base }), &progress).await?.snapshot)
+    };
+    let first = measure("first backup", put(files.clone(), 0, true, None)).await?;
+    // What the days in between add to the index, without the time that their backups would take.
+    put(files.end..files.end * DAYS, 1, false, None).await?;
+    let last = measure("backup on the last day", async {
+        storage.bases().expect("restic has bases").base(&first, &[]).await?;
+        put(files, DAYS, false, Some(first)).await
+    });
+    let last = last.await?;
+    measure("its restore", storage.get(&last, Arc::new(Compare(Cursor::default())), &progress)).await
+}

@@ -1,0 +1,83 @@
+//! Bytes that are appended and read again. When they are many, they go to a file without a name.
+
+use mainstay_model::{Error, Result};
+use std::{
+    fs::File,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+};
+
+const IN_MEMORY: usize = 8 << 20;
+
+pub struct Spool {
+    /// Where the file is made. `None` if nothing more can go there: on a full disk, memory has to do.
+    dir: Option<PathBuf>,
+    file: Option<File>,
+    in_file: u64,
+    tail: Vec<u8>,
+}
+
+impl Spool {
+    pub fn new(dir: Option<&Path>) -> Spool {
+        Spool { dir: dir.map(Path::to_owned), file: None, in_file: 0, tail: vec![] }
+    }
+
+    pub fn len(&self) -> u64 {
+        self.in_file + self.tail.len() as u64
+    }
+
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.tail.extend_from_slice(bytes);
+        if self.tail.len() < IN_MEMORY {
+            return;
+        }
+        if let Some(dir) = self.dir.take() {
+            match self.flush(&dir) {
+                Ok(()) => self.dir = Some(dir),
+                Err(e) => tracing::warn!("the repository's index stays in memory, as it cannot be written to {}: {e}", dir.display()),
+            }
+        }
+    }
+
+    fn flush(&mut self, dir: &Path) -> std::io::Result<()> {
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(tempfile::tempfile_in(dir)?),
+        };
+        file.write_all_at(&self.tail, self.in_file)?;
+        self.in_file += self.tail.len() as u64;
+        self.tail.clear();
+        Ok(())
+    }
+
+    pub fn read(&self, at: u64, buffer: &mut [u8]) -> Result<()> {
+        let (of_file, of_tail) = buffer.split_at_mut(self.in_file.saturating_sub(at).min(buffer.len() as u64) as usize);
+        if let Some(file) = self.file.as_ref().filter(|_| !of_file.is_empty()) {
+            file.read_exact_at(of_file, at).map_err(|e| Error::from(e).context("reading a temporary file"))?;
+        }
+        let from = at.saturating_sub(self.in_file) as usize;
+        of_tail.copy_from_slice(&self.tail[from..from + of_tail.len()]);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_come_back_from_the_file_from_memory_and_from_both() {
+        let dir = tempfile::tempdir().unwrap();
+        let all = (0..=250u8).collect::<Vec<_>>().repeat(IN_MEMORY / 100);
+        for (dir, has_file) in [(dir.path().to_owned(), true), (dir.path().join("missing"), false)] {
+            let mut spool = Spool::new(Some(&dir));
+            all.chunks(1 << 20).for_each(|bytes| spool.push(bytes));
+            assert_eq!((spool.len(), spool.tail.len() < IN_MEMORY), (all.len() as u64, has_file));
+            for at in [0, IN_MEMORY - 50, 2 * IN_MEMORY - 50, 2 * IN_MEMORY, all.len() - 100] {
+                let mut read = [0; 100];
+                spool.read(at as u64, &mut read).unwrap();
+                assert_eq!(read, all[at..at + 100], "at {at}");
+            }
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Blobs by their IDs. A terabyte has 15 million, so a table takes 8 bytes of memory for each while it is filled, and next to nothing
+//! once it is frozen. The rest is in a [`Spool`].
+
+use super::{
+    seal::{BlobId, OVERHEAD},
+    spool::Spool,
+};
+use mainstay_model::Result;
+use rustic_core::repofile::BlobType;
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, path::Path};
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct IndexBlob {
+    #[serde(with = "const_hex::serde::no_prefix")]
+    pub id: BlobId,
+    #[serde(rename = "type")]
+    pub kind: BlobType,
+    pub offset: u32,
+    pub length: u32,
+    /// `None` if it is not compressed.
+    pub uncompressed_length: Option<u32>,
+}
+
+impl IndexBlob {
+    /// Of its content.
+    pub fn size(&self) -> u64 {
+        self.uncompressed_length.unwrap_or(self.length.saturating_sub(OVERHEAD as u32)).into()
+    }
+
+    pub fn end(&self) -> u64 {
+        u64::from(self.offset) + u64::from(self.length)
+    }
+}
+
+/// A blob's ID, the number of its pack, its offset and its two lengths.
+const RECORD: usize = 48;
+const KEYS_IN_BLOCK: usize = 64;
+const MOST_RECENT: usize = 1 << 20;
+
+/// A key is the beginning of an ID with the blob's type, and then the number of its record.
+pub struct Table {
+    records: Spool,
+    recent: BTreeSet<u64>,
+    sorted: Vec<u64>,
+    /// Sorted keys in blocks, and the first key of each.
+    frozen: Spool,
+    firsts: Vec<u64>,
+}
+
+fn prefix(kind: BlobType, id: &BlobId) -> u64 {
+    u64::from(u32::from_be_bytes([id[0], id[1], id[2], id[3]]) & !1 | u32::from(kind == BlobType::Tree)) << 32
+}
+
+impl Table {
+    pub fn new(scratch: Option<&Path>) -> Table {
+        Table { sorted: vec![], recent: BTreeSet::new(), records: Spool::new(scratch), frozen: Spool::new(scratch), firsts: vec![] }
+    }
+
+    pub fn insert(&mut self, pack: u32, blob: &IndexBlob) {
+        let key = self.store(pack, blob);
+        self.recent.insert(key);
+        if self.recent.len() == MOST_RECENT {
+            self.sorted.extend(std::mem::take(&mut self.recent));
+            self.sorted.sort_unstable();
+        }
+    }
+
+    /// Faster than [`Table::insert`], but nothing may be looked up before [`Table::freeze`].
+    pub fn extend(&mut self, pack: u32, blobs: &[IndexBlob]) {
+        for blob in blobs {
+            let key = self.store(pack, blob);
+            self.sorted.push(key);
+        }
+    }
+
+    /// Frees the memory of the keys so far. Only the first call does that.
+    pub fn freeze(&mut self) {
+        if !self.firsts.is_empty() {
+            return;
+        }
+        let mut keys = std::mem::take(&mut self.sorted);
+        keys.extend(std::mem::take(&mut self.recent));
+        keys.sort_unstable();
+        self.firsts = keys.iter().step_by(KEYS_IN_BLOCK).copied().collect();
+        keys.resize(self.firsts.len() * KEYS_IN_BLOCK, u64::MAX);
+        keys.iter().for_each(|key| self.frozen.push(&key.to_le_bytes()));
+    }
+
+    fn store(&mut self, pack: u32, blob: &IndexBlob) -> u64 {
+        let key = prefix(blob.kind, &blob.id) | (self.records.len() / RECORD as u64);
+        self.records.push(&blob.id);
+        self.records.push([pack, blob.offset, blob.length, blob.uncompressed_length.unwrap_or(0)].map(u32::to_le_bytes).as_flattened());
+        key
+    }
+
+    pub fn find(&self, kind: BlobType, id: &BlobId) -> Result<Option<(u32, IndexBlob)>> {
+        let first = prefix(kind, id);
+        let last = first | u64::from(u32::MAX - 1);
+        let sorted = self.sorted[self.sorted.partition_point(|key| *key < first)..].iter().take_while(|key| **key <= last);
+        let mut keys: Vec<u64> = sorted.chain(self.recent.range(first..=last)).copied().collect();
+        let from = self.firsts.partition_point(|key| *key < first).saturating_sub(1);
+        for number in (from..self.firsts.len()).take_while(|number| self.firsts[*number] <= last) {
+            let mut block = [[0; 8]; KEYS_IN_BLOCK];
+            self.frozen.read((number * size_of_val(&block)) as u64, block.as_flattened_mut())?;
+            let rest = &block[block.partition_point(|key| u64::from_le_bytes(*key) < first)..];
+            keys.extend(rest.iter().map(|key| u64::from_le_bytes(*key)).take_while(|key| *key <= last));
+        }
+        for key in keys {
+            let mut record = [0; RECORD];
+            self.records.read((key - first) * RECORD as u64, &mut record)?;
+            if record.starts_with(id) {
+                let [pack, offset, length, plain] = [8, 9, 10, 11].map(|word| u32::from_le_bytes(record.as_chunks().0[word]));
+                return Ok(Some((pack, IndexBlob { id: *id, kind, offset, length, uncompressed_length: (plain > 0).then_some(plain) })));
+            }
+        }
+        Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blobs_whose_ids_begin_alike_are_told_apart() {
+        let blob = |first: u8, last: u8, kind| {
+            let id = std::array::from_fn(|at| if at == 31 { last } else { first });
+            IndexBlob { id, kind, offset: last.into(), length: 40, uncompressed_length: None }
+        };
+        let kinds = [(0, BlobType::Data), (7, BlobType::Data), (7, BlobType::Tree), (0xff, BlobType::Tree)];
+        let mut table = Table::new(None);
+        for (pack, (first, kind)) in (0..).zip(kinds) {
+            table.extend(pack, &(0..150).map(|last| blob(first, last, kind)).collect::<Vec<_>>());
+            table.insert(pack, &blob(first, 150, kind));
+        }
+        table.freeze();
+        for (pack, (first, kind)) in (0..).zip(kinds) {
+            table.insert(pack, &blob(first, 151, kind));
+            let find = |last| table.find(kind, &blob(first, last, kind).id).unwrap().map(|(pack, blob)| (pack, blob.offset, blob.size()));
+            (0..=151).for_each(|last| assert_eq!(find(last), Some((pack, last.into(), 8))));
+            assert_eq!(find(152), None);
+        }
+        assert!(table.find(BlobType::Tree, &[0; 32]).unwrap().is_none());
+    }
+}

@@ -1,0 +1,192 @@
+//! Threads that do the same work on many inputs. Results come in the order of the inputs, and only a few are under way at a time.
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
+use mainstay_drivers::background::SpareProcessor;
+use mainstay_model::{Error, Result};
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread::{self, JoinHandle},
+    time::{Duration, Instant},
+};
+
+const MOST_PROCESSORS: usize = 8;
+/// A result from the spare processor that is this late is computed again.
+const SPARE_TIMEOUT: Duration = Duration::from_millis(50);
+/// After a job that took this long, that processor is busy. A thread that is held up there may have a lock of the allocator, which all
+/// threads need, so it stays away for a while.
+const SPARE_BUSY: Duration = Duration::from_millis(200);
+const SPARE_PAUSE: Duration = Duration::from_secs(20);
+
+/// How many threads are useful for computing.
+pub fn processors() -> usize {
+    thread::available_parallelism().map_or(1, |count| count.get().min(MOST_PROCESSORS))
+}
+
+type Channel<T> = (Sender<T>, Receiver<T>);
+type Work<I, O> = Arc<dyn Fn(&I) -> Result<O> + Send + Sync>;
+
+struct Job<I, O> {
+    /// Gone if the result is no longer wanted.
+    input: Weak<I>,
+    reply: Sender<Result<O>>,
+    is_on_spare: Arc<AtomicBool>,
+}
+
+struct Pending<I, O> {
+    input: Arc<I>,
+    reply: Receiver<Result<O>>,
+    is_on_spare: Arc<AtomicBool>,
+}
+
+pub struct Workers<I, O> {
+    work: Work<I, O>,
+    queue: Channel<Job<I, O>>,
+    pending: VecDeque<Pending<I, O>>,
+    window: usize,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
+    /// At most `window` inputs are under way.
+    pub fn new(threads: usize, window: usize, work: impl Fn(&I) -> Result<O> + Send + Sync + 'static) -> Result<Self> {
+        let mut workers = Workers { work: Arc::new(work), queue: unbounded(), pending: VecDeque::new(), window, threads: vec![] };
+        for _ in 0..threads {
+            let (jobs, work) = (workers.queue.1.clone(), workers.work.clone());
+            workers.threads.push(thread::Builder::new().spawn(move || serve(&jobs, &work, false))?);
+        }
+        Ok(workers)
+    }
+
+    /// Adds a thread for the time in which the processor that was left to the databases is idle. The work must have no effects, as it
+    /// may be done twice.
+    pub fn with_spare_processor(self) -> Result<Self> {
+        if let Some(spare) = SpareProcessor::find() {
+            let (jobs, work) = (self.queue.1.clone(), self.work.clone());
+            // Never joined: it may stand still for long.
+            thread::Builder::new().name("backup spare".into()).spawn(move || spare.use_while_idle().then(|| serve(&jobs, &work, true)))?;
+        }
+        Ok(self)
+    }
+
+    /// If the window is full, waits for the oldest input and returns it with its result.
+    pub fn push(&mut self, input: I) -> Result<Option<(Arc<I>, O)>> {
+        let oldest = if self.pending.len() >= self.window { self.pop()? } else { None };
+        let (input, (sender, reply), is_on_spare) = (Arc::new(input), bounded(1), Arc::<AtomicBool>::default());
+        let job = Job { input: Arc::downgrade(&input), reply: sender, is_on_spare: is_on_spare.clone() };
+        self.queue.0.send(job).map_err(|_| ended_early())?;
+        self.pending.push_back(Pending { input, reply, is_on_spare });
+        Ok(oldest)
+    }
+
+    /// The oldest input with its result; `None` if nothing is under way.
+    pub fn pop(&mut self) -> Result<Option<(Arc<I>, O)>> {
+        let Some(Pending { input, reply, is_on_spare }) = self.pending.pop_front() else { return Ok(None) };
+        let result = loop {
+            match reply.recv_timeout(SPARE_TIMEOUT) {
+                Ok(result) => break result,
+                Err(RecvTimeoutError::Timeout) if is_on_spare.load(Ordering::Relaxed) => break (self.work)(&input),
+                Err(RecvTimeoutError::Timeout) if !self.threads.iter().all(JoinHandle::is_finished) => {}
+                Err(_) => break Err(ended_early()),
+            }
+        };
+        Ok(Some((input, result?)))
+    }
+
+    /// Passes the result of each input to `take`, up to the first error.
+    pub fn for_each(mut self, inputs: impl IntoIterator<Item = I>, mut take: impl FnMut(O) -> Result<()>) -> Result<()> {
+        for input in inputs {
+            self.push(input)?.map_or(Ok(()), |(_, result)| take(result))?;
+        }
+        while let Some((_, result)) = self.pop()? {
+            take(result)?;
+        }
+        Ok(())
+    }
+}
+
+fn serve<I, O>(jobs: &Receiver<Job<I, O>>, work: &Work<I, O>, is_spare: bool) {
+    for job in jobs {
+        job.is_on_spare.store(is_spare, Ordering::Relaxed);
+        let start = Instant::now();
+        if let Some(input) = job.input.upgrade() {
+            let _ = job.reply.send(work(&input));
+        }
+        if is_spare && start.elapsed() > SPARE_BUSY {
+            thread::sleep(SPARE_PAUSE);
+        }
+    }
+}
+
+fn ended_early() -> Error {
+    Error::internal("a storage thread ended early")
+}
+
+impl<I, O> Drop for Workers<I, O> {
+    /// Waits for the work that has begun, and drops the rest.
+    fn drop(&mut self) {
+        self.pending.clear();
+        self.queue = unbounded();
+        self.threads.drain(..).for_each(|thread| drop(thread.join()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::AtomicUsize;
+
+    #[test]
+    fn results_come_in_order_up_to_the_first_error() {
+        let begun = Arc::new(AtomicUsize::new(0));
+        let counted = begun.clone();
+        let workers = Workers::new(3, 4, move |n: &u64| {
+            counted.fetch_add(1, Ordering::Relaxed);
+            thread::sleep(Duration::from_millis(3 - n % 3));
+            if *n == 20 { Err(Error::internal("twenty")) } else { Ok(*n) }
+        });
+        let mut seen = vec![];
+        let ended = workers.unwrap().for_each(0..1000, |n| {
+            seen.push(n);
+            Ok(())
+        });
+        assert!(ended.is_err());
+        assert_eq!(seen, (0..20).collect::<Vec<_>>());
+        assert!(begun.load(Ordering::Relaxed) <= 24, "no more than the window is begun");
+    }
+
+    #[test]
+    fn a_panic_is_an_error() {
+        let mut workers = Workers::new(1, 2, |_: &u8| -> Result<()> { panic!("on purpose") }).unwrap();
+        for n in 0..2 {
+            workers.push(n).unwrap();
+        }
+        assert!(workers.pop().is_err() && workers.pop().is_err());
+    }
+
+    #[test]
+    fn a_spare_thread_that_stands_still_is_not_waited_for() {
+        let (release, released) = bounded::<()>(0);
+        let (report, reports) = unbounded();
+        let mut workers = Workers::new(1, 4, move |n: &u32| {
+            if thread::current().name() == Some("spare") {
+                report.send(()).unwrap();
+                let _ = released.recv();
+            }
+            Ok(n + 1)
+        })
+        .unwrap();
+        let (jobs, work) = (workers.queue.1.clone(), workers.work.clone());
+        thread::Builder::new().name("spare".into()).spawn(move || serve(&jobs, &work, true)).unwrap();
+        let mut n = 0;
+        while reports.is_empty() {
+            workers.push(n).unwrap();
+            assert_eq!(workers.pop().unwrap().unwrap().1, n + 1);
+            n += 1;
+        }
+        drop((workers, release));
+    }
+}
