@@ -4,11 +4,15 @@ use crate::{
     Result,
     node::{Node, NodePlan, Target, Upstream},
     progress::Progress,
-    storage::Source,
+    storage::{FileSink, Source},
 };
 use async_trait::async_trait;
 use mainstay_model::backup::{Check, Facts};
-use std::path::{Path, PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 /// Capture and restore. Capture happens next to a running engine without stopping it.
 #[async_trait]
@@ -34,6 +38,11 @@ pub trait Backups: Send + Sync {
     }
 
     fn seeds(&self, _plan: &NodePlan) -> Option<&dyn Seeds> {
+        None
+    }
+
+    /// For an engine that can do part of [`Self::prepare`] and [`Self::settle`] while the files are written.
+    fn begin_restore(&self, _node: &Node) -> Option<Arc<dyn Restore>> {
         None
     }
 
@@ -76,6 +85,19 @@ pub trait Backups: Send + Sync {
 
     /// Commands for a person with `restic` alone, after `restic restore … --target DIR` ran.
     fn manual_steps(&self, version: &str) -> Vec<String>;
+}
+
+/// One restore into `paths.data`. It sees the files while they are written, and so need not read them again.
+#[async_trait]
+pub trait Restore: Send + Sync {
+    /// Gets the bytes of the file `path` in `paths.data` in place of `out`.
+    fn file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>>;
+
+    /// In place of [`Backups::prepare`].
+    async fn prepare(&self, facts: &Facts) -> Result<Vec<Check>>;
+
+    /// In place of [`Backups::settle`].
+    async fn settle(&self) -> Result<()>;
 }
 
 /// For engines whose own way to copy a primary works only on its host. A replica elsewhere begins with a capture.

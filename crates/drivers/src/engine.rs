@@ -26,7 +26,7 @@ use crate::{
 };
 pub use crate::{
     abilities::{ANSWER_BYTES, AccountKeeper, AssertionQueries, Consistency, Extensions, Held, Incremental, NOT_THERE},
-    backups::{Backups, Seeds, StoppedBackups},
+    backups::{Backups, Restore, Seeds, StoppedBackups},
     failover::{Failover, LogTaken, WritesStopped},
     info::{Chunking, Clients, Info, WireProtocol},
     node::{Exposure, Installed, Isolation, Node, NodePlan, PROBE_TIMEOUT, Paths, Service, ShardPlan, Target, Upstream},

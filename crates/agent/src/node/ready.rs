@@ -119,7 +119,7 @@ impl Agent {
                 return Err(self.hangs(awaited, &seen).await);
             }
             sleep(pause).await;
-            pause = (pause * 3 / 2).min((begun.elapsed() / 20).clamp(5 * FIRST_PAUSE, LONGEST_PAUSE));
+            pause = (pause * 3 / 2).min((begun.elapsed() / 20).clamp(2 * FIRST_PAUSE, LONGEST_PAUSE));
         }
     }
 

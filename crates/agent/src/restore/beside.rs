@@ -19,7 +19,7 @@ use crate::{
     },
 };
 use mainstay_drivers::{
-    engine::{Exposure, Node, NodePlan},
+    engine::{Exposure, Node, NodePlan, Restore},
     runtime::{InstanceId, StopMode},
     storage::{Sink, SnapshotEntryKind, Storage},
     wal_archive::PIECES,
@@ -44,6 +44,8 @@ struct Beside<'a> {
     verb: &'a RestoreBeside,
     label: &'a Label,
     node: Node,
+    /// `None` if the engine reads the files after they were written.
+    restore: Option<Arc<dyn Restore>>,
     owner: Option<Owner>,
     instance: InstanceId,
     act: &'a Act,
@@ -117,7 +119,9 @@ impl Agent {
         self.fetch(&beside, storage.as_ref(), &parts, bytes).await?;
         let backups = self.backups(&verb.plan.engine)?;
         act.progress.say("checking the files");
-        let prepared = going_on(&act.progress, "checking the files", backups.prepare(&beside.node, parts.first())).await?;
+        let restore = beside.restore.as_deref();
+        let preparing = restore.map_or_else(|| backups.prepare(&beside.node, parts.first()), |restore| restore.prepare(parts.first()));
+        let prepared = going_on(&act.progress, "checking the files", preparing).await?;
         let mut checks = good(prepared)?;
         if let Some(replay) = &verb.replay {
             self.fetch_log(&beside, replay).await?;
@@ -133,7 +137,8 @@ impl Agent {
         ended?;
         checks.extend(ran.checks);
         self.mark(&beside, Stage::Checked).await?;
-        going_on(&act.progress, "checking every page", backups.settle(&beside.node)).await?;
+        let settling = restore.map_or_else(|| backups.settle(&beside.node), Restore::settle);
+        going_on(&act.progress, "checking every page", settling).await?;
         // A restore test is judged by its caller, together with its proof.
         if !verb.accept_differences && verb.drill.is_none() {
             first_failure(&checks)?;
@@ -151,7 +156,9 @@ impl Agent {
         let owner = Owner::of(served.installed.user.as_deref())?;
         let paths = self.volumes.prepare_beside(&verb.plan, label, owner.as_ref())?;
         let node = Node { paths, exposure: Exposure::Isolated, ..served };
-        Ok(Beside { verb, label, node, owner, instance: isolated(&verb.plan.id, label), act })
+        // A restore test is judged by the engine's own tools, from the disk.
+        let restore = if verb.drill.is_none() { self.backups(&verb.plan.engine)?.begin_restore(&node) } else { None };
+        Ok(Beside { verb, label, node, restore, owner, instance: isolated(&verb.plan.id, label), act })
     }
 
     /// The size of the snapshot's files. An error unless there is a tenth more free space.
@@ -179,15 +186,15 @@ impl Agent {
         root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
         let (engine, parts) = (Arc::clone(self.engine(&beside.verb.plan.engine)?), parts.clone());
         let place = move |captured: &Path| parts.place(captured, |inside| engine.abilities().backups?.restored_path(inside));
-        let sink = Arc::new(DirectorySink::new(root.open(beside.label.as_str())?, beside.owner.clone(), place));
+        let sink =
+            Arc::new(DirectorySink::new(root.open(beside.label.as_str())?, beside.owner.clone(), place).through(beside.restore.clone()));
         progress.say("fetching the backup");
         progress.total(bytes);
         let got = storage.get(&beside.verb.snapshot, Arc::clone(&sink) as Arc<dyn Sink>, progress).await;
         if let Some(entry) = sink.refused() {
             return Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive));
         }
-        got?;
-        blocking(move || Ok(sink.sync()?)).await
+        got
     }
 
     /// A restore test has a time limit.

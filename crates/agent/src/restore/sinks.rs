@@ -5,22 +5,28 @@
 //! engine needs.
 
 use crate::{host::owner::Owner, node::volumes};
-use mainstay_drivers::storage::{FileSink, Sink, SnapshotEntry};
+use mainstay_drivers::{
+    engine::Restore,
+    storage::{FileSink, Sink, SnapshotEntry},
+};
 use rustix::{
-    fs::{Mode, OFlags},
+    fs::{Advice, Mode, OFlags},
     io::Errno,
 };
 use std::{
     ffi::OsStr,
     fs::File,
     io::{self, Write},
+    num::NonZeroU64,
+    ops::Range,
     os::fd::OwnedFd,
     path::{Component, Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 const NEW_FILE: OFlags = OFlags::RDWR.union(OFlags::CREATE).union(OFlags::EXCL).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const FLUSH_BYTES: u64 = 8 << 20;
 
 /// Maps the path in the snapshot to the path on disk; `None` skips the file.
 type Place = Box<dyn Fn(&Path) -> Option<PathBuf> + Send + Sync>;
@@ -30,12 +36,18 @@ pub(crate) struct DirectorySink {
     root: OwnedFd,
     owner: Option<Owner>,
     place: Place,
+    restore: Option<Arc<dyn Restore>>,
     refused: Mutex<Option<String>>,
 }
 
 impl DirectorySink {
     pub fn new(root: OwnedFd, owner: Option<Owner>, place: impl Fn(&Path) -> Option<PathBuf> + Send + Sync + 'static) -> Self {
-        DirectorySink { root, owner, place: Box::new(place), refused: Mutex::default() }
+        DirectorySink { root, owner, place: Box::new(place), restore: None, refused: Mutex::default() }
+    }
+
+    /// Lets the engine see the files while they are written.
+    pub fn through(self, restore: Option<Arc<dyn Restore>>) -> Self {
+        DirectorySink { restore, ..self }
     }
 
     /// The entry that was refused, and why. The storage's own error does not say that.
@@ -129,7 +141,11 @@ impl DirectorySink {
         let (parent, name) = self.parent(path)?;
         let fd = rustix::fs::openat(&parent, name, NEW_FILE, Mode::RUSR | Mode::WUSR).map_err(|e| twice(path, e))?;
         self.own(&fd)?;
-        Ok(Box::new(Plain(File::from(fd))))
+        let file = Box::new(Plain { file: File::from(fd), unflushed: 0..0 });
+        match &self.restore {
+            Some(restore) => restore.file(path, file),
+            None => Ok(file),
+        }
     }
 }
 
@@ -152,16 +168,28 @@ fn twice(path: &Path, e: Errno) -> io::Error {
     if e == Errno::EXIST { unsafe_entry(path, "exists twice") } else { e.into() }
 }
 
-struct Plain(File);
+struct Plain {
+    file: File,
+    /// The bytes that were written, and are not yet on their way to the disk.
+    unflushed: Range<u64>,
+}
 
 impl FileSink for Plain {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_all(bytes)
+        self.file.write_all(bytes)?;
+        self.unflushed.end += bytes.len() as u64;
+        let length = self.unflushed.end - self.unflushed.start;
+        if length >= FLUSH_BYTES {
+            // Linux starts to write dirty pages on this advice, so the disk works meanwhile and the sync at the end is short.
+            let _ = rustix::fs::fadvise(&self.file, self.unflushed.start, NonZeroU64::new(length), Advice::DontNeed);
+            self.unflushed.start = self.unflushed.end;
+        }
+        Ok(())
     }
     /// If the file system cannot share blocks, the bytes are copied.
     fn share(&mut self, file: &File) -> io::Result<Option<File>> {
-        match rustix::fs::ioctl_ficlone(&self.0, file) {
-            Ok(()) => self.0.try_clone().map(Some),
+        match rustix::fs::ioctl_ficlone(&self.file, file) {
+            Ok(()) => self.file.try_clone().map(Some),
             Err(Errno::NOSPC | Errno::DQUOT) => Err(Errno::NOSPC.into()),
             Err(_) => Ok(None),
         }

@@ -14,7 +14,7 @@ use crate::{
     login_file::LoginFile,
     renamed,
     stream_files::StreamFiles,
-    tools::{completed, tool},
+    tools::{completed, large_pipe, tool},
 };
 use mainstay_drivers::{
     Result,
@@ -168,7 +168,8 @@ struct Reading {
 
 impl Reading {
     fn begin(parts: Parts) -> io::Result<Reading> {
-        let (pipe, writer) = io::pipe()?;
+        // A gate can stop the tool only through a small pipe.
+        let (pipe, writer) = if parts.gate.is_some() { io::pipe()? } else { large_pipe()? };
         let login = parts.handle.block_on(LoginFile::write(&parts.node)).map_err(io::Error::other)?;
         let tool = parts.handle.spawn(run(parts.node.clone(), login.argument(), File::from(OwnedFd::from(writer))));
         Ok(Reading { pipe, aside: None, files: StreamFiles::new(), has_tables: false, tool: Some(tool), login: Some(login), parts })

@@ -7,6 +7,7 @@ use crate::{
     gtid::{self, Gtid},
     names::REPLICATION,
     role::{self, Role},
+    sizing,
     tools::{base_dir, completed, run_offline, succeeded, tool},
 };
 use async_trait::async_trait;
@@ -121,7 +122,8 @@ pub(super) fn quoted(value: &str) -> String {
 
 /// Applies to copied files what was written while they were copied. Without it a server may start on them, and be corrupt.
 pub(super) async fn prepare(node: &Node, data: &Path) -> Result<()> {
-    let args = vec!["--no-defaults".into(), "--prepare".into(), format!("--target-dir={}", text(data))];
+    let memory = format!("--use-memory={}", sizing::memory_to_prepare(&node.plan.settings));
+    let args = vec!["--no-defaults".into(), "--prepare".into(), memory, format!("--target-dir={}", text(data))];
     completed(node, node.runtime.exec(tool(node, "mariadb-backup", args)?).await?).map(drop)
 }
 

@@ -6,33 +6,31 @@ use crate::{
     config::isolated_files,
     connect::{Session, admin},
     counts, defaults, events,
-    feed::{NOTHING, feed},
     names::{ADMIN, USER},
     prove::{is_alarm, read_all},
     replicate::{NOTES, prepare},
     role::{self, Role},
-    tools::tool,
+    unpack::Unpacking,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Node, NodePlan, Seeds},
+    engine::{AccountKeeper, Backups, Node, NodePlan, Restore, Seeds},
     files,
     progress::Progress,
-    runtime::Streams,
-    storage::Source,
+    storage::{FileSink, Source},
 };
-use mainstay_engine_support::{arg as text, give_to, last_words, remove_file, version_key};
+use mainstay_engine_support::{give_to, remove_file, version_key};
 use mainstay_model::{
     Error, ErrorCode,
     backup::{Check, Facts},
 };
 use std::{
-    fs::File,
     io,
-    os::fd::OwnedFd,
     path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
 };
+use tokio::runtime::Handle;
 
 #[async_trait]
 impl Backups for MariaDb {
@@ -40,16 +38,12 @@ impl Backups for MariaDb {
         capture(node, None, progress).await
     }
 
+    fn begin_restore(&self, node: &Node) -> Option<Arc<dyn Restore>> {
+        Some(Arc::new(StreamedRestore::new(node)))
+    }
+
     async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
-        same_series(node, facts)?;
-        let data = &node.paths.data;
-        give_to(node, data).await?;
-        unpack(node).await?;
-        if !LAST.iter().any(|name| files::is_file(data.join(name))) {
-            return Err(Error::integrity(format!("the backup in {} has no end, so it is not complete", data.display())));
-        }
-        prepare(node, data).await?;
-        Ok(vec![Check::new("stream", true, "all checksums fit, and the log was applied")])
+        StreamedRestore::new(node).prepare(facts).await
     }
 
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
@@ -120,31 +114,51 @@ pub(super) fn same_series(node: &Node, facts: &Facts) -> Result<()> {
     Err(Error::conflict(ErrorCode::VersionMismatch, format!("{sentence}; install {theirs} or a later {}", series(theirs))))
 }
 
-/// Each piece of the stream has a checksum.
-async fn unpack(node: &Node) -> Result<()> {
-    let data = &node.paths.data;
-    let path = data.join(STREAM);
-    let stream = files::edit(&path).map_err(|e| match e.kind() {
-        io::ErrorKind::NotFound => Error::integrity(format!("{} has no {STREAM}, so the backup is not complete", data.display())),
-        _ => Error::from(e).context(format!("reading {}", path.display())),
-    })?;
-    let exec = tool(node, "mbstream", vec!["-x".into(), "-C".into(), text(data)])?;
-    let (input, writer) = io::pipe()?;
-    let feeding = tokio::task::spawn_blocking(move || feed(stream, writer));
-    let out = node.runtime.exec_on(exec, Streams { input: Some(File::from(OwnedFd::from(input))), output: None }).await?;
-    match feeding.await.map_err(Error::internal)? {
-        // The tool says why it read no further.
-        Err(e) if e.kind() != io::ErrorKind::BrokenPipe => return Err(Error::from(e).context(format!("reading {}", path.display()))),
-        _ => {}
+/// Unpacks the stream as it comes, without writing it to the disk first.
+struct StreamedRestore {
+    node: Node,
+    handle: Handle,
+    unpacking: Mutex<Option<Unpacking>>,
+}
+
+impl StreamedRestore {
+    fn new(node: &Node) -> StreamedRestore {
+        StreamedRestore { node: node.clone(), handle: Handle::current(), unpacking: Mutex::default() }
     }
-    if out.status != 0 {
-        let said = last_words(&out);
-        let is_of_the_host = ["No space left", "Permission denied", "Errcode: 28"].iter().any(|why| said.contains(why));
-        let sentence = format!("mbstream could not unpack the backup (exit status {}): {said}", out.status);
-        return Err(if is_of_the_host { Error::failed(ErrorCode::ToolFailed, sentence) } else { Error::integrity(sentence) });
+}
+
+#[async_trait]
+impl Restore for StreamedRestore {
+    /// There is no other file than the stream.
+    fn file(&self, _: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
+        // `prepare` tries again, and has the words for what is wrong.
+        let Ok((unpacking, feed)) = Unpacking::start(&self.node, &self.handle) else { return Ok(out) };
+        *self.unpacking.lock().unwrap_or_else(PoisonError::into_inner) = Some(unpacking);
+        Ok(Box::new(feed))
     }
-    remove_file(&data.join(NOTHING)).await?;
-    remove_file(&path).await
+
+    async fn prepare(&self, facts: &Facts) -> Result<Vec<Check>> {
+        let (node, data) = (&self.node, &self.node.paths.data);
+        same_series(node, facts)?;
+        let begun = self.unpacking.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let unpacking = match begun {
+            Some(unpacking) => unpacking,
+            None => {
+                give_to(node, data).await?;
+                Unpacking::of_file(node).await?
+            }
+        };
+        unpacking.finish(node).await?;
+        if !LAST.iter().any(|name| files::is_file(data.join(name))) {
+            return Err(Error::integrity(format!("the backup in {} has no end, so it is not complete", data.display())));
+        }
+        prepare(node, data).await?;
+        Ok(vec![Check::new("stream", true, "all checksums fit, and the log was applied")])
+    }
+
+    async fn settle(&self) -> Result<()> {
+        MariaDb.settle(&self.node).await
+    }
 }
 
 async fn login(session: &mut Session) -> Result<Check> {

@@ -49,6 +49,12 @@ pub(super) fn recommended(log: &Log, defaults: &[Parameter], share: &Share) -> V
     all.map(|(name, value, reason)| RecommendedSetting { name: name.into(), value, reason }).collect()
 }
 
+/// What `mariadb-backup` may take to apply the log of a backup. With its default, 100 MB, it writes and reads the same pages again and
+/// again. The node's own server may be running beside it.
+pub(super) fn memory_to_prepare(settings: &BTreeMap<String, String>) -> u64 {
+    (settings.get(BUFFER_POOL).and_then(|value| size(value)).unwrap_or(0) / 4).clamp(100 << 20, 1 << 30)
+}
+
 #[cfg(test)]
 mod tests {
     use super::{

@@ -1,8 +1,9 @@
-//! What is in the stream of a backup, read along as it passes. `feed` has its form.
+//! What is in the stream of a backup, read along as it passes. Each chunk has magic, flags, type, the length of
+//! the path, the path, and what its type has.
 
 use std::collections::BTreeSet;
 
-const MAGIC: &[u8] = b"XBSTCK01";
+pub(super) const MAGIC: &[u8] = b"XBSTCK01";
 /// Magic, flags, type, and the length of the path.
 const HEAD: usize = 14;
 /// Longer than a path can be.
@@ -46,6 +47,14 @@ impl StreamFiles {
     }
 
     pub fn pass(&mut self, mut bytes: &[u8]) {
+        while let Some(taken) = self.pass_until_renamed(bytes) {
+            bytes = &bytes[taken..];
+        }
+    }
+
+    /// Stops after a chunk that renames a file, and returns how many bytes it has passed then.
+    pub fn pass_until_renamed(&mut self, all: &[u8]) -> Option<usize> {
+        let mut bytes = all;
         loop {
             let skipped = bytes.len().min(usize::try_from(self.content).unwrap_or(usize::MAX));
             self.content -= skipped as u64;
@@ -53,9 +62,13 @@ impl StreamFiles {
             self.read.extend_from_slice(&bytes[skipped..taken]);
             bytes = &bytes[taken..];
             if self.content > 0 || self.read.len() < self.length {
-                return;
+                return None;
             }
+            let is_renamed = matches!(self.part, Part::NewPath);
             self.end_part();
+            if is_renamed {
+                return Some(all.len() - bytes.len());
+            }
         }
     }
 

@@ -9,6 +9,7 @@ use mainstay_engine_support::{arg as text, host_files, last_words};
 use mainstay_model::{Error, ErrorCode};
 use std::{
     collections::BTreeMap,
+    io::{self, PipeReader, PipeWriter},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -77,4 +78,11 @@ pub(super) async fn run_offline(node: &Node, data: &Path, statements: &[&str]) -
     let mut exec = tool(node, "mariadbd", vec!["--no-defaults".into(), datadir, base, own, "--bootstrap".into(), "--skip-log-bin".into()])?;
     exec.stdin = statements.iter().fold(String::new(), |all, s| all + s + ";\n").into_bytes();
     succeeded("mariadbd", node, node.runtime.exec(exec).await?).map(drop)
+}
+
+/// With the usual 64 KiB, a tool and its reader take turns instead of working side by side.
+pub(super) fn large_pipe() -> io::Result<(PipeReader, PipeWriter)> {
+    let (reader, writer) = io::pipe()?;
+    let _ = rustix::pipe::fcntl_setpipe_size(&writer, 1 << 20);
+    Ok((reader, writer))
 }

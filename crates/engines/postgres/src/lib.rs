@@ -42,6 +42,7 @@ mod probe;
 mod prove;
 mod replicate;
 mod restore;
+mod restored_files;
 mod roles;
 mod script;
 mod sessions;
@@ -63,6 +64,7 @@ mod views;
 mod wal_archive;
 mod wal_names;
 mod workload;
+mod written;
 
 pub use connect::{as_owner, sql};
 pub use discover::is_installed;

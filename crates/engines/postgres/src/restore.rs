@@ -11,27 +11,25 @@ use crate::{
     amcheck::amcheck,
     capture::{MANIFEST, PIECES, source::capture},
     collations,
-    config::{auto_conf, cleaned, isolated_files, read_auto_conf},
     connect::{Session, admin, ident, sql, try_admin},
     edition::{self, Edition},
     migration,
     probe::Standing,
     prove::{is_alarm, point},
+    restored_files::{Reread, prepare, settle},
     roles,
     survey::Survey,
-    tools::{ControlData, LONG, Tool},
-    trouble::is_of_the_host,
+    tools::LONG,
+    written::CheckedRestore,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Incremental, Node, Target},
-    files::{self, unblocked},
+    engine::{AccountKeeper, Backups, Incremental, Node, Restore, Target},
     gate::Gate,
     progress::Progress,
     storage::{Known, Source},
 };
-use mainstay_engine_support::{arg, give_to, last_words, private_file, remove_file, version_key};
 use mainstay_model::{
     Error, ErrorCode,
     backup::{Check, Facts},
@@ -43,28 +41,6 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 use tokio_postgres::error::SqlState;
-
-/// Directories the server wants to find and a storage may not have kept, being empty.
-const DIRECTORIES: [&str; 18] = [
-    "pg_commit_ts",
-    "pg_dynshmem",
-    "pg_logical",
-    "pg_logical/mappings",
-    "pg_logical/snapshots",
-    "pg_multixact",
-    "pg_notify",
-    "pg_replslot",
-    "pg_serial",
-    "pg_snapshots",
-    "pg_stat",
-    "pg_stat_tmp",
-    "pg_subtrans",
-    "pg_tblspc",
-    "pg_twophase",
-    "pg_wal",
-    "pg_wal/archive_status",
-    "pg_xact",
-];
 
 /// For root, on every Linux: `sudo` is not everywhere.
 const AS_POSTGRES: &str = "runuser -u postgres --";
@@ -79,27 +55,12 @@ impl Backups for Postgres {
         capture(node, None, None, progress).await
     }
 
+    fn begin_restore(&self, node: &Node) -> Option<Arc<dyn Restore>> {
+        Some(Arc::new(CheckedRestore::new(node)))
+    }
+
     async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
-        let data = &node.paths.data;
-        same_major(node, facts).await?;
-        if let Some(edition) = edition::of(node) {
-            edition.same_version(&node.installed, facts).await?;
-        }
-        if !files::is_file(data.join("backup_label")) {
-            // Without it the server starts happily and its data is corrupt.
-            return Err(Error::integrity(format!("{} has no backup_label, so the backup is not complete", data.display())));
-        }
-        for dir in std::iter::once(data.clone()).chain(DIRECTORIES.iter().map(|d| data.join(d))) {
-            node.put_dir(&dir).await?;
-        }
-        give_to(node, data).await?;
-        for leftover in ["standby.signal", "postmaster.pid", "postmaster.opts"] {
-            remove_file(&data.join(leftover)).await?;
-        }
-        let settings = cleaned(&read_auto_conf(data).await?);
-        let files = vec![private_file(auto_conf(data), settings), private_file(data.join("recovery.signal"), String::new())];
-        node.put_files(files).await?;
-        Ok(vec![file_list(node).await?])
+        prepare(node, facts, Reread::All).await
     }
 
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
@@ -142,25 +103,7 @@ impl Backups for Postgres {
     }
 
     async fn settle(&self, node: &Node) -> Result<()> {
-        let control = ControlData::read(node).await?;
-        if control.state != "shut down" {
-            let sentence =
-                format!("the restored data of {} was not shut down cleanly ({}); run its check again", node.plan.name, control.state);
-            return Err(Error::conflict(ErrorCode::NotClean, sentence));
-        }
-        if control.data_checksums {
-            page_checksums(node).await?;
-        }
-        let data = &node.paths.data;
-        // Where a replay stopped must not stop it as a replica one day.
-        let settings = cleaned(&read_auto_conf(data).await?);
-        node.put_files(vec![private_file(auto_conf(data), settings)]).await?;
-        let leftovers =
-            ["recovery.signal", "standby.signal", "backup_label.old", "tablespace_map.old", "backup_manifest", "postmaster.opts"];
-        for file in leftovers.iter().map(|name| data.join(name)).chain(isolated_files(node)) {
-            remove_file(&file).await?;
-        }
-        Ok(())
+        settle(node, Reread::All).await
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
@@ -210,39 +153,6 @@ impl Incremental for Postgres {
     ) -> Result<Box<dyn Source>> {
         capture(node, Some(known), gate, progress).await
     }
-}
-
-/// Data files of one major version mean nothing to another.
-async fn same_major(node: &Node, facts: &Facts) -> Result<()> {
-    let found = unblocked::read_to_string(node.paths.data.join("PG_VERSION")).await.unwrap_or_default();
-    let here = version_key(&node.installed.version).first().copied().unwrap_or_default().to_string();
-    if found.trim() == here {
-        return Ok(());
-    }
-    let sentence = format!(
-        "the backup was made by PostgreSQL {}, but this node runs {}; choose a node with the same major version",
-        facts.engine_version, node.installed.version
-    );
-    Err(Error::conflict(ErrorCode::VersionMismatch, sentence))
-}
-
-/// Every file's presence, size and checksum, and the log's own, by PostgreSQL's own tool.
-async fn file_list(node: &Node) -> Result<Check> {
-    let out =
-        Tool { name: "pg_verifybackup", args: vec!["--quiet".into(), arg(&node.paths.data)], env: vec![], stdin: vec![], timeout: LONG }
-            .run(node)
-            .await?;
-    Ok(match out.status {
-        0 => Check::new("file_list", true, "pg_verifybackup found all files unchanged"),
-        1 if !is_of_the_host(&out.stderr) => Check::new("file_list", false, last_words(&out)),
-        status => {
-            let said = last_words(&out);
-            return Err(Error::failed(
-                ErrorCode::ToolFailed,
-                format!("pg_verifybackup could not check the files (exit status {status}): {said}"),
-            ));
-        }
-    })
 }
 
 /// Waits until the instance has replayed the backup's log and taken up its new timeline.
@@ -334,23 +244,6 @@ fn table_counts(survey: &Survey, node: &Node, facts: &Facts) -> Check {
     let wrong: Vec<_> = facts.exact.iter().filter_map(differs).collect();
     let detail = if wrong.is_empty() { format!("{} counts match", facts.exact.len()) } else { wrong.join("; ") };
     Check::new("table_counts", wrong.is_empty(), detail)
-}
-
-/// Reads every page: what was damaged already when it was captured shows here at the latest.
-async fn page_checksums(node: &Node) -> Result<()> {
-    let args = vec!["--check".into(), "-D".into(), arg(&node.paths.data)];
-    let out = Tool { name: "pg_checksums", args, env: vec![], stdin: vec![], timeout: LONG }.run(node).await?;
-    if out.status == 0 {
-        return Ok(());
-    }
-    let said = last_words(&out);
-    if !out.stderr.contains("checksum verification failed") {
-        return Err(Error::failed(
-            ErrorCode::ToolFailed,
-            format!("pg_checksums could not check the pages (exit status {}): {said}", out.status),
-        ));
-    }
-    Err(Error::integrity(format!("damaged pages in the restored data of {}: {said}", node.plan.name)))
 }
 
 #[cfg(test)]

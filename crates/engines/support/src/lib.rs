@@ -16,5 +16,6 @@ pub mod summed;
 pub mod tables;
 mod tools;
 pub mod users;
+pub mod written;
 
 pub use {directories::*, discovery::*, nodes::*, parameters::*, queries::*, tools::*};

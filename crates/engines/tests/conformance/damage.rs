@@ -105,6 +105,12 @@ async fn damaged_files_are_never_served() {
             let e = refused(outcome, label);
             assert!(matches!(e.kind, Kind::Integrity | Kind::Failed), "{label}: {e:?}");
         }
+        let beside = bed.beside(&node, "in-flight").await;
+        if let Some(restore) = bed.backups().begin_restore(&beside) {
+            let facts = bed.fetch_through(&beside, &stored.snapshot, Some(restore.clone()), true).await.unwrap();
+            let outcome = bed.check_fetched(&node, &beside, "in-flight", &facts, Some(&*restore)).await;
+            assert_eq!(refused(outcome, "bytes that changed on their way").kind, Kind::Integrity);
+        }
         bed.restore_beside(&node, &stored.snapshot, "whole").await.unwrap();
         assert_eq!(bed.numbers(&node).await.len(), 1, "the live data is as it was");
 

@@ -2,7 +2,7 @@
 
 use crate::bed::{Bed, give, is_ready, served};
 use mainstay_drivers::{
-    engine::{Exposure, Node, Paths},
+    engine::{Exposure, Node, Paths, Restore},
     progress::Progress,
     runtime::{InstanceId, StopMode},
     storage::{Depth, FileSink, Sink, SnapshotEntry, SnapshotLabel, Source, Stored},
@@ -66,17 +66,25 @@ impl Bed {
     }
 
     pub async fn fetch(&self, beside: &Node, snapshot: &str) -> Result<Facts> {
+        self.fetch_through(beside, snapshot, None, false).await
+    }
+
+    /// With `flips`, some bits change before `restore` sees them.
+    pub async fn fetch_through(&self, beside: &Node, snapshot: &str, restore: Option<Arc<dyn Restore>>, flips: bool) -> Result<Facts> {
         let (_, facts) = self.storage.facts(snapshot).await?;
         let (engine, user) = (self.engine.clone(), self.installed.user.clone());
         let place = Box::new(move |captured: &Path| engine.abilities().backups?.restored_path(captured));
-        let sink = Arc::new(Plain { root: beside.paths.data.clone(), user, place });
+        let sink = Arc::new(Plain { root: beside.paths.data.clone(), user, place, restore, flips });
         self.storage.get(snapshot, sink, &Progress::default()).await?;
         Ok(facts)
     }
 
     /// Restores beside the live data and checks; nothing isolated outlives this.
     pub async fn restore_beside(&self, node: &Node, snapshot: &str, label: &str) -> Result<Vec<Check>> {
-        self.restore_altered(node, snapshot, label, |_| ()).await
+        let beside = self.beside(node, label).await;
+        let restore = self.backups().begin_restore(&beside);
+        let facts = self.fetch_through(&beside, snapshot, restore.clone(), false).await?;
+        self.check_fetched(node, &beside, label, &facts, restore.as_deref()).await
     }
 
     /// As [`Self::restore_beside`], with something happening to the files before they are looked at.
@@ -84,13 +92,24 @@ impl Bed {
         let beside = self.beside(node, label).await;
         let facts = self.fetch(&beside, snapshot).await?;
         alter(&beside.paths.data);
-        let mut checks = good(self.backups().prepare(&beside, &facts).await?)?;
+        self.check_fetched(node, &beside, label, &facts, None).await
+    }
+
+    pub async fn check_fetched(
+        &self,
+        node: &Node,
+        beside: &Node,
+        label: &str,
+        facts: &Facts,
+        restore: Option<&dyn Restore>,
+    ) -> Result<Vec<Check>> {
+        let mut checks = good(restore.map_or_else(|| self.backups().prepare(beside, facts), |restore| restore.prepare(facts)).await?)?;
         let instance = InstanceId(format!("{}.{label}", node.plan.id));
-        let checked = self.check_running(&beside, &instance, &facts, node).await;
+        let checked = self.check_running(beside, &instance, facts, node).await;
         self.runtime.stop(&instance, StopMode::Kill).await?;
         self.runtime.remove(&instance).await?;
         checks.extend(checked?);
-        self.backups().settle(&beside).await?;
+        restore.map_or_else(|| self.backups().settle(beside), Restore::settle).await?;
         Ok(checks)
     }
 
@@ -147,6 +166,8 @@ struct Plain {
     root: PathBuf,
     user: Option<String>,
     place: Place,
+    restore: Option<Arc<dyn Restore>>,
+    flips: bool,
 }
 
 impl Plain {
@@ -181,7 +202,26 @@ impl Sink for Plain {
         let path = self.at(entry);
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
         give(&path, self.user.as_deref());
-        Ok(Box::new(Written(file)))
+        let out: Box<dyn FileSink> = match &self.restore {
+            Some(restore) => restore.file(path.strip_prefix(&self.root).unwrap(), Box::new(Written(file)))?,
+            None => Box::new(Written(file)),
+        };
+        // A log has room at its end that nothing reads.
+        Ok(if self.flips && !entry.path.starts_with("late") { Box::new(Flipping(out)) } else { out })
+    }
+}
+
+/// Changes one bit of each large write.
+struct Flipping(Box<dyn FileSink>);
+
+impl FileSink for Flipping {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let mut bytes = bytes.to_vec();
+        bytes.iter_mut().skip(500_000).take(1).for_each(|byte| *byte ^= 1);
+        self.0.write(&bytes)
+    }
+    fn finish(self: Box<Self>) -> io::Result<()> {
+        self.0.finish()
     }
 }
 

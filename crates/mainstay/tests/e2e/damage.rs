@@ -2,10 +2,7 @@
 
 use crate::support::{Mainstay, files};
 use mainstay_testkit::until;
-use std::{
-    io::{Read, Seek, SeekFrom, Write},
-    time::Duration,
-};
+use std::{os::unix::fs::FileExt, path::Path, time::Duration};
 
 #[test]
 fn damaged_bytes_fail_the_backup_and_its_restore() {
@@ -18,13 +15,7 @@ fn damaged_bytes_fail_the_backup_and_its_restore() {
         .filter(|f| f.to_string_lossy().contains("/data/"))
         .max_by_key(|f| f.metadata().unwrap().len())
         .unwrap();
-    let mut file = std::fs::File::options().read(true).write(true).open(&pack).unwrap();
-    let mut byte = [0u8; 1];
-    file.seek(SeekFrom::Start(2000)).unwrap();
-    file.read_exact(&mut byte).unwrap();
-    file.seek(SeekFrom::Start(2000)).unwrap();
-    file.write_all(&[byte[0] ^ 0xff]).unwrap();
-    drop(file);
+    flip(&pack, 2000);
 
     let verify = m.say(&["backup", "verify", &id]);
     assert_eq!(verify.code, 8, "{}", verify.err);
@@ -41,6 +32,41 @@ fn damaged_bytes_fail_the_backup_and_its_restore() {
     let next = m.cli(&["backup", "create", "pg-one"]);
     assert_eq!(next["status"], "completed", "{next}");
     m.cli(&["backup", "drill", next["id"].as_str().unwrap()]);
+}
+
+#[test]
+fn neither_a_damaged_page_nor_a_damaged_pack_reaches_the_live_data() {
+    let m = Mainstay::start();
+    m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);
+    m.psql("pg-one", "create table t as select g i, md5(g::text) v from generate_series(1, 20000) g; create table live (i int)");
+    m.psql("pg-one", "vacuum freeze t");
+    let backup = || m.say(&["backup", "create", "pg-one"]).json()["id"].as_str().unwrap().to_string();
+    let refused = |id: &str, why: &str, rows: &str| {
+        m.psql("pg-one", "insert into live values (1)");
+        let started = m.psql("pg-one", "select pg_postmaster_start_time()");
+        let said = m.say(&["restore", "run", id, "--to", "pg-one", "--yes"]);
+        assert!(said.code != 0 && said.err.contains(why), "{}", said.err);
+        assert_eq!(m.psql("pg-one", "select count(*), pg_postmaster_start_time() from live"), format!("{rows}|{started}"));
+    };
+    let good = backup();
+    let packs = files(&m.data().join("storages/local")).into_iter().filter(|f| f.to_string_lossy().contains("/data/"));
+    let pack = packs.max_by_key(|f| f.metadata().unwrap().len()).unwrap();
+
+    let node = m.data().join("nodes").join(m.nodes("pg-one")[0]["id"].as_str().unwrap());
+    let table = node.join("data").join(m.psql("pg-one", "select pg_relation_filepath('t')"));
+    flip(&table, 40 * 8192 + 5000);
+    let with_damaged_page = backup();
+    flip(&table, 40 * 8192 + 5000);
+    refused(&with_damaged_page, "damaged pages in the restored data", "1");
+
+    flip(&pack, pack.metadata().unwrap().len() / 2);
+    refused(&good, "is damaged", "2");
+}
+
+fn flip(path: &Path, at: u64) {
+    let (file, mut byte) = (std::fs::File::options().read(true).write(true).open(path).unwrap(), [0]);
+    file.read_exact_at(&mut byte, at).unwrap();
+    file.write_all_at(&[byte[0] ^ 0xff], at).unwrap();
 }
 
 #[test]

@@ -21,13 +21,17 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{AccountKeeper, Backups, Node, NodePlan, Seeds},
+    engine::{AccountKeeper, Backups, Node, NodePlan, Restore, Seeds},
     progress::Progress,
-    storage::Source,
+    storage::{FileSink, Source},
 };
-use mainstay_engine_support::{give_to, remove_dir, remove_file};
+use mainstay_engine_support::{give_to, remove_dir, remove_file, written::WrittenFiles};
 use mainstay_model::backup::{Check, Facts};
-use std::path::{Path, PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 #[async_trait]
 impl Backups for MySql {
@@ -35,12 +39,12 @@ impl Backups for MySql {
         capture(node, None, progress).await
     }
 
+    fn begin_restore(&self, node: &Node) -> Option<Arc<dyn Restore>> {
+        Some(Arc::new(SummedRestore::new(node)))
+    }
+
     async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
-        same_series(node, facts)?;
-        let data = node.paths.data.clone();
-        give_to(node, &data).await?;
-        let compared = tokio::task::spawn_blocking(move || compare(&data)).await;
-        Ok(vec![compared.map_err(mainstay_model::Error::internal)??])
+        SummedRestore::new(node).prepare(facts).await
     }
 
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
@@ -97,6 +101,37 @@ impl Backups for MySql {
             format!("# The final backup of a deleted cluster has {USER} locked. To unlock it, add --skip-grant-tables and run"),
             format!("# FLUSH PRIVILEGES; ALTER USER {USER} ACCOUNT UNLOCK;"),
         ]
+    }
+}
+
+/// Takes the checksums of the files while they are written.
+struct SummedRestore {
+    node: Node,
+    files: WrittenFiles,
+}
+
+impl SummedRestore {
+    fn new(node: &Node) -> SummedRestore {
+        SummedRestore { node: node.clone(), files: WrittenFiles::default() }
+    }
+}
+
+#[async_trait]
+impl Restore for SummedRestore {
+    fn file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
+        Ok(self.files.watch(path, out))
+    }
+
+    async fn prepare(&self, facts: &Facts) -> Result<Vec<Check>> {
+        same_series(&self.node, facts)?;
+        let (data, files) = (self.node.paths.data.clone(), self.files.clone());
+        give_to(&self.node, &data).await?;
+        let compared = tokio::task::spawn_blocking(move || compare(&data, &files)).await;
+        Ok(vec![compared.map_err(mainstay_model::Error::internal)??])
+    }
+
+    async fn settle(&self) -> Result<()> {
+        MySql.settle(&self.node).await
     }
 }
 

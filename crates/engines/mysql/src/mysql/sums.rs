@@ -2,6 +2,7 @@
 //! tells after a restore whether each is as it was.
 
 use mainstay_drivers::{Result, files};
+use mainstay_engine_support::written::WrittenFiles;
 use mainstay_model::{Error, ErrorCode, backup::Check};
 use std::{
     fs::File,
@@ -123,8 +124,8 @@ impl Read for Summed {
     }
 }
 
-/// Whether all files of the list are below `data` as they were.
-pub(super) fn compare(data: &Path) -> Result<Check> {
+/// Whether all files of the list are below `data` as they were. Those that are not in `written` are read.
+pub(super) fn compare(data: &Path, written: &WrittenFiles) -> Result<Check> {
     let list = files::read_to_string(data.join(LIST)).unwrap_or_default();
     let lines: Vec<&str> = list.lines().collect();
     let Some((last, files)) = lines.split_last().filter(|(last, files)| **last == format!("{} files", files.len())) else {
@@ -132,7 +133,7 @@ pub(super) fn compare(data: &Path) -> Result<Check> {
     };
     for listed in files {
         let path = listed.splitn(3, ' ').nth(2).unwrap_or_default();
-        match sum_of(&data.join(path)) {
+        match written.get(Path::new(path)).map_or_else(|| sum_of(&data.join(path)), |file| Ok((file.crc32c, file.size))) {
             Ok((sum, size)) if line(sum, size, path) == **listed => {}
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(Error::from(e).context(format!("reading {path}"))),
             _ => return Err(Error::integrity(format!("{path} is missing or not as it was when it was backed up"))),
@@ -172,15 +173,15 @@ mod tests {
         }
         assert_eq!(sums.is_complete(), Ok(true));
         std::fs::write(data.join(LIST), sums.list()).unwrap();
-        assert_eq!(compare(data).unwrap().detail, "3 files are as listed in the backup");
+        assert_eq!(compare(data, &WrittenFiles::default()).unwrap().detail, "3 files are as listed in the backup");
         for damage in ["", "pageS", "pages "] {
             std::fs::write(data.join("b.ibd"), damage).unwrap();
-            assert!(compare(data).is_err(), "{damage}");
+            assert!(compare(data, &WrittenFiles::default()).is_err(), "{damage}");
         }
         std::fs::write(data.join("b.ibd"), "pages").unwrap();
-        assert!(compare(data).is_ok());
+        assert!(compare(data, &WrittenFiles::default()).is_ok());
         std::fs::write(data.join(LIST), sums.list().replace("3 files\n", "")).unwrap();
-        assert!(compare(data).is_err());
+        assert!(compare(data, &WrittenFiles::default()).is_err());
     }
 
     #[test]

@@ -26,7 +26,6 @@ use mainstay_model::{
     Error, ErrorCode, Time,
     backup::{DamagedTable, Facts},
 };
-use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, VecDeque},
     io::{self, Cursor},
@@ -77,7 +76,7 @@ impl Late {
         let damaged = damage::named(node, session, damage::lasting(read.damaged, begun.start, stop)).await?;
         let at = now();
         for (path, bytes) in [("backup_label", label.as_bytes()), (walk::CONTROL, control.as_slice())] {
-            let sum = Sum::sha256(Sha256::new_with_prefix(bytes));
+            let sum = Sum::crc32c(crc32c::crc32c(bytes));
             lines.push(Line { path: path.into(), size: bytes.len() as u64, modified: at.micros() / 1_000_000, sum, pieces: None });
         }
         let pieces = begun.piece.map(|piece| AllPieces::of(piece, &lines));

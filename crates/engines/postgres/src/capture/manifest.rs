@@ -61,7 +61,7 @@ struct Listed {
 }
 
 /// The files of a list that [`render`] wrote; `None` for one that is not as it was written.
-pub(super) fn parse(list: &[u8]) -> Option<Vec<Line>> {
+pub(crate) fn parse(list: &[u8]) -> Option<Vec<Line>> {
     let text = std::str::from_utf8(list).ok()?;
     let body = &text[..text.rfind(SUM)?];
     if !text.contains(&hex::encode(Sha256::digest(body.as_bytes()))) {

@@ -119,13 +119,17 @@ impl Pages {
     }
 
     fn fits(&self, page: &[u8], number: u32) -> bool {
-        let stored = u16::from_le_bytes([page[8], page[9]]);
-        is_new(page) || checksum(page, self.first.wrapping_add(number)) == stored
+        is_intact(page, self.first.wrapping_add(number))
     }
 }
 
+/// `number` is the page's in its relation.
+pub(crate) fn is_intact(page: &[u8], number: u32) -> bool {
+    is_new(page) || checksum(page, number) == u16::from_le_bytes([page[8], page[9]])
+}
+
 /// The number of a relation file's segment; `None` for files without pages.
-pub(super) fn segment(path: &Path) -> Option<u32> {
+pub(crate) fn segment(path: &Path) -> Option<u32> {
     let text = path.to_str()?;
     let file = match text.strip_prefix("base/") {
         Some(rest) => rest.split_once('/')?.1,

@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 
 /// Where they lie in the snapshot: in none of the trees that are restored.
 pub(crate) const PIECES: &str = "pieces/crc32c";
+/// The algorithm of the lists of earlier versions.
+pub(super) const SHA256: &str = "SHA256";
 const MAGIC: &[u8] = b"mainstay pieces 1\n";
 
 /// The pieces of one file, in order.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Pieces {
+pub(crate) struct Pieces {
     pub size: u64,
     pub sums: Vec<u32>,
 }
@@ -22,7 +24,7 @@ impl Pieces {
     pub fn sum(&self, piece: u64) -> Sum {
         let length = |number: usize| piece.min(self.size - number as u64 * piece) as usize;
         let whole = self.sums.iter().enumerate().fold(0, |all, (n, sum)| crc32c_combine(all, *sum, length(n)));
-        Sum { algorithm: "CRC32C".into(), hex: hex::encode(whole.to_le_bytes()) }
+        Sum::crc32c(whole)
     }
 }
 
@@ -126,7 +128,7 @@ impl Summing {
 
 /// One file of the manifest.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Line {
+pub(crate) struct Line {
     /// Relative to the data directory.
     pub path: String,
     pub size: u64,
@@ -139,7 +141,7 @@ pub(super) struct Line {
 
 /// A checksum as the list of files has it.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Sum {
+pub(crate) struct Sum {
     /// As PostgreSQL calls it.
     pub algorithm: String,
     pub hex: String,
@@ -147,7 +149,11 @@ pub(super) struct Sum {
 
 impl Sum {
     pub fn sha256(hash: Sha256) -> Sum {
-        Sum { algorithm: "SHA256".into(), hex: hex::encode(hash.finalize()) }
+        Sum { algorithm: SHA256.into(), hex: hex::encode(hash.finalize()) }
+    }
+
+    pub fn crc32c(sum: u32) -> Sum {
+        Sum { algorithm: "CRC32C".into(), hex: hex::encode(sum.to_le_bytes()) }
     }
 }
 

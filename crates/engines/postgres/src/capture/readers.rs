@@ -3,7 +3,7 @@
 use super::{
     ledger::Ticket,
     pages::{Judged, Pages, Pages as Judge},
-    pieces::{Line, Pieces, Sum, Summing},
+    pieces::{Line, Pieces, SHA256, Sum, Summing},
 };
 use sha2::{Digest, Sha256};
 use std::{
@@ -18,12 +18,14 @@ use std::{
 pub(super) struct Measured {
     file: Judged,
     left: u64,
-    hash: Sha256,
+    crc32c: u32,
     line: Line,
     fill: bool,
     ticket: Ticket,
     /// What its checksum must be.
     wanted: Option<Sum>,
+    /// Only if that is one of these.
+    sha256: Option<Sha256>,
     pieces: Option<Summing>,
 }
 
@@ -32,13 +34,13 @@ impl Measured {
     pub fn new(file: File, path: &Path, size: u64, modified: i64, fill: bool, ticket: Ticket) -> Measured {
         let line = Line { path: path.to_string_lossy().into_owned(), size, modified, sum: Sum::default(), pieces: None };
         let mut reader =
-            Measured { file: Judged::new(file), left: size, hash: Sha256::new(), line, fill, ticket, wanted: None, pieces: None };
+            Measured { file: Judged::new(file), left: size, crc32c: 0, line, fill, ticket, wanted: None, sha256: None, pieces: None };
         reader.finish_if_read();
         reader
     }
 
     pub fn wanting(self, sum: Option<Sum>) -> Measured {
-        Measured { wanted: sum, ..self }
+        Measured { sha256: sum.as_ref().filter(|sum| sum.algorithm == SHA256).map(|_| Sha256::new()), wanted: sum, ..self }
     }
 
     /// Looks at the checksums of its pages too.
@@ -53,8 +55,9 @@ impl Measured {
 
     pub(super) fn finish_if_read(&mut self) {
         if self.left == 0 && !self.ticket.done {
-            self.line.sum = Sum::sha256(std::mem::take(&mut self.hash));
-            if self.wanted.as_ref().is_some_and(|wanted| wanted.algorithm == self.line.sum.algorithm && *wanted != self.line.sum) {
+            self.line.sum = Sum::crc32c(self.crc32c);
+            let found = self.sha256.take().map_or_else(|| self.line.sum.clone(), Sum::sha256);
+            if self.wanted.as_ref().is_some_and(|wanted| *wanted != found) {
                 self.ticket.ledger.differs(&self.line.path);
             }
             self.line.pieces = self.pieces.take().map(|summing| Pieces { size: self.line.size, sums: summing.finish() });
@@ -77,7 +80,8 @@ impl Read for Measured {
             buf[..room].fill(0);
             n = room;
         }
-        self.hash.update(&buf[..n]);
+        self.crc32c = crc32c::crc32c_append(self.crc32c, &buf[..n]);
+        self.sha256.iter_mut().for_each(|hash| hash.update(&buf[..n]));
         self.pieces.iter_mut().for_each(|summing| summing.update(&buf[..n]));
         self.left -= n as u64;
         self.finish_if_read();
@@ -248,7 +252,7 @@ mod tests {
             assert_eq!(out, wanted);
         }
         assert!(ledger.idle_within(Duration::ZERO) && ledger.failure().is_none());
-        assert_eq!(ledger.take_lines()[0].sum.hex, hex::encode(Sha256::digest(b"abcd")));
+        assert_eq!(ledger.take_lines()[0].sum, Sum::crc32c(crc32c::crc32c(b"abcd")));
         assert!(Measured::new(file(b"ab"), Path::new("f"), 4, 0, false, ledger.ticket("f")).read_to_end(&mut vec![]).is_err());
         assert!(ledger.failure().is_some());
     }

@@ -1,0 +1,146 @@
+//! Passes the stream of a backup to `mbstream`, which checks the checksum of each chunk and writes the files.
+
+use crate::{
+    capture::STREAM,
+    stream_files::{MAGIC, StreamFiles},
+    tools::{large_pipe, tool},
+};
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    files,
+    runtime::{ExecOutput, Streams},
+    storage::FileSink,
+};
+use mainstay_engine_support::{arg, last_words, remove_file};
+use mainstay_model::{Error, ErrorCode};
+use rustix::fs::{FallocateFlags, fallocate};
+use std::{
+    fs::File,
+    io::{self, PipeWriter, Read, Write},
+    os::fd::OwnedFd,
+};
+use tokio::{runtime::Handle, task::JoinHandle};
+
+/// The file that the chunks of nothing are of.
+const NOTHING: &str = "nothing";
+
+/// A running `mbstream`. It ends when this is dropped.
+pub(super) struct Unpacking(JoinHandle<Result<ExecOutput>>);
+
+impl Unpacking {
+    /// With where the stream goes.
+    pub fn start(node: &Node, handle: &Handle) -> Result<(Unpacking, Feed<PipeWriter>)> {
+        let (exec, runtime) = (tool(node, "mbstream", vec!["-x".into(), "-C".into(), arg(&node.paths.data)])?, node.runtime.clone());
+        let (input, to) = large_pipe()?;
+        let streams = Streams { input: Some(File::from(OwnedFd::from(input))), output: None };
+        Ok((Unpacking(handle.spawn(async move { runtime.exec_on(exec, streams).await })), Feed { to, files: StreamFiles::new() }))
+    }
+
+    /// For a stream that was written to the disk. What was read gives its space back, or a restore would take twice the size of the data.
+    pub async fn of_file(node: &Node) -> Result<Unpacking> {
+        let path = node.paths.data.join(STREAM);
+        let unreadable = |e: io::Error| match e.kind() {
+            io::ErrorKind::NotFound => {
+                Error::integrity(format!("{} has no {STREAM}, so the backup is not complete", node.paths.data.display()))
+            }
+            _ => Error::from(e).context(format!("reading {}", path.display())),
+        };
+        let mut stream = files::edit(&path).map_err(unreadable)?;
+        let (unpacking, mut feed) = Unpacking::start(node, &Handle::current())?;
+        let feeding = tokio::task::spawn_blocking(move || {
+            let (mut buffer, mut at) = (vec![0; 1 << 20], 0);
+            while let read @ 1.. = stream.read(&mut buffer)? {
+                // A file system that cannot do this needs the space.
+                let _ = fallocate(&stream, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, at, read as u64);
+                at += read as u64;
+                feed.write(&buffer[..read])?;
+            }
+            Ok(())
+        });
+        feeding.await.map_err(Error::internal)?.map_err(unreadable)?;
+        Ok(unpacking)
+    }
+
+    /// After the feed was dropped.
+    pub async fn finish(mut self, node: &Node) -> Result<()> {
+        let out = (&mut self.0).await.map_err(Error::internal)??;
+        if out.status != 0 {
+            let said = last_words(&out);
+            let is_of_the_host = ["No space left", "Permission denied", "Errcode: 28"].iter().any(|why| said.contains(why));
+            let sentence = format!("mbstream could not unpack the backup (exit status {}): {said}", out.status);
+            return Err(if is_of_the_host { Error::failed(ErrorCode::ToolFailed, sentence) } else { Error::integrity(sentence) });
+        }
+        remove_file(&node.paths.data.join(NOTHING)).await?;
+        remove_file(&node.paths.data.join(STREAM)).await
+    }
+}
+
+impl Drop for Unpacking {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// `mbstream` cannot read all that `mariadb-backup` writes: after the new name of a file (tables of other kinds than InnoDB, renamed or
+/// altered meanwhile) it takes the end of another file for damaged. A chunk of nothing between them helps. What is damaged goes through
+/// as it is.
+pub(super) struct Feed<W> {
+    to: W,
+    files: StreamFiles,
+}
+
+impl<W: Write> Feed<W> {
+    fn pass_on(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while let Some(taken) = self.files.pass_until_renamed(bytes) {
+            self.to.write_all(&bytes[..taken])?;
+            self.to.write_all(&nothing())?;
+            bytes = &bytes[taken..];
+        }
+        self.to.write_all(bytes)
+    }
+}
+
+impl<W: Write + Send> FileSink for Feed<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self.pass_on(bytes) {
+            // The tool says why it read no further.
+            Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+            done => done,
+        }
+    }
+
+    fn finish(self: Box<Self>) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// No bytes at offset 0, with their checksum.
+fn nothing() -> Vec<u8> {
+    [MAGIC, b"\0P", &(NOTHING.len() as u32).to_le_bytes(), NOTHING.as_bytes(), &[0; 20]].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn passed(stream: &[u8], piece: usize) -> Vec<u8> {
+        let mut feed = Feed { to: vec![], files: StreamFiles::new() };
+        stream.chunks(piece).for_each(|bytes| feed.write(bytes).unwrap());
+        feed.to
+    }
+
+    #[test]
+    fn a_new_name_is_followed_by_nothing() {
+        let payload = [MAGIC, b"\0P\x01\0\0\0a", &[3, 0, 0, 0, 0, 0, 0, 0], &[0; 12], b"abc"].concat();
+        let renamed = [MAGIC, b"\0R\x01\0\0\0a\x02\0\0\0bc"].concat();
+        let end = [MAGIC, b"\0E\x01\0\0\0d"].concat();
+        let stream = [&payload[..], &renamed, &end].concat();
+        for piece in [1, 7, 1000] {
+            assert_eq!(passed(&stream, piece), [&payload[..], &renamed, &nothing(), &end].concat());
+            for damaged in [&stream[..20], &stream[3..], &payload[..30], b""] {
+                assert_eq!(passed(damaged, piece), damaged);
+            }
+        }
+    }
+}
