@@ -264,7 +264,10 @@ impl Cluster {
             };
         }
         match self.permits.clone().try_acquire_owned() {
-            Ok(permit) => drop(tokio::spawn(Session::new(self.clone(), side, peer, changes, permit, policy).run(client))),
+            Ok(permit) => {
+                let session = Session::new(self.clone(), side, peer, changes, permit, policy);
+                self.network.threads.spawn(client, |client| session.run(client));
+            }
             Err(_) => self.turn_away(client),
         }
     }

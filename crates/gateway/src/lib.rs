@@ -52,6 +52,7 @@ mod policy;
 mod refusal;
 mod saved;
 mod session;
+mod threads;
 mod tls;
 mod tunnels;
 mod wire;
@@ -70,8 +71,8 @@ use mainstay_model::Result;
 use std::{path::PathBuf, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
-/// Descriptors kept free for listeners, the control socket, the state file and the log.
-const RESERVED_DESCRIPTORS: u64 = 64;
+/// Descriptors kept free for listeners, threads, the control socket, the state file and the log.
+const RESERVED_DESCRIPTORS: u64 = 128;
 
 #[derive(Clone)]
 pub struct Options {
@@ -97,6 +98,7 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<()> {
     let (saved, routes) = saved::Saved::load(&options.state_file)?;
     let certificates = certificates::Certificates::open(options.tls);
     let network = tunnels::Network::open(options.tunnels)?;
+    let _threads = network.threads.stop.clone().drop_guard();
     let hub = Arc::new(hub::Hub::new(saved, affordable(options.max_sessions), certificates.clone(), network.clone(), options.engines));
     hub.restore(routes).await;
     tracing::info!("the gateway is running; its control socket is {}", options.socket.display());

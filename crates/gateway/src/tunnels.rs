@@ -11,6 +11,7 @@ use crate::{
     identity::{Identity, Peer, Role},
     saved::write_atomically,
     session::{self, CONNECT_LIMIT},
+    threads::Threads,
 };
 use mainstay_model::{
     Error, Result,
@@ -57,6 +58,7 @@ pub(crate) struct Network {
     changing: tokio::sync::Mutex<()>,
     strangers: Semaphore,
     pub(crate) gates: Gates,
+    pub(crate) threads: Threads,
     pub(crate) meters: crate::backend::Meters,
 }
 
@@ -75,6 +77,7 @@ impl Network {
             strangers: Semaphore::new(MOST_STRANGERS),
             meters: Default::default(),
             gates,
+            threads: Threads::start()?,
         }))
     }
 
@@ -142,7 +145,7 @@ impl Network {
                 continue;
             };
             let network = self.clone();
-            tokio::spawn(async move {
+            self.threads.spawn(stream, move |stream| async move {
                 let carried = match network.far(address) {
                     Some(far) => network.carry_out(stream, &far).await,
                     None => network.carry_in(stream).await,

@@ -33,6 +33,16 @@ impl Frames {
         }
         let mut at = 0;
         while at < bytes.len() && self.missing > 0 {
+            if self.is_nested && self.string_left == 0 && self.header.is_empty() {
+                while self.missing > 0
+                    && let Some(length) = whole_string(&bytes[at..])
+                {
+                    (at, self.missing) = (at + length, self.missing - 1);
+                }
+                if at == bytes.len() || self.missing == 0 {
+                    break;
+                }
+            }
             at += if self.string_left > 0 { self.take_string(bytes.len() - at) } else { self.take_line(&bytes[at..])? };
         }
         Ok(at)
@@ -68,6 +78,19 @@ impl Frames {
     }
 }
 
+/// The length of the string that `bytes` begin with, if it is short and all there. Most of what passes is arrays of these.
+#[inline(always)]
+fn whole_string(bytes: &[u8]) -> Option<usize> {
+    let digit = |byte: u8| usize::from(byte - b'0');
+    let length = match *bytes {
+        [b'$', a @ b'0'..=b'9', b'\r', b'\n', ..] => 4 + digit(a),
+        [b'$', a @ b'0'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', ..] => 5 + 10 * digit(a) + digit(b),
+        [b'$', a @ b'0'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', b'\n', ..] => 6 + 100 * digit(a) + 10 * digit(b) + digit(c),
+        _ => return None,
+    };
+    (length + 2 <= bytes.len()).then_some(length + 2)
+}
+
 /// The words of a command, as far as its beginning has them.
 pub(super) fn words(command: &[u8]) -> impl Iterator<Item = &[u8]> {
     let is_array = command.starts_with(b"*");
@@ -87,4 +110,24 @@ pub(super) fn words(command: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 fn after_line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     bytes.iter().position(|byte| *byte == b'\n').map(|end| (&bytes[..end], &bytes[end + 1..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_ends_at_the_same_byte_in_any_pieces() {
+        let strings: String =
+            [0, 9, 10, 99, 100, 999, 1000].iter().map(|n| format!("${n}\r\n{}\r\n", &"$1\r\n".repeat(250)[..*n])).collect();
+        let value = format!("*3\r\n*7\r\n{strings}$-1\r\n$2\r\nab\r\n");
+        let bytes = format!("{value}$1\r\nx\r\n").into_bytes();
+        for piece in (1..40).chain([bytes.len()]) {
+            let (mut frames, mut at) = (Frames::default(), 0);
+            while at == 0 || !frames.is_between() {
+                at += frames.take(&bytes[at..bytes.len().min(at + piece)]).ok().unwrap();
+            }
+            assert_eq!(at, value.len(), "pieces of {piece}");
+        }
+    }
 }
