@@ -28,24 +28,30 @@ def main():
         raw = Postgres(d)
         try:
             raw.pgbench("-i", "-q", "-s", str(a.scale)); raw.psql("checkpoint")
+            # A replica's backup has the log since the primary's last checkpoint too, here that of all data. The peers' backups have none.
+            with_log = m.cli("backup", "create", "pg-r")
+            m.cli("cluster", "backup-policy", "pg-r", "--from", "primary")
             b = m.cli("backup", "create", "pg-r")
             peers = [make(d, raw) for make in PEERS]
             for peer in peers:
                 peer.backup()
             for i in range(a.rounds):
-                figure, _ = ours(m, lambda: m.cli("restore", "run", b["id"], "--new", f"pg-n{i}"))
-                rows["Mainstay"].append(figure); m.drop(f"pg-n{i}")
+                for name, backup in (("Mainstay", b), (f"Mainstay, {with_log['data_bytes'] / 1e6:.0f} MB with a replica's log", with_log)):
+                    os.sync()
+                    figure, _ = ours(m, lambda: m.cli("restore", "run", backup["id"], "--new", f"pg-n{i}"))
+                    rows.setdefault(name, []).append(figure); m.drop(f"pg-n{i}")
                 whole.append(m.timed("restore", "run", b["id"], "--to", "pg-r", "--yes")[0])
                 away.append(m.operation("restore_in_place")["output"]["away_seconds"])
                 for peer in random.sample(peers, len(peers)):
                     target = f"{d}/out"
+                    os.sync()
                     figure = peer.restore(target)
                     figure["seconds"] += answering(raw, target, d)
                     rows.setdefault(peer.name, []).append(figure); shutil.rmtree(target)
         finally:
             raw.stop()
-    figures("Restore of PostgreSQL to a new cluster until it answers", rows, f"{b['data_bytes'] / 1e6:.0f} MB.")
-    table("Restore in place, seconds the service is away", {"Mainstay": away}, f"The whole of it with safety backup and the replica seeded again: {statistics.median(whole):.1f} s.")
+    figures("Restore of PostgreSQL to a new cluster until it answers", rows, f"{b['data_bytes'] / 1e6:.0f} MB.", "restore")
+    table("Restore in place, seconds the service is away", {"Mainstay": away}, f"The whole of it with safety backup and the replica seeded again: {statistics.median(whole):.1f} s.", "restore-in-place")
 
 
 main()

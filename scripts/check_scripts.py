@@ -30,7 +30,7 @@ def main() -> int:
     typed += [path for path in python if path.is_relative_to("tests/cloud")]
     mypy = ["--strict", "--scripts-are-modules", "--follow-imports=silent", "--no-error-summary", "--cache-dir=target/mypy"]
     # The benchmarks' common module is exempt, and has no annotations.
-    mypy += ["--untyped-calls-exclude=common", "--untyped-calls-exclude=backup"]
+    mypy += [f"--untyped-calls-exclude={module}" for module in ("common", "backup", "peers")]
     checks: dict[str, list[str | Path]] = {
         "ruff check": [TOOLS / "ruff", "check", "--quiet", *python],
         "ruff format (to apply it: .deps/linters/bin/ruff format FILE)": [TOOLS / "ruff", "format", "--quiet", "--diff", *python],

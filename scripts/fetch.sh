@@ -27,6 +27,7 @@ fetch() {
   cluster-clients) cluster_clients 8.2.1 6.2.0 ;;
   released) released 23d561c ;;
   linters) python linter-requirements.txt ;;
+  minio) minio 2025.01.20.14.49.07 ;;
   moto) python moto-requirements.txt ;;
   *) say "unknown program" >&2; exit 2 ;;
   esac
@@ -51,6 +52,12 @@ opensearch() {
   maven copy "-DoutputDirectory=$work" "-Dartifact=org.opensearch.plugin:opensearch-security:$1.0:zip"
   python3 -m zipfile -e "$work"/opensearch-security-*.zip "$work/libexec/opensearch/plugins/opensearch-security"
   finish "$work/libexec/opensearch"
+}
+
+minio() {
+  begin usr/bin micromamba
+  micromamba create -q -y --no-deps --always-copy -p "$work" -c conda-forge "minio-server=$1" >/dev/null
+  finish "$work/bin"
 }
 
 # The jars of its release, which has scripts besides.

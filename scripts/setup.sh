@@ -8,7 +8,7 @@
 #                            is not started, Chromium, file systems that share blocks; and, unpacked in the user's
 #                            cache directory, Valkey, PostgreSQL 17, MariaDB and etcd
 #   scripts/setup.sh test NAME...   and these programs of scripts/fetch.sh, or packages as apt:NAME
-#   scripts/setup.sh bench   as for test, and what the benchmarks compare with: pgBackRest, zstd, Patroni
+#   scripts/setup.sh bench   as for test, and what the benchmarks compare with: pgBackRest, zstd, Patroni, HAProxy, MinIO
 #
 # The packages' own services are kept from starting; package sources are not changed.
 set -euo pipefail
@@ -43,9 +43,9 @@ for name in "${@:2}"; do
   esac
 done
 if [ "$level" = bench ]; then
-  want sysbench pgbackrest zstd python3-zstandard patroni python3-etcd python3-psycopg2 python3-redis
+  want haproxy sysbench pgbackrest zstd python3-zstandard patroni python3-etcd python3-psycopg2 python3-redis
   if candidate pgcopydb; then want pgcopydb; fi
-  unpacked+=(mysql moto)
+  unpacked+=(mysql moto minio)
   level=test
 fi
 if [ "$level" = check ] || [ "$level" = test ]; then
