@@ -116,7 +116,7 @@ impl Agent {
         let log_bytes = verb.replay.as_ref().map_or(0, |r| r.bytes);
         let parts = Parts::of(&facts, verb.slots.as_ref())?;
         let bytes = self.refuse_without_space(storage.as_ref(), &verb.snapshot, &parts, log_bytes).await?;
-        self.fetch(&beside, storage.as_ref(), &parts, bytes).await?;
+        let sink = self.fetch(&beside, storage.as_ref(), &parts, bytes).await?;
         let backups = self.backups(&verb.plan.engine)?;
         act.progress.say("checking the files");
         let restore = beside.restore.as_deref();
@@ -143,7 +143,8 @@ impl Agent {
         if !verb.accept_differences && verb.drill.is_none() {
             first_failure(&checks)?;
         }
-        self.sync(&beside).await?;
+        // Through the descriptor from before the first write: a later one is not told of a failed write that another sync has seen.
+        blocking(move || Ok(sink.sync()?)).await?;
         self.clear_isolated_files(&verb.plan.id, label).await?;
         let (seconds, start_seconds) = (begun.elapsed().as_secs_f64(), ran.start_seconds);
         let reply = RestoredBeside { checks, facts, bytes, seconds, start_seconds, proof: ran.proof, answers: ran.answers };
@@ -179,7 +180,7 @@ impl Agent {
         Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{sentence}; free {} there", mib(needed - free))))
     }
 
-    async fn fetch(&self, beside: &Beside<'_>, storage: &dyn Storage, parts: &Parts, bytes: u64) -> Result<()> {
+    async fn fetch(&self, beside: &Beside<'_>, storage: &dyn Storage, parts: &Parts, bytes: u64) -> Result<Arc<DirectorySink>> {
         let progress = &beside.act.progress;
         self.mark(beside, Stage::Fetching).await?;
         let root = self.volumes.own_root(&beside.verb.plan)?;
@@ -194,7 +195,7 @@ impl Agent {
         if let Some(entry) = sink.refused() {
             return Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive));
         }
-        got
+        got.map(|()| sink)
     }
 
     /// A restore test has a time limit.
@@ -291,11 +292,6 @@ impl Agent {
             stage,
         };
         self.markers.put(&beside.verb.plan.id, beside.label, marker).await
-    }
-
-    async fn sync(&self, beside: &Beside<'_>) -> Result<()> {
-        let data = self.volumes.own_root(&beside.verb.plan)?.open(beside.label.as_str())?;
-        blocking(move || Ok(rustix::fs::syncfs(&data).map_err(std::io::Error::from)?)).await
     }
 
     /// Deletes the directory `label`, its marker, and the files of its instance.
