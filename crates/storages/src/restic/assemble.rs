@@ -10,7 +10,7 @@ use super::{
     spool::Spool,
     trees::{Content, Tree, TreeWriter},
 };
-use mainstay_drivers::storage::Keep;
+use mainstay_drivers::{progress::Progress, storage::Keep};
 use mainstay_model::{Error, ErrorCode, Result};
 use rustic_core::{
     Id, TreeId,
@@ -45,6 +45,7 @@ pub struct Assembler<'a> {
     pub ids: &'a Spool,
     /// In path order, but for our own record, which comes last.
     pub listed: Peekable<std::vec::IntoIter<Listed>>,
+    pub progress: &'a Progress,
 }
 
 impl Assembler<'_> {
@@ -67,7 +68,9 @@ impl Assembler<'_> {
         let mut writer = TreeWriter::new()?;
         for entry in entries {
             let old = earlier.get(entry.node.name.as_str()).filter(|(node, _)| node.is_file()).map(|(_, content)| content.clone());
+            let size = entry.node.meta.size;
             self.add(&mut writer, entry, old)?;
+            self.progress.add(size);
         }
         let tree = writer.finish(&self.blobs.seal)?;
         if self.blobs.index.find(BlobType::Tree, &tree.id)?.is_none() {

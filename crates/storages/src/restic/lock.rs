@@ -3,6 +3,7 @@
 
 use super::{Repo, blobs::Blobs, snapshots, survey};
 use crate::workers::Workers;
+use mainstay_drivers::progress::Progress;
 use mainstay_model::{Result, Time};
 use rustic_core::{FileType, Id};
 use std::time::Duration;
@@ -16,7 +17,7 @@ pub fn lock(repo: &Repo, snapshot: &str, keep: Duration) -> Result<Option<Time>>
     // Times in a lock have no fractions.
     let until = now + jiff::SignedDuration::from_secs(i64::try_from(keep.as_secs()).unwrap_or(i64::MAX / 4));
     let found = snapshots::get(repo, snapshot)?;
-    let survey = survey::take(&Blobs::open(repo)?, &found.file.tree)?;
+    let survey = survey::take(&Blobs::open(repo)?, &found.file.tree, &Progress::default())?;
     let packs = survey.packs.keys().map(|id| (FileType::Pack, *id));
     let mut work: Vec<(FileType, Id)> = packs.collect();
     for kind in [FileType::Index, FileType::Key, FileType::Config] {

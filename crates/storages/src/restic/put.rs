@@ -84,11 +84,15 @@ fn attempt(
     progress.say("reading");
     progress.total(source.expected_bytes().unwrap_or(0));
     let mut snapshot = blank(label)?;
-    let (tree, record) = store(repo, label, source, tally, uploader).or_else(|e| tally.verdict().and(Err(e)))?;
+    let (tree, record) = store(repo, label, source, progress, tally, uploader).or_else(|e| tally.verdict().and(Err(e)))?;
     snapshot.tree = tree;
 
-    progress.say("verifying");
-    let survey = survey::take(&Blobs::open(repo)?, &tree)?;
+    let verify = || {
+        progress.say("verifying");
+        progress.total(tally.bytes());
+        survey::take(&Blobs::open(repo)?, &tree, progress)
+    };
+    let survey = verify()?;
     compare(&survey, tally)?;
     // Another process may have ignored the lock and deleted data of the unfinished backup.
     let again = match lock.has_lapsed() {
@@ -96,7 +100,7 @@ fn attempt(
         false => None,
     };
     if again.is_some() {
-        survey::take(&Blobs::open(repo)?, &tree)?;
+        verify()?;
     }
     let written = uploader.written().clone();
     publish(repo, snapshot, label, &written, tally, &survey).map(|published| match published {
@@ -118,6 +122,7 @@ fn store(
     repo: &Repo,
     label: &SnapshotLabel,
     source: Box<dyn Source>,
+    progress: &Progress,
     tally: &Arc<Tally>,
     uploader: &Arc<Uploader>,
 ) -> Result<(TreeId, Record)> {
@@ -129,8 +134,10 @@ fn store(
     let read = read_files(&feed, archiver, tally).inspect_err(|e| tally.fail(e.clone()));
     let record = feed.finish()?;
     let (listed, ids) = read?;
-    let root =
-        Assembler { blobs: &blobs, packer: &mut packer, ids: &ids, listed: listed.into_iter().peekable() }.tree(Path::new(""), base)?;
+    progress.say("writing the list of files");
+    progress.total(tally.bytes());
+    let listed = listed.into_iter().peekable();
+    let root = Assembler { blobs: &blobs, packer: &mut packer, ids: &ids, listed, progress }.tree(Path::new(""), base)?;
     packer.finish()?;
     Ok((root, record))
 }

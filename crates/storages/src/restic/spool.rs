@@ -8,9 +8,11 @@ use std::{
 };
 
 const IN_MEMORY: usize = 8 << 20;
+/// Free space that the file leaves to the databases on the same disk.
+const RESERVED: u64 = 1 << 30;
 
 pub struct Spool {
-    /// Where the file is made. `None` if nothing more can go there: on a full disk, memory has to do.
+    /// Where the file is made. `None` if nothing more can go there: on a nearly full disk, memory has to do.
     dir: Option<PathBuf>,
     file: Option<File>,
     in_file: u64,
@@ -40,6 +42,10 @@ impl Spool {
     }
 
     fn flush(&mut self, dir: &Path) -> std::io::Result<()> {
+        let disk = rustix::fs::statvfs(dir)?;
+        if disk.f_bavail * disk.f_frsize < RESERVED {
+            return Err(std::io::Error::other("less than 1 GiB is free there"));
+        }
         let file = match &mut self.file {
             Some(file) => file,
             none => none.insert(tempfile::tempfile_in(dir)?),
@@ -79,5 +85,13 @@ mod tests {
                 assert_eq!(read, all[at..at + 100], "at {at}");
             }
         }
+    }
+
+    #[test]
+    fn a_disk_with_little_room_is_left_to_the_databases() {
+        let Some(disk) = mainstay_testkit::Disk::mount("ext4", 64) else { return };
+        let mut spool = Spool::new(Some(&disk.path()));
+        spool.push(&vec![7; IN_MEMORY]);
+        assert_eq!((spool.in_file, spool.len()), (0, IN_MEMORY as u64));
     }
 }

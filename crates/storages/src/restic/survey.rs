@@ -5,6 +5,7 @@ use super::{
     blobs::Blobs,
     seal::{BlobId, raw},
 };
+use mainstay_drivers::progress::Progress;
 use mainstay_model::{Error, Result};
 use rustic_core::{
     Id, TreeId,
@@ -24,7 +25,7 @@ pub struct Survey {
 
 /// Walks the whole snapshot: every tree is read and hashed, the pieces of every file add up to its size, and every pack that has
 /// any of them is there and as long as the index says.
-pub fn take(blobs: &Blobs, root: &TreeId) -> Result<Survey> {
+pub fn take(blobs: &Blobs, root: &TreeId, progress: &Progress) -> Result<Survey> {
     let mut survey = Survey::default();
     survey.tree_bytes += survey.need(blobs, BlobType::Tree, &raw(root))?;
     blobs.walk(root, |path, node, mut content| {
@@ -40,6 +41,7 @@ pub fn take(blobs: &Blobs, root: &TreeId) -> Result<Survey> {
                 }
                 survey.files += 1;
                 survey.bytes += size;
+                progress.add(size);
             }
             NodeType::Dir => {
                 if let Some(id) = &node.subtree {

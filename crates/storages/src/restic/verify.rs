@@ -38,7 +38,7 @@ fn attempt(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, aband
     let found = snapshots::get(repo, snapshot)?;
     progress.say("checking the structure");
     let blobs = Blobs::open(repo)?;
-    let mut survey = survey::take(&blobs, &found.file.tree)?;
+    let mut survey = survey::take(&blobs, &found.file.tree, progress)?;
     snapshots::record(&blobs, &found)?;
     if depth == Depth::Structure {
         return Ok(survey.tree_bytes);

@@ -2,6 +2,7 @@
 
 mod format;
 mod locks;
+mod progress;
 
 use crate::common::*;
 use mainstay_drivers::{engine::Chunking, progress::Progress, storage::*};
