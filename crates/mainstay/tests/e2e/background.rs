@@ -1,6 +1,6 @@
 //! The background work that all other tests turn off, and the flags that do it.
 
-use crate::support::{BIN, Mainstay, said};
+use crate::support::{Mainstay, binary, said};
 use mainstay_testkit::until;
 use std::process::Command;
 
@@ -33,7 +33,7 @@ fn wrong_flags_are_refused() {
     ] {
         let mut m = Mainstay::start();
         m.kill();
-        let refused = said(Command::new(BIN).args(["up", "--listen=127.0.0.1:0", flag, "--data-dir"]).arg(m.data()).output().unwrap());
+        let refused = said(Command::new(binary()).args(["up", "--listen=127.0.0.1:0", flag, "--data-dir"]).arg(m.data()).output().unwrap());
         assert!(refused.code == 2 && refused.err.contains(why), "{flag}: {refused:?}");
     }
 }

@@ -4,7 +4,7 @@ use crate::{
     clients::{self, Client},
     fleet::Fleet,
     recover::Kept,
-    support::{BIN, Mainstay, Said, lose, said},
+    support::{Mainstay, Said, binary, lose, said},
 };
 use mainstay_testkit::{
     Disk,
@@ -41,7 +41,7 @@ fn tar(args: &[&str], dir: &Path) {
 
 pub fn bundle(dir: &Path, engine: &str) -> PathBuf {
     let file = dir.join("engines.tar");
-    let made = said(Command::new(BIN).args(["engine", "bundle", engine, "--file"]).arg(&file).output().unwrap());
+    let made = said(Command::new(binary()).args(["engine", "bundle", engine, "--file"]).arg(&file).output().unwrap());
     assert_eq!(made.code, 0, "{made:?}");
     file
 }
@@ -94,7 +94,7 @@ fn changed_and_lost_files_come_back_and_an_unused_build_goes() {
     assert_eq!(m.cli(&words("engine verify valkey"))[0]["state"], "intact");
 
     m.cli(&words("backup create cache"));
-    assert_eq!(said(Command::new(BIN).args(["down", "--engines", "--data-dir"]).arg(m.data()).output().unwrap()).code, 0);
+    assert_eq!(said(Command::new(binary()).args(["down", "--engines", "--data-dir"]).arg(m.data()).output().unwrap()).code, 0);
     m.ended();
     fs::remove_dir_all(&home).unwrap();
     m.up();
@@ -146,7 +146,7 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
 fn a_cluster_moves_from_a_package_to_a_build_with_a_rehearsal() {
     let dir = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o755)).tempdir().unwrap();
     let package = dir.path().join("package");
-    assert_eq!(said(Command::new(BIN).args(words("engine install postgres@17 --into")).arg(&package).output().unwrap()).code, 0);
+    assert_eq!(said(Command::new(binary()).args(words("engine install postgres@17 --into")).arg(&package).output().unwrap()).code, 0);
     let m = Mainstay::start_with(&["--engine-dir", package.to_str().unwrap()]);
     assert_eq!(m.cli(&words("cluster create shop --engine postgres --version 17"))["build"], Value::Null);
     m.psql("shop", "create table t as select 7");
@@ -206,7 +206,7 @@ fn a_failed_download_installs_nothing() {
     refused(offline.say(&words("engine install valkey@3")), 2, "it has 9.");
     refused(offline.say(&words("engine install kafka")), 2, "--from FILE");
 
-    let m = Mainstay::start_through(&["env", "-u", "no_proxy", "-u", "NO_PROXY", &proxy], BIN, &["--engine-mirror", &closed]);
+    let m = Mainstay::start_through(&["env", "-u", "no_proxy", "-u", "NO_PROXY", &proxy], binary(), &["--engine-mirror", &closed]);
     for (fault, code, text) in [(Fault::WrongByte, 8, "checksum"), (Fault::CutWithoutRanges, 1, "cannot download Valkey 9")] {
         mirror.set(fault);
         refused(m.say(&words("engine install valkey")), code, text);

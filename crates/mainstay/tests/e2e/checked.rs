@@ -3,7 +3,7 @@
 use crate::{
     fleet::{FIRST, Fleet},
     soak::unpacked_dir,
-    support::{BIN, Mainstay},
+    support::{Mainstay, binary},
 };
 use mainstay_checker::{Engine, Load, Login, Place, Promise, Report, Verdict, Violation, judge, read};
 use mainstay_testkit::until;
@@ -19,7 +19,7 @@ pub const TAKES_AT_MOST: Duration = Duration::from_secs(60);
 
 /// A cluster of each engine, named after it, with its primary on `b`.
 pub fn open(engines: &[&str], disk_of_b: Option<std::path::PathBuf>) -> Option<Fleet> {
-    open_with(BIN, engines, &[], disk_of_b)
+    open_with(binary(), engines, &[], disk_of_b)
 }
 
 pub fn open_with(program: &str, engines: &[&str], for_up: &[&str], disk_of_b: Option<std::path::PathBuf>) -> Option<Fleet> {

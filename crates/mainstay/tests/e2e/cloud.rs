@@ -2,7 +2,7 @@
 
 use crate::{
     clients::project,
-    support::{BIN, Mainstay, Said, said},
+    support::{Mainstay, Said, binary, said},
 };
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::{Value, json};
@@ -66,7 +66,7 @@ impl Cloud {
         let dir = tempfile::Builder::new().permissions(std::fs::Permissions::from_mode(0o755)).tempdir().unwrap();
         let mut command = Command::new("python3");
         command.arg(project().join("tests/cloud/cloud.py")).args(["--kind", kind, "--dir"]).arg(dir.path());
-        command.args(has_program.then_some(["--program", BIN]).into_iter().flatten()).env("MAINSTAY_ENGINE_DIRS", &etcd);
+        command.args(has_program.then_some(["--program", binary()]).into_iter().flatten()).env("MAINSTAY_ENGINE_DIRS", &etcd);
         let (mut process, mut line) = (command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap(), String::new());
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut line).unwrap();
         let mock = Mock { process, outside: File::open("/proc/thread-self/ns/net").unwrap(), dir };

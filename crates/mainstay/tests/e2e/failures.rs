@@ -4,7 +4,7 @@
 use crate::{
     checked::{Checked, is_ready, open, signal},
     fleet::{FIRST, Fleet, placed},
-    support::{BIN, lose, said},
+    support::{binary, lose, said},
 };
 use mainstay_checker::Verdict;
 use mainstay_testkit::until;
@@ -260,8 +260,9 @@ fn clusters_serve_whatever_becomes_of_the_control_plane() {
         assert_eq!((&*checked.primary(), later.psql("select 1").code, b.node_directories(), c.node_directories()), ("postgres-2", 0, 2, 2))
     };
 
-    let second =
-        said(Command::new(BIN).args(["up", "--listen", "127.0.0.1:0", "--host-address", FIRST, "--data-dir"]).arg(&old).output().unwrap());
+    let second = said(
+        Command::new(binary()).args(["up", "--listen", "127.0.0.1:0", "--host-address", FIRST, "--data-dir"]).arg(&old).output().unwrap(),
+    );
     assert_ne!(second.code, 0, "a second control plane runs");
     serve();
 

@@ -5,7 +5,7 @@ use crate::{
     fleet::{FIRST, Fleet, placed},
     notices::Receiver,
     recover::{Kept, copied},
-    support::{BIN, Mainstay, lose, said},
+    support::{Mainstay, binary, lose, said},
 };
 use mainstay_testkit::{saw, until};
 
@@ -17,7 +17,7 @@ fn alert(m: &Mainstay, kind: &str) -> Option<String> {
 #[test]
 fn its_loss_is_told_and_a_recovery_restarts_no_database() {
     let periods = ["--task-period=heartbeat=1s", "--task-period=first_host_backups=1s"];
-    let Some(mut fleet) = open_with(BIN, &[], &periods, None) else { return };
+    let Some(mut fleet) = open_with(binary(), &[], &periods, None) else { return };
     let (alerts, heartbeats) = (Receiver::at(FIRST, 0, false), Receiver::at(FIRST, 0, false));
     fleet.m.cli(&["notifier", "add", "ops", "--kind", "webhook", "--url", &alerts.url(), "--events", "all"]);
     fleet.m.cli(&["notifier", "add", "ping", "--kind", "webhook", "--url", &heartbeats.url(), "--events", "heartbeat"]);

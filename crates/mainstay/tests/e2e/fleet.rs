@@ -3,7 +3,7 @@
 //! The namespaces have no names: they end with their processes. Each host's Mainstay has a session of its own, as a service has:
 //! Linux shares the processors among sessions, and every engine is one.
 
-use crate::support::{BIN, Mainstay, Said, said, test_flags_of};
+use crate::support::{Mainstay, Said, binary, said, test_flags_of};
 use mainstay_testkit::until;
 use rustix::{
     process::{Pid, Signal, kill_process},
@@ -109,7 +109,7 @@ impl Machine {
 
     /// The command line on this machine.
     pub fn mainstay(&self) -> Command {
-        let mut command = self.namespace.command(BIN);
+        let mut command = self.namespace.command(binary());
         command.arg("--data-dir").arg(&self.data);
         command
     }
@@ -183,7 +183,7 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        let _ = self.namespace.command(BIN).args(["down", "--engines", "--data-dir"]).arg(&self.data).output();
+        let _ = self.namespace.command(binary()).args(["down", "--engines", "--data-dir"]).arg(&self.data).output();
         if !std::thread::panicking() {
             self.cut_power();
         }
@@ -221,7 +221,7 @@ impl Fleet {
     }
 
     pub fn with(flags: &[&str], for_up: &[&str]) -> Option<Fleet> {
-        Fleet::of_program(BIN, flags, for_up, None)
+        Fleet::of_program(binary(), flags, for_up, None)
     }
 
     /// One more host in `eu`, at `10.77.0.n`. Drop it before the fleet.

@@ -4,7 +4,7 @@
 
 use crate::{
     servers::{Bucket, SshHost},
-    support::{BIN, Mainstay, Said, lose, said},
+    support::{Mainstay, Said, binary, lose, said},
 };
 use mainstay_testkit::until;
 use serde_json::{Value, json};
@@ -62,7 +62,7 @@ impl Day {
     }
 
     fn asked(&self, args: Vec<&str>) -> Said {
-        let mut c = Command::new(BIN);
+        let mut c = Command::new(binary());
         c.arg("recover").arg("--data-dir").arg(self.m.data()).args(args);
         c.args(["--output", "json"]).env_remove("MAINSTAY_SERVER").env_remove("MAINSTAY_TOKEN").stdin(Stdio::null());
         said(c.output().unwrap())

@@ -1,6 +1,6 @@
 //! An engine that an attacker controls stays inside its cluster.
 
-use crate::support::{BIN, Mainstay, said};
+use crate::support::{Mainstay, binary, said};
 use mainstay_testkit::{skipped, until};
 use std::{
     os::unix::{
@@ -143,7 +143,7 @@ fn without_root_an_engine_reads_neither_keys_nor_other_nodes() {
     let programs = tempfile::tempdir().unwrap();
     std::fs::set_permissions(programs.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
     let program = programs.path().join("mainstay");
-    std::fs::hard_link(BIN, &program).or_else(|_| std::fs::copy(BIN, &program).map(drop)).unwrap();
+    std::fs::hard_link(binary(), &program).or_else(|_| std::fs::copy(binary(), &program).map(drop)).unwrap();
     let as_nobody = r#"chown 65534 "${3%/*}" && HOME="${3%/*}" exec setpriv --reuid=65534 --regid=65534 --clear-groups "$0" "$@""#;
     let m = Mainstay::start_through(&["bash", "-c", as_nobody], program.to_str().unwrap(), crate::support::test_flags());
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1", "--pitr"]);

@@ -1,7 +1,7 @@
 //! Deploy, write, back up, damage, restore in place and to a new cluster, with the tools of a
 //! second terminal; and `restic` on the same storage.
 
-use crate::support::{BIN, Mainstay, files, said};
+use crate::support::{Mainstay, binary, files, said};
 use std::{path::PathBuf, process::Command};
 
 #[test]
@@ -107,7 +107,7 @@ fn restic_reads_what_mainstay_wrote() {
     // A person reads the same commands from `backup show`.
     let shown = said(m.command(&["backup", "show", backup["id"].as_str().unwrap()]).output().unwrap());
     assert!(shown.out.contains("restic") && shown.out.contains(&snapshot[..8]), "{}", shown.out);
-    assert!(std::fs::metadata(BIN).is_ok());
+    assert!(std::fs::metadata(binary()).is_ok());
 }
 
 fn assert_roles(m: &Mainstay, cluster: &str) {

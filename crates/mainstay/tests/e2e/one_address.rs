@@ -3,7 +3,7 @@
 use crate::{
     checked::{is_ready, open_with},
     fleet::Fleet,
-    support::{BIN, said},
+    support::{binary, said},
 };
 use mainstay_testkit::{saw, until};
 use std::process::{Child, Command, Stdio};
@@ -59,7 +59,7 @@ fn a_floating_address_follows_the_healthy_hosts() {
         return mainstay_testkit::missing("keepalived");
     }
     let flags = ["--endpoint-name", NAME, "--floating-address", FLOATING];
-    let Some(mut fleet) = open_with(BIN, &["postgres", "valkey"], &flags, None) else { return };
+    let Some(mut fleet) = open_with(binary(), &["postgres", "valkey"], &flags, None) else { return };
     let Fleet { m, b, c, .. } = &mut fleet;
     let (login, kv) = (m.cli(&["cluster", "credentials", "postgres"]), m.cli(&["cluster", "credentials", "valkey"]));
     assert!(kv["url"].as_str().unwrap().contains(&format!("@{NAME}:")) && kv["all_hosts_url"].is_null(), "{kv}");

@@ -1,6 +1,6 @@
 //! The worst day: the machine's data is gone, and what is left is a storage and a recovery key.
 
-use crate::support::{BIN, Mainstay, Said, lose, said};
+use crate::support::{Mainstay, Said, binary, lose, said};
 use mainstay_testkit::until;
 use std::{
     path::{Path, PathBuf},
@@ -25,7 +25,7 @@ impl Kept {
 
     /// `recover`, where no server is known.
     pub fn recover(&self, data: &Path, args: &[&str]) -> Command {
-        let mut c = Command::new(BIN);
+        let mut c = Command::new(binary());
         c.arg("recover").arg("--from").arg(&self.storage).arg("--key").arg(&self.key).arg("--data-dir").arg(data).args(args);
         c.args(["--output", "json"]).env_remove("MAINSTAY_SERVER").env_remove("MAINSTAY_TOKEN").stdin(Stdio::null());
         c
@@ -123,7 +123,7 @@ fn nothing_is_recovered_beside_databases_of_a_deleted_directory() {
     m.ended();
 
     let data = m.data();
-    let alone = |args: &[&str]| said(Command::new(BIN).args(args).arg("--data-dir").arg(&data).stdin(Stdio::null()).output().unwrap());
+    let alone = |args: &[&str]| said(Command::new(binary()).args(args).arg("--data-dir").arg(&data).stdin(Stdio::null()).output().unwrap());
     let status = alone(&["status"]);
     assert!(status.code != 0 && status.err.contains("mainstay recover"), "{}", status.err);
     for refused in [kept.recovered(&data, &["--control-plane"]), alone(&["up", "--listen", "127.0.0.1:0"])] {

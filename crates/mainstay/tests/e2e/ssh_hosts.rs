@@ -2,7 +2,7 @@
 
 use crate::{
     cloud::{Cloud, FIRST, refused},
-    support::{BIN, said},
+    support::{binary, said},
     voting_hosts::survives,
 };
 use mainstay_testkit::until;
@@ -101,7 +101,7 @@ fn the_program_is_uploaded_upgraded_and_rolled_back() {
     assert_eq!(c.cli("host list")[0]["address"], FIRST);
 
     c.m.program = c.m.dir.join("next").to_str().unwrap().into();
-    fs::copy(BIN, &c.m.program).unwrap();
+    fs::copy(binary(), &c.m.program).unwrap();
     std::io::Write::write_all(&mut fs::File::options().append(true).open(&c.m.program).unwrap(), b"next").unwrap();
     c.m.kill();
     c.m.up();

@@ -79,7 +79,7 @@ fn is_recovered_from_its_own_backup(m: &Mainstay, vault: &std::path::Path) {
     m.cli(&["backup", "control-plane", "--now"]);
     let (key, dir) = (m.dir.join("recovery.key"), m.dir.join("recovered"));
     m.cli(&["project", "recovery-key", "default", "--file", key.to_str().unwrap()]);
-    let mut recover = std::process::Command::new(crate::support::BIN);
+    let mut recover = std::process::Command::new(crate::support::binary());
     recover.args(["recover", "--control-plane", "--yes", "--from"]).arg(vault).arg("--key").arg(&key).arg("--data-dir").arg(&dir);
     let said = said(recover.output().unwrap());
     assert!(said.code == 0 && dir.join("mainstay.db").exists(), "{} {}", said.out, said.err);

@@ -8,13 +8,17 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-pub const BIN: &str = env!("CARGO_BIN_EXE_mainstay");
+/// The program under test. `MAINSTAY_BIN` names another one, such as a release build.
+pub fn binary() -> &'static str {
+    static CHOSEN: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("MAINSTAY_BIN").ok());
+    CHOSEN.as_deref().unwrap_or(env!("CARGO_BIN_EXE_mainstay"))
+}
 
 /// For `up` and `agent run`. No backup starts by the clock. Except in `make soak`, nothing else starts that a test did not ask for, and
 /// a busy machine neither starves backups nor ends leases.
@@ -27,7 +31,7 @@ pub fn test_flags() -> &'static [&'static str] {
 
 /// A released version has none.
 pub fn test_flags_of(program: &str) -> &'static [&'static str] {
-    if program == BIN { test_flags() } else { &[] }
+    if program == binary() { test_flags() } else { &[] }
 }
 
 /// The lease that [`test_flags`] results in.
@@ -41,7 +45,7 @@ pub struct Mainstay {
     pub url: String,
     /// What `up` is told beside where it is.
     pub flags: Vec<String>,
-    /// What runs `up`. The command line is always [`BIN`].
+    /// What runs `up`. The command line is always [`binary`].
     pub program: String,
     /// The command that starts `up`, if any.
     through: Vec<String>,
@@ -87,7 +91,7 @@ impl Mainstay {
     }
 
     fn begin(parent: &Path, flags: &[&str]) -> Self {
-        Self::begin_through(parent, &[], BIN, flags)
+        Self::begin_through(parent, &[], binary(), flags)
     }
 
     fn begin_through(parent: &Path, through: &[&str], program: &str, flags: &[&str]) -> Self {
@@ -175,7 +179,7 @@ impl Mainstay {
 
     pub fn command(&self, args: &[&str]) -> Command {
         let token = std::fs::read_to_string(self.data().join("admin.token")).unwrap();
-        let mut command = Command::new(BIN);
+        let mut command = Command::new(binary());
         command.args(args).env("MAINSTAY_SERVER", &self.url).env("MAINSTAY_TOKEN", token.trim()).stdin(Stdio::null());
         command
     }
@@ -267,7 +271,7 @@ impl Said {
 
 impl Drop for Mainstay {
     fn drop(&mut self) {
-        let _ = Command::new(BIN).args(["down", "--engines", "--data-dir"]).arg(self.data()).stdin(Stdio::null()).output();
+        let _ = Command::new(binary()).args(["down", "--engines", "--data-dir"]).arg(self.data()).stdin(Stdio::null()).output();
         if let Some(mut up) = self.up.take() {
             let _ = up.kill();
             let _ = up.wait();

@@ -4,7 +4,7 @@ use crate::{
     checked::{Checked, is_ready, open, open_with, signal},
     fleet::{FIRST, Fleet, Machine, placed},
     soak::unpacked_dir,
-    support::{BIN, Mainstay, said, sql_load},
+    support::{Mainstay, binary, said, sql_load},
 };
 use mainstay_testkit::{saw, until, until_within};
 use rustix::process::{Pid, Signal};
@@ -106,7 +106,7 @@ fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
     };
     let upgrade = |machine: &mut Machine, m: &Mainstay| {
         machine.kill_agent();
-        machine.program = BIN.into();
+        machine.program = binary().into();
         machine.start(m);
     };
 
@@ -114,7 +114,7 @@ fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
     upgrade(c, m);
     works(m, "postgres-2");
     m.kill();
-    m.program = BIN.into();
+    m.program = binary().into();
     m.up();
     works(m, "postgres-1");
     let old = b.shown(m);

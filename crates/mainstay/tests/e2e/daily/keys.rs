@@ -86,7 +86,8 @@ fn searching_a_large_log_keeps_memory_flat() {
     let peak_mib = || -> u64 {
         let status = |pid: i32| std::fs::read_to_string(format!("/proc/{pid}/status")).ok();
         let peak = |pid: i32| status(pid)?.split("VmHWM:").nth(1)?.split_whitespace().next()?.parse::<u64>().ok();
-        m.processes().iter().filter(|(_, line)| line.starts_with(crate::support::BIN)).filter_map(|(pid, _)| peak(*pid)).sum::<u64>() >> 10
+        m.processes().iter().filter(|(_, line)| line.starts_with(crate::support::binary())).filter_map(|(pid, _)| peak(*pid)).sum::<u64>()
+            >> 10
     };
     let (before, begun) = (peak_mib(), std::time::Instant::now());
     assert_eq!(m.cli(&["node", "logs", "shop", "shop-1", "--grep", "NEEDLE"])["matches"], 1);
