@@ -366,6 +366,8 @@ async fn put(
             Err(Error::failed(ErrorCode::StorageStalled, sentence))
         }
     };
+    // Another copy is shown from now on.
+    own.say("");
     // Frees the memory that it holds, for the other storages.
     line.close();
     result
@@ -390,7 +392,7 @@ async fn show(progress: &Progress, own: &[Progress]) {
         if progress.is_cancelled() {
             own.iter().for_each(Progress::cancel);
         }
-        let looks = own.iter().map(Progress::look);
+        let looks = own.iter().map(Progress::look).filter(|look| !look.sentence.is_empty());
         if let Some(slowest) = looks.min_by_key(|l| (l.sentence != "reading", l.done)) {
             progress.show(&slowest);
         }

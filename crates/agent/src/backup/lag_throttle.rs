@@ -118,6 +118,7 @@ impl LagThrottle {
 
     fn apply(&self, decision: Decision) {
         let mut state = lock(&self.state);
+        let was_paused = state.paused;
         let note = match decision {
             Decision::Go => {
                 state.paused = false;
@@ -133,7 +134,10 @@ impl LagThrottle {
             }
         };
         drop(state);
-        self.progress.set_note(note);
+        // A slow storage sets notes too.
+        if was_paused || note.is_some() {
+            self.progress.set_note(note);
+        }
         self.changed.notify_all();
     }
 

@@ -23,6 +23,7 @@ mod snapshots;
 mod spool;
 mod survey;
 mod table;
+mod traffic;
 mod trees;
 mod upkeep;
 mod verify;
@@ -305,7 +306,10 @@ impl Storage for Restic {
 
     async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
         let (snapshot, progress) = (snapshot.to_owned(), progress.clone());
-        self.run(Lane::reading(&progress), move |repo, abandoned| get::get(repo, &snapshot, sink.as_ref(), &progress, &abandoned)).await
+        self.run(Lane::reading(&progress), move |repo, abandoned| {
+            traffic::shown(repo, &progress, || true, || get::get(repo, &snapshot, sink.as_ref(), &progress, &abandoned))
+        })
+        .await
     }
 
     async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)> {
@@ -334,7 +338,10 @@ impl Storage for Restic {
 
     async fn verify(&self, snapshot: &str, depth: Depth, progress: &Progress) -> Result<u64> {
         let (snapshot, progress) = (snapshot.to_owned(), progress.clone());
-        self.run(Lane::Quiet, move |repo, abandoned| verify::verify(repo, &snapshot, depth, &progress, abandoned)).await
+        self.run(Lane::Quiet, move |repo, abandoned| {
+            traffic::shown(repo, &progress, || true, || verify::verify(repo, &snapshot, depth, &progress, abandoned))
+        })
+        .await
     }
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {

@@ -13,7 +13,10 @@ use bytes::Bytes;
 use mainstay_model::{Error, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -43,11 +46,21 @@ pub struct Uploader {
     objects: Arc<dyn Objects>,
     tally: Arc<Tally>,
     written: Mutex<Written>,
+    under_way: AtomicUsize,
 }
 
 impl Uploader {
     pub fn new(repo: &Repo, tally: &Arc<Tally>) -> Arc<Uploader> {
-        Arc::new(Uploader { objects: repo.objects.clone(), tally: tally.clone(), written: Mutex::default() })
+        Arc::new(Uploader {
+            objects: repo.objects.clone(),
+            tally: tally.clone(),
+            written: Mutex::default(),
+            under_way: AtomicUsize::new(0),
+        })
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.under_way.load(Ordering::Relaxed) > 0
     }
 
     pub fn written(&self) -> MutexGuard<'_, Written> {
@@ -67,7 +80,10 @@ impl Uploader {
             self.tally.verdict()?;
             check_object(self.objects.as_ref(), kind, &id, size)
         };
-        upload().map(|()| id).inspect_err(|e| self.tally.fail(e.clone()))
+        self.under_way.fetch_add(1, Ordering::Relaxed);
+        let uploaded = upload();
+        self.under_way.fetch_sub(1, Ordering::Relaxed);
+        uploaded.map(|()| id).inspect_err(|e| self.tally.fail(e.clone()))
     }
 }
 

@@ -17,6 +17,7 @@ use super::{
     snapshots,
     spool::Spool,
     survey::{self, Survey},
+    traffic,
 };
 use crate::{
     record::Record,
@@ -26,7 +27,7 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{EntryKind, Keep, SnapshotLabel, Source, Stored},
 };
-use mainstay_model::{Error, ErrorCode, Result, Time, backup::Check};
+use mainstay_model::{Error, ErrorCode, Result, Time, backup::Check, text::count};
 use rustic_core::{
     FileType, SnapshotOptions, TreeId,
     jiff::{Timestamp, tz::TimeZone},
@@ -52,7 +53,7 @@ pub fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress
     let tally = Tally::new(progress, abandoned);
     let lock = locked(repo, progress, &tally)?;
     let uploader = Uploader::new(repo, &tally);
-    let stored = attempt(repo, &lock, label, source, progress, &tally, &uploader);
+    let stored = traffic::shown(repo, progress, || uploader.is_busy(), || attempt(repo, &lock, label, source, progress, &tally, &uploader));
     stored.inspect_err(|_| abandon(repo, &uploader.written()))
 }
 
@@ -138,6 +139,7 @@ fn store(
     progress.total(tally.bytes());
     let listed = listed.into_iter().peekable();
     let root = Assembler { blobs: &blobs, packer: &mut packer, ids: &ids, listed, progress }.tree(Path::new(""), base)?;
+    progress.say("uploading and reading back the last packs");
     packer.finish()?;
     Ok((root, record))
 }
@@ -203,10 +205,11 @@ fn read_back(survey: &Survey, written: &Written) -> Check {
     let new: HashSet<_> = written.packs.iter().map(|(id, _)| id).collect();
     let older = survey.packs.keys().filter(|id| !new.contains(id)).count();
     let detail = format!(
-        "{} packs and {} indexes, {} bytes, read back from the storage and verified; {older} older packs that it uses are complete",
-        written.packs.len(),
-        written.indexes.len(),
-        written.bytes()
+        "{} and {}, {} bytes, read back from the storage and verified; it also uses {}, found complete",
+        count(written.packs.len(), "pack"),
+        count(written.indexes.len(), "index file"),
+        written.bytes(),
+        count(older, "older pack")
     );
     Check::new("read_back", true, detail)
 }

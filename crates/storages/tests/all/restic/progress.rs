@@ -11,3 +11,23 @@ async fn looking_up_the_chunks_of_a_snapshot_is_progress() {
     place.storage.verify(&stored.snapshot, Depth::Structure, &progress).await.unwrap();
     assert_eq!(progress.look().done, put.done);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn traffic_is_progress_only_while_the_backup_waits_for_the_storage() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut slow = reference(&dir.path().join("place"), PAGES);
+    slow.storage.limits.bandwidth = Some(500_000);
+    let storage = OpenStorages::new().open(&slow, true).await.unwrap();
+    let (progress, (resume, resumed)) = (Progress::default(), mpsc::channel::<()>());
+    let source = list([file("a", noise(1, 1_000_000)), Step::Wait(Box::new(move || resumed.recv().unwrap())), file("b", vec![1])]);
+    let shows_traffic = || progress.look().sentence.contains("has transferred");
+    let watch = async {
+        storage.put(&label(), list([file("other", noise(2, 700_000))]), &quiet()).await.unwrap();
+        assert!(!shows_traffic(), "the traffic of another backup hides that this one hangs");
+        resume.send(()).unwrap();
+        mainstay_testkit::eventually("the traffic is shown", async || shows_traffic()).await;
+    };
+    let own = label();
+    tokio::join!(storage.put(&own, source, &progress), watch).0.unwrap();
+    assert!(!shows_traffic());
+}
