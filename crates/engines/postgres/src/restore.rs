@@ -242,7 +242,9 @@ fn table_counts(survey: &Survey, node: &Node, facts: &Facts) -> Check {
         (found != Some(*wanted)).then(|| format!("{key}: {wanted} in the backup, {} now", found.map_or("none".into(), |n| n.to_string())))
     };
     let wrong: Vec<_> = facts.exact.iter().filter_map(differs).collect();
-    let detail = if wrong.is_empty() { format!("{} counts match", facts.exact.len()) } else { wrong.join("; ") };
+    let tables: u64 = facts.exact.iter().filter(|(key, _)| key.starts_with("tables.")).map(|(_, tables)| tables).sum();
+    let detail =
+        if wrong.is_empty() { format!("{}, as in the backup", mainstay_model::text::count(tables, "table")) } else { wrong.join("; ") };
     Check::new("table_counts", wrong.is_empty(), detail)
 }
 

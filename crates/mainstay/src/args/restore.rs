@@ -92,7 +92,7 @@ pub struct Wanted {
     /// Existing cluster to restore to; its data is replaced
     #[arg(long, value_name = "CLUSTER", group = "target")]
     pub to: Option<String>,
-    /// Restore to a new cluster with this name
+    /// Restore to a new cluster with this name; with PostgreSQL, the first database and its user get this name too
     #[arg(long, value_name = "NAME", group = "target")]
     pub new: Option<String>,
     /// Number of shards of the cluster of --new; 0 for none [default: as many as the backup has]
