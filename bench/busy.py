@@ -1,7 +1,6 @@
 """How long a backup and its restore test take while eight clients keep all processors busy, and what that costs the clients."""
 
 import os
-import signal
 import statistics
 import subprocess
 import tempfile
@@ -40,7 +39,7 @@ def under_load(m: Mainstay, work: Callable[[], object]) -> tuple[float, float, f
             # The end of the log is lost in a buffer.
             time.sleep(1)
         finally:
-            clients.send_signal(signal.SIGINT)
+            clients.terminate()
             clients.wait()
         latencies = []
         for name in set(os.listdir(logs)) - {"query.sql"}:
