@@ -124,7 +124,7 @@ is() {
 }
 
 sql() { in_ psql "$url" -qAtc "$1" 2>&1; }
-engine() { in_ pgrep -o -u postgres postgres; }
+engine() { in_ pgrep -o -x postgres; }
 service() { in_ systemctl show -P MainPID mainstay; }
 packages() { in_ apt-get -qq "$@" 2>&1; }
 
@@ -162,7 +162,7 @@ test_package() {
   says "the first link is to be had" "/welcome#token=" in_ mainstay user first-link
   is "PostgreSQL's package made no cluster of its own" "$(in_ pg_lsclusters -h)" ""
   make_cluster
-  is "the engine runs as its package's user" "$(in_ ps -o user= -p "$(engine)")" postgres
+  says "the engine runs as a user of its own" mainstay- in_ ps -o user:64= -p "$(engine)"
 
   in_ mainstay backup create shop >/dev/null 2>&1 || fail "no backup"
   backup=$(in_ mainstay backup list shop --output json | grep -o 'bk_[a-z0-9]*' | head -n 1)
@@ -197,8 +197,9 @@ test_package() {
   in_ debconf-set-selections <<<"mainstay mainstay/delete-data boolean true"
   says "a purge with consent deletes the data" "are deleted" packages purge -y mainstay
   in_ test ! -e /var/lib/mainstay || fail "the data is still there"
-  is "and leaves no process" "$(in_ pgrep -c -u postgres; in_ pgrep -c mainstay)" "0
+  is "and leaves no process" "$(in_ pgrep -c -x postgres; in_ pgrep -c mainstay)" "0
 0"
+  is "and no user of a cluster" "$(in_ grep -c '^mainstay-' /etc/passwd)" 0
   end
 }
 
