@@ -17,6 +17,8 @@ struct Inner {
     sentence: Mutex<String>,
     /// Said instead of the sentence, as long as it is there.
     note: Mutex<Option<String>>,
+    /// Said instead of the sentence while there is no note.
+    traffic: Mutex<Option<String>>,
 }
 
 /// One look at a [`Progress`]: bytes done of a total (0 where not known) and what is going on.
@@ -48,11 +50,15 @@ impl Progress {
         }
     }
     fn note(&self) -> Option<String> {
-        self.0.note.lock().unwrap_or_else(|e| e.into_inner()).clone()
+        [&self.0.note, &self.0.traffic].into_iter().find_map(|note| note.lock().unwrap_or_else(|e| e.into_inner()).clone())
     }
     /// What is to be known of it now, whatever phase it is in: that it waits, and for what.
     pub fn set_note(&self, note: Option<String>) {
         *self.0.note.lock().unwrap_or_else(|e| e.into_inner()) = note;
+    }
+    /// Says how much a slow storage has transferred, while the count of bytes stands still.
+    pub fn set_traffic(&self, traffic: Option<String>) {
+        *self.0.traffic.lock().unwrap_or_else(|e| e.into_inner()) = traffic;
     }
     /// Shows what another one says: where several do the work of one.
     pub fn show(&self, said: &Snapshot) {
@@ -77,5 +83,25 @@ impl Progress {
     }
     pub fn is_cancelled(&self) -> bool {
         self.0.cancelled.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_hides_the_traffic_and_neither_removes_the_other() {
+        let progress = Progress::default();
+        progress.say("reading");
+        progress.set_note(Some("paused".into()));
+        for traffic in [None, Some("1 MB".into())] {
+            progress.set_traffic(traffic);
+            assert_eq!(progress.look().sentence, "paused");
+        }
+        progress.set_note(None);
+        assert_eq!(progress.look().sentence, "1 MB");
+        progress.set_traffic(None);
+        assert_eq!(progress.look().sentence, "reading");
     }
 }

@@ -118,7 +118,6 @@ impl LagThrottle {
 
     fn apply(&self, decision: Decision) {
         let mut state = lock(&self.state);
-        let was_paused = state.paused;
         let note = match decision {
             Decision::Go => {
                 state.paused = false;
@@ -134,10 +133,7 @@ impl LagThrottle {
             }
         };
         drop(state);
-        // A slow storage sets notes too.
-        if was_paused || note.is_some() {
-            self.progress.set_note(note);
-        }
+        self.progress.set_note(note);
         self.changed.notify_all();
     }
 

@@ -18,21 +18,16 @@ const TIMEOUT: Duration = Duration::from_secs(3 * 3600);
 /// Runs `work`. The traffic is that of all users of the storage, so it counts only while `is_waiting` says that `work` waits for it.
 pub fn shown<T>(repo: &Repo, progress: &Progress, is_waiting: impl Fn() -> bool + Send, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let (running, ended) = bounded::<()>(0);
-    let (start, mut done, mut since, mut note) = (repo.objects.moved(), progress.look().done, Instant::now(), None);
+    let (start, mut done, mut since) = (repo.objects.moved(), progress.look().done, Instant::now());
     let watch = move || {
         while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let (now, moved) = (progress.look().done, repo.objects.moved().saturating_sub(start));
             if std::mem::replace(&mut done, now) != now {
                 since = Instant::now();
             }
-            let is_shown = (INTERVAL..TIMEOUT).contains(&since.elapsed()) && moved > 0 && is_waiting();
-            replace_note(
-                progress,
-                &mut note,
-                is_shown.then(|| format!("waiting for the storage, which has transferred {}", ByteSize(moved))),
-            );
+            progress.set_traffic(sentence(since.elapsed(), moved).filter(|_| is_waiting()));
         }
-        replace_note(progress, &mut note, None);
+        progress.set_traffic(None);
     };
     thread::scope(|scope| {
         let _running = running;
@@ -41,10 +36,20 @@ pub fn shown<T>(repo: &Repo, progress: &Progress, is_waiting: impl Fn() -> bool 
     })
 }
 
-/// Does not remove a note that other code has set meanwhile.
-fn replace_note(progress: &Progress, last: &mut Option<String>, next: Option<String>) {
-    if next.is_some() || *last == Some(progress.look().sentence) {
-        progress.set_note(next.clone());
+/// `idle` is the time since the work last counted bytes of its own.
+fn sentence(idle: Duration, moved: u64) -> Option<String> {
+    ((INTERVAL..TIMEOUT).contains(&idle) && moved > 0)
+        .then(|| format!("waiting for the storage, which has transferred {}", ByteSize(moved)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn traffic_alone_is_progress_for_three_hours() {
+        for (seconds, moved, is_shown) in [(0, 1, false), (1, 0, false), (1, 1, true), (3 * 3600 - 1, 1, true), (3 * 3600, 1, false)] {
+            assert_eq!(sentence(Duration::from_secs(seconds), moved).is_some(), is_shown, "after {seconds} s and {moved} bytes");
+        }
     }
-    *last = next;
 }
