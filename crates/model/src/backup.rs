@@ -222,6 +222,9 @@ pub struct Facts {
     /// Tables that come back empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unlogged: Vec<UnloggedTable>,
+    /// Tables that the server keeps only in memory, as `database.table`. They come back empty too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub memory_tables: Vec<String>,
     /// What the next backup needs to know to read only what changed since; `None` where the engine
     /// reads everything each time.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -265,7 +265,7 @@ async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()>
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
-    s.emptied = backup.facts.as_ref().and_then(|f| damage::emptied(&f.unlogged));
+    s.emptied = backup.facts.as_ref().and_then(damage::emptied_by_restore);
     let (restored, accept_differences, mut checks) = (label("restored", &cx.operation), s.accepted.is_some(), vec![]);
     let verb =
         RestoreBeside { plan: plan.clone(), repository, snapshot, label: restored, drill: None, replay, accept_differences, slots: None };

@@ -189,7 +189,7 @@ pub(crate) async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
-    s.emptied = backup.facts.as_ref().and_then(|f| damage::emptied(&f.unlogged));
+    s.emptied = backup.facts.as_ref().and_then(damage::emptied_by_restore);
     s.shards = slot_map::for_restore(&topology.cluster, backup.facts.as_ref());
     let (plan, accept_differences, mut checks) = (topology.primary_plan()?, s.accepted.is_some(), vec![]);
     let verb = RestoreBeside { plan, repository, snapshot, label: LABEL.into(), drill: None, replay, accept_differences, slots: None };

@@ -1,5 +1,5 @@
 //! Describes what a complete backup lacks: pages that were already damaged on the node's disk, and rows of unlogged
-//! tables.
+//! and `MEMORY` tables.
 
 use mainstay_model::backup::{Backup, DamagedTable, Facts, UnloggedTable};
 
@@ -40,6 +40,12 @@ pub fn emptied(tables: &[UnloggedTable]) -> Option<String> {
     (!tables.is_empty()).then(sentence)
 }
 
+/// Lists the tables whose rows a backup lacks.
+pub fn emptied_by_restore(facts: &Facts) -> Option<String> {
+    let names = listed(&facts.memory_tables, String::clone);
+    emptied(&facts.unlogged).or((!names.is_empty()).then(|| format!("backups do not contain the rows of MEMORY tables: {names}")))
+}
+
 fn listed<T>(all: &[T], say: impl Fn(&T) -> String) -> String {
     let mut said: Vec<String> = all.iter().take(NAMED).map(say).collect();
     if all.len() > NAMED {
@@ -75,6 +81,15 @@ mod tests {
             many.starts_with("7 unlogged tables are empty afterwards, up to 280 KB: a (40 KB); ") && many.contains("and 2 more;"),
             "{many}"
         );
+    }
+
+    #[test]
+    fn a_restore_names_unlogged_and_memory_tables() {
+        let unlogged = vec![UnloggedTable { name: "shop.public.sessions".into(), bytes: 8192 }];
+        assert_eq!(emptied_by_restore(&Facts { unlogged: unlogged.clone(), ..Facts::default() }), emptied(&unlogged));
+        let facts = Facts { memory_tables: vec!["shop.cache".into(), "shop.carts".into()], ..Facts::default() };
+        assert!(emptied_by_restore(&facts).unwrap().ends_with("MEMORY tables: shop.cache; shop.carts"));
+        assert_eq!(emptied_by_restore(&Facts::default()), None);
     }
 
     #[test]

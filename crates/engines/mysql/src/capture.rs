@@ -117,6 +117,7 @@ impl Source for Stream {
         let session = &mut self.session;
         let counted = async { Ok::<_, Error>((counts::tables(session).await?, counts::rows(session).await?)) };
         let (after, rows) = self.parts.handle.block_on(counted)?;
+        facts.memory_tables = self.parts.handle.block_on(counts::memory_tables(session))?;
         facts.estimates.extend(rows);
         facts.estimates.extend(after.clone());
         if after == self.before {

@@ -14,6 +14,10 @@ const ROWS: &str = "
 SELECT CONCAT('live_rows.', database_name, '.', table_name), n_rows FROM mysql.innodb_table_stats
  WHERE database_name NOT IN ('mysql', 'sys')";
 
+const MEMORY_TABLES: &str = "
+SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.TABLES
+ WHERE TABLE_SCHEMA NOT IN ('information_schema', 'performance_schema') AND ENGINE = 'MEMORY' ORDER BY 1";
+
 pub(super) type Counts = BTreeMap<String, u64>;
 
 pub(super) async fn tables(session: &mut Session) -> Result<Counts> {
@@ -22,6 +26,11 @@ pub(super) async fn tables(session: &mut Session) -> Result<Counts> {
 
 pub(super) async fn rows(session: &mut Session) -> Result<Counts> {
     count(session, ROWS).await
+}
+
+/// No backup has their rows.
+pub(super) async fn memory_tables(session: &mut Session) -> Result<Vec<String>> {
+    Ok(session.rows("looking for MEMORY tables", MEMORY_TABLES).await?.into_iter().flatten().flatten().collect())
 }
 
 async fn count(session: &mut Session, statement: &str) -> Result<Counts> {

@@ -51,7 +51,7 @@ pub(super) struct Source {
 impl Source {
     /// A sentence about tables that will be empty, as backups do not contain their rows.
     pub fn emptied(&self) -> Option<String> {
-        damage::emptied(&self.backup.facts.as_ref()?.unlogged)
+        damage::emptied_by_restore(self.backup.facts.as_ref()?)
     }
 }
 

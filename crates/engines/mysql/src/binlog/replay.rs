@@ -120,9 +120,7 @@ pub(super) async fn run(node: &Node, until: Time) -> Result<Check> {
 /// A backup has no rows of `MEMORY` tables, so the log may change rows that are not there. The servers can pass over such changes
 /// only for all tables at once. That the log has no gap is checked in either case.
 pub(crate) async fn has_memory_tables(session: &mut Session) -> Result<bool> {
-    const ANY: &str = "SELECT 1 FROM information_schema.TABLES
- WHERE TABLE_SCHEMA NOT IN ('information_schema', 'performance_schema') AND ENGINE = 'MEMORY' LIMIT 1";
-    Ok(!session.rows(DOING, ANY).await?.is_empty())
+    Ok(!crate::counts::memory_tables(session).await?.is_empty())
 }
 
 /// The ids of XA transactions that are prepared, as statements take them. Only their coordinator knows how they end.

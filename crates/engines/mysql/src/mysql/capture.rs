@@ -184,6 +184,7 @@ impl Source for Capture {
         let session = &mut self.session;
         let counted = async { Ok::<_, Error>((counts::tables(session).await?, counts::rows(session).await?)) };
         let (after, rows) = self.handle.block_on(counted)?;
+        facts.memory_tables = self.handle.block_on(counts::memory_tables(session))?;
         facts.estimates.extend(rows);
         facts.estimates.extend(after.clone());
         if after == self.before {

@@ -140,6 +140,7 @@ impl Late {
             role: Some(begun.role),
             damaged: self.damaged.clone(),
             unlogged: self.after.unlogged.clone(),
+            memory_tables: vec![],
             tools: std::iter::once(("postgres".to_string(), begun.version.clone())).chain(self.after.extension.clone()).collect(),
             captured: None,
             stopped_at: Some(self.at),

@@ -62,7 +62,9 @@ async fn each_shape_of_transaction_is_replayed() {
         keep(bed, segments, &node, &spool, true).await;
         client(&node, BEFORE_THE_BACKUP).await;
         reached(segments, &node, &spool, now()).await;
-        let snapshot = bed.backup(&node).await.snapshot;
+        let stored = bed.backup(&node).await;
+        assert!(matches!(&stored.facts.memory_tables[..], [table] if table.ends_with(".lost")), "{:?}", stored.facts);
+        let snapshot = stored.snapshot;
         for statements in SHAPES.iter().chain(if is_mysql(&node) { OF_MYSQL } else { OF_MARIADB }) {
             client(&node, statements).await;
         }
