@@ -43,7 +43,8 @@ pub fn emptied(tables: &[UnloggedTable]) -> Option<String> {
 /// Lists the tables whose rows a backup lacks.
 pub fn emptied_by_restore(facts: &Facts) -> Option<String> {
     let names = listed(&facts.memory_tables, String::clone);
-    emptied(&facts.unlogged).or((!names.is_empty()).then(|| format!("backups do not contain the rows of MEMORY tables: {names}")))
+    let sentence = || format!("MEMORY tables are empty afterwards: {names}; their rows are in no backup, and no undo brings them back");
+    emptied(&facts.unlogged).or((!names.is_empty()).then(sentence))
 }
 
 fn listed<T>(all: &[T], say: impl Fn(&T) -> String) -> String {
@@ -88,7 +89,7 @@ mod tests {
         let unlogged = vec![UnloggedTable { name: "shop.public.sessions".into(), bytes: 8192 }];
         assert_eq!(emptied_by_restore(&Facts { unlogged: unlogged.clone(), ..Facts::default() }), emptied(&unlogged));
         let facts = Facts { memory_tables: vec!["shop.cache".into(), "shop.carts".into()], ..Facts::default() };
-        assert!(emptied_by_restore(&facts).unwrap().ends_with("MEMORY tables: shop.cache; shop.carts"));
+        assert!(emptied_by_restore(&facts).unwrap().starts_with("MEMORY tables are empty afterwards: shop.cache; shop.carts;"));
         assert_eq!(emptied_by_restore(&Facts::default()), None);
     }
 

@@ -289,7 +289,7 @@ fn damaged(c: &Cluster, found: &BackupSummary) -> Option<String> {
 
 fn drill_failed(c: &Cluster, found: &BackupSummary) -> Option<String> {
     let at = found.last_failed_drill?;
-    Some(format!("the last restore test of cluster {}, at {at}, failed: that backup cannot be restored", c.name))
+    Some(format!("a restore or restore test of cluster {0} found at {at} that a backup cannot be restored; see `backup list {0}`", c.name))
 }
 
 fn drill_overdue(c: &Cluster, found: &BackupSummary, now: Time) -> Option<String> {
