@@ -51,3 +51,19 @@ it('keeps so many of the newest as a list says', () => {
   apply(client, 'p', [put(1, { id: 'o2' }, 'operation'), put(2, { id: 'o3' }, 'operation')]);
   expect(client.getQueryData(key)).toEqual({ items: [{ id: 'o3' }, { id: 'o2' }], next: null });
 });
+
+it.each([
+  ['the first', undefined],
+  ['a later', { items: [{ id: 'b2' }, { id: 'b1' }], next: null }],
+])('keeps what changed while %s answer was under way', async (_, shown) => {
+  const client = new QueryClient();
+  const queryKey = keys.list('p', 'backups');
+  client.setQueryData(queryKey, shown);
+  let answer: (page: unknown) => void = () => undefined;
+  const fetched = client.fetchQuery({ queryKey, queryFn: () => new Promise((resolve) => (answer = resolve)) });
+  apply(client, 'p', [put(1, { id: 'b1', status: 'deleting' }), put(2, { id: 'b2', status: 'completed' })]);
+  apply(client, 'p', [{ seq: 3, noun: 'backup', id: 'b1', action: 'remove' }]);
+  answer({ items: [{ id: 'b2', status: 'running' }, { id: 'b1' }], next: null });
+  await fetched;
+  await expect.poll(() => client.getQueryData(queryKey)).toEqual({ items: [{ id: 'b2', status: 'completed' }], next: null });
+});

@@ -51,9 +51,14 @@ export function apply(client: QueryClient, project: string, changes: readonly Ch
   for (const change of last.values()) {
     for (const query of client.getQueryCache().findAll({ queryKey: [project, `${change.noun}s`] })) {
       const [, , shape] = query.queryKey;
-      if (query.state.data === undefined) continue;
-      if (shape === 'one') one(client, query.queryKey, query.state.data, change);
-      else if (shape === 'list') list(client, query.queryKey, query.state.data, change, query.meta);
+      const write = () => {
+        if (query.state.data === undefined) return;
+        if (shape === 'one') one(client, query.queryKey, query.state.data, change);
+        else if (shape === 'list') list(client, query.queryKey, query.state.data, change, query.meta);
+      };
+      // An answer that is under way may be older than the change, and would overwrite it.
+      if (query.state.fetchStatus !== 'idle') query.promise?.then(write, () => undefined);
+      write();
     }
   }
 }
