@@ -29,6 +29,7 @@ use mainstay_model::{
     cluster::{Cluster, ClusterStatus, Release, Wanted},
     db_user::DbUser,
     node::Node,
+    restore::Restore,
     shard::{HashSlots, Shard},
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
@@ -216,6 +217,8 @@ impl Operation for RestoreInPlace {
         if end == End::Abandoned {
             serving::set_phase(tx, &s.cluster, None).await?;
         }
+        let row = store::restores::get(tx, &s.restore).await?;
+        store::restores::update(tx, &Restore { safety_backup: s.safety.clone(), ..row }).await?;
         restore_new::end_restore(end, cx, tx, &s.restore, s.refused.as_ref(), s.accepted.clone()).await
     }
 
@@ -361,7 +364,6 @@ async fn finish(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     row.previous_node = Some(s.node.clone());
     row.previous_voters.clone_from(&s.voters);
     row.previous_until = Some(cx.world.now().plus_days(if s.refresh { 0 } else { cx.world.options.previous_days }));
-    row.safety_backup.clone_from(&s.safety);
     store::restores::update(tx, &row).await?;
     wal_archive::end_line(tx, &s.cluster, cx.world.now(), "the data was replaced by a restore").await?;
     serving::set_phase(tx, &s.cluster, None).await

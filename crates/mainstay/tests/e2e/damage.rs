@@ -61,6 +61,10 @@ fn neither_a_damaged_page_nor_a_damaged_pack_reaches_the_live_data() {
 
     flip(&pack, pack.metadata().unwrap().len() / 2);
     refused(&good, "is damaged", "2");
+    let failed = m.cli(&["restore", "list"])[0].clone();
+    let safety = failed["safety_backup"].as_str().unwrap_or_else(|| panic!("{failed}"));
+    let undo = m.say(&["restore", "undo", failed["id"].as_str().unwrap(), "--yes"]);
+    assert!(undo.code != 0 && undo.err.contains(&format!("it failed; backup {safety}")), "{}", undo.err);
 }
 
 fn flip(path: &Path, at: u64) {
