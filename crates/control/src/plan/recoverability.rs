@@ -84,7 +84,7 @@ fn drilled(drills: &Drills) -> String {
     let restored = |d: &DrillRecord| format!("{:.0} s", d.seconds.unwrap_or_default());
     let why = |d: &DrillRecord| d.reason.as_deref().and_then(|r| r.split([':', ';']).next()).unwrap_or("it could not run").to_string();
     match (&drills.newest, &drills.passed) {
-        (Some(n), _) if n.result == DrillResult::Failed => format!("the last restore test, at {}, failed", n.at),
+        (Some(n), _) if n.result == DrillResult::Failed => format!("the last restore or restore test, at {}, failed", n.at),
         (Some(n), Some(p)) if n.result == DrillResult::NotDone => {
             format!("restore not tested since {} ({}); the last successful test took {}", p.at, why(n), restored(p))
         }

@@ -55,7 +55,7 @@ export function recoverability(facts: Facts, now: number, context: Context = {},
   if (facts.copies_verified < facts.copies) return { tone: 'warn', text: `${start}.`, way: 'look' };
   if (context.attached) return { tone: 'idle', text: `${start}. Restore tests are not available for attached clusters.` };
   const tested = parse(facts.last_drill_at);
-  if (alert('drill_failed')) return { tone: 'warn', text: `${start}; the last restore test failed.`, way: 'look' };
+  if (alert('drill_failed')) return { tone: 'warn', text: `${start}; the last restore or restore test failed.`, way: 'look' };
   if (tested === undefined || facts.last_drill_seconds == null) return { tone: 'warn', text: `${start}; restore not tested yet.`, way: 'drill' };
   const took = duration(facts.last_drill_seconds);
   if (now - tested > WEEK) return { tone: 'warn', text: `${start}; restore last tested ${moment(tested, now, clock)}, in ${took}.`, way: 'drill' };
