@@ -55,6 +55,9 @@ pub struct Backup {
     /// What the backup contains, for engines whose backups differ in that, such as `definitions, no messages`. Otherwise `null`.
     #[serde(default)]
     pub contents: Option<String>,
+    /// Tables whose rows the backup lacks, as text, such as `rows of unlogged tables: shop.public.carts`. Absent if none are known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub left_out: Option<String>,
     /// Number of shards in the backup. Absent if the cluster was not sharded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,

@@ -5,7 +5,7 @@ mod cluster;
 pub use cluster::*;
 use mainstay_api_types as dto;
 use mainstay_control::{
-    plan::{storage, suspicious},
+    plan::{damage, storage, suspicious},
     requests::{groups::GroupView, restores::Planned, retention::Explained},
     state::group_backups::GroupBackupView,
 };
@@ -43,6 +43,7 @@ pub fn backup(b: Backup, why: Explained) -> dto::Backup {
         engine_version: plain(&b.engine_version).into(),
         engine_build: split(&b.engine_version).1.map(Into::into),
         contents: b.facts.as_ref().and_then(|f| f.contents.clone()),
+        left_out: b.facts.as_ref().and_then(damage::left_out),
         position: b.facts.and_then(|f| f.stop).map(|p| p.text),
         data_bytes: b.data_bytes,
         checks: b.checks,

@@ -202,7 +202,8 @@ async fn undo(
             if restore.status == RestoreStatus::Undone { ("before the undo", "the undo") } else { ("before the restore", "the restore") };
         let summary = format!("{} returns to the data it had {from}", restore.target_name);
         let aside = format!("data written since {since} is kept for {} days; undo again to return to it", s.app.options.previous_days);
-        let would = Would::of::<undo_restore::UndoRestore>(summary).also(aside);
+        let emptied = restores::emptied_by_undo(&s.app, &restore).await?;
+        let would = Would::of::<undo_restore::UndoRestore>(summary).also(aside).warning(emptied.into_iter().collect());
         return would.locking(restore.target.as_str()).planned(&s).await;
     }
     confirmed(b.confirm.as_deref(), "name", &restore.target_name)?;

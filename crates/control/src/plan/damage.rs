@@ -42,9 +42,23 @@ pub fn emptied(tables: &[UnloggedTable]) -> Option<String> {
 
 /// Lists the tables whose rows a backup lacks.
 pub fn emptied_by_restore(facts: &Facts) -> Option<String> {
+    emptied(&facts.unlogged).or_else(|| emptied_by_restart(facts))
+}
+
+/// Lists the tables whose rows a clean stop of the server loses.
+pub fn emptied_by_restart(facts: &Facts) -> Option<String> {
     let names = listed(&facts.memory_tables, String::clone);
     let sentence = || format!("MEMORY tables are empty afterwards: {names}; their rows are in no backup, and no undo brings them back");
-    emptied(&facts.unlogged).or((!names.is_empty()).then(sentence))
+    (!names.is_empty()).then(sentence)
+}
+
+/// Names the tables that a backup has without their rows.
+pub fn left_out(facts: &Facts) -> Option<String> {
+    match (&facts.unlogged[..], &facts.memory_tables[..]) {
+        ([], []) => None,
+        ([], memory) => Some(format!("rows of MEMORY tables: {}", listed(memory, String::clone))),
+        (unlogged, _) => Some(format!("rows of unlogged tables: {}", listed(unlogged, |t| t.name.clone()))),
+    }
 }
 
 fn listed<T>(all: &[T], say: impl Fn(&T) -> String) -> String {
@@ -91,6 +105,9 @@ mod tests {
         let facts = Facts { memory_tables: vec!["shop.cache".into(), "shop.carts".into()], ..Facts::default() };
         assert!(emptied_by_restore(&facts).unwrap().starts_with("MEMORY tables are empty afterwards: shop.cache; shop.carts;"));
         assert_eq!(emptied_by_restore(&Facts::default()), None);
+        assert_eq!(left_out(&facts).unwrap(), "rows of MEMORY tables: shop.cache; shop.carts");
+        assert_eq!(left_out(&Facts::default()), None);
+        assert_eq!(emptied_by_restart(&Facts { unlogged, ..Facts::default() }), None);
     }
 
     #[test]

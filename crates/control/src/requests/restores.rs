@@ -11,12 +11,12 @@ pub use source::RestoreRequest;
 use crate::{
     Actor, App, app,
     ops::{self, restore_in_place, restore_new, undo_restore},
-    plan::slot_map,
+    plan::{damage, slot_map},
     requests::{self, schedules},
     state::{self, engines, projects},
 };
 use mainstay_model::{
-    BackupId, ClusterName, Error, ErrorCode, Kind, OperationId, ProjectId, RestoreId, Result,
+    BackupId, ClusterName, Error, ErrorCode, Kind, OperationId, OptionalExtension, ProjectId, RestoreId, Result,
     backup::BackupStatus,
     cluster::{Cluster, CopyOf, Mode},
     credentials::Accounts,
@@ -228,6 +228,14 @@ pub async fn undo(app: &App, by: &Actor, restore: &Restore) -> Result<OperationI
     requests::submit::submit_to::<undo_restore::UndoRestore>(app, by, &cluster, &state, to).await
 }
 
+/// A sentence about tables that are empty after an undo, as far as the backup of that data names them.
+pub async fn emptied_by_undo(app: &App, restore: &Restore) -> Result<Option<String>> {
+    let id = if restore.status == RestoreStatus::Undone { Some(&restore.backup) } else { restore.safety_backup.as_ref() };
+    let Some(id) = id else { return Ok(None) };
+    let backup = state::backups::get(app, id).await.optional()?;
+    Ok(backup.and_then(|b| damage::emptied_by_restart(&b.facts?)))
+}
+
 /// The cluster and the operation that an undo needs, or why the restore cannot be undone.
 pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_restore::State)> {
     let gone = |why: &str| Error::conflict(ErrorCode::NothingToUndo, format!("restore {} cannot be undone: {why}", restore.id));
@@ -236,6 +244,9 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     }
     let aside = restore.previous_label.clone().zip(restore.previous_node.clone());
     let backup = restore.safety_backup.as_ref().map_or(String::new(), |b| format!("; backup {b} was made before the restore"));
+    if restore.status == RestoreStatus::Failed {
+        return Err(gone(&format!("it failed{backup}")));
+    }
     let Some((aside, node)) = aside.filter(|_| matches!(restore.status, RestoreStatus::Completed | RestoreStatus::Undone)) else {
         return Err(gone(&format!("the replaced data is no longer kept{backup}")));
     };

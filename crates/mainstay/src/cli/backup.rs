@@ -162,6 +162,7 @@ impl Show for Backup {
             ("pinned", yes_no(self.pinned)),
         ];
         fields.extend(self.contents.clone().map(|contents| ("contains", contents)));
+        fields.extend(self.left_out.clone().map(|rows| ("left out", rows)));
         fields.extend(self.group_backup.clone().map(|g| ("group backup", g)));
         fields.extend(self.deleting_until.map(|t| ("undelete until", local(t))));
         fields.extend(self.drill.as_ref().map(|d| {

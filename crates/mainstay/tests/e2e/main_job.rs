@@ -15,6 +15,7 @@ fn postgres() {
     let backup = m.cli(&["backup", "create", "pg-one", "--description", "before", "--retention-days", "3"]);
     assert_eq!((backup["status"].as_str(), backup["proof"].as_str()), (Some("completed"), Some("verified")), "{backup}");
     let id = backup["id"].as_str().unwrap().to_string();
+    assert!(backup["left_out"].as_str().is_some_and(|rows| rows.ends_with(".public.sessions")), "{backup}");
     m.psql("pg-one", "delete from t where i > 100; insert into t values (99999999, 'later')");
     // It was read from the replica, which has none of its rows.
     let plan = m.cli(&["restore", "plan", &id, "--to", "pg-one"]);

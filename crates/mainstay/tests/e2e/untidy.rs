@@ -110,6 +110,22 @@ fn restore(mut w: World) {
     assert_eq!(copy.floats(), floats);
 }
 
+#[test]
+fn a_backup_its_restore_and_the_undo_name_memory_tables() {
+    for w in [Engine::Mariadb, Engine::Mysql].into_iter().filter_map(World::start) {
+        let shop = w.create("shop");
+        shop.run("CREATE TABLE carts (n int) ENGINE = MEMORY; INSERT INTO carts VALUES (1)");
+        let backup = w.back_up();
+        assert_eq!(w.m.cli(&["backup", "show", &backup])["left_out"], format!("rows of MEMORY tables: {}.carts", shop.login.database));
+        shop.run("CREATE TABLE later (n int) ENGINE = MEMORY");
+        let restored = w.m.say(&["restore", "run", &backup, "--to", "shop", "--yes"]);
+        assert!(restored.code == 0 && restored.err.contains("MEMORY tables are empty afterwards"), "{restored:?}");
+        assert_eq!(shop.run("SELECT count(*) FROM carts").trim(), "0");
+        let plan = w.m.cli(&["restore", "undo", restored.json()["id"].as_str().unwrap(), "--dry-run"]);
+        assert!(plan["warnings"][0].as_str().is_some_and(|warning| warning.contains(".later")), "{plan}");
+    }
+}
+
 fn point_in_time(mut w: World) {
     let shop = w.untidy();
     w.m.cli(&["cluster", "pitr", "on", "shop"]);

@@ -108,6 +108,7 @@ function About({ backup: b }: { backup: Backup }) {
         ['Engine', engineTitle(b.engine, b.engine_version)],
         ...(b.shards ? ([['Shards', b.shards]] as const) : []),
         ...(b.contents ? ([['Contains', b.contents]] as const) : []),
+        ...(b.left_out ? ([['Left out', b.left_out]] as const) : []),
         ['Position', b.position ? <code key="o">{b.position}</code> : <Unknown key="o" why="Not recorded" />],
         ['Data', <Bytes key="d" value={b.data_bytes} none="No data was read" />],
         ['New data', <Bytes key="a" value={addedBytes(b)} none="Nothing was stored" />],
