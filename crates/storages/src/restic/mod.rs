@@ -72,6 +72,8 @@ pub struct Site {
     publishing: Mutex<()>,
     /// Packs whose bytes were found to be wrong.
     damaged: Mutex<HashSet<Id>>,
+    /// The packs that were read and found good since the last damage. `None` if there was no damage.
+    sound: Mutex<Option<HashSet<Id>>>,
     /// When packs were last read whole and found good.
     read: Mutex<HashMap<Id, Instant>>,
     /// Lock files cannot be removed there, so none are written any more.
@@ -435,12 +437,30 @@ impl Site {
         self.damaged.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// From now on nothing is built on this pack. `false` when that was known.
-    fn note_damaged(&self, pack: Id) -> bool {
-        self.damaged.lock().unwrap_or_else(PoisonError::into_inner).insert(pack)
+    /// From now on nothing is built on this pack.
+    fn note_damaged(&self, pack: Id) {
+        if self.damaged.lock().unwrap_or_else(PoisonError::into_inner).insert(pack) {
+            *self.sound.lock().unwrap_or_else(PoisonError::into_inner) = Some(HashSet::new());
+        }
+    }
+
+    fn note_repaired(&self, pack: &Id) {
+        self.damaged.lock().unwrap_or_else(PoisonError::into_inner).remove(pack);
+    }
+
+    /// Whether there was damage since the pack was last read.
+    fn doubts(&self, pack: &Id) -> bool {
+        self.sound.lock().unwrap_or_else(PoisonError::into_inner).as_ref().is_some_and(|sound| !sound.contains(pack))
+    }
+
+    fn note_sound(&self, pack: Id) {
+        if let Some(sound) = &mut *self.sound.lock().unwrap_or_else(PoisonError::into_inner) {
+            sound.insert(pack);
+        }
     }
 
     fn note_read(&self, pack: Id) {
+        self.note_sound(pack);
         self.read.lock().unwrap_or_else(PoisonError::into_inner).insert(pack, Instant::now());
     }
 

@@ -17,7 +17,7 @@ use super::{
     snapshots,
     spool::Spool,
     survey::{self, Survey},
-    traffic,
+    traffic, verify,
 };
 use crate::{
     record::Record,
@@ -27,14 +27,14 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{EntryKind, Keep, SnapshotLabel, Source, Stored},
 };
-use mainstay_model::{Error, ErrorCode, Result, Time, backup::Check, text::count};
+use mainstay_model::{Error, ErrorCode, Kind, Result, Time, backup::Check, text::count};
 use rustic_core::{
-    FileType, SnapshotOptions, TreeId,
+    FileType, Id, SnapshotOptions, TreeId,
     jiff::{Timestamp, tz::TimeZone},
     repofile::SnapshotFile,
 };
 use std::{
-    collections::HashSet,
+    collections::{HashMap, HashSet},
     path::Path,
     sync::{Arc, PoisonError, atomic::AtomicBool},
     thread,
@@ -95,6 +95,10 @@ fn attempt(
     };
     let survey = verify()?;
     compare(&survey, tally)?;
+    let written = uploader.written().clone();
+    let older = older_packs(&survey, &written);
+    written.packs.iter().for_each(|(id, _)| repo.site.note_sound(*id));
+    let read_back = read_back(&written, older.len(), reread_after_damage(repo, older, progress, tally)?);
     // Another process may have ignored the lock and deleted data of the unfinished backup.
     let again = match lock.has_lapsed() {
         true => Some(locked(repo, progress, tally)?),
@@ -103,7 +107,6 @@ fn attempt(
     if again.is_some() {
         verify()?;
     }
-    let written = uploader.written().clone();
     publish(repo, snapshot, label, &written, tally, &survey).map(|published| match published {
         Published::New { snapshot, verified_at } => Stored {
             snapshot,
@@ -111,7 +114,7 @@ fn attempt(
             data_bytes: record.data_bytes,
             added_bytes: written.bytes(),
             files: record.files,
-            checks: record.checks.into_iter().chain([read_back(&survey, &written)]).collect(),
+            checks: record.checks.into_iter().chain([read_back]).collect(),
             verified_at,
         },
         Published::Already(stored) => *stored,
@@ -200,16 +203,36 @@ fn compare(survey: &Survey, tally: &Tally) -> Result<()> {
     )))
 }
 
-/// The content of older packs is what `verify` with depth `Data` reads.
-fn read_back(survey: &Survey, written: &Written) -> Check {
+fn older_packs(survey: &Survey, written: &Written) -> HashMap<Id, u64> {
     let new: HashSet<_> = written.packs.iter().map(|(id, _)| id).collect();
-    let older = survey.packs.keys().filter(|id| !new.contains(id)).count();
+    survey.packs.iter().filter(|(id, _)| !new.contains(id)).map(|(id, size)| (*id, *size)).collect()
+}
+
+/// Where one pack was damaged, others may be. Returns how many were read. If there is more damage, the error is transient:
+/// the next attempt stores that data again.
+fn reread_after_damage(repo: &Repo, mut packs: HashMap<Id, u64>, progress: &Progress, tally: &Tally) -> Result<usize> {
+    packs.retain(|id, _| repo.site.doubts(id));
+    let count = packs.len();
+    if count == 0 {
+        return Ok(0);
+    }
+    progress.say("reading older packs, as this storage had damage");
+    progress.total(packs.values().sum());
+    match verify::data(repo, Blobs::open(repo)?, packs, progress, tally) {
+        Err(e) if e.kind == Kind::Integrity => Err(Error::unavailable(LOST, format!("this backup would use damaged data: {}", e.message))),
+        read => read.map(|_| count),
+    }
+}
+
+/// The content of older packs is what `verify` with depth `Data` reads.
+fn read_back(written: &Written, older: usize, reread: usize) -> Check {
     let detail = format!(
-        "{} and {}, {} bytes, read back from the storage and verified; it also uses {}, found complete",
+        "{} and {}, {} bytes, read back from the storage and verified; it also uses {}, checked by size{}",
         count(written.packs.len(), "pack"),
         count(written.indexes.len(), "index file"),
         written.bytes(),
-        count(older, "older pack")
+        count(older, "older pack"),
+        if reread > 0 { format!("; {reread} of them were read again after damage") } else { String::new() }
     );
     Check::new("read_back", true, detail)
 }

@@ -13,13 +13,16 @@ use mainstay_model::{Kind, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
 use std::{
     collections::HashMap,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, OnceLock, atomic::AtomicBool},
 };
 
 /// Each has a whole pack in memory.
 const READERS: usize = 2;
 
 pub fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<u64> {
+    if depth == Depth::Data {
+        find_repaired(repo, progress)?;
+    }
     loop {
         let known = repo.site.damaged().len();
         let outcome = attempt(repo, snapshot, depth, progress, abandoned.clone());
@@ -32,6 +35,25 @@ pub fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, ab
             return outcome;
         }
     }
+}
+
+/// A damaged pack may have been put back from elsewhere.
+fn find_repaired(repo: &Repo, progress: &Progress) -> Result<()> {
+    let damaged = repo.site.damaged();
+    if damaged.is_empty() {
+        return Ok(());
+    }
+    progress.say("reading damaged packs again");
+    let blobs = Blobs::open(repo)?;
+    index::each_pack(repo, |pack| {
+        if damaged.contains(&pack.id) {
+            if check_pack(&blobs, &pack).is_ok() {
+                repo.site.note_repaired(&pack.id);
+            }
+            progress.add(pack.size());
+        }
+        Ok(())
+    })
 }
 
 fn attempt(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<u64> {
@@ -53,24 +75,32 @@ fn attempt(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, aband
 }
 
 /// Reads every pack whole: its hash covers each byte of it; and each blob: decrypted, decompressed
-/// and held against its own hash.
-fn data(repo: &Repo, blobs: Blobs, mut unread: HashMap<Id, u64>, progress: &Progress, tally: &Tally) -> Result<u64> {
+/// and held against its own hash. It goes on after damage, so that the next backup builds on none of it.
+pub fn data(repo: &Repo, blobs: Blobs, mut unread: HashMap<Id, u64>, progress: &Progress, tally: &Tally) -> Result<u64> {
     let (site, shown, total) = (repo.site.clone(), progress.clone(), unread.values().sum());
+    let first_damage = Arc::new(OnceLock::new());
+    let found = first_damage.clone();
     let mut readers = Workers::new(READERS, READERS, move |pack: &IndexPack| {
-        let checked = check_pack(&blobs, pack);
-        if checked.as_ref().is_err_and(|e| e.kind == Kind::Integrity) {
-            site.note_damaged(pack.id);
+        match check_pack(&blobs, pack) {
+            Ok(()) => site.note_read(pack.id),
+            Err(e) if e.kind == Kind::Integrity => {
+                site.note_damaged(pack.id);
+                found.get_or_init(|| e);
+            }
+            Err(e) => return Err(e),
         }
-        checked?;
         shown.add(pack.size());
-        site.note_read(pack.id);
         Ok(())
     })?;
-    index::each_pack(repo, |pack| {
+    let read = index::each_pack(repo, |pack| {
         tally.verdict()?;
         unread.remove(&pack.id).map_or(Ok(()), |_| readers.push(pack).map(drop))
-    })?;
-    while readers.pop()?.is_some() {}
+    })
+    .and_then(|()| {
+        while readers.pop()?.is_some() {}
+        Ok(())
+    });
+    first_damage.get().cloned().map_or(read, Err)?;
     // The index may have been rewritten meanwhile.
     unread.iter().try_for_each(|(id, size)| check_object(repo.objects.as_ref(), FileType::Pack, id, *size))?;
     Ok(total)

@@ -1,5 +1,6 @@
 //! The local repository against restic itself, against damage, and against interruption.
 
+mod damage;
 mod format;
 mod locks;
 mod progress;
