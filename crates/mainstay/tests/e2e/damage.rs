@@ -67,6 +67,28 @@ fn neither_a_damaged_page_nor_a_damaged_pack_reaches_the_live_data() {
     assert!(undo.code != 0 && undo.err.contains(&format!("it failed; backup {safety}")), "{}", undo.err);
 }
 
+#[test]
+fn damage_in_one_storage_blocks_neither_the_other_copy_nor_the_next_backup() {
+    let m = Mainstay::start();
+    let second = m.dir.join("second");
+    m.cli(&["storage", "add", "second", "--kind", "local", "--path", second.to_str().unwrap()]);
+    m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);
+    m.psql("pg-one", "create table t as select g i, sha512(g::text::bytea) v from generate_series(1, 800000) g");
+    m.psql("pg-one", "vacuum freeze t");
+    let backup = || m.cli(&["backup", "create", "pg-one", "--storage", "local,second"])["id"].as_str().unwrap().to_string();
+    let id = backup();
+    for pack in files(&second).iter().filter(|f| f.to_string_lossy().contains("/data/") && f.metadata().unwrap().len() > 4 << 20) {
+        flip(pack, 3 << 20);
+    }
+    assert_eq!(m.say(&["restore", "run", &id, "--new", "copy", "--storage", "second"]).code, 8);
+    let refused = m.say(&["restore", "run", &id, "--new", "copy"]);
+    assert!(refused.code != 0 && refused.err.contains("--storage"), "{refused:?}");
+    m.cli(&["restore", "run", &id, "--new", "copy", "--storage", "local"]);
+    assert_eq!(m.psql("copy", "select count(*) from t"), "800000");
+    until("no backup runs", || m.cli(&["backup", "list", "pg-one"]).as_array().unwrap().iter().all(|b| b["status"] != "running"));
+    m.cli(&["restore", "run", &backup(), "--new", "next", "--storage", "second"]);
+}
+
 fn flip(path: &Path, at: u64) {
     let (file, mut byte) = (std::fs::File::options().read(true).write(true).open(path).unwrap(), [0]);
     file.read_exact_at(&mut byte, at).unwrap();

@@ -69,9 +69,16 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
         Some(id) => Some(requests::backups::resolve(app, project, id).await?),
         None => None,
     };
-    let is_usable = |b: &Backup| b.is_restorable() || request.accept_differences && b.may_only_differ();
+    let is_usable = |b: &Backup| {
+        b.is_restorable() || request.accept_differences && b.may_only_differ() || request.storage.is_some() && may_have_sound_copy(b)
+    };
     if let Some(backup) = named.as_ref().filter(|b| !is_usable(b)) {
-        return Err(state::backups::not_restorable(backup));
+        let error = state::backups::not_restorable(backup);
+        return Err(if may_have_sound_copy(backup) {
+            error.with_hint("to try another copy, name its storage with --storage")
+        } else {
+            error
+        });
     }
     if let Some(backup) = &named {
         state::engines::refuse_attached(app, backup).await?;
@@ -88,6 +95,11 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
     let parts = chosen.parts.iter().map(|p| p.snapshot.clone()).collect();
     let view = pitr::view_of(app, &cluster, keeping).await?;
     Ok(Source { backup: chosen.base, replay: Some(Replay { until, bytes, parts, view }) })
+}
+
+/// Whether what failed the backup may lie in one copy alone. A restore from another one repeats every check that can have failed.
+fn may_have_sound_copy(backup: &Backup) -> bool {
+    backup.copies.len() > 1 && backup.may_only_differ() && !backup.checks.iter().any(|c| c.failed() && c.compares_counts())
 }
 
 /// The cluster whose WAL is replayed: that of the backup, else the one named by `from_cluster` or `to`.
