@@ -171,6 +171,31 @@ async fn unlogged_tables_outlive_a_planned_stop_and_are_named_where_they_do_not(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_a_replica_has_what_it_replayed_and_claims_no_more() {
+    let bed = Bed::new().await;
+    let node = filled(&bed).await;
+    let replica = bed.replica(&node, 2).await;
+    let source = bed.engine.abilities().backups.unwrap().capture(&replica, &Progress::default()).await.unwrap();
+    client(&node).await.batch_execute("INSERT INTO b VALUES (1)").await.unwrap();
+    let written = bed.probe(&node).await.position.unwrap().bytes;
+    let on_replica = admin(&replica).await;
+    let has_replayed = format!("SELECT pg_last_wal_replay_lsn() - '0/0' >= {written}");
+    let caught_up = async {
+        while !on_replica.query_one_scalar::<bool, _>(&has_replayed, &[]).await.unwrap() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), caught_up).await.unwrap();
+    on_replica.batch_execute("SELECT pg_wal_replay_pause()").await.unwrap();
+    let paused_at = mainstay_model::Time::from(jiff::Timestamp::now());
+    let into = bed.dir.path().join("copy");
+    std::fs::create_dir_all(&into).unwrap();
+    let facts = bed.store(source, &into).await.unwrap();
+    assert!(facts.stop.as_ref().unwrap().bytes >= written, "{facts:?}");
+    assert!(facts.as_of.unwrap() <= paused_at, "{facts:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn accounts_are_put_back_whole_and_nothing_is_taken_from_anybody() {
     let bed = Bed::new().await;
     let node = bed.primary("mended").await;

@@ -25,6 +25,7 @@ use mainstay_drivers::{
 use mainstay_model::{
     Error, ErrorCode, Time,
     backup::{DamagedTable, Facts},
+    node::NodeRole,
 };
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -67,7 +68,7 @@ impl Late {
         let mut lines = read.lines;
         let data = node.paths.data.clone();
         let control = read_settled(&data.join(walk::CONTROL)).await?;
-        let as_of = now();
+        let as_of = data_as_of(session, begun).await?;
         let (stop, label) = end(session, begun).await?;
         if let Some(gate) = gate {
             gate.passed();
@@ -149,7 +150,18 @@ impl Late {
     }
 }
 
-/// Ends the backup in the server. The position it answers is where the files are consistent.
+/// A replica may lag. It had caught up when the backup began, and has every transaction up to the last that it replayed.
+async fn data_as_of(session: &Session, begun: &Begun) -> Result<Time> {
+    const LAST: &str = "SELECT (extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000000)::bigint";
+    if begun.role == NodeRole::Primary {
+        return Ok(now());
+    }
+    let last: Option<i64> = session.query_one_scalar(LAST, &[]).await.map_err(sql("finishing the backup"))?;
+    Ok(last.map_or(begun.at, |micros| Time::from_micros(micros).min(now()).max(begun.at)))
+}
+
+/// Ends the backup in the server, and returns how far its log goes. A replica answers with the position where its files are
+/// consistent, which may be long before what it has replayed.
 async fn end(session: &Session, begun: &Begun) -> Result<(u64, String)> {
     const END: &str = "SELECT lsn::text, labelfile FROM pg_backup_stop(wait_for_archive := false)";
     let row = session.query_one(END, &[]).await.map_err(sql("finishing the backup"))?;
@@ -159,7 +171,7 @@ async fn end(session: &Session, begun: &Begun) -> Result<(u64, String)> {
         let sentence = "the cluster got a new primary during the backup; start the backup again";
         return Err(Error::failed(ErrorCode::TimelineChanged, sentence));
     }
-    Ok((stop, row.get(1)))
+    Ok((now.replayed.filter(|_| now.recovering).map_or(stop, |replayed| replayed.max(stop)), row.get(1)))
 }
 
 /// WalArchive from the first byte needed to the last, and the histories of all timelines.

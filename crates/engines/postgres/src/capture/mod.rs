@@ -50,6 +50,7 @@ pub(crate) async fn bytes(session: &Session) -> Result<u64> {
 
 /// The moment the server was told.
 struct Begun {
+    at: Time,
     role: NodeRole,
     system: String,
     timeline: u32,
@@ -68,7 +69,7 @@ struct Begun {
 
 impl Begun {
     async fn now(node: &Node, session: &Session) -> Result<Begun> {
-        let doing = "starting a backup";
+        let (doing, at) = ("starting a backup", now());
         let standing = Standing::look(session).await.map_err(sql(doing))?;
         let slot = format!("mainstay_backup_{:016x}", rand::random::<u64>());
         const HOLD: &str = "SELECT FROM pg_create_physical_replication_slot($1, true, true)";
@@ -82,6 +83,7 @@ impl Begun {
         let row = session.query_one(BEGIN, &[&format!("mainstay {}", node.plan.name)]).await.map_err(sql(doing))?;
         let start = parse_lsn(row.get(0)).ok_or_else(|| Error::internal("pg_backup_start returned no log position"))?;
         Ok(Begun {
+            at,
             role: if standing.recovering { NodeRole::Replica } else { NodeRole::Primary },
             timeline: standing
                 .timeline
