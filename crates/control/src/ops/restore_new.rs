@@ -203,12 +203,12 @@ pub(crate) async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     Ok(())
 }
 
-/// Records the differences that were accepted, and returns the warnings.
+/// Records the differences that were accepted, and returns the warnings and how far a log was replayed.
 pub(crate) fn findings(checks: Vec<Check>, accepted: &mut Option<Vec<String>>) -> Vec<String> {
     if let Some(differences) = accepted {
         *differences = checks.iter().filter(|c| c.failed()).map(|c| format!("{}: {}", c.name, c.detail)).collect();
     }
-    checks.into_iter().filter(|c| c.name == COLLATIONS && !c.ok).map(|c| c.detail).collect()
+    checks.into_iter().filter(|c| c.name == COLLATIONS && !c.ok || c.name == "replay").map(|c| c.detail).collect()
 }
 
 /// If the cluster is a copy, its script changes the restored data before anybody can connect. Data of other clusters is left

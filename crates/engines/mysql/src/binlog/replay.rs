@@ -111,10 +111,18 @@ pub(super) async fn run(node: &Node, until: Time) -> Result<Check> {
     // One transaction may take two numbers here: `CREATE TABLE … AS SELECT` is logged as a definition and rows, and the client
     // commits each of them.
     if reached.as_ref().is_some_and(|reached| reached.bytes >= last.bytes) {
-        return replayed(&mut session, until, plan.written.map(|written| (last.text, written))).await;
+        let mut check = replayed(&mut session, until, plan.written.map(|written| (last.text, written))).await?;
+        check.detail.extend(plan.written.and_then(|second| past_the_target(second, until)));
+        return Ok(check);
     }
     let (reached, last) = (reached.map_or("none".into(), |p| p.text), last.text);
     Ok(Check::new("replay", false, format!("replayed to transaction {reached}, but the log goes to {last}")))
+}
+
+/// The warning for a target within the `second` of the last transaction.
+fn past_the_target(second: Time, until: Time) -> Option<String> {
+    let sentence = || format!("; the log has only whole seconds, so all of that second was replayed; restore to {second} to leave it out");
+    (until < second.plus_seconds(1)).then(sentence)
 }
 
 /// A backup has no rows of `MEMORY` tables, so the log may change rows that are not there. The servers can pass over such changes
@@ -307,6 +315,12 @@ mod tests {
         assert_eq!(planned(at(7_000_000)), (vec![true, true], gtid(7, 6)), "the second 7 begins then");
         assert_eq!(planned(at(7_000_001)), (vec![true, true], gtid(9, 7)));
         assert_eq!(planned(at(3_500_000)), (vec![], gtid(7, 3)));
+    }
+
+    #[test]
+    fn a_target_within_the_last_second_is_told() {
+        assert!(past_the_target(at(7_000_000), at(7_100_000)).is_some());
+        assert_eq!(past_the_target(at(7_000_000), at(8_000_000)), None);
     }
 
     #[test]
