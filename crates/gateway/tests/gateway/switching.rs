@@ -103,11 +103,12 @@ async fn a_client_that_leaves_while_it_waits_is_not_led_anywhere() {
     let backend = Backend::new("one").await;
     let mut route = route(fresh(), Target::Hold);
     world.client.set(&route).await.unwrap();
-    drop(connect_from(2, &route.read_write.listen).await.unwrap());
+    let silent = connect_from(2, &route.read_write.listen).await.unwrap();
     let mut writer = connect_from(2, &route.read_write.listen).await.unwrap();
     writer.write_all(b"hello").await.unwrap();
     writer.set_zero_linger().unwrap();
-    drop(writer);
+    eventually("both wait", async || world.status(&route).await.waiting == 2).await;
+    drop((silent, writer));
     eventually("nobody waits", async || world.status(&route).await.waiting == 0).await;
     route.read_write.target = led_to(&backend);
     world.client.set(&route).await.unwrap();
