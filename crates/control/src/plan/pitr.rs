@@ -7,12 +7,13 @@
 mod tests;
 
 use mainstay_model::{
-    Error, ErrorCode, Result, StorageId, Time,
+    BackupId, Error, ErrorCode, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Proof},
     cluster::{Cluster, Wanted},
     log::{Archive, Line, Part},
 };
 use serde::Serialize;
+use std::collections::BTreeSet;
 
 /// Consecutive parts without a gap, from one storage and line, oldest first.
 #[derive(Debug, Clone, PartialEq)]
@@ -112,6 +113,12 @@ pub fn spans(bases: &[Backup], parts: &[Part]) -> Vec<Span> {
         }
     }
     merged
+}
+
+/// The backups with which a recovery window starts.
+pub fn first_bases(bases: &[Backup], parts: &[Part]) -> BTreeSet<BackupId> {
+    let starts: BTreeSet<Time> = spans(bases, parts).iter().map(|span| span.from).collect();
+    bases.iter().filter(|b| consistent_at(b).is_some_and(|at| starts.contains(&at))).map(|b| b.id.clone()).collect()
 }
 
 /// The gaps between the windows.

@@ -38,6 +38,8 @@ pub struct Policy {
     /// Every point in time since then should be restorable. This keeps the latest good full backup before that time, or
     /// the oldest one if there is none.
     pub window_from: Option<Time>,
+    /// The backups with which a recovery window starts. After a gap, no older one can replace them.
+    pub first_bases: BTreeSet<BackupId>,
     /// The storages of the WAL archive.
     pub log_storages: BTreeSet<StorageId>,
     /// Set while the cluster is in the recycle bin.
@@ -57,7 +59,14 @@ pub struct ScheduleFacts {
 
 impl Default for Policy {
     fn default() -> Self {
-        Policy { min_keep: MIN_KEEP, schedules: BTreeMap::new(), window_from: None, log_storages: BTreeSet::new(), bin: None }
+        Policy {
+            min_keep: MIN_KEEP,
+            schedules: BTreeMap::new(),
+            window_from: None,
+            first_bases: BTreeSet::new(),
+            log_storages: BTreeSet::new(),
+            bin: None,
+        }
     }
 }
 
@@ -264,6 +273,8 @@ impl<'a> Decision<'a> {
         if let Some(at) = base {
             self.keep(at, Kept::Window(from));
         }
+        let first_bases = &self.policy.first_bases;
+        self.keep_where(|i| (i.created_at > from && first_bases.contains(&i.id)).then_some(Kept::Window(from)));
     }
 
     /// Keeps what must not be deleted now.

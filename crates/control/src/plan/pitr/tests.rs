@@ -101,6 +101,13 @@ fn a_good_backup_opens_a_window_to_where_the_log_reaches() {
     assert_eq!(spans(&[suspicious], &parts).len(), 1);
 }
 
+#[test]
+fn each_window_has_a_first_base() {
+    let parts = [part(&NEAR, "a", 0, 100), part(&NEAR, "a", 200, 300), part(&NEAR, "b", 1000, 1300)];
+    let bases = [50, 70, 150, 220, 250, 1100, 1200].map(base);
+    assert_eq!(first_bases(&bases, &parts), [0, 3, 5].map(|at| bases[at].id.clone()).into());
+}
+
 /// After a recovery: what is remembered of a part, and what it has become since, found in the storage, with the
 /// line's beginning as its name has it.
 #[test]

@@ -188,6 +188,16 @@ proptest! {
     }
 
     #[test]
+    fn p4_the_first_base_after_a_gap_stays_while_it_is_in_the_window(all in catalogue(40), hour in 0i64..1000) {
+        let from = Time::from_micros(START + hour * HOUR);
+        let first_bases = all.iter().filter(|i| i.is_full()).step_by(3).map(|i| i.id.clone()).collect();
+        let policy = Policy { window_from: Some(from), first_bases, ..policy(1) };
+        let plan = planned(&policy, &all);
+        let going = plan.going();
+        prop_assert!(all.iter().filter(|i| i.created_at > from && policy.first_bases.contains(&i.id)).all(|i| !going.contains(&i.id)));
+    }
+
+    #[test]
     fn p5_pinned_held_and_final_ones_are_never_deleted(all in catalogue(40), held in vec(any::<prop::sample::Index>(), 0..6)) {
         prop_assume!(!all.is_empty());
         let hold = |n: usize| [Hold::Pinned, Hold::InUse, Hold::Locked(Time(i64::MAX))][n % 3];

@@ -4,6 +4,7 @@
 use crate::{
     plan::{
         drill::frozen,
+        pitr,
         retention::{self, Asked, Bin, Class, Clock, CopyItem, CopyPlan, Hold, Item, Kept, Lane, Pins, Plan, Policy, Rules, ScheduleFacts},
     },
     state::group_backups,
@@ -65,10 +66,12 @@ impl Catalogue {
         let copied = |b: &&Backup| b.copies.iter().any(|c| c.status == BackupStatus::Running);
         held.extend(backups.iter().filter(copied).map(|b| (b.id.clone(), Hold::InUse)));
         held.extend(backups.iter().filter(|b| b.pinned).map(|b| (b.id.clone(), Hold::Pinned)));
+        let parts = if cluster.log.is_some() { store::log::parts(conn, id).await? } else { vec![] };
         let facts = Policy {
             min_keep: policy.min_keep,
             schedules: schedules(conn, id, &backups).await?,
             window_from: None,
+            first_bases: pitr::first_bases(&backups, &parts),
             log_storages: cluster.log.iter().flat_map(|k| k.storages.iter().cloned()).collect(),
             bin: cluster.bin.as_ref().and_then(|b| b.until).map(|until| Bin(Some(until))),
         };
