@@ -82,7 +82,7 @@ async fn each_shape_of_transaction_is_replayed() {
         for (n, (wanted, until)) in moments.iter().enumerate() {
             let (copy, said) = recovered(bed, segments, &format!("copy-{n}"), &snapshot, (&spool, &reach), *until).await;
             assert_eq!(&content(&copy).await, wanted, "moment {n}");
-            let open = said.split_once("XA ROLLBACK ").map(|(_, id)| id);
+            let open = said.split("; ").find_map(|clause| clause.split_once("XA ROLLBACK ")).map(|(_, id)| id);
             assert_eq!(open.is_some(), n + 1 == moments.len(), "{said}");
             if let Some(id) = open {
                 assert_eq!(client(&copy, &format!("XA COMMIT {id}; SELECT COUNT(*) FROM xa")).await, "2");
