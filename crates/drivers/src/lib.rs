@@ -34,6 +34,7 @@ pub mod progress;
 pub mod provider;
 pub mod runtime;
 pub mod script;
+mod scrub;
 mod server;
 pub mod server_log;
 pub mod sessions;

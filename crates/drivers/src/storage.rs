@@ -7,6 +7,7 @@ use crate::{Result, info::Chunking, progress::Progress};
 pub use crate::{
     edition::{Spot, directory_name, first, parse_directory},
     place::{BorgPlace, PathStyle, Place, S3Place, SNAPSHOT, SftpPlace},
+    scrub::{Depth, Listing, Scrubbed},
 };
 use async_trait::async_trait;
 use mainstay_model::{
@@ -341,16 +342,6 @@ pub trait FileSink: Send {
     fn finish(self: Box<Self>) -> io::Result<()>;
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Depth {
-    /// The record, its trees, the index and the presence and size of every pack it needs.
-    Structure,
-    /// All of that, and every byte read, decrypted and hashed.
-    Data,
-    /// The same, but for what was read for other snapshots within the last hour, where the storage knows.
-    Unread,
-}
-
 /// What a check of the place found; each row says what to do when it is not good.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StorageReport {
@@ -389,17 +380,37 @@ pub trait Storage: Send + Sync {
         Ok(Described { label, facts, data_bytes })
     }
 
-    /// Published snapshots, oldest first.
+    /// Published snapshots, oldest first. One whose record is damaged is missing here.
     async fn list(&self) -> Result<Vec<Snapshot>>;
+
+    /// The same, with the records that are damaged.
+    async fn listing(&self) -> Result<Listing> {
+        Ok(Listing { snapshots: self.list().await?, damaged: vec![] })
+    }
 
     /// Bytes that were read and found good; an [`Kind::Integrity`] error names what is not.
     async fn verify(&self, snapshot: &str, depth: Depth, progress: &Progress) -> Result<u64>;
 
+    /// Checks these snapshots, and all else in the repository that can be checked with them. An error only if that was not possible.
+    async fn scrub(&self, snapshots: &[String], depth: Depth, progress: &Progress) -> Result<Scrubbed> {
+        Scrubbed::one_by_one(self, snapshots, depth, progress).await
+    }
+
+    /// Repairs known damage as far as the repository's own data allows. Nothing that a snapshot could use is removed.
+    async fn repair(&self, _progress: &Progress) -> Result<()> {
+        Ok(())
+    }
+
     /// Removes snapshot records. Absent ones are done. Space comes back with `prune`.
     async fn delete(&self, snapshots: &[String]) -> Result<()>;
 
-    /// Gives back space no snapshot refers to; safe beside a running `put`.
+    /// Gives back space no snapshot refers to. Beside a running `put` it may fail with `backup_running`.
     async fn prune(&self) -> Result<u64>;
+
+    /// Whether a prune without a deletion before it is worth its cost now.
+    fn is_prune_due(&self) -> bool {
+        true
+    }
 
     async fn usage(&self) -> Result<StorageUsage>;
 
@@ -492,6 +503,10 @@ pub trait Storages: Send + Sync {
     /// From now on the storage is held to the limits of `spec`, what is under way included.
     fn limit(&self, spec: &StorageSpec) {
         let _ = spec;
+    }
+    /// The repositories in which damage was noticed since they were last scrubbed with [`Depth::Structure`]. No storage is asked.
+    fn with_new_damage(&self) -> Vec<(StorageId, ClusterId)> {
+        vec![]
     }
     /// Removes a whole repository, for a cluster whose backups are all given up. Absent is done.
     async fn remove(&self, repository: &RepositoryRef) -> Result<()>;

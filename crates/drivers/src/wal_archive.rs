@@ -9,8 +9,9 @@ pub use crate::found::FoundLog;
 use crate::{
     Result,
     node::Node,
+    progress::Progress,
     runtime::{FileSpec, InstanceSpec},
-    storage::{Described, LOG, Snapshot, Storage},
+    storage::{Depth, Described, LOG, Snapshot, Storage},
 };
 use async_trait::async_trait;
 use mainstay_model::{BackupId, ClusterId, Time, backup::Check, node::Position};
@@ -53,11 +54,14 @@ impl FoundLog {
     }
 }
 
-/// All parts of the cluster's log in its repository. What is no part of it is left out.
+/// All parts of the cluster's log in its repository. What is no part of it, or is known to be damaged, is left out.
 pub async fn found_in(storage: &dyn Storage, cluster: &ClusterId) -> Result<Vec<FoundLog>> {
+    let parts: Vec<Snapshot> = storage.list().await?.into_iter().filter(|s| s.label.kind == LOG).collect();
+    let ids: Vec<String> = parts.iter().map(|part| part.id.clone()).collect();
+    let damaged = storage.scrub(&ids, Depth::Structure, &Progress::default()).await?.damaged;
     let mut all = vec![];
-    for snapshot in storage.list().await?.into_iter().filter(|s| s.label.kind == LOG) {
-        all.extend(FoundLog::of(&snapshot, &storage.describe(&snapshot.id).await?, cluster));
+    for snapshot in parts.iter().filter(|part| !damaged.contains_key(&part.id)) {
+        all.extend(FoundLog::of(snapshot, &storage.describe(&snapshot.id).await?, cluster));
     }
     Ok(all)
 }

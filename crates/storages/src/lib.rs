@@ -29,7 +29,7 @@ use async_trait::async_trait;
 use mainstay_drivers::storage::{
     Place, RepositoryRef, S3Place, STORAGE_EMPTY, SftpPlace, Spot, Storage, StorageReport, StorageSpec, Storages, directory_name,
 };
-use mainstay_model::{Error, ErrorCode, Kind, Result, StorageId, backup::Check};
+use mainstay_model::{ClusterId, Error, ErrorCode, Kind, Result, StorageId, backup::Check};
 use place::{
     Local, Objects, S3, Sftp, check, local,
     s3::{self, Limits},
@@ -37,11 +37,11 @@ use place::{
 };
 use pool::{Lane, Pool};
 use rate_limiter::Paces;
-use restic::{Opening, Owner, Restic, Site};
+use restic::{Clock, Opening, Owner, Restic, Site};
 use sha2::{Digest, Sha256};
 use snapshot::Snapshots;
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     fs, io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
@@ -79,6 +79,8 @@ pub struct OpenStorages {
     /// Where the databases' files lie, which snapshots share blocks with.
     nodes: Option<PathBuf>,
     scratch: Option<PathBuf>,
+    state_dir: Option<PathBuf>,
+    clock: Clock,
     /// A directory of another host, and that host's name.
     elsewhere: Option<(PathBuf, String)>,
 }
@@ -87,6 +89,8 @@ pub struct OpenStorages {
 #[derive(Default)]
 struct Repository {
     site: Arc<Site>,
+    /// The storages through which it was opened, with its cluster.
+    owners: Mutex<BTreeSet<(StorageId, ClusterId)>>,
     open: tokio::sync::Mutex<HashMap<[u8; 32], Arc<Restic>>>,
 }
 
@@ -130,6 +134,8 @@ impl OpenStorages {
             borg: None,
             nodes: None,
             scratch: None,
+            state_dir: None,
+            clock: Arc::new(|| jiff::Timestamp::now().into()),
         }
     }
 
@@ -146,7 +152,12 @@ impl OpenStorages {
     /// Notes large uploads in this directory, which no other process uses, so that what a killed process
     /// was in the middle of is found and taken back. By the directory the locks it left are known too.
     pub fn with_uploads(self, dir: PathBuf) -> Self {
-        OpenStorages { owner: Owner::of(&dir), uploads: Some(s3::Notes::new(dir)), ..self }
+        OpenStorages { owner: Owner::of(&dir), uploads: Some(s3::Notes::new(dir.clone())), state_dir: Some(dir), ..self }
+    }
+
+    /// With another clock for the age of unused packs and of verifications. Locks always go by the real one.
+    pub fn with_clock(self, clock: Clock) -> Self {
+        OpenStorages { clock, ..self }
     }
 
     /// Keeps the index of a large repository in nameless files in this directory while it is in use. Without it, all is in memory.
@@ -221,10 +232,13 @@ impl OpenStorages {
             owner: self.owner.clone(),
             patience: self.limits.patience,
             scratch: self.scratch.clone(),
+            state_dir: self.state_dir.clone(),
+            clock: self.clock.clone(),
         };
         let pool = self.pool.clone();
         let opened = Arc::new(self.pool.run(Lane::Ask, move |_| opening.run(way, pool)).await?);
         open.insert(key, opened.clone());
+        shared.owners.lock().unwrap_or_else(PoisonError::into_inner).insert((repository.storage.id.clone(), repository.cluster.clone()));
         Ok(opened)
     }
 
@@ -365,6 +379,12 @@ impl Storages for OpenStorages {
         self.paces.of(spec);
     }
 
+    fn with_new_damage(&self) -> Vec<(StorageId, ClusterId)> {
+        let all = self.repositories.lock().unwrap_or_else(PoisonError::into_inner);
+        let damaged = all.values().filter(|repository| repository.site.has_new_damage());
+        damaged.flat_map(|repository| repository.owners.lock().unwrap_or_else(PoisonError::into_inner).clone()).collect()
+    }
+
     async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
         self.is_here(&repository.storage)?;
         if let Place::Borg(place) = &repository.storage.place {
@@ -379,6 +399,7 @@ impl Storages for OpenStorages {
         let mut open = shared.open.lock().await;
         let held = shared.site.alone().await;
         open.clear();
+        shared.owners.lock().unwrap_or_else(PoisonError::into_inner).clear();
         self.pool
             .run(Lane::Ask, move |_| {
                 let _held = held;

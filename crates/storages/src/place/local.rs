@@ -3,13 +3,13 @@
 //! Every object is written to `tmp/`, synced, linked under its name without replacing, and its
 //! directory synced: after a power cut a name either does not exist or holds the whole object.
 
-use super::{LockFiles, Object, Objects, RESERVE_NAME, ROOM_FOR_RESERVE, reserve};
+use super::{LOCKS, Object, Objects, RESERVE_NAME, ROOM_FOR_RESERVE, SideFiles, reserve};
 use crate::rate_limiter::{PIECE, RateLimiter};
 use bytes::Bytes;
 use mainstay_drivers::storage::{Spot, parse_directory};
 use mainstay_model::{Error, ErrorCode, Kind, ProjectId, Result};
 use rustic_core::{FileType, Id};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::fs::{Advice, CWD, RenameFlags, fadvise, renameat_with};
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, ErrorKind, Write},
@@ -25,7 +25,6 @@ pub struct Local {
 }
 
 const TMP: &str = "tmp";
-const LOCKS: &str = "locks";
 
 impl Local {
     pub fn new(root: PathBuf, pace: Arc<RateLimiter>) -> Self {
@@ -91,8 +90,8 @@ impl Local {
 }
 
 impl Local {
-    fn lock_path(&self, id: &Id) -> PathBuf {
-        self.root.join(LOCKS).join(&*id.to_hex())
+    fn side_path(&self, dir: &str, id: &Id) -> PathBuf {
+        self.root.join(dir).join(&*id.to_hex())
     }
 
     fn put(&self, path: &Path, content: &[Bytes]) -> Result<()> {
@@ -111,26 +110,26 @@ fn remove_file(path: &Path) -> Result<bool> {
     }
 }
 
-impl LockFiles for Local {
-    fn locks(&self) -> Result<Vec<Object>> {
-        let (dir, mut found) = (self.root.join(LOCKS), Vec::new());
+impl SideFiles for Local {
+    fn list_in(&self, dir: &str) -> Result<Vec<Object>> {
+        let (dir, mut found) = (self.root.join(dir), Vec::new());
         if dir.exists() {
             Self::scan(&dir, &mut found)?;
         }
         Ok(found)
     }
 
-    fn read_lock(&self, id: &Id) -> Result<Bytes> {
-        let path = self.lock_path(id);
+    fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes> {
+        let path = self.side_path(dir, id);
         fs::read(&path).map(Bytes::from).map_err(|e| trouble("reading", &path, e))
     }
 
-    fn write_lock(&self, id: &Id, content: Bytes) -> Result<()> {
-        self.put(&self.lock_path(id), &[content])
+    fn write_in(&self, dir: &str, id: &Id, content: Bytes) -> Result<()> {
+        self.put(&self.side_path(dir, id), &[content])
     }
 
-    fn remove_lock(&self, id: &Id) -> Result<()> {
-        remove_file(&self.lock_path(id)).map(drop)
+    fn remove_in(&self, dir: &str, id: &Id) -> Result<()> {
+        remove_file(&self.side_path(dir, id)).map(drop)
     }
 }
 
@@ -221,6 +220,12 @@ impl Objects for Local {
 
     fn give_reserve(&self) -> Result<bool> {
         remove_file(&self.root.join(RESERVE_NAME))
+    }
+
+    fn drop_cached(&self, kind: FileType, id: &Id) {
+        if let Ok(file) = File::open(self.path(kind, id)) {
+            let _ = fadvise(file, 0, None, Advice::DontNeed);
+        }
     }
 
     fn moved(&self) -> u64 {

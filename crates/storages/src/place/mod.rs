@@ -31,14 +31,18 @@ pub struct Object {
     pub modified: SystemTime,
 }
 
-/// The files by which restic and Mainstay tell each other who is at work on a repository. The library knows
-/// no such kind. They are named by the hash of their content, as everything else.
-pub trait LockFiles: Send + Sync + 'static {
-    fn locks(&self) -> Result<Vec<Object>>;
-    fn read_lock(&self, id: &Id) -> Result<Bytes>;
-    fn write_lock(&self, id: &Id, content: Bytes) -> Result<()>;
+/// The files by which restic and Mainstay tell each other who is at work on a repository.
+pub const LOCKS: &str = "locks";
+/// A file for each pack that was found damaged, under the pack's name. restic ignores them.
+pub const DAMAGED: &str = "damaged";
+
+/// Small files in [`LOCKS`] and [`DAMAGED`], for which the library has no [`FileType`].
+pub trait SideFiles: Send + Sync + 'static {
+    fn list_in(&self, dir: &str) -> Result<Vec<Object>>;
+    fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes>;
+    fn write_in(&self, dir: &str, id: &Id, content: Bytes) -> Result<()>;
     /// Absent is done.
-    fn remove_lock(&self, id: &Id) -> Result<()>;
+    fn remove_in(&self, dir: &str, id: &Id) -> Result<()>;
 }
 
 /// What a repository sets aside on a disk, so that a full one still takes a key, a lock or a smaller index.
@@ -54,7 +58,7 @@ fn reserve() -> Bytes {
     content.into()
 }
 
-pub trait Objects: LockFiles {
+pub trait Objects: SideFiles {
     /// The place as `restic -r` takes it.
     fn location(&self) -> String;
     /// A single object as a person finds it.
@@ -74,6 +78,10 @@ pub trait Objects: LockFiles {
     fn write(&self, kind: FileType, id: &Id, content: &[Bytes]) -> Result<()>;
     /// Absent is done.
     fn remove(&self, kind: FileType, id: &Id) -> Result<()>;
+    /// Removes them in any order, with few requests where the place can. After an error some may be gone.
+    fn remove_all(&self, kind: FileType, ids: &[Id]) -> Result<()> {
+        ids.iter().try_for_each(|id| self.remove(kind, id))
+    }
     /// Removes what interrupted writes left behind and is older than `age`.
     fn sweep(&self, age: Duration) -> Result<()>;
     /// Removes everything. What is interrupted never looks like a repository. Absent is done.
@@ -98,6 +106,10 @@ pub trait Objects: LockFiles {
     /// Gives that room back; `false` where there was none.
     fn give_reserve(&self) -> Result<bool> {
         Ok(false)
+    }
+    /// Makes the next read of the object come from the disk, and not from this host's memory.
+    fn drop_cached(&self, kind: FileType, id: &Id) {
+        let _ = (kind, id);
     }
     /// Bytes that went to and from the storage so far.
     fn moved(&self) -> u64 {

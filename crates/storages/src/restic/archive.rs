@@ -127,7 +127,7 @@ fn seal(blobs: &Blobs, batch: &Batch) -> Result<Vec<Chunk>> {
         }
         let id = hash(plain);
         let is_new = blobs.index.find(BlobType::Data, &id)?.is_none();
-        chunks.push(Chunk { id, size, sealed: is_new.then(|| blobs.seal.close_blob(plain)).transpose()? });
+        chunks.push(Chunk { id, size, sealed: is_new.then(|| blobs.repo.seal.close_blob(plain)).transpose()? });
         previous = plain;
     }
     Ok(chunks)

@@ -72,7 +72,7 @@ impl Assembler<'_> {
             self.add(&mut writer, entry, old)?;
             self.progress.add(size);
         }
-        let tree = writer.finish(&self.blobs.seal)?;
+        let tree = writer.finish(&self.blobs.repo.seal)?;
         if self.blobs.index.find(BlobType::Tree, &tree.id)?.is_none() {
             self.packer.add(BlobType::Tree, tree.id, tree.bytes, tree.size)?;
         }

@@ -1,66 +1,18 @@
-//! The library's view of a place, for opening, creating and pruning. Like [`super::index`], it has no packs that are gone or damaged.
+//! The library's view of a place, for opening and creating a repository.
 
-use super::{Repo, seal::Seal};
 use crate::place::Objects;
 use bytes::Bytes;
-use mainstay_model::{Error, ErrorCode, Result};
+use mainstay_model::Error;
 use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RepositoryBackends, RusticError, RusticResult, WriteBackend};
-use std::{collections::HashSet, sync::Arc};
-
-/// What may be believed of an index.
-pub struct View {
-    seal: Seal,
-    sound: HashSet<Id>,
-}
-
-impl View {
-    /// The packs that are there now and not known to be damaged.
-    pub fn new(repo: &Repo) -> Result<Self> {
-        let bad = repo.site.damaged();
-        let packs = repo.objects.list(FileType::Pack)?.into_iter().map(|o| o.id);
-        Ok(View { seal: repo.seal.clone(), sound: packs.filter(|id| !bad.contains(id)).collect() })
-    }
-
-    /// An index file without the packs that are not sound; mostly it is what it was.
-    fn filter(&self, sealed: Bytes) -> Result<Bytes> {
-        #[derive(serde::Deserialize)]
-        struct Packs {
-            packs: Vec<Pack>,
-        }
-        #[derive(serde::Deserialize)]
-        struct Pack {
-            id: Id,
-        }
-        let plain = self.seal.open_object(&sealed)?;
-        let broken = |e| Error::integrity(format!("an index file is not readable: {e}"));
-        let named: Packs = serde_json::from_slice(&plain).map_err(broken)?;
-        if named.packs.iter().all(|p| self.sound.contains(&p.id)) {
-            return Ok(sealed);
-        }
-        let mut file: rustic_core::repofile::IndexFile = serde_json::from_slice(&plain).map_err(broken)?;
-        file.packs.retain(|p| self.sound.contains(&p.id.into_inner()));
-        let plain = serde_json::to_vec(&file).map_err(Error::internal)?;
-        Ok(self.seal.close_object(&plain)?.into())
-    }
-}
+use std::sync::Arc;
 
 pub struct Backend {
     objects: Arc<dyn Objects>,
-    view: Option<View>,
 }
 
 impl Backend {
-    /// The place as it is, for opening and creating.
     pub fn plain(objects: &Arc<dyn Objects>) -> RepositoryBackends {
-        Backend { objects: objects.clone(), view: None }.wrap()
-    }
-
-    pub fn sound(repo: &Repo) -> Result<RepositoryBackends> {
-        Ok(Backend { objects: repo.objects.clone(), view: Some(View::new(repo)?) }.wrap())
-    }
-
-    fn wrap(self) -> RepositoryBackends {
-        RepositoryBackends::new(Arc::new(self), None)
+        RepositoryBackends::new(Arc::new(Backend { objects: objects.clone() }), None)
     }
 }
 
@@ -79,11 +31,7 @@ impl ReadBackend for Backend {
     }
 
     fn read_full(&self, tpe: FileType, id: &Id) -> RusticResult<Bytes> {
-        let bytes = self.objects.read(tpe, id).map_err(wrapped)?;
-        match &self.view {
-            Some(view) if tpe == FileType::Index => view.filter(bytes).map_err(wrapped),
-            _ => Ok(bytes),
-        }
+        self.objects.read(tpe, id).map_err(wrapped)
     }
 
     fn read_partial(&self, tpe: FileType, id: &Id, _cacheable: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
@@ -104,15 +52,8 @@ impl WriteBackend for Backend {
         self.objects.write(tpe, id, content.slice()).map_err(wrapped)
     }
 
-    /// What is locked stays for now: it is unused, and a later prune finds it again.
     fn remove(&self, tpe: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
-        match self.objects.remove(tpe, id) {
-            Err(e) if e.code == ErrorCode::ObjectLocked => {
-                tracing::info!("{e}");
-                Ok(())
-            }
-            other => other.map_err(wrapped),
-        }
+        self.objects.remove(tpe, id).map_err(wrapped)
     }
 }
 

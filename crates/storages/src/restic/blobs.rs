@@ -1,17 +1,17 @@
 //! Reading what the index points to, every blob held against its own hash.
 
 use super::{
-    Repo, Site,
-    index::{Index, Pack},
+    Repo, guard,
+    index::{Index, Pack, Scope, Standing},
     nodes,
-    seal::{BlobId, Hashing, Seal, name_of, raw},
+    seal::{BlobId, Hashing, name_of, raw},
     table::IndexBlob,
     trees::{Content, Tree},
     window::Windows,
 };
 use crate::place::Objects;
 use bytes::Bytes;
-use mainstay_model::{Error, Result};
+use mainstay_model::{Error, Kind, Result};
 use rustic_core::{
     FileType, Id, TreeId,
     repofile::{BlobType, Node},
@@ -19,96 +19,128 @@ use rustic_core::{
 use std::{
     io::{self, Read, Write},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Mutex},
 };
 
 /// The most that one request reads. A pack of data fits into it.
 pub const SLICE: u64 = 24 << 20;
 
 pub struct Blobs {
-    pub objects: Arc<dyn Objects>,
+    pub repo: Repo,
     pub index: Index,
-    pub seal: Seal,
-    site: Arc<Site>,
-    scratch: Option<PathBuf>,
+    /// Read when no copy that `index` names could be read: a prune may have moved the blob, or an index file may be damaged.
+    later: Mutex<Option<Arc<Index>>>,
     windows: Windows,
 }
 
 impl Blobs {
     /// Reads the index as it is in the place now.
     pub fn open(repo: &Repo) -> Result<Self> {
-        Ok(Blobs {
-            objects: repo.objects.clone(),
-            index: Index::read(repo)?,
-            seal: repo.seal.clone(),
-            site: repo.site.clone(),
-            scratch: repo.scratch.clone(),
-            windows: Windows::new(repo.objects.clone()),
-        })
+        Ok(Blobs::new(repo, Index::read(repo, Scope::Named)?))
     }
 
+    pub fn new(repo: &Repo, index: Index) -> Self {
+        Blobs { repo: repo.clone(), index, later: Mutex::default(), windows: Windows::new(repo.objects.clone()) }
+    }
+
+    /// A copy that counts as good. An error says why there is none.
     pub fn find(&self, kind: BlobType, id: &BlobId) -> Result<(&Pack, IndexBlob)> {
-        self.index.find(kind, id)?.ok_or_else(|| self.lost(id))
+        self.index.find(kind, id)?.ok_or_else(|| self.lost(&self.index, kind, id))
     }
 
-    /// The error for a blob that no sound pack holds, naming the packs that are not.
-    fn lost(&self, blob: &BlobId) -> Error {
-        let name = |id: &Id| self.objects.name(FileType::Pack, id);
-        let mut unsound: Vec<_> = self.site.damaged().iter().map(|id| format!("{} (damaged)", name(id))).collect();
-        unsound.extend(self.index.missing.iter().take(8).map(|id| format!("{} (missing)", name(id))));
-        let cause = if unsound.is_empty() { "it is in no index".into() } else { unsound.join(", ") };
-        Error::integrity(format!(
-            "{}: some data of this backup is lost: {cause}. Restore another backup, check the disk, then make a new backup, which stores \
-             the data again (blob {})",
-            self.objects.location(),
-            hex::encode(blob)
-        ))
+    /// The copy that is the most likely to be readable, whether it counts as good or not.
+    pub fn locate(&self, kind: BlobType, id: &BlobId) -> Result<(Id, IndexBlob)> {
+        self.with_any_copy(kind, id, |pack, blob| Ok((*pack, *blob)))
     }
 
-    /// Remembers that a pack's bytes are wrong, and returns the error for it.
-    pub fn damaged(&self, pack: &Id, why: &str) -> Error {
-        self.site.note_damaged(*pack);
-        damaged(&self.objects.name(FileType::Pack, pack), why)
+    fn lost(&self, index: &Index, kind: BlobType, id: &BlobId) -> Error {
+        let objects = &self.repo.objects;
+        let state = |pack: &Pack| if pack.standing == Standing::Missing { "missing" } else { "damaged" };
+        let packs = index.copies(kind, id).unwrap_or_default().into_iter().map(|row| &index.packs[row.pack as usize]);
+        let mut causes: Vec<_> = packs.map(|pack| format!("{} ({})", objects.name(FileType::Pack, &pack.id), state(pack))).collect();
+        causes.extend(index.damaged_files.iter().take(8).map(|file| format!("{} (damaged)", objects.name(FileType::Index, file))));
+        let cause = if causes.is_empty() { "it is in no index".into() } else { causes.join(", ") };
+        Error::integrity(format!("{}: some data of this backup is lost: {cause}. {ADVICE} (blob {})", objects.location(), hex::encode(id)))
     }
 
-    /// `plain` has the blob's size.
-    pub fn open_blob(&self, pack: &Id, blob: &IndexBlob, sealed: &[u8], plain: &mut [u8]) -> Result<()> {
-        self.seal.open_blob(sealed, blob.uncompressed_length.is_some(), &blob.id, plain).map_err(|e| self.damaged(pack, &e.message))
+    /// Calls `open` with one copy after the other, until one is good. Only an index that was read after the failure can show that
+    /// there is none.
+    fn with_any_copy<T>(&self, kind: BlobType, id: &BlobId, open: impl Fn(&Id, &IndexBlob) -> Result<T>) -> Result<T> {
+        let earlier = guard(&self.later).clone();
+        let failure = match self.try_copies(earlier.as_deref().unwrap_or(&self.index), kind, id, &open) {
+            Err(e) if !e.is_transient() && self.index.scope != Scope::Everything => e,
+            done => return done,
+        };
+        let later = {
+            let mut later = guard(&self.later);
+            // Another thread may have read it in the meantime.
+            match later.clone().filter(|later| earlier.as_ref().is_none_or(|earlier| !Arc::ptr_eq(earlier, later))) {
+                Some(index) => index,
+                None => later.insert(Arc::new(Index::read(&self.repo, Scope::Everything)?)).clone(),
+            }
+        };
+        self.try_copies(&later, kind, id, &open).map_err(|e| if e.kind == Kind::Integrity { failure } else { e })
     }
 
-    fn sealed(&self, pack: &Id, blob: &IndexBlob) -> Result<Vec<u8>> {
+    fn try_copies<T>(&self, index: &Index, kind: BlobType, id: &BlobId, open: impl Fn(&Id, &IndexBlob) -> Result<T>) -> Result<T> {
+        let mut failure: Option<Error> = None;
+        for row in index.copies(kind, id)? {
+            let pack = &index.packs[row.pack as usize];
+            if pack.standing == Standing::Missing {
+                continue;
+            }
+            match open(&pack.id, &row.blob) {
+                // A copy that could not be read may be good.
+                Err(e) if !e.is_transient() => failure = failure.filter(|first| first.kind != Kind::Integrity).or(Some(e)),
+                done => return done,
+            }
+        }
+        Err(failure.unwrap_or_else(|| self.lost(index, kind, id)))
+    }
+
+    pub fn sealed(&self, pack: &Id, blob: &IndexBlob) -> Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(blob.length as usize);
         for at in (u64::from(blob.offset)..blob.end()).step_by(SLICE as usize) {
-            bytes.extend_from_slice(&self.windows.read(pack, at, SLICE.min(blob.end() - at) as usize)?);
+            bytes.extend_from_slice(&self.repo.reading(|| self.windows.read(pack, at, SLICE.min(blob.end() - at) as usize))?);
         }
         Ok(bytes)
     }
 
     pub fn tree(&self, id: &TreeId) -> Result<Tree> {
-        let (pack, blob) = self.find(BlobType::Tree, &raw(id))?;
-        let mut sealed = self.sealed(&pack.id, &blob)?;
-        let tree = self.seal.open_in_place(&mut sealed).and_then(|text| {
-            let json: Box<dyn Read> = match blob.uncompressed_length {
-                Some(size) => Box::new(zstd::Decoder::with_buffer(text)?.take(size.into())),
-                None => Box::new(text),
-            };
-            Tree::parse(json, &blob.id, self.scratch.as_deref())
-        });
-        let tree = tree.map_err(|e| self.damaged(&pack.id, &e.message))?;
+        let tree = self.with_any_copy(BlobType::Tree, &raw(id), |pack, blob| {
+            let mut sealed = self.sealed(pack, blob)?;
+            let tree = self.repo.seal.open_in_place(&mut sealed).and_then(|text| {
+                let json: Box<dyn Read> = match blob.uncompressed_length {
+                    Some(size) => Box::new(zstd::Decoder::with_buffer(text)?.take(size.into())),
+                    None => Box::new(text),
+                };
+                Tree::parse(json, &blob.id, self.repo.scratch.as_deref())
+            });
+            tree.map_err(|e| self.repo.found_damaged(pack, &e.message))
+        })?;
         if let Some((node, _)) = tree.nodes().find(|(node, _)| !nodes::is_plain_name(Path::new(&node.name()))) {
             return Err(Error::integrity(format!("a directory of the snapshot has an invalid name {:?}", node.name)));
         }
         Ok(tree)
     }
 
+    /// The content of this copy.
+    pub fn plain(&self, pack: &Id, blob: &IndexBlob) -> Result<Vec<u8>> {
+        let mut plain = vec![0; blob.size() as usize];
+        self.repo.open_blob(pack, blob, &self.sealed(pack, blob)?, &mut plain)?;
+        Ok(plain)
+    }
+
+    /// The content of a chunk, from any good copy.
+    pub fn data(&self, id: &BlobId) -> Result<Vec<u8>> {
+        self.with_any_copy(BlobType::Data, id, |pack, blob| self.plain(pack, blob))
+    }
+
     /// The bytes of a small file.
     pub fn read(&self, content: Content) -> Result<Vec<u8>> {
         let mut all = Vec::new();
         for id in content {
-            let (pack, blob) = self.find(BlobType::Data, &id?)?;
-            let mut plain = vec![0; blob.size() as usize];
-            self.open_blob(&pack.id, &blob, &self.sealed(&pack.id, &blob)?, &mut plain)?;
-            all.append(&mut plain);
+            all.append(&mut self.data(&id?)?);
         }
         Ok(all)
     }
@@ -135,17 +167,17 @@ impl Blobs {
     }
 }
 
-/// The error for a pack whose bytes are wrong.
+const ADVICE: &str = "Check the disk and run `mainstay storage repair`, or restore another backup. A new backup stores the data again";
+
+/// The error for an object whose bytes are wrong.
 pub fn damaged(name: &str, why: &str) -> Error {
-    Error::integrity(format!(
-        "{name} is damaged: {why}. Backups that use it may be damaged: restore another one, check the disk, then make a new backup, \
-         which stores the data again"
-    ))
+    Error::integrity(format!("{name} is damaged: {why}. Backups that use it may be damaged. {ADVICE}"))
 }
 
 /// Reads an object from its place and holds it against the name it was stored under, in slices.
 pub fn check_object(objects: &dyn Objects, kind: FileType, id: &Id, size: u64) -> Result<()> {
     let (mut hashing, slice) = (Hashing::new(io::sink()), if objects.is_far() { SLICE } else { 1 << 20 });
+    objects.drop_cached(kind, id);
     for at in (0..size).step_by(slice as usize) {
         hashing.write_all(&objects.read_at(kind, id, at, slice.min(size - at) as usize)?)?;
     }
@@ -157,6 +189,7 @@ pub fn check_object(objects: &dyn Objects, kind: FileType, id: &Id, size: u64) -
 
 /// Reads a whole small object and checks it.
 pub fn read_object(objects: &dyn Objects, kind: FileType, id: &Id) -> Result<Bytes> {
+    objects.drop_cached(kind, id);
     let bytes = objects.read(kind, id)?;
     match name_of(&bytes) == *id {
         true => Ok(bytes),

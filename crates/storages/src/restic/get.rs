@@ -54,12 +54,8 @@ pub fn get(repo: &Repo, snapshot: &str, sink: &dyn Sink, progress: &Progress, ab
     let blobs = Arc::new(Blobs::open(repo)?);
     progress.say("restoring");
     progress.total(found.file.summary.as_ref().map_or(0, |s| s.total_bytes_processed));
-    let (objects, opener, readers, decoders) = (repo.objects.clone(), blobs.clone(), repo.readers(), processors());
-    let fetch = move |batch: &Batch| {
-        let read =
-            |(pack, bytes): &(Id, Range<u64>)| objects.read_at(FileType::Pack, pack, bytes.start, (bytes.end - bytes.start) as usize);
-        batch.stretches.iter().map(read).collect()
-    };
+    let (source, opener, readers, decoders) = (repo.clone(), blobs.clone(), repo.readers(), processors());
+    let fetch = move |batch: &Batch| batch.stretches.iter().map(|(pack, bytes)| fetch(&source, pack, bytes)).collect();
     let mut pipeline = Pipeline {
         batch: Batch::default(),
         batch_bytes: if repo.objects.is_far() { FAR_BATCH_BYTES } else { BATCH_BYTES },
@@ -71,13 +67,23 @@ pub fn get(repo: &Repo, snapshot: &str, sink: &dyn Sink, progress: &Progress, ab
         let Some(entry) = nodes::entry(path, node).filter(|e| !is_ours(e) && sink.wants(e)) else { return Ok(()) };
         pipeline.batch.steps.push(Step::Entry(entry));
         for id in content.filter(|_| node.is_file()) {
-            let (pack, blob) = blobs.find(BlobType::Data, &id?)?;
-            pipeline.batch.add(pack.id, blob);
+            let (pack, blob) = blobs.locate(BlobType::Data, &id?)?;
+            pipeline.batch.add(pack, blob);
             pipeline.advance()?;
         }
         pipeline.advance()
     })?;
     pipeline.finish()
+}
+
+/// The bytes of a stretch. `None` if they cannot be had from this pack, so that other copies are tried.
+type Fetched = Option<Bytes>;
+
+fn fetch(repo: &Repo, pack: &Id, bytes: &Range<u64>) -> Result<Fetched> {
+    match repo.reading(|| repo.objects.read_at(FileType::Pack, pack, bytes.start, (bytes.end - bytes.start) as usize)) {
+        Err(e) if e.is_transient() => Err(e),
+        read => Ok(read.ok()),
+    }
 }
 
 enum Step {
@@ -115,7 +121,7 @@ impl Batch {
 /// Some steps of a batch that was fetched.
 struct Part {
     batch: Arc<Batch>,
-    fetched: Arc<Vec<Bytes>>,
+    fetched: Arc<Vec<Fetched>>,
     steps: Range<usize>,
     size: u64,
 }
@@ -136,8 +142,11 @@ fn decode(blobs: &Blobs, part: &Part) -> Result<Vec<u8>> {
         if previous.replace(blob.id) == Some(blob.id) {
             plain.copy_within(at - size..at, at);
         } else {
-            let sealed = &part.fetched[*number][(u64::from(blob.offset) - stretch.start) as usize..][..blob.length as usize];
-            blobs.open_blob(pack, blob, sealed, &mut plain[at..at + size])?;
+            let (from, into) = ((u64::from(blob.offset) - stretch.start) as usize, &mut plain[at..at + size]);
+            let sealed = part.fetched[*number].as_ref().map(|bytes| &bytes[from..][..blob.length as usize]);
+            if sealed.is_none_or(|sealed| blobs.repo.open_blob(pack, blob, sealed, into).is_err()) {
+                into.copy_from_slice(&blobs.data(&blob.id)?);
+            }
         }
         at += size;
     }
@@ -147,7 +156,7 @@ fn decode(blobs: &Blobs, part: &Part) -> Result<Vec<u8>> {
 struct Pipeline<'a> {
     batch: Batch,
     batch_bytes: u64,
-    fetchers: Workers<Batch, Vec<Bytes>>,
+    fetchers: Workers<Batch, Vec<Fetched>>,
     decoders: Workers<Part, Vec<u8>>,
     writer: Writer<'a>,
 }
@@ -162,7 +171,7 @@ impl Pipeline<'_> {
         self.fetchers.push(std::mem::take(&mut self.batch))?.map_or(Ok(()), |(batch, fetched)| self.decode(&batch, fetched))
     }
 
-    fn decode(&mut self, batch: &Arc<Batch>, fetched: Vec<Bytes>) -> Result<()> {
+    fn decode(&mut self, batch: &Arc<Batch>, fetched: Vec<Fetched>) -> Result<()> {
         let (fetched, mut first, mut size) = (Arc::new(fetched), 0, 0);
         for (number, step) in batch.steps.iter().enumerate() {
             if let Step::Blob(blob, _) = step {

@@ -1,89 +1,222 @@
-//! In which pack each blob lies.
+//! In which packs each blob lies.
 //!
-//! A pack that is gone or known to be damaged is left out. Else every later backup would refer to the lost data instead of storing it.
+//! Readers take no lock, so index files may be replaced while they are read. Their successors are written first, which is why the files
+//! are listed again until none has vanished.
 
 use super::{
-    Repo,
-    seal::{BlobId, OVERHEAD},
-    table::{IndexBlob, Table},
+    Repo, guard, header,
+    index_files::{IndexFile, IndexPack, SMALL},
+    seal::BlobId,
+    table::{IndexBlob, Row, Table},
 };
 use crate::workers::Workers;
-use mainstay_model::{Error, Result};
+use jiff::Timestamp;
+use mainstay_model::{Error, ErrorCode, Kind, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
-use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
+use std::{
+    collections::{HashMap, HashSet},
+    ops::Range,
+};
 
-/// An index file, as far as readers need it.
-#[derive(Default, Serialize, Deserialize)]
-pub struct IndexFile {
-    pub packs: Vec<IndexPack>,
+const MOST_LISTINGS: usize = 20;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// What the small index files name. The packs are not listed.
+    SmallFiles,
+    /// What restic would find.
+    Named,
+    /// Also the packs that wait for their deletion, and those that no index file names.
+    Everything,
 }
 
-#[derive(Serialize, Deserialize)]
-pub struct IndexPack {
-    pub id: Id,
-    pub blobs: Vec<IndexBlob>,
-    #[serde(skip_deserializing)]
-    pub time: jiff::Timestamp,
-}
-
-impl IndexPack {
-    /// The blobs, the sealed header with a line for each, and the header's length.
-    pub fn size(&self) -> u64 {
-        let with_line = |blob: &IndexBlob| u64::from(blob.length) + if blob.uncompressed_length.is_some() { 41 } else { 37 };
-        self.blobs.iter().map(with_line).sum::<u64>() + OVERHEAD as u64 + 4
-    }
-}
-
-/// Calls `visit` with each pack that an index file names.
-pub fn each_pack(repo: &Repo, mut visit: impl FnMut(IndexPack) -> Result<()>) -> Result<()> {
-    let (objects, seal, readers) = (repo.objects.clone(), repo.seal.clone(), repo.readers());
-    let read = move |id: &Id| {
-        let damaged = |why| Error::integrity(format!("the index file {} is damaged: {why}", objects.name(FileType::Index, id)));
-        let plain = seal.open_object(&objects.read(FileType::Index, id)?).map_err(|e| damaged(e.message))?;
-        serde_json::from_slice::<IndexFile>(&plain).map_err(|e| damaged(e.to_string()))
-    };
-    let files = repo.objects.list(FileType::Index)?.into_iter().map(|object| object.id);
-    Workers::new(readers, readers, read)?.for_each(files, |file| file.packs.into_iter().try_for_each(&mut visit))
+/// The better a pack is as a source, the earlier it comes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Standing {
+    /// Only these packs count as good, and only they are built on.
+    Sound,
+    /// It is marked for deletion, or no index file names it.
+    Unnamed,
+    Damaged,
+    Missing,
 }
 
 pub struct Pack {
     pub id: Id,
-    /// As the index says.
     pub size: u64,
-    /// As the storage says.
-    pub stored_size: u64,
+    pub standing: Standing,
+    /// The index file that has it in one of its two lists.
+    pub file: Option<Id>,
+    pub is_marked: bool,
+    /// When it was written, or marked for deletion.
+    pub time: Option<Timestamp>,
+    pub rows: Range<u32>,
 }
 
 pub struct Index {
-    table: Table,
-    packs: Vec<Pack>,
-    /// Packs that an index file names and that are not there.
-    pub missing: Vec<Id>,
+    pub scope: Scope,
+    pub table: Table,
+    pub packs: Vec<Pack>,
+    /// The sizes of the files that were read.
+    pub files: HashMap<Id, u64>,
+    pub damaged_files: Vec<Id>,
+    /// Files that name a pack which another file names too.
+    pub redundant_files: HashSet<Id>,
+    numbers: HashMap<Id, usize>,
 }
 
 impl Index {
+    fn empty(repo: &Repo, scope: Scope) -> Index {
+        let table = Table::new(repo.scratch.as_deref());
+        let (files, redundant_files, numbers) = Default::default();
+        Index { scope, table, packs: vec![], files, damaged_files: vec![], redundant_files, numbers }
+    }
+
+    /// An index of these packs alone.
+    pub fn with_packs(repo: &Repo, packs: &[IndexPack]) -> Index {
+        let mut index = Index::empty(repo, Scope::SmallFiles);
+        packs.iter().for_each(|pack| index.add(pack, None, false));
+        index.table.freeze();
+        index
+    }
+
     /// As it is in the storage now.
-    pub fn read(repo: &Repo) -> Result<Index> {
-        let stored: HashMap<Id, u64> = repo.objects.list(FileType::Pack)?.into_iter().map(|object| (object.id, object.size)).collect();
-        let (damaged, mut index) =
-            (repo.site.damaged(), Index { table: Table::new(repo.scratch.as_deref()), packs: vec![], missing: vec![] });
-        each_pack(repo, |pack| {
-            match stored.get(&pack.id) {
-                _ if damaged.contains(&pack.id) => {}
-                None => index.missing.push(pack.id),
-                Some(&stored_size) => {
-                    index.table.extend(index.packs.len() as u32, &pack.blobs);
-                    index.packs.push(Pack { id: pack.id, size: pack.size(), stored_size });
-                }
+    pub fn read(repo: &Repo, scope: Scope) -> Result<Index> {
+        let mut index = Index::empty(repo, scope);
+        let uploads = repo.site.uploads.watch();
+        let mut failures = HashMap::new();
+        let mut listed = index.read_new_files(repo, &mut failures)?;
+        // A pack is written before its index file, so all that are named by now must be in this listing.
+        let named = index.packs.len();
+        let stored = if scope == Scope::SmallFiles { vec![] } else { repo.objects.list(FileType::Pack)? };
+        for round in 0.. {
+            let before = std::mem::replace(&mut listed, index.read_new_files(repo, &mut failures)?);
+            if before.is_subset(&listed) {
+                break;
             }
-            Ok(())
-        })?;
+            if round == MOST_LISTINGS {
+                let why = format!("the index at {} keeps changing; try again later", repo.objects.location());
+                return Err(Error::unavailable(ErrorCode::RepositoryChanged, why));
+            }
+        }
+        for (id, e) in failures.into_iter().filter(|(id, _)| listed.contains(id)) {
+            if e.kind != Kind::Integrity {
+                return Err(e);
+            }
+            tracing::warn!("{e}");
+            index.damaged_files.push(id);
+        }
+        let sizes: HashMap<Id, u64> = stored.iter().map(|object| (object.id, object.size)).collect();
+        if scope != Scope::SmallFiles {
+            index.compare(repo, named, &sizes);
+        }
+        if scope == Scope::Everything {
+            let unnamed = sizes.into_iter().filter(|(id, _)| !index.numbers.contains_key(id) && !uploads.has(id)).collect();
+            index.read_headers(repo, unnamed)?;
+        }
+        let damaged = repo.load_damage()?;
+        for pack in index.packs.iter_mut().filter(|pack| damaged.contains(&pack.id)) {
+            pack.standing = pack.standing.max(Standing::Damaged);
+        }
+        let missing = index.packs.iter().filter(|pack| pack.standing == Standing::Missing && !pack.is_marked).map(|pack| pack.id);
+        guard(&repo.site.damage).notice(missing.chain(index.damaged_files.iter().copied()));
         index.table.freeze();
         Ok(index)
     }
 
+    /// Returns the files that there are.
+    fn read_new_files(&mut self, repo: &Repo, failures: &mut HashMap<Id, Error>) -> Result<HashSet<Id>> {
+        let mut listed = repo.objects.list(FileType::Index)?;
+        listed.retain(|file| self.scope != Scope::SmallFiles || file.size < SMALL);
+        let is_new = |id: &Id| !self.files.contains_key(id) && !failures.contains_key(id);
+        let new: Vec<_> = listed.iter().filter(|file| is_new(&file.id)).map(|file| (file.id, file.size)).collect();
+        let (source, readers) = (repo.clone(), repo.readers().min(new.len()));
+        let read = move |&(id, size): &(Id, u64)| Ok((id, size, IndexFile::read(&source, &id)));
+        Workers::new(readers, readers, read)?.for_each(new, |(id, size, file)| {
+            match file {
+                Err(e) if e.is_transient() => return Err(e),
+                Err(e) => drop(failures.insert(id, e)),
+                Ok(file) => {
+                    self.files.insert(id, size);
+                    file.packs.iter().for_each(|pack| self.add(pack, Some(id), false));
+                    let marked = if self.scope == Scope::Everything { &file.packs_to_delete[..] } else { &[] };
+                    marked.iter().for_each(|pack| self.add(pack, Some(id), true));
+                }
+            }
+            Ok(())
+        })?;
+        Ok(listed.into_iter().map(|file| file.id).collect())
+    }
+
+    /// A pack is marked for deletion only if no file names it as being in use.
+    fn add(&mut self, pack: &IndexPack, file: Option<Id>, is_marked: bool) {
+        let earlier = self.numbers.get(&pack.id).copied();
+        if let Some(earlier) = earlier.map(|number| &self.packs[number]) {
+            let is_better = earlier.is_marked && !is_marked;
+            self.redundant_files.extend(if is_better { earlier.file } else { file });
+            if !is_better {
+                return;
+            }
+        }
+        let number = earlier.unwrap_or(self.packs.len());
+        let rows = earlier.map(|number| self.packs[number].rows.clone()).filter(|rows| !rows.is_empty()).unwrap_or_else(|| {
+            let first = self.table.len();
+            self.table.extend(number as u32, &pack.blobs);
+            first..self.table.len()
+        });
+        let standing = if is_marked { Standing::Unnamed } else { Standing::Sound };
+        let new = Pack { id: pack.id, size: pack.size(), standing, file, is_marked, time: pack.time, rows };
+        match earlier {
+            Some(number) => self.packs[number] = new,
+            None => self.packs.push(new),
+        }
+        self.numbers.insert(pack.id, number);
+    }
+
+    /// Compares the packs with the storage's listing, which has to contain the first `named` of them.
+    fn compare(&mut self, repo: &Repo, named: usize, sizes: &HashMap<Id, u64>) {
+        for (number, pack) in self.packs.iter_mut().enumerate() {
+            match sizes.get(&pack.id) {
+                None if number < named => pack.standing = Standing::Missing,
+                Some(&size) if pack.rows.is_empty() => pack.size = size,
+                Some(&size) if size != pack.size => repo.note_damaged(&pack.id),
+                _ => {}
+            }
+        }
+    }
+
+    /// A pack whose header cannot be read is added without blobs.
+    fn read_headers(&mut self, repo: &Repo, packs: Vec<(Id, u64)>) -> Result<()> {
+        let (source, readers) = (repo.clone(), repo.readers().min(packs.len()));
+        let read = move |&(id, size): &(Id, u64)| match header::read(&source, &id, size) {
+            Err(e) if e.kind != Kind::Integrity => Err(e),
+            blobs => Ok((IndexPack { id, blobs: blobs.unwrap_or_default(), time: None }, size)),
+        };
+        Workers::new(readers, readers, read)?.for_each(packs, |(pack, size)| {
+            self.add(&pack, None, false);
+            if let Some(added) = self.packs.last_mut() {
+                (added.size, added.standing) = (size, Standing::Unnamed);
+            }
+            Ok(())
+        })
+    }
+
+    /// All copies of a blob, the best first.
+    pub fn copies(&self, kind: BlobType, id: &BlobId) -> Result<Vec<Row>> {
+        let mut rows = self.table.find(kind, id)?;
+        rows.sort_by_key(|row| self.packs[row.pack as usize].standing);
+        Ok(rows)
+    }
+
+    /// A copy in a sound pack.
     pub fn find(&self, kind: BlobType, id: &BlobId) -> Result<Option<(&Pack, IndexBlob)>> {
-        Ok(self.table.find(kind, id)?.map(|(pack, blob)| (&self.packs[pack as usize], blob)))
+        let copies = self.table.find(kind, id)?.into_iter().map(|row| (&self.packs[row.pack as usize], row.blob));
+        Ok(copies.into_iter().find(|(pack, _)| pack.standing == Standing::Sound))
+    }
+
+    /// The pack as an index file has it.
+    pub fn entry(&self, pack: &Pack) -> Result<IndexPack> {
+        let blobs = pack.rows.clone().map(|number| self.table.row(number).map(|row| row.blob)).collect::<Result<_>>()?;
+        Ok(IndexPack { id: pack.id, blobs, time: pack.time })
     }
 }

@@ -11,6 +11,7 @@ use super::{
     Repo,
     backend::{Backend, unwrapped},
     blobs::read_object,
+    guard,
     seal::{Seal, name_of},
 };
 use crate::place::Objects;
@@ -50,6 +51,7 @@ pub fn write(objects: &dyn Objects, master: &Seal, password: &Secret) -> Result<
 
 /// Adds what is missing; with `exact`, then removes what is not in `keys`.
 pub fn ensure(repo: &Repo, keys: &RepositoryKeys, exact: bool) -> Result<()> {
+    let _one = guard(&repo.site.keys);
     let present = present(repo)?;
     let mut keep = Vec::new();
     for secret in std::iter::once(&keys.own).chain(&keys.recovery) {

@@ -1,12 +1,17 @@
 //! Locking a snapshot where the place can: everything that is needed to read it, and the record last,
 //! so that a record that is locked is one whose data is.
 
-use super::{Repo, blobs::Blobs, snapshots, survey};
+use super::{
+    Repo,
+    blobs::Blobs,
+    index::{Index, Scope},
+    snapshots, survey,
+};
 use crate::workers::Workers;
-use mainstay_drivers::progress::Progress;
+use mainstay_drivers::{progress::Progress, storage::LOG};
 use mainstay_model::{Result, Time};
 use rustic_core::{FileType, Id};
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 /// Requests for locks on their way at a time.
 const AT_ONCE: usize = 4;
@@ -17,10 +22,19 @@ pub fn lock(repo: &Repo, snapshot: &str, keep: Duration) -> Result<Option<Time>>
     // Times in a lock have no fractions.
     let until = now + jiff::SignedDuration::from_secs(i64::try_from(keep.as_secs()).unwrap_or(i64::MAX / 4));
     let found = snapshots::get(repo, snapshot)?;
-    let survey = survey::take(&Blobs::open(repo)?, &found.file.tree, &Progress::default())?;
-    let packs = survey.packs.keys().map(|id| (FileType::Pack, *id));
-    let mut work: Vec<(FileType, Id)> = packs.collect();
-    for kind in [FileType::Index, FileType::Key, FileType::Config] {
+    let needed = |scope| {
+        let blobs = Blobs::new(repo, Index::read(repo, scope)?);
+        let packs = survey::take(&blobs, &found.file.tree, &Progress::default())?.packs;
+        let files: HashSet<Id> =
+            blobs.index.packs.iter().filter(|pack| packs.contains_key(&pack.id)).filter_map(|pack| pack.file).collect();
+        let packs = packs.into_keys().map(|id| (FileType::Pack, id));
+        Ok(packs.chain(files.into_iter().map(|id| (FileType::Index, id))).collect())
+    };
+    // A part of the archive is locked every hour, and the small index files name its packs.
+    let is_log = found.label.as_ref().is_some_and(|label| label.kind == LOG);
+    let recent: Option<Result<Vec<(FileType, Id)>>> = is_log.then(|| needed(Scope::SmallFiles));
+    let mut work = recent.filter(Result::is_ok).unwrap_or_else(|| needed(Scope::Named))?;
+    for kind in [FileType::Key, FileType::Config] {
         work.extend(repo.objects.list(kind)?.into_iter().map(|o| (kind, o.id)));
     }
     let objects = repo.objects.clone();

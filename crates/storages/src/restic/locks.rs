@@ -10,10 +10,10 @@
 //! no process of this host: restic would send it a signal to see whether it lives.
 
 use super::{
-    Repo, Site,
+    Repo, Site, guard,
     seal::{Seal, name_of},
 };
-use crate::place::{Object, Objects};
+use crate::place::{LOCKS, Object, Objects};
 use jiff::{SignedDuration, Timestamp};
 use mainstay_drivers::storage::refuses_deletion;
 use mainstay_model::{Error, ErrorCode, Kind, Result, error::shown};
@@ -69,7 +69,7 @@ impl Owner {
 
 /// The file, with restic's names.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct LockFile {
+pub struct LockFile {
     time: Timestamp,
     exclusive: bool,
     hostname: String,
@@ -139,13 +139,16 @@ fn lives(pid: i64) -> bool {
 /// Who keeps a lock of this kind from being taken.
 fn in_the_way(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
     let (host, now) = (host(), Timestamp::now());
-    for object in repo.objects.locks()? {
+    let known = guard(&repo.site.lock_files).clone();
+    let listed = repo.objects.list_in(LOCKS)?;
+    guard(&repo.site.lock_files).retain(|id, _| !known.contains_key(id) || listed.iter().any(|object| object.id == *id));
+    for object in listed {
         if object.modified.elapsed().is_ok_and(|age| age > ANCIENT) {
             continue;
         }
         let Some(file) = read(repo, &object)? else { continue };
         match file.standing(&repo.owner, &host, now, lives) {
-            Standing::Left => drop(repo.objects.remove_lock(&object.id)),
+            Standing::Left => drop(repo.objects.remove_in(LOCKS, &object.id)),
             Standing::Holds if exclusive || file.exclusive => return Ok(Some(file.whose())),
             _ => {}
         }
@@ -155,16 +158,20 @@ fn in_the_way(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
 
 /// `None` if the lock file is gone, or if it cannot be read and is no longer refreshed.
 fn read(repo: &Repo, object: &Object) -> Result<Option<LockFile>> {
-    let bytes = match repo.objects.read_lock(&object.id) {
+    if let Some(known) = guard(&repo.site.lock_files).get(&object.id) {
+        return Ok(Some(known.clone()));
+    }
+    let bytes = match repo.objects.read_in(LOCKS, &object.id) {
         Ok(bytes) => bytes,
         Err(e) if e.is_transient() => return Err(e),
         Err(e) => {
-            let there = repo.objects.locks()?.iter().any(|o| o.id == object.id);
+            let there = repo.objects.list_in(LOCKS)?.iter().any(|o| o.id == object.id);
             return if there { Err(e) } else { Ok(None) };
         }
     };
     let plain = repo.seal.open_object(&bytes).ok();
-    let file = plain.and_then(|plain| serde_json::from_slice(&plain).ok());
+    let file: Option<LockFile> = plain.and_then(|plain| serde_json::from_slice(&plain).ok());
+    guard(&repo.site.lock_files).extend(file.clone().map(|file| (object.id, file)));
     if file.is_none() {
         tracing::warn!("a lock file of the repository at {} is not readable and is ignored", repo.objects.location());
     }
@@ -206,18 +213,16 @@ impl Lock {
     /// Calls `wait` with the owner of the other lock, as long as there is one.
     pub fn take(repo: &Repo, exclusive: bool, mut wait: impl FnMut(&str) -> Result<()>) -> Result<Lock> {
         loop {
-            if let Some(by) = in_the_way(repo, exclusive)? {
-                wait(&by)?;
-                continue;
-            }
             let lock = Lock::write(repo, exclusive)?;
             // Two that came at the same moment see each other here.
-            match in_the_way(repo, exclusive)? {
-                None => return Ok(lock),
-                Some(by) => {
-                    drop(lock);
-                    wait(&by)?;
-                }
+            let mut other = in_the_way(repo, exclusive)?;
+            if other.is_none() {
+                return Ok(lock);
+            }
+            drop(lock);
+            while let Some(by) = other {
+                wait(&by)?;
+                other = in_the_way(repo, exclusive)?;
             }
         }
     }
@@ -264,14 +269,15 @@ impl Shared {
         let file = LockFile::new(&self.owner, self.exclusive);
         let sealed = self.seal.close_object(&serde_json::to_vec(&file).map_err(Error::internal)?)?;
         let id = name_of(&sealed);
-        self.objects.write_lock(&id, sealed.into())?;
+        self.objects.write_in(LOCKS, &id, sealed.into())?;
+        guard(&self.site.lock_files).insert(id, file.clone());
         let old = {
             let mut state = self.state();
             state.lapsed |= state.id.is_some() && is_old(state.written);
             state.written = file.time;
             state.id.replace(id)
         };
-        old.map_or(Ok(()), |old| self.objects.remove_lock(&old))
+        old.map_or(Ok(()), |old| self.objects.remove_in(LOCKS, &old))
     }
 
     /// Until the end.
@@ -295,7 +301,7 @@ impl Shared {
 
     fn remove(&self) {
         let Some(id) = self.state().id.take() else { return };
-        if let Err(e) = self.objects.remove_lock(&id) {
+        if let Err(e) = self.objects.remove_in(LOCKS, &id) {
             tracing::info!("a lock of a repository could not be removed and will expire: {e}");
             // Where nothing can be removed each backup would leave one more.
             self.site.keeps_locks.fetch_or(refuses_deletion(&e), Ordering::Relaxed);

@@ -1,6 +1,6 @@
 //! One repository in the restic format, version 2, readable by restic itself with any of its keys.
 //!
-//! `rustic_core` creates, opens and prunes it. Backups are written and read here (decision 0027).
+//! `rustic_core` creates and opens it. All else is done here (decisions 0027 and 0028).
 
 mod archive;
 mod assemble;
@@ -8,17 +8,26 @@ mod backend;
 mod base;
 mod blobs;
 mod chunker;
+mod damage;
 mod feed;
 mod get;
+mod header;
 mod index;
+mod index_files;
 mod keys;
 mod lock;
 mod locks;
+mod log;
+mod merge;
+mod needs;
 mod nodes;
+mod opening;
 mod packer;
+mod prune;
 mod put;
-mod release;
+mod scrub;
 mod seal;
+mod site;
 mod snapshots;
 mod spool;
 mod survey;
@@ -31,79 +40,78 @@ mod window;
 
 pub(crate) use crate::place::quoted;
 pub use locks::Owner;
+pub use opening::Opening;
+pub use site::Site;
 
 use crate::{
-    Way,
     place::{Manual, Objects},
     pool::{Lane, Pool},
+    record::Record,
     workers::processors,
 };
 use async_trait::async_trait;
-use backend::{Backend, unwrapped};
-use bytesize::ByteSize;
+use blobs::Blobs;
+use jiff::{SignedDuration, Timestamp};
 use mainstay_drivers::{
-    engine::Chunking,
     progress::Progress,
     storage::{
-        Base, Bases, Depth, Described, Keys, Locks, RepositoryKeys, Sink, Snapshot, SnapshotEntry, SnapshotLabel, Source, Storage,
-        StorageUsage, Stored,
+        Base, Bases, Depth, Described, Keys, LOG, Listing, Locks, RepositoryKeys, Scrubbed, Sink, Snapshot, SnapshotEntry, SnapshotLabel,
+        Source, Storage, StorageUsage, Stored,
     },
 };
 use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, Time, backup::Facts};
 use rustic_core::{
-    ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, Repository, RepositoryBackends, RepositoryOptions, RusticError,
-    repofile::{Chunker, ConfigFile, MasterKey},
+    FileType, Id, RepositoryOptions,
+    repofile::{BlobType, ConfigFile},
 };
 use seal::Seal;
 use std::{
-    collections::{HashMap, HashSet},
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
     time::{Duration, Instant},
 };
-use tokio::sync::RwLock;
+use tokio::sync::OwnedRwLockWriteGuard;
 
-/// What all users of one repository in this process share.
-#[derive(Default)]
-pub struct Site {
-    /// Backups hold it together, deleting and pruning alone.
-    gate: Arc<RwLock<()>>,
-    /// One record is published at a time, so that a backup cannot be published twice.
-    publishing: Mutex<()>,
-    /// Packs whose bytes were found to be wrong.
-    damaged: Mutex<HashSet<Id>>,
-    /// The packs that were read and found good since the last damage. `None` if there was no damage.
-    sound: Mutex<Option<HashSet<Id>>>,
-    /// When packs were last read whole and found good.
-    read: Mutex<HashMap<Id, Instant>>,
-    /// Lock files cannot be removed there, so none are written any more.
-    keeps_locks: AtomicBool,
-}
+pub type Clock = Arc<dyn Fn() -> Time + Send + Sync>;
 
 /// An opened repository.
+#[derive(Clone)]
 pub(crate) struct Repo {
     objects: Arc<dyn Objects>,
     seal: Seal,
     config: ConfigFile,
     /// Where large tables are kept while they are in use.
     scratch: Option<PathBuf>,
+    /// Where damage is noted that the storage does not let us note.
+    state_dir: Option<PathBuf>,
+    clock: Clock,
     site: Arc<Site>,
     keep_delete: Duration,
     owner: Owner,
     /// The fingerprint of the password it was opened with, and its key file.
     opened: (String, Option<Id>),
+    /// How many reads the current work waits for.
+    reads: Arc<AtomicUsize>,
 }
 
-/// Files of interrupted writes that are older than this are deleted.
-const STALE: Duration = Duration::from_secs(24 * 3600);
-const LATELY: Duration = Duration::from_secs(3600);
 /// Whole packs are held in memory, several at a time.
 const PACK_BYTES: usize = 16 << 20;
 /// Requests under way to a place where most of the time goes into waiting for a reply.
 const FAR_READERS: usize = 8;
+/// How long the index that described one snapshot is kept for the next.
+const DESCRIBED_FOR: Duration = Duration::from_secs(30);
+/// A regular prune is left out this soon after another.
+const PRUNE_INTERVAL: SignedDuration = SignedDuration::from_hours(20);
 
 fn options() -> RepositoryOptions {
     RepositoryOptions::default().no_cache(true)
+}
+
+fn guard<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Repo {
@@ -112,11 +120,15 @@ impl Repo {
         if self.objects.is_far() { FAR_READERS } else { processors().max(2) }
     }
 
-    /// Opened with the master key: without a key derivation, which costs half a second for key files that restic or earlier versions wrote.
-    fn library(&self) -> Result<Repository<OpenStatus>> {
-        let backends = Backend::sound(self)?;
-        let open = || Repository::new(&options(), &backends)?.open(&Credentials::Masterkey(self.seal.master()));
-        open().map_err(|e| unwrapped("opening the repository", e))
+    fn now(&self) -> Timestamp {
+        Timestamp::from_microsecond((self.clock)().micros()).unwrap_or_default()
+    }
+
+    fn reading<T>(&self, read: impl FnOnce() -> T) -> T {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        let result = read();
+        self.reads.fetch_sub(1, Ordering::Relaxed);
+        result
     }
 
     fn set_aside(&self) {
@@ -134,124 +146,22 @@ impl Repo {
     }
 }
 
+#[derive(Clone)]
 pub struct Restic {
-    repo: Arc<Repo>,
+    repo: Repo,
     pool: Pool,
     patience: Duration,
-}
-
-/// How a repository is opened; `keep_delete` is how long unused packs are kept.
-pub struct Opening {
-    pub objects: Arc<dyn Objects>,
-    pub keys: RepositoryKeys,
-    pub chunking: Chunking,
-    pub site: Arc<Site>,
-    pub keep_delete: Duration,
-    pub owner: Owner,
-    /// How long space that is not needed any more waits for others to be done with the repository; then it comes
-    /// back with a later deletion.
-    pub patience: Duration,
-    pub scratch: Option<PathBuf>,
-}
-
-impl Opening {
-    pub fn exists(objects: &dyn Objects) -> Result<bool> {
-        Ok(!objects.list(FileType::Config)?.is_empty())
-    }
-
-    /// Opens what is there, or makes it. Blocks for the key derivation.
-    pub fn run(mut self, way: Way, pool: Pool) -> Result<Restic> {
-        let keys = self.keys.clone();
-        let backends = Backend::plain(&self.objects);
-        let library = match Self::exists(self.objects.as_ref())? {
-            true => self.open(&backends)?,
-            false if way == Way::OrNew => self.create(&backends)?,
-            false => return Err(Error::not_found("repository", &self.objects.location())),
-        };
-        let seal = Seal::new(library.key());
-        let opened = (seal.fingerprint(self.keys.own.reveal()), library.key_id().map(|id| id.into_inner()));
-        let Opening { objects, scratch, site, keep_delete, owner, patience, .. } = self;
-        let repo = Repo { objects, seal, config: library.config().clone(), scratch, site, keep_delete, owner, opened };
-        if way != Way::AsItIs {
-            keys::ensure(&repo, &keys, false)?;
-            repo.set_aside();
-        }
-        if let Err(e) = repo.objects.sweep(STALE) {
-            tracing::warn!("{e}");
-        }
-        Ok(Restic { repo: Arc::new(repo), pool, patience })
-    }
-
-    /// With its own key, or, where that was never let in (nothing can be written there), with a recovery key.
-    fn open(&mut self, backends: &RepositoryBackends) -> Result<Repository<OpenStatus>> {
-        let open = |key: &Secret| Repository::new(&options(), backends)?.open(&Credentials::password(key.reveal()));
-        let refused = match open(&self.keys.own) {
-            Err(e) if e.is_incorrect_password() => e,
-            other => return other.map_err(|e| self.refused(e)),
-        };
-        for key in &self.keys.recovery {
-            if let Ok(library) = open(key) {
-                self.keys.own = key.clone();
-                return Ok(library);
-            }
-        }
-        Err(self.refused(refused))
-    }
-
-    fn refused(&self, e: Box<RusticError>) -> Error {
-        let location = self.objects.location();
-        match e.is_incorrect_password() {
-            true => Error::forbidden(format!(
-                "the repository at {location} cannot be opened with Mainstay's key; it belongs to another installation, or its key was \
-                 removed: add the key again with a recovery key (restic -r {location} key add)"
-            ))
-            .with_code(ErrorCode::WrongKey),
-            false => unwrapped(&format!("opening the repository at {location}"), e),
-        }
-    }
-
-    /// Writes the key first and the config last: without the config it is not a repository yet. What an interrupted
-    /// creation left is deleted, as its master key is lost.
-    fn create(&self, backends: &RepositoryBackends) -> Result<Repository<OpenStatus>> {
-        self.objects.create()?;
-        for kind in [FileType::Snapshot, FileType::Pack, FileType::Index] {
-            if !self.objects.list(kind)?.is_empty() {
-                let location = self.objects.location();
-                return Err(Error::integrity(format!(
-                    "{location} has data of a repository, but no config file; restore the file, or move the directory away"
-                )));
-            }
-        }
-        for key in self.objects.list(FileType::Key)? {
-            self.objects.remove(FileType::Key, &key.id)?;
-        }
-        let master = MasterKey::new();
-        keys::write(self.objects.as_ref(), &Seal::new(master.clone()), &self.keys.own)?;
-        let master = Credentials::Masterkey(master);
-        let init = || Repository::new(&options(), backends)?.init(&master, &KeyOptions::default(), &self.config());
-        init().map_err(|e| unwrapped("creating the repository", e))
-    }
-
-    /// The chunker is chosen once: blobs cut otherwise would not be found again.
-    fn config(&self) -> ConfigOptions {
-        let mut config = ConfigOptions::default()
-            .set_version(2)
-            .set_compression(1)
-            .set_datapack_size(ByteSize(PACK_BYTES as u64))
-            .set_datapack_growfactor(0);
-        if let Chunking::Fixed(bytes) = self.chunking {
-            config = config.set_chunker(Chunker::FixedSize).set_chunk_size(ByteSize(bytes.into()));
-        }
-        config
-    }
+    /// Recovery describes hundreds of snapshots in a row.
+    described: Arc<Mutex<Option<Arc<Blobs>>>>,
 }
 
 impl Restic {
     /// Whether what it was opened from lies there still, and no other repository in its place: disks are swapped.
     pub async fn is_there(&self) -> Result<bool> {
-        self.run(Lane::Ask, |repo, _| {
-            let objects = repo.objects.as_ref();
-            Ok(Opening::exists(objects)? && repo.seal.open(&objects.read(FileType::Config, &Id::default())?).is_ok())
+        self.run(Lane::Ask, |repo, _| match repo.objects.read(FileType::Config, &Id::default()) {
+            Ok(config) => Ok(repo.seal.open(&config).is_ok()),
+            Err(e) if e.is_transient() || Opening::exists(repo.objects.as_ref())? => Err(e),
+            Err(_) => Ok(false),
         })
         .await
     }
@@ -261,28 +171,73 @@ impl Restic {
         T: Send + 'static,
         F: FnOnce(&Repo, Arc<AtomicBool>) -> Result<T> + Send + 'static,
     {
-        let repo = self.repo.clone();
+        let repo = Repo { reads: Arc::default(), ..self.repo.clone() };
         self.pool.run(lane, move |abandoned| work(&repo, abandoned)).await
     }
 
-    /// Like `run`, while no other work runs on the repository.
-    async fn alone<T, F>(&self, work: F) -> Result<T>
+    /// Like `run`, for work that writes. `held` is kept to the end of the work, not of the call: a caller may go away earlier.
+    async fn write<T, F>(&self, lane: Lane, held: impl Send + 'static, work: F) -> Result<T>
     where
         T: Send + 'static,
-        F: FnOnce(&Repo) -> Result<T> + Send + 'static,
+        F: FnOnce(&Repo, Arc<AtomicBool>) -> Result<T> + Send + 'static,
     {
-        self.alone_on(Lane::Ask, work).await
+        let writing = self.repo.site.writers.clone().read_owned().await;
+        self.run(lane, move |repo, abandoned| {
+            let _held = (held, writing);
+            work(repo, abandoned)
+        })
+        .await
     }
 
-    async fn alone_on<T, F>(&self, lane: Lane, work: F) -> Result<T>
-    where
-        T: Send + 'static,
-        F: FnOnce(&Repo) -> Result<T> + Send + 'static,
-    {
-        let held = self.repo.site.gate.clone().write_owned().await;
-        self.run(lane, move |repo, _| {
-            let _held = held;
-            work(repo)
+    /// Never queues, as a backup that comes later would have to wait behind it.
+    async fn without_backups(&self, may_wait: impl Fn(Duration) -> bool) -> Result<OwnedRwLockWriteGuard<()>> {
+        let begun = Instant::now();
+        loop {
+            if let Ok(held) = self.repo.site.backups.clone().try_write_owned() {
+                self.repo.site.is_wanted.store(false, Ordering::Relaxed);
+                return Ok(held);
+            }
+            if !may_wait(begun.elapsed()) {
+                let location = self.repo.objects.location();
+                return Err(Error::unavailable(ErrorCode::BackupRunning, format!("the repository at {location} is busy with a backup")));
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Merges index files in the background, unless that is under way.
+    fn start_merge(&self) {
+        if self.repo.site.is_merging.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let restic = self.clone();
+        tokio::spawn(async move {
+            let mut merged = Ok(false);
+            while matches!(merged, Ok(false)) {
+                merged = restic.write(Lane::Write, (), |repo, _| merge::merge(repo)).await;
+            }
+            if let Err(e) = merged {
+                tracing::info!("index files will be merged later: {e}");
+            }
+            restic.repo.site.is_merging.store(false, Ordering::Release);
+        });
+    }
+
+    async fn record(&self, snapshot: &str) -> Result<Record> {
+        let (snapshot, described) = (snapshot.to_owned(), self.described.clone());
+        self.run(Lane::Ask, move |repo, _| {
+            let found = snapshots::get(repo, &snapshot)?;
+            let known = guard(&described).clone();
+            if let Some(blobs) = known.filter(|blobs| blobs.find(BlobType::Tree, &seal::raw(&found.file.tree)).is_ok()) {
+                return snapshots::record(&blobs, &found);
+            }
+            let blobs = Arc::new(Blobs::open(repo)?);
+            *guard(&described) = Some(blobs.clone());
+            tokio::spawn(async move {
+                tokio::time::sleep(DESCRIBED_FOR).await;
+                guard(&described).take();
+            });
+            snapshots::record(&blobs, &found)
         })
         .await
     }
@@ -291,14 +246,17 @@ impl Restic {
 #[async_trait]
 impl Storage for Restic {
     async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
-        let (label, progress) = (label.clone(), progress.clone());
-        let held = self.repo.site.gate.clone().read_owned().await;
-        self.run(Lane::Write, move |repo, abandoned| {
-            // Held to the end of the work, not of the call: a caller may go away earlier.
-            let _held = held;
-            put::put(repo, &label, source, &progress, abandoned)
-        })
-        .await
+        let (label, progress, site) = (label.clone(), progress.clone(), &self.repo.site);
+        if label.kind == LOG {
+            let stored = self.write(Lane::Write, (), move |repo, abandoned| log::put(repo, &label, source, &progress, abandoned)).await?;
+            if guard(&site.archive).index_files.len() >= merge::UPLOADS {
+                self.start_merge();
+            }
+            return Ok(stored);
+        }
+        site.is_wanted.store(true, Ordering::Relaxed);
+        let held = site.backups.clone().read_owned().await;
+        self.write(Lane::Write, held, move |repo, abandoned| put::put(repo, &label, source, &progress, abandoned)).await
     }
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
@@ -309,57 +267,77 @@ impl Storage for Restic {
     async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
         let (snapshot, progress) = (snapshot.to_owned(), progress.clone());
         self.run(Lane::reading(&progress), move |repo, abandoned| {
-            traffic::shown(repo, &progress, || true, || get::get(repo, &snapshot, sink.as_ref(), &progress, &abandoned))
+            traffic::shown_while_reading(repo, &progress, || get::get(repo, &snapshot, sink.as_ref(), &progress, &abandoned))
         })
         .await
     }
 
     async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)> {
-        let snapshot = snapshot.to_owned();
-        self.run(Lane::Ask, move |repo, _| {
-            let found = snapshots::get(repo, &snapshot)?;
-            let record = snapshots::record(&blobs::Blobs::open(repo)?, &found)?;
-            Ok((record.label, record.facts))
-        })
-        .await
+        self.record(snapshot).await.map(|record| (record.label, record.facts))
     }
 
     async fn describe(&self, snapshot: &str) -> Result<Described> {
-        let snapshot = snapshot.to_owned();
-        self.run(Lane::Ask, move |repo, _| {
-            let found = snapshots::get(repo, &snapshot)?;
-            let record = snapshots::record(&blobs::Blobs::open(repo)?, &found)?;
-            Ok(Described { label: record.label, facts: record.facts, data_bytes: record.data_bytes })
-        })
-        .await
+        self.record(snapshot).await.map(|record| Described { label: record.label, facts: record.facts, data_bytes: record.data_bytes })
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
+        Ok(self.listing().await?.snapshots)
+    }
+
+    async fn listing(&self) -> Result<Listing> {
         self.run(Lane::Ask, |repo, _| snapshots::list(repo)).await
     }
 
     async fn verify(&self, snapshot: &str, depth: Depth, progress: &Progress) -> Result<u64> {
         let (snapshot, progress) = (snapshot.to_owned(), progress.clone());
         self.run(Lane::Quiet, move |repo, abandoned| {
-            traffic::shown(repo, &progress, || true, || verify::verify(repo, &snapshot, depth, &progress, abandoned))
+            traffic::shown_while_reading(repo, &progress, || verify::verify(repo, &snapshot, depth, &progress, abandoned))
         })
         .await
     }
 
+    async fn scrub(&self, snapshots: &[String], depth: Depth, progress: &Progress) -> Result<Scrubbed> {
+        let (snapshots, progress) = (snapshots.to_vec(), progress.clone());
+        self.run(Lane::Quiet, move |repo, abandoned| {
+            traffic::shown_while_reading(repo, &progress, || scrub::scrub(repo, &snapshots, depth, &progress, abandoned))
+        })
+        .await
+    }
+
+    async fn repair(&self, progress: &Progress) -> Result<()> {
+        let held = self.without_backups(|waited| {
+            // Work that says nothing new for long counts as stuck.
+            progress.say(&format!("waiting for a running backup, for {} min", waited.as_secs() / 60));
+            !progress.is_cancelled()
+        });
+        let (held, progress) = (held.await?, progress.clone());
+        self.write(Lane::Write, held, move |repo, abandoned| scrub::repair(repo, &progress, abandoned)).await
+    }
+
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
         let ids = snapshots.to_vec();
-        self.alone(move |repo| upkeep::delete(repo, &ids)).await
+        self.write(Lane::Ask, (), move |repo, _| upkeep::delete(repo, &ids)).await
     }
 
     /// Waits for others a little while, and lets our own backups in meanwhile.
     async fn prune(&self) -> Result<u64> {
         let begun = Instant::now();
         loop {
-            match self.alone_on(Lane::Write, upkeep::prune).await {
+            let held = self.without_backups(|waited| waited < self.patience / 12).await?;
+            match self.write(Lane::Write, held, |repo, abandoned| prune::prune(repo, &Progress::default(), abandoned)).await {
                 Err(e) if e.code == locks::LOCKED && begun.elapsed() < self.patience => tokio::time::sleep(self.patience / 12).await,
-                done => return done,
+                Err(e) => return Err(e),
+                Ok(pruned) => {
+                    return pruned.doubt.map_or(Ok(pruned.freed), |e| Err(e.context("no space is freed while a backup cannot be read")));
+                }
             }
         }
+    }
+
+    fn is_prune_due(&self) -> bool {
+        let site = &self.repo.site;
+        let since = guard(&site.pruned_at).map(|at| self.repo.now().duration_since(at));
+        !site.keeps_locks.load(Ordering::Relaxed) && since.is_none_or(|since| since.is_negative() || since >= PRUNE_INTERVAL)
     }
 
     async fn usage(&self) -> Result<StorageUsage> {
@@ -376,7 +354,8 @@ impl Storage for Restic {
 
     fn manual_commands(&self, snapshot: &str, key_file: &str, target: &str) -> Vec<String> {
         let Manual { mut before, options } = self.repo.objects.manual();
-        let restic = format!("restic -r {}{options} --password-file {}", quoted(&self.repo.objects.location()), quoted(key_file));
+        // The lock of a host that died would stop restic, and a key that may only read cannot write one.
+        let restic = format!("restic -r {}{options} --password-file {} --no-lock", quoted(&self.repo.objects.location()), quoted(key_file));
         before.extend([
             format!("{restic} snapshots"),
             format!("{restic} check --read-data"),
@@ -402,12 +381,12 @@ impl Storage for Restic {
 impl Keys for Restic {
     async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         let keys = keys.clone();
-        self.alone(move |repo| keys::ensure(repo, &keys, true)).await
+        self.write(Lane::Ask, (), move |repo, _| keys::ensure(repo, &keys, true)).await
     }
 
     async fn add_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         let keys = keys.clone();
-        self.alone(move |repo| keys::ensure(repo, &keys, false)).await
+        self.write(Lane::Ask, (), move |repo, _| keys::ensure(repo, &keys, false)).await
     }
 
     async fn try_key(&self, key: &Secret) -> Result<()> {
@@ -429,50 +408,5 @@ impl Locks for Restic {
     async fn lock(&self, snapshot: &str, keep: Duration) -> Result<Option<Time>> {
         let snapshot = snapshot.to_owned();
         self.run(Lane::Ask, move |repo, _| lock::lock(repo, &snapshot, keep)).await
-    }
-}
-
-impl Site {
-    fn damaged(&self) -> HashSet<Id> {
-        self.damaged.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// From now on nothing is built on this pack.
-    fn note_damaged(&self, pack: Id) {
-        if self.damaged.lock().unwrap_or_else(PoisonError::into_inner).insert(pack) {
-            *self.sound.lock().unwrap_or_else(PoisonError::into_inner) = Some(HashSet::new());
-        }
-    }
-
-    fn note_repaired(&self, pack: &Id) {
-        self.damaged.lock().unwrap_or_else(PoisonError::into_inner).remove(pack);
-    }
-
-    /// Whether there was damage since the pack was last read.
-    fn doubts(&self, pack: &Id) -> bool {
-        self.sound.lock().unwrap_or_else(PoisonError::into_inner).as_ref().is_some_and(|sound| !sound.contains(pack))
-    }
-
-    fn note_sound(&self, pack: Id) {
-        if let Some(sound) = &mut *self.sound.lock().unwrap_or_else(PoisonError::into_inner) {
-            sound.insert(pack);
-        }
-    }
-
-    fn note_read(&self, pack: Id) {
-        self.note_sound(pack);
-        self.read.lock().unwrap_or_else(PoisonError::into_inner).insert(pack, Instant::now());
-    }
-
-    /// What need not be read again at once, for another snapshot that needs it too.
-    fn read_lately(&self) -> HashSet<Id> {
-        let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-        read.retain(|_, at| at.elapsed() < LATELY);
-        read.keys().copied().collect()
-    }
-
-    /// Waits until no other work runs on the repository.
-    pub async fn alone(&self) -> tokio::sync::OwnedRwLockWriteGuard<()> {
-        self.gate.clone().write_owned().await
     }
 }

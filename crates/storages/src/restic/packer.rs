@@ -4,15 +4,17 @@
 use super::{
     PACK_BYTES, Repo,
     blobs::{SLICE, check_object},
-    index::{IndexFile, IndexPack},
-    seal::{BlobId, Seal, name_of},
+    header,
+    index_files::{IndexFile, IndexPack},
+    seal::{BlobId, name_of},
     table::{IndexBlob, Table},
 };
-use crate::{place::Objects, source::Tally, workers::Workers};
+use crate::{source::Tally, workers::Workers};
 use bytes::Bytes;
-use mainstay_model::{Error, Result};
+use mainstay_model::Result;
 use rustic_core::{FileType, Id, repofile::BlobType};
 use std::{
+    collections::HashSet,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicUsize, Ordering},
@@ -21,7 +23,6 @@ use std::{
 };
 
 const MOST_BLOBS_IN_PACK: usize = 10_000;
-const MOST_BLOBS_IN_INDEX: usize = 50_000;
 /// What an index file names need not be sent again after a backup was interrupted.
 const INDEX_EVERY: Duration = Duration::from_secs(300);
 /// How many packs are under way. A near storage writes one while another is read back.
@@ -33,6 +34,8 @@ const FAR_UPLOADS: usize = 4;
 pub struct Written {
     pub packs: Vec<(Id, u64)>,
     pub indexes: Vec<(Id, u64)>,
+    /// The packs that an index file names, or may name because the reply to its write was lost.
+    named: HashSet<Id>,
 }
 
 impl Written {
@@ -43,7 +46,7 @@ impl Written {
 
 /// Writes the objects of one backup.
 pub struct Uploader {
-    objects: Arc<dyn Objects>,
+    repo: Repo,
     tally: Arc<Tally>,
     written: Mutex<Written>,
     under_way: AtomicUsize,
@@ -51,12 +54,7 @@ pub struct Uploader {
 
 impl Uploader {
     pub fn new(repo: &Repo, tally: &Arc<Tally>) -> Arc<Uploader> {
-        Arc::new(Uploader {
-            objects: repo.objects.clone(),
-            tally: tally.clone(),
-            written: Mutex::default(),
-            under_way: AtomicUsize::new(0),
-        })
+        Arc::new(Uploader { repo: repo.clone(), tally: tally.clone(), written: Mutex::default(), under_way: AtomicUsize::new(0) })
     }
 
     pub fn is_busy(&self) -> bool {
@@ -68,22 +66,56 @@ impl Uploader {
     }
 
     /// An error ends the whole backup at once.
-    fn upload(&self, kind: FileType, bytes: &Bytes) -> Result<Id> {
-        let (id, size) = (name_of(bytes), bytes.len() as u64);
-        let upload = || {
-            self.tally.verdict()?;
-            self.objects.write(kind, &id, std::slice::from_ref(bytes)).map_err(|e| e.context("writing to the repository"))?;
-            match kind {
-                FileType::Pack => self.written().packs.push((id, size)),
-                _ => self.written().indexes.push((id, size)),
-            }
-            self.tally.verdict()?;
-            check_object(self.objects.as_ref(), kind, &id, size)
-        };
+    fn busy<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.under_way.fetch_add(1, Ordering::Relaxed);
-        let uploaded = upload();
+        let done = self.tally.verdict().and_then(|()| work());
         self.under_way.fetch_sub(1, Ordering::Relaxed);
-        uploaded.map(|()| id).inspect_err(|e| self.tally.fail(e.clone()))
+        done.inspect_err(|e| self.tally.fail(e.clone()))
+    }
+
+    fn upload_pack(&self, bytes: &Bytes) -> Result<Id> {
+        let (id, size, objects) = (name_of(bytes), bytes.len() as u64, self.repo.objects.as_ref());
+        self.busy(|| {
+            self.repo.site.uploads.begin(id);
+            self.written().packs.push((id, size));
+            objects.write(FileType::Pack, &id, std::slice::from_ref(bytes)).map_err(|e| e.context("writing to the repository"))?;
+            self.tally.verdict()?;
+            check_object(objects, FileType::Pack, &id, size).map(|()| id)
+        })
+    }
+
+    fn upload_index(&self, file: &IndexFile) -> Result<Id> {
+        self.busy(|| {
+            let packs = file.packs.iter().map(|pack| pack.id);
+            let (id, size) = file.write(&self.repo).inspect_err(|e| {
+                if e.is_transient() {
+                    self.written().named.extend(packs.clone());
+                }
+            })?;
+            let mut written = self.written();
+            written.named.extend(packs);
+            written.indexes.push((id, size));
+            Ok(id)
+        })
+    }
+
+    /// Deletes the packs of work that failed. Those that an index file names may be used by another backup, and wait for a prune.
+    pub fn abandon(&self) {
+        let written = self.written().clone();
+        for (id, _) in written.packs.iter().filter(|(id, _)| !written.named.contains(id)) {
+            if let Err(e) = self.repo.objects.remove(FileType::Pack, id) {
+                tracing::warn!("data of a failed backup stays until the next prune: {e}");
+                if e.is_transient() {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+impl Drop for Uploader {
+    fn drop(&mut self) {
+        self.repo.site.uploads.end(self.written().packs.iter().map(|(id, _)| id));
     }
 }
 
@@ -96,7 +128,6 @@ struct OpenPack {
 type ClosedPack = (Bytes, Vec<IndexBlob>);
 
 pub struct Packer {
-    seal: Seal,
     uploader: Arc<Uploader>,
     /// All blobs that were added. Their packs have no numbers.
     added: Table,
@@ -104,24 +135,31 @@ pub struct Packer {
     uploads: Workers<ClosedPack, Id>,
     /// The packs that no index file names yet, and since when.
     unnamed: (IndexFile, Instant),
+    /// The index files that were written, if they are wanted.
+    named: Option<Vec<(Id, IndexFile)>>,
 }
 
 impl Packer {
     pub fn new(repo: &Repo, uploader: &Arc<Uploader>) -> Result<Packer> {
         let (count, shared) = (if repo.objects.is_far() { FAR_UPLOADS } else { UPLOADS }, uploader.clone());
         Ok(Packer {
-            seal: repo.seal.clone(),
             uploader: uploader.clone(),
             added: Table::new(repo.scratch.as_deref()),
             open: OpenPack::default(),
-            uploads: Workers::new(count, count, move |(bytes, _): &ClosedPack| shared.upload(FileType::Pack, bytes))?,
+            uploads: Workers::new(count, count, move |(bytes, _): &ClosedPack| shared.upload_pack(bytes))?,
             unnamed: (IndexFile::default(), Instant::now()),
+            named: None,
         })
+    }
+
+    /// Makes [`Packer::finish`] return the index files. Those of a large backup would not fit into memory.
+    pub fn keeping_index(self) -> Packer {
+        Packer { named: Some(vec![]), ..self }
     }
 
     /// The size of a blob that was added.
     pub fn size_of(&self, kind: BlobType, id: &BlobId) -> Result<Option<u64>> {
-        Ok(self.added.find(kind, id)?.map(|(_, blob)| blob.size()))
+        Ok(self.added.find(kind, id)?.first().map(|row| row.blob.size()))
     }
 
     /// Adds a compressed blob with `size` bytes of content, unless it was added before.
@@ -156,12 +194,13 @@ impl Packer {
     }
 
     /// Returns when all blobs are in the storage, and in its index.
-    pub fn finish(mut self) -> Result<()> {
+    pub fn finish(mut self) -> Result<Vec<(Id, IndexFile)>> {
         self.close_pack()?;
         while let Some((pack, id)) = self.uploads.pop()? {
             self.note(id, &pack.1)?;
         }
-        self.write_index()
+        self.write_index()?;
+        Ok(self.named.take().unwrap_or_default())
     }
 
     fn close_pack(&mut self) -> Result<()> {
@@ -169,7 +208,7 @@ impl Packer {
         if blobs.is_empty() {
             return Ok(());
         }
-        let header = self.seal.close(&header(&blobs))?;
+        let header = self.uploader.repo.seal.close(&header::encode(&blobs))?;
         bytes.extend_from_slice(&header);
         bytes.extend_from_slice(&(header.len() as u32).to_le_bytes());
         self.uploads.push((bytes.into(), blobs))?.map_or(Ok(()), |(pack, id)| self.note(id, &pack.1))
@@ -177,9 +216,8 @@ impl Packer {
 
     fn note(&mut self, id: Id, blobs: &[IndexBlob]) -> Result<()> {
         let (file, since) = &mut self.unnamed;
-        file.packs.push(IndexPack { id, blobs: blobs.to_vec(), time: jiff::Timestamp::now() });
-        let is_full = file.packs.iter().map(|pack| pack.blobs.len()).sum::<usize>() >= MOST_BLOBS_IN_INDEX;
-        if is_full || since.elapsed() >= INDEX_EVERY { self.write_index() } else { Ok(()) }
+        file.packs.push(IndexPack { id, blobs: blobs.to_vec(), time: Some(self.uploader.repo.now()) });
+        if file.is_full() || since.elapsed() >= INDEX_EVERY { self.write_index() } else { Ok(()) }
     }
 
     fn write_index(&mut self) -> Result<()> {
@@ -187,19 +225,10 @@ impl Packer {
         if file.packs.is_empty() {
             return Ok(());
         }
-        let sealed = self.seal.close_object(&serde_json::to_vec(&file).map_err(Error::internal)?)?;
-        self.uploader.upload(FileType::Index, &sealed.into()).map(drop)
+        let id = self.uploader.upload_index(&file)?;
+        if let Some(named) = &mut self.named {
+            named.push((id, file));
+        }
+        Ok(())
     }
-}
-
-/// For each blob: its type, 2 for compressed data and 3 for a compressed tree; its stored and its plain length; its ID.
-fn header(blobs: &[IndexBlob]) -> Vec<u8> {
-    let mut header = Vec::new();
-    for blob in blobs {
-        header.push(if blob.kind == BlobType::Tree { 3 } else { 2 });
-        header.extend_from_slice(&blob.length.to_le_bytes());
-        header.extend_from_slice(&(blob.size() as u32).to_le_bytes());
-        header.extend_from_slice(&blob.id);
-    }
-    header
 }

@@ -11,13 +11,16 @@ use super::{
     base::LOST,
     blobs::{Blobs, read_object},
     feed::Feed,
+    guard,
+    index_files::IndexFile,
     locks::{self, Lock},
-    nodes,
+    merge, nodes,
     packer::{Packer, Uploader, Written},
     snapshots,
     spool::Spool,
     survey::{self, Survey},
-    traffic, verify,
+    traffic,
+    verify::{self, Reading},
 };
 use crate::{
     record::Record,
@@ -25,18 +28,18 @@ use crate::{
 };
 use mainstay_drivers::{
     progress::Progress,
-    storage::{EntryKind, Keep, SnapshotLabel, Source, Stored},
+    storage::{Depth, EntryKind, Keep, SnapshotLabel, Source, Stored},
 };
 use mainstay_model::{Error, ErrorCode, Kind, Result, Time, backup::Check, text::count};
 use rustic_core::{
-    FileType, Id, SnapshotOptions, TreeId,
+    FileType, Id, SnapshotOptions,
     jiff::{Timestamp, tz::TimeZone},
     repofile::SnapshotFile,
 };
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashSet,
     path::Path,
-    sync::{Arc, PoisonError, atomic::AtomicBool},
+    sync::{Arc, atomic::AtomicBool},
     thread,
     time::{Duration, Instant},
 };
@@ -45,20 +48,61 @@ use std::{
 const LOCK_PATIENCE: Duration = Duration::from_secs(3600);
 const LOCK_LOOK: Duration = Duration::from_secs(2);
 
+/// All of a snapshot but its record.
+pub struct Contents {
+    snapshot: SnapshotFile,
+    record: Record,
+    /// The IDs of the chunks that were read.
+    pub chunks: Spool,
+    /// Empty, unless the packer keeps them.
+    pub index_files: Vec<(Id, IndexFile)>,
+}
+
 pub fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<Stored> {
     admit_label(label)?;
-    if let Some(stored) = already(repo, label)? {
+    let earlier = snapshots::ids_in(repo)?;
+    if let Some(stored) = find_published(repo, label, earlier.clone())? {
         return Ok(stored);
     }
     let tally = Tally::new(progress, abandoned);
     let lock = locked(repo, progress, &tally)?;
     let uploader = Uploader::new(repo, &tally);
-    let stored = traffic::shown(repo, progress, || uploader.is_busy(), || attempt(repo, &lock, label, source, progress, &tally, &uploader));
-    stored.inspect_err(|_| abandon(repo, &uploader.written()))
+    let attempt = || {
+        let (blobs, rebuilt) = open_mended(repo, progress)?;
+        let contents = store(Arc::new(blobs), Packer::new(repo, &uploader)?, label, source, progress, &tally)?;
+        let written = uploader.written().clone();
+        let older = check(repo, &contents, &written, progress, &tally)?;
+        // Another process may have ignored the lock and deleted data of the unfinished backup.
+        let again = lock.has_lapsed().then(|| locked(repo, progress, &tally)).transpose()?;
+        if again.is_some() {
+            check(repo, &contents, &written, progress, &tally)?;
+        }
+        let _one = guard(&repo.site.publishing);
+        let earlier: HashSet<Id> = earlier.into_iter().collect();
+        let later = snapshots::ids_in(repo)?.into_iter().filter(|id| !earlier.contains(id));
+        if let Some(stored) = find_published(repo, label, later.collect())? {
+            return Ok(stored);
+        }
+        let check = read_back(&written, &format!("{older}{rebuilt}"));
+        write_record(repo, contents, &written, &tally, check).map(|(_, stored)| stored)
+    };
+    traffic::shown(repo, progress, || uploader.is_busy(), attempt).inspect_err(|_| uploader.abandon())
+}
+
+/// restic could restore no backup beside a damaged index file, so it is replaced first. Returns what is to be said about that.
+fn open_mended(repo: &Repo, progress: &Progress) -> Result<(Blobs, String)> {
+    let blobs = Blobs::open(repo)?;
+    if blobs.index.damaged_files.is_empty() {
+        return Ok((blobs, String::new()));
+    }
+    drop(blobs);
+    progress.say("rebuilding a damaged index file");
+    let rebuilt = count(merge::rebuild(repo)?, "damaged index file");
+    Ok((Blobs::open(repo)?, format!("; {rebuilt} had to be rebuilt, so check the storage")))
 }
 
 /// The right to write there. Who removes data there is waited for as long as that one is alive.
-fn locked(repo: &Repo, progress: &Progress, tally: &Tally) -> Result<Lock> {
+pub fn locked(repo: &Repo, progress: &Progress, tally: &Tally) -> Result<Lock> {
     let begun = Instant::now();
     Lock::take(repo, false, |by| {
         tally.verdict()?;
@@ -73,78 +117,39 @@ fn locked(repo: &Repo, progress: &Progress, tally: &Tally) -> Result<Lock> {
     })
 }
 
-fn attempt(
-    repo: &Repo,
-    lock: &Lock,
+pub fn lapsed(repo: &Repo) -> Error {
+    let why = format!("the lock on the repository at {} could not be kept, so the work was stopped", repo.objects.location());
+    Error::unavailable(ErrorCode::RepositoryChanged, why)
+}
+
+/// Writes everything but the snapshot's record. Chunks that `blobs` has are not stored again.
+pub fn store(
+    blobs: Arc<Blobs>,
+    mut packer: Packer,
     label: &SnapshotLabel,
     source: Box<dyn Source>,
     progress: &Progress,
     tally: &Arc<Tally>,
-    uploader: &Arc<Uploader>,
-) -> Result<Stored> {
+) -> Result<Contents> {
     progress.say("reading");
     progress.total(source.expected_bytes().unwrap_or(0));
     let mut snapshot = blank(label)?;
-    let (tree, record) = store(repo, label, source, progress, tally, uploader).or_else(|e| tally.verdict().and(Err(e)))?;
-    snapshot.tree = tree;
-
-    let verify = || {
-        progress.say("verifying");
+    let write = || {
+        let lost = |e: Error| Error::failed(LOST, format!("the previous backup is missing: {}", e.message));
+        let base = source.base().map(|id| snapshots::get(&blobs.repo, id).map(|found| found.file.tree)).transpose().map_err(lost)?;
+        let archiver = Archiver::new(&blobs.repo, &blobs, &mut packer)?;
+        let feed = Feed::start(source, label.clone(), tally)?;
+        let read = read_files(&feed, archiver, tally).inspect_err(|e| tally.fail(e.clone()));
+        let record = feed.finish()?;
+        let (listed, chunks) = read?;
+        progress.say("writing the list of files");
         progress.total(tally.bytes());
-        survey::take(&Blobs::open(repo)?, &tree, progress)
+        let listed = listed.into_iter().peekable();
+        snapshot.tree = Assembler { blobs: &blobs, packer: &mut packer, ids: &chunks, listed, progress }.tree(Path::new(""), base)?;
+        progress.say("uploading and reading back the last packs");
+        Ok(Contents { snapshot, record, chunks, index_files: packer.finish()? })
     };
-    let survey = verify()?;
-    compare(&survey, tally)?;
-    let written = uploader.written().clone();
-    let older = older_packs(&survey, &written);
-    written.packs.iter().for_each(|(id, _)| repo.site.note_sound(*id));
-    let read_back = read_back(&written, older.len(), reread_after_damage(repo, older, progress, tally)?);
-    // Another process may have ignored the lock and deleted data of the unfinished backup.
-    let again = match lock.has_lapsed() {
-        true => Some(locked(repo, progress, tally)?),
-        false => None,
-    };
-    if again.is_some() {
-        verify()?;
-    }
-    publish(repo, snapshot, label, &written, tally, &survey).map(|published| match published {
-        Published::New { snapshot, verified_at } => Stored {
-            snapshot,
-            facts: record.facts,
-            data_bytes: record.data_bytes,
-            added_bytes: written.bytes(),
-            files: record.files,
-            checks: record.checks.into_iter().chain([read_back]).collect(),
-            verified_at,
-        },
-        Published::Already(stored) => *stored,
-    })
-}
-
-/// Writes everything but the snapshot's record, and returns its root.
-fn store(
-    repo: &Repo,
-    label: &SnapshotLabel,
-    source: Box<dyn Source>,
-    progress: &Progress,
-    tally: &Arc<Tally>,
-    uploader: &Arc<Uploader>,
-) -> Result<(TreeId, Record)> {
-    let lost = |e: Error| Error::failed(LOST, format!("the previous backup is missing: {}", e.message));
-    let base = source.base().map(|id| snapshots::get(repo, id).map(|found| found.file.tree)).transpose().map_err(lost)?;
-    let (blobs, mut packer) = (Arc::new(Blobs::open(repo)?), Packer::new(repo, uploader)?);
-    let archiver = Archiver::new(repo, &blobs, &mut packer)?;
-    let feed = Feed::start(source, label.clone(), tally)?;
-    let read = read_files(&feed, archiver, tally).inspect_err(|e| tally.fail(e.clone()));
-    let record = feed.finish()?;
-    let (listed, ids) = read?;
-    progress.say("writing the list of files");
-    progress.total(tally.bytes());
-    let listed = listed.into_iter().peekable();
-    let root = Assembler { blobs: &blobs, packer: &mut packer, ids: &ids, listed, progress }.tree(Path::new(""), base)?;
-    progress.say("uploading and reading back the last packs");
-    packer.finish()?;
-    Ok((root, record))
+    write().or_else(|e| tally.verdict().and(Err(e)))
 }
 
 /// Returns the entries, and the IDs of their chunks.
@@ -203,112 +208,89 @@ fn compare(survey: &Survey, tally: &Tally) -> Result<()> {
     )))
 }
 
-fn older_packs(survey: &Survey, written: &Written) -> HashMap<Id, u64> {
-    let new: HashSet<_> = written.packs.iter().map(|(id, _)| id).collect();
-    survey.packs.iter().filter(|(id, _)| !new.contains(id)).map(|(id, size)| (*id, *size)).collect()
-}
-
-/// Where one pack was damaged, others may be. Returns how many were read. If there is more damage, the error is transient:
-/// the next attempt stores that data again.
-fn reread_after_damage(repo: &Repo, mut packs: HashMap<Id, u64>, progress: &Progress, tally: &Tally) -> Result<usize> {
-    packs.retain(|id, _| repo.site.doubts(id));
-    let count = packs.len();
-    if count == 0 {
-        return Ok(0);
+/// Looks at the new snapshot as a reader does. Returns what is to be said about the older packs that it uses.
+fn check(repo: &Repo, contents: &Contents, written: &Written, progress: &Progress, tally: &Tally) -> Result<String> {
+    progress.say("verifying");
+    progress.total(tally.bytes());
+    let blobs = Blobs::open(repo)?;
+    let survey = survey::take(&blobs, &contents.snapshot.tree, progress)?;
+    compare(&survey, tally)?;
+    let mut older: HashSet<Id> = survey.packs.keys().copied().collect();
+    let doubted: HashSet<Id> = {
+        let mut damage = guard(&repo.site.damage);
+        for (id, _) in &written.packs {
+            damage.note_sound(*id);
+            older.remove(id);
+        }
+        older.iter().copied().filter(|id| damage.doubts(id)).collect()
+    };
+    let mut reading = Reading::default();
+    // Where one pack was damaged, others may be.
+    if !doubted.is_empty() {
+        progress.say("reading older packs, as this storage had damage");
     }
-    progress.say("reading older packs, as this storage had damage");
-    progress.total(packs.values().sum());
-    match verify::data(repo, Blobs::open(repo)?, packs, progress, tally) {
-        Err(e) if e.kind == Kind::Integrity => Err(Error::unavailable(LOST, format!("this backup would use damaged data: {}", e.message))),
-        read => read.map(|_| count),
+    let is_good = doubted.is_empty() || reading.read(&blobs, |pack| doubted.contains(&pack.id), Depth::Data, progress, tally)?;
+    if !is_good || survey.packs.keys().any(|id| guard(&repo.site.damage).has(id)) {
+        // The error is transient: the next attempt stores that data again.
+        let why = reading.first_damage.map_or("a pack could not be read".into(), |e| e.message);
+        return Err(Error::unavailable(LOST, format!("this backup would use damaged data: {why}")));
     }
+    let used = format!("; it also uses {}, checked by size", count(older.len(), "older pack"));
+    Ok(match (older.len(), doubted.len()) {
+        (0, _) => String::new(),
+        (_, 0) => used,
+        (_, reread) => format!("{used}; {reread} of them were read again after damage"),
+    })
 }
 
 /// The content of older packs is what `verify` with depth `Data` reads.
-fn read_back(written: &Written, older: usize, reread: usize) -> Check {
-    let detail = format!(
-        "{} and {}, {} bytes, read back from the storage and verified; it also uses {}, checked by size{}",
-        count(written.packs.len(), "pack"),
-        count(written.indexes.len(), "index file"),
-        written.bytes(),
-        count(older, "older pack"),
-        if reread > 0 { format!("; {reread} of them were read again after damage") } else { String::new() }
-    );
-    Check::new("read_back", true, detail)
-}
-
-enum Published {
-    New { snapshot: String, verified_at: Time },
-    Already(Box<Stored>),
+pub fn read_back(written: &Written, more: &str) -> Check {
+    let (packs, files) = (count(written.packs.len(), "pack"), count(written.indexes.len(), "index file"));
+    Check::new("read_back", true, format!("{packs} and {files}, {} bytes, read back from the storage and verified{more}", written.bytes()))
 }
 
 /// Writes the record, the one step that makes the backup exist, and reads it again.
-fn publish(
-    repo: &Repo,
-    mut snapshot: SnapshotFile,
-    label: &SnapshotLabel,
-    written: &Written,
-    tally: &Arc<Tally>,
-    survey: &Survey,
-) -> Result<Published> {
-    let verified_at = Time::from(Timestamp::now());
+pub fn write_record(repo: &Repo, contents: Contents, written: &Written, tally: &Tally, read_back: Check) -> Result<(Id, Stored)> {
+    let Contents { mut snapshot, record, .. } = contents;
+    let verified_at = (repo.clock)();
     if let Some(summary) = &mut snapshot.summary {
         summary.data_added_packed = written.bytes();
-        (summary.total_files_processed, summary.total_bytes_processed) = (survey.files, survey.bytes);
-        summary.backup_end = Timestamp::now().to_zoned(TimeZone::UTC);
+        (summary.total_files_processed, summary.total_bytes_processed) = (tally.files(), tally.bytes());
+        summary.backup_end = repo.now().to_zoned(TimeZone::UTC);
     }
     let plain = serde_json::to_vec(&SnapshotFile { id: Default::default(), ..snapshot }).map_err(Error::internal)?;
     let sealed = repo.seal.close_object(&plain)?;
     let id = super::seal::name_of(&sealed);
-
-    let _one = repo.site.publishing.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(stored) = already(repo, label)? {
-        return Ok(Published::Already(Box::new(stored)));
-    }
     tally.verdict()?;
     // A write whose reply is lost may have been done: what is called failed must not be visible.
-    let written = repo.objects.write(FileType::Snapshot, &id, &[sealed.into()]);
-    written.and_then(|()| read_object(repo.objects.as_ref(), FileType::Snapshot, &id)).inspect_err(|_| {
+    let published = repo.objects.write(FileType::Snapshot, &id, &[sealed.into()]);
+    published.and_then(|()| read_object(repo.objects.as_ref(), FileType::Snapshot, &id)).inspect_err(|_| {
         let _ = repo.objects.remove(FileType::Snapshot, &id);
     })?;
-    Ok(Published::New { snapshot: id.to_hex().to_string(), verified_at })
+    Ok((id, stored(&id, record, written.bytes(), verified_at, read_back)))
 }
 
-/// The same backup, when an earlier call published it and its reply was lost.
-fn already(repo: &Repo, label: &SnapshotLabel) -> Result<Option<Stored>> {
-    let found = snapshots::readable(repo)?.into_iter().find(|s| s.label.as_ref().is_some_and(|l| l.backup == label.backup));
-    let Some(found) = found else { return Ok(None) };
-    let record = snapshots::record(&Blobs::open(repo)?, &found)?;
+fn stored(snapshot: &Id, record: Record, added_bytes: u64, verified_at: Time, read_back: Check) -> Stored {
+    let Record { facts, data_bytes, files, mut checks, .. } = record;
+    checks.push(read_back);
+    Stored { snapshot: snapshot.to_hex().to_string(), facts, data_bytes, added_bytes, files, checks, verified_at }
+}
+
+/// The same backup among these snapshots, when an earlier call published it and its reply was lost.
+/// If it is damaged by now, it is deleted, to be stored again.
+pub fn find_published(repo: &Repo, label: &SnapshotLabel, candidates: Vec<Id>) -> Result<Option<Stored>> {
+    if candidates.is_empty() {
+        return Ok(None);
+    }
+    let mut records = snapshots::read_all(repo, candidates)?.sound.into_iter();
+    let Some(found) = records.find(|s| s.label.as_ref().is_some_and(|l| l.backup == label.backup)) else { return Ok(None) };
+    let blobs = Blobs::open(repo)?;
+    match verify::structure(&blobs, &found, &Progress::default()) {
+        Err(e) if e.kind == Kind::Integrity => return repo.objects.remove(FileType::Snapshot, &found.id).map(|()| None),
+        checked => drop(checked?),
+    }
+    let record = snapshots::record(&blobs, &found)?;
     let summary = found.file.summary.unwrap_or_default();
-    let mut checks = record.checks;
-    checks.push(Check::new("read_back", true, "read back and checked by an earlier attempt"));
-    Ok(Some(Stored {
-        snapshot: found.id.to_hex().to_string(),
-        facts: record.facts,
-        data_bytes: record.data_bytes,
-        added_bytes: summary.data_added_packed,
-        files: record.files,
-        checks,
-        verified_at: summary.backup_end.timestamp().into(),
-    }))
-}
-
-/// Deletes what a failed backup wrote, except data that another backup may already use: that waits for the next
-/// pruning.
-fn abandon(repo: &Repo, written: &Written) {
-    let mut named = HashSet::new();
-    for (id, _) in &written.indexes {
-        match snapshots::index_packs(repo.objects.as_ref(), &repo.seal, id) {
-            Ok(packs) => named.extend(packs),
-            Err(_) => return,
-        }
-    }
-    for (id, _) in written.packs.iter().filter(|(id, _)| !named.contains(id)) {
-        if let Err(e) = repo.objects.remove(FileType::Pack, id) {
-            tracing::warn!("data of a failed backup stays until the next prune: {e}");
-            if e.is_transient() {
-                return;
-            }
-        }
-    }
+    let read_back = Check::new("read_back", true, "read back and checked by an earlier attempt");
+    Ok(Some(stored(&found.id, record, summary.data_added_packed, summary.backup_end.timestamp().into(), read_back)))
 }

@@ -3,6 +3,7 @@
 use super::{
     Repo,
     blobs::{Blobs, damaged, read_object},
+    guard,
     seal::Seal,
 };
 use crate::{
@@ -10,12 +11,10 @@ use crate::{
     record::{self, Record},
     workers::Workers,
 };
-use mainstay_drivers::storage::{Snapshot, SnapshotLabel};
-use mainstay_model::{BackupId, ClusterId, Error, Result, Time};
-use rustic_core::{
-    FileType, Id, TreeId,
-    repofile::{IndexFile, SnapshotFile},
-};
+use mainstay_drivers::storage::{Listing, Snapshot, SnapshotLabel};
+use mainstay_model::{BackupId, ClusterId, Error, Kind, Result, Time};
+use rustic_core::{FileType, Id, repofile::SnapshotFile};
+use std::collections::HashSet;
 
 pub struct Found {
     pub id: Id,
@@ -50,43 +49,58 @@ fn read(objects: &dyn Objects, seal: &Seal, id: &Id) -> Result<Found> {
     Ok(Found { id: *id, label: label(&file), file })
 }
 
-fn each(repo: &Repo) -> Result<Vec<Result<Found>>> {
-    let (objects, seal, readers, mut found) = (repo.objects.clone(), repo.seal.clone(), repo.readers(), Vec::new());
-    let unless_gone = move |id: &Id| {
-        let one = read(objects.as_ref(), &seal, id);
-        let is_gone = one.is_err() && !objects.list(FileType::Snapshot)?.iter().any(|o| o.id == *id);
-        Ok((!is_gone).then_some(one))
-    };
-    let ids = repo.objects.list(FileType::Snapshot)?.into_iter().map(|object| object.id);
-    Workers::new(readers, 2 * readers, unless_gone)?.for_each(ids, |one| {
-        found.extend(one);
+/// The records that were read.
+#[derive(Default)]
+pub struct Records {
+    pub sound: Vec<Found>,
+    pub damaged: Vec<(Id, Error)>,
+}
+
+/// Reads these records. Those that were deleted meanwhile are left out.
+pub fn read_all(repo: &Repo, ids: impl IntoIterator<Item = Id>) -> Result<Records> {
+    let (source, readers, mut records) = (repo.clone(), repo.readers(), Records::default());
+    let read = move |id: &Id| Ok((*id, source.reading(|| read(source.objects.as_ref(), &source.seal, id))));
+    Workers::new(readers, 2 * readers, read)?.for_each(ids, |(id, found)| {
+        match found {
+            Ok(found) => records.sound.push(found),
+            Err(e) if e.is_transient() => return Err(e),
+            Err(e) => records.damaged.push((id, e)),
+        }
         Ok(())
     })?;
-    Ok(found)
+    if !records.damaged.is_empty() {
+        let there: HashSet<Id> = ids_in(repo)?.into_iter().collect();
+        records.damaged.retain(|(id, _)| there.contains(id));
+    }
+    match records.damaged.iter().find(|(_, e)| e.kind != Kind::Integrity) {
+        Some((_, unreadable)) => Err(unreadable.clone()),
+        None => {
+            guard(&repo.site.damage).notice(records.damaged.iter().map(|(id, _)| *id));
+            Ok(records)
+        }
+    }
 }
 
-/// The records that can be read: enough to look for one of them.
-pub fn readable(repo: &Repo) -> Result<Vec<Found>> {
-    Ok(each(repo)?.into_iter().flatten().collect())
+pub fn ids_in(repo: &Repo) -> Result<Vec<Id>> {
+    Ok(repo.objects.list(FileType::Snapshot)?.into_iter().map(|object| object.id).collect())
 }
 
-/// The root trees of all snapshots, including those of other tools.
-pub fn trees(repo: &Repo) -> Result<Vec<TreeId>> {
-    each(repo)?.into_iter().map(|found| Ok(found?.file.tree)).collect()
+/// All records, including those of other tools.
+pub fn all(repo: &Repo) -> Result<Records> {
+    read_all(repo, ids_in(repo)?)
 }
 
-/// Ours, oldest first. A record that is damaged fails the whole list: one that leaves it out would
-/// look complete.
-pub fn list(repo: &Repo) -> Result<Vec<Snapshot>> {
-    let all = each(repo)?.into_iter().collect::<Result<Vec<_>>>()?;
-    let ours = all.into_iter().filter_map(|found| {
+/// Ours, oldest first, and the errors of the records that are damaged.
+pub fn list(repo: &Repo) -> Result<Listing> {
+    let records = all(repo)?;
+    let ours = records.sound.into_iter().filter_map(|found| {
         let label = found.label?;
         let time = found.file.summary.map_or(label.created_at, |s| s.backup_end.timestamp().into());
         Some(Snapshot { id: found.id.to_hex().to_string(), label, time })
     });
-    let mut list: Vec<_> = ours.collect();
-    list.sort_by(|a, b| (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup)));
-    Ok(list)
+    let mut snapshots: Vec<_> = ours.collect();
+    snapshots.sort_by(|a, b| (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup)));
+    Ok(Listing { snapshots, damaged: records.damaged.into_iter().map(|(_, e)| e).collect() })
 }
 
 pub fn parse_id(snapshot: &str) -> Result<Id> {
@@ -98,10 +112,10 @@ pub fn parse_id(snapshot: &str) -> Result<Id> {
 
 pub fn get(repo: &Repo, snapshot: &str) -> Result<Found> {
     let id = parse_id(snapshot)?;
-    if !repo.objects.list(FileType::Snapshot)?.iter().any(|o| o.id == id) {
-        return Err(Error::not_found("snapshot", snapshot));
+    match read(repo.objects.as_ref(), &repo.seal, &id) {
+        Err(e) if !e.is_transient() && !ids_in(repo)?.contains(&id) => Err(Error::not_found("snapshot", snapshot)),
+        found => found,
     }
-    read(repo.objects.as_ref(), &repo.seal, &id)
 }
 
 /// Our own file in the snapshot.
@@ -111,11 +125,4 @@ pub fn record(blobs: &Blobs, found: &Found) -> Result<Record> {
         Error::integrity(format!("snapshot {} has no {}: it was not made by Mainstay", &found.id.to_hex()[..8], record::NAME))
     })?;
     Record::from_json(&blobs.read(content)?)
-}
-
-/// The packs an index file names.
-pub fn index_packs(objects: &dyn Objects, seal: &Seal, id: &Id) -> Result<Vec<Id>> {
-    let plain = seal.open_object(&read_object(objects, FileType::Index, id)?)?;
-    let file: IndexFile = serde_json::from_slice(&plain).map_err(Error::internal)?;
-    Ok(file.packs.iter().chain(&file.packs_to_delete).map(|p| p.id.into_inner()).collect())
 }

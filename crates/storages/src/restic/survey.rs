@@ -59,9 +59,6 @@ impl Survey {
     /// Returns the blob's size.
     fn need(&mut self, blobs: &Blobs, kind: BlobType, id: &BlobId) -> Result<u64> {
         let (pack, blob) = blobs.find(kind, id)?;
-        if pack.stored_size != pack.size {
-            return Err(blobs.damaged(&pack.id, &format!("it has {} bytes instead of {}", pack.stored_size, pack.size)));
-        }
         self.packs.insert(pack.id, pack.size);
         Ok(blob.size())
     }

@@ -19,6 +19,7 @@ pub struct IndexBlob {
     pub offset: u32,
     pub length: u32,
     /// `None` if it is not compressed.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub uncompressed_length: Option<u32>,
 }
 
@@ -33,8 +34,18 @@ impl IndexBlob {
     }
 }
 
-/// A blob's ID, the number of its pack, its offset and its two lengths.
+/// One copy of a blob.
+#[derive(Clone, Copy)]
+pub struct Row {
+    /// Rows are numbered in the order in which they were added.
+    pub number: u32,
+    pub pack: u32,
+    pub blob: IndexBlob,
+}
+
+/// A blob's ID, the number of its pack with [`TREE`], its offset and its two lengths.
 const RECORD: usize = 48;
+const TREE: u32 = 1 << 31;
 const KEYS_IN_BLOCK: usize = 64;
 const MOST_RECENT: usize = 1 << 20;
 
@@ -88,13 +99,32 @@ impl Table {
     }
 
     fn store(&mut self, pack: u32, blob: &IndexBlob) -> u64 {
-        let key = prefix(blob.kind, &blob.id) | (self.records.len() / RECORD as u64);
+        let key = prefix(blob.kind, &blob.id) | u64::from(self.len());
+        let pack = if blob.kind == BlobType::Tree { pack | TREE } else { pack };
         self.records.push(&blob.id);
         self.records.push([pack, blob.offset, blob.length, blob.uncompressed_length.unwrap_or(0)].map(u32::to_le_bytes).as_flattened());
         key
     }
 
-    pub fn find(&self, kind: BlobType, id: &BlobId) -> Result<Option<(u32, IndexBlob)>> {
+    pub fn len(&self) -> u32 {
+        (self.records.len() / RECORD as u64) as u32
+    }
+
+    pub fn row(&self, number: u32) -> Result<Row> {
+        let mut record = [0; RECORD];
+        self.records.read(u64::from(number) * RECORD as u64, &mut record)?;
+        let [pack, offset, length, plain] = [8, 9, 10, 11].map(|word| u32::from_le_bytes(record.as_chunks().0[word]));
+        let kind = if pack & TREE == 0 { BlobType::Data } else { BlobType::Tree };
+        let id = std::array::from_fn(|at| record[at]);
+        Ok(Row {
+            number,
+            pack: pack & !TREE,
+            blob: IndexBlob { id, kind, offset, length, uncompressed_length: (plain > 0).then_some(plain) },
+        })
+    }
+
+    /// All copies of the blob.
+    pub fn find(&self, kind: BlobType, id: &BlobId) -> Result<Vec<Row>> {
         let first = prefix(kind, id);
         let last = first | u64::from(u32::MAX - 1);
         let sorted = self.sorted[self.sorted.partition_point(|key| *key < first)..].iter().take_while(|key| **key <= last);
@@ -106,15 +136,11 @@ impl Table {
             let rest = &block[block.partition_point(|key| u64::from_le_bytes(*key) < first)..];
             keys.extend(rest.iter().map(|key| u64::from_le_bytes(*key)).take_while(|key| *key <= last));
         }
+        let mut rows = Vec::new();
         for key in keys {
-            let mut record = [0; RECORD];
-            self.records.read((key - first) * RECORD as u64, &mut record)?;
-            if record.starts_with(id) {
-                let [pack, offset, length, plain] = [8, 9, 10, 11].map(|word| u32::from_le_bytes(record.as_chunks().0[word]));
-                return Ok(Some((pack, IndexBlob { id: *id, kind, offset, length, uncompressed_length: (plain > 0).then_some(plain) })));
-            }
+            rows.extend(Some(self.row((key - first) as u32)?).filter(|row| row.blob.id == *id));
         }
-        Ok(None)
+        Ok(rows)
     }
 }
 
@@ -137,10 +163,12 @@ mod tests {
         table.freeze();
         for (pack, (first, kind)) in (0..).zip(kinds) {
             table.insert(pack, &blob(first, 151, kind));
-            let find = |last| table.find(kind, &blob(first, last, kind).id).unwrap().map(|(pack, blob)| (pack, blob.offset, blob.size()));
+            let find = |last| {
+                table.find(kind, &blob(first, last, kind).id).unwrap().first().map(|row| (row.pack, row.blob.offset, row.blob.size()))
+            };
             (0..=151).for_each(|last| assert_eq!(find(last), Some((pack, last.into(), 8))));
             assert_eq!(find(152), None);
         }
-        assert!(table.find(BlobType::Tree, &[0; 32]).unwrap().is_none());
+        assert!(table.find(BlobType::Tree, &[0; 32]).unwrap().is_empty());
     }
 }

@@ -7,6 +7,7 @@ use crossbeam_channel::{RecvTimeoutError, bounded};
 use mainstay_drivers::progress::Progress;
 use mainstay_model::Result;
 use std::{
+    sync::atomic::Ordering,
     thread,
     time::{Duration, Instant},
 };
@@ -34,6 +35,11 @@ pub fn shown<T>(repo: &Repo, progress: &Progress, is_waiting: impl Fn() -> bool 
         thread::Builder::new().spawn_scoped(scope, watch)?;
         work()
     })
+}
+
+/// The same for work that only reads.
+pub fn shown_while_reading<T>(repo: &Repo, progress: &Progress, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    shown(repo, progress, || repo.reads.load(Ordering::Relaxed) > 0, work)
 }
 
 /// `idle` is the time since the work last counted bytes of its own.

@@ -1,126 +1,171 @@
-//! Whether a snapshot could be restored, found out without restoring it.
+//! Whether snapshots could be restored, found out without restoring them.
+//!
+//! Wrong bytes are damage. A pack that is not there may have been pruned meanwhile, so only an index that was read afterwards decides.
 
 use super::{
     Repo,
     blobs::{Blobs, SLICE, check_object},
-    index::{self, IndexPack},
+    guard,
+    index::{Index, Pack, Standing},
+    index_files::IndexPack,
     seal::name_of,
-    snapshots, survey,
+    snapshots::{self, Found},
+    survey::{self, Survey},
 };
 use crate::{source::Tally, workers::Workers};
 use mainstay_drivers::{progress::Progress, storage::Depth};
-use mainstay_model::{Kind, Result};
+use mainstay_model::{Error, Kind, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
 use std::{
-    collections::HashMap,
-    sync::{Arc, OnceLock, atomic::AtomicBool},
+    collections::HashSet,
+    sync::{Arc, atomic::AtomicBool},
 };
 
 /// Each has a whole pack in memory.
 const READERS: usize = 2;
 
 pub fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<u64> {
-    if depth == Depth::Data {
-        find_repaired(repo, progress)?;
+    let tally = Tally::new(progress, abandoned);
+    let mut reading = Reading::default();
+    let mut found = snapshots::get(repo, snapshot)?;
+    let mut blobs = Blobs::open(repo)?;
+    if depth != Depth::Structure && find_repaired(&blobs, depth, progress)? {
+        blobs = Blobs::open(repo)?;
     }
+    // Another copy of the data in a bad pack may be good. Each round knows more bad packs than the one before.
     loop {
-        let known = repo.site.damaged().len();
-        let outcome = attempt(repo, snapshot, depth, progress, abandoned.clone());
-        // A pack that was found damaged just now may have been replaced by a later backup: look
-        // again without it. Each round knows more such packs than the one before.
-        if outcome.is_ok() || repo.site.damaged().len() == known {
-            return outcome;
-        }
-        if attempt(repo, snapshot, Depth::Structure, progress, abandoned.clone()).is_err() {
-            return outcome;
-        }
-    }
-}
-
-/// A damaged pack may have been put back from elsewhere.
-fn find_repaired(repo: &Repo, progress: &Progress) -> Result<()> {
-    let damaged = repo.site.damaged();
-    if damaged.is_empty() {
-        return Ok(());
-    }
-    progress.say("reading damaged packs again");
-    let blobs = Blobs::open(repo)?;
-    index::each_pack(repo, |pack| {
-        if damaged.contains(&pack.id) {
-            if check_pack(&blobs, &pack).is_ok() {
-                repo.site.note_repaired(&pack.id);
-            }
-            progress.add(pack.size());
-        }
-        Ok(())
-    })
-}
-
-fn attempt(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<u64> {
-    let found = snapshots::get(repo, snapshot)?;
-    progress.say("checking the structure");
-    let blobs = Blobs::open(repo)?;
-    let mut survey = survey::take(&blobs, &found.file.tree, progress)?;
-    snapshots::record(&blobs, &found)?;
-    if depth == Depth::Structure {
-        return Ok(survey.tree_bytes);
-    }
-    progress.say("reading all data");
-    progress.total(survey.packs.values().sum());
-    if depth == Depth::Unread {
-        let known = repo.site.read_lately();
-        survey.packs.retain(|id, _| !known.contains(id));
-    }
-    data(repo, blobs, survey.packs, progress, &Tally::new(progress, abandoned))
-}
-
-/// Reads every pack whole: its hash covers each byte of it; and each blob: decrypted, decompressed
-/// and held against its own hash. It goes on after damage, so that the next backup builds on none of it.
-pub fn data(repo: &Repo, blobs: Blobs, mut unread: HashMap<Id, u64>, progress: &Progress, tally: &Tally) -> Result<u64> {
-    let (site, shown, total) = (repo.site.clone(), progress.clone(), unread.values().sum());
-    let first_damage = Arc::new(OnceLock::new());
-    let found = first_damage.clone();
-    let mut readers = Workers::new(READERS, READERS, move |pack: &IndexPack| {
-        match check_pack(&blobs, pack) {
-            Ok(()) => site.note_read(pack.id),
+        progress.say("checking the structure");
+        let survey = match structure(&blobs, &found, progress) {
             Err(e) if e.kind == Kind::Integrity => {
-                site.note_damaged(pack.id);
-                found.get_or_init(|| e);
+                // The snapshot itself may have been deleted and pruned meanwhile.
+                snapshots::get(repo, snapshot)?;
+                return Err(reading.first_damage.unwrap_or(e));
             }
-            Err(e) => return Err(e),
+            survey => survey?,
+        };
+        if depth == Depth::Structure {
+            return Ok(survey.tree_bytes);
         }
-        shown.add(pack.size());
-        Ok(())
-    })?;
-    let read = index::each_pack(repo, |pack| {
-        tally.verdict()?;
-        unread.remove(&pack.id).map_or(Ok(()), |_| readers.push(pack).map(drop))
-    })
-    .and_then(|()| {
-        while readers.pop()?.is_some() {}
-        Ok(())
-    });
-    first_damage.get().cloned().map_or(read, Err)?;
-    // The index may have been rewritten meanwhile.
-    unread.iter().try_for_each(|(id, size)| check_object(repo.objects.as_ref(), FileType::Pack, id, *size))?;
-    Ok(total)
+        progress.say("reading all data");
+        if reading.read(&blobs, |pack| survey.packs.contains_key(&pack.id), depth, progress, &tally)? {
+            return Ok(survey.packs.values().sum());
+        }
+        found = snapshots::get(repo, snapshot)?;
+        blobs = Blobs::open(repo)?;
+    }
 }
 
-fn check_pack(blobs: &Blobs, pack: &IndexPack) -> Result<()> {
-    let (id, size) = (&pack.id, pack.size());
+/// Reads the snapshot's trees and facts. An error unless all that it needs is in sound packs.
+pub fn structure(blobs: &Blobs, found: &Found, progress: &Progress) -> Result<Survey> {
+    let attempt = |blobs: &Blobs| {
+        let survey = survey::take(blobs, &found.file.tree, progress)?;
+        snapshots::record(blobs, found).map(|_| survey)
+    };
+    let repo = &blobs.repo;
+    let mut survey = attempt(blobs);
+    // Reading them may have shown new damage.
+    while survey.as_ref().is_ok_and(|survey| survey.packs.keys().any(|pack| guard(&repo.site.damage).has(pack))) {
+        survey = attempt(&Blobs::open(repo)?);
+    }
+    survey.inspect_err(|e| {
+        if e.kind == Kind::Integrity {
+            guard(&repo.site.archive).doubt();
+        }
+    })
+}
+
+/// A damaged pack may have been put back from elsewhere. Returns whether one was.
+pub fn find_repaired(blobs: &Blobs, depth: Depth, progress: &Progress) -> Result<bool> {
+    let mut is_any = false;
+    for pack in blobs.index.packs.iter().filter(|pack| pack.standing == Standing::Damaged && depth == Depth::Data) {
+        progress.say("reading damaged packs again");
+        match check_pack(&blobs.repo, &blobs.index.entry(pack)?) {
+            Err(e) if e.is_transient() => return Err(e),
+            Err(_) => {}
+            Ok(()) => {
+                blobs.repo.clear_damage(&pack.id);
+                is_any = true;
+            }
+        }
+    }
+    Ok(is_any)
+}
+
+/// What one verification has read so far.
+#[derive(Default)]
+pub struct Reading {
+    good: HashSet<Id>,
+    failed: HashSet<Id>,
+    pub first_damage: Option<Error>,
+    pub bytes: u64,
+}
+
+impl Reading {
+    /// Reads the wanted packs whole, and returns whether all were good. It goes on after damage, so that the next backup builds on none.
+    pub fn read(&mut self, blobs: &Blobs, wants: impl Fn(&Pack) -> bool, depth: Depth, progress: &Progress, tally: &Tally) -> Result<bool> {
+        let (repo, index): (&Repo, &Index) = (&blobs.repo, &blobs.index);
+        let is_known =
+            |id: &Id| self.good.contains(id) || depth == Depth::Unread && guard(&repo.site.damage).was_read_lately(id, repo.now());
+        let unread: Vec<&Pack> =
+            index.packs.iter().filter(|pack| pack.standing == Standing::Sound && wants(pack) && !is_known(&pack.id)).collect();
+        progress.total(unread.iter().map(|pack| pack.size).sum());
+        let source = repo.clone();
+        let mut readers = Workers::new(READERS, READERS, move |pack: &IndexPack| Ok(check_pack(&source, pack)))?;
+        let mut is_good = true;
+        for pack in unread {
+            tally.verdict()?;
+            if let Some((pack, result)) = readers.push(index.entry(pack)?)? {
+                is_good &= self.note(repo, &pack, result, progress)?;
+            }
+        }
+        while let Some((pack, result)) = readers.pop()? {
+            is_good &= self.note(repo, &pack, result, progress)?;
+        }
+        Ok(is_good)
+    }
+
+    fn note(&mut self, repo: &Repo, pack: &IndexPack, result: Result<()>, progress: &Progress) -> Result<bool> {
+        progress.add(pack.size());
+        let Err(e) = result else {
+            guard(&repo.site.damage).note_read(pack.id, repo.now());
+            self.good.insert(pack.id);
+            self.bytes += pack.size();
+            return Ok(true);
+        };
+        if e.is_transient() {
+            return Err(e);
+        }
+        // The second time, the storage has listed it in between.
+        if !self.failed.insert(pack.id) {
+            if e.kind != Kind::Integrity {
+                return Err(e);
+            }
+            repo.note_damaged(&pack.id);
+        }
+        if guard(&repo.site.damage).has(&pack.id) {
+            self.first_damage.get_or_insert(e);
+        }
+        Ok(false)
+    }
+}
+
+/// The pack's hash covers each byte of it. Each blob is decrypted, decompressed and compared with its own hash too.
+fn check_pack(repo: &Repo, pack: &IndexPack) -> Result<()> {
+    let (id, size, objects) = (&pack.id, pack.size(), repo.objects.as_ref());
     // The survey has opened the snapshot's trees, and those of a large database would not fit into memory twice.
     if size > SLICE && pack.blobs.iter().all(|blob| blob.kind == BlobType::Tree) {
-        return check_object(blobs.objects.as_ref(), FileType::Pack, id, size);
+        return repo.reading(|| check_object(objects, FileType::Pack, id, size));
     }
     // Once, and whole: what is hashed is what is opened, and over a wire it is one request.
-    let bytes = blobs.objects.read_at(FileType::Pack, id, 0, size as usize)?;
+    objects.drop_cached(FileType::Pack, id);
+    let bytes = repo.reading(|| objects.read_at(FileType::Pack, id, 0, size as usize))?;
     if name_of(&bytes) != *id {
-        return Err(blobs.damaged(id, "its content does not match its hash"));
+        return Err(repo.found_damaged(id, "its content does not match its hash"));
     }
     for blob in &pack.blobs {
         let sealed = bytes.get(blob.offset as usize..blob.end() as usize);
-        let sealed = sealed.ok_or_else(|| blobs.damaged(id, "the index refers to data after its end"))?;
-        blobs.open_blob(id, blob, sealed, &mut vec![0; blob.size() as usize])?;
+        let sealed = sealed.ok_or_else(|| repo.found_damaged(id, "the index refers to data after its end"))?;
+        repo.open_blob(id, blob, sealed, &mut vec![0; blob.size() as usize])?;
     }
     Ok(())
 }

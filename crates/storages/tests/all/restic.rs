@@ -1,9 +1,11 @@
 //! The local repository against restic itself, against damage, and against interruption.
 
+mod archive;
 mod damage;
 mod format;
 mod locks;
 mod progress;
+mod prune;
 
 use crate::common::*;
 use mainstay_drivers::{engine::Chunking, progress::Progress, storage::*};
@@ -38,6 +40,33 @@ fn restic(place: &Place1, password: &str, args: &[&str]) -> Option<Output> {
         }
         Err(e) => panic!("{e}"),
     }
+}
+
+fn assert_restic_finds_no_fault(place: &Place1) {
+    let Some(check) = restic(place, RECOVERY, &["check", "--read-data"]) else { return };
+    assert!(check.status.success() && !text(&check).contains("several indexes"), "{}", text(&check));
+}
+
+/// The repository as a process sees it that knows nothing of it.
+async fn restarted(place: &Place1) -> Arc<dyn Storage> {
+    OpenStorages::with_keep_delete(Duration::ZERO).open(&place.reference, false).await.unwrap()
+}
+
+async fn restored(storage: &Arc<dyn Storage>, snapshot: &str, path: &str) -> Vec<u8> {
+    let sink = Collect::default();
+    storage.get(snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
+    sink.0.lock().unwrap().files.remove(path).unwrap()
+}
+
+/// A second call repairs the file.
+fn flip(path: &Path, at: usize) {
+    let mut bytes = fs::read(path).unwrap();
+    bytes[at] ^= 1;
+    fs::write(path, bytes).unwrap();
+}
+
+fn files_in(place: &Place1, dir: &str) -> Vec<std::path::PathBuf> {
+    fs::read_dir(place.repository().join(dir)).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
 fn text(output: &Output) -> String {
@@ -91,6 +120,15 @@ async fn the_printed_commands_work() {
     fs::write(&key, RECOVERY).unwrap();
     let commands = place.storage.manual_commands(&stored.snapshot, key.to_str().unwrap(), target.to_str().unwrap());
     assert_eq!(commands.len(), 3);
+    // The lock of a host that died during a backup.
+    let (locks, left) = (place.repository().join("locks"), mpsc::channel());
+    let copy_lock = move || {
+        let lock = fs::read_dir(locks).unwrap().next().unwrap().unwrap().path();
+        left.0.send((fs::read(&lock).unwrap(), lock)).unwrap();
+    };
+    place.storage.put(&label(), list([Step::Wait(Box::new(copy_lock))]), &quiet()).await.unwrap();
+    let (content, lock) = left.1.recv().unwrap();
+    fs::write(lock, content).unwrap();
     for command in commands {
         let words: Vec<_> = command.split(' ').skip(5).map(str::to_owned).collect();
         let words: Vec<_> = words.iter().map(String::as_str).collect();
@@ -127,76 +165,6 @@ async fn files_whose_size_changed_are_stored_as_they_were_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_byte_is_found_and_named() {
-    let place = local(PAGES).await;
-    let stored = place.storage.put(&label(), list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
-    let pack = place.packs().remove(0);
-    let mut bytes = fs::read(&pack).unwrap();
-    bytes[100_000] ^= 1;
-    fs::write(&pack, bytes).unwrap();
-    place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap();
-    let name = pack.file_name().unwrap().to_str().unwrap();
-    let found = place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity && found.message.contains(name), "{found}");
-    let sink = Collect::default();
-    let found = place.storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity && found.message.contains(name), "{found}");
-    assert_eq!(sink.0.lock().unwrap().finished, 0);
-
-    // The next backup does not build on the damaged pack, and what it stores mends the old one.
-    let again = place.storage.put(&label(), list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
-    assert!(again.added_bytes > 16 << 20);
-    for snapshot in [&stored.snapshot, &again.snapshot] {
-        place.storage.get(snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap();
-        place.storage.verify(snapshot, Depth::Data, &quiet()).await.unwrap();
-        // A process that has not found the damage yet finds its way, too.
-        let fresh = OpenStorages::new().open(&place.reference, false).await.unwrap();
-        fresh.verify(snapshot, Depth::Data, &quiet()).await.unwrap();
-        fresh.get(snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap();
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn missing_and_shortened_packs_are_found_without_reading() {
-    let place = local(PAGES).await;
-    let stored = place.storage.put(&label(), list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
-    let pack = place.packs().remove(0);
-    let name = pack.file_name().unwrap().to_str().unwrap().to_owned();
-    let bytes = fs::read(&pack).unwrap();
-    fs::write(&pack, &bytes[..1000]).unwrap();
-    let found = place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity && found.message.contains(&name), "{found}");
-    fs::remove_file(&pack).unwrap();
-    let found = place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity && found.message.contains(&name), "{found}");
-    let found = place.storage.get(&stored.snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap_err();
-    assert!(found.kind == Kind::Integrity && found.message.contains(&name), "{found}");
-    // A backup does not build on what is lost; and what it stores mends the old one.
-    let fresh = OpenStorages::new().open(&place.reference, false).await.unwrap();
-    let again = fresh.put(&label(), list([file("b", noise(1, 20 << 20))]), &quiet()).await.unwrap();
-    assert!(again.added_bytes > 16 << 20);
-    for snapshot in [stored.snapshot, again.snapshot] {
-        fresh.verify(&snapshot, Depth::Data, &quiet()).await.unwrap();
-    }
-    fresh.prune().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_record_fails_the_list() {
-    let place = local(PAGES).await;
-    let stored = place.storage.put(&label(), list([file("a", vec![1])]), &quiet()).await.unwrap();
-    let record = place.repository().join("snapshots").join(&stored.snapshot);
-    fs::write(&record, "nonsense").unwrap();
-    let found = place.storage.list().await.unwrap_err();
-    assert!(found.kind == Kind::Integrity && found.message.contains(&stored.snapshot), "{found}");
-    // It stands in nobody's way but the list's and the prune's.
-    place.storage.put(&label(), list([file("a", vec![2])]), &quiet()).await.unwrap();
-    assert!(place.storage.prune().await.is_err());
-    place.storage.delete(&[stored.snapshot]).await.unwrap();
-    assert_eq!(place.storage.list().await.unwrap().len(), 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_failed_backup_leaves_nothing_behind() {
     let place = local(PAGES).await;
     let breaks = file_with("b", None, false, Box::new(|| Ok(Box::new(Breaks(Noise { state: 5, left: 40 << 20 })))));
@@ -225,8 +193,8 @@ async fn an_abandoned_backup_is_invisible_and_can_be_taken_again() {
     task.abort();
     assert!(task.await.unwrap_err().is_cancelled());
     drop(release);
-    // Exclusive: returns when the abandoned work is really over.
-    place.storage.delete(&[]).await.unwrap();
+    // It waits until the abandoned work is really over.
+    place.storage.repair(&quiet()).await.unwrap();
     assert!(place.storage.list().await.unwrap().is_empty());
     assert_eq!(place.count("snapshots"), 0);
     let stored = place.storage.put(&label, list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();

@@ -1,32 +1,30 @@
-//! Lock files in a bucket. (`lock.rs` is about protecting objects from deletion.)
+//! Lock files and markers of damage in a bucket. (`lock.rs` is about protecting objects from deletion.)
 
 use super::{Put, S3, client::Ask};
-use crate::place::{LockFiles, Object};
+use crate::place::{Object, SideFiles};
 use bytes::Bytes;
 use mainstay_model::Result;
 use reqwest::Method;
 use rustic_core::Id;
 
-const DIR: &str = "locks";
-
 impl S3 {
-    fn lock_key(&self, id: &Id) -> String {
-        format!("{}{DIR}/{}", self.prefix, &*id.to_hex())
+    fn side_key(&self, dir: &str, id: &Id) -> String {
+        format!("{}{dir}/{}", self.prefix, &*id.to_hex())
     }
 }
 
-impl LockFiles for S3 {
-    fn locks(&self) -> Result<Vec<Object>> {
-        let found = self.client.wait(self.below(&format!("{}{DIR}/", self.prefix)))?;
+impl SideFiles for S3 {
+    fn list_in(&self, dir: &str) -> Result<Vec<Object>> {
+        let found = self.client.wait(self.below(&format!("{}{dir}/", self.prefix)))?;
         Ok(found.into_iter().filter_map(super::object).collect())
     }
 
-    fn read_lock(&self, id: &Id) -> Result<Bytes> {
-        Ok(self.client.wait(self.client.must("reading", &Ask::new(Method::GET, self.lock_key(id))))?.body)
+    fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes> {
+        Ok(self.client.wait(self.client.must("reading", &Ask::new(Method::GET, self.side_key(dir, id))))?.body)
     }
 
-    fn write_lock(&self, id: &Id, content: Bytes) -> Result<()> {
-        let key = self.lock_key(id);
+    fn write_in(&self, dir: &str, id: &Id, content: Bytes) -> Result<()> {
+        let key = self.side_key(dir, id);
         let content = [content];
         self.client.wait(async {
             match self.put(&key, &content, None).await? {
@@ -36,7 +34,7 @@ impl LockFiles for S3 {
         })
     }
 
-    fn remove_lock(&self, id: &Id) -> Result<()> {
-        self.client.wait(self.delete(&self.lock_key(id)))
+    fn remove_in(&self, dir: &str, id: &Id) -> Result<()> {
+        self.client.wait(self.delete(&self.side_key(dir, id)))
     }
 }

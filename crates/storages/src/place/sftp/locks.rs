@@ -1,16 +1,16 @@
-//! Lock files, and the room that is set aside on the server's disk.
+//! Lock files, markers of damage, and the room that is set aside on the server's disk.
 
 use super::{Put, Sftp, doctor::room};
-use crate::place::{LockFiles, Object, RESERVE_NAME, ROOM_FOR_RESERVE, reserve};
+use crate::place::{LOCKS, Object, RESERVE_NAME, ROOM_FOR_RESERVE, SideFiles, reserve};
 use bytes::Bytes;
 use mainstay_model::Result;
 use rustic_core::Id;
 
-pub const DIR: &str = "locks";
+pub const DIR: &str = LOCKS;
 
 impl Sftp {
-    fn lock_path(&self, id: &Id) -> String {
-        format!("{}/{DIR}/{}", self.root, &*id.to_hex())
+    fn side_path(&self, dir: &str, id: &Id) -> String {
+        format!("{}/{dir}/{}", self.root, &*id.to_hex())
     }
 
     fn reserve_path(&self) -> String {
@@ -36,19 +36,19 @@ impl Sftp {
     }
 }
 
-impl LockFiles for Sftp {
-    fn locks(&self) -> Result<Vec<Object>> {
-        let dir = format!("{}/{DIR}", self.root);
+impl SideFiles for Sftp {
+    fn list_in(&self, dir: &str) -> Result<Vec<Object>> {
+        let dir = format!("{}/{dir}", self.root);
         let found = self.link.wait(self.entries(&dir))?;
         Ok(found.unwrap_or_default().into_iter().filter_map(super::object).collect())
     }
 
-    fn read_lock(&self, id: &Id) -> Result<Bytes> {
-        self.link.wait(self.read_whole(&self.lock_path(id)))
+    fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes> {
+        self.link.wait(self.read_whole(&self.side_path(dir, id)))
     }
 
-    fn write_lock(&self, id: &Id, content: Bytes) -> Result<()> {
-        let path = self.lock_path(id);
+    fn write_in(&self, dir: &str, id: &Id, content: Bytes) -> Result<()> {
+        let path = self.side_path(dir, id);
         let content = [content];
         self.link.wait(async {
             match self.put(&path, &content).await? {
@@ -58,7 +58,7 @@ impl LockFiles for Sftp {
         })
     }
 
-    fn remove_lock(&self, id: &Id) -> Result<()> {
-        self.link.wait(self.remove_file(&self.lock_path(id)))
+    fn remove_in(&self, dir: &str, id: &Id) -> Result<()> {
+        self.link.wait(self.remove_file(&self.side_path(dir, id)))
     }
 }

@@ -1,0 +1,51 @@
+//! What checks of stored data read, and what they find.
+
+use crate::{
+    Result,
+    progress::Progress,
+    storage::{Snapshot, Storage},
+};
+use mainstay_model::{Error, Kind};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Depth {
+    /// The record, its trees, the index and the presence and size of every pack it needs.
+    Structure,
+    /// All of that, and every byte read, decrypted and hashed.
+    Data,
+    /// The same, but for what was read for other snapshots within the last hour, where the storage knows.
+    Unread,
+}
+
+pub struct Listing {
+    pub snapshots: Vec<Snapshot>,
+    /// An error for each record that cannot be decrypted.
+    pub damaged: Vec<Error>,
+}
+
+/// The result of a check of several snapshots.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Scrubbed {
+    /// Bytes that were read and found good.
+    pub bytes: u64,
+    /// The snapshots that are damaged or missing, each with the reason.
+    pub damaged: BTreeMap<String, String>,
+    /// The repository's files that are damaged or missing, whether a snapshot needs them or not.
+    pub damaged_files: Vec<String>,
+}
+
+impl Scrubbed {
+    pub async fn one_by_one(storage: &(impl Storage + ?Sized), snapshots: &[String], depth: Depth, progress: &Progress) -> Result<Self> {
+        let mut scrubbed = Scrubbed::default();
+        for snapshot in snapshots {
+            match storage.verify(snapshot, depth, progress).await {
+                Ok(bytes) => scrubbed.bytes += bytes,
+                Err(e) if matches!(e.kind, Kind::Integrity | Kind::NotFound) => drop(scrubbed.damaged.insert(snapshot.clone(), e.message)),
+                Err(e) => return Err(e),
+            }
+        }
+        Ok(scrubbed)
+    }
+}

@@ -1,0 +1,154 @@
+//! Stores a part of a WAL archive, at a cost that depends on nothing but the part.
+//!
+//! A part is stored again every few seconds with more log in it. It shares chunks only with the part before it, whose chunks are kept
+//! in memory, so the repository's index is never read. As long as that snapshot exists, no prune of any program removes them.
+
+use super::{
+    Repo,
+    blobs::{Blobs, read_object},
+    guard,
+    index::Index,
+    index_files::{IndexFile, IndexPack},
+    packer::{Packer, Uploader},
+    put::{self, Contents},
+    seal::BlobId,
+    snapshots, traffic,
+    trees::Content,
+};
+use crate::source::{Tally, admit_label};
+use mainstay_drivers::{
+    progress::Progress,
+    storage::{SnapshotLabel, Source, Stored},
+};
+use mainstay_model::{BackupId, Error, Result};
+use rustic_core::{FileType, Id};
+use std::{
+    cmp::Reverse,
+    collections::{HashMap, HashSet, VecDeque},
+    sync::{Arc, atomic::AtomicBool},
+};
+
+/// A part whose reply was lost is asked for again before any other, so it is one of the newest snapshots.
+const NEWEST: usize = 4;
+
+#[derive(Default)]
+pub struct Archive {
+    last: Option<Arc<LastPart>>,
+    /// There was damage, so the next part builds on nothing.
+    is_doubted: bool,
+    /// The newest snapshots. `None` if they are not known.
+    published: Option<VecDeque<(BackupId, Id)>>,
+    /// The index files that were written since the last merge, which then need not be read.
+    pub index_files: HashMap<Id, IndexFile>,
+}
+
+struct LastPart {
+    snapshot: Id,
+    /// With only those blobs that the snapshot uses.
+    packs: Vec<IndexPack>,
+}
+
+impl Archive {
+    /// The packs that the next part may use.
+    pub fn packs(&self) -> HashSet<Id> {
+        self.last.iter().flat_map(|last| &last.packs).map(|pack| pack.id).collect()
+    }
+
+    pub fn doubt(&mut self) {
+        self.is_doubted = true;
+    }
+}
+
+pub fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<Stored> {
+    admit_label(label)?;
+    if let Some(stored) = already(repo, label)? {
+        return Ok(stored);
+    }
+    let tally = Tally::new(progress, abandoned);
+    let lock = put::locked(repo, progress, &tally)?;
+    let uploader = Uploader::new(repo, &tally);
+    let attempt = || {
+        let mut packs = reusable_packs(repo)?;
+        let blobs = Arc::new(Blobs::new(repo, Index::with_packs(repo, &packs)));
+        let packer = Packer::new(repo, &uploader)?.keeping_index();
+        let contents = put::store(blobs, packer, label, source, progress, &tally)?;
+        packs.extend(contents.index_files.iter().flat_map(|(_, file)| file.packs.clone()));
+        keep_used(&mut packs, &contents, &tally)?;
+        if lock.has_lapsed() {
+            return Err(put::lapsed(repo));
+        }
+        publish(repo, label, contents, packs, &uploader, &tally)
+    };
+    traffic::shown(repo, progress, || uploader.is_busy(), attempt).inspect_err(|_| uploader.abandon())
+}
+
+fn already(repo: &Repo, label: &SnapshotLabel) -> Result<Option<Stored>> {
+    let known = guard(&repo.site.archive).published.clone();
+    let published = known.map_or_else(|| newest(repo), Ok)?;
+    let same = published.iter().filter(|(backup, _)| *backup == label.backup).map(|(_, snapshot)| *snapshot).collect();
+    guard(&repo.site.archive).published.get_or_insert(published);
+    put::find_published(repo, label, same)
+}
+
+fn newest(repo: &Repo) -> Result<VecDeque<(BackupId, Id)>> {
+    let mut listed = repo.objects.list(FileType::Snapshot)?;
+    listed.sort_by_key(|object| Reverse(object.modified));
+    let records = snapshots::read_all(repo, listed.iter().take(NEWEST).map(|object| object.id))?;
+    Ok(records.sound.into_iter().filter_map(|found| Some((found.label?.backup, found.id))).collect())
+}
+
+fn reusable_packs(repo: &Repo) -> Result<Vec<IndexPack>> {
+    let last = {
+        let archive = guard(&repo.site.archive);
+        archive.last.clone().filter(|_| !archive.is_doubted)
+    };
+    let Some(last) = last else { return Ok(vec![]) };
+    match read_object(repo.objects.as_ref(), FileType::Snapshot, &last.snapshot) {
+        Err(e) if e.is_transient() => Err(e),
+        Err(_) => Ok(vec![]),
+        Ok(_) => {
+            let damage = guard(&repo.site.damage);
+            Ok(last.packs.iter().filter(|pack| !damage.has(&pack.id)).cloned().collect())
+        }
+    }
+}
+
+/// Leaves the blobs that the new part uses. They must add up to the bytes that were read.
+fn keep_used(packs: &mut Vec<IndexPack>, contents: &Contents, tally: &Tally) -> Result<()> {
+    let chunks = Content::new(&contents.chunks, 0..contents.chunks.len()).collect::<Result<Vec<BlobId>>>()?;
+    let sizes: HashMap<BlobId, u64> = packs.iter().flat_map(|pack| &pack.blobs).map(|blob| (blob.id, blob.size())).collect();
+    if chunks.iter().map(|id| sizes.get(id)).sum::<Option<u64>>() != Some(tally.bytes()) {
+        return Err(Error::integrity("the stored part of the WAL archive is different from its source, and was discarded"));
+    }
+    let used: HashSet<&BlobId> = chunks.iter().collect();
+    packs.iter_mut().for_each(|pack| pack.blobs.retain(|blob| used.contains(&blob.id)));
+    packs.retain(|pack| !pack.blobs.is_empty());
+    Ok(())
+}
+
+fn publish(
+    repo: &Repo,
+    label: &SnapshotLabel,
+    mut contents: Contents,
+    packs: Vec<IndexPack>,
+    uploader: &Uploader,
+    tally: &Tally,
+) -> Result<Stored> {
+    let written = uploader.written().clone();
+    let older = packs.iter().filter(|pack| written.packs.iter().all(|(id, _)| *id != pack.id)).count();
+    guard(&repo.site.archive).index_files.extend(std::mem::take(&mut contents.index_files));
+    let _one = guard(&repo.site.publishing);
+    if let Some(stored) = already(repo, label)? {
+        return Ok(stored);
+    }
+    let check = put::read_back(&written, if older > 0 { "; the rest was read back with earlier parts" } else { "" });
+    // If this fails, the record may be there all the same.
+    let published = guard(&repo.site.archive).published.take();
+    let (snapshot, stored) = put::write_record(repo, contents, &written, tally, check)?;
+    let mut archive = guard(&repo.site.archive);
+    let earlier = published.into_iter().flatten().take(NEWEST - 1);
+    archive.published = Some([(label.backup.clone(), snapshot)].into_iter().chain(earlier).collect());
+    archive.last = Some(Arc::new(LastPart { snapshot, packs }));
+    archive.is_doubted &= older > 0;
+    Ok(stored)
+}

@@ -1,0 +1,116 @@
+//! Keeps index files few, and replaces damaged ones. Neither needs to know what snapshots use, so both are safe beside a backup.
+
+use super::{
+    Repo, guard,
+    index::{Index, Scope, Standing},
+    index_files::{IndexFile, IndexWriter, SMALL},
+    locks::{self, Lock},
+    upkeep::remove_unlocked,
+};
+use crate::{place::Object, workers::Workers};
+use mainstay_drivers::storage::refuses_deletion;
+use mainstay_model::Result;
+use rustic_core::{FileType, Id};
+use std::{collections::HashSet, sync::atomic::Ordering};
+
+/// After this many uploads of the archive, their index files are merged.
+pub const UPLOADS: usize = 30;
+/// So many files are merged at once, as the repository is locked against restic meanwhile.
+const BATCH: usize = 1000;
+
+/// Merges small index files. `false` if more are left to merge.
+pub fn merge(repo: &Repo) -> Result<bool> {
+    let known = std::mem::take(&mut guard(&repo.site.archive).index_files);
+    if repo.site.keeps_locks.load(Ordering::Relaxed) {
+        return Ok(true);
+    }
+    let _one = guard(&repo.site.index_files);
+    let mut files = candidates(repo.objects.list(FileType::Index)?);
+    let is_last = files.len() <= BATCH;
+    files.truncate(BATCH);
+    if files.len() < UPLOADS / 2 {
+        return Ok(true);
+    }
+    let lock = Lock::take(repo, true, |by| Err(locks::locked(repo, by)))?;
+    let (source, readers) = (repo.clone(), repo.readers());
+    let read = move |id: &Id| Ok((*id, known.get(id).cloned().map_or_else(|| IndexFile::read(&source, id), Ok)));
+    let mut writer = IndexWriter::new(repo);
+    let mut merged = Vec::new();
+    let mut seen = HashSet::new();
+    Workers::new(readers, 2 * readers, read)?.for_each(files.clone(), |(id, file)| {
+        let file = match file {
+            Err(e) if e.is_transient() => return Err(e),
+            // It is left to `rebuild`.
+            Err(_) => return Ok(()),
+            Ok(file) => file,
+        };
+        merged.push(id);
+        let entries = file.packs.into_iter().map(|pack| (pack, false)).chain(file.packs_to_delete.into_iter().map(|pack| (pack, true)));
+        entries.filter(|(pack, is_marked)| seen.insert((pack.id, *is_marked))).try_for_each(|(pack, is_marked)| writer.add(pack, is_marked))
+    })?;
+    writer.flush()?;
+    if lock.has_lapsed() {
+        return Ok(true);
+    }
+    let removed = merged.len() - remove_unlocked(repo, FileType::Index, &merged)?.len();
+    Ok(is_last || removed < BATCH / 2)
+}
+
+/// The smallest files, up to the last one that is no larger than all before it together. So a file is rewritten only when its size
+/// doubles, and few files are left.
+fn candidates(mut files: Vec<Object>) -> Vec<Id> {
+    files.retain(|file| file.size < SMALL);
+    files.sort_by_key(|file| file.size);
+    let mut smaller = 0;
+    let mut count = 0;
+    for (number, file) in files.iter().enumerate() {
+        if file.size <= smaller {
+            count = number + 1;
+        }
+        smaller += file.size;
+    }
+    files.iter().take(count).map(|file| file.id).collect()
+}
+
+/// Names the packs that no readable index file names, from their headers, and then deletes the damaged index files. Returns how many
+/// there were.
+pub fn rebuild(repo: &Repo) -> Result<usize> {
+    let _one = guard(&repo.site.index_files);
+    let index = Index::read(repo, Scope::Everything)?;
+    guard(&repo.site.archive).doubt();
+    let mut writer = IndexWriter::new(repo);
+    let unnamed = index.packs.iter().filter(|pack| pack.file.is_none() && !pack.rows.is_empty() && pack.standing != Standing::Missing);
+    for pack in unnamed {
+        guard(&repo.site.damage).doubt_all();
+        writer.add(index.entry(pack)?, false)?;
+    }
+    writer.flush()?;
+    match repo.objects.remove_all(FileType::Index, &index.damaged_files) {
+        Err(e) if refuses_deletion(&e) => tracing::warn!("a damaged index file stays, and restic cannot read the repository with it: {e}"),
+        done => done?,
+    }
+    Ok(index.damaged_files.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::SystemTime;
+
+    #[test]
+    fn merging_leaves_few_files_and_rewrites_each_byte_a_few_times() {
+        let file = |size| Object { id: Id::new(rand::random()), size, modified: SystemTime::UNIX_EPOCH };
+        let mut files = vec![file(3 * SMALL)];
+        let mut rewritten = 0;
+        for _ in 0..1000 {
+            files.extend((0..UPLOADS).map(|_| file(400)));
+            let merged = candidates(files.clone());
+            let size = files.iter().filter(|file| merged.contains(&file.id)).map(|file| file.size).sum();
+            files.retain(|file| !merged.contains(&file.id));
+            files.push(file(size));
+            rewritten += size;
+            assert!(size < 3 * SMALL && files.iter().filter(|file| file.size < SMALL).count() <= 8);
+        }
+        assert!(rewritten < 8 * 400 * 1000 * UPLOADS as u64, "{rewritten}");
+    }
+}

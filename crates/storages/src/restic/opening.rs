@@ -1,0 +1,129 @@
+//! Opens a repository, or creates it.
+
+use super::{
+    Clock, Owner, PACK_BYTES, Repo, Restic, Site,
+    backend::{Backend, unwrapped},
+    keys, options,
+    seal::Seal,
+};
+use crate::{Way, place::Objects, pool::Pool};
+use bytesize::ByteSize;
+use mainstay_drivers::{engine::Chunking, storage::RepositoryKeys};
+use mainstay_model::{Error, ErrorCode, Result, Secret};
+use rustic_core::{
+    ConfigOptions, Credentials, FileType, KeyOptions, OpenStatus, Repository, RepositoryBackends, RusticError,
+    repofile::{Chunker, MasterKey},
+};
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+/// Files of interrupted writes that are older than this are deleted.
+const STALE: Duration = Duration::from_secs(24 * 3600);
+
+/// How a repository is opened; `keep_delete` is how long unused packs are kept.
+pub struct Opening {
+    pub objects: Arc<dyn Objects>,
+    pub keys: RepositoryKeys,
+    pub chunking: Chunking,
+    pub site: Arc<Site>,
+    pub keep_delete: Duration,
+    pub owner: Owner,
+    /// How long space that is not needed any more waits for others to be done with the repository; then it comes
+    /// back with a later deletion.
+    pub patience: Duration,
+    pub scratch: Option<PathBuf>,
+    pub state_dir: Option<PathBuf>,
+    pub clock: Clock,
+}
+
+impl Opening {
+    pub fn exists(objects: &dyn Objects) -> Result<bool> {
+        Ok(!objects.list(FileType::Config)?.is_empty())
+    }
+
+    /// Opens what is there, or makes it. Blocks for the key derivation.
+    pub fn run(mut self, way: Way, pool: Pool) -> Result<Restic> {
+        let keys = self.keys.clone();
+        let backends = Backend::plain(&self.objects);
+        let library = match Self::exists(self.objects.as_ref())? {
+            true => self.open(&backends)?,
+            false if way == Way::OrNew => self.create(&backends)?,
+            false => return Err(Error::not_found("repository", &self.objects.location())),
+        };
+        let seal = Seal::new(library.key());
+        let opened = (seal.fingerprint(self.keys.own.reveal()), library.key_id().map(|id| id.into_inner()));
+        let Opening { objects, scratch, state_dir, clock, site, keep_delete, owner, patience, .. } = self;
+        let config = library.config().clone();
+        let repo = Repo { objects, seal, config, scratch, state_dir, clock, site, keep_delete, owner, opened, reads: Arc::default() };
+        if way != Way::AsItIs {
+            keys::ensure(&repo, &keys, false)?;
+            repo.set_aside();
+        }
+        if let Err(e) = repo.objects.sweep(STALE) {
+            tracing::warn!("{e}");
+        }
+        Ok(Restic { repo, pool, patience, described: Arc::default() })
+    }
+
+    /// With its own key, or, where that was never let in (nothing can be written there), with a recovery key.
+    fn open(&mut self, backends: &RepositoryBackends) -> Result<Repository<OpenStatus>> {
+        let open = |key: &Secret| Repository::new(&options(), backends)?.open(&Credentials::password(key.reveal()));
+        let refused = match open(&self.keys.own) {
+            Err(e) if e.is_incorrect_password() => e,
+            other => return other.map_err(|e| self.refused(e)),
+        };
+        for key in &self.keys.recovery {
+            if let Ok(library) = open(key) {
+                self.keys.own = key.clone();
+                return Ok(library);
+            }
+        }
+        Err(self.refused(refused))
+    }
+
+    fn refused(&self, e: Box<RusticError>) -> Error {
+        let location = self.objects.location();
+        match e.is_incorrect_password() {
+            true => Error::forbidden(format!(
+                "the repository at {location} cannot be opened with Mainstay's key; it belongs to another installation, or its key was \
+                 removed: add the key again with a recovery key (restic -r {location} key add)"
+            ))
+            .with_code(ErrorCode::WrongKey),
+            false => unwrapped(&format!("opening the repository at {location}"), e),
+        }
+    }
+
+    /// Writes the key first and the config last: without the config it is not a repository yet. What an interrupted
+    /// creation left is deleted, as its master key is lost.
+    fn create(&self, backends: &RepositoryBackends) -> Result<Repository<OpenStatus>> {
+        self.objects.create()?;
+        for kind in [FileType::Snapshot, FileType::Pack, FileType::Index] {
+            if !self.objects.list(kind)?.is_empty() {
+                let location = self.objects.location();
+                return Err(Error::integrity(format!(
+                    "{location} has data of a repository, but no config file; restore the file, or move the directory away"
+                )));
+            }
+        }
+        for key in self.objects.list(FileType::Key)? {
+            self.objects.remove(FileType::Key, &key.id)?;
+        }
+        let master = MasterKey::new();
+        keys::write(self.objects.as_ref(), &Seal::new(master.clone()), &self.keys.own)?;
+        let master = Credentials::Masterkey(master);
+        let init = || Repository::new(&options(), backends)?.init(&master, &KeyOptions::default(), &self.config());
+        init().map_err(|e| unwrapped("creating the repository", e))
+    }
+
+    /// The chunker is chosen once: blobs cut otherwise would not be found again.
+    fn config(&self) -> ConfigOptions {
+        let mut config = ConfigOptions::default()
+            .set_version(2)
+            .set_compression(1)
+            .set_datapack_size(ByteSize(PACK_BYTES as u64))
+            .set_datapack_growfactor(0);
+        if let Chunking::Fixed(bytes) = self.chunking {
+            config = config.set_chunker(Chunker::FixedSize).set_chunk_size(ByteSize(bytes.into()));
+        }
+        config
+    }
+}

@@ -1,0 +1,70 @@
+//! Checks a whole repository in one pass, and repairs what can be repaired from the repository itself.
+
+use super::{
+    Repo,
+    blobs::Blobs,
+    guard,
+    index::Standing,
+    prune, snapshots,
+    verify::{Reading, find_repaired, structure},
+};
+use crate::source::Tally;
+use mainstay_drivers::{
+    progress::Progress,
+    storage::{Depth, Scrubbed},
+};
+use mainstay_model::{Error, Kind, Result};
+use rustic_core::{FileType, Id};
+use std::{
+    collections::HashMap,
+    sync::{Arc, atomic::AtomicBool},
+};
+
+pub fn scrub(repo: &Repo, wanted: &[String], depth: Depth, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<Scrubbed> {
+    let was_new = depth == Depth::Structure && std::mem::take(&mut guard(&repo.site.damage).is_new);
+    check(repo, wanted, depth, progress, &Tally::new(progress, abandoned)).inspect_err(|_| guard(&repo.site.damage).is_new |= was_new)
+}
+
+fn check(repo: &Repo, wanted: &[String], depth: Depth, progress: &Progress, tally: &Tally) -> Result<Scrubbed> {
+    let mut reading = Reading::default();
+    let mut blobs = Blobs::open(repo)?;
+    if depth != Depth::Structure {
+        if find_repaired(&blobs, depth, progress)? {
+            blobs = Blobs::open(repo)?;
+        }
+        progress.say("reading all data");
+        while !reading.read(&blobs, |_| true, depth, progress, tally)? {
+            blobs = Blobs::open(repo)?;
+        }
+    }
+    progress.say("checking the structure of all backups");
+    let mut damaged = HashMap::new();
+    for snapshot in wanted {
+        tally.verdict()?;
+        let checked = snapshots::get(repo, snapshot).and_then(|found| structure(&blobs, &found, progress));
+        match checked {
+            Err(e) if matches!(e.kind, Kind::Integrity | Kind::NotFound) => drop(damaged.insert(snapshot.clone(), e.message)),
+            checked => drop(checked?),
+        }
+    }
+    let is_bad = |id: &Id, standing| standing == Standing::Missing || guard(&repo.site.damage).has(id);
+    let packs = blobs.index.packs.iter().filter(|pack| is_bad(&pack.id, pack.standing)).map(|pack| (FileType::Pack, pack.id));
+    let index_files = blobs.index.damaged_files.iter().map(|id| (FileType::Index, *id));
+    let records = if depth == Depth::Data { snapshots::all(repo)?.damaged } else { vec![] };
+    let records = records.into_iter().map(|(id, _)| (FileType::Snapshot, id));
+    let damaged_files = packs.chain(index_files).chain(records).map(|(kind, id)| repo.objects.name(kind, &id)).collect();
+    Ok(Scrubbed { bytes: reading.bytes, damaged: damaged.into_iter().collect(), damaged_files })
+}
+
+/// Deletes the records that cannot be decrypted, as restic and prune stop at them. A prune then rebuilds the index, and saves the good
+/// blobs of damaged packs.
+pub fn repair(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<()> {
+    let failed = snapshots::all(repo)?.damaged.into_iter().map(|(id, _)| id);
+    // One wrong answer of a server is no reason to delete.
+    let failed_again: Vec<(Id, Error)> = snapshots::read_all(repo, failed)?.damaged;
+    for (id, e) in failed_again {
+        tracing::warn!("deleting a snapshot's record: {e}");
+        repo.objects.remove(FileType::Snapshot, &id)?;
+    }
+    prune::prune(repo, progress, abandoned).map(drop)
+}

@@ -1,0 +1,155 @@
+//! What an upload of the WAL archive costs, and that nothing holds it up.
+
+use super::*;
+use crate::common::s3::S3Server;
+use mainstay_testkit::{eventually, saw};
+
+fn log_label() -> SnapshotLabel {
+    SnapshotLabel { kind: LOG.into(), ..label() }
+}
+
+/// Stores a log as the agent does: a part grows, and replaces the one before it.
+pub struct Log {
+    storage: Arc<dyn Storage>,
+    pub bytes: Vec<u8>,
+    pub last: Option<String>,
+    replaced: Option<String>,
+    uploads: u64,
+}
+
+impl Log {
+    pub fn new(storage: &Arc<dyn Storage>) -> Log {
+        Log { storage: storage.clone(), bytes: vec![], last: None, replaced: None, uploads: 0 }
+    }
+
+    pub async fn upload(&mut self) -> Stored {
+        self.uploads += 1;
+        if self.uploads.is_multiple_of(50) {
+            (self.bytes, self.last) = (vec![], None);
+        }
+        self.bytes.extend(noise(self.uploads, 9000));
+        let stored = self.storage.put(&log_label(), list([file("log", self.bytes.clone())]), &quiet()).await.unwrap();
+        self.storage.delete(self.replaced.take().as_slice()).await.unwrap();
+        self.replaced = self.last.replace(stored.snapshot.clone());
+        stored
+    }
+
+    pub async fn assert_restores(&self, from: &Arc<dyn Storage>) {
+        from.verify(self.last.as_ref().unwrap(), Depth::Data, &quiet()).await.unwrap();
+        assert!(restored(from, self.last.as_ref().unwrap(), "log").await == self.bytes);
+    }
+}
+
+/// In a soak it is upload 5,000 that is compared with upload 5.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_upload_needs_as_few_requests_as_an_early_one() {
+    let server = S3Server::start().await;
+    let (storages, reference) = (OpenStorages::new(), server.reference("", PAGES));
+    let storage = storages.open(&reference, true).await.unwrap();
+    storage.put(&label(), list([file("a", noise(1, 3 << 20))]), &quiet()).await.unwrap();
+    let mut log = Log::new(&storage);
+    let index_files = || server.left().iter().filter(|name| name.contains("/index/")).count();
+    let mut requests = vec![];
+    for number in 1..=if mainstay_testkit::soaks() { 5000 } else { 125 } {
+        server.seen();
+        storages.open(&reference, true).await.unwrap();
+        log.upload().await;
+        let seen = server.seen();
+        if number % 30 == 0 {
+            eventually("the index files are merged", async || {
+                saw(index_files()) < 12 && server.left().iter().all(|n| !n.contains("/locks/"))
+            })
+            .await;
+        } else if number > 2 {
+            assert!(!seen.iter().any(|request| request.what.contains("prefix") && !request.what.contains("locks")), "{seen:#?}");
+            requests.push(seen.len());
+        }
+    }
+    assert!(requests.iter().all(|count| *count <= requests[2]) && requests[2] <= 14, "{requests:?}");
+    log.assert_restores(&OpenStorages::new().open(&reference, false).await.unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_many_index_files_of_an_earlier_version_are_merged() {
+    let place = local(PAGES).await;
+    // A process that stores fewer parts than are merged at once leaves all their index files.
+    for _ in 0..5 {
+        let mut log = Log::new(&restarted(&place).await);
+        for _ in 0..20 {
+            log.upload().await;
+        }
+    }
+    assert_eq!(place.count("index"), 100);
+    let mut log = Log::new(&place.storage);
+    for _ in 0..30 {
+        log.upload().await;
+    }
+    eventually("the index files are merged", async || saw(place.count("index")) == 1 && place.count("locks") == 0).await;
+    assert_restic_finds_no_fault(&place);
+    let Some(dump) = restic(&place, RECOVERY, &["dump", log.last.as_ref().unwrap(), "/log"]) else { return };
+    assert!(dump.stdout == log.bytes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_and_a_waiting_prune_do_not_hold_the_archive_up() {
+    let place = local(PAGES).await;
+    let (resume, resumed) = mpsc::channel::<()>();
+    let (begin, begun) = tokio::sync::oneshot::channel();
+    let pause = move || {
+        begin.send(()).unwrap();
+        resumed.recv().unwrap();
+    };
+    let source = list([file("a", noise(1, 1 << 20)), Step::Wait(Box::new(pause))]);
+    let (label, progress) = (label(), quiet());
+    let archive = async {
+        begun.await.unwrap();
+        let mut log = Log::new(&place.storage);
+        let upload = async {
+            for _ in 0..5 {
+                log.upload().await;
+            }
+        };
+        let (pruned, ()) = tokio::join!(place.storage.prune(), upload);
+        assert_eq!(pruned.unwrap_err().code, "backup_running");
+        resume.send(()).unwrap();
+    };
+    let both = async { tokio::join!(place.storage.put(&label, source, &progress), archive) };
+    tokio::time::timeout(Duration::from_secs(40), both).await.expect("the archive waits for the backup").0.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_part_builds_neither_on_damage_nor_on_a_deleted_part() {
+    let place = local_keeping(PAGES, Duration::ZERO).await;
+    let mut log = Log::new(&place.storage);
+    log.bytes = noise(99, 1 << 20);
+    log.upload().await;
+    assert!(log.upload().await.added_bytes < 100_000);
+    flip(&place.packs()[0], 100_000);
+    place.storage.verify(log.last.as_ref().unwrap(), Depth::Data, &quiet()).await.unwrap_err();
+    log.upload().await;
+    log.assert_restores(&restarted(&place).await).await;
+
+    let other = restarted(&place).await;
+    other.delete(&other.list().await.unwrap().into_iter().map(|snapshot| snapshot.id).collect::<Vec<_>>()).await.unwrap();
+    for _ in 0..2 {
+        other.prune().await.unwrap();
+    }
+    assert_eq!(place.packs().len(), 0);
+    log.upload().await;
+    log.assert_restores(&other).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_part_whose_reply_was_lost_is_found_again_after_a_restart() {
+    let place = local(PAGES).await;
+    let mut log = Log::new(&place.storage);
+    for _ in 0..8 {
+        log.upload().await;
+    }
+    let label = log_label();
+    let first = place.storage.put(&label, list([file("log", vec![1; 100])]), &quiet()).await.unwrap();
+    for storage in [place.storage.clone(), restarted(&place).await] {
+        let again = storage.put(&label, list([file("log", vec![1; 200])]), &quiet()).await.unwrap();
+        assert_eq!(again.snapshot, first.snapshot);
+    }
+}
