@@ -170,3 +170,12 @@ pub struct StorageCheck {
     /// Total space in bytes. `null` if unknown.
     pub total_bytes: Option<u64>,
 }
+
+/// The output of the operation `repair_storage`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct StorageRepair {
+    /// The files that were found damaged or missing.
+    pub damaged_files: Vec<String>,
+    /// The IDs of the backups and parts of WAL archives that were damaged and are good again.
+    pub repaired: Vec<String>,
+}

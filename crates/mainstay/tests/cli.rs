@@ -158,6 +158,7 @@ const VERBS: &[&str] = &[
     "storage add abc --kind local --path /x",
     "storage set abc --bandwidth 20MB/s",
     "storage rekey abc --yes",
+    "storage repair abc",
     "storage list",
     "storage show local",
     "storage check local",

@@ -114,6 +114,9 @@ pub struct Part {
     /// How it is locked, where its storage can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<CopyLock>,
+    /// What is wrong with it. A damaged part is a gap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
 }
 
 impl Part {

@@ -172,6 +172,12 @@ pub async fn lie_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<boo
     Ok(missed.iter().flat_map(|b| &b.copies).any(|c| &c.storage == storage && c.snapshot.is_some()))
 }
 
+/// Those whose copy in this storage has failed, when it was made or later.
+pub async fn with_failed_copy(conn: &mut AnyConnection, storage: &StorageId) -> Result<Vec<Backup>> {
+    let sql = "SELECT b.doc FROM backups b JOIN backup_copies c ON c.backup = b.id AND c.storage = $1 AND c.status = 'failed'";
+    doc::read_all(&sqlx::query(sql).bind(storage.as_str()).fetch_all(conn).await.map_err(error)?)
+}
+
 /// Those that were made with a build, have not failed and are not deleted, newest first.
 pub async fn made_with(conn: &mut AnyConnection, build: &str, limit: i64) -> Result<Vec<Backup>> {
     let sql =

@@ -18,7 +18,7 @@ use mainstay_drivers::{
     engine::{Backups, Node, NodePlan},
     storage::{Known, RepositoryRef, Source, Storage, StorageReport, StorageUsage, Stored, refuses_deletion},
 };
-use mainstay_model::{Error, ErrorCode, Result, backup::Facts, node::Observed};
+use mainstay_model::{Error, ErrorCode, Kind, Result, backup::Facts, node::Observed};
 use mainstay_rpc::verbs::{
     Capture, CheckStorage, CopySnapshot, DeleteSnapshots, Deleted, Done, EnsureKeys, GroupBarrier, LagLimits, LimitStorage, ListSnapshots,
     LockSnapshot, Locked, ManualCommands, RemoveRepository, RepositoryUsage, SnapshotFacts, Verified, VerifySnapshot,
@@ -248,10 +248,17 @@ impl Agent {
 
 pub(crate) async fn delete(storage: &dyn Storage, snapshots: &[String], prune: bool) -> Result<()> {
     storage.delete(snapshots).await?;
-    if prune {
-        storage.prune().await?;
+    if !prune {
+        return Ok(());
     }
-    Ok(())
+    match storage.prune().await {
+        // The snapshots are deleted, and the daily prune frees their space.
+        Err(e) if e.code == ErrorCode::BackupRunning || e.kind == Kind::Integrity => {
+            tracing::info!("the space of deleted backups is freed later: {e}");
+            Ok(())
+        }
+        pruned => pruned.map(drop),
+    }
 }
 
 /// A storage that refuses deletions is a normal answer, not an error.

@@ -5,7 +5,7 @@ use crate::{
     agent::{Act, Agent},
     backup::capture::{delete, deleted},
 };
-use mainstay_drivers::storage::{CONTROL_PLANE, Entry, EntryKind, Keep, Source, Storage};
+use mainstay_drivers::storage::{CONTROL_PLANE, Depth, Entry, EntryKind, Keep, Source, Storage};
 use mainstay_model::{Error, Result, Time, backup::Facts};
 use mainstay_rpc::verbs::{StoreControlPlane, StoredCopy};
 use std::{
@@ -32,6 +32,11 @@ impl Agent {
         let source = self.control_plane(&verb)?;
         let storage = self.parts.storages.open(&verb.repository, true).await?;
         let stored = storage.put(&verb.label, Box::new(source), &act.progress).await?;
+        // It shares data with earlier ones, which no scrub reads. The next one stores damaged data again.
+        if let Err(e) = storage.verify(&stored.snapshot, Depth::Data, &act.progress).await {
+            let _ = storage.delete(&[stored.snapshot]).await;
+            return Err(e);
+        }
         // If old copies cannot be deleted, the new one is still good. The next run tries again.
         let stays = keep_newest(storage.as_ref(), verb.keep).await.unwrap_or_else(|e| {
             tracing::warn!(

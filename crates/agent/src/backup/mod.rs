@@ -11,6 +11,7 @@ pub mod lag_throttle;
 pub mod last_generation;
 pub mod pinned;
 pub mod pipe;
+mod repair;
 mod shards;
 pub mod snapshot_copy;
 pub mod stall_watchdog;

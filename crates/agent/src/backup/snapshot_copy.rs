@@ -45,10 +45,22 @@ pub(crate) async fn copy(
         }
         to.delete(&[old.id]).await?;
     }
+    copy_as(from, snapshot, to, &label, facts, progress).await
+}
+
+/// Stores the files of `snapshot` with this label and these facts.
+pub(crate) async fn copy_as(
+    from: &Arc<dyn Storage>,
+    snapshot: &str,
+    to: &Arc<dyn Storage>,
+    label: &SnapshotLabel,
+    facts: Facts,
+    progress: &Progress,
+) -> Result<Stored> {
     let (relay, entries) = (Arc::new(Relay::new(progress)), from.entries(snapshot).await?);
     let bytes = entries.iter().map(|e| if let SnapshotEntryKind::File { size } = e.kind { size } else { 0 }).sum();
     let source = Given { entries: entries.into_iter(), bytes, facts, relay: relay.clone() };
-    stream(from, snapshot, to, &label, relay, source, progress).await
+    stream(from, snapshot, to, label, relay, source, progress).await
 }
 
 async fn stream(

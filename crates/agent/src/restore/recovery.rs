@@ -11,8 +11,8 @@ use mainstay_drivers::{
     engine::Chunking,
     progress::Progress,
     storage::{
-        CONTROL_PLANE, Depth, Described, FoundBackup, FoundRepository, Holds, LOG, RepositoryKeys, RepositoryRef, Snapshot, Storage,
-        StorageSpec, Storages,
+        CONTROL_PLANE, Depth, Described, FoundBackup, FoundRepository, Holds, LOG, Listing, RepositoryKeys, RepositoryRef, Snapshot,
+        Storage, StorageSpec, Storages,
     },
     tested::{self, TESTS, Tested},
     wal_archive,
@@ -62,9 +62,8 @@ async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, no
     match storages.open(repository, false).await {
         Ok(storage) => {
             found.opens = true;
-            match backups(storage.as_ref(), &repository.cluster, now).await {
-                Ok(backups) => name(&mut found, backups),
-                Err(e) => found.error = Some(clean(&e.message)),
+            if let Err(e) = add_backups(&mut found, storage.as_ref(), now).await {
+                found.error = Some(clean(&e.message));
             }
         }
         Err(e) if e.code == ErrorCode::WrongKey => found.error = Some("this key does not open the repository".into()),
@@ -73,19 +72,32 @@ async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, no
     found
 }
 
+/// Backups that use data which is missing, or known to be damaged, are listed with the reason.
+async fn add_backups(found: &mut FoundRepository, storage: &dyn Storage, now: Time) -> Result<()> {
+    let Listing { snapshots, damaged } = storage.listing().await?;
+    let mut all = backups(storage, snapshots, &found.cluster, now).await;
+    let plausible: Vec<String> = all.iter().filter(|(_, b)| b.error.is_none()).map(|(_, b)| b.snapshot.clone()).collect();
+    let scrubbed = storage.scrub(&plausible, Depth::Structure, &Progress::default()).await?;
+    name(found, &all);
+    for (_, backup) in all.iter_mut().filter(|(_, b)| b.error.is_none()) {
+        backup.error = scrubbed.damaged.get(&backup.snapshot).map(|why| clean(why));
+    }
+    found.backups = all.into_iter().map(|(_, backup)| backup).collect();
+    damaged.into_iter().next().map_or(Ok(()), |e| Err(e.context("a backup or a part of the WAL archive is not listed")))
+}
+
 /// The latest backup has the cluster's current name.
-fn name(found: &mut FoundRepository, backups: Vec<(String, FoundBackup)>) {
+fn name(found: &mut FoundRepository, backups: &[(String, FoundBackup)]) {
     let newest = backups.iter().rev().find(|(_, b)| b.error.is_none());
     if let Some((called, backup)) = newest {
         found.name.clone_from(called);
         found.holds = if backup.kind == CONTROL_PLANE { Holds::ControlPlane } else { Holds::Cluster };
     }
-    found.backups = backups.into_iter().map(|(_, b)| b).collect();
 }
 
 /// Oldest first, each with the cluster's name at that time.
-async fn backups(storage: &dyn Storage, cluster: &ClusterId, now: Time) -> Result<Vec<(String, FoundBackup)>> {
-    let (mut all, listed) = (Vec::new(), storage.list().await?);
+async fn backups(storage: &dyn Storage, listed: Vec<Snapshot>, cluster: &ClusterId, now: Time) -> Vec<(String, FoundBackup)> {
+    let mut all = Vec::new();
     let mut tests = tested::found_in(storage, &listed, cluster).await;
     for snapshot in listed.into_iter().filter(|s| !matches!(s.label.kind.as_str(), LOG | TESTS)) {
         let described = storage.describe(&snapshot.id).await;
@@ -97,7 +109,7 @@ async fn backups(storage: &dyn Storage, cluster: &ClusterId, now: Time) -> Resul
         });
         all.push((name, FoundBackup { tested, ..backup(&snapshot, described, cluster, now) }));
     }
-    Ok(all)
+    all
 }
 
 /// What a snapshot says about itself, with an error if that is not plausible.
@@ -153,7 +165,7 @@ impl Agent {
     }
 
     /// Adds this installation's key. No key is removed, as the other installation may still exist.
-    pub(crate) async fn adopt_repository(&self, verb: AdoptRepository, act: &Act) -> Result<FoundRepository> {
+    pub(crate) async fn adopt_repository(&self, verb: AdoptRepository, _: &Act) -> Result<FoundRepository> {
         let r = &verb.repository;
         let by_recovery = reference(&r.storage, &r.project, &r.cluster, &verb.recovery);
         let storage = self.parts.storages.open(&by_recovery, false).await?;
@@ -172,9 +184,6 @@ impl Agent {
         let mut found =
             list_repository(self.parts.storages.as_ref(), if takes_keys { r } else { &by_recovery }, (self.parts.clock)()).await;
         found.takes_keys = takes_keys;
-        for backup in found.backups.iter_mut().filter(|b| b.error.is_none()) {
-            backup.error = damage(storage.as_ref(), &backup.snapshot, &act.progress).await?;
-        }
         found.log = wal_archive::found_in(storage.as_ref(), &r.cluster).await?;
         Ok(found)
     }
@@ -195,15 +204,6 @@ impl Agent {
             Some(keys) => keys.key_export().await,
             None => Ok(None),
         }
-    }
-}
-
-/// What is wrong with the snapshot's structure. An error only if it could not be checked.
-async fn damage(storage: &dyn Storage, snapshot: &str, progress: &Progress) -> Result<Option<String>> {
-    match storage.verify(snapshot, Depth::Structure, progress).await {
-        Ok(_) => Ok(None),
-        Err(e) if matches!(e.kind, Kind::Integrity | Kind::NotFound) => Ok(Some(clean(&e.message))),
-        Err(e) => Err(e),
     }
 }
 

@@ -174,6 +174,10 @@ const ROWS: &[(&str, &str)] = &[
     ("addStorage", "The storage is tested before it is added."),
     ("removeStorage", "Only possible if the storage holds no backups. Files in the storage are not deleted."),
     ("setStorage", "Changes limits, credentials or the region label."),
+    (
+        "repairStorage",
+        "Reads all data, rebuilds the index, and copies damaged data from other storages. Fails with a list of what stays damaged.",
+    ),
     ("rekeyStorage", "Starts new repositories with new master keys. Existing backups stay in the old repositories."),
     (
         "backUpControlPlane",

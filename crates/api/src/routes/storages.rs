@@ -4,7 +4,7 @@ use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Noun, OPERATOR, OWNER, VIEWER},
+    endpoint::{ADMIN, Endpoint, Noun, OPERATOR, OWNER, VIEWER},
     problem::Answer,
     routes::answers::{Would, accepted, etag, part, still, with_etag},
     shared::Shared,
@@ -18,7 +18,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::rekey_storage::RekeyStorage,
+    ops::{rekey_storage::RekeyStorage, repair_storage::RepairStorage},
     requests::{
         self,
         storages::{Login, NewStorage},
@@ -54,6 +54,7 @@ pub fn routes() -> Noun {
                 .guarded(),
             rekey,
         )
+        .route(Endpoint::new(Post, "/storages/{id}/repair", "repairStorage", "Repair a backup storage", ADMIN).operation().dry(), repair)
         .route(
             Endpoint::new(Delete, "/storages/{id}", "removeStorage", "Remove a backup storage", OWNER).checked().status(204).guarded(),
             remove,
@@ -216,6 +217,20 @@ async fn rekey(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id
         return Would::of::<RekeyStorage>(plan.does).warning(plan.warnings).locking(row.id.as_str()).planned(&s).await;
     }
     accepted(&s, &requests::storages::rekey(&s.app, &c.actor, &row).await?, None).await
+}
+
+async fn repair(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+    let row = get(&s, &c, &id).await?;
+    if q.is_true("dry_run") {
+        let does = format!("all backups and WAL archives in storage {} are read, and damaged ones are repaired where possible", row.name);
+        let cost = "all data in the storage is downloaded, which the provider may charge for".to_string();
+        return Would::of::<RepairStorage>(does)
+            .warning(Vec::from_iter((row.kind == "s3").then_some(cost)))
+            .locking(row.id.as_str())
+            .planned(&s)
+            .await;
+    }
+    accepted(&s, &requests::storages::repair(&s.app, &c.actor, &row).await?, None).await
 }
 
 async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {

@@ -60,6 +60,7 @@ async fn it_changes_nothing() {
         ("DELETE", format!("/backups/{backup}"), json!({})),
         ("POST", "/restores".into(), json!({ "backup": backup, "to": "shop" })),
         ("POST", "/storages/local/rekey".into(), Value::Null),
+        ("POST", "/storages/local/repair".into(), Value::Null),
         ("POST", "/projects".into(), json!({ "name": "other" })),
         ("POST", "/tokens".into(), json!({ "name": "robot", "role": "viewer" })),
     ] {

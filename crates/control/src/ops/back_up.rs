@@ -6,6 +6,8 @@
 //! The backup's row is written together with the operation. It ends as completed if every copy was verified, as partial
 //! if some were, else as failed.
 
+pub(crate) use crate::state::backups::settle;
+
 use crate::{
     App,
     app::{act, act_on},
@@ -343,36 +345,6 @@ pub(crate) fn record_copy(copy: &mut Copy, result: &Result<Stored, Error>) {
             (copy.added_bytes, copy.verified_at, copy.error) = (Some(stored.added_bytes), Some(stored.verified_at), None);
         }
         Err(e) => (copy.status, copy.error) = (BackupStatus::Failed, Some(e.message.clone())),
-    }
-}
-
-/// Sets the backup's status from its copies.
-///
-/// A backup that is being deleted stays so. One that failed its restore test stays failed until a restore test passes.
-/// Expired copies are ignored; but if no other copy is good any more, announced deletions of copies are cancelled.
-pub(crate) fn settle(backup: &mut Backup) {
-    if !backup.copies.iter().any(Copy::is_good) {
-        backup.bring_copies_back();
-    }
-    let good = backup.copies.iter().filter(|c| c.is_good()).count();
-    let counted = backup.copies.iter().filter(|c| !c.is_let_go()).count();
-    let condemned = backup.drill.as_ref().is_some_and(|d| !d.ok);
-    let status = match good {
-        _ if condemned => BackupStatus::Failed,
-        0 => BackupStatus::Failed,
-        n if n == counted => BackupStatus::Completed,
-        _ => BackupStatus::Partial,
-    };
-    match (backup.status, &mut backup.deleting) {
-        (BackupStatus::Deleting, Some(deleting)) => deleting.was = status,
-        (BackupStatus::Deleting, None) => {}
-        _ => backup.status = status,
-    }
-    if !condemned {
-        backup.error = backup.copies.iter().find_map(|c| c.error.as_ref().map(|e| format!("{}: {e}", c.storage_name)));
-    }
-    if good == 0 || condemned {
-        backup.proof = Proof::None;
     }
 }
 

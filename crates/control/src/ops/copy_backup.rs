@@ -11,7 +11,7 @@ use crate::{
         delete::snapshots::delete_unfinished,
         siblings::{self, condemns},
     },
-    state::{backups, copies, repositories, write_queue},
+    state::{backups, copies, damage, repositories, write_queue},
 };
 use mainstay_drivers::storage::{RepositoryRef, Stored};
 use mainstay_model::{
@@ -32,7 +32,7 @@ pub struct State {
     pub stored: Option<Stored>,
     /// Copies of other backups that this one repaired.
     #[serde(default)]
-    pub siblings: Vec<siblings::Found>,
+    pub siblings: Vec<damage::Found>,
 }
 
 pub struct CopyBackup;
@@ -175,10 +175,13 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
     if let Some(copy) = backup.copies.iter_mut().find(|c| c.storage == s.storage) {
         record_copy(copy, &Ok(stored));
         (copy.tries, copy.tried_at) = (0, None);
+        let name = copy.storage_name.clone();
+        backup.checks.retain(|c| c.name != "verify" || c.ok || c.storage_name() != Some(&name));
     }
     if matches!(backup.status, BackupStatus::Completed | BackupStatus::Partial | BackupStatus::Failed) {
         settle(&mut backup);
     }
     backups::update(tx, &backup).await?;
-    siblings::record(tx, &s.siblings).await
+    damage::record(tx, &s.siblings).await?;
+    damage::update_health(tx, &s.storage).await
 }

@@ -32,6 +32,7 @@ pub mod reindex;
 pub mod rekey_storage;
 pub mod remove_engine;
 pub mod remove_node;
+pub mod repair_storage;
 pub mod resize;
 pub mod restore_group;
 pub mod restore_in_place;
@@ -100,6 +101,7 @@ pub fn registry() -> Registry<App> {
         .with(rekey_storage::RekeyStorage)
         .with(remove_engine::RemoveEngine)
         .with(remove_node::RemoveNode)
+        .with(repair_storage::RepairStorage)
         .with(resize::Resize)
         .with(restart::RestartCluster)
         .with(restart_node::RestartNode)

@@ -7,7 +7,11 @@ use crate::{
     App,
     app::act,
     ops::{back_up, siblings},
-    state::{backups, repositories},
+    state::{
+        backups,
+        damage::{self, Scrub, Which},
+        repositories,
+    },
 };
 use mainstay_model::{
     BackupId, Error, ErrorCode, Kind, Result, StorageId, Time,
@@ -26,13 +30,13 @@ pub struct State {
     pub results: Vec<(StorageId, Result<u64, Error>, Time)>,
     #[serde(default)]
     pub tries: u32,
-    /// Only the copies in these storages; empty means all. For these, the time is recorded (see
+    /// Only the copies in these storages; empty means all. In these, all else of the cluster is read too, and the time is recorded (see
     /// [`crate::tasks::scrub`]).
     #[serde(default)]
     pub only: Vec<StorageId>,
     /// Changes for other backups that use the same data.
     #[serde(default)]
-    pub siblings: Vec<siblings::Found>,
+    pub siblings: Vec<damage::Found>,
 }
 
 impl State {
@@ -90,13 +94,16 @@ async fn read_back(cx: &Cx<App>, s: &mut State) -> Result<()> {
         if !s.asks_for(copy) || s.results.iter().any(|(storage, ..)| *storage == copy.storage) {
             continue;
         }
-        let result = verify_copy(cx, &backup, copy, snapshot).await;
+        let result =
+            if s.only.is_empty() { verify_copy(cx, &backup, copy, snapshot).await } else { scrub(cx, &backup, copy, &snapshot, s).await };
         if let Some(e) = result.as_ref().err().filter(|e| e.code == ErrorCode::Cancelled) {
             return Err(e.clone());
         }
         s.results.push((copy.storage.clone(), result, cx.world.now()));
     }
-    check_siblings(cx, &backup, s).await?;
+    if s.only.is_empty() {
+        check_siblings(cx, &backup, s).await?;
+    }
     let waits = s.results.iter().filter_map(|(_, r, _)| r.as_ref().err()).find(|e| e.is_transient());
     waits.filter(|_| s.tries < TRIES).map_or(Ok(()), |e| Err(e.clone()))
 }
@@ -116,12 +123,24 @@ async fn check_siblings(cx: &Cx<App>, backup: &Backup, s: &mut State) -> Result<
 }
 
 async fn verify_copy(cx: &Cx<App>, backup: &Backup, copy: &Copy, snapshot: String) -> Result<u64> {
-    let repository = repositories::repository_of(&cx.world, backup, &copy.storage).await.map_err(|e| match e.kind {
-        // The storage was removed from Mainstay, which says nothing about the copy in it.
+    let repository = repositories::repository_of(&cx.world, backup, &copy.storage).await.map_err(|e| removed(copy, e))?;
+    Ok(act(cx, VerifySnapshot { repository, snapshot, depth: back_up::DEPTH }).await?.bytes)
+}
+
+/// Reads all that the storage has of the cluster, and returns the result for this copy.
+async fn scrub(cx: &Cx<App>, backup: &Backup, copy: &Copy, snapshot: &str, s: &mut State) -> Result<u64> {
+    let scrub = Scrub::new(&cx.world, &backup.cluster, &copy.storage, Which::All, back_up::DEPTH).await.map_err(|e| removed(copy, e))?;
+    let mut scrubbed = act(cx, scrub.verb.clone()).await?;
+    s.siblings.extend(scrub.changes(&scrubbed, cx.world.now()).into_iter().filter(|other| other.backup != backup.id));
+    scrubbed.damaged.remove(snapshot).map_or(Ok(scrubbed.bytes), |why| Err(Error::integrity(why)))
+}
+
+/// The storage was removed from Mainstay, which says nothing about the copy in it.
+fn removed(copy: &Copy, e: Error) -> Error {
+    match e.kind {
         Kind::NotFound => Error::conflict(ErrorCode::StorageRemoved, format!("storage {} was removed", copy.storage_name)),
         _ => e,
-    })?;
-    Ok(act(cx, VerifySnapshot { repository, snapshot, depth: back_up::DEPTH }).await?.bytes)
+    }
 }
 
 fn is_conclusive(result: &Result<u64, Error>) -> bool {
@@ -162,7 +181,10 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
         backup.proof = Proof::Verified;
     }
     backups::update(tx, &backup).await?;
-    siblings::record(tx, &s.siblings).await?;
+    damage::record(tx, &s.siblings).await?;
+    for (storage, ..) in &s.results {
+        damage::update_health(tx, storage).await?;
+    }
     remember(tx, s, &backup).await
 }
 

@@ -35,12 +35,14 @@ pub struct Span {
 }
 
 pub fn stretches(parts: &[Part]) -> Vec<Stretch<'_>> {
-    let mut sorted: Vec<&Part> = parts.iter().collect();
+    let mut sorted: Vec<&Part> = parts.iter().filter(|p| p.damage.is_none()).collect();
     // A line's ID sorts by its start. Of the same line, a longer part comes after the shorter one that it replaces.
     sorted.sort_by(|a, b| (&a.storage, &a.line, a.from, a.to).cmp(&(&b.storage, &b.line, b.from, b.to)));
     let mut all: Vec<Stretch<'_>> = Vec::new();
     for part in sorted {
         match all.last_mut() {
+            // The last piece of a part is incomplete, and must not replace the same piece of a part that goes further.
+            Some(last) if last.storage == &part.storage && last.line == part.line && part.to < last.to => {}
             Some(last) if last.storage == &part.storage && last.line == part.line && part.from <= last.to => {
                 last.parts.push(part);
                 (last.to, last.until) = (last.to.max(part.to), last.until.max(part.until));
@@ -56,6 +58,19 @@ pub fn stretches(parts: &[Part]) -> Vec<Stretch<'_>> {
         }
     }
     all
+}
+
+/// The parts of another storage that have the log of a damaged one, if one has it all. None are needed if its own storage has.
+pub fn replacements<'a>(parts: &'a [Part], damaged: &Part) -> Option<Vec<&'a Part>> {
+    let mut covering = stretches(parts);
+    covering.retain(|s| s.line == damaged.line && s.from <= damaged.from && s.to >= damaged.to);
+    if covering.iter().any(|s| *s.storage == damaged.storage) {
+        return Some(vec![]);
+    }
+    let source = &covering.first()?.parts;
+    let first = source.iter().rposition(|p| p.from <= damaged.from)?;
+    let last = source.iter().position(|p| p.to >= damaged.to)?;
+    Some(source[first.min(last)..=last].to_vec())
 }
 
 /// The part of the history that a promotion does not change, for example without the timeline.

@@ -2,15 +2,17 @@
 
 pub mod places;
 pub mod rekey;
+mod repair;
 
 pub use places::{plain_host_key, sftp_path};
 pub use rekey::{Plan as RekeyPlan, plan as rekey_plan, rekey};
+pub use repair::repair;
 
 use crate::{
     Actor, App,
     plan::storage,
     state::{
-        projects, self_backup,
+        damage, projects, self_backup,
         storages::{self, DEFAULT, SECRET},
         undeletable,
     },
@@ -218,13 +220,14 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
     if let Some(secret) = &secret {
         store::secrets::put(&mut tx, app.store.sealer(), row.id.as_str(), SECRET, secret).await?;
     }
+    damage::update_health(&mut tx, &row.id).await?;
     store::commit(tx).await?;
     Ok(row)
 }
 
-/// Whether a check failed for another reason than a lack of space.
+/// Whether a check failed for another reason than a lack of space or damage that new backups avoid.
 pub(crate) fn is_broken(report: &StorageReport) -> bool {
-    report.rows.iter().any(|r| r.failed() && r.name != SPACE)
+    report.rows.iter().any(|r| r.failed() && r.name != SPACE && r.name != damage::ROW)
 }
 
 const SPACE: &str = "space";
@@ -292,7 +295,8 @@ fn seen(app: &App, report: &StorageReport) -> LastCheck {
 pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
     let looked = app.agent.look(&CheckStorage { storage: storages::spec(&app.store, row).await? }).await;
     let left = row_left_behind(app, row).await?;
-    let looked = looked.map(|report| StorageReport { rows: report.rows.into_iter().chain(left).collect(), ..report });
+    let damaged = damage::row(&mut *app.store.read().await?, row).await?;
+    let looked = looked.map(|report| StorageReport { rows: report.rows.into_iter().chain(left).chain(damaged).collect(), ..report });
     let report = match &looked {
         Ok(report) => report.clone(),
         Err(e) => StorageReport { rows: vec![Check::new("reach", false, e.message.clone())], free_bytes: None, total_bytes: None },

@@ -242,5 +242,6 @@ pub(crate) fn part(app: &App, cluster: &Cluster, line: &Line, storage: &StorageI
         pieces: stored.pieces,
         bytes: stored.stored.data_bytes,
         lock: None,
+        damage: None,
     }
 }

@@ -6,6 +6,7 @@ pub mod backups;
 pub mod builds;
 pub mod clusters;
 pub mod copies;
+pub mod damage;
 pub mod db_users;
 pub mod engines;
 pub(crate) mod firewalls;

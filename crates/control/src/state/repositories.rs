@@ -45,6 +45,11 @@ pub(crate) fn path_of(cluster: &ClusterId) -> String {
     format!("repository/{cluster}")
 }
 
+/// The key for the time of the last daily prune of the cluster's repositories.
+pub(crate) fn pruned_at(cluster: &ClusterId) -> String {
+    format!("pruned/{cluster}")
+}
+
 async fn path_project(app: &App, project: &ProjectId, cluster: &ClusterId) -> Result<ProjectId> {
     let kept = store::kv::get(&mut *app.store.read().await?, &path_of(cluster)).await?;
     Ok(kept.as_deref().and_then(ProjectId::parse).unwrap_or_else(|| project.clone()))

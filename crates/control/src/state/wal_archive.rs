@@ -164,6 +164,7 @@ fn part(cluster: &ClusterId, storage: &StorageId, f: FoundLog) -> Part {
         pieces: f.pieces,
         bytes: f.bytes,
         lock: None,
+        damage: None,
     }
 }
 

@@ -177,10 +177,12 @@ async fn begin_store(app: &Arc<App>, cluster: &Cluster, line: &Line, storage: &S
 async fn store_one(app: &App, cluster: &Cluster, line: &Line, storage: &StorageId, kept: &KeptLog, reached: &Reached) -> Result<()> {
     let parts = store::log::parts(&mut *app.store.read().await?, &cluster.id).await?;
     let ours = |p: &&Part| &p.storage == storage && p.line == line.id;
-    if let Some(last) = parts.iter().filter(ours).find(|p| p.to >= reached.bytes) {
+    let (from, grows) = archive_wal::next_part(&parts, storage, line, app.now());
+    // The spool still has the part that grows, so a damaged one is stored again.
+    let is_sound = grows.is_none_or(|part| part.damage.is_none());
+    if let Some(last) = parts.iter().filter(ours).find(|p| p.to >= reached.bytes && is_sound) {
         return advance(app, cluster, last, reached.at).await;
     }
-    let (from, grows) = archive_wal::next_part(&parts, storage, line, app.now());
     let (pending, garbage) = pending(app, &cluster.id, storage, line).await?;
     let label = SnapshotLabel {
         backup: pending.clone(),
@@ -263,7 +265,10 @@ async fn record(
 async fn advance(app: &App, cluster: &Cluster, last: &Part, at: Time) -> Result<()> {
     if last.until < at {
         let mut tx = app.store.begin_write().await?;
-        store::log::put_part(&mut tx, &Part { until: at, ..last.clone() }).await?;
+        // It may have been locked, or found damaged, in the meantime.
+        if let Some(fresh) = store::log::parts(&mut tx, &cluster.id).await?.into_iter().find(|p| p.id == last.id) {
+            store::log::put_part(&mut tx, &Part { until: at, ..fresh }).await?;
+        }
         store::commit(tx).await?;
     }
     place_trouble(app, &cluster.id, &last.storage, None).await

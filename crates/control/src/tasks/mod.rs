@@ -4,6 +4,7 @@
 pub mod archive_wal;
 pub mod bring_back;
 pub mod check_storages;
+pub mod damage;
 pub mod deliver;
 pub mod drill;
 pub mod etcd;
@@ -24,6 +25,7 @@ pub mod observe;
 pub mod overdue;
 pub mod pooling;
 pub mod providers;
+pub mod prune;
 pub mod recovery_keys;
 pub mod refresh;
 pub mod resume_stuck;
@@ -99,6 +101,7 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     tasks.every("observe", Duration::from_secs(3), |app| async move { observe::all(&app).await });
     tasks.every("settings", Duration::from_secs(3), |app| async move { settings::all(&app).await });
     tasks.every("health", Duration::from_secs(5), |app| async move { health::all(&app).await });
+    tasks.every("damage", Duration::from_secs(5), |app| async move { damage::all(&app).await });
     tasks.every("limits", Duration::from_secs(10), |app| async move { limits::all(&app).await });
     tasks.every(archive_wal::NAME, Duration::from_secs(10), |app| async move { archive_wal::all(&app).await });
     tasks.every("slots", Duration::from_secs(10), |app| async move { slots::all(&app).await });
@@ -116,6 +119,7 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     tasks.every("recovery_keys", Duration::from_secs(3600), |app| async move { recovery_keys::all(&app).await });
     tasks.every("unknown_machines", Duration::from_secs(3600), |app| async move { providers::unknown_machines(&app).await });
     tasks.every("undeletable", Duration::from_secs(3600), |app| async move { undeletable::all(&app).await });
+    tasks.every("prune", Duration::from_secs(3600), |app| async move { prune::all(&app).await });
     tasks.every("scrub", Duration::from_secs(3600), |app| async move { scrub::all(&app).await });
     tasks.every("forget_deliveries", Duration::from_secs(3600), |app| async move { deliver::forget(&app).await });
     tasks.every("forget_people", Duration::from_secs(3600), |app| async move { people::forget(&app).await });

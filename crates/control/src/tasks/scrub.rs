@@ -1,12 +1,18 @@
-//! Regularly reads stored backups again, to find damage early.
+//! Regularly reads all stored backups and WAL archives again, to find damage early.
 
 use crate::{
     App,
     plan::scrub,
     requests,
-    state::{self, alerts},
+    state::{
+        self, alerts,
+        damage::{Scrub, Which},
+    },
 };
-use mainstay_model::{ClusterId, Error, Kind, Result, StorageId, alert::AlertKind, backup::Backup, cluster::Cluster, reading::Reading};
+use mainstay_drivers::storage::Depth;
+use mainstay_model::{
+    ClusterId, Error, Kind, Result, StorageId, alert::AlertKind, backup::Backup, cluster::Cluster, log::Part, reading::Reading,
+};
 use mainstay_store as store;
 use std::collections::{HashMap, HashSet};
 
@@ -21,7 +27,8 @@ pub async fn all(app: &App) -> Result<()> {
     let days = app.options.reread_interval_days;
     let (clusters, last) = {
         let mut conn = app.store.read().await?;
-        (store::clusters::all_alive(&mut conn).await?, store::readings::all(&mut conn).await?)
+        let clusters = [store::clusters::all_alive(&mut conn).await?, store::clusters::in_bin(&mut conn).await?].concat();
+        (clusters, store::readings::all(&mut conn).await?)
     };
     let mut known: HashMap<ClusterId, Vec<Reading>> = HashMap::new();
     for reading in last {
@@ -55,6 +62,13 @@ async fn of_cluster(app: &App, cluster: &Cluster, last: &[Reading], days: i64) -
         read(app, due).await?;
         settle(app).await?;
     }
+    let parts = store::log::parts(&mut *app.store.read().await?, &cluster.id).await?;
+    for part in parts.chunk_by(|a, b| a.storage == b.storage).filter_map(<[_]>::last) {
+        let reading = last.iter().find(|r| r.storage == part.storage);
+        if newest.iter().all(|(storage, _)| *storage != part.storage) && scrub::is_due(app.now(), cluster.created_at, reading, days) {
+            read_archive(app, cluster, part, reading).await?;
+        }
+    }
     // If a storage has no good copy left, its alert stays open as long as it has any.
     let used: HashSet<StorageId> = state::backups::storages_used(app, &cluster.id).await?.into_iter().collect();
     forget(app, last.iter().filter(|r| !used.contains(&r.storage)).cloned().collect()).await
@@ -81,6 +95,26 @@ async fn read(app: &App, due: Due) -> Result<()> {
         Err(Error { kind: Kind::Conflict, .. }) => Ok(()),
         Err(e) => Err(e),
     }
+}
+
+/// For a storage that has the cluster's archive and none of its good backups.
+async fn read_archive(app: &App, cluster: &Cluster, newest: &Part, last: Option<&Reading>) -> Result<()> {
+    let scrub = Scrub::new(app, &cluster.id, &newest.storage, Which::All, Depth::Data).await?;
+    let read = async { scrub.record(app, &app.agent.look(&scrub.verb).await?).await }.await;
+    let reading = Reading {
+        project: cluster.project.clone(),
+        cluster: cluster.id.clone(),
+        cluster_name: cluster.name.to_string(),
+        storage: newest.storage.clone(),
+        storage_name: scrub.verb.repository.storage.name.clone(),
+        backup: newest.id.clone(),
+        at: app.now(),
+        good_at: if read.is_ok() { Some(app.now()) } else { last.and_then(|r| r.good_at) },
+        error: read.err().map(|e| e.message),
+    };
+    let mut tx = app.store.begin_write().await?;
+    store::readings::put(&mut tx, &reading).await?;
+    store::commit(tx).await
 }
 
 /// Removes the records of deleted clusters and storages.

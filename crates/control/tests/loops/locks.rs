@@ -171,6 +171,7 @@ async fn parts_of_the_log_are_locked_too() {
         pieces,
         bytes: 9,
         lock: None,
+        damage: None,
     };
     let (grown, growing) = (part(32), part(3));
     store::log::put_part(&mut tx, &grown).await.unwrap();

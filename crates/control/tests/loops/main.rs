@@ -25,6 +25,7 @@ mod nodes;
 mod peers;
 mod proofs;
 mod rekey;
+mod repair;
 mod resize;
 mod restores;
 mod room;
@@ -151,6 +152,7 @@ loops! {
     restore_undo: restores::Undo(MEMOS);
     reindex: collations::Reindex(LEDGERS);
     storage_rekey: rekey::Rekey(MEMO);
+    storage_repair: repair::Repair(MEMO);
     set_allow_list: settings::SetAllowList(MEMO, Is::Running);
     set_allow_list_stopped: settings::SetAllowList(LEDGER, Is::Stopped);
     set_password_halting: settings::Rotate(LEDGERS, Default::default());

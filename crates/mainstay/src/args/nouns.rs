@@ -48,6 +48,14 @@ pub enum StorageVerb {
     #[command(after_help = "Exits with 1 if the check fails.\n\nExample:\n  mainstay storage check local")]
     Check(OneStorage),
     Set(Box<SetStorage>),
+    /// Find and repair damaged backups and WAL archives in a storage
+    #[command(after_help = "\
+Reads all data in the storage and rebuilds a damaged index. Data that is damaged is copied from another storage that has
+a good copy. Backups and WAL archiving continue meanwhile. Exits with 8 and lists the backups that stay damaged.
+
+Example:
+  mainstay storage repair local")]
+    Repair(OneStorage),
     /// Start new repositories with new master keys, if the old keys may be compromised
     #[command(after_help = "\
 Anyone who had a recovery key may have copied the master keys that encrypt the backups. Removing the recovery key does

@@ -207,7 +207,8 @@ fn by_hand(copy: &CopyCommands) -> String {
 }
 
 /// What restic may do while Mainstay is at work.
-const BESIDE: &str = "  Reading with restic is always safe. restic forget and restic prune fail while Mainstay writes to the repository: try\n  \
+const BESIDE: &str = "  Reading with restic is always safe; if it misses a file that Mainstay has just replaced, repeat the command.\n  \
+                      restic forget and restic prune fail while Mainstay writes to the repository: try\n  \
                       again later. Do not run restic unlock --remove-all before them: they could delete a backup that is being made.\n";
 
 impl Show for Commands {

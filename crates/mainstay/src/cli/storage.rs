@@ -7,7 +7,7 @@ use crate::{
     output::{Row, Show, bytes, card, grid, local, note, or_dash, yes_no},
     session::{Ask, Session, nothing},
 };
-use mainstay_api_types::{AddStorage, PatchStorage, Storage, StorageCheck};
+use mainstay_api_types::{AddStorage, PatchStorage, Storage, StorageCheck, StorageRepair};
 use mainstay_client::segment;
 use mainstay_model::{
     Secret, amount,
@@ -24,6 +24,7 @@ pub async fn run(s: &Session, verb: StorageVerb) -> Outcome {
         StorageVerb::Check(a) => return check(s, &a.storage).await,
         StorageVerb::Set(a) => set(s, *a).await?,
         StorageVerb::Rekey(a) => rekey(s, &a.storage).await?,
+        StorageVerb::Repair(a) => repair(s, &a.storage).await?,
         StorageVerb::Remove(a) => remove(s, &a.storage).await?,
     }
     Ok(Exit::Done)
@@ -178,6 +179,11 @@ async fn rekey(s: &Session, name: &str) -> Outcome<()> {
     Ok(())
 }
 
+async fn repair(s: &Session, name: &str) -> Outcome<()> {
+    let Some(done) = s.perform(Ask::post(format!("{}/repair", path(name)), &nothing())).await? else { return Ok(()) };
+    s.show(&serde_json::from_value::<StorageRepair>(done.output).map_err(|e| Failure::new(Exit::Failed, e.to_string()))?)
+}
+
 async fn remove(s: &Session, name: &str) -> Outcome<()> {
     let storage: Storage = s.get(path(name)).await?;
     let removed = s.at_once::<serde_json::Value>(Ask::delete(path(name), &nothing()), &format!("remove storage {name}")).await?;
@@ -222,5 +228,16 @@ impl Show for StorageCheck {
         let rows = grid(&["check", "passed", "detail"], self.rows.iter().map(|r| vec![r.name.clone(), verdict(r), r.detail.clone()]));
         let space = format!("{} free of {}", or_dash(self.free_bytes, bytes), or_dash(self.total_bytes, bytes));
         format!("{}\n\n{rows}", card(&[("storage", self.storage.clone()), ("healthy", yes_no(self.ok)), ("space", space)]))
+    }
+}
+
+impl Show for StorageRepair {
+    fn people(&self) -> String {
+        if self.damaged_files.is_empty() && self.repaired.is_empty() {
+            return "All data was read. No damage was found.".into();
+        }
+        let list = |all: &[String]| if all.is_empty() { "none".into() } else { all.join(", ") };
+        let found = card(&[("damaged files", list(&self.damaged_files)), ("repaired", list(&self.repaired))]);
+        format!("{found}\n\nAll backups and WAL archives in the storage are good now.")
     }
 }

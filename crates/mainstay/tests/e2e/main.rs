@@ -45,6 +45,7 @@ mod pooling;
 mod proof;
 mod providers;
 mod recover;
+mod repair;
 mod replication;
 mod schedules;
 mod servers;

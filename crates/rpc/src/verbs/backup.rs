@@ -3,10 +3,10 @@
 use super::{BuildOn, Deleted, Done, GroupBarrier, LagLimits, Locked, ShardSource, Verb, Verified, peers::Rights};
 use mainstay_drivers::{
     engine::NodePlan,
-    storage::{Depth, RepositoryKeys, RepositoryRef, SnapshotLabel, StorageReport, StorageSpec, StorageUsage, Stored},
+    storage::{Depth, RepositoryKeys, RepositoryRef, Scrubbed, SnapshotLabel, StorageReport, StorageSpec, StorageUsage, Stored},
 };
 use mainstay_model::{
-    BackupId, Error, NodeId,
+    BackupId, ClusterId, Error, NodeId, StorageId,
     backup::{Facts, RestoreStep},
 };
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,14 @@ verbs! {
     /// Another copy of a backup: the same point, label and facts, of whatever kinds the two are.
     CopySnapshot { from: RepositoryRef, snapshot: String, to: RepositoryRef, backup: BackupId } -> Stored;
     VerifySnapshot { repository: RepositoryRef, snapshot: String, depth: Depth } -> Verified;
+    /// Stores a part of a WAL archive in another storage, under the ID `part`.
+    CopyLog { from: RepositoryRef, snapshot: String, to: RepositoryRef, part: BackupId } -> Stored;
+    ScrubRepository { repository: RepositoryRef, snapshots: Vec<String>, depth: Depth } -> Scrubbed;
+    RepairRepository { repository: RepositoryRef } -> Done;
+    /// Does nothing if the repository is not there, or was pruned lately.
+    PruneRepository { repository: RepositoryRef } -> Done;
+    /// The repositories in which damage was noticed since they were last scrubbed.
+    NewDamage {} -> Vec<(StorageId, ClusterId)>;
     SnapshotFacts { repository: RepositoryRef, snapshot: String } -> Facts;
     ListSnapshots { repository: RepositoryRef } -> Vec<mainstay_drivers::storage::Snapshot>;
     /// Prevents the deletion of the snapshot for this time, by the storage's own clock. `None` if the storage does not

@@ -136,3 +136,20 @@ export function useRekeyStorage(project: string, name: string) {
     },
   });
 }
+
+export const repairPlanQuery = (project: string, name: string) =>
+  queryOptions({
+    queryKey: keys.plan(project, NOUN, name, 'repair'),
+    queryFn: async () => (await ask(api.POST('/api/v1/storages/{id}/repair', { params: { path: { id: name }, query: { project, dry_run: 'true' } } }))) as Plan,
+    gcTime: 0,
+    staleTime: 0,
+    retry: false,
+  });
+
+export function useRepairStorage(project: string, name: string) {
+  const client = useQueryClient();
+  return useMutation({
+    mutationFn: (key: string) => ask(api.POST('/api/v1/storages/{id}/repair', { params: { path: { id: name }, query: { project }, header: { 'Idempotency-Key': key } } })),
+    onSuccess: (operation) => began(client, project, operation as Operation),
+  });
+}

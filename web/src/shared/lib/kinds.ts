@@ -27,6 +27,7 @@ const kinds: Record<string, string> = {
   recover_cluster: 'Recover cluster',
   rehearse_upgrade: 'Rehearse upgrade',
   rekey_storage: 'Change encryption key',
+  repair_storage: 'Repair storage',
   remove_engine: 'Remove engine',
   remove_node: 'Remove node',
   reshard: 'Change shards',

@@ -71,6 +71,7 @@ fn part(storage: &StorageId, line: &str, from: u64, to: u64) -> Part {
         pieces: 1,
         bytes: to - from,
         lock: None,
+        damage: None,
     }
 }
 
@@ -209,4 +210,20 @@ fn each_storage_has_its_own_log() {
     assert_eq!((lacks_base(&bases, &parts, &NEAR), lacks_base(&bases, &parts, &FAR)), (Some(true), Some(false)));
     assert_eq!(lacks_base(&bases, &parts, &StorageId::new()), None);
     assert_eq!(lacks_base(&[base(320)], &parts, &NEAR), Some(false), "the log comes to its end soon");
+}
+
+#[test]
+fn a_damaged_part_is_a_gap_that_another_storage_can_fill() {
+    let (here, there) = (StorageId::new(), StorageId::new());
+    let damaged = Part { damage: Some("flipped".into()), ..part(&here, "a", 96, 200) };
+    let mut parts = vec![part(&here, "a", 16, 100), damaged.clone(), part(&here, "a", 192, 300)];
+    assert_eq!(stretches(&parts).iter().map(|s| (s.from, s.to)).collect::<Vec<_>>(), [(16, 100), (192, 300)]);
+    parts.extend([part(&there, "a", 0, 150), part(&there, "b", 0, 400)]);
+    assert_eq!(replacements(&parts, &damaged), None);
+    parts.extend([part(&there, "a", 144, 250), part(&there, "a", 240, 300)]);
+    let copies: Vec<Part> = replacements(&parts, &damaged).unwrap().into_iter().map(|p| part(&here, "a", p.from, p.to)).collect();
+    parts.extend(copies);
+    let filled = stretches(&parts).into_iter().find(|s| *s.storage == here).unwrap();
+    assert_eq!(filled.parts.iter().map(|p| (p.from, p.to)).collect::<Vec<_>>(), [(0, 150), (144, 250), (192, 300)]);
+    assert_eq!(replacements(&parts, &damaged), Some(vec![]));
 }

@@ -16,7 +16,7 @@ import { lastCheckQuery, storedQuery, useCheckStorage } from '../queries';
 import classes from './Storages.module.css';
 
 /** What is asked of a storage in a dialog of its own. */
-export type StorageAsk = 'use' | 'limits' | 'login' | 'rekey' | 'remove';
+export type StorageAsk = 'use' | 'limits' | 'login' | 'rekey' | 'repair' | 'remove';
 
 const REKEYED = 'The encryption key was changed. New backups go to the storage that replaced this one; existing backups stay here until they expire.';
 
@@ -46,6 +46,9 @@ export function StorageCard({ project, storage: s, warn, onAsk }: { project: str
           </h2>
           <ActButton needs="operator" variant="default" size="compact-sm" loading={check.isPending} onClick={() => check.mutate()} aria-label={`Check now, ${s.name}`}>
             Check now
+          </ActButton>
+          <ActButton needs="admin" variant="default" size="compact-sm" onClick={() => onAsk('repair')} aria-label={`Repair, ${s.name}`}>
+            Repair…
           </ActButton>
           {owner ? <RowMenu name={s.name} items={() => items} /> : null}
         </div>

@@ -19,6 +19,7 @@ import { AddStorageDialog } from './AddStorageDialog';
 import { LimitsDialog } from './LimitsDialog';
 import { LoginDialog } from './LoginDialog';
 import { RekeyDialog } from './RekeyDialog';
+import { RepairDialog } from './RepairDialog';
 import { RemoveStorageDialog } from './RemoveStorageDialog';
 import { StorageCard, type StorageAsk } from './StorageCard';
 import { UseStorage } from './UseStorage';
@@ -70,6 +71,7 @@ export function StoragesPage() {
       {adding ? <AddStorageDialog project={project} onClose={() => setAdding(false)} onAdded={added} /> : null}
       {asked?.what === 'limits' ? <LimitsDialog project={project} storage={asked.storage} onClose={close} /> : null}
       {asked?.what === 'login' ? <LoginDialog project={project} storage={asked.storage} onClose={close} /> : null}
+      {asked?.what === 'repair' ? <RepairDialog project={project} storage={asked.storage} onClose={close} /> : null}
       {asked?.what === 'rekey' ? <RekeyDialog project={project} storage={asked.storage} onClose={close} /> : null}
       {asked?.what === 'remove' ? <RemoveStorageDialog project={project} storage={asked.storage} onClose={close} /> : null}
     </>

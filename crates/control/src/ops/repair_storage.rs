@@ -1,0 +1,238 @@
+//! Repair a storage: read all its data, rebuild what it can rebuild itself, and copy the rest from other storages.
+//!
+//! Each finding is recorded at once, so an operation that is cancelled or fails leaves the catalogue no less true than before.
+
+use crate::{
+    App,
+    app::act,
+    ops::{
+        copy_backup::{self, CopyBackup},
+        submit,
+    },
+    plan::pitr,
+    state::{
+        backups,
+        damage::{self, Found, Scrub, Which},
+        repositories,
+    },
+};
+use mainstay_drivers::storage::{Depth, Scrubbed};
+use mainstay_model::{
+    BackupId, Error, ErrorCode, Kind, OptionalExtension, Result, StorageId,
+    backup::{Check, Copy},
+    cluster::Cluster,
+    drill::{DrillRecord, DrillResult},
+    log::Part,
+    text::count,
+};
+use mainstay_operations::{Cx, Operation, Step, Undo, unknown_step};
+use mainstay_rpc::verbs::{CopyLog, DeleteSnapshots, RepairRepository};
+use mainstay_store::{self as store, Paging};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// So many losses are named in the error.
+const NAMED: usize = 50;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct State {
+    pub storage: StorageId,
+    /// The files that were found damaged or missing.
+    pub files: BTreeSet<String>,
+    /// The backups and parts of archives that were found damaged.
+    pub damaged: BTreeSet<BackupId>,
+    /// Those of them that still are, each with a description.
+    pub lost: Vec<(BackupId, String)>,
+    /// What could not be checked or repaired for another reason.
+    pub failures: Vec<String>,
+}
+
+impl State {
+    pub fn new(storage: &StorageId) -> State {
+        State { storage: storage.clone(), files: BTreeSet::new(), damaged: BTreeSet::new(), lost: vec![], failures: vec![] }
+    }
+}
+
+pub struct RepairStorage;
+
+impl Operation for RepairStorage {
+    type World = App;
+    type State = State;
+    const KIND: &'static str = "repair_storage";
+    const VERSION: i64 = 1;
+    const STEPS: &'static [Step] = &[
+        Step::effect(
+            "repair",
+            "Read all data, rebuild the index, and copy damaged data from other storages",
+            Undo::Nothing("what was repaired stays repaired"),
+        ),
+        Step::effect("conclude", "List what stays damaged", Undo::Nothing("changes nothing")),
+    ];
+
+    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            "repair" => repair_all(cx, s).await,
+            "conclude" => conclude(s),
+            _ => Err(unknown_step(Self::KIND, step)),
+        }
+    }
+
+    fn output(&self, s: &State) -> serde_json::Value {
+        let lost: Vec<&BackupId> = s.lost.iter().map(|(id, _)| id).collect();
+        let repaired: Vec<&BackupId> = s.damaged.iter().filter(|id| !lost.contains(id)).collect();
+        serde_json::json!({ "storage": s.storage, "damaged_files": s.files, "repaired": repaired, "lost": lost })
+    }
+}
+
+async fn repair_all(cx: &Cx<App>, s: &mut State) -> Result<()> {
+    (s.lost, s.failures) = (vec![], vec![]);
+    let ids = store::clusters::ids(&mut *cx.world.store.read().await?).await?;
+    for id in ids {
+        if damage::in_storage(&cx.world, &id, &s.storage, Which::All).await?.is_empty() {
+            continue;
+        }
+        let cluster = store::clusters::get(&mut *cx.world.store.read().await?, &id).await?;
+        let repaired = repair(cx, &cluster, s).await;
+        note_failure(s, &cluster, repaired)?;
+        for found in damage::in_storage(&cx.world, &id, &s.storage, Which::Damaged).await? {
+            s.lost.push((found.backup.clone(), describe(&cx.world, &cluster, &found).await?));
+        }
+    }
+    let mut tx = cx.world.store.begin_write().await?;
+    damage::update_health(&mut tx, &s.storage).await?;
+    store::commit(tx).await
+}
+
+/// One failure does not keep the rest from being repaired.
+fn note_failure(s: &mut State, cluster: &Cluster, result: Result<()>) -> Result<()> {
+    match result {
+        Err(e) if e.is_transient() || matches!(e.code, ErrorCode::Cancelled | ErrorCode::Stuck) => return Err(e),
+        Err(e) => s.failures.push(format!("cluster {}: {}", cluster.name, e.message)),
+        Ok(()) => {}
+    }
+    Ok(())
+}
+
+async fn repair(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
+    let (app, storage) = (&cx.world, s.storage.clone());
+    let damaged = || damage::in_storage(app, &cluster.id, &storage, Which::Damaged);
+    s.damaged.extend(damaged().await?.into_iter().map(|found| found.backup));
+    let scrubbed = scrub(cx, cluster, &storage, Which::All, Depth::Data).await?;
+    let found = damaged().await?;
+    if scrubbed.damaged_files.is_empty() && found.is_empty() {
+        return Ok(());
+    }
+    s.files.extend(scrubbed.damaged_files);
+    for one in found {
+        acquit(app, &one).await?;
+        s.damaged.insert(one.backup);
+    }
+    let mended = mend(cx, cluster, &storage).await;
+    note_failure(s, cluster, mended)?;
+    let left = damaged().await?;
+    for one in &left {
+        let copied = if one.part_of.is_some() { copy_part(cx, cluster, one).await } else { copy_backup(cx, one).await };
+        note_failure(s, cluster, copied)?;
+    }
+    // The damaged packs that the new copies have replaced are removed.
+    if damaged().await?.len() < left.len() { mend(cx, cluster, &storage).await } else { Ok(()) }
+}
+
+async fn scrub(cx: &Cx<App>, cluster: &Cluster, storage: &StorageId, which: Which, depth: Depth) -> Result<Scrubbed> {
+    let scrub = Scrub::new(&cx.world, &cluster.id, storage, which, depth).await?;
+    let scrubbed = match act(cx, scrub.verb.clone()).await {
+        // The whole repository is gone, and copies from other storages begin a new one.
+        Err(e) if e.kind == Kind::NotFound => {
+            Scrubbed { damaged: scrub.verb.snapshots.iter().map(|id| (id.clone(), e.message.clone())).collect(), ..Scrubbed::default() }
+        }
+        scrubbed => scrubbed?,
+    };
+    scrub.record(&cx.world, &scrubbed).await.map(|()| scrubbed)
+}
+
+/// Lets the storage repair what it can without others.
+async fn mend(cx: &Cx<App>, cluster: &Cluster, storage: &StorageId) -> Result<()> {
+    act(cx, RepairRepository { repository: repositories::repository(&cx.world, cluster, storage).await? }).await.optional()?;
+    scrub(cx, cluster, storage, Which::Damaged, Depth::Unread).await.map(drop)
+}
+
+/// A restore that failed on this damaged copy says nothing against the backup itself.
+async fn acquit(app: &App, damaged: &Found) -> Result<()> {
+    let mut tx = app.store.begin_write().await?;
+    let Some(mut backup) = store::backups::get(&mut tx, &damaged.backup).await.optional()? else { return Ok(()) };
+    let tests = store::drills::list(&mut tx, &backup.cluster, &Paging::new(Some(500), None)?).await?.items;
+    if is_explained(&tests, damaged) && backup.drill.take_if(|drill| !drill.ok).is_some() {
+        backups::settle(&mut backup);
+        damage::restore_proof(&mut backup);
+        backups::update(&mut tx, &backup).await?;
+    }
+    store::commit(tx).await
+}
+
+fn is_explained(tests: &[DrillRecord], damaged: &Found) -> bool {
+    let failed: Vec<&DrillRecord> =
+        tests.iter().filter(|test| test.backup == damaged.backup && test.result == DrillResult::Failed).collect();
+    let read_it = |test: &DrillRecord| test.storage.as_ref().is_some_and(|(id, _)| *id == damaged.storage);
+    !failed.is_empty() && failed.iter().all(|test| read_it(test) && !test.checks.iter().any(Check::failed))
+}
+
+async fn copy_backup(cx: &Cx<App>, damaged: &Found) -> Result<()> {
+    let Some(backup) = backups::get(&cx.world, &damaged.backup).await.optional()? else { return Ok(()) };
+    // The copy of an earlier backup may have stored the data again.
+    let is_still_damaged = |copy: &Copy| copy.storage == damaged.storage && damage::is_damaged(copy);
+    if !backup.is_restorable() || !backup.copies.iter().any(is_still_damaged) {
+        return Ok(());
+    }
+    let state = copy_backup::State { backup: backup.id, storage: damaged.storage.clone(), before: None, stored: None, siblings: vec![] };
+    submit::child::<CopyBackup>(cx, damaged.backup.as_str(), &state).await.map(drop)
+}
+
+/// Storages cut their archives into parts at different places, so all parts of another one that overlap are copied.
+async fn copy_part(cx: &Cx<App>, cluster: &Cluster, damaged: &Found) -> Result<()> {
+    let app = &cx.world;
+    let parts = store::log::parts(&mut *app.store.read().await?, &cluster.id).await?;
+    let Some(part) = parts.iter().find(|part| part.id == damaged.backup && part.damage.is_some()) else { return Ok(()) };
+    let Some(sources) = pitr::replacements(&parts, part) else { return Ok(()) };
+    let to = repositories::repository(app, cluster, &part.storage).await?;
+    for source in sources {
+        let from = repositories::repository(app, cluster, &source.storage).await?;
+        let id = BackupId::new();
+        let stored = act(cx, CopyLog { from, snapshot: source.snapshot.clone(), to: to.clone(), part: id.clone() }).await?;
+        let copy = Part { id, storage: part.storage.clone(), snapshot: stored.snapshot, lock: None, ..source.clone() };
+        let mut tx = app.store.begin_write().await?;
+        store::log::put_part(&mut tx, &copy).await?;
+        store::commit(tx).await?;
+    }
+    act(cx, DeleteSnapshots { repository: to, snapshots: vec![part.snapshot.clone()], prune: false }).await?;
+    let mut tx = app.store.begin_write().await?;
+    store::log::remove_part(&mut tx, &part.id).await?;
+    store::commit(tx).await
+}
+
+async fn describe(app: &App, cluster: &Cluster, lost: &Found) -> Result<String> {
+    let mut conn = app.store.read().await?;
+    if let Some(part) = store::log::parts(&mut conn, &cluster.id).await?.into_iter().find(|part| part.id == lost.backup) {
+        return Ok(format!("the WAL archive of {} from about {} to {}", cluster.name, part.stored_at, part.until));
+    }
+    let backup = store::backups::get(&mut conn, &lost.backup).await?;
+    let other = backup.copies.iter().find(|copy| copy.is_good()).map(|copy| format!(", good in storage {}", copy.storage_name));
+    Ok(format!("backup {} ({}, {}{})", backup.id, cluster.name, backup.created_at, other.unwrap_or_default()))
+}
+
+fn conclude(s: &State) -> Result<()> {
+    let failures = s.failures.join("; ");
+    if s.lost.is_empty() {
+        let incomplete = Error::failed(ErrorCode::CopyUnreadable, format!("the repair is incomplete: {failures}"));
+        return if failures.is_empty() { Ok(()) } else { Err(incomplete) };
+    }
+    let mut lost: Vec<String> = s.lost.iter().take(NAMED).map(|(_, what)| what.clone()).collect();
+    lost.extend((s.lost.len() > NAMED).then(|| format!("and {} more", s.lost.len() - NAMED)));
+    let repaired = s.damaged.iter().filter(|id| s.lost.iter().all(|(lost, _)| lost != *id)).count();
+    let why = if failures.is_empty() { "No other storage has a good copy".into() } else { format!("What failed: {failures}") };
+    Err(Error::integrity(format!(
+        "{repaired} of {} could be repaired. Still damaged: {}. {why}. Make a new backup; it stores the damaged data again if the \
+         database still has it. Then repeat the repair, and delete what stays lost with `mainstay backup delete`",
+        count(repaired + s.lost.len(), "damaged snapshot"),
+        lost.join("; "),
+    )))
+}
