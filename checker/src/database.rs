@@ -85,10 +85,10 @@ impl Database {
                     ..trouble(e)
                 };
                 let first = |message: &SimpleQueryMessage| match message {
-                    SimpleQueryMessage::Row(row) => row.get(0).map(String::from),
+                    SimpleQueryMessage::Row(row) => row.try_get(0).map(|text| text.map(String::from)).map_err(trouble).transpose(),
                     _ => None,
                 };
-                Ok(client.simple_query(&text).await.map_err(refusal)?.iter().filter_map(first).collect())
+                client.simple_query(&text).await.map_err(refusal)?.iter().filter_map(first).collect()
             }
             Database::Mysql(connection) => {
                 let number = |e: &sqlx::Error| Some(e.as_database_error()?.try_downcast_ref::<MySqlDatabaseError>()?.number());

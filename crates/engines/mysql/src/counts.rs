@@ -35,6 +35,6 @@ pub(super) async fn memory_tables(session: &mut Session) -> Result<Vec<String>> 
 
 async fn count(session: &mut Session, statement: &str) -> Result<Counts> {
     let rows = session.rows("counting its tables", statement).await?;
-    let one = |row: &Vec<Option<String>>| Some((row[0].clone()?, row[1].as_ref()?.parse().ok()?));
+    let one = |row: &Vec<Option<String>>| Some((row.first()?.clone()?, row.get(1)?.as_ref()?.parse().ok()?));
     Ok(rows.iter().filter_map(one).collect())
 }

@@ -223,6 +223,7 @@ pub(super) async fn started(node: &Node) -> Result<()> {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::*;
     use mainstay_model::node::TRANSACTION_BYTES;

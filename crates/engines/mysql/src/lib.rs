@@ -7,7 +7,6 @@
 //!
 //! User and database have the same names in every cluster: MariaDB cannot rename a database, and a backup has to fit
 //! any cluster.
-#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests own their files"))]
 
 mod accounts;
 mod assertion_queries;

@@ -19,8 +19,13 @@ pub(super) async fn read_all(node: &Node) -> Result<Vec<Check>> {
         let table = format!("{}.{}", ident(database), ident(name));
         let said = session.rows(DOING, &format!("CHECK TABLE {table}")).await?;
         // Table, `check`, kind, text. Notes and warnings are none, but that a table is damaged is an error.
-        let errors = said.iter().filter(|row| row[2].as_deref().is_some_and(|kind| kind.eq_ignore_ascii_case("error")));
-        wrong.extend(errors.map(|row| format!("{database}.{name}: {}", row[3].as_deref().unwrap_or_default())));
+        for row in said {
+            if let [_, _, Some(kind), text] = row.as_slice()
+                && kind.eq_ignore_ascii_case("error")
+            {
+                wrong.push(format!("{database}.{name}: {}", text.as_deref().unwrap_or_default()));
+            }
+        }
         let counted = session.one(DOING, &format!("SELECT COUNT(*) FROM {table}")).await;
         match counted {
             Ok(n) => rows += n.parse::<u64>().unwrap_or(0),

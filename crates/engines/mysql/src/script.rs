@@ -83,10 +83,17 @@ async fn drop_databases(node: &Node, session: &mut Session, keep: &[String], sel
 }
 
 /// Runs a statement for each row of `listing`, which has names.
-async fn for_each(session: &mut Session, doing: &str, listing: &str, statement: impl Fn(&[String]) -> String) -> Result<()> {
+async fn for_each<const N: usize>(
+    session: &mut Session,
+    doing: &str,
+    listing: &str,
+    statement: impl Fn([String; N]) -> String,
+) -> Result<()> {
     for row in session.rows(doing, listing).await? {
         let names: Vec<String> = row.into_iter().flatten().map(|name| ident(&name)).collect();
-        session.rows(doing, &statement(&names)).await?;
+        let names =
+            names.try_into().map_err(|_| Error::failed(ErrorCode::EngineRefused, format!("{doing}: a name is missing in the reply")))?;
+        session.rows(doing, &statement(names)).await?;
     }
     Ok(())
 }
@@ -95,7 +102,8 @@ async fn for_each(session: &mut Session, doing: &str, listing: &str, statement: 
 async fn drop_histograms(session: &mut Session) -> Result<()> {
     const ALL: &str = "SELECT SCHEMA_NAME, TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMN_STATISTICS";
     let doing = "deleting the histograms";
-    for_each(session, doing, ALL, |n| format!("ANALYZE TABLE {}.{} DROP HISTOGRAM ON {}", n[0], n[1], n[2])).await?;
+    for_each(session, doing, ALL, |[database, table, column]| format!("ANALYZE TABLE {database}.{table} DROP HISTOGRAM ON {column}"))
+        .await?;
     // A refusal of that statement is a row, not an error.
     match session.rows(doing, ALL).await?.is_empty() {
         true => Ok(()),
@@ -110,7 +118,8 @@ async fn drop_history(session: &mut Session) -> Result<()> {
     let versioned = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SYSTEM VERSIONED' AND TABLE_SCHEMA {OF_USERS}"
     );
-    for_each(session, "deleting the history of rows", &versioned, |n| format!("DELETE HISTORY FROM {}.{}", n[0], n[1])).await?;
+    for_each(session, "deleting the history of rows", &versioned, |[database, table]| format!("DELETE HISTORY FROM {database}.{table}"))
+        .await?;
     session.run("deleting the statistics", "DELETE FROM mysql.column_stats").await
 }
 

@@ -49,7 +49,7 @@ async fn waits(node: &Node, session: &mut Session) -> Result<Vec<(u64, u64)>> {
            JOIN information_schema.INNODB_TRX w ON w.trx_id = {waiting} JOIN information_schema.INNODB_TRX b ON b.trx_id = {blocking}"
     );
     let rows = session.rows("reading the locks", &format!("{row_waits} UNION {TABLE_WAITS}")).await?;
-    Ok(rows.iter().filter_map(|row| number(&row[0]).zip(number(&row[1]))).collect())
+    Ok(rows.iter().filter_map(|row| number(row.first()?).zip(number(row.get(1)?))).collect())
 }
 
 #[async_trait]

@@ -4,6 +4,7 @@
 use crate::{
     Postgres,
     access::{ADMIN, REPLICATION},
+    cells::Cells,
     config::{RESERVED_SINCE, access_spec, pass_file_spec},
     connect::{Session, admin, ident, sql},
     grants,
@@ -148,7 +149,7 @@ SELECT (SELECT datdba IN (SELECT oid FROM pg_roles WHERE rolname IN ($2, $3)) FR
        EXISTS (SELECT FROM pg_database WHERE NOT datistemplate AND datname <> 'postgres')";
     let doing = format!("setting up database {name}");
     let known = session.query_one(KNOWN, &[&name, &ADMIN, &REPLICATION]).await.map_err(sql(&doing))?;
-    let statement = match (known.get::<_, Option<bool>>(0), known.get::<_, bool>(1)) {
+    let statement = match (known.cell::<Option<bool>>(0)?, known.cell::<bool>(1)?) {
         (Some(false), _) => return Ok(()),
         (Some(true), _) => format!("ALTER DATABASE {} OWNER TO {}", ident(name), ident(owner)),
         (None, false) => create_database(name, owner),

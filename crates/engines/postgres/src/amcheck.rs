@@ -6,6 +6,7 @@
 //! path, a setting, or a server that is not there: what they say is nothing about the data.
 
 use crate::{
+    cells::Cells,
     connect::{Session, admin, admin_in, sql},
     names::Name,
     trouble::is_damage,
@@ -57,7 +58,7 @@ pub(super) async fn amcheck(node: &Node) -> Result<Check> {
     }
     let mut found = Found::default();
     for row in session.query(DATABASES, &[]).await.map_err(sql("listing the databases"))? {
-        let database = Name::new(row.get(0));
+        let database = Name::new(row.cell(0)?);
         if let Some(session) = admin_in(node, &database).await? {
             look_through(&session, &database, &mut found).await?;
         }
@@ -77,14 +78,14 @@ async fn look_through(session: &Session, database: &Name, found: &mut Found) -> 
         "SELECT pg_catalog.set_config('search_path', pg_catalog.convert_from($1, pg_catalog.getdatabaseencoding()), false)";
     let mut path: Vec<u8> = vec![];
     for row in session.query(RELATIONS, &[]).await.map_err(sql(&format!("listing the tables of {database}")))? {
-        let (oid, name): (u32, String) = (row.get("oid"), format!("{database}.{}", Name::new(row.get("name"))));
-        if row.get("is_index") {
-            if path != row.get::<_, &[u8]>("path") {
-                path = row.get("path");
+        let (oid, name): (u32, String) = (row.cell("oid")?, format!("{database}.{}", Name::new(row.cell("name")?)));
+        if row.cell("is_index")? {
+            if path != row.cell::<&[u8]>("path")? {
+                path = row.cell("path")?;
                 session.query(FOLLOW, &[&path]).await.map_err(sql(&doing))?;
             }
             index(session, &schema, oid, &name, found).await?;
-        } else if row.get("is_heap") {
+        } else if row.cell("is_heap")? {
             table(session, &schema, oid, &name, found).await?;
         } else {
             other_table(session, oid, &name, found).await?;
@@ -98,10 +99,9 @@ async fn table(session: &Session, schema: &str, oid: u32, name: &str, found: &mu
     match session.query(&look, &[&oid]).await {
         Ok(rows) if rows.is_empty() => found.whole += 1,
         Ok(rows) => {
-            let one = |row: &tokio_postgres::Row| {
-                format!("{name}, block {}: {}", row.get::<_, Option<i64>>(0).unwrap_or(-1), row.get::<_, &str>(1))
-            };
-            found.damaged.extend(rows.iter().map(one));
+            for row in rows {
+                found.damaged.push(format!("{name}, block {}: {}", row.cell::<Option<i64>>(0)?.unwrap_or(-1), row.cell::<&str>(1)?));
+            }
         }
         Err(e) => found.refused(name, e, false)?,
     }

@@ -6,6 +6,7 @@
 
 use crate::{
     Postgres,
+    cells::Cells,
     connect::{Session, as_user, sql},
     trouble::is_damage,
 };
@@ -63,10 +64,10 @@ async fn answer(session: &Session, question: &str) -> Result<String> {
         return Err(Error::invalid("query", format!("the result has more than {ROWS} rows; use count(*) instead")));
     }
     let line = |row: &tokio_postgres::Row| {
-        let cells: Vec<&str> = (0..names.len()).map(|at| row.get::<_, Option<&str>>(at).unwrap_or_default()).collect();
-        cells.join("\t")
+        let cells = (0..names.len()).map(|at| Ok(row.cell::<Option<&str>>(at)?.unwrap_or_default()));
+        Ok(cells.collect::<Result<Vec<_>>>()?.join("\t"))
     };
-    let text = rows.iter().map(line).collect::<Vec<_>>().join("\n");
+    let text = rows.iter().map(line).collect::<Result<Vec<_>>>()?.join("\n");
     if text.len() > ANSWER_BYTES {
         return Err(Error::invalid("query", format!("the result is longer than {ANSWER_BYTES} bytes")));
     }

@@ -2,6 +2,7 @@
 
 use crate::{
     Postgres,
+    cells::{Cells, first_column},
     connect::{admin, admin_named, as_user_in, databases, own_database, sql},
     workload::TABLE_BYTES,
 };
@@ -34,11 +35,10 @@ impl Browse for Postgres {
         );
         let rows = admin_named(node, database).await?.query(&page, &[&request.name]).await.map_err(sql("listing the tables"))?;
         let item = |row: &Row| {
-            let (is_view, number) = (row.get(1), |at: usize| row.get::<_, Option<i64>>(at).and_then(|n| u64::try_from(n).ok()));
-            let (kind, size_bytes) = if is_view { ("view", None) } else { ("table", number(3)) };
-            DataItem { name: row.get(0), kind: kind.into(), rows: number(2), size_bytes, ttl_seconds: None }
+            let (kind, size_bytes) = if row.cell(1)? { ("view", None) } else { ("table", row.count(3)?) };
+            Ok(DataItem { name: row.cell(0)?, kind: kind.into(), rows: row.count(2)?, size_bytes, ttl_seconds: None })
         };
-        let mut items = rows.iter().map(item).collect();
+        let mut items = rows.iter().map(item).collect::<Result<_>>()?;
         let all = databases(&admin(node).await?).await?;
         let databases = all.iter().filter_map(|(_, name)| name.as_str()).filter(|name| *name != "postgres").map(String::from).collect();
         Ok(DataItems { databases, database: database.into(), next_cursor: end_page(&mut items, offset, ITEMS), items })
@@ -58,26 +58,30 @@ impl Browse for Postgres {
 SELECT attname::text, quote_ident(attname), atttypid = 'bytea'::regtype,
        (SELECT array_position(conkey, attnum) FROM pg_constraint WHERE conrelid = attrelid AND contype = 'p')
   FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
-        let columns = catalogue.query(COLUMNS, &[&table.get::<_, u32>(0)]).await.map_err(sql(doing))?;
+        let columns = catalogue.query(COLUMNS, &[&table.cell::<u32>(0)?]).await.map_err(sql(doing))?;
         let chars = value_chars(columns.len());
-        let page = select(table.get(1), &columns, chars, offset);
+        let page = select(table.cell(1)?, &columns, chars, offset)?;
         let found = as_user_in(node, database, TIMEOUT).await?.query(&page, &[]).await.map_err(sql(doing))?;
-        let values = |row: &Row| (0..row.len()).map(|at| row.get::<_, Option<&str>>(at).map(|value| cut(value, chars))).collect();
-        let mut rows = found.iter().map(values).collect();
+        let values = |row: &Row| (0..row.len()).map(|at| Ok(row.cell::<Option<&str>>(at)?.map(|value| cut(value, chars)))).collect();
+        let mut rows = found.iter().map(values).collect::<Result<_>>()?;
         let next_cursor = end_page(&mut rows, offset, ROWS);
-        Ok(DataRows { columns: columns.iter().map(|column| column.get(0)).collect(), rows, next_cursor })
+        Ok(DataRows { columns: first_column(&columns)?, rows, next_cursor })
     }
 }
 
 /// In the order of the primary key, if there is one. Only the rows of the page are converted to text.
-fn select(table: &str, columns: &[Row], chars: usize, offset: u64) -> String {
-    let value = |column: &Row| match (column.get::<_, &str>(1), column.get(2)) {
-        (name, true) => format!("pg_catalog.substr({name}, 1, {chars})::text"),
-        (name, false) => format!("pg_catalog.substr({name}::text, 1, {chars} + 1)"),
-    };
-    let mut key: Vec<(i32, &str)> = columns.iter().filter_map(|column| Some((column.get::<_, Option<i32>>(3)?, column.get(1)))).collect();
+fn select(table: &str, columns: &[Row], chars: usize, offset: u64) -> Result<String> {
+    let mut values = vec![];
+    let mut key = vec![];
+    for column in columns {
+        let name: &str = column.cell(1)?;
+        values.push(match column.cell(2)? {
+            true => format!("pg_catalog.substr({name}, 1, {chars})::text"),
+            false => format!("pg_catalog.substr({name}::text, 1, {chars} + 1)"),
+        });
+        key.extend(column.cell::<Option<i32>>(3)?.map(|place| (place, name)));
+    }
     key.sort_unstable();
     let order = if key.is_empty() { String::new() } else { format!("ORDER BY {}", Vec::from_iter(key.iter().map(|k| k.1)).join(", ")) };
-    let values = Vec::from_iter(columns.iter().map(value)).join(", ");
-    format!("SELECT {values} FROM (SELECT * FROM {table} {order} LIMIT {ROWS} + 1 OFFSET {offset}) page")
+    Ok(format!("SELECT {} FROM (SELECT * FROM {table} {order} LIMIT {ROWS} + 1 OFFSET {offset}) page", values.join(", ")))
 }

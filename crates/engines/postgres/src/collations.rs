@@ -2,6 +2,7 @@
 //! one accepts duplicates. PostgreSQL records the version of the rules for each database and each named collation.
 
 use crate::{
+    cells::Cells,
     connect::{Session, admin, admin_in, sql},
     names::Name,
 };
@@ -66,7 +67,7 @@ pub(super) enum Scope {
 pub(super) async fn databases(node: &Node) -> Result<Vec<Name>> {
     const ALL: &str = "SELECT textsend(datname::text) FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1";
     let rows = admin(node).await?.query(ALL, &[]).await.map_err(sql("listing the databases"))?;
-    Ok(rows.iter().map(|row| Name::new(row.get(0))).collect())
+    rows.iter().map(|row| Ok(Name::new(row.cell(0)?))).collect()
 }
 
 pub(super) async fn changed(node: &Node) -> Result<Vec<String>> {
@@ -75,7 +76,7 @@ pub(super) async fn changed(node: &Node) -> Result<Vec<String>> {
         let Some(session) = admin_in(node, &database).await? else { continue };
         let versions = format!("{CHANGED} SELECT textsend(name), recorded, actual FROM changed");
         for row in session.query(&versions, &[]).await.map_err(sql("comparing the versions of collations"))? {
-            let (name, recorded, actual): (_, &str, &str) = (shown(&Name::new(row.get(0)).to_string()), row.get(1), row.get(2));
+            let (name, recorded, actual): (_, &str, &str) = (shown(&Name::new(row.cell(0)?).to_string()), row.cell(1)?, row.cell(2)?);
             all.insert(format!("collation {name} was version {} and is {}", shown(recorded), shown(actual)));
         }
     }
@@ -107,9 +108,9 @@ pub(super) async fn reindex(node: &Node, scope: Scope, progress: &Progress) -> R
             if progress.is_cancelled() {
                 return Err(Error::conflict(ErrorCode::Cancelled, "rebuilding the indexes was cancelled"));
             }
-            let name = format!("index {} in database {}", shown(&Name::new(row.get(1)).to_string()), shown(&database.to_string()));
+            let name = format!("index {} in database {}", shown(&Name::new(row.cell(1)?).to_string()), shown(&database.to_string()));
             progress.say(&format!("rebuilding {name}"));
-            match rebuild(&session, row.get(0)).await? {
+            match rebuild(&session, row.cell(0)?).await? {
                 None => rebuilt += 1,
                 Some(why) => failures.push(format!("{name}: {why}")),
             }

@@ -2,6 +2,7 @@
 //! over without a restart.
 
 use crate::{
+    cells::Cells,
     config::config_files,
     connect::{Session, admin, as_configured, sql},
     edition,
@@ -49,14 +50,15 @@ async fn take_over(node: &Node, session: &Session, changed: Vec<FileSpec>) -> Re
 }
 
 /// The first setting in the files that the server did not take, for another reason than that it
-/// waits for a restart.
+/// waits for a restart. A setting that was removed and waits for a restart has a row without name and file.
 async fn refused(session: &Session) -> Result<Option<(String, String)>> {
     const REFUSED: &str = "
 SELECT coalesce(f.name, f.sourcefile), coalesce(f.setting, f.error) FROM pg_file_settings f
- WHERE f.error IS NOT NULL AND NOT EXISTS (SELECT FROM pg_settings s WHERE s.name = f.name AND s.pending_restart)
+ WHERE f.error IS NOT NULL AND coalesce(f.name, f.sourcefile) IS NOT NULL
+   AND NOT EXISTS (SELECT FROM pg_settings s WHERE s.name = f.name AND s.pending_restart)
  ORDER BY f.seqno LIMIT 1";
     let row = session.query_opt(REFUSED, &[]).await.map_err(sql("reading which settings were rejected"))?;
-    Ok(row.map(|row| (row.get(0), row.get(1))))
+    row.map(|row| Ok((row.cell(0)?, row.cell(1)?))).transpose()
 }
 
 fn differs(file: &FileSpec) -> bool {

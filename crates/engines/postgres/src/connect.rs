@@ -3,6 +3,7 @@
 
 use crate::{
     access::{ADMIN, REPLICATION, port, socket},
+    cells::Cells,
     names::{Name, Naming},
     own,
 };
@@ -16,7 +17,11 @@ use mainstay_engine_support::served_instance;
 use mainstay_model::{Error, ErrorCode};
 use std::{ops::Deref, time::Duration};
 use tokio::{task::JoinHandle, time::Instant};
-use tokio_postgres::{Client, Config, NoTls, error::SqlState};
+use tokio_postgres::{
+    Client, Config, NoTls,
+    error::SqlState,
+    types::{WasNull, WrongType},
+};
 
 /// A connected client. Dropping it says good-bye, and the server lets go of everything the session holds: a
 /// running base backup, temporary slots. One that is still busy is cut off.
@@ -232,8 +237,16 @@ fn reading(whom: &str, e: &tokio_postgres::Error) -> Error {
 pub fn sql(doing: &str) -> impl Fn(tokio_postgres::Error) -> Error {
     move |e| match e.as_db_error() {
         Some(_) => Error::failed(ErrorCode::EngineRefused, format!("{doing}: {}", words(&e))),
+        None if is_unexpected(&e) => {
+            Error::failed(ErrorCode::EngineRefused, format!("{doing}: PostgreSQL sent an unexpected reply: {}", words(&e)))
+        }
         None => Error::unavailable(ErrorCode::EngineLost, format!("{doing}: lost the connection to PostgreSQL: {}", words(&e))),
     }
+}
+
+/// A value that is NULL or of another type than expected. The connection is intact, and trying again changes nothing.
+fn is_unexpected(e: &tokio_postgres::Error) -> bool {
+    std::error::Error::source(e).is_some_and(|source| source.is::<WasNull>() || source.is::<WrongType>())
 }
 
 fn words(e: &tokio_postgres::Error) -> String {
@@ -261,7 +274,7 @@ pub(super) async fn databases(session: &Session) -> Result<Vec<(u32, Name)>> {
     const DATABASES: &str = "SELECT oid, textsend(datname::text) FROM pg_database
                               WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate ORDER BY datname";
     let rows = session.query(DATABASES, &[]).await.map_err(sql("listing the databases"))?;
-    Ok(rows.iter().map(|row| (row.get(0), Name::new(row.get(1)))).collect())
+    rows.iter().map(|row| Ok((row.cell(0)?, Name::new(row.cell(1)?)))).collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use crate::{
     Postgres,
     accounts::{RESERVED_DATABASES, create_database},
+    cells::Cells,
     connect::{admin, ident, sql},
     grants,
     names::{self, Name},
@@ -20,11 +21,11 @@ impl Databases for Postgres {
                             WHERE NOT datistemplate AND datname <> 'postgres' ORDER BY datname";
         let rows = admin(node).await?.query(ALL, &[]).await.map_err(sql("listing the databases"))?;
         let database = |row: &tokio_postgres::Row| {
-            let name = Name::new(row.get(0)).to_string();
+            let name = Name::new(row.cell(0)?).to_string();
             let default = node.plan.accounts.user.database.as_ref() == Some(&name);
-            Database { name, size_bytes: row.get::<_, Option<i64>>(1).map(i64::unsigned_abs), default }
+            Ok(Database { name, size_bytes: row.count(1)?, default })
         };
-        Ok(rows.iter().map(database).collect())
+        rows.iter().map(database).collect()
     }
 
     fn check_name(&self, name: &str) -> Result<()> {

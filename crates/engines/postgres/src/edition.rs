@@ -5,6 +5,7 @@
 //! upgrade of its package nobody can use it before it is updated, and Mainstay has to go on then.
 
 use crate::{
+    cells::Cells,
     connect::{Session, admin, admin_in, as_user, first_in, sql},
     names::Name,
     tools::{SHORT, Tool},
@@ -151,7 +152,7 @@ impl Edition {
         const DATABASES: &str = "SELECT textsend(datname::text) FROM pg_database WHERE datallowconn AND datname <> 'postgres'";
         let update = format!("ALTER EXTENSION {} UPDATE", self.extension);
         for row in admin(node).await?.query(DATABASES, &[]).await.map_err(sql("listing the databases"))? {
-            let database = Name::new(row.get(0));
+            let database = Name::new(row.cell(0)?);
             match first_in(node, &database, &update).await {
                 Err(e) if e.code() != Some(&SqlState::UNDEFINED_OBJECT) && e.code() != Some(&SqlState::INVALID_CATALOG_NAME) => {
                     tracing::warn!(node = %node.plan.name, "{} in database {database} was not updated: {e}", self.title);

@@ -7,6 +7,7 @@
 use crate::{
     Postgres,
     access::ADMIN,
+    cells::Cells,
     connect::{Session, admin_in, ident, literal, sql},
     edition::{self, library},
     monitoring::{STATEMENTS, TRACK, allow_reset},
@@ -102,11 +103,11 @@ SELECT e.name::text, e.default_version, e.installed_version, coalesce(e.comment,
   LEFT JOIN pg_available_extension_versions v ON v.name = e.name AND v.version = e.default_version";
     let rows = session.query(AVAILABLE, &[]).await.map_err(sql("reading the available extensions"))?;
     let one = |row: tokio_postgres::Row| {
-        let version = row.get::<_, Option<String>>("default_version").unwrap_or_default();
-        let (created, about, is_trusted) = (row.get("installed_version"), row.get("about"), row.get("trusted"));
-        (row.get("name"), Found { version, created, about, is_trusted })
+        let version = row.cell::<Option<String>>("default_version")?.unwrap_or_default();
+        let (created, about, is_trusted) = (row.cell("installed_version")?, row.cell("about")?, row.cell("trusted")?);
+        Ok((row.cell("name")?, Found { version, created, about, is_trusted }))
     };
-    Ok(rows.into_iter().map(one).collect())
+    rows.into_iter().map(one).collect()
 }
 
 async fn session(node: &Node) -> Result<Session> {
@@ -181,7 +182,11 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
     let row = session.query_opt(PLACE, &[&name, &schema]).await.map_err(sql(&doing))?;
     let create = format!("CREATE EXTENSION {extension} SCHEMA {place} CASCADE");
     let create = if found.is_trusted { format!("SET LOCAL ROLE {user}; {create}; RESET ROLE") } else { create };
-    let statements = match row.map(|row| (row.get(0), row.get(1))) {
+    let present = match row {
+        Some(row) => Some((row.cell(0)?, row.cell(1)?)),
+        None => None,
+    };
+    let statements = match present {
         Some((true, _)) => String::new(),
         Some((false, true)) => format!("ALTER EXTENSION {extension} SET SCHEMA {place}"),
         Some((false, false)) => format!("DROP EXTENSION {extension}; {create}"),

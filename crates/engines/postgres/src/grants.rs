@@ -52,8 +52,8 @@ SELECT format('REVOKE %I FROM %I GRANTED BY %I', r.rolname, m.rolname, coalesce(
  WHERE m.rolname = $1 AND r.rolname IN ($2, 'pg_write_all_data') AND r.rolname <> ALL($3)
     OR r.rolname = $1 AND m.rolname = $2 AND $2 = ANY($3)";
     let doing = format!("granting the rights of user {}", shown(&user.name));
-    let revokes = session.query(UNWANTED, &[&user.name, &owner, &wanted]).await.map_err(sql(&doing))?;
-    let mut statements: Vec<String> = revokes.iter().map(|row| format!("{} CASCADE", row.get::<_, &str>(0))).collect();
+    let revokes: Vec<String> = session.query_scalar(UNWANTED, &[&user.name, &owner, &wanted]).await.map_err(sql(&doing))?;
+    let mut statements: Vec<String> = revokes.iter().map(|revoke| format!("{revoke} CASCADE")).collect();
     let role = ident(&user.name);
     statements.extend(wanted.iter().map(|granted| format!("GRANT {} TO {role}", ident(granted))));
     statements.push(match owns_all(user) {

@@ -12,6 +12,7 @@
 use crate::{
     Postgres,
     capture::source::capture,
+    cells::{Cells, first_column},
     connect::{Session, admin, admin_in, databases, ident, sql},
     names::Name,
 };
@@ -118,7 +119,7 @@ async fn hold_writes(session: &Session, database: &Name, at_most: Duration) -> R
     let doing = format!("pausing writes to {database}");
     session.batch_execute(&limits).await.map_err(refusal(&doing))?;
     let rows = session.query(TABLES, &[]).await.map_err(sql(&doing))?;
-    let tables: Vec<_> = rows.iter().map(|t| (Name::new(t.get(0)), Name::new(t.get(1)))).collect();
+    let tables: Vec<_> = rows.iter().map(|t| Ok((Name::new(t.cell(0)?), Name::new(t.cell(1)?)))).collect::<Result<_>>()?;
     let named: Option<Vec<String>> =
         tables.iter().map(|(schema, table)| Some(format!("{}.{}", ident(schema.as_str()?), ident(table.as_str()?)))).collect();
     let lock = match named {
@@ -226,7 +227,7 @@ impl Locked {
         let doing = "looking for sessions that can write";
         self.first.batch_execute("SELECT pg_stat_clear_snapshot()").await.map_err(sql(doing))?;
         let rows = self.first.query(ENTERED, &[]).await.map_err(sql(doing))?;
-        Ok(rows.iter().map(|row| row.get(0)).collect())
+        first_column(&rows)
     }
 
     fn covers(&self, entered: &BTreeSet<u32>) -> bool {

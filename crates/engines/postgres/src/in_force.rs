@@ -53,7 +53,7 @@ pub(super) async fn waiting(session: &Session, node: &Node) -> Result<Vec<Waitin
 
 async fn ask(session: &Session, wanted: &[Wanted]) -> Result<BTreeMap<String, Reported>, Error> {
     let names: Vec<&str> = wanted.iter().map(|w| w.name).collect();
-    Ok(session.query(SETTINGS, &[&names]).await?.iter().map(|row| (row.get("name"), Reported::of(row))).collect())
+    session.query(SETTINGS, &[&names]).await?.iter().map(|row| Ok((row.try_get("name")?, Reported::of(row)?))).collect()
 }
 
 struct Reported {
@@ -65,8 +65,13 @@ struct Reported {
 }
 
 impl Reported {
-    fn of(row: &Row) -> Reported {
-        Reported { setting: row.get("setting"), unit: row.get("unit"), boot: row.get("boot_val"), from_file: row.get("from_file") }
+    fn of(row: &Row) -> Result<Reported, Error> {
+        Ok(Reported {
+            setting: row.try_get("setting")?,
+            unit: row.try_get("unit")?,
+            boot: row.try_get("boot_val")?,
+            from_file: row.try_get("from_file")?,
+        })
     }
 }
 

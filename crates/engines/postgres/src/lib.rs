@@ -4,7 +4,6 @@
 //! stop, a look that nothing is missing, and a promotion; a backup is the data directory itself,
 //! read while it changes, with the log that makes it consistent; a restore is that directory
 //! brought up out of everybody's reach, judged by PostgreSQL's own tools, and only then served.
-#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests own their files"))]
 
 mod access;
 mod accounts;
@@ -13,6 +12,7 @@ mod assertion_queries;
 mod bootstrap;
 mod browse;
 mod capture;
+mod cells;
 mod collations;
 mod config;
 mod configure;

@@ -2,6 +2,7 @@
 
 use crate::{
     access::{ADMIN, REPLICATION},
+    cells::{Cells, first_column},
     collations::databases,
     connect::{Session, admin, admin_in, admin_named, as_owner, literal, own_database, sql},
     names::Name,
@@ -37,8 +38,9 @@ pub(super) async fn after_script(node: &Node) -> Result<Vec<String>> {
     Ok(notes)
 }
 
-fn names(rows: &[tokio_postgres::Row]) -> String {
-    rows.iter().map(|row| shown(&Name::new(row.get(0)).to_string())).collect::<Vec<_>>().join(", ")
+fn names(rows: &[tokio_postgres::Row]) -> Result<String> {
+    let all: Vec<&[u8]> = first_column(rows)?;
+    Ok(all.into_iter().map(|name| shown(&Name::new(name).to_string())).collect::<Vec<_>>().join(", "))
 }
 
 /// Their rows would appear when somebody commits them.
@@ -46,8 +48,8 @@ async fn roll_back_prepared(node: &Node) -> Result<()> {
     let doing = "rolling back prepared transactions";
     let all = "SELECT textsend(database::text), format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts";
     for row in admin(node).await?.query(all, &[]).await.map_err(sql(doing))? {
-        if let Some(session) = admin_in(node, &Name::new(row.get(0))).await? {
-            session.batch_execute(row.get(1)).await.map_err(sql(doing))?;
+        if let Some(session) = admin_in(node, &Name::new(row.cell(0)?)).await? {
+            session.batch_execute(row.cell(1)?).await.map_err(sql(doing))?;
         }
     }
     Ok(())
@@ -58,7 +60,7 @@ async fn drop_databases(node: &Node, keep: &[String]) -> Result<Vec<String>> {
         "SELECT textsend(datname::text), oid FROM pg_database WHERE datname NOT IN ('postgres', 'template0', 'template1') ORDER BY 1";
     let (session, doing) = (admin(node).await?, "deleting the other databases");
     let all = session.query(OTHERS, &[]).await.map_err(sql(doing))?;
-    let is = |row: &tokio_postgres::Row, name: &str| row.get::<_, &[u8]>(0) == name.as_bytes();
+    let is = |row: &tokio_postgres::Row, name: &str| row.cell::<&[u8]>(0).is_ok_and(|found| found == name.as_bytes());
     let mut notes: Vec<String> = keep
         .iter()
         .filter(|name| *name != own_database(node))
@@ -70,14 +72,15 @@ async fn drop_databases(node: &Node, keep: &[String]) -> Result<Vec<String>> {
     let others: Vec<_> = all.into_iter().filter(|row| !is(row, own_database(node)) && !keep.iter().any(|name| is(row, name))).collect();
     for row in &others {
         // A name need not be valid text, and DROP DATABASE cannot run in a block.
-        let (oid, stand_in) = (row.get::<_, u32>(1), format!("mainstay_dropped_{}", row.get::<_, u32>(1)));
+        let (oid, stand_in) = (row.cell::<u32>(1)?, format!("mainstay_dropped_{}", row.cell::<u32>(1)?));
         let rename = format!("UPDATE pg_database SET datname = '{stand_in}', datistemplate = false WHERE oid = {oid}");
         for statement in [rename, format!("DROP DATABASE {stand_in} WITH (FORCE)")] {
             session.batch_execute(&statement).await.map_err(sql(doing))?;
         }
     }
     if !others.is_empty() {
-        notes.push(format!("left out, as the script does not run there: database {}; --keep-database keeps one unchanged", names(&others)));
+        notes
+            .push(format!("left out, as the script does not run there: database {}; --keep-database keeps one unchanged", names(&others)?));
     }
     Ok(notes)
 }
@@ -94,7 +97,8 @@ async fn disable_logins(node: &Node) -> Result<Option<String>> {
     );
     session.batch_execute(&disable).await.map_err(sql(doing))?;
     let way_out = "to enable one, add ALTER ROLE … LOGIN PASSWORD '…' to the script, or use `mainstay db-user enable`";
-    Ok((!roles.is_empty()).then(|| format!("the passwords of the source do not work on the copy: role {}; {way_out}", names(&roles))))
+    let named = names(&roles)?;
+    Ok((!roles.is_empty()).then(|| format!("the passwords of the source do not work on the copy: role {named}; {way_out}")))
 }
 
 /// They have passwords of other servers, which have the original data.
@@ -105,7 +109,8 @@ async fn drop_user_mappings(session: &Session) -> Result<Option<String>> {
     let servers =
         session.query("SELECT DISTINCT textsend(srvname::text) FROM pg_user_mappings ORDER BY 1", &[]).await.map_err(sql(doing))?;
     session.batch_execute(DROP).await.map_err(sql(doing))?;
-    Ok((!servers.is_empty()).then(|| format!("left out: the user mappings of foreign server {}", names(&servers))))
+    let named = names(&servers)?;
+    Ok((!servers.is_empty()).then(|| format!("left out: the user mappings of foreign server {named}")))
 }
 
 /// TimescaleDB's continuous aggregates. Their queries and triggers are the user's, so the user does this.
@@ -117,7 +122,7 @@ async fn refill_aggregates(node: &Node, admin: &Session) -> Result<Vec<String>> 
     if !admin.query_one_scalar::<bool, _>(HAS_THEM, &[]).await.map_err(sql(doing))? {
         return Ok(vec![]);
     }
-    let views: Vec<String> = admin.query(ALL, &[]).await.map_err(sql(doing))?.iter().map(|row| row.get(0)).collect();
+    let views: Vec<String> = admin.query_scalar(ALL, &[]).await.map_err(sql(doing))?;
     let (owner, mut notes) = (as_owner(node).await?, vec![]);
     for view in &views {
         owner.batch_execute(&format!("TRUNCATE {view}")).await.map_err(sql(doing))?;

@@ -1,6 +1,7 @@
 //! What the cluster's user needs to watch its server, and the view that top queries are read from.
 
 use crate::{
+    cells::Cells,
     connect::{Session, admin, ident, literal, sql},
     roles::needs_admin_option,
 };
@@ -20,14 +21,14 @@ SELECT NOT has_parameter_privilege(oid, 'session_replication_role', 'SET'),
     let (name, doing) = (&node.plan.accounts.user.user, "setting up monitoring");
     let Some(missing) = session.query_opt(MISSING, &[name]).await.map_err(sql(doing))? else { return Ok(()) };
     let (user, mut statements) = (ident(name), vec![]);
-    if missing.get(0) {
+    if missing.cell(0)? {
         statements.push(format!("GRANT pg_monitor, pg_signal_backend TO {user} WITH ADMIN OPTION"));
         statements.push(format!("GRANT SET ON PARAMETER session_replication_role TO {user}"));
         if needs_admin_option(node) {
             statements.push(format!("GRANT pg_read_all_data, pg_write_all_data TO {user} WITH ADMIN TRUE, INHERIT FALSE"));
         }
     }
-    if missing.get(1) {
+    if missing.cell(1)? {
         statements.extend([format!("CREATE EXTENSION IF NOT EXISTS {STATEMENTS} SCHEMA public"), allow_reset(node)]);
     }
     if statements.is_empty() {

@@ -2,6 +2,7 @@
 
 use crate::{
     Postgres,
+    cells::first_column,
     connect::{admin, sql},
 };
 use async_trait::async_trait;
@@ -46,7 +47,7 @@ impl Pooler for Postgres {
 
     async fn users(&self, node: &Node) -> Result<Secret> {
         let rows = admin(node).await?.query(LINES, &[]).await.map_err(sql("reading the users for the pooler"))?;
-        Ok(Secret::new(rows.iter().map(|row| row.get::<_, &str>(0)).collect::<String>()))
+        Ok(Secret::new(first_column::<&str, String>(&rows)?))
     }
 
     fn files(&self, dir: &Path, pooling: &Pooling, users: Option<&Secret>) -> Vec<FileSpec> {

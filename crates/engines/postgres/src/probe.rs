@@ -78,19 +78,19 @@ pub(super) struct Standing {
 impl Standing {
     pub async fn look(session: &Session) -> Result<Standing, tokio_postgres::Error> {
         let row = session.query_one(WHERE, &[]).await?;
-        let bytes = |column: &str| row.get::<_, Option<&str>>(column).and_then(parse_lsn);
+        let bytes = |column: &str| row.try_get::<_, Option<&str>>(column).map(|text| text.and_then(parse_lsn));
         Ok(Standing {
-            recovering: row.get("recovering"),
-            system: row.get("system"),
-            timeline: row.get::<_, Option<i32>>("timeline").and_then(|t| u32::try_from(t).ok()),
-            held: bytes("held"),
-            replayed: bytes("replayed"),
-            link: row.get("link"),
-            receiver: row.get("receiver"),
-            spoken_to: row.get("spoken_to"),
-            newest: row.get::<_, Option<i32>>("newest").and_then(|t| u32::try_from(t).ok()),
-            sent: bytes("sent"),
-            since: row.get("since"),
+            recovering: row.try_get("recovering")?,
+            system: row.try_get("system")?,
+            timeline: row.try_get::<_, Option<i32>>("timeline")?.and_then(|t| u32::try_from(t).ok()),
+            held: bytes("held")?,
+            replayed: bytes("replayed")?,
+            link: row.try_get("link")?,
+            receiver: row.try_get("receiver")?,
+            spoken_to: row.try_get("spoken_to")?,
+            newest: row.try_get::<_, Option<i32>>("newest")?.and_then(|t| u32::try_from(t).ok()),
+            sent: bytes("sent")?,
+            since: row.try_get("since")?,
         })
     }
 
@@ -148,14 +148,14 @@ fn starting(now: Time, e: &tokio_postgres::Error) -> Observed {
 
 async fn observe(session: &Session, node: &Node, now: Time) -> Result<Observed, tokio_postgres::Error> {
     let (standing, who, waiting) = tokio::try_join!(settled(session), session.query_one(WHO, &[]), waiting(session, node))?;
-    let lost: Option<String> = who.get("lost");
+    let lost: Option<String> = who.try_get("lost")?;
     let mut seen = Observed {
         state: EngineState::Ready,
         role: Some(if standing.recovering { NodeRole::Replica } else { NodeRole::Primary }),
         position: standing.position(),
-        connections: u64::try_from(who.get::<_, i64>("clients")).ok(),
-        replicas: who.get("replicas"),
-        waits_for_replica: (!standing.recovering).then(|| who.get("waits")),
+        connections: u64::try_from(who.try_get::<_, i64>("clients")?).ok(),
+        replicas: who.try_get("replicas")?,
+        waits_for_replica: (!standing.recovering).then(|| who.try_get("waits")).transpose()?,
         detail: lost.map(|slots| format!("WAL that {slots} needed was deleted; rebuild these nodes")),
         waiting,
         ..Observed::unknown(now, "")

@@ -4,6 +4,7 @@
 use crate::{
     access::REPLICATION,
     bootstrap::is_complete,
+    cells::Cells,
     config::{auto_conf, following, pass_file, pass_file_spec, read_auto_conf, slot_name},
     connect::{Session, admin, peer, sql},
     tools::{LONG, Tool},
@@ -123,7 +124,7 @@ pub(super) async fn drop_stale_slots(session: &Session) -> Result<()> {
     const STALE: &str = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary AND NOT active";
     let rows = session.query(STALE, &[]).await.map_err(sql("looking for replication slots"))?;
     for row in rows {
-        drop_slot(session, row.get(0)).await?;
+        drop_slot(session, row.cell(0)?).await?;
     }
     Ok(())
 }

@@ -218,8 +218,8 @@ async fn rename_one(session: &Session, noun: &str, old: Option<&String>, new: &s
         "role" => "SELECT rolname::text FROM pg_roles WHERE rolname IN ($1, $2)",
         _ => "SELECT datname::text FROM pg_database WHERE datname IN ($1, $2)",
     };
-    let rows = session.query(known, &[&old, &new]).await.map_err(sql(&doing))?;
-    let has = |name: &str| rows.iter().any(|row| row.get::<_, &str>(0) == name);
+    let found: Vec<String> = session.query_scalar(known, &[&old, &new]).await.map_err(sql(&doing))?;
+    let has = |name: &str| found.iter().any(|known| known == name);
     if !has(old) {
         return Ok(());
     }

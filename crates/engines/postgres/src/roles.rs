@@ -4,6 +4,7 @@
 
 use crate::{
     access::{ADMIN, REPLICATION},
+    cells::first_column,
     connect::{admin, literal, sql},
     names::Name,
 };
@@ -87,6 +88,7 @@ pub(super) async fn lost_by_upgrade(node: &Node, to: &Node) -> Result<Vec<String
              the upgrade"
         )
     };
-    let roles = rows.iter().map(|row| Name::new(row.get(0)).to_string()).filter(|role| node.plan.accounts.find(role).is_none());
+    let names: Vec<&[u8]> = first_column(&rows)?;
+    let roles = names.into_iter().map(|name| Name::new(name).to_string()).filter(|role| node.plan.accounts.find(role).is_none());
     Ok(roles.map(|role| warning(shown(&role))).collect())
 }

@@ -10,6 +10,7 @@ mod wire;
 
 use crate::{
     Postgres,
+    cells::Cells,
     connect::{admin, sql},
 };
 use async_trait::async_trait;
@@ -58,7 +59,7 @@ impl Sessions for Postgres {
 
     async fn verifiers(&self, node: &Node) -> Result<Verifiers> {
         let rows = admin(node).await?.query(login::STORED_KEYS, &[]).await.map_err(sql("reading the verifiers of passwords"))?;
-        Ok(rows.iter().map(|row| (row.get(0), Secret::new(row.get::<_, String>(1)))).collect())
+        rows.iter().map(|row| Ok((row.cell(0)?, Secret::new(row.cell::<String>(1)?)))).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::{
     Postgres,
     access::{ADMIN, port},
+    cells::Cells,
     config::{auto_conf, read_auto_conf},
     connect::{Session, admin, ident, literal, sql},
     names::Name,
@@ -79,20 +80,18 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
 
 async fn list(session: &Session) -> Result<Vec<ReplicationSlot>> {
     let slot = |row: &tokio_postgres::Row| {
-        let (lost, bytes) = (row.get::<_, bool>(3), |at: usize| row.get::<_, Option<i64>>(at).and_then(|n| u64::try_from(n).ok()));
-        let (database, retained_bytes) =
-            (Name::new(row.get::<_, Option<&[u8]>>(1).unwrap_or_default()).to_string(), bytes(4).filter(|_| !lost));
-        ReplicationSlot {
-            name: row.get(0),
-            database,
-            active: row.get(2),
-            retained_bytes,
-            limit_bytes: bytes(5),
+        let lost: bool = row.cell(3)?;
+        Ok(ReplicationSlot {
+            name: row.cell(0)?,
+            database: Name::new(row.cell::<Option<&[u8]>>(1)?.unwrap_or_default()).to_string(),
+            active: row.cell(2)?,
+            retained_bytes: row.count(4)?.filter(|_| !lost),
+            limit_bytes: row.count(5)?,
             lost,
-            failover: row.get(6),
-        }
+            failover: row.cell(6)?,
+        })
     };
-    Ok(session.query(ALL, &[]).await.map_err(sql("listing the replication slots"))?.iter().map(slot).collect())
+    session.query(ALL, &[]).await.map_err(sql("listing the replication slots"))?.iter().map(slot).collect()
 }
 
 /// Only the replication protocol can do this, and only with a slot that is not in use: its consumer has to connect again.

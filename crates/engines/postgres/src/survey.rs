@@ -2,6 +2,7 @@
 //! restore.
 
 use crate::{
+    cells::Cells,
     connect::{Session, admin_in, databases, sql},
     edition,
     names::Name,
@@ -47,7 +48,8 @@ impl Survey {
     pub async fn take(node: &Node, session: &Session) -> Result<Survey> {
         const ROLES: &str = "SELECT textsend(rolname::text) FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY rolname";
         let roles = session.query(ROLES, &[]).await.map_err(sql("listing the roles"))?;
-        let mut survey = Survey { roles: roles.iter().map(|row| Name::new(row.get(0)).to_string()).collect(), ..Survey::default() };
+        let roles = roles.iter().map(|row| Ok(Name::new(row.cell(0)?).to_string())).collect::<Result<_>>()?;
+        let mut survey = Survey { roles, ..Survey::default() };
         for (_, database) in databases(session).await? {
             survey.database(node, &database).await?;
         }
@@ -60,8 +62,8 @@ impl Survey {
         let tables = session.query(TABLES, &[]).await.map_err(sql(&format!("counting the tables of {database}")))?;
         self.tables.insert(format!("tables.{database}"), tables.len() as u64);
         for row in tables.iter().take(TABLES_LISTED) {
-            let Some(rows) = row.get::<_, Option<i64>>("rows") else { continue };
-            self.rows.insert(format!("live_rows.{database}.{}", Name::new(row.get("name"))), rows.unsigned_abs());
+            let Some(rows) = row.cell::<Option<i64>>("rows")? else { continue };
+            self.rows.insert(format!("live_rows.{database}.{}", Name::new(row.cell("name")?)), rows.unsigned_abs());
         }
         if let Some(edition) = edition::of(node) {
             self.extension.extend(edition.version(&session).await?.map(|version| (edition.extension.to_string(), version)));

@@ -2,6 +2,7 @@
 
 use crate::{
     Postgres,
+    cells::Cells,
     connect::{Session, admin, sql},
     probe::Standing,
     tools::parse_lsn,
@@ -71,7 +72,13 @@ impl Watch for Session {
         let (standing, rows) = asked.map_err(sql("reading what the replicas have"))?;
         let position = standing.position().filter(|_| !standing.recovering);
         let position = position.ok_or_else(|| Error::conflict(ErrorCode::NotPrimary, "the node is not the primary"))?;
-        Ok((position, rows.iter().filter_map(|row| Some((row.get(0), parse_lsn(row.get(1))?))).collect()))
+        let mut confirmed = BTreeMap::new();
+        for row in rows {
+            if let Some(bytes) = row.cell::<Option<&str>>(1)?.and_then(parse_lsn) {
+                confirmed.insert(row.cell(0)?, bytes);
+            }
+        }
+        Ok((position, confirmed))
     }
 }
 

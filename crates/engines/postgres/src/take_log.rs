@@ -162,6 +162,7 @@ fn copy(segment: &Segment, own: &Path, replayed: u64, to: &Path) -> io::Result<(
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::*;
     use std::fs::File;

@@ -2,6 +2,7 @@
 //! wherever it had to recover; only a clean stop of the primary keeps them.
 
 use crate::{
+    cells::Cells,
     connect::{Session, admin, admin_in, databases, sql},
     names::Name,
 };
@@ -34,7 +35,8 @@ pub(super) async fn all(node: &Node) -> Result<Vec<UnloggedTable>> {
 /// One that is empty loses nothing and is not named.
 pub(super) async fn of_database(node: &Node, session: &Session, database: &Name) -> Result<Vec<UnloggedTable>> {
     let rows = session.query(TABLES, &[]).await.map_err(sql(&format!("looking for unlogged tables of {database}")))?;
-    let found: Vec<_> = rows.iter().map(|row| (Name::new(row.get(0)), row.get::<_, Vec<String>>(1), row.get::<_, i64>(2))).collect();
+    let found: Vec<_> =
+        rows.iter().map(|row| Ok((Name::new(row.cell(0)?), row.cell::<Vec<String>>(1)?, row.cell::<i64>(2)?))).collect::<Result<_>>()?;
     if found.is_empty() {
         return Ok(vec![]);
     }

@@ -40,8 +40,7 @@ impl Upgrades for Postgres {
         let mut created: BTreeSet<String> = BTreeSet::new();
         for database in databases(node).await? {
             let Some(session) = admin_in(node, &database).await? else { continue };
-            let rows = session.query(CREATED, &[]).await.map_err(sql("listing the extensions"))?;
-            created.extend(rows.iter().map(|row| row.get::<_, String>(0)));
+            created.extend(session.query_scalar::<String, _>(CREATED, &[]).await.map_err(sql("listing the extensions"))?);
         }
         let is_missing = |name: &String| !edition::control(&to.installed.bin_dir, name).is_some_and(|file| host_files::is_file(&file));
         let version = &to.installed.version;
@@ -230,6 +229,7 @@ async fn statistics(node: &Node) -> Result<Check> {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::*;
 

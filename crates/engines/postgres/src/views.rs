@@ -1,6 +1,7 @@
 //! Fills the materialized views of a database anew.
 
 use crate::{
+    cells::Cells,
     connect::{Session, sql},
     names::Name,
 };
@@ -15,7 +16,7 @@ pub(super) async fn refill(admin: &Session) -> Result<Vec<(String, String)>> {
     admin.batch_execute("SET temp_file_limit = -1").await.map_err(sql(doing))?;
     let rows = admin.query(FILLED, &[]).await.map_err(sql(doing))?;
     let mut views: Vec<(u32, String, String)> =
-        rows.iter().map(|row| (row.get(0), shown(&Name::new(row.get(1)).to_string()), String::new())).collect();
+        rows.iter().map(|row| Ok((row.cell(0)?, shown(&Name::new(row.cell(1)?).to_string()), String::new()))).collect::<Result<_>>()?;
     for (view, ..) in &views {
         admin.batch_execute(&refresh(*view, "WITH NO DATA")).await.map_err(sql(doing))?;
     }

@@ -305,6 +305,7 @@ fn ended_at(line: &str) -> Option<Time> {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::*;
 

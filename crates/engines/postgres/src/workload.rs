@@ -2,6 +2,7 @@
 
 use crate::{
     Postgres,
+    cells::Cells,
     connect::{admin, admin_in, databases, sql},
     monitoring,
 };
@@ -23,12 +24,8 @@ pub(super) const TABLE_BYTES: &str = "
 (SELECT sum(greatest(p.relpages::bigint * 8192, (pg_stat_file(pg_relation_filepath(p.oid), true)).size))::bigint FROM pg_class p
   WHERE p.oid = ANY(ARRAY[c.oid, c.reltoastrelid] || ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid IN (c.oid, c.reltoastrelid))))";
 
-fn text(row: &Row, at: usize) -> Option<String> {
-    row.get::<_, Option<&[u8]>>(at).filter(|bytes| !bytes.is_empty()).map(|bytes| String::from_utf8_lossy(bytes).into_owned())
-}
-
-fn number(row: &Row, at: usize) -> Option<u64> {
-    row.get::<_, Option<i64>>(at).and_then(|n| u64::try_from(n).ok())
+fn text(row: &Row, at: usize) -> Result<Option<String>> {
+    Ok(row.cell::<Option<&[u8]>>(at)?.filter(|bytes| !bytes.is_empty()).map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
 }
 
 #[async_trait]
@@ -42,27 +39,27 @@ impl Workload for Postgres {
         );
         let session = |row: &Row| {
             let blocked_by: Vec<u64> =
-                row.get::<_, Option<Vec<i32>>>(9).into_iter().flatten().map(|pid| pid.unsigned_abs().into()).collect();
-            DbSession {
+                row.cell::<Option<Vec<i32>>>(9)?.into_iter().flatten().map(|pid| pid.unsigned_abs().into()).collect();
+            Ok(DbSession {
                 node: node.plan.name.clone(),
-                id: number(row, 0).unwrap_or_default(),
-                user: text(row, 1).unwrap_or_default(),
-                database: text(row, 2),
-                application: text(row, 3),
-                state: match row.get::<_, Option<&str>>(4) {
+                id: row.count(0)?.unwrap_or_default(),
+                user: text(row, 1)?.unwrap_or_default(),
+                database: text(row, 2)?,
+                application: text(row, 3)?,
+                state: match row.cell::<Option<&str>>(4)? {
                     _ if !blocked_by.is_empty() => DbSessionState::Blocked,
                     Some("idle") | None => DbSessionState::Idle,
                     Some("idle in transaction" | "idle in transaction (aborted)") => DbSessionState::IdleInTransaction,
                     Some(_) => DbSessionState::Active,
                 },
-                wait: text(row, 5),
-                seconds: row.get::<_, Option<f64>>(6).unwrap_or_default().max(0.0),
-                transaction_seconds: row.get::<_, Option<f64>>(7).map(|seconds| seconds.max(0.0)),
-                query: text(row, 8),
+                wait: text(row, 5)?,
+                seconds: row.cell::<Option<f64>>(6)?.unwrap_or_default().max(0.0),
+                transaction_seconds: row.cell::<Option<f64>>(7)?.map(|seconds| seconds.max(0.0)),
+                query: text(row, 8)?,
                 blocked_by,
-            }
+            })
         };
-        Ok(admin(node).await?.query(&all, &[]).await.map_err(sql("listing the sessions"))?.iter().map(session).collect())
+        admin(node).await?.query(&all, &[]).await.map_err(sql("listing the sessions"))?.iter().map(session).collect()
     }
 
     async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool> {
@@ -87,16 +84,18 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
                FROM public.pg_stat_statements LEFT JOIN pg_database d ON d.oid = dbid LEFT JOIN pg_roles r ON r.oid = userid
               WHERE toplevel AND coalesce(rolname, '') NOT IN ('mainstay', 'mainstay_replication')"
         );
-        let stats = |row: &Row| QueryStats {
-            id: row.get(0),
-            query: text(row, 1),
-            database: text(row, 2),
-            user: text(row, 3),
-            calls: number(row, 4).unwrap_or_default(),
-            total_seconds: row.get(5),
-            rows: number(row, 6),
+        let stats = |row: &Row| {
+            Ok(QueryStats {
+                id: row.cell(0)?,
+                query: text(row, 1)?,
+                database: text(row, 2)?,
+                user: text(row, 3)?,
+                calls: row.count(4)?.unwrap_or_default(),
+                total_seconds: row.cell(5)?,
+                rows: row.count(6)?,
+            })
         };
-        let all = session.query(&all, &[]).await.map_err(sql(doing))?.iter().map(stats).collect();
+        let all = session.query(&all, &[]).await.map_err(sql(doing))?.iter().map(stats).collect::<Result<_>>()?;
         Ok(Statements::Recorded { all, uptime_seconds })
     }
 
@@ -110,10 +109,16 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
         let mut largest = Largest::default();
         for (_, database) in databases(&admin(node).await?).await? {
             let Some(session) = admin_in(node, &database).await? else { continue };
-            largest.items.extend(session.query(&tables, &[]).await.map_err(sql("reading the sizes of the tables"))?.iter().map(|row| {
-                let (kind, size_bytes) = (LargeItem::TABLE.into(), number(row, 1).unwrap_or_default());
-                LargeItem { database: database.to_string(), name: text(row, 0), kind, size_bytes, rows: number(row, 2) }
-            }));
+            for row in &session.query(&tables, &[]).await.map_err(sql("reading the sizes of the tables"))? {
+                let (kind, size_bytes) = (LargeItem::TABLE.into(), row.count(1)?.unwrap_or_default());
+                largest.items.push(LargeItem {
+                    database: database.to_string(),
+                    name: text(row, 0)?,
+                    kind,
+                    size_bytes,
+                    rows: row.count(2)?,
+                });
+            }
             largest.keep_largest();
         }
         Ok(largest)
@@ -124,12 +129,12 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
         const TOTALS: &str = "SELECT sum(xact_commit + xact_rollback)::bigint, sum(blks_hit)::bigint, sum(blks_read)::bigint
                                 FROM pg_stat_database WHERE datname <> 'postgres'";
         let row = admin(node).await?.query_one(TOTALS, &[]).await.map_err(sql("reading its statistics"))?;
-        let [operations, cache_hits, cache_misses] = [0, 1, 2].map(|at| number(&row, at).unwrap_or_default());
+        let [operations, cache_hits, cache_misses] = [row.count(0)?, row.count(1)?, row.count(2)?].map(Option::unwrap_or_default);
         Ok(Counters { operations, cache_hits, cache_misses, evictions: None })
     }
 
     async fn data_bytes(&self, node: &Node) -> Result<u64> {
         const TOTAL: &str = "SELECT sum(pg_database_size(oid))::bigint FROM pg_database WHERE NOT datistemplate AND datname <> 'postgres'";
-        Ok(number(&admin(node).await?.query_one(TOTAL, &[]).await.map_err(sql("reading the size of the data"))?, 0).unwrap_or_default())
+        Ok(admin(node).await?.query_one(TOTAL, &[]).await.map_err(sql("reading the size of the data"))?.count(0)?.unwrap_or_default())
     }
 }

@@ -85,6 +85,8 @@ async fn all_at_once(bed: &Bed, node: &mut Node, parameters: &[Parameter]) {
         assert_has(bed, node, parameter, value, "after a restart").await;
     }
     assert_eq!(bed.engine.configure(node).await.unwrap(), Configured::Unchanged);
+    node.plan.settings.clear();
+    assert_eq!(bed.engine.configure(node).await.unwrap(), wanted, "all were removed while they were in force");
     node.plan.settings = parameters.iter().map(|p| (p.name.clone(), p.default.clone())).collect();
     bed.engine.configure(node).await.unwrap();
     bed.stop(node).await;

@@ -120,8 +120,8 @@ impl Sql {
     async fn fingerprint(&self) -> Result<Fingerprint> {
         let sql = "select count(*), coalesce(md5(string_agg(md5(o::text), '' order by id)), '') from orders o";
         let row = self.0.query_one(sql, &[]).await.map_err(refused)?;
-        let count: i64 = row.get(0);
-        Ok(Fingerprint { count: count.unsigned_abs(), what: "rows", sum: row.get(1) })
+        let count: i64 = row.try_get(0).map_err(refused)?;
+        Ok(Fingerprint { count: count.unsigned_abs(), what: "rows", sum: row.try_get(1).map_err(refused)? })
     }
 }
 

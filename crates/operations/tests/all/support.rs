@@ -130,11 +130,11 @@ impl Store {
 
     pub async fn texts(&self, text: &'static str) -> Vec<String> {
         let rows = sqlx::query(text).fetch_all(&self.pool).await.unwrap();
-        rows.iter().map(|r| r.get::<String, _>(0)).collect()
+        rows.iter().map(|r| r.try_get::<String, _>(0).unwrap()).collect()
     }
 
     pub async fn number(&self, text: &'static str) -> i64 {
-        sqlx::query(text).fetch_one(&self.pool).await.unwrap().get(0)
+        sqlx::query(text).fetch_one(&self.pool).await.unwrap().try_get(0).unwrap()
     }
 
     pub async fn toys(&self) -> Vec<String> {

@@ -151,6 +151,7 @@ pub(super) mod written {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::{
         super::walk::START,

@@ -151,6 +151,7 @@ pub(super) fn startable(node: &Node) -> Node {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::{
         events::written::{gtids, log},

@@ -278,6 +278,7 @@ async fn print(node: &Node, steps: &[Step], mut output: PipeWriter) -> Result<()
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::{
         super::events::written::{gtids, log},

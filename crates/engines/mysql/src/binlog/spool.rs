@@ -184,6 +184,7 @@ fn write(spool: &Path, name: &str, logs: &[Log]) -> Result<()> {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::{
         super::events::written::{gtids, log},

@@ -160,7 +160,7 @@ async fn says_transaction(conn: &mut MySqlConnection) -> Result<bool> {
     const INTERRUPTED: u16 = 1317;
     loop {
         match raw_sql("SELECT @@in_transaction").fetch_one(&mut *conn).await {
-            Ok(state) => return Ok(cells(&state)[0].as_deref() == Some("1")),
+            Ok(state) => return Ok(cells(&state).first().and_then(Option::as_deref) == Some("1")),
             // A request to cancel that came too late for the statement before.
             Err(e) if server_error(&e).is_some_and(|(code, _)| code == INTERRUPTED) => {}
             Err(e) => return Err(lost(e)),

@@ -294,6 +294,7 @@ fn modified(metadata: &Metadata) -> Time {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::*;
 

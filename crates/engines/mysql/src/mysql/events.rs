@@ -135,6 +135,7 @@ pub(super) mod written {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::{written::log, *};
 

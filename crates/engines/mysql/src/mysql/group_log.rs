@@ -82,6 +82,7 @@ fn count(log: &Path, part: Part) -> io::Result<u64> {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::{super::events::written::numbers, *};
     use crate::binlog::walk::written;

@@ -242,6 +242,7 @@ impl Ranges {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::{super::events::written::log, *};
 

@@ -156,6 +156,7 @@ fn sum_of(path: &Path) -> io::Result<(u32, u64)> {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::*;
 

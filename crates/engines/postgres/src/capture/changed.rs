@@ -5,6 +5,7 @@
 //! of visibility is changed by records that do not name its blocks. So only main forks are gone by.
 
 use crate::{
+    cells::Cells,
     connect::{Session, sql},
     tools::{lsn, parse_lsn},
 };
@@ -105,7 +106,12 @@ impl Changed {
         let rows = session.query_raw(CONTENTS, arguments).await.map_err(sql(doing))?;
         pin_mut!(rows);
         while let Some(row) = rows.try_next().await.map_err(sql(doing))? {
-            self.note(row.get(0), Relation { database: row.get(1), number: row.get(2) }, row.get(3), row.get::<_, i64>(4).unsigned_abs());
+            self.note(
+                row.cell(0)?,
+                Relation { database: row.cell(1)?, number: row.cell(2)? },
+                row.cell(3)?,
+                row.cell::<i64>(4)?.unsigned_abs(),
+            );
         }
         Ok(())
     }
@@ -168,7 +174,10 @@ async fn covering(session: &Session, stretch: Stretch) -> Result<Option<Vec<(u64
     loop {
         let (timeline, from, to) = (i64::from(stretch.timeline), lsn(stretch.from), lsn(stretch.to));
         let rows = session.query(SUMMARIES, &[&timeline, &from, &to]).await.map_err(sql("looking for WAL summaries"))?;
-        let all: Vec<(u64, u64)> = rows.iter().filter_map(|r| Some((parse_lsn(r.get(0))?, parse_lsn(r.get(1))?))).collect();
+        let mut all: Vec<(u64, u64)> = vec![];
+        for row in rows {
+            all.extend(parse_lsn(row.cell(0)?).zip(parse_lsn(row.cell(1)?)));
+        }
         match reach(&all, stretch.from) {
             Some(end) if end >= stretch.to => return Ok(Some(all)),
             // A gap at the beginning does not close.

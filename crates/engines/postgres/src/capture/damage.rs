@@ -2,6 +2,7 @@
 
 use super::{changed::Relation, ledger::Damaged};
 use crate::{
+    cells::Cells,
     connect::{Session, admin_in, databases, sql},
     names::Name,
 };
@@ -58,16 +59,15 @@ pub(super) async fn named(node: &Node, session: &Session, found: Vec<Damaged>) -
 async fn name(node: &Node, database: &Name, relation: Relation) -> Result<Option<String>> {
     let Some(session) = admin_in(node, database).await? else { return Ok(None) };
     let row = session.query_opt(RELATION, &[&relation.number]).await.map_err(sql("looking for the damaged table"))?;
-    Ok(row.map(|row| {
-        let kind = match row.get::<_, &str>(0) {
-            "i" => "index",
-            "S" => "sequence",
-            "m" => "materialized view",
-            "t" => "TOAST data of table",
-            _ => "table",
-        };
-        format!("{kind} {database}.{}{}", Name::new(row.get(1)), Name::new(row.get(2)))
-    }))
+    let Some(row) = row else { return Ok(None) };
+    let kind = match row.cell::<&str>(0)? {
+        "i" => "index",
+        "S" => "sequence",
+        "m" => "materialized view",
+        "t" => "TOAST data of table",
+        _ => "table",
+    };
+    Ok(Some(format!("{kind} {database}.{}{}", Name::new(row.cell(1)?), Name::new(row.cell(2)?))))
 }
 
 fn relation(path: &str) -> Relation {

@@ -10,6 +10,7 @@ use super::{
     walk::{self, dir_entry},
 };
 use crate::{
+    cells::Cells,
     connect::{Session, sql},
     probe::Standing,
     survey::Survey,
@@ -165,13 +166,13 @@ async fn data_as_of(session: &Session, begun: &Begun) -> Result<Time> {
 async fn end(session: &Session, begun: &Begun) -> Result<(u64, String)> {
     const END: &str = "SELECT lsn::text, labelfile FROM pg_backup_stop(wait_for_archive := false)";
     let row = session.query_one(END, &[]).await.map_err(sql("finishing the backup"))?;
-    let stop = parse_lsn(row.get(0)).ok_or_else(|| Error::internal("pg_backup_stop returned no log position"))?;
+    let stop = parse_lsn(row.cell(0)?).ok_or_else(|| Error::internal("pg_backup_stop returned no log position"))?;
     let now = Standing::look(session).await.map_err(sql("finishing the backup"))?;
     if now.timeline != Some(begun.timeline) || stop <= begun.start {
         let sentence = "the cluster got a new primary during the backup; start the backup again";
         return Err(Error::failed(ErrorCode::TimelineChanged, sentence));
     }
-    Ok((now.replayed.filter(|_| now.recovering).map_or(stop, |replayed| replayed.max(stop)), row.get(1)))
+    Ok((now.replayed.filter(|_| now.recovering).map_or(stop, |replayed| replayed.max(stop)), row.cell(1)?))
 }
 
 /// WalArchive from the first byte needed to the last, and the histories of all timelines.

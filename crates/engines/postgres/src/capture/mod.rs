@@ -25,6 +25,7 @@ pub(crate) mod source;
 mod walk;
 
 use crate::{
+    cells::Cells,
     connect::{Session, sql},
     probe::Standing,
     tools::{parse_lsn, position},
@@ -81,7 +82,7 @@ impl Begun {
                                     (SELECT setting::bigint FROM pg_settings WHERE name = 'block_size'),
                                     (SELECT setting::bigint FROM pg_settings WHERE name = 'segment_size')";
         let row = session.query_one(BEGIN, &[&format!("mainstay {}", node.plan.name)]).await.map_err(sql(doing))?;
-        let start = parse_lsn(row.get(0)).ok_or_else(|| Error::internal("pg_backup_start returned no log position"))?;
+        let start = parse_lsn(row.cell(0)?).ok_or_else(|| Error::internal("pg_backup_start returned no log position"))?;
         Ok(Begun {
             at,
             role: if standing.recovering { NodeRole::Replica } else { NodeRole::Primary },
@@ -90,12 +91,12 @@ impl Begun {
                 .ok_or_else(|| Error::unavailable(ErrorCode::PositionUnknown, "the server does not report its timeline yet"))?,
             system: standing.system,
             start,
-            version: row.get(1),
-            segment_size: row.get::<_, i64>(2).unsigned_abs(),
-            checksums: row.get(3),
-            piece: row.get::<_, Option<bool>>(4).unwrap_or(false).then_some(PIECE),
-            block_bytes: row.get::<_, i64>(5).unsigned_abs(),
-            segment_blocks: row.get::<_, i64>(6).unsigned_abs(),
+            version: row.cell(1)?,
+            segment_size: row.cell::<i64>(2)?.unsigned_abs(),
+            checksums: row.cell(3)?,
+            piece: row.cell::<Option<bool>>(4)?.unwrap_or(false).then_some(PIECE),
+            block_bytes: row.cell::<i64>(5)?.unsigned_abs(),
+            segment_blocks: row.cell::<i64>(6)?.unsigned_abs(),
             slot,
         })
     }

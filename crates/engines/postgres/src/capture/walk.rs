@@ -160,6 +160,7 @@ pub(super) fn modified(metadata: &Metadata) -> Time {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::*;
 

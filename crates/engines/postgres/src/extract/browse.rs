@@ -6,7 +6,7 @@ use super::{
     qualified,
     transfer::{conninfo, tool},
 };
-use crate::connect::databases;
+use crate::{cells::Cells, connect::databases};
 use mainstay_drivers::{Result, engine::Node, runtime::Streams};
 use mainstay_engine_support::last_words;
 use mainstay_model::{
@@ -29,11 +29,11 @@ pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
     let databases = all.iter().filter_map(|(_, name)| name.as_str()).filter(|name| *name != "postgres").map(String::from).collect();
     let rows = admin_named(source, database(source)).await?.query(ROWS, &[]).await.map_err(sql("listing the tables"))?;
     let item = |row: &tokio_postgres::Row| {
-        let name: String = row.get(0);
+        let name: String = row.cell(0)?;
         let query = format!("SELECT * FROM {name} LIMIT 50");
-        BackupItem { name, rows: row.get::<_, Option<i64>>(1).map(i64::unsigned_abs), query, exportable: true }
+        Ok(BackupItem { name, rows: row.count(1)?, query, exportable: true })
     };
-    Ok(BackupContents { databases, items: rows.iter().map(item).collect() })
+    Ok(BackupContents { databases, items: rows.iter().map(item).collect::<Result<_>>()? })
 }
 
 /// Readers of the file learn from the error that it is not complete.
@@ -107,5 +107,5 @@ async fn patterns(session: &Session, table: u32) -> Result<Vec<String>> {
         "SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid IN ({FAMILY})"
     );
     let rows = session.query(&all, &[&table]).await.map_err(sql("listing the partitions"))?;
-    Ok(rows.iter().map(|row| format!("--table={}", qualified(row.get(0), row.get(1)))).collect())
+    rows.iter().map(|row| Ok(format!("--table={}", qualified(row.cell(0)?, row.cell(1)?)))).collect()
 }

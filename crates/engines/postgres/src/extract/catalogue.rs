@@ -5,6 +5,7 @@ use super::{
     super::connect::{Session, sql},
     TREE,
 };
+use crate::cells::{Cells, first_column};
 use mainstay_drivers::Result;
 use mainstay_model::text::count;
 use std::collections::BTreeSet;
@@ -47,7 +48,7 @@ columns AS (SELECT a.*, r.relowner, pg_describe_object('pg_class'::regclass, att
               FROM pg_attribute a JOIN relations r ON r.oid = attrelid WHERE attnum > 0 AND NOT attisdropped AND r.relkind <> 'S')
 {PROPERTIES}"
     );
-    Ok(session.query(&query, &[&table]).await.map_err(sql(DOING))?.iter().map(|row| row.get(0)).collect())
+    first_column(&session.query(&query, &[&table]).await.map_err(sql(DOING))?)
 }
 
 /// All that users made in the session's database, and where they changed privileges.
@@ -68,7 +69,7 @@ SELECT what FROM (
     UNION SELECT 'privileges on ' || pg_describe_object(classid, objid, 0) FROM (TABLE objects INTERSECT TABLE granted) o) x (what)
  WHERE what !~ 'pg_toast|pg_temp_'"
     );
-    Ok(session.query(&query, &[]).await.map_err(sql(DOING))?.iter().map(|row| row.get(0)).collect())
+    first_column(&session.query(&query, &[]).await.map_err(sql(DOING))?)
 }
 
 /// What `wanted` has and `got` lacks, each with the `remark` behind it.
@@ -99,12 +100,12 @@ SELECT DISTINCT pg_describe_object(o.class, o.id, d.objsubid), a.type, a.object_
     here.batch_execute("SET lock_timeout = '1s'").await.map_err(sql(DOING))?;
     let mut missing = vec![];
     for row in there.query(&query, &[&table]).await.map_err(sql(DOING))? {
-        let names = |at: usize| row.get::<_, Vec<&str>>(at).into_iter().map(&placed).collect::<Vec<_>>();
-        let (kind, names, arguments): (&str, _, _) = (row.get(1), names(2), names(3));
+        let names = |at: usize| row.cell::<Vec<&str>>(at).map(|names| names.into_iter().map(&placed).collect::<Vec<_>>());
+        let (kind, names, arguments): (&str, _, _) = (row.cell(1)?, names(2)?, names(3)?);
         match here.execute("SELECT pg_get_object_address($1, $2, $3)::text", &[&kind, &names, &arguments]).await {
             Err(e) if e.code().is_none() => return Err(sql(DOING)(e)),
             Err(e) if e.code() != Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-                missing.push(format!("{}, which uses this table in the backup but is not in the cluster", placed(row.get(0))));
+                missing.push(format!("{}, which uses this table in the backup but is not in the cluster", placed(row.cell(0)?)));
             }
             _ => {}
         }

@@ -8,6 +8,7 @@ use super::{
     moves, note, only_table, qualified, rows,
     transfer::Transfer,
 };
+use crate::cells::{Cells, first_column};
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -119,7 +120,7 @@ async fn set_apart(session: &Session, part: &Part, typed: &str) -> Result<Origin
         name: table.full(),
         is_renamed: rename.is_some(),
         parents: Parent::all_of(session, table.id).await?,
-        elsewhere: elsewhere.iter().map(|row| row.get(0)).collect(),
+        elsewhere: first_column(&elsewhere)?,
     };
     let (stage, mark) = (ident(&part.stage), ident(&before));
     let mut statements = vec![
@@ -184,12 +185,12 @@ async fn give(there: &Session, here: &Session, stage: &str, user: &str) -> Resul
          AND NOT EXISTS (SELECT FROM aclexplode(c.relacl) h WHERE (h.grantee, h.privilege_type) = (c.relowner, a.privilege_type))";
     let mut wanted: Vec<String> = vec![];
     for row in there.query(TABLES, &[&stage]).await.map_err(sql("reading the owners"))? {
-        let table: String = row.get(0);
+        let table: String = row.cell(0)?;
         here.batch_execute(&format!("ALTER TABLE {table} OWNER TO {}", ident(user))).await.map_err(sql("setting the owner"))?;
-        wanted.push(row.get(1));
+        wanted.push(row.cell(1)?);
     }
     for (session, query) in [(here, DEFAULTS), (there, GIVEN_UP), (there, GRANTS)] {
-        wanted.extend(session.query(query, &[&stage]).await.map_err(sql("reading the grants"))?.iter().map(|row| row.get::<_, String>(0)));
+        wanted.extend(session.query_scalar::<String, _>(query, &[&stage]).await.map_err(sql("reading the grants"))?);
     }
     let mut reasons = vec![];
     for statement in wanted {

@@ -1,6 +1,7 @@
 //! The tables of a database that users have.
 
 use super::super::connect::{Session, sql};
+use crate::cells::Cells;
 use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode};
 
@@ -16,9 +17,10 @@ pub(super) async fn tables(session: &Session) -> Result<Vec<Table>> {
        WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_'
        ORDER BY 2, 3";
     let rows = session.query(TABLES, &[]).await.map_err(sql("listing the tables"))?;
-    let table =
-        |row: &tokio_postgres::Row| Table { id: row.get(0), schema: row.get(1), name: row.get(2), quoted: (row.get(3), row.get(4)) };
-    Ok(rows.iter().map(table).collect())
+    let table = |row: &tokio_postgres::Row| {
+        Ok(Table { id: row.cell(0)?, schema: row.cell(1)?, name: row.cell(2)?, quoted: (row.cell(3)?, row.cell(4)?) })
+    };
+    rows.iter().map(table).collect()
 }
 
 /// The ids of the table `$1` and of all that have rows of it: partitions, and tables that inherit.
@@ -43,7 +45,7 @@ pub(super) async fn kind(session: &Session, table: &Table) -> Result<Kind> {
            FROM pg_class c WHERE c.oid IN ({FAMILY})"
     );
     let row = session.query_one(&query, &[&table.id]).await.map_err(sql("looking at the table"))?;
-    match (row.get::<_, Option<&str>>(0), row.get(1), row.get(2)) {
+    match (row.cell::<Option<&str>>(0)?, row.cell(1)?, row.cell(2)?) {
         (Some(unlogged), ..) => {
             let why = format!("{unlogged} is unlogged, and backups do not contain the rows of such tables");
             Err(Error::conflict(ErrorCode::NoRows, format!("table {} cannot be copied: {why}", table.full())))

@@ -4,6 +4,7 @@ use super::{
     super::connect::{Session, ident, literal, sql},
     TREE, note, qualified,
 };
+use crate::cells::{Cells, first_column};
 use mainstay_drivers::{Result, extract::Part};
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +20,7 @@ impl Parent {
         const PARENTS: &str = "SELECT i.inhparent::regclass::text, pg_get_expr(c.relpartbound, c.oid)
             FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid WHERE c.oid = $1 ORDER BY i.inhseqno";
         let rows = session.query(PARENTS, &[&table]).await.map_err(sql("looking for the table's parents"))?;
-        Ok(rows.iter().map(|row| Parent { name: row.get(0), bounds: row.get(1) }).collect())
+        rows.iter().map(|row| Ok(Parent { name: row.cell(0)?, bounds: row.cell(1)? })).collect()
     }
 
     pub fn attach(&self, table: &str) -> String {
@@ -95,8 +96,8 @@ pub(super) async fn publish_like(from: &Session, table: u32, here: &Session, sta
     );
     let mut notes = vec![];
     for row in from.query(&memberships, &[&table, &stage]).await.map_err(sql("reading the publications"))? {
-        if here.batch_execute(row.get(1)).await.is_ok() {
-            let name: &str = row.get(0);
+        if here.batch_execute(row.cell(1)?).await.is_ok() {
+            let name: &str = row.cell(0)?;
             notes.push(format!(
                 "the restored rows at subscribers of publication {name}: they get later changes only, so copy the table to them"
             ));
@@ -129,7 +130,7 @@ pub(super) async fn advance_sequences(session: &Session, new: u32, old: u32) -> 
         sequences("$2")
     );
     let rows = session.query(&query, &[&new, &old, &ADVANCE]).await.map_err(sql("reading the sequences"))?;
-    Ok(rows.iter().map(|row| row.get(0)).collect())
+    first_column(&rows)
 }
 
 /// Sequences that the table shares with others are not changed. Those that are behind the backup's would give numbers again.
@@ -142,7 +143,7 @@ pub(super) async fn shared_sequences(there: &Session, here: &Session, table: u32
     );
     let mut notes = vec![];
     for row in there.query(&query, &[&table]).await.map_err(sql(DOING))? {
-        let (name, rises, Some(then)): (&str, bool, Option<i64>) = (row.get(0), row.get(1), row.get(2)) else { continue };
+        let (name, rises, Some(then)): (&str, bool, Option<i64>) = (row.cell(0)?, row.cell(1)?, row.cell(2)?) else { continue };
         let now: Option<i64> = here.query_one_scalar(LAST, &[&name]).await.map_err(sql(DOING))?;
         if now.is_none_or(|now| if rises { now < then } else { now > then }) {
             let advance = format!("SELECT setval({}, {then})", literal(name));
@@ -156,5 +157,5 @@ pub(super) async fn shared_sequences(there: &Session, here: &Session, table: u32
 pub(super) async fn large_objects(there: &Session, table: u32) -> Result<Vec<String>> {
     const COLUMNS: &str = "SELECT format('large objects that column %I may refer to', a.attname) FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
         WHERE a.attrelid = $1 AND a.attnum > 0 AND 'oid'::regtype IN (t.oid, t.typbasetype) AND EXISTS (SELECT FROM pg_largeobject_metadata)";
-    Ok(there.query(COLUMNS, &[&table]).await.map_err(sql("looking for large objects"))?.iter().map(|row| row.get(0)).collect())
+    first_column(&there.query(COLUMNS, &[&table]).await.map_err(sql("looking for large objects"))?)
 }

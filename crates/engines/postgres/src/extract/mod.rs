@@ -15,7 +15,10 @@ mod rows;
 mod transfer;
 mod whole;
 
-use crate::connect::{Session, ident, sql};
+use crate::{
+    cells::{Cells, first_column},
+    connect::{Session, ident, sql},
+};
 use mainstay_drivers::{Result, engine::Node, extract::Part};
 
 /// The ids of the table `$1` and of its partitions.
@@ -35,7 +38,7 @@ async fn moves(session: &Session, table: u32, schema: &str) -> Result<Vec<String
                      FROM pg_statistic_ext WHERE stxrelid IN (TABLE tree)"
     );
     let rows = session.query(&moves, &[&table, &schema]).await.map_err(sql("listing the partitions"))?;
-    Ok(rows.iter().map(|row| row.get(0)).collect())
+    first_column(&rows)
 }
 
 async fn existing(session: &Session, place: &str) -> Result<Option<u32>> {
@@ -47,14 +50,14 @@ async fn only_table(session: &Session, schema: &str) -> Result<Option<(u32, Stri
     const TABLE: &str = "SELECT c.oid, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
                           WHERE n.nspname = $1::text AND c.relkind IN ('r', 'p') AND NOT c.relispartition";
     let row = session.query_opt(TABLE, &[&schema]).await.map_err(sql("reading the copied table"))?;
-    Ok(row.map(|row| (row.get(0), row.get(1))))
+    row.map(|row| Ok((row.cell(0)?, row.cell(1)?))).transpose()
 }
 
 /// What a schema's comment says; `None` where there is no such schema. The names that a copy is to get are kept there.
 async fn note(session: &Session, schema: &str) -> Result<Option<String>> {
     const NOTE: &str = "SELECT coalesce(obj_description(oid, 'pg_namespace'), '') FROM pg_namespace WHERE nspname = $1::text";
     let row = session.query_opt(NOTE, &[&schema]).await.map_err(sql("reading the state of the copy"))?;
-    Ok(row.map(|row| row.get(0)))
+    row.map(|row| row.cell(0)).transpose()
 }
 
 /// All or none of them.

@@ -10,6 +10,7 @@ use super::{
     links::{self, Parent},
     moves, note, only_table, qualified, rows,
 };
+use crate::cells::first_column;
 use mainstay_drivers::{Result, engine::Node, extract::Part};
 use mainstay_engine_support::tables::{table_busy, table_exists, table_needed};
 use mainstay_model::{Error, ErrorCode, backup::Facts};
@@ -50,7 +51,7 @@ UNION SELECT pg_describe_object('pg_constraint'::regclass, oid, 0) FROM pg_const
         return Err(table_needed(place, &parent.relation()));
     }
     let others = session.query(NEEDED_BY, &[&table]).await.map_err(sql("looking for what needs the table"))?;
-    let others: Vec<&str> = others.iter().map(|row| row.get(0)).collect();
+    let others: Vec<&str> = first_column(&others)?;
     if others.is_empty() { Ok(()) } else { Err(table_needed(place, &others.join(", "))) }
 }
 
@@ -144,7 +145,7 @@ async fn renames(session: &Session, stage: &str, schema: &str) -> Result<Vec<Str
         JOIN pg_statistic_ext t ON t.stxname = c.stxname JOIN pg_namespace s ON s.oid = t.stxnamespace
        WHERE n.nspname = $1::text AND s.nspname = $2::text";
     let rows = session.query(TAKEN, &[&stage, &schema]).await.map_err(sql("looking for names in use"))?;
-    Ok(rows.iter().map(|row| row.get(0)).collect())
+    first_column(&rows)
 }
 
 pub(super) async fn withdraw(target: &Node, part: &Part) -> Result<()> {

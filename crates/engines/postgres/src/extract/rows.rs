@@ -4,6 +4,7 @@ use super::super::{
     connect::{Session, admin_named, as_owner, ident, literal, sql},
     migration::checksum::{self, COLUMNS, Checksum, Columns, SETTINGS},
 };
+use crate::cells::Cells;
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{Error, Secret, error::shown};
 
@@ -20,9 +21,9 @@ pub(super) async fn compare(source: &Node, target: &Node, database: &str, stage:
     );
     let (mut rows, mut notes) = (0, vec![]);
     for row in there.query(&tables, &[&schema]).await.map_err(sql(DOING))? {
-        let (table, is_forced): (&str, bool) = (row.get(0), row.get(3));
-        let name = shown(if schema.is_some() { row.get(1) } else { table });
-        let query = checksum::query(&format!("ONLY {table}"), &columns(row.get(2))?);
+        let (table, is_forced): (&str, bool) = (row.cell(0)?, row.cell(3)?);
+        let name = shown(if schema.is_some() { row.cell(1)? } else { table });
+        let query = checksum::query(&format!("ONLY {table}"), &columns(row.cell(2)?)?);
         // Policies would hide rows from the owner. Nobody else uses the copy yet.
         let unforce = if is_forced { format!("ALTER TABLE ONLY {table} NO FORCE ROW LEVEL SECURITY") } else { String::new() };
         here.batch_execute(&format!("BEGIN READ WRITE; {unforce}")).await.map_err(sql(DOING))?;

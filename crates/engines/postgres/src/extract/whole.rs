@@ -11,7 +11,10 @@ use super::{
     catalogue, database, rows,
     transfer::Transfer,
 };
-use crate::access::ADMIN;
+use crate::{
+    access::ADMIN,
+    cells::{Cells, first_column},
+};
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -51,7 +54,7 @@ pub(super) async fn copy(source: &Node, target: &Node, part: &Part, progress: &P
     let (there, here) = (admin(source).await?, admin(target).await?);
     const BOTH: &str = "SELECT datname::text FROM pg_database WHERE datname IN ($1::text, $2::text)";
     let row = there.query_opt(BOTH, &[&name, &stage]).await.map_err(sql("looking for the database"))?;
-    let found: String = row.map(|row| row.get(0)).ok_or_else(|| Error::not_found("database", name).with_field("database"))?;
+    let found: String = row.ok_or_else(|| Error::not_found("database", name).with_field("database"))?.cell(0)?;
     // An interrupted call may have renamed it.
     if found != stage {
         let rename = format!("ALTER DATABASE {} RENAME TO {}", ident(name), ident(stage));
@@ -76,7 +79,7 @@ pub(super) async fn copy(source: &Node, target: &Node, part: &Part, progress: &P
 }
 
 async fn listed(session: &Session, doing: &str, query: &str) -> Result<Vec<String>> {
-    Ok(session.query(query, &[]).await.map_err(sql(doing))?.iter().map(|row| row.get(0)).collect())
+    first_column(&session.query(query, &[]).await.map_err(sql(doing))?)
 }
 
 /// Roles that a database needs in one of these ways, by PostgreSQL's own list: `o` owns something, `a` has a privilege, `r`
@@ -86,7 +89,7 @@ async fn roles(there: &Session, database: &str, ways: &[&str]) -> Result<Vec<Str
         WHERE s.refclassid = 'pg_authid'::regclass AND s.deptype::text = ANY ($2::text[])
           AND (s.dbid = d.oid OR s.classid = 'pg_database'::regclass AND s.objid = d.oid) ORDER BY 1";
     let rows = there.query(NEEDED, &[&database, &ways]).await.map_err(sql("listing the roles of the database"))?;
-    Ok(rows.iter().map(|row| row.get(0)).collect())
+    first_column(&rows)
 }
 
 async fn refuse_without_roles(there: &Session, here: &Session, database: &str) -> Result<()> {
@@ -131,7 +134,7 @@ pub(super) async fn place(target: &Node, part: &Part, placing: Placing) -> Resul
         "SELECT datname::text FROM pg_database WHERE shobj_description(oid, 'pg_database') = $1::text AND datname <> $1::text";
     let (session, stage) = (admin(target).await?, part.stage.as_str());
     let row = session.query_opt(MARKED, &[&stage]).await.map_err(sql("looking for the copied database"))?;
-    let published: Option<String> = row.map(|row| row.get(0));
+    let published: Option<String> = row.map(|row| row.cell(0)).transpose()?;
     let statements = match (placing, published) {
         (Placing::Publish, Some(_)) | (Placing::Finish, None) => return Ok(()),
         (Placing::Publish, None) => {

@@ -13,6 +13,7 @@ use super::{
     target::{creatable, target},
 };
 use crate::{
+    cells::Cells,
     connect::{admin, ident, sql},
     extensions,
     tools::{LONG, Tool},
@@ -106,7 +107,7 @@ impl Archive {
         }
         let mut present = vec![];
         for row in target(node).await?.query(SCHEMAS, &[&node.plan.accounts.user.user]).await.map_err(sql("listing the schemas"))? {
-            let (name, is_own): (&str, bool) = (row.get(0), row.get(1));
+            let (name, is_own): (&str, bool) = (row.cell(0)?, row.cell(1)?);
             present.extend(oids.get(name).map(|oid| format!("2615 {oid} SCHEMA ")));
             present.extend((!is_own).then(|| format!("0 0 COMMENT - SCHEMA {name} ")));
         }

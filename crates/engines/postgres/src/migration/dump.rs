@@ -2,6 +2,7 @@
 
 use super::{OWN, check, copy, login, pipe::ended, policies, script};
 use crate::{
+    cells::Cells,
     connect::sql,
     monitoring,
     tools::{LONG, Tool},
@@ -96,7 +97,7 @@ pub(super) async fn count(node: &Node) -> Result<Arrived> {
         let (client, mut rows) = (login::target_client(node).await?, 0);
         let tables = client.query(&tables, &[]).await.map_err(sql(DOING))?;
         for table in &tables {
-            let count = format!("SELECT pg_catalog.count(*) FROM ONLY {}", table.get::<_, &str>(0));
+            let count = format!("SELECT pg_catalog.count(*) FROM ONLY {}", table.cell::<&str>(0)?);
             rows += client.query_one_scalar::<i64, _>(&count, &[]).await.map_err(sql(DOING))?.unsigned_abs();
         }
         Ok(Arrived { tables: tables.len() as u64, rows: Some(rows), notes: vec![] })

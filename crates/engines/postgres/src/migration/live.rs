@@ -14,6 +14,7 @@ use super::{
     target::target,
 };
 use crate::{
+    cells::Cells,
     connect::{Session, admin_in, ident, literal, sql},
     names::Name,
 };
@@ -140,7 +141,7 @@ async fn copied(node: &Node, source: &Source, name: &str, progress: &Progress) -
     for look in 0u64.. {
         let session = target(node).await?;
         let row = session.query_one(TABLES, &[&name]).await.map_err(sql("looking at the copy"))?;
-        let (done, all): (i64, i64) = (row.get(0), row.get(1));
+        let (done, all): (i64, i64) = (row.cell(0)?, row.cell(1)?);
         if done == all {
             break;
         }
@@ -271,7 +272,7 @@ pub(crate) async fn forget(node: &Node) -> Result<()> {
         WHERE d.datname = current_database() AND s.subname ~ '^mainstay_op_[a-z0-9]+$'";
     let Some(session) = admin_in(node, &Name::new(login::database(node).as_bytes())).await? else { return Ok(()) };
     for row in session.query(NAMES, &[]).await.map_err(sql("looking for subscriptions"))? {
-        let name: &str = row.get(0);
+        let name: &str = row.cell(0)?;
         run(&session, &format!("ALTER SUBSCRIPTION {name} CONNECTION 'host=/nowhere'")).await?;
         detach(node, name).await?;
     }

@@ -4,7 +4,10 @@ use super::{
     login::{self, Login, ask},
     target::target,
 };
-use crate::connect::{ident, sql};
+use crate::{
+    cells::Cells,
+    connect::{ident, sql},
+};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{Error, error::shown};
 use tokio_postgres::Client;
@@ -77,7 +80,7 @@ pub(super) async fn undo(node: &Node) -> Result<()> {
     const ROLES: &str = "SELECT rolname::text FROM pg_roles WHERE shobj_description(oid, 'pg_authid') = $1";
     let admin = target(node).await?;
     for row in admin.query(ROLES, &[&CREATED]).await.map_err(sql("listing roles"))? {
-        let role = ident(row.get(0));
+        let role = ident(row.cell(0)?);
         admin.batch_execute(&format!("DROP OWNED BY {role} CASCADE; DROP ROLE {role}")).await.map_err(sql("deleting a role"))?;
     }
     bypass(node, false).await

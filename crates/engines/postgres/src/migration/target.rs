@@ -2,6 +2,7 @@
 
 use super::login;
 use crate::{
+    cells::Cells,
     connect::{Session, admin_in, sql},
     edition,
     extensions::is_offered,
@@ -17,7 +18,7 @@ const AVAILABLE: &str = "SELECT name::text, bool_or(trusted OR NOT superuser) FR
 pub(crate) async fn creatable(node: &Node) -> Result<BTreeMap<String, bool>> {
     let rows = target(node).await?.query(AVAILABLE, &[]).await.map_err(sql("reading the available extensions"))?;
     let is_ours = |name: &str| is_offered(name) || edition::ALL.iter().any(|edition| edition.extension == name);
-    Ok(rows.iter().map(|row| (row.get(0), row.get::<_, bool>(1) && !is_ours(row.get(0)))).collect())
+    rows.iter().map(|row| Ok((row.cell(0)?, row.cell::<bool>(1)? && !is_ours(row.cell(0)?)))).collect()
 }
 
 pub(crate) async fn target(node: &Node) -> Result<Session> {

@@ -39,9 +39,9 @@ impl Triggers {
         self.last = next;
         let Some((table, is_copy)) = &self.last else { return Ok(()) };
         let row = client.query_one(IS_OFF, &[table, &self.disabled.keys().collect::<Vec<_>>(), is_copy]).await?;
-        if row.get(0) && row.get::<_, &str>(1) != "replica" {
+        if row.try_get(0)? && row.try_get::<_, &str>(1)? != "replica" {
             client.batch_execute(&format!("SET {AS_REPLICA} = replica")).await?;
-            self.own_role = Some(row.get(1));
+            self.own_role = Some(row.try_get(1)?);
         }
         Ok(())
     }
