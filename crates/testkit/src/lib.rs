@@ -21,6 +21,7 @@ pub mod faults;
 mod ports;
 mod run;
 pub mod servers;
+pub mod tripwire;
 pub mod wait;
 #[cfg(feature = "world")]
 pub mod world;

@@ -3,12 +3,13 @@
 //!
 //! It is called here and not by `pg_amcheck`, which tells "this is damaged" and "this could not be evaluated"
 //! with the same status. An index on an expression calls its owner's functions, which may need the owner's search
-//! path, a setting, or a server that is not there: what they say is nothing about the data.
+//! path, a setting, or a server that is not there: what they say is nothing about the data. The extension runs them as that owner.
 
 use crate::{
     cells::Cells,
     connect::{Session, admin, admin_in, sql},
     names::Name,
+    reader::Reader,
     trouble::is_damage,
 };
 use mainstay_drivers::{Result, engine::Node};
@@ -60,13 +61,13 @@ pub(super) async fn amcheck(node: &Node) -> Result<Check> {
     for row in session.query(DATABASES, &[]).await.map_err(sql("listing the databases"))? {
         let database = Name::new(row.cell(0)?);
         if let Some(session) = admin_in(node, &database).await? {
-            look_through(&session, &database, &mut found).await?;
+            look_through(node, &session, &database, &mut found).await?;
         }
     }
     Ok(found.told())
 }
 
-async fn look_through(session: &Session, database: &Name, found: &mut Found) -> Result<()> {
+async fn look_through(node: &Node, session: &Session, database: &Name, found: &mut Found) -> Result<()> {
     const SCHEMA: &str =
         "SELECT quote_ident(n.nspname) FROM pg_extension x JOIN pg_namespace n ON n.oid = x.extnamespace WHERE x.extname = 'amcheck'";
     let doing = format!("preparing to check database {database}");
@@ -77,6 +78,7 @@ async fn look_through(session: &Session, database: &Name, found: &mut Found) -> 
     const FOLLOW: &str =
         "SELECT pg_catalog.set_config('search_path', pg_catalog.convert_from($1, pg_catalog.getdatabaseencoding()), false)";
     let mut path: Vec<u8> = vec![];
+    let mut others = vec![];
     for row in session.query(RELATIONS, &[]).await.map_err(sql(&format!("listing the tables of {database}")))? {
         let (oid, name): (u32, String) = (row.cell("oid")?, format!("{database}.{}", Name::new(row.cell("name")?)));
         if row.cell("is_index")? {
@@ -88,7 +90,13 @@ async fn look_through(session: &Session, database: &Name, found: &mut Found) -> 
         } else if row.cell("is_heap")? {
             table(session, &schema, oid, &name, found).await?;
         } else {
-            other_table(session, oid, &name, found).await?;
+            others.push((oid, name));
+        }
+    }
+    if !others.is_empty() {
+        let reader = Reader::open(node, database).await?;
+        for (oid, name) in others {
+            other_table(&reader, oid, &name, found).await?;
         }
     }
     Ok(())
@@ -109,10 +117,10 @@ async fn table(session: &Session, schema: &str, oid: u32, name: &str, found: &mu
 }
 
 /// A table that an extension stores in its own way, such as a columnar one. `amcheck` knows nothing of it, so all of it is read.
-async fn other_table(session: &Session, oid: u32, name: &str, found: &mut Found) -> Result<()> {
+async fn other_table(reader: &Reader, oid: u32, name: &str, found: &mut Found) -> Result<()> {
     const READ: &str = "SELECT pg_catalog.query_to_xml(
         pg_catalog.format('SELECT pg_catalog.count(t.*) FROM ONLY %s t', $1::pg_catalog.oid::pg_catalog.regclass), false, false, '') IS NULL";
-    match session.query(READ, &[&oid]).await {
+    match reader.session.query(READ, &[&oid]).await {
         Ok(_) => found.whole += 1,
         Err(e) => found.refused(name, e, false)?,
     }
@@ -121,7 +129,7 @@ async fn other_table(session: &Session, oid: u32, name: &str, found: &mut Found)
 
 /// Where the rows cannot be compared, for that needs the index's own functions, its structure is looked at.
 async fn index(session: &Session, schema: &str, oid: u32, name: &str, found: &mut Found) -> Result<()> {
-    let look = format!("SELECT {schema}.bt_index_check($1::pg_catalog.oid::pg_catalog.regclass, $2)");
+    let look = format!("SELECT {schema}.bt_index_check($1::pg_catalog.oid::pg_catalog.regclass, $2::pg_catalog.bool)");
     let Err(e) = session.query(&look, &[&oid, &true]).await else {
         found.whole += 1;
         return Ok(());

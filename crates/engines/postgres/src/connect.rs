@@ -14,7 +14,7 @@ use mainstay_drivers::{
     runtime::InstanceState,
 };
 use mainstay_engine_support::served_instance;
-use mainstay_model::{Error, ErrorCode};
+use mainstay_model::{Error, ErrorCode, Secret};
 use std::{ops::Deref, time::Duration};
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_postgres::{
@@ -82,10 +82,14 @@ pub(super) async fn admin_named(node: &Node, database: &str) -> Result<Session> 
 
 async fn enter(node: &Node, database: &Name) -> std::result::Result<Session, tokio_postgres::Error> {
     wait_for_start(node).await;
-    match database.as_str() {
-        Some(name) => open(&admin_config(node, name)).await,
-        None => open_named(node, database).await,
-    }
+    open_in(node, database, admin_config(node, "postgres")).await
+}
+
+/// Another role than the administrator. Only the socket of an isolated instance lets it in.
+pub(super) async fn log_in_on_socket(node: &Node, database: &Name, role: &str, password: &Secret) -> Result<Session> {
+    let mut config = admin_config(node, "postgres");
+    config.user(role).password(password.reveal()).options(own::tool(&node.installed.version));
+    open_in(node, database, config).await.map_err(|e| reading(&format!("node {}", node.plan.name), &e))
 }
 
 /// For what has to be the first statement of a session.
@@ -105,8 +109,11 @@ pub(super) async fn admin_in(node: &Node, database: &Name) -> Result<Option<Sess
     Ok(Some(session))
 }
 
-async fn open_named(node: &Node, database: &Name) -> std::result::Result<Session, tokio_postgres::Error> {
-    let config = admin_config(node, &database.stand_in());
+async fn open_in(node: &Node, database: &Name, mut config: Config) -> std::result::Result<Session, tokio_postgres::Error> {
+    if let Some(name) = database.as_str() {
+        return open(config.dbname(name)).await;
+    }
+    config.dbname(database.stand_in());
     match tokio::net::UnixStream::connect(socket(node)).await {
         Ok(stream) => {
             let (client, connection) = config.connect_raw(Naming::new(stream, database.clone()), NoTls).await?;

@@ -40,6 +40,7 @@ mod parameters;
 mod pooler;
 mod probe;
 mod prove;
+mod reader;
 mod replicate;
 mod restore;
 mod restored_files;

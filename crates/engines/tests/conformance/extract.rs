@@ -105,15 +105,15 @@ static DIALECTS: [Dialect; 2] = [
 ];
 
 /// A backup that runs beside the node it was made of.
-struct Opened<'a> {
+pub struct Opened<'a> {
     bed: &'a Bed,
     target: &'a Node,
-    source: Node,
+    pub source: Node,
     instance: InstanceId,
 }
 
 impl<'a> Opened<'a> {
-    async fn new(bed: &'a Bed, target: &'a Node, snapshot: &str, label: &str) -> Self {
+    pub async fn new(bed: &'a Bed, target: &'a Node, snapshot: &str, label: &str) -> Self {
         bed.restore_beside(target, snapshot, label).await.unwrap();
         let source = bed.beside(target, label).await;
         assert_eq!(source.exposure, Exposure::Isolated);
@@ -123,21 +123,21 @@ impl<'a> Opened<'a> {
         Opened { bed, target, source, instance }
     }
 
-    fn engine(&self) -> &dyn Extract {
+    pub fn engine(&self) -> &dyn Extract {
         self.bed.engine.abilities().extract.unwrap()
     }
 
-    async fn copy(&self, part: &Part) -> Result<Copied> {
+    pub async fn copy(&self, part: &Part) -> Result<Copied> {
         self.engine().copy(&self.source, self.target, part, &Progress::default()).await
     }
 
-    async fn place(&self, part: &Part, placing: Placing) -> Result<()> {
+    pub async fn place(&self, part: &Part, placing: Placing) -> Result<()> {
         self.engine().place(self.target, part, placing).await?;
         // A repeated call finds its work done.
         self.engine().place(self.target, part, placing).await
     }
 
-    async fn all(&self, part: &Part) -> Copied {
+    pub async fn all(&self, part: &Part) -> Copied {
         let copied = self.copy(part).await.unwrap();
         self.place(part, Placing::Publish).await.unwrap();
         self.place(part, Placing::Finish).await.unwrap();
@@ -164,17 +164,17 @@ impl<'a> Opened<'a> {
         }
     }
 
-    async fn close(self) {
+    pub async fn close(self) {
         self.bed.runtime.stop(&self.instance, StopMode::Kill).await.unwrap();
         self.bed.runtime.remove(&self.instance).await.unwrap();
     }
 }
 
-fn part(name: &str, stage: &str) -> Part {
+pub fn part(name: &str, stage: &str) -> Part {
     Part { database: None, name: Some(name.into()), rename: None, replace: false, stage: stage.into() }
 }
 
-async fn said(bed: &Bed, node: &Node, question: &str) -> String {
+pub async fn said(bed: &Bed, node: &Node, question: &str) -> String {
     let asked = bed.engine.abilities().assertion_queries.unwrap().ask(node, question, Duration::from_secs(20)).await;
     asked.unwrap_or_else(|e| panic!("{question}: {e:?}"))
 }

@@ -40,6 +40,7 @@ mod replicas;
 mod restore;
 mod settings;
 mod states;
+mod tripwire;
 mod upgrade;
 mod voting;
 mod voting_probes;

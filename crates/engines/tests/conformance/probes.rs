@@ -8,6 +8,7 @@ use mainstay_model::{
     credentials::Credentials,
     engine::{Parameter, ParameterKind},
 };
+use mainstay_testkit::tripwire;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use redis::{IntoConnectionInfo, aio::MultiplexedConnection, cmd};
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
@@ -315,13 +316,18 @@ impl Probe {
         tokio::time::timeout(ANSWER, opening).await.map_err(|_| "no answer to the login".to_string())?
     }
 
+    /// PostgreSQL's administrator in one database.
+    pub async fn admin_in(&self, node: &Node, database: &str) -> Told<Box<dyn Session>> {
+        let mut config = tokio_postgres::Config::new();
+        config.host_path(&node.paths.sockets).port(node.plan.port).dbname(database);
+        sql_session(config.user(self.admin).password(node.plan.accounts.admin.reveal())).await
+    }
+
     /// On the node's private socket.
     pub async fn admin(&self, node: &Node) -> Told<Box<dyn Session>> {
         let password = node.plan.accounts.admin.reveal();
         if self.scheme == "postgresql" {
-            let mut config = tokio_postgres::Config::new();
-            config.host_path(&node.paths.sockets).port(node.plan.port).user(self.admin).password(password).dbname("postgres");
-            return sql_session(&config).await;
+            return self.admin_in(node, "postgres").await;
         }
         if ["mysql", "mariadb"].contains(&self.scheme) {
             return crate::mysql::admin(node).await;
@@ -416,7 +422,8 @@ impl Sql {
 #[async_trait]
 impl Session for Sql {
     async fn set_up(&mut self) -> Told<()> {
-        self.run("CREATE TABLE IF NOT EXISTS numbers (n bigint PRIMARY KEY)").await
+        let table = "CREATE TABLE IF NOT EXISTS numbers (n bigint PRIMARY KEY);";
+        self.run(&[table, tripwire::POSTGRES_FUNCTION, &tripwire::postgres_index("numbers")].concat()).await
     }
 
     async fn write(&mut self, n: u64) -> Told<()> {

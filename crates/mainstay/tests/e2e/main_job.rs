@@ -2,6 +2,7 @@
 //! second terminal; and `restic` on the same storage.
 
 use crate::support::{Mainstay, binary, files, said};
+use mainstay_testkit::tripwire;
 use std::{path::PathBuf, process::Command};
 
 #[test]
@@ -9,6 +10,7 @@ fn postgres() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres", "--mode", "primary-replica", "--replicas", "1"]);
     m.psql("pg-one", "create table t(i int primary key, v text); insert into t select g, md5(g::text) from generate_series(1, 20000) g");
+    m.psql("pg-one", &(tripwire::postgres() + &tripwire::postgres_index("t")));
     let sum = "select count(*), md5(string_agg(v, ',' order by i)) from t";
     let before = m.psql("pg-one", sum);
     m.psql("pg-one", "create unlogged table sessions as select 1 id");
@@ -36,6 +38,10 @@ fn postgres() {
     // And that again.
     m.cli(&["restore", "undo", restore["id"].as_str().unwrap(), "--yes"]);
     assert_eq!(m.psql("pg-one", sum), before);
+
+    let file = m.dir.join("t.csv");
+    m.cli(&["restore", "extract", &id, "--table", "t", "--file", file.to_str().unwrap()]);
+    assert_eq!(std::fs::read_to_string(&file).unwrap().lines().count(), 20001);
 
     let drilled = m.cli(&["backup", "drill", &id]);
     assert_eq!(drilled["proof"], "drilled", "{drilled}");

@@ -205,7 +205,8 @@ fn extract(mut w: World) {
 
     let done = w.m.cli(&["restore", "extract", &backup, "--database", &shop.login.database, "--as", "copy", "--to", "shop", "--yes"]);
     // What the result names as left out is not expected.
-    for (kind, name) in [("VIEW", "summary"), ("FUNCTION", "twice"), ("EVENT", "nightly")] {
+    for (kind, name) in [("VIEW", "summary"), ("VIEW", "wired_view"), ("FUNCTION", "tripwire"), ("FUNCTION", "twice"), ("EVENT", "nightly")]
+    {
         if w.engine != Engine::Postgres && done["left_out"].to_string().contains(name) {
             shop.run(&format!("DROP {kind} {name}"));
         }

@@ -1,7 +1,7 @@
 //! PostgreSQL from 15 to 17 and back, with a replica; and a copy for tests that a script has changed.
 
 use crate::{pitr::seventeen, support::Mainstay};
-use mainstay_testkit::until;
+use mainstay_testkit::{tripwire, until};
 
 /// A cluster with version 15, a table with an index of text, an extension, and a backup.
 fn fifteen(replicas: &str) -> Option<Mainstay> {
@@ -16,6 +16,7 @@ fn fifteen(replicas: &str) -> Option<Mainstay> {
     m.psql("shop", "create extension pg_trgm");
     m.psql("shop", "create table customers(name text primary key, mail text)");
     m.psql("shop", "insert into customers select 'ä-' || g, g || '@example.com' from generate_series(1, 2000) g");
+    m.psql("shop", &(tripwire::postgres() + &tripwire::postgres_index("customers")));
     m.cli(&["backup", "create", "shop"]);
     Some(m)
 }

@@ -5,13 +5,13 @@
 
 use super::{server, snapshot};
 use crate::{
-    connect::{Session, admin},
+    connect::Session,
     extract::{
         catalog::{Catalog, Table, tables},
         checksum::Checksum,
         counters,
         definition::{Columns, exact, refuse_inexact},
-        prepare_reading,
+        here,
     },
 };
 use mainstay_drivers::{
@@ -32,11 +32,9 @@ const LISTED: usize = 100;
 
 type Tables = BTreeMap<String, Table>;
 
-/// A session in the cluster that reads as one at the source does.
+/// A session in the cluster that reads as one at the source does. It is the user's, who could put a view in place of a listed table.
 pub(super) async fn reader(node: &Node) -> Result<Session> {
-    let mut session = admin(node).await?.patient();
-    prepare_reading(&mut session).await?;
-    Ok(session)
+    here(node).await
 }
 
 /// One side.

@@ -8,6 +8,7 @@ use super::{
 use crate::{
     connect::{Session, admin, ident},
     dialect::dialect,
+    extract::here,
 };
 use mainstay_drivers::{Result, engine::Node, migration::Arrived, progress::Progress};
 use mainstay_engine_support::{
@@ -128,8 +129,9 @@ async fn refuse_other_engines(session: &mut Session) -> Result<()> {
     Err(Error::invalid("file", sentence).with_hint("give that table ENGINE=InnoDB in the dump, or make a view of a MERGE table"))
 }
 
+/// As the cluster's user, who could put a view in place of a listed table.
 pub(super) async fn count(node: &Node) -> Result<Arrived> {
-    let mut session = admin(node).await?.patient();
+    let mut session = here(node).await?;
     let all = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE IN ('MRG_MyISAM', 'FEDERATED') FROM information_schema.TABLES \
          WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') AND TABLE_SCHEMA {USERS}"

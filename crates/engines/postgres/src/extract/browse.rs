@@ -6,14 +6,16 @@ use super::{
     qualified,
     transfer::{conninfo, tool},
 };
-use crate::{cells::Cells, connect::databases};
+use crate::{cells::Cells, connect::databases, names::Name, reader::Reader};
+use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node, runtime::Streams};
 use mainstay_engine_support::last_words;
 use mainstay_model::{
     Error, ErrorCode,
     contents::{BackupContents, BackupItem, ExportFormat},
 };
-use std::{fs::File, io::Write};
+use std::{fs::File, io::Write, pin::pin};
+use tokio::io::{AsyncWriteExt, BufWriter};
 
 fn database(source: &Node) -> &str {
     source.plan.accounts.user.database.as_deref().unwrap_or("postgres")
@@ -81,23 +83,25 @@ async fn write(output: &File, text: String) -> Result<()> {
 
 /// `what` follows `COPY`. Intervals are written so that every server reads the same.
 async fn copy_out(source: &Node, what: &str, output: File) -> Result<()> {
-    let first = ["--no-psqlrc", "--quiet", "--command=SET client_encoding = 'UTF8'; SET intervalstyle = postgres"];
-    let args = first.map(String::from).into_iter().chain([format!("--command=COPY {what}")]).collect();
-    run(source, "psql", args, Some(output)).await.map(drop)
+    const DOING: &str = "reading the table";
+    let session = Reader::open(source, &Name::new(database(source).as_bytes())).await?.session;
+    session.batch_execute("SET intervalstyle = postgres").await.map_err(sql(DOING))?;
+    let mut rows = pin!(session.copy_out(&format!("COPY {what}")).await.map_err(sql(DOING))?);
+    let mut output = BufWriter::with_capacity(1 << 16, tokio::fs::File::from_std(output));
+    while let Some(row) = rows.try_next().await.map_err(sql(DOING))? {
+        output.write_all(&row).await?;
+    }
+    Ok(output.flush().await?)
 }
 
+/// Without an `output`, the reply is what the program printed. It copies tables without planning a query, so it can be the administrator.
 async fn dump(source: &Node, mut args: Vec<String>, output: Option<File>) -> Result<String> {
-    args.extend(["--no-owner", "--no-privileges", "--strict-names"].map(String::from));
-    run(source, "pg_dump", args, output).await
-}
-
-/// Without an `output`, the reply is what the program printed.
-async fn run(source: &Node, program: &str, mut args: Vec<String>, output: Option<File>) -> Result<String> {
-    args.extend(["--no-password".into(), conninfo(database(source))]);
-    let out = tool(program, args, source).run_on(source, Streams { input: None, output }).await?;
+    args.extend(["--no-owner", "--no-privileges", "--strict-names", "--no-password"].map(String::from));
+    args.push(conninfo(database(source)));
+    let out = tool("pg_dump", args, source).run_on(source, Streams { input: None, output }).await?;
     match out.status {
         0 => Ok(String::from_utf8_lossy(&out.stdout).into_owned()),
-        _ => Err(Error::failed(ErrorCode::ToolFailed, format!("{program} failed: {}", last_words(&out)))),
+        _ => Err(Error::failed(ErrorCode::ToolFailed, format!("pg_dump failed: {}", last_words(&out)))),
     }
 }
 

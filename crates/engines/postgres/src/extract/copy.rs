@@ -8,7 +8,11 @@ use super::{
     moves, note, only_table, qualified, rows,
     transfer::Transfer,
 };
-use crate::cells::{Cells, first_column};
+use crate::{
+    cells::{Cells, first_column},
+    names::Name,
+    reader::Reader,
+};
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -43,6 +47,7 @@ pub(super) async fn copy(source: &Node, target: &Node, part: &Part, table: &str,
     let (stage, database) = (part.stage.as_str(), database(target, part));
     let (there, here) = (admin_named(source, database).await?, admin_named(target, database).await?);
     let origin = set_apart(&there, part, table).await?;
+    detach_partition(source, &there, database, stage).await?;
     let interrupted = format!("DROP SCHEMA IF EXISTS {}, {} CASCADE", ident(stage), ident(&links::attaching(part)));
     here.batch_execute(&interrupted).await.map_err(sql("removing an interrupted copy"))?;
     let transfer = Transfer { source, target, database, schema: stage };
@@ -52,7 +57,7 @@ pub(super) async fn copy(source: &Node, target: &Node, part: &Part, table: &str,
     let schema = note(&there, stage).await?.unwrap_or_default();
     here.batch_execute(&format!("COMMENT ON SCHEMA {} IS {}", ident(stage), literal(&schema))).await.map_err(sql("describing the copy"))?;
     progress.say("comparing the rows");
-    let (rows, mut left_out) = rows::compare(source, target, database, stage, Some(stage)).await?;
+    let (rows, mut left_out) = rows::compare(source, target, database, Some(stage)).await?;
     progress.say("creating indexes and constraints");
     let mut reasons = transfer.rest().await?;
     same_indexes(&there, &here, stage, &reasons).await?;
@@ -129,11 +134,27 @@ async fn set_apart(session: &Session, part: &Part, typed: &str) -> Result<Origin
         format!("CREATE SCHEMA {mark}"),
         format!("COMMENT ON SCHEMA {mark} IS {}", literal(&serde_json::to_string(&origin).map_err(Error::internal)?)),
     ];
-    statements.extend(origin.parents.iter().map(|parent| parent.detach(&qualified(&table.schema, &table.name))));
+    statements.extend(
+        origin.parents.iter().filter(|parent| !parent.is_partitioned()).map(|parent| parent.detach(&qualified(&table.schema, &table.name))),
+    );
     statements.extend(moves(session, table.id, &part.stage).await?);
     statements.extend(rename.map(|name| format!("ALTER TABLE {} RENAME TO {}", qualified(&part.stage, &table.name), ident(name))));
     at_once(session, "preparing the table in the backup", &statements).await?;
     Ok(origin)
+}
+
+/// Detaching runs the functions of the partition key, so a role without other rights gets the parent for it.
+async fn detach_partition(source: &Node, admin: &Session, database: &str, stage: &str) -> Result<()> {
+    const DOING: &str = "detaching the partition in the backup";
+    const ATTACHED: &str = "SELECT p.oid::regclass::text, c.oid::regclass::text
+        FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_class p ON p.oid = i.inhparent
+       WHERE p.relkind = 'p' AND c.relnamespace = $1::text::regnamespace AND p.relnamespace <> c.relnamespace";
+    let Some(row) = admin.query_opt(ATTACHED, &[&stage]).await.map_err(sql(DOING))? else { return Ok(()) };
+    let parent: &str = row.cell(0)?;
+    let partition: &str = row.cell(1)?;
+    let reader = Reader::open(source, &Name::new(database.as_bytes())).await?;
+    admin.batch_execute(&format!("ALTER TABLE {parent} OWNER TO {}", reader.role)).await.map_err(sql(DOING))?;
+    reader.session.batch_execute(&format!("ALTER TABLE {parent} DETACH PARTITION {partition}")).await.map_err(sql(DOING))
 }
 
 /// Rows of tables that inherit are not in the table itself. That is also how TimescaleDB keeps them.

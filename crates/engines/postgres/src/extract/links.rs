@@ -23,6 +23,10 @@ impl Parent {
         rows.iter().map(|row| Ok(Parent { name: row.cell(0)?, bounds: row.cell(1)? })).collect()
     }
 
+    pub fn is_partitioned(&self) -> bool {
+        self.bounds.is_some()
+    }
+
     pub fn attach(&self, table: &str) -> String {
         match &self.bounds {
             Some(bounds) => format!("ALTER TABLE {} ATTACH PARTITION {table} {bounds}", self.name),
@@ -120,16 +124,19 @@ fn sequences(table: &str) -> String {
     )
 }
 
-/// Statements after which the sequences of the `new` table give no number that those of the `old` one gave.
+/// Statements after which the sequences of the `new` table give no number that those of the `old` one gave. A sequence that is
+/// not the table's own stays within reach of users, who could put a view in its place, so it is not queried like a table.
 pub(super) async fn advance_sequences(session: &Session, new: u32, old: u32) -> Result<Vec<String>> {
     const ADVANCE: &str = "SELECT setval(%L, o.last_value, o.is_called) FROM %s n, %s o
         WHERE (o.last_value * %4$s::numeric, o.is_called) > (n.last_value * %4$s::numeric, n.is_called)";
+    const SHARED: &str = "(SELECT pg_sequence_last_value(%L) AS last_value, true AS is_called)";
     let query = format!(
-        "SELECT format($3::text, n.name, n.name, o.name, n.way) FROM ({}) n JOIN ({}) o USING (relname, attname) WHERE n.is_own",
+        "SELECT format($3::text, n.name, n.name, CASE WHEN o.is_own THEN o.name ELSE format($4::text, o.name) END, n.way)
+           FROM ({}) n JOIN ({}) o USING (relname, attname) WHERE n.is_own",
         sequences("$1"),
         sequences("$2")
     );
-    let rows = session.query(&query, &[&new, &old, &ADVANCE]).await.map_err(sql("reading the sequences"))?;
+    let rows = session.query(&query, &[&new, &old, &ADVANCE, &SHARED]).await.map_err(sql("reading the sequences"))?;
     first_column(&rows)
 }
 

@@ -155,7 +155,11 @@ pub(super) async fn withdraw(target: &Node, part: &Part) -> Result<()> {
     if let Some(place) = note(&session, &old).await? {
         let schema = note(&session, stage).await?.unwrap_or_else(|| "public".into());
         if let Some(table) = existing(&session, &place).await? {
-            statements.extend(Parent::all_of(&session, table).await?.iter().map(|parent| parent.detach(&place)));
+            // Like attaching, this runs the functions of a partition key.
+            for parent in Parent::all_of(&session, table).await? {
+                let owner = rows::session(target.clone(), database(target, part)).await?;
+                owner.batch_execute(&parent.detach(&place)).await.map_err(sql("detaching the copy"))?;
+            }
         }
         statements.push(format!("DROP TABLE IF EXISTS {place}"));
         if let Some((table, _)) = only_table(&session, &old).await? {

@@ -1,19 +1,21 @@
 //! Compares the rows of a copy with those of the backup. Never as the administrator: planning a query can run a user's functions.
 
 use super::super::{
-    connect::{Session, admin_named, as_owner, ident, literal, sql},
+    connect::{Session, as_owner, sql},
     migration::checksum::{self, COLUMNS, Checksum, Columns, SETTINGS},
 };
-use crate::cells::Cells;
+use crate::{cells::Cells, names::Name, reader::Reader};
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_model::{Error, Secret, error::shown};
+use mainstay_model::{Error, error::shown};
 
 const DOING: &str = "comparing the rows";
 
 /// The rows of all tables in the `schema`, or else in the database, and a sentence for each table whose generated columns differ.
 /// The cluster's user has to own the copy.
-pub(super) async fn compare(source: &Node, target: &Node, database: &str, stage: &str, schema: Option<&str>) -> Result<(u64, Vec<String>)> {
-    let (there, here) = (reader(source, database, stage).await?, session(target.clone(), database).await?);
+pub(super) async fn compare(source: &Node, target: &Node, database: &str, schema: Option<&str>) -> Result<(u64, Vec<String>)> {
+    let there = Reader::open(source, &Name::new(database.as_bytes())).await?.session;
+    there.batch_execute(SETTINGS).await.map_err(sql(DOING))?;
+    let here = session(target.clone(), database).await?;
     let tables = format!(
         "SELECT c.oid::regclass::text, c.relname::text, {COLUMNS}::text, c.relrowsecurity AND c.relforcerowsecurity
            FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -67,25 +69,6 @@ fn columns(json: &str) -> Result<Columns> {
 async fn sum(session: &Session, query: &str) -> Result<Checksum> {
     let json: String = session.query_one_scalar(query, &[]).await.map_err(sql(DOING))?;
     serde_json::from_str(&json).map_err(Error::internal)
-}
-
-/// A role of the isolated instance that reads every row and can do nothing else. Its password is no secret: only who could be
-/// the administrator there reaches the socket.
-async fn reader(source: &Node, database: &str, name: &str) -> Result<Session> {
-    const EXISTS: &str = "SELECT to_regrole($1::text) IS NOT NULL";
-    let (admin, role) = (admin_named(source, database).await?, ident(name));
-    if !admin.query_one_scalar::<bool, _>(EXISTS, &[&role]).await.map_err(sql(DOING))? {
-        let create = format!("CREATE ROLE {role} LOGIN BYPASSRLS PASSWORD {} IN ROLE pg_read_all_data", literal(name));
-        admin.batch_execute(&create).await.map_err(sql(DOING))?;
-    }
-    let connect = format!("GRANT CONNECT ON DATABASE {} TO {role}", ident(database));
-    admin.batch_execute(&connect).await.map_err(sql(DOING))?;
-    let mut node = source.clone();
-    (node.plan.accounts.user.user, node.plan.accounts.user.password) = (name.into(), Secret::new(name));
-    let session = session(node, database).await;
-    // A repeated copy of the database would take the privilege for one of its own.
-    admin.batch_execute(&format!("REVOKE CONNECT ON DATABASE {} FROM {role}", ident(database))).await.map_err(sql(DOING))?;
-    session
 }
 
 /// The node's user in a database, whatever is set for either.

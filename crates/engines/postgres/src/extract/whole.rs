@@ -69,7 +69,7 @@ pub(super) async fn copy(source: &Node, target: &Node, part: &Part, progress: &P
     progress.say("copying the database");
     Transfer { source, target, database: stage, schema: stage }.whole().await?;
     progress.say("comparing the rows");
-    let (rows, notes) = rows::compare(source, target, stage, stage, None).await?;
+    let (rows, notes) = rows::compare(source, target, stage, None).await?;
     let (there, here) = (admin_named(source, stage).await?, admin_named(target, stage).await?);
     rows::compare_large_objects(&there, &here).await?;
     left_out.extend(notes);

@@ -4,6 +4,7 @@ use super::{
     content::{self, Type},
     database::Engine,
 };
+use mainstay_testkit::tripwire;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 #[derive(Clone)]
@@ -48,6 +49,7 @@ impl Generator {
     /// For an empty database.
     pub fn beginning(&mut self) -> String {
         self.sql += if self.engine == Engine::Postgres { content::POSTGRES_OBJECTS } else { content::MYSQL_FAMILY_OBJECTS };
+        self.sql += &if self.engine == Engine::Postgres { tripwire::postgres() } else { tripwire::MYSQL_FAMILY.join(";\n") + ";\n" };
         let all = self.create(content::types(self.engine), true);
         let rows = all.columns.iter().map(|(_, (_, values))| values.split(" | ").count()).max().unwrap();
         (0..=rows).for_each(|row| self.insert(&all, Some(row)));
