@@ -394,6 +394,10 @@ impl Backup {
             && self.copies.iter().any(Copy::is_good)
             && self.checks.iter().all(|c| !c.failed() || c.compares_counts() || c.name == PLAUSIBLE)
     }
+    /// Whether what failed it may lie in one copy alone. A restore from another one repeats every check that can have failed.
+    pub fn may_have_sound_copy(&self) -> bool {
+        self.copies.len() > 1 && self.may_only_differ() && !self.checks.iter().any(|c| c.failed() && c.compares_counts())
+    }
     /// From when on nothing but other backups keeps it: what its rules say by time is over then. `None`
     /// where time alone never lets it go. Retention decides; this only says when it is worth asking.
     pub fn lapses_at(&self) -> Option<Time> {

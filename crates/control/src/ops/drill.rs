@@ -15,7 +15,7 @@ use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     BackupId, Error, ErrorCode, Kind, NodeId, OptionalExtension, Result, StorageId, Time,
     assertion::{self, Assertion},
-    backup::{Backup, Check, Drill as Outcome, Proof},
+    backup::{Backup, BackupStatus, Check, Drill as Outcome, PLAUSIBLE, Proof},
     drill::{DrillRecord, DrillResult},
     shard::ShardFacts,
 };
@@ -97,7 +97,7 @@ impl Operation for Drill {
     }
 }
 
-/// Marks the backup as failed until a restore test of it passes.
+/// Marks the backup as failed until a restore test of it, or a restore from another copy, passes.
 async fn condemn(cx: &Cx<App>, tx: &mut Tx, mut backup: Backup, seconds: Option<f64>, why: String) -> Result<Backup> {
     backup.drill = Some(Outcome { at: cx.world.now(), ok: false, seconds: seconds.unwrap_or(0.0) });
     backup.error = Some(why);
@@ -131,6 +131,30 @@ pub(crate) async fn refused(cx: &Cx<App>, tx: &mut Tx, id: &BackupId, refused: &
     let record = restore_tests::record(&cx.world, &backup, DrillResult::Failed, None, Some(refused.why.clone()));
     store::drills::insert(tx, &DrillRecord { storage, ..record }).await?;
     cx.world.drill_ended.notify_one();
+    Ok(())
+}
+
+/// A restore from this storage passed all checks. If the backup had failed before, the damage is in the copies that were read then.
+pub(crate) async fn restored(tx: &mut Tx, id: &BackupId, storage: &StorageId) -> Result<()> {
+    let Some(mut backup) = store::backups::get(tx, id).await.optional()?.filter(Backup::may_have_sound_copy) else { return Ok(()) };
+    fail_other_copies(tx, &mut backup, storage).await?;
+    backup.drill = None;
+    backup.proof = if backup.checks.iter().any(|c| c.name == PLAUSIBLE && c.failed()) { Proof::Suspicious } else { Proof::Verified };
+    back_up::settle(&mut backup);
+    backups::update(tx, &backup).await
+}
+
+/// Marks the copies as damaged that failed since the backup last passed a test, except the one in the `sound` storage. A test with
+/// a failed check says nothing about its copy: an assertion may have been wrong.
+async fn fail_other_copies(tx: &mut Tx, backup: &mut Backup, sound: &StorageId) -> Result<()> {
+    let history = store::drills::list(tx, &backup.cluster, &Paging::new(Some(500), None)?).await?.items;
+    let since_passed = history.into_iter().filter(|test| test.backup == backup.id).take_while(|test| test.result != DrillResult::Passed);
+    for test in since_passed.filter(|test| test.result == DrillResult::Failed && !test.checks.iter().any(Check::failed)) {
+        let Some((storage, _)) = test.storage.filter(|(storage, _)| storage != sound) else { continue };
+        if let Some(copy) = backup.copies.iter_mut().find(|copy| copy.storage == storage && copy.is_good()) {
+            (copy.status, copy.verified_at, copy.error) = (BackupStatus::Failed, None, test.reason);
+        }
+    }
     Ok(())
 }
 
@@ -221,6 +245,9 @@ pub(crate) fn temporary_node(topology: &Topology, node: &NodeId, version: &str, 
 
 async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let mut backup = store::backups::get(tx, &s.backup).await?;
+    if let Some((storage, _)) = s.storage.as_ref().filter(|_| backup.may_have_sound_copy()) {
+        fail_other_copies(tx, &mut backup, storage).await?;
+    }
     backup.drill = Some(Outcome { at: cx.world.now(), ok: true, seconds: s.seconds.unwrap_or(0.0) });
     backup.proof = Proof::Drilled;
     put_checks(&mut backup, s);

@@ -219,7 +219,7 @@ impl Operation for RestoreInPlace {
         }
         let row = store::restores::get(tx, &s.restore).await?;
         store::restores::update(tx, &Restore { safety_backup: s.safety.clone(), ..row }).await?;
-        restore_new::end_restore(end, cx, tx, &s.restore, s.refused.as_ref(), s.accepted.clone()).await
+        restore_new::end_restore(end, cx, tx, &s.restore, &s.storage, s.refused.as_ref(), s.accepted.clone()).await
     }
 
     fn needs(&self, step: &str, s: &State) -> bool {

@@ -112,7 +112,7 @@ impl Operation for RestoreNew {
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        end_restore(end, cx, tx, &s.restore, s.refused.as_ref(), s.accepted.clone()).await?;
+        end_restore(end, cx, tx, &s.restore, &s.storage, s.refused.as_ref(), s.accepted.clone()).await?;
         match end {
             End::Failed(_) | End::Cancelled | End::Abandoned => create_cluster::forget(tx, &s.create).await,
             End::Succeeded | End::Stuck(_) => Ok(()),
@@ -134,6 +134,7 @@ pub(crate) async fn end_restore(
     cx: &Cx<App>,
     tx: &mut Tx,
     id: &RestoreId,
+    storage: &StorageId,
     refused: Option<&Refused>,
     accepted: Option<Vec<String>>,
 ) -> Result<()> {
@@ -145,6 +146,7 @@ pub(crate) async fn end_restore(
     store::restores::update(tx, &row).await?;
     match refused.filter(|_| matches!(end, End::Failed(_) | End::Abandoned)) {
         Some(refused) => drill::refused(cx, tx, &row.backup, refused).await,
+        None if end == End::Succeeded && row.differences.is_empty() => drill::restored(tx, &row.backup, storage).await,
         None => Ok(()),
     }
 }

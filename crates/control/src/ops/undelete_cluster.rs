@@ -79,7 +79,7 @@ impl Operation for UndeleteCluster {
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        restore_new::end_restore(end, cx, tx, &s.restore.restore, s.restore.refused.as_ref(), None).await?;
+        restore_new::end_restore(end, cx, tx, &s.restore.restore, &s.restore.storage, s.restore.refused.as_ref(), None).await?;
         match end {
             End::Failed(_) | End::Cancelled | End::Abandoned => return_to_bin(tx, s).await,
             End::Succeeded => {

@@ -167,7 +167,9 @@ impl Show for Backup {
         fields.extend(self.deleting_until.map(|t| ("undelete until", local(t))));
         fields.extend(self.drill.as_ref().map(|d| {
             let result = if d.ok { "passed" } else { "failed" };
-            ("last restore test", format!("{result} in {} at {}", seconds(d.seconds), local(d.at)))
+            // A test that broke off has no duration.
+            let took = if d.seconds > 0.0 { format!(" in {}", seconds(d.seconds)) } else { String::new() };
+            ("last restore test", format!("{result}{took} at {}", local(d.at)))
         }));
         fields.extend(self.error.clone().map(|e| ("error", e)));
         let copy = |c: &mainstay_api_types::BackupCopy| {

@@ -83,7 +83,14 @@ fn damage_in_one_storage_blocks_neither_the_other_copy_nor_the_next_backup() {
     assert_eq!(m.say(&["restore", "run", &id, "--new", "copy", "--storage", "second"]).code, 8);
     let refused = m.say(&["restore", "run", &id, "--new", "copy"]);
     assert!(refused.code != 0 && refused.err.contains("--storage"), "{refused:?}");
+    let shown = crate::support::said(m.command(&["backup", "show", &id]).output().unwrap());
+    assert!(shown.out.contains("failed at") && !shown.out.contains("failed in"), "{shown:?}");
     m.cli(&["restore", "run", &id, "--new", "copy", "--storage", "local"]);
+    let shown = m.cli(&["backup", "show", &id]);
+    let copy_in = |storage: &str| shown["copies"].as_array().unwrap().iter().find(|copy| copy["storage"] == storage).unwrap();
+    assert!(shown["status"] == "partial" && shown["proof"] == "verified" && shown["drill"].is_null(), "{shown}");
+    assert!(copy_in("local")["status"] == "completed" && copy_in("second")["status"] == "failed", "{shown}");
+    assert!(copy_in("second")["error"].as_str().unwrap().contains("damaged"), "{shown}");
     assert_eq!(m.psql("copy", "select count(*) from t"), "800000");
     until("no backup runs", || m.cli(&["backup", "list", "pg-one"]).as_array().unwrap().iter().all(|b| b["status"] != "running"));
     m.cli(&["restore", "run", &backup(), "--new", "next", "--storage", "second"]);

@@ -70,11 +70,11 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
         None => None,
     };
     let is_usable = |b: &Backup| {
-        b.is_restorable() || request.accept_differences && b.may_only_differ() || request.storage.is_some() && may_have_sound_copy(b)
+        b.is_restorable() || request.accept_differences && b.may_only_differ() || request.storage.is_some() && b.may_have_sound_copy()
     };
     if let Some(backup) = named.as_ref().filter(|b| !is_usable(b)) {
         let error = state::backups::not_restorable(backup);
-        return Err(if may_have_sound_copy(backup) {
+        return Err(if backup.may_have_sound_copy() {
             error.with_hint("to try another copy, name its storage with --storage")
         } else {
             error
@@ -95,11 +95,6 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
     let parts = chosen.parts.iter().map(|p| p.snapshot.clone()).collect();
     let view = pitr::view_of(app, &cluster, keeping).await?;
     Ok(Source { backup: chosen.base, replay: Some(Replay { until, bytes, parts, view }) })
-}
-
-/// Whether what failed the backup may lie in one copy alone. A restore from another one repeats every check that can have failed.
-fn may_have_sound_copy(backup: &Backup) -> bool {
-    backup.copies.len() > 1 && backup.may_only_differ() && !backup.checks.iter().any(|c| c.failed() && c.compares_counts())
 }
 
 /// The cluster whose WAL is replayed: that of the backup, else the one named by `from_cluster` or `to`.

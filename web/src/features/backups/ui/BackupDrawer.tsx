@@ -204,7 +204,7 @@ function ChecksPart({ backup: b, attached }: { backup: Backup; attached: boolean
           <div className={classes.grow}>
             {b.drill ? (
               <Sentence tone={b.drill.ok ? 'good' : 'bad'}>
-                Restore {b.drill.ok ? `tested in ${duration(b.drill.seconds)}` : `test failed after ${duration(b.drill.seconds)}`}, <Time at={b.drill.at} />
+                Restore {b.drill.ok ? `tested in ${duration(b.drill.seconds)}` : 'test failed'}, <Time at={b.drill.at} />
               </Sentence>
             ) : (
               <Sentence tone="idle">{attached ? 'Restore tests are not available for attached clusters.' : 'No test restore yet.'}</Sentence>
