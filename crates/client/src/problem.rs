@@ -33,7 +33,7 @@ fn error(status: u16, body: &[u8]) -> Error {
 /// A few kinds share a status and are told apart by their code.
 fn kind(status: u16, code: &str) -> Kind {
     match (status, code) {
-        (_, "integrity") => Kind::Integrity,
+        (_, "integrity" | "backup_damaged") => Kind::Integrity,
         (_, "timed_out") => Kind::TimedOut,
         (400, _) => Kind::Malformed,
         (401, _) => Kind::Unauthenticated,

@@ -430,6 +430,10 @@ impl Copy {
     pub fn is_good(&self) -> bool {
         self.status == BackupStatus::Completed && self.snapshot.is_some() && self.verified_at.is_some()
     }
+    /// Whether it was stored, and was later found damaged or gone.
+    pub fn is_damaged(&self) -> bool {
+        self.status == BackupStatus::Failed && self.snapshot.is_some()
+    }
     /// Whether it was let go, or is being: that it is not there says nothing against its backup.
     pub fn is_let_go(&self) -> bool {
         matches!(self.status, BackupStatus::Deleting | BackupStatus::Expired)

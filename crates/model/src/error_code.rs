@@ -10,7 +10,8 @@ use strum::{AsRefStr, EnumString};
 pub enum ErrorCode {
     Abandoned, AddressBlocked, AddressInUse, AddressRefused, AddressTaken, AgentReplyLost, AgentSocket, AgentUnreachable, AlreadyExists,
     AlreadyFinished, AlreadyMember, AlreadyRaised, AlreadyUnwinding, Ambiguous, AmbiguousName, AppendOnly, Attached, AuditBroken,
-    BackupDeleting, BackupFailed, BackupInUse, BackupLocked, BackupNotRestorable, BackupPinned, BackupRunning, BackupUnreadable,
+    BackupDamaged, BackupDeleting, BackupFailed, BackupInUse, BackupLocked, BackupNotRestorable, BackupPinned, BackupRunning,
+    BackupUnreadable,
     BaseDiffers, BaseDoesNotCount, BaseLost, BetterCandidate, BorgFailed, BorgKilled, BorgMissing, BorgPipeBroken, BorgRoom,
     BorgVersion, BucketRefused, BuildDoesNotRun, BuildInUse, BuildUnsupported, CaKeyMissing, Cancelled, CandidateBehind,
     CandidateDisconnected, CandidateDiverged, CandidateUnhealthy, CaptureIncomplete, CertificateRefused, ChildAbandoned, ChildActive,

@@ -211,9 +211,14 @@ pub(crate) fn restorable_or_failed(backup: &Backup) -> Result<()> {
     Err(not_restorable(backup))
 }
 
+/// Known damage has a code of its own, by which clients tell it from a wrong request. The kind is not `Integrity`: an operation would
+/// take that for damage that it has just found.
 pub(crate) fn not_restorable(backup: &Backup) -> Error {
     let why = backup.error.clone().unwrap_or_else(|| format!("it is {:?}", backup.status).to_lowercase());
-    Error::invalid("backup", format!("backup {} cannot be restored: {why}", backup.id)).with_code(ErrorCode::BackupNotRestorable)
+    let was_found_bad = backup.drill.as_ref().is_some_and(|test| !test.ok) || backup.copies.iter().any(Copy::is_damaged);
+    let is_damaged = backup.status == BackupStatus::Failed && was_found_bad;
+    let code = if is_damaged { ErrorCode::BackupDamaged } else { ErrorCode::BackupNotRestorable };
+    Error::invalid("backup", format!("backup {} cannot be restored: {why}", backup.id)).with_code(code)
 }
 
 // ---- repositories ----

@@ -24,8 +24,17 @@ fn damaged_bytes_fail_the_backup_and_its_restore() {
     assert!(shown["error"].as_str().is_some_and(|e| !e.is_empty()));
     let cluster = m.cli(&["cluster", "show", "pg-one"]);
     assert!(cluster["recoverability"]["to"].is_null(), "{cluster}");
-    let restore = m.say(&["restore", "run", &id, "--new", "pg-two"]);
-    assert_ne!(restore.code, 0);
+    let file = m.dir.join("t.csv").display().to_string();
+    for verb in [
+        &["restore", "run", &id, "--new", "pg-two"][..],
+        &["restore", "plan", &id, "--to", "pg-one"],
+        &["restore", "extract", &id, "--table", "t", "--as", "before", "--to", "pg-one", "--yes"],
+        &["restore", "extract", &id, "--table", "t", "--file", &file],
+        &["backup", "download", &id, "--file", &file],
+    ] {
+        let refused = m.say(verb);
+        assert!(refused.code == 8 && refused.err.contains("cannot be restored"), "{verb:?}: {refused:?}");
+    }
     assert_eq!(m.say(&["cluster", "show", "pg-two"]).code, 3, "nothing is left of the new cluster");
     assert_eq!(m.psql("pg-one", "select count(*) from t"), "20000");
     // The next backup stores what was lost again, and is good.
@@ -82,7 +91,7 @@ fn damage_in_one_storage_blocks_neither_the_other_copy_nor_the_next_backup() {
     }
     assert_eq!(m.say(&["restore", "run", &id, "--new", "copy", "--storage", "second"]).code, 8);
     let refused = m.say(&["restore", "run", &id, "--new", "copy"]);
-    assert!(refused.code != 0 && refused.err.contains("--storage"), "{refused:?}");
+    assert!(refused.code == 8 && refused.err.contains("--storage"), "{refused:?}");
     let shown = crate::support::said(m.command(&["backup", "show", &id]).output().unwrap());
     assert!(shown.out.contains("failed at") && !shown.out.contains("failed in"), "{shown:?}");
     m.cli(&["restore", "run", &id, "--new", "copy", "--storage", "local"]);
@@ -91,6 +100,7 @@ fn damage_in_one_storage_blocks_neither_the_other_copy_nor_the_next_backup() {
     assert!(shown["status"] == "partial" && shown["proof"] == "verified" && shown["drill"].is_null(), "{shown}");
     assert!(copy_in("local")["status"] == "completed" && copy_in("second")["status"] == "failed", "{shown}");
     assert!(copy_in("second")["error"].as_str().unwrap().contains("damaged"), "{shown}");
+    assert_eq!(m.say(&["restore", "plan", &id, "--new", "other", "--storage", "second"]).code, 8);
     assert_eq!(m.psql("copy", "select count(*) from t"), "800000");
     until("no backup runs", || m.cli(&["backup", "list", "pg-one"]).as_array().unwrap().iter().all(|b| b["status"] != "running"));
     m.cli(&["restore", "run", &backup(), "--new", "next", "--storage", "second"]);

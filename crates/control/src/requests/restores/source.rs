@@ -141,6 +141,12 @@ pub(super) async fn choose_copy(app: &App, project: &ProjectId, backup: &Backup,
     if let Some(copy) = slow {
         return Ok(copy);
     }
+    let damaged = backup.copies.iter().find(|c| wanted.as_ref() == Some(&c.storage) && c.is_damaged());
+    if let Some(copy) = damaged {
+        let why = copy.error.as_deref().unwrap_or("it failed a check");
+        let sentence = format!("the copy of backup {} in storage {} is damaged: {why}", backup.id, copy.storage_name);
+        return Err(Error::invalid("storage", sentence).with_hint("restore without --storage").with_code(ErrorCode::BackupDamaged));
+    }
     Err(match storage {
         _ if !unreadable.is_empty() => {
             let why = format!("no copy of backup {} can be read: {}", backup.id, unreadable.join("; "));
