@@ -16,6 +16,7 @@ pub mod destroy_machine;
 pub mod drill;
 pub mod extract;
 pub mod install_engine;
+pub mod last_wal;
 pub mod machine;
 pub mod members;
 pub mod migrate;

@@ -9,7 +9,7 @@ use crate::{
     ops::{
         child_backup, create_cluster,
         drill::Refused,
-        members, restore_new, serving, sharded,
+        last_wal, members, restore_new, serving, sharded,
         submit::label,
         together::{self, GATHER, MEET},
     },
@@ -132,7 +132,7 @@ impl Operation for RestoreInPlace {
                 routes::lead(cx, &topology, &Lead::HoldAndCut).await?;
                 routes::check_address(cx, &s.cluster).await
             }
-            "stop" => serving::stop_nodes(cx, topology.replicas_first()).await,
+            "stop" => last_wal::archive_and_stop(cx, &topology).await,
             "swap" => swap(cx, s, &topology).await,
             "start" if !s.shards.is_empty() => sharded::form(cx, &topology, &s.shards).await,
             "start" => serving::start_restored(cx, topology.plan_of(&s.node)?).await,

@@ -4,7 +4,7 @@
 use crate::{
     App,
     app::act,
-    ops::{members, restore_in_place, serving, sharded, submit::label},
+    ops::{last_wal, members, restore_in_place, serving, sharded, submit::label},
     state::{
         db_users,
         routes::{self, Lead},
@@ -67,7 +67,7 @@ impl Operation for UndoRestore {
         let plan = topology.plan_of(&s.node)?;
         match step {
             "hold" => routes::lead(cx, &topology, &Lead::HoldAndCut).await,
-            "stop" => serving::stop_nodes(cx, topology.replicas_first()).await,
+            "stop" => last_wal::archive_and_stop(cx, &topology).await,
             "swap" => {
                 for plan in s.plans(&topology)? {
                     act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside: s.aside.clone() }).await?;

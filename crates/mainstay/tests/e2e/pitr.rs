@@ -184,6 +184,26 @@ fn a_moment_comes_back_to_the_second() {
     assert_eq!(m.psql("shop", "select count(*) from pg_replication_slots"), "0");
 }
 
+#[test]
+fn the_window_reaches_the_last_write_before_a_restore_in_place() {
+    let m = start();
+    let canary = Canary::start(m.credentials("shop"), 0);
+    reaches(&m, "shop", canary.moment());
+    let backup = m.cli(&["backup", "create", "shop"]);
+    let restored = m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "shop", "--yes"]);
+    let written = canary.end();
+    let after: std::collections::BTreeSet<u64> = m.psql("shop", "select n from canary").lines().map(|n| n.parse().unwrap()).collect();
+    let lost: Vec<(u64, i64)> = written.iter().filter(|(n, _)| !after.contains(n)).copied().collect();
+    let (last, at) = *lost.last().unwrap_or_else(|| panic!("nothing was written during {restored}"));
+
+    // A row's time is taken before its commit.
+    until("a new window begins", || window(&m, "shop")["gaps"].as_array().is_some_and(|gaps| gaps.len() == 1));
+    let gap = window(&m, "shop")["gaps"][0]["from"].as_str().unwrap().to_string();
+    assert!(gap.parse::<jiff::Timestamp>().unwrap().as_microsecond() > at, "the gap begins at {gap}, before {}", text(at));
+    m.cli(&["restore", "run", "--until", &gap, "--from-cluster", "shop", "--new", "before"]);
+    assert_eq!(m.psql("before", &format!("select count(*) from canary where n = {last}")), "1");
+}
+
 /// Each says why, and none does anything.
 fn refusals(m: &Mainstay, first: i64) {
     let to = ["--to", "shop", "--yes"];

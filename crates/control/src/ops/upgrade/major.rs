@@ -9,7 +9,7 @@ use crate::{
     App,
     app::act,
     ops::{
-        child_backup, members, restore_in_place, serving,
+        child_backup, last_wal, members, restore_in_place, serving,
         submit::{child, label},
     },
     state::{
@@ -88,7 +88,7 @@ impl Operation for UpgradeCluster {
                 s.away_from.get_or_insert(cx.world.now());
                 routes::lead(cx, &topology, &Lead::HoldAndCut).await
             }
-            "stop" => serving::stop_nodes(cx, topology.replicas_first()).await,
+            "stop" => last_wal::archive_and_stop(cx, &topology).await,
             "upgrade" => upgrade(cx, s, &topology).await,
             "swap" => {
                 let plan = plan_with(topology.plan_of(&s.node)?, &s.to);

@@ -5,7 +5,7 @@ use super::{Replaced, keep, plan_with, record};
 use crate::{
     App,
     app::act,
-    ops::{child_backup, members, restore_in_place, serving, submit::label},
+    ops::{child_backup, last_wal, members, restore_in_place, serving, submit::label},
     state::{
         db_users,
         routes::{self, Lead},
@@ -69,7 +69,7 @@ impl Operation for UndoUpgrade {
                 s.away_from.get_or_insert(cx.world.now());
                 routes::lead(cx, &topology, &Lead::HoldAndCut).await
             }
-            "stop" => serving::stop_nodes(cx, topology.replicas_first()).await,
+            "stop" => last_wal::archive_and_stop(cx, &topology).await,
             "swap" => {
                 let (plan, aside) = (plan_with(plan, &s.old.release), s.old.label.clone());
                 act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside }).await.map(drop)
