@@ -57,11 +57,31 @@ fn to_another_major_version_and_back() {
     has(&m, "17", "2000");
     m.psql("shop", "insert into customers values ('new', 'new@example.com')");
     m.psql("shop", "analyze customers");
+    rows_are_copied_from_the_older_version(&m);
 
     m.cli(&["cluster", "upgrade", "shop", "--undo", "--yes"]);
     has(&m, "15", "2000");
+    let refused = m.say(&["restore", "extract", &backup_of(&m, "17"), "--table", "customers", "--as", "newer", "--to", "shop", "--yes"]);
+    assert!(refused.code == 2 && refused.err.contains("cannot read"), "{refused:?}");
     m.cli(&["cluster", "upgrade", "shop", "--undo", "--yes"]);
     has(&m, "17", "2001");
+}
+
+fn backup_of(m: &Mainstay, version: &str) -> String {
+    until("a backup of that version is complete", || {
+        let all = m.cli(&["backup", "list", "shop"]);
+        let fits = |b: &&serde_json::Value| b["status"] == "completed" && b["engine_version"].as_str().unwrap().starts_with(version);
+        all.as_array().unwrap().iter().find(fits).map(|b| b["id"].as_str().unwrap().to_string())
+    })
+}
+
+fn rows_are_copied_from_the_older_version(m: &Mainstay) {
+    let backup = backup_of(m, "15");
+    m.cli(&["restore", "extract", &backup, "--table", "customers", "--as", "customers_before", "--to", "shop", "--yes"]);
+    assert_eq!(m.psql("shop", "select count(*) from (table customers intersect table customers_before) same"), "2000");
+    m.cli(&["restore", "extract", &backup, "--database", "shop", "--as", "shop_before", "--to", "shop", "--yes"]);
+    let before = crate::support::Credentials { database: "shop_before".into(), ..m.credentials("shop") };
+    assert_eq!(before.psql("select count(*) from customers").out.trim(), "2000");
 }
 
 #[test]

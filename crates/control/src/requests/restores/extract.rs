@@ -6,7 +6,7 @@ use crate::{
     requests::{
         self,
         restores::{
-            planning::{check_engine, refuse_without_space},
+            planning::{check_engine_for_rows, refuse_without_space},
             source::{self, RestoreRequest, Source},
         },
         submit::submit,
@@ -57,7 +57,7 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
     running(&target)?;
     crate::state::shards::refuse(&target, "single keys cannot be restored into it", "restore them into a cluster without shards")?;
     let Source { backup, replay } = source::find(app, project, &request.source).await?;
-    check_engine(&backup, &target.engine, &target.version)?;
+    check_engine_for_rows(&backup, &target.engine, &target.version)?;
     supported(app, &backup.engine).await?;
     let copy = source::choose_copy(app, project, &backup, request.source.storage.as_deref()).await?;
     let host = hosts::of_primary(app, &target.id).await?;

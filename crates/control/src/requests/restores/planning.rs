@@ -269,8 +269,15 @@ async fn engine_warnings(
     app.agent.look(&CheckTarget { names, settings: settings.clone(), facts }).await
 }
 
+/// An error if rows of the backup cannot be copied to the server. The backup runs with its own version, and a newer server reads
+/// what an older one writes.
+pub(super) fn check_engine_for_rows(backup: &Backup, engine: &str, version: &str) -> Result<()> {
+    let is_older = backup.engine == engine && order(&backup.engine_version, version).is_lt();
+    if is_older { Ok(()) } else { check_engine(backup, engine, version) }
+}
+
 /// An error if the server cannot read the backup: another engine or another major version.
-pub(super) fn check_engine(backup: &Backup, engine: &str, version: &str) -> Result<()> {
+fn check_engine(backup: &Backup, engine: &str, version: &str) -> Result<()> {
     if backup.engine != engine {
         return Err(Error::invalid("to", format!("the backup is from {}, but the cluster uses {engine}", backup.engine))
             .with_code(ErrorCode::WrongEngine));
