@@ -188,11 +188,21 @@ async fn a_backup_of_a_replica_has_what_it_replayed_and_claims_no_more() {
     tokio::time::timeout(Duration::from_secs(60), caught_up).await.unwrap();
     on_replica.batch_execute("SELECT pg_wal_replay_pause()").await.unwrap();
     let paused_at = mainstay_model::Time::from(jiff::Timestamp::now());
-    let into = bed.dir.path().join("copy");
-    std::fs::create_dir_all(&into).unwrap();
-    let facts = bed.store(source, &into).await.unwrap();
-    assert!(facts.stop.as_ref().unwrap().bytes >= written, "{facts:?}");
+    const IS_PAUSED: &str = "SELECT pg_get_wal_replay_pause_state() = 'paused'";
+    eventually("replay is paused", || async { on_replica.query_one_scalar::<bool, _>(IS_PAUSED, &[]).await.unwrap() }).await;
+    client(&node).await.batch_execute("INSERT INTO b VALUES (2)").await.unwrap();
+
+    let mut copy = bed.node("copy", 1).await;
+    let facts = bed.store(source, &copy.paths.data).await.unwrap();
     assert!(facts.as_of.unwrap() <= paused_at, "{facts:?}");
+    copy.exposure = Exposure::Isolated;
+    all_good(&bed.engine.abilities().backups.unwrap().prepare(&copy, &facts).await.unwrap());
+    bed.start(&copy).await;
+    all_good(&bed.engine.abilities().backups.unwrap().check(&copy, &facts).await.unwrap());
+    bed.stop(&copy).await;
+    copy.exposure = Exposure::Served;
+    bed.start(&copy).await;
+    assert_eq!(client(&copy).await.query_scalar::<i32, _>("SELECT n FROM b", &[]).await.unwrap(), [1]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
