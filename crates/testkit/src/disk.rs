@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "a test's disk is made by the tools a person would use")]
 
 use std::{
+    io::Write,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -15,17 +16,44 @@ pub struct Disk {
 impl Disk {
     /// `kind` as `mkfs` names it. `None`, with a line that says so, where this machine cannot mount one.
     pub fn mount(kind: &str, mebibytes: u64) -> Option<Disk> {
+        let options: &[&str] = if kind == "ext4" { &["-q", "-F"] } else { &["-q"] };
+        Disk::mount_with(kind, mebibytes, options, None)
+    }
+
+    /// Like a thin volume, it has less room than it reports; see [`Disk::use_up_room`]. It has no journal, whose failure would make
+    /// it read-only: only `fsync` tells of a write that was lost.
+    pub fn thin(mebibytes: u64, room_mebibytes: u64) -> Option<Disk> {
+        Disk::mount_with("ext4", mebibytes, &["-q", "-F", "-O", "^has_journal", "-e", "continue"], Some(room_mebibytes))
+    }
+
+    /// From now on, new data on a thin disk is accepted, and fails when it is written back.
+    pub fn use_up_room(&self) {
+        let mut filler = std::fs::File::create(self.below().join("filler")).expect("the disk is thin");
+        while filler.write_all(&[1; 4096]).is_ok() {}
+    }
+
+    /// Where the image is.
+    fn below(&self) -> PathBuf {
+        self.dir.path().join("below")
+    }
+
+    fn mount_with(kind: &str, mebibytes: u64, options: &[&str], room_mebibytes: Option<u64>) -> Option<Disk> {
         if !is_root() {
             return skipped(kind, "only root may mount");
         }
         let disk = Disk { dir: tempfile::tempdir().ok()? };
-        let image = disk.dir.path().join("image");
+        std::fs::create_dir(disk.below()).ok()?;
+        if let Some(room) = room_mebibytes
+            && let Err(why) = run(Command::new("mount").args(["-t", "tmpfs", "-o", &format!("size={room}m"), "tmpfs"]).arg(disk.below()))
+        {
+            return skipped(kind, &why);
+        }
+        let image = disk.below().join("image");
         let made = std::fs::File::create(&image).and_then(|f| f.set_len(mebibytes << 20));
         if let Err(e) = made.and_then(|()| std::fs::create_dir(disk.path())) {
             return skipped(kind, &e.to_string());
         }
-        let quiet: &[&str] = if kind == "ext4" { &["-q", "-F"] } else { &["-q"] };
-        if let Err(why) = run(Command::new(format!("/sbin/mkfs.{kind}")).args(quiet).arg(&image)) {
+        if let Err(why) = run(Command::new(format!("/sbin/mkfs.{kind}")).args(options).arg(&image)) {
             return skipped(kind, &format!("scripts/setup.sh test installs mkfs.{kind}: {why}"));
         }
         match run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(disk.path())) {
@@ -49,16 +77,21 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        for _ in 0..50 {
-            match run(Command::new("umount").arg(self.path())) {
-                Ok(()) => return,
-                Err(why) if why.contains("not mounted") => return,
-                Err(_) => std::thread::sleep(std::time::Duration::from_millis(100)),
-            }
-        }
-        // A part of the test may still have a file open; the disk is removed when that is closed.
-        let _ = run(Command::new("umount").arg("-l").arg(self.path()));
+        unmount(&self.path());
+        unmount(&self.below());
     }
+}
+
+fn unmount(path: &Path) {
+    for _ in 0..50 {
+        match run(Command::new("umount").arg(path)) {
+            Ok(()) => return,
+            Err(why) if why.contains("not mounted") => return,
+            Err(_) => std::thread::sleep(std::time::Duration::from_millis(100)),
+        }
+    }
+    // A part of the test may still have a file open; the disk is removed when that is closed.
+    let _ = run(Command::new("umount").arg("-l").arg(path));
 }
 
 fn is_root() -> bool {

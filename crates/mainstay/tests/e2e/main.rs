@@ -66,4 +66,5 @@ mod upgrade;
 mod upkeep;
 mod voting;
 mod voting_hosts;
+mod writeback;
 mod wrong_setups;
