@@ -2,7 +2,8 @@
 //!
 //! Every piece books its time on the line behind the pieces before it, and goes when that has come. So
 //! those that share a storage take turns piece by piece, and a pause is never made up for by a burst longer
-//! than [`BURST`]. Pieces are small: who books much at once would hold up all others.
+//! than [`BURST`]. Pieces are small: who books much at once would hold up all others. Small requests may overtake, with up to half
+//! of the rate: at a low one, each of them would otherwise wait for a piece of every large transfer.
 
 use mainstay_drivers::storage::StorageSpec;
 use mainstay_model::StorageId;
@@ -29,11 +30,19 @@ pub struct RateLimiter {
     moved: AtomicU64,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Lane {
+    Bulk,
+    Express,
+}
+
 #[derive(Default, Clone, Copy)]
 struct Line {
     rate: Option<u64>,
     /// When all that was booked will be through.
     free: Option<Instant>,
+    /// When the next piece may overtake.
+    express: Option<Instant>,
     /// Counts the rates there were: what was booked at another one is booked anew.
     turn: u64,
 }
@@ -46,6 +55,15 @@ impl Line {
         self.free = Some(begin + Duration::from_secs_f64(bytes as f64 / rate as f64));
         begin.max(now)
     }
+
+    /// What overtakes is booked too, so that those who come later wait for it.
+    fn book_in(&mut self, lane: Lane, bytes: u64, now: Instant) -> Instant {
+        let in_turn = self.book(bytes, now);
+        let early = self.express.unwrap_or(now).max(now);
+        let Some(rate) = self.rate.filter(|_| lane == Lane::Express && early < in_turn) else { return in_turn };
+        self.express = Some(early + Duration::from_secs_f64(2.0 * bytes as f64 / rate as f64));
+        early
+    }
 }
 
 impl RateLimiter {
@@ -57,7 +75,7 @@ impl RateLimiter {
     pub fn set(&self, rate: Option<u64>) {
         let mut line = self.line();
         if line.rate != rate {
-            *line = Line { rate, free: None, turn: line.turn + 1 };
+            *line = Line { rate, free: None, express: None, turn: line.turn + 1 };
         }
     }
 
@@ -71,13 +89,13 @@ impl RateLimiter {
     }
 
     /// How long is still to be waited; `booked` remembers what was booked, and at which rate.
-    fn wait(&self, bytes: usize, booked: &mut Option<(Instant, u64)>) -> Duration {
+    fn wait(&self, lane: Lane, bytes: usize, booked: &mut Option<(Instant, u64)>) -> Duration {
         let now = Instant::now();
         let mut line = self.line();
         let turn = line.turn;
         let (at, _) = match booked.filter(|(_, then)| *then == turn) {
             Some(known) => known,
-            None => *booked.insert((line.book(bytes as u64, now), turn)),
+            None => *booked.insert((line.book_in(lane, bytes as u64, now), turn)),
         };
         at.saturating_duration_since(now).min(LOOK)
     }
@@ -89,9 +107,13 @@ impl RateLimiter {
 
     /// Lets a piece through when its time has come; `alive` is called while it waits.
     pub async fn pass(&self, bytes: usize, alive: impl Fn()) {
+        self.pass_in(Lane::Bulk, bytes, alive).await;
+    }
+
+    pub async fn pass_in(&self, lane: Lane, bytes: usize, alive: impl Fn()) {
         let mut booked = None;
         loop {
-            let wait = self.wait(bytes, &mut booked);
+            let wait = self.wait(lane, bytes, &mut booked);
             if wait.is_zero() {
                 return self.count(bytes);
             }
@@ -107,7 +129,7 @@ impl RateLimiter {
             let piece = left.min(PIECE);
             let mut booked = None;
             loop {
-                let wait = self.wait(piece, &mut booked);
+                let wait = self.wait(Lane::Bulk, piece, &mut booked);
                 if wait.is_zero() {
                     break;
                 }
@@ -172,6 +194,15 @@ mod tests {
             let second: f64 = pieces[n..].iter().take_while(|(t, _)| *t < from + 1.0).map(|(_, bytes)| bytes).sum();
             assert!(second <= 500_000.0 * 1.1 + 65_536.0, "{second} bytes in the second from {from}");
         }
+    }
+
+    #[test]
+    fn small_requests_overtake_with_half_of_the_rate() {
+        let mut line = at(100_000);
+        let now = Instant::now();
+        line.book(1_000_000, now);
+        let mut waits = |lane| line.book_in(lane, 10_000, now).duration_since(now).as_millis();
+        assert_eq!([waits(Lane::Express), waits(Lane::Express), waits(Lane::Bulk)], [0, 200, 10_200]);
     }
 
     #[test]

@@ -293,7 +293,7 @@ async fn an_upload_whose_end_was_not_heard_of_is_found() {
     }
 }
 
-/// Without `If-None-Match` the place is asked before it is written to.
+/// Without `If-None-Match` a backup costs no more requests.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_server_cannot_do_is_done_without_it() {
     let server = S3Server::start().await;
@@ -308,7 +308,7 @@ async fn what_a_server_cannot_do_is_done_without_it() {
         false => Fault::None,
     });
     let stored = storage.put(&label(), source(), &quiet()).await.unwrap();
-    assert!(server.seen().iter().any(|s| s.is("HEAD", "/data/")));
+    assert!(!server.seen().iter().any(|s| s.is("HEAD", "/data/")));
     storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
 }
 

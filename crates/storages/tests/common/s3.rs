@@ -178,6 +178,7 @@ passes_on! {
     head_object: HeadObjectInput -> HeadObjectOutput,
     put_object: PutObjectInput -> PutObjectOutput,
     delete_object: DeleteObjectInput -> DeleteObjectOutput,
+    delete_objects: DeleteObjectsInput -> DeleteObjectsOutput,
     create_multipart_upload: CreateMultipartUploadInput -> CreateMultipartUploadOutput,
     upload_part: UploadPartInput -> UploadPartOutput,
     list_parts: ListPartsInput -> ListPartsOutput,

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     place::beat::Beat,
-    rate_limiter::{PIECE, RateLimiter},
+    rate_limiter::{Lane, PIECE, RateLimiter},
 };
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::{Bytes, BytesMut};
@@ -22,7 +22,10 @@ use mainstay_drivers::storage::S3Place;
 use mainstay_logins::sigv4::{EMPTY, Signed, Signer, encoded};
 use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, error::shown};
 use md5::Md5;
-use reqwest::{Method, header::HeaderMap};
+use reqwest::{
+    Method,
+    header::{HeaderMap, HeaderValue},
+};
 use sha2::{Digest, Sha256};
 use std::{
     convert::Infallible,
@@ -34,7 +37,7 @@ use std::{
 };
 use tokio::{
     runtime::Handle,
-    sync::{OnceCell, Semaphore},
+    sync::{OnceCell, Semaphore, SemaphorePermit},
     time::Instant,
 };
 
@@ -45,6 +48,7 @@ pub struct Limits {
     pub patience: Duration,
     /// Objects larger than this go up in parts of this size.
     pub part: usize,
+    /// Requests under way at a time: so many large ones, and as many small ones.
     pub requests: usize,
 }
 
@@ -66,7 +70,11 @@ pub struct Client {
     secret: Secret,
     http: reqwest::Client,
     handle: Handle,
-    gate: Semaphore,
+    /// Large transfers may be throttled for hours. Small requests, such as those of the WAL archive, must not wait for them.
+    large: Semaphore,
+    small: Semaphore,
+    /// Whether the server takes `DeleteObjects`, as far as is known.
+    pub deletes_batches: AtomicBool,
     door: OnceCell<Door>,
     /// Whether the server knows `If-None-Match` on writes, as far as is known.
     conditional: AtomicBool,
@@ -111,6 +119,8 @@ struct Miss {
 pub const MD5: &str = "content-md5";
 /// Answers other than objects are small.
 const SMALL: usize = 32 << 20;
+/// Transfers of more bytes are large.
+const LARGE: usize = 1 << 20;
 
 impl Ask {
     pub fn new(method: Method, key: impl Into<String>) -> Self {
@@ -133,6 +143,11 @@ impl Ask {
         self.body.iter().map(Bytes::len).sum()
     }
 
+    /// The size of a whole object is known only from the answer.
+    fn is_large(&self) -> bool {
+        self.size() > LARGE || self.most > LARGE && self.headers.iter().any(|(name, _)| *name == "range")
+    }
+
     fn payload(&self) -> String {
         if let Some(hash) = &self.hash {
             return hash.clone();
@@ -147,9 +162,9 @@ impl Ask {
 
     /// What is written carries a checksum of its own: buckets that lock what is written take nothing without, and
     /// this is the one that every server knows.
-    fn summed(&self) -> Ask {
+    pub fn summed(&self) -> Ask {
         let is_there = self.headers.iter().any(|(name, _)| *name == MD5);
-        if self.method != Method::PUT || is_there {
+        if is_there {
             return self.clone();
         }
         let mut hash = Md5::new();
@@ -192,7 +207,9 @@ impl Client {
             begun: None,
             secret,
             handle: Handle::current(),
-            gate: Semaphore::new(limits.requests),
+            large: Semaphore::new(limits.requests),
+            small: Semaphore::new(limits.requests),
+            deletes_batches: AtomicBool::new(true),
             door: OnceCell::new(),
             conditional: AtomicBool::new(true),
             given_up: Mutex::default(),
@@ -239,7 +256,8 @@ impl Client {
     }
 
     pub async fn send_to(&self, door: &Door, ask: &Ask, patience: Duration) -> Result<Reply> {
-        let (payload, ask) = (ask.payload(), &ask.summed());
+        let payload = ask.payload();
+        let ask = &if ask.method == Method::PUT { ask.summed() } else { ask.clone() };
         let mut quiet_since: Option<Instant> = None;
         let mut attempts = 0;
         loop {
@@ -285,11 +303,11 @@ impl Client {
     }
 
     async fn attempt(&self, door: &Door, ask: &Ask, payload: &str) -> Result<Reply, Miss> {
-        let _turn = self.gate.acquire().await;
+        let turn = if ask.is_large() { &self.large } else { &self.small }.acquire().await.ok();
         let beat = Beat::new();
         let missed = |why: String| Miss { quiet_since: beat.last(), why, pause: None, last_word: None };
         let answer = tokio::select! {
-            answer = self.exchange(door, ask, payload, &beat) => {
+            answer = self.exchange(door, ask, payload, &beat, turn) => {
                 answer.map_err(|(why, last_word)| Miss { last_word, ..missed(why) })?
             }
             () = beat.stalled(self.limits.patience / 3) => return Err(missed("no answer".into())),
@@ -303,7 +321,14 @@ impl Client {
         }
     }
 
-    async fn exchange(&self, door: &Door, ask: &Ask, payload: &str, beat: &Beat) -> Result<Reply, (String, Option<Error>)> {
+    async fn exchange(
+        &self,
+        door: &Door,
+        ask: &Ask,
+        payload: &str,
+        beat: &Beat,
+        mut turn: Option<SemaphorePermit<'_>>,
+    ) -> Result<Reply, (String, Option<Error>)> {
         let Target { url, path } = door.target(&ask.key, &ask.query_text()).map_err(|e| (e.message.clone(), Some(e)))?;
         let signer = Signer { access_key: &self.place.access_key, secret: &self.secret, region: &door.region, service: "s3" };
         let query = ask.query_text();
@@ -314,15 +339,20 @@ impl Client {
             request = request.header(*name, value);
         }
         if matches!(ask.method, Method::PUT | Method::POST) {
-            request = request.header("content-length", ask.size()).body(moving(&ask.body, beat, &self.pace));
+            request = request.header("content-length", ask.size()).body(moving(ask, beat, &self.pace));
         }
         let mut response = request.send().await.map_err(plain)?;
         beat.touch();
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
+        let is_large = |received: usize| received > LARGE || headers.get("content-length").and_then(length).is_some_and(|n| n > LARGE);
         let mut body = BytesMut::new();
         while let Some(piece) = response.chunk().await.map_err(plain)? {
             beat.touch();
-            self.pace.pass(piece.len(), || beat.touch()).await;
+            if is_large(body.len()) && !ask.is_large() {
+                // To wait for a turn among the large ones would leave the connection idle until the server closes it.
+                drop(turn.take());
+            }
+            self.pace.pass_in(lane(is_large(body.len())), piece.len(), || beat.touch()).await;
             beat.touch();
             if body.len() + piece.len() > ask.most.max(64 << 10) {
                 return Err((format!("the answer has more than {} bytes", ask.most), None));
@@ -395,20 +425,29 @@ impl Client {
     }
 }
 
+fn length(header: &HeaderValue) -> Option<usize> {
+    header.to_str().ok()?.parse().ok()
+}
+
+fn lane(is_large: bool) -> Lane {
+    if is_large { Lane::Bulk } else { Lane::Express }
+}
+
 /// The body in small pieces, at the storage's pace, each of them a sign of life when it is taken.
-fn moving(pieces: &[Bytes], beat: &Beat, pace: &Arc<RateLimiter>) -> reqwest::Body {
+fn moving(ask: &Ask, beat: &Beat, pace: &Arc<RateLimiter>) -> reqwest::Body {
     let mut small = Vec::new();
-    for piece in pieces {
+    for piece in &ask.body {
         let mut rest = piece.clone();
         while !rest.is_empty() {
             small.push(rest.split_to(rest.len().min(PIECE)));
         }
     }
+    let lane = lane(ask.is_large());
     let (beat, pace) = (beat.clone(), pace.clone());
     reqwest::Body::wrap_stream(stream::iter(small).then(move |piece| {
         let (beat, pace) = (beat.clone(), pace.clone());
         async move {
-            pace.pass(piece.len(), || beat.touch()).await;
+            pace.pass_in(lane, piece.len(), || beat.touch()).await;
             beat.touch();
             Ok::<_, Infallible>(piece)
         }

@@ -132,17 +132,12 @@ impl Probe<'_> {
     }
 
     async fn conditional(&self, content: &Bytes) -> Check {
+        const INSTEAD: &str = "objects are named by their content, and Mainstay checks before it writes the config of a repository";
         let name = "conditional_put";
         match self.s3.client.send(&self.put(content).header("if-none-match", "*")).await {
             Ok(reply) if reply.status == 412 => Check::new(name, true, "existing objects are not overwritten"),
-            Ok(reply) if reply.is_good() => {
-                self.s3.client.forget_conditional();
-                Check::absent(name, "the server ignores If-None-Match and overwrites existing objects; Mainstay checks before each write")
-            }
-            Ok(reply) => Check::absent(
-                name,
-                format!("the server does not support If-None-Match ({}); Mainstay checks before each write", reply.status),
-            ),
+            Ok(reply) if reply.is_good() => Check::absent(name, format!("the server ignores If-None-Match; {INSTEAD}")),
+            Ok(reply) => Check::absent(name, format!("the server does not support If-None-Match ({}); {INSTEAD}", reply.status)),
             Err(e) => Check::new(name, false, e.message),
         }
     }

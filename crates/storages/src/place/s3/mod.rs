@@ -3,10 +3,11 @@
 //! Objects are named by the hash of their content and go up whole or not at all, so nothing
 //! half-written can ever be listed, a repeated upload after a lost reply is harmless, and what comes
 //! back is held against its name. Where the server can, a name that is taken is refused by it
-//! (`If-None-Match`); where it cannot, it is asked first.
+//! (`If-None-Match`). Only `config` can be replaced by other bytes, so only for it the server is asked first.
 
 mod bucket;
 mod client;
+mod delete;
 mod doctor;
 mod lifecycle;
 mod lock;
@@ -113,7 +114,8 @@ impl S3 {
     }
 
     async fn put(&self, key: &str, content: &[Bytes], hash: Option<String>) -> Result<Put> {
-        if !self.client.is_conditional() && self.head(key).await?.is_some() {
+        // Some servers accept the condition and ignore it.
+        if is_config(key) && self.head(key).await?.is_some() {
             return Ok(Put::Taken);
         }
         if content.iter().map(Bytes::len).sum::<usize>() > self.client.limits.part {
@@ -124,12 +126,7 @@ impl S3 {
         let reply = self.client.send(&ask).await?;
         match reply.status {
             412 => Ok(Put::Taken),
-            _ if self.refuses_condition(&ask, &reply) => {
-                if self.head(key).await?.is_some() {
-                    return Ok(Put::Taken);
-                }
-                self.client.must("writing", &plain).await.map(|_| Put::Written)
-            }
+            _ if self.refuses_condition(&ask, &reply) => self.client.must("writing", &plain).await.map(|_| Put::Written),
             _ if reply.is_good() => Ok(Put::Written),
             _ => Err(self.client.refusal("writing", key, &reply)),
         }
@@ -199,16 +196,6 @@ impl S3 {
         }
     }
 
-    async fn delete(&self, key: &str) -> Result<()> {
-        let reply = self.client.send(&Ask::new(Method::DELETE, key)).await?;
-        match reply.status {
-            404 if reply.code() != "NoSuchBucket" => Ok(()),
-            _ if reply.is_good() => Ok(()),
-            403 => self.locked_or_refused(key, &reply).await,
-            _ => Err(self.client.refusal("removing", key, &reply)),
-        }
-    }
-
     /// `length` bytes from `offset`, and those only.
     async fn range(&self, key: &str, offset: u64, length: usize) -> Result<Bytes> {
         let bytes = self.stretch(key, offset, length).await?;
@@ -242,6 +229,10 @@ struct Listed {
     key: String,
     size: u64,
     modified: SystemTime,
+}
+
+fn is_config(key: &str) -> bool {
+    key.rsplit('/').next() == Some("config")
 }
 
 fn object(listed: Listed) -> Option<Object> {
@@ -336,6 +327,11 @@ impl Objects for S3 {
         self.client.wait(self.delete(&self.key(kind, id)))
     }
 
+    fn remove_all(&self, kind: FileType, ids: &[Id]) -> Result<()> {
+        let keys: Vec<String> = ids.iter().map(|id| self.key(kind, id)).collect();
+        self.client.wait(self.delete_all(&keys))
+    }
+
     fn sweep(&self, age: Duration) -> Result<()> {
         self.client.wait(async {
             self.take_back_left().await;
@@ -347,9 +343,8 @@ impl Objects for S3 {
     fn destroy(&self) -> Result<()> {
         self.client.wait(async {
             self.delete(&self.key(FileType::Config, &Id::default())).await?;
-            for object in self.below(&self.prefix).await? {
-                self.delete(&object.key).await?;
-            }
+            let keys: Vec<String> = self.below(&self.prefix).await?.into_iter().map(|object| object.key).collect();
+            self.delete_all(&keys).await?;
             match self.abort_older(&self.prefix, Duration::ZERO).await {
                 Err(e) if e.is_transient() => Err(e),
                 Err(e) => {

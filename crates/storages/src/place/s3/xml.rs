@@ -20,6 +20,10 @@ pub fn text(node: Node, name: &str) -> String {
     found.and_then(|n| n.text()).unwrap_or_default().trim().to_owned()
 }
 
+pub fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
 /// `Code` and `Message` of an error reply, empty where there are none.
 pub fn fault(body: &[u8]) -> (String, String) {
     let read = |root: Node| match root.tag_name().name() {

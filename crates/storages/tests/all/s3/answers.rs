@@ -97,3 +97,23 @@ async fn a_full_bucket_is_read_and_emptied() {
     storage.verify(&kept.snapshot, Depth::Data, &quiet()).await.unwrap();
     storage.put(&label(), list([file("a", noise(1, 70_000))]), &quiet()).await.unwrap();
 }
+
+/// Whatever becomes of a batch, nothing stays, and what cannot be deleted is an error.
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_are_deleted_in_batches_where_the_server_can() {
+    const UNKNOWN_KEY: &str = "<DeleteResult><Error><Key>another</Key><Code>InternalError</Code></Error></DeleteResult>";
+    const DENIED: &str = "<Error><Code>AccessDenied</Code></Error>";
+    for answer in [Fault::None, Fault::Answer(501, ""), Fault::Answer(200, "<html/>"), Fault::Answer(200, UNKNOWN_KEY)] {
+        let server = S3Server::start().await;
+        let (storages, reference, storage) = impatient(&server).await;
+        storage.put(&label(), source(), &quiet()).await.unwrap();
+        server.script(|s| if s.is("POST", "?delete") || s.is("DELETE", "/data/") { Fault::Answer(403, DENIED) } else { Fault::None });
+        assert!(refuses_deletion(&OpenStorages::new().remove(&reference).await.unwrap_err()));
+        let is_batched = matches!(answer, Fault::None);
+        server.script(move |s| if s.is("POST", "?delete") { answer.clone() } else { Fault::None });
+        server.seen();
+        storages.remove(&reference).await.unwrap();
+        assert_eq!(server.seen().iter().any(|s| s.is("DELETE", "/data/")), !is_batched);
+        assert_eq!(server.left(), Vec::<String>::new());
+    }
+}
