@@ -141,7 +141,7 @@ impl OpenStorages {
 
     /// With another time than a minute that a far storage may be without a good answer.
     pub fn with_patience(self, patience: Duration) -> Self {
-        OpenStorages { limits: Limits { patience, ..self.limits }, ..self }
+        OpenStorages { limits: Limits { patience, busy: patience * 4, ..self.limits }, ..self }
     }
 
     /// With another size than 32 MiB beyond which an object goes up in parts of that size.

@@ -51,6 +51,15 @@ impl Default for Pool {
     }
 }
 
+thread_local! {
+    static ASKING: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+/// Whether this thread works in [`Lane::Ask`], whose callers do not wait for long.
+pub fn is_asking() -> bool {
+    ASKING.get()
+}
+
 /// Tells the blocking thread that the caller is gone.
 struct Abandon(Arc<AtomicBool>);
 
@@ -74,6 +83,10 @@ impl Pool {
         let permit = match semaphore {
             Some(s) => Some(s.clone().acquire_owned().await.map_err(Error::internal)?),
             None => None,
+        };
+        let work = move |flag| {
+            ASKING.set(matches!(lane, Lane::Ask));
+            work(flag)
         };
         let flag = Arc::new(AtomicBool::new(false));
         let _abandon = Abandon(flag.clone());

@@ -418,5 +418,6 @@ async fn the_doctor_names_what_is_wrong() {
     let report = looked_at(&server).await;
     assert!(report.rows.iter().any(|r| r.name == "delete" && r.optional && r.detail.contains("append-only")), "{report:#?}");
     with("GET", "versioning", Fault::Answer(200, "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"));
-    assert!(looked_at(&server).await.rows.iter().any(|r| r.name == "versioning" && r.ok));
+    let rows = looked_at(&server).await.rows;
+    assert!(rows.iter().any(|r| r.name == "versioning" && r.ok) && rows.iter().any(|r| r.name == "old_versions" && !r.ok), "{rows:#?}");
 }

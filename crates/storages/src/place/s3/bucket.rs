@@ -15,7 +15,10 @@ const RANGE: u64 = 8 << 20;
 
 /// To be called on the runtime that will carry the requests.
 pub fn open_bucket(place: &S3Place, secret: &Secret, patience: Duration) -> Result<Arc<dyn Bucket>> {
-    let client = Client::new(&place.bucket, place, Some(secret), Limits { patience, ..Limits::default() }, Arc::default())?;
+    let usual = Limits::default();
+    // Less patience than usual means that a user is waiting.
+    let limits = Limits { patience, busy: if patience < usual.patience { patience } else { usual.busy }, ..usual };
+    let client = Client::new(&place.bucket, place, Some(secret), limits, Arc::default())?;
     Ok(Arc::new(S3::new(Arc::new(client), "")))
 }
 
@@ -43,7 +46,7 @@ impl S3 {
                 Error::failed(ErrorCode::BucketRefused, format!("{place}: the bucket is in another region; name that one"))
             }
             (ErrorCode::Forbidden, _) => {
-                Error::failed(ErrorCode::BucketRefused, format!("{place}: the access key needs the permission to list and read"))
+                Error::failed(ErrorCode::BucketRefused, format!("{place}: the access key needs the permission to list and read ({e})"))
             }
             (_, Kind::Integrity) => Error::unavailable(ErrorCode::StoresChanged, format!("{place}: an object is missing or was changed")),
             _ => e,

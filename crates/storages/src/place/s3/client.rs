@@ -1,18 +1,20 @@
 //! One signed request to an S3 server, and what is done when it does not come to a good end.
 //!
 //! Refusals that mean "later" (429, 5xx), timeouts, resets and bodies that are cut short are tried again
-//! with growing, random pauses, for as long as the storage's patience lasts from the moment it went
-//! quiet. Then the storage is given up with a transient error; calls that follow try only briefly
+//! with growing, random pauses: for the storage's patience if it is silent, and much longer while it
+//! answers. Then the storage is given up with a transient error; calls that follow try only briefly
 //! until one succeeds, so that cleaning up behind a dead storage does not take hours. Time is
 //! counted without progress: a slow upload that moves is no silence.
 
 use super::{
     multipart_journal::Begun,
     place::{Door, Target},
+    refusal::later,
     xml,
 };
 use crate::{
     place::beat::Beat,
+    pool,
     rate_limiter::{Lane, PIECE, RateLimiter},
 };
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -20,7 +22,7 @@ use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
 use mainstay_drivers::storage::S3Place;
 use mainstay_logins::sigv4::{EMPTY, Signed, Signer, encoded};
-use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, error::shown};
+use mainstay_model::{Error, ErrorCode, Result, Secret, error::shown};
 use md5::Md5;
 use reqwest::{
     Method,
@@ -46,6 +48,8 @@ use tokio::{
 pub struct Limits {
     /// How long a storage may be without a good answer.
     pub patience: Duration,
+    /// How long a transfer waits for a storage that answers "later".
+    pub busy: Duration,
     /// Objects larger than this go up in parts of this size.
     pub part: usize,
     /// Requests under way at a time: so many large ones, and as many small ones.
@@ -54,7 +58,7 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Limits { patience: Duration::from_secs(60), part: 32 << 20, requests: 8 }
+        Limits { patience: Duration::from_secs(60), busy: Duration::from_secs(15 * 60), part: 32 << 20, requests: 8 }
     }
 }
 
@@ -112,6 +116,8 @@ struct Miss {
     quiet_since: Instant,
     why: String,
     pause: Option<Duration>,
+    /// The server answered "later".
+    is_busy: bool,
     /// Asking again would not help.
     last_word: Option<Error>,
 }
@@ -180,6 +186,9 @@ impl Ask {
 }
 
 impl Reply {
+    pub fn missing() -> Self {
+        Reply { status: 404, headers: HeaderMap::new(), body: Bytes::new(), attempts: 1 }
+    }
     pub fn is_good(&self) -> bool {
         (200..300).contains(&self.status)
     }
@@ -241,7 +250,24 @@ impl Client {
     /// The answer, whatever it says, as long as it is one.
     pub async fn send(&self, ask: &Ask) -> Result<Reply> {
         let door = self.door().await?;
-        self.send_to(door, ask, self.patience()).await
+        let reply = self.send_to(door, ask, self.patience()).await?;
+        let is_plain_read = matches!(ask.method, Method::GET | Method::HEAD) && !ask.key.is_empty() && ask.query.is_empty();
+        match is_plain_read && matches!((reply.status, reply.code().as_str()), (403, "" | "AccessDenied") | (400, "")) {
+            true => self.explained(door, &ask.key, reply).await,
+            false => Ok(reply),
+        }
+    }
+
+    /// Some servers answer 403 for a missing object, and no refusal of a `HEAD` has a reason. A list of that key tells both.
+    async fn explained(&self, door: &Door, key: &str, refused: Reply) -> Result<Reply> {
+        let ask = Ask::new(Method::GET, "").query("list-type", "2").query("max-keys", "1").query("prefix", key);
+        let list = self.send_to(door, &ask, self.patience()).await?;
+        let mut found = Vec::new();
+        match super::page(&list.body, &mut found) {
+            Ok(next) if found.first().map_or(next.is_none(), |first| first.key != key) => Ok(Reply::missing()),
+            Err(_) if matches!(list.status, 400 | 403) && refused.body.is_empty() => Ok(list),
+            _ => Ok(refused),
+        }
     }
 
     /// Without trying again.
@@ -259,6 +285,9 @@ impl Client {
         let payload = ask.payload();
         let ask = &if ask.method == Method::PUT { ask.summed() } else { ask.clone() };
         let mut quiet_since: Option<Instant> = None;
+        let mut failing_since: Option<Instant> = None;
+        // Those who ask a small question give up after a minute, and so do shortened attempts.
+        let busy = if patience < self.limits.patience || pool::is_asking() { patience } else { self.limits.busy };
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -272,10 +301,14 @@ impl Client {
             if let Some(e) = miss.last_word {
                 return Err(e.context(format!("storage {}", self.name)));
             }
-            let since = *quiet_since.get_or_insert(miss.quiet_since);
+            let since = *failing_since.get_or_insert(miss.quiet_since);
+            quiet_since = (!miss.is_busy).then(|| quiet_since.unwrap_or(miss.quiet_since));
             let pause = miss.pause.unwrap_or_else(|| self.pause(attempts));
-            if since.elapsed() + pause >= patience {
-                self.note(false);
+            if since.elapsed() + pause >= busy || quiet_since.is_some_and(|quiet| quiet.elapsed() + pause >= patience) {
+                // That a question got no answer in time must not cut short the transfers that may still wait.
+                if !miss.is_busy || busy >= self.limits.busy {
+                    self.note(false);
+                }
                 return Err(self.gone(&door.host, since.elapsed(), &miss.why));
             }
             tracing::debug!("storage {}: {}; retrying", self.name, miss.why);
@@ -305,7 +338,7 @@ impl Client {
     async fn attempt(&self, door: &Door, ask: &Ask, payload: &str) -> Result<Reply, Miss> {
         let turn = if ask.is_large() { &self.large } else { &self.small }.acquire().await.ok();
         let beat = Beat::new();
-        let missed = |why: String| Miss { quiet_since: beat.last(), why, pause: None, last_word: None };
+        let missed = |why: String| Miss { quiet_since: beat.last(), why, pause: None, is_busy: false, last_word: None };
         let answer = tokio::select! {
             answer = self.exchange(door, ask, payload, &beat, turn) => {
                 answer.map_err(|(why, last_word)| Miss { last_word, ..missed(why) })?
@@ -315,8 +348,10 @@ impl Client {
         match later(ask, &answer) {
             None => Ok(answer),
             Some(why) => {
+                // An answer is a sign of life for those who watch the storage, also without a body.
+                self.pace.count(1);
                 let asked = answer.header("retry-after").and_then(|v| v.parse().ok()).map(Duration::from_secs);
-                Err(Miss { pause: asked.map(|d| d.min(self.limits.patience / 6)), ..missed(why) })
+                Err(Miss { pause: asked.map(|d| d.min(self.limits.patience / 6)), is_busy: true, ..missed(why) })
             }
         }
     }
@@ -367,61 +402,9 @@ impl Client {
             "storage {} did not answer correctly for {} s ({host}: {}); check that it is running and reachable from this host",
             self.name,
             quiet.as_secs(),
-            shown(why)
+            why
         );
         Error::unavailable(ErrorCode::StorageUnreachable, message)
-    }
-
-    /// What a refusal means and what to do about it.
-    pub fn refusal(&self, doing: &str, key: &str, reply: &Reply) -> Error {
-        let (code, said) = xml::fault(&reply.body);
-        let (bucket, name) = (&self.place.bucket, &self.name);
-        let what = if key.is_empty() { format!("bucket {bucket}") } else { format!("{bucket}/{key}") };
-        let head = format!("{doing} {what} in storage {name}");
-        match (reply.status, code.as_str()) {
-            (300..=399, _) | (_, "PermanentRedirect" | "TemporaryRedirect" | "IllegalLocationConstraintException") => {
-                let there = elsewhere(reply).map_or("elsewhere".into(), |endpoint| format!("at {}", shown(&endpoint)));
-                Error::failed(
-                    ErrorCode::StorageElsewhere,
-                    format!(
-                        "{head}: the server says that the bucket is {there}; add the storage with that endpoint, or with the region of \
-                         the bucket"
-                    ),
-                )
-            }
-            (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidSecurity") | (401, _) => Error::forbidden(format!(
-                "{head}: the server rejected the access key or its secret ({code}); set valid ones with `mainstay storage set {name} \
-                 --access-key KEY --secret-key-file FILE`"
-            ))
-            .with_code(ErrorCode::DestinationAuth),
-            (_, "RequestTimeTooSkewed") => Error::failed(
-                ErrorCode::ClockSkew,
-                format!("{head}: the clocks of this host and the server differ too much; set both with NTP"),
-            ),
-            (_, "NoSuchBucket") => {
-                Error::failed(ErrorCode::NoBucket, format!("{head}: the bucket does not exist; create it, or use another one"))
-            }
-            (507, _) | (_, "QuotaExceeded" | "XMinioStorageFull" | "InsufficientStorage") => {
-                Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{head}: no space left; free some space, or raise the quota"))
-            }
-            (404 | 416, _) => Error::integrity(format!(
-                "{head}: the object is missing or was changed ({}); backups that need it are damaged",
-                reply.status
-            )),
-            (403, _) => {
-                // An answer without a body, as to HEAD, does not say which of the two it is.
-                let (why, or) = match code.as_str() {
-                    "" => (String::new(), ", or check that it still exists and set another one with `mainstay storage set`"),
-                    code => (format!(" ({})", shown(code)), ""),
-                };
-                Error::forbidden(format!(
-                    "{head}: the access key has no permission for this{why}; allow it to list, read, write and delete there{or}"
-                ))
-            }
-            (status, _) => {
-                Error::failed(ErrorCode::StorageRefused, format!("{head}: the server answered {status} {} {}", shown(&code), shown(&said)))
-            }
-        }
     }
 }
 
@@ -454,25 +437,6 @@ fn moving(ask: &Ask, beat: &Beat, pace: &Arc<RateLimiter>) -> reqwest::Body {
     }))
 }
 
-/// Where a server that sends us elsewhere says the bucket is.
-fn elsewhere(reply: &Reply) -> Option<String> {
-    let said = xml::parse(&reply.body, |root| xml::text(root, "Endpoint")).ok().filter(|endpoint| !endpoint.is_empty());
-    said.or_else(|| Some(reply.header("location")?.to_owned()))
-}
-
-/// Why the same may be asked again, for answers that say so. An upload whose end met another's has to begin anew.
-fn later(ask: &Ask, reply: &Reply) -> Option<String> {
-    if ask.method == Method::POST && reply.status == 409 && reply.code() == CONFLICT {
-        return None;
-    }
-    let again = match reply.status {
-        408 | 429 | 500 | 502 | 503 | 504 => true,
-        400 | 409 => matches!(reply.code().as_str(), "RequestTimeout" | "OperationAborted" | CONFLICT),
-        _ => false,
-    };
-    again.then(|| format!("it answered {} {}", reply.status, reply.code()).trim_end().to_owned())
-}
-
 /// The innermost cause: the outer ones only repeat the URL. And our own word, where it is a refusal.
 fn plain(e: reqwest::Error) -> (String, Option<Error>) {
     let mut cause: &(dyn std::error::Error + 'static) = &e;
@@ -481,7 +445,7 @@ fn plain(e: reqwest::Error) -> (String, Option<Error>) {
         own = own.or_else(|| cause.downcast_ref::<Error>().filter(|e| !e.is_transient()).cloned());
         match cause.source() {
             Some(inner) => cause = inner,
-            None => return (cause.to_string(), own),
+            None => return (shown(&cause.to_string()), own),
         }
     }
 }

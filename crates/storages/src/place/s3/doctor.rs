@@ -3,7 +3,7 @@
 //! Rows that backups cannot do without fail the look; rows about protection a bucket does not have
 //! are said to be absent, and what cannot be seen is said to be unknown.
 
-use super::{S3, S3Place, client::Ask, http_date, lifecycle::Rules, multipart::is_gone, xml};
+use super::{S3, S3Place, client::Ask, http_date, lifecycle::Rules, multipart::is_gone, refusal::answer, xml};
 use crate::place::check::{is_full, written_row};
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -24,9 +24,13 @@ pub async fn check(s3: &S3) -> StorageReport {
     if reached {
         let probe = Probe { s3, key: format!("{}.mainstay-probe-{:016x}", s3.prefix, rand::random::<u64>()) };
         let full = probe.run(&mut rows).await;
-        rows.push(versioning(s3).await);
+        let versioning = versioning(s3).await;
+        let is_versioned = versioning.ok;
+        rows.push(versioning);
         rows.push(object_lock(s3).await);
-        rows.push(lifecycle(s3).await);
+        let rules = rules(s3).await;
+        rows.push(lifecycle(s3, &rules));
+        rows.extend(is_versioned.then(|| old_versions(s3, &rules)));
         rows.push(match full {
             true => Check::new("space", false, "the storage is full; delete backups, free some space or raise the quota"),
             false => Check::absent("space", "unknown: S3 servers do not report free space; monitor it on the server"),
@@ -208,7 +212,7 @@ async fn setting(s3: &S3, name: &'static str) -> Result<Option<Bytes>, String> {
         Ok(reply) if reply.status == 404 => Ok(None),
         Ok(reply) if reply.status == 501 || reply.code() == "NotImplemented" => Err("the server does not support this request".into()),
         Ok(reply) if reply.status == 403 => Err("the access key has no permission to read it".into()),
-        Ok(reply) => Err(format!("the server answered {} {}", reply.status, shown(&reply.code()))),
+        Ok(reply) => Err(format!("the server answered {}", answer(&reply))),
         Err(e) => Err(e.message),
     }
 }
@@ -249,27 +253,41 @@ async fn object_lock(s3: &S3) -> Check {
     }
 }
 
+/// The bucket's lifecycle rules, or why they are unknown.
+async fn rules(s3: &S3) -> Result<Rules, String> {
+    match setting(s3, "lifecycle").await? {
+        None => Ok(Rules::default()),
+        Some(body) => xml::parse(&body, |root| Rules::read(root, &s3.prefix)).map_err(|e| e.message),
+    }
+}
+
 /// Rules of the bucket that would take backups away behind everybody's back.
-async fn lifecycle(s3: &S3) -> Check {
+fn lifecycle(s3: &S3, rules: &Result<Rules, String>) -> Check {
     let (name, below) = ("lifecycle", below(&s3.client.place));
-    let unknown = |why: String| {
+    let unknown = |why: &str| {
         Check::absent(name, format!("unknown: {why}; make sure that no lifecycle rule of the bucket deletes objects in {below}"))
     };
-    match setting(s3, "lifecycle").await {
+    match rules {
         Err(why) => unknown(why),
-        Ok(None) => Check::new(name, true, "the bucket has no lifecycle rules that delete objects"),
-        Ok(Some(body)) => match xml::parse(&body, |root| Rules::read(root, &s3.prefix)) {
-            Err(e) => unknown(e.message),
-            Ok(Rules { harmful, .. }) if !harmful.is_empty() => {
-                let rules = harmful.join(", ");
-                let why = format!(
-                    "lifecycle rules of the bucket would delete backups: {rules}; exclude {below} from them, or choose another prefix"
-                );
-                Check::new(name, false, why)
-            }
-            Ok(Rules { unknown: rules, .. }) if !rules.is_empty() => unknown(format!("unknown rules: {}", rules.join(", "))),
-            Ok(_) => Check::new(name, true, "no lifecycle rule of the bucket deletes or archives objects here"),
-        },
+        Ok(Rules { harmful, .. }) if !harmful.is_empty() => {
+            let rules = harmful.join(", ");
+            let why =
+                format!("lifecycle rules of the bucket would delete backups: {rules}; exclude {below} from them, or choose another prefix");
+            Check::new(name, false, why)
+        }
+        Ok(Rules { unknown: rules, .. }) if !rules.is_empty() => unknown(&format!("unknown rules: {}", rules.join(", "))),
+        Ok(_) => Check::new(name, true, "no lifecycle rule of the bucket deletes or archives objects here"),
+    }
+}
+
+/// A bucket with versioning frees no space by itself.
+fn old_versions(s3: &S3, rules: &Result<Rules, String>) -> Check {
+    let name = "old_versions";
+    let rule = format!("a lifecycle rule that deletes noncurrent versions in {}, for example after 30 days", below(&s3.client.place));
+    match rules {
+        Ok(rules) if rules.expires_versions => Check::new(name, true, "a lifecycle rule deletes old versions"),
+        Ok(_) => Check::absent(name, format!("expired backups stay in the bucket and on the bill for ever; add {rule}")),
+        Err(why) => Check::absent(name, format!("unknown: {why}; make sure that the bucket has {rule}")),
     }
 }
 

@@ -10,6 +10,8 @@ use roxmltree::Node;
 pub struct Rules {
     pub harmful: Vec<String>,
     pub unknown: Vec<String>,
+    /// Whether a rule deletes the old versions of all objects there.
+    pub expires_versions: bool,
 }
 
 /// Why a rule would delete or move backups, or why that is unknown.
@@ -28,6 +30,7 @@ impl Rules {
                 "ExpiryUpdatedAt" => Ok(None),
                 other => Err(format!("\"{}\" is unknown", shown(other))),
             };
+            rules.expires_versions |= expires_versions(node, prefix);
             let name =
                 Some(text(node, "ID")).filter(|id| !id.is_empty()).map_or(format!("rule {}", n + 1), |id| format!("\"{}\"", shown(&id)));
             match verdict {
@@ -57,6 +60,18 @@ fn verdict(rule: Node, prefix: &str) -> Verdict {
         (None, "") => Err("it has no status and no action".into()),
         (None, other) => Err(format!("its status is \"{}\"", shown(other))),
     }
+}
+
+fn expires_versions(rule: Node, prefix: &str) -> bool {
+    let has = |names: &[&str]| rule.descendants().any(|n| names.contains(&n.tag_name().name()));
+    let filters = rule.descendants().filter(|n| matches!(n.tag_name().name(), "Prefix" | "MatchesPrefix"));
+    let mut prefixes = filters.map(|n| n.text().unwrap_or_default().trim()).peekable();
+    let covers = prefixes.peek().is_none() || prefixes.any(|of| prefix.starts_with(of));
+    // Most objects have one version only, so a rule that keeps some old versions frees nothing.
+    let spares = has(&["Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan", "NewerNoncurrentVersions"]);
+    let is_noncurrent = child(rule, "Condition").is_some_and(|all| text(all, "IsLive") == "false") || has(&["DaysSinceNoncurrentTime"]);
+    let deletes = has(&["NoncurrentVersionExpiration"]) || has(&["Delete"]) && is_noncurrent;
+    text(rule, "Status") != "Disabled" && covers && !spares && deletes
 }
 
 /// Whether a rule for names that begin with `of` is one for anything below `prefix`.
@@ -93,7 +108,8 @@ fn amazon(rule: Node, prefix: &str) -> Verdict {
         "Expiration" => expiration(node),
         "Transition" => match text(node, "StorageClass").as_str() {
             class @ ("GLACIER" | "DEEP_ARCHIVE") => Ok(Some(format!("archives to {class}"))),
-            "STANDARD_IA" | "ONEZONE_IA" | "INTELLIGENT_TIERING" | "GLACIER_IR" => Ok(None),
+            "STANDARD_IA" | "ONEZONE_IA" | "GLACIER_IR" => Ok(None),
+            "INTELLIGENT_TIERING" => Err("it moves objects to INTELLIGENT_TIERING, whose archive tiers must be off".into()),
             other => Err(format!("it moves objects to \"{}\"", shown(other))),
         },
         other => Err(format!("\"{}\" is unknown", shown(other))),
@@ -193,10 +209,21 @@ mod tests {
             ),
         ]
         .concat();
-        let Rules { harmful, unknown } = read(&text);
+        let Rules { harmful, unknown, .. } = read(&text);
         assert_eq!((harmful.len(), unknown.len()), (3, 0), "{harmful:?} {unknown:?}");
         assert!(harmful[0].contains("\"all\"") && harmful[0].contains("after 30 days"), "{harmful:?}");
         assert!(harmful[1].contains("from 2027-01-01T00:00:00Z on") && harmful[2].contains("GLACIER"), "{harmful:?}");
+    }
+
+    #[test]
+    fn old_versions_expire_only_by_a_rule_for_all_of_them() {
+        let rule = |status, prefix, more| {
+            let act = format!("<NoncurrentVersionExpiration><NoncurrentDays>30</NoncurrentDays>{more}</NoncurrentVersionExpiration>");
+            read(&amazons("old", status, prefix, &act)).expires_versions
+        };
+        assert!(rule("Enabled", "", "") && rule("Enabled", "backups/", ""));
+        assert!(!rule("Disabled", "", "") && !rule("Enabled", "logs/", "") && !rule("Enabled", "backups/prj_1/", ""));
+        assert!(!rule("Enabled", "", "<NewerNoncurrentVersions>2</NewerNoncurrentVersions>"));
     }
 
     #[test]
@@ -209,7 +236,7 @@ mod tests {
             ("", "deletes objects"),
         ] {
             let rules = read(&googles("<Delete/>", conditions));
-            assert_eq!(rules, Rules { harmful: vec![format!("rule 1 ({does})")], unknown: vec![] }, "{conditions}");
+            assert_eq!(rules, Rules { harmful: vec![format!("rule 1 ({does})")], ..Rules::default() }, "{conditions}");
         }
         for (action, conditions) in [
             ("<Delete/>", "<Age>30</Age><MatchesPrefix>logs/</MatchesPrefix>"),
@@ -218,7 +245,8 @@ mod tests {
             ("<SetStorageClass>ARCHIVE</SetStorageClass>", "<Age>30</Age>"),
             ("<AbortIncompleteMultipartUpload/>", "<Age>1</Age>"),
         ] {
-            assert_eq!(read(&googles(action, conditions)), Rules::default(), "{action} {conditions}");
+            let expires_versions = conditions.contains("IsLive");
+            assert_eq!(read(&googles(action, conditions)), Rules { expires_versions, ..Rules::default() }, "{action} {conditions}");
         }
     }
 
@@ -230,6 +258,7 @@ mod tests {
             amazons("x", "Enabled", "", "<AllVersionsExpiration><Days>3</Days></AllVersionsExpiration>"),
             amazons("x", "Enabled", "", "<Expiration><Weeks>3</Weeks></Expiration>"),
             amazons("x", "Enabled", "", "<Transition><StorageClass>ColdArchive</StorageClass></Transition>"),
+            amazons("x", "Enabled", "", "<Transition><StorageClass>INTELLIGENT_TIERING</StorageClass></Transition>"),
             googles("<Shred/>", "<Age>30</Age>"),
             googles("", "<Age>30</Age>"),
             "<rules>3</rules>".to_owned(),

@@ -15,6 +15,7 @@ mod locks;
 mod multipart;
 mod multipart_journal;
 mod place;
+mod refusal;
 mod xml;
 
 pub use bucket::open_bucket;

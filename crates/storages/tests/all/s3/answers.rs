@@ -117,3 +117,50 @@ async fn objects_are_deleted_in_batches_where_the_server_can() {
         assert_eq!(server.left(), Vec::<String>::new());
     }
 }
+
+/// The server's own words tell a spending cap from a missing permission, and neither is damage.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_has_the_message_of_the_server() {
+    const CAP: &str = "<Error><Code>AccessDenied</Code><Message>Cannot download file, download bandwidth or transaction (Class B) cap \
+                       exceeded. See the Caps &amp; Alerts page to increase your cap.</Message></Error>";
+    const ARCHIVED: &str = "<Error><Code>InvalidObjectState</Code></Error>";
+    let server = S3Server::start().await;
+    let (_storages, _, storage) = impatient(&server).await;
+    let stored = storage.put(&label(), source(), &quiet()).await.unwrap();
+    for (answer, part) in [(CAP, "increase your cap"), (ARCHIVED, "archive tier")] {
+        server.script(move |s| if s.is("GET", "/data/") { Fault::Answer(403, answer) } else { Fault::None });
+        let error = storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err();
+        assert!(error.message.contains(part) && error.kind != Kind::Integrity, "{error:?}");
+    }
+}
+
+/// As Ceph does for a key that may list one prefix only.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_object_may_answer_403() {
+    let server = S3Server::start().await;
+    let bucket = server.dir.path().join(BUCKET);
+    server.script(move |s| if s.method == "HEAD" && !bucket.join(&s.what[1..]).exists() { Fault::Answer(403, "") } else { Fault::None });
+    assert_eq!(failed(&looked_at(&server).await), Vec::<&str>::new());
+    let (_storages, reference, storage) = impatient(&server).await;
+    storage.put(&label(), source(), &quiet()).await.unwrap();
+    server.script(|s| if s.method == "HEAD" { Fault::Answer(403, "") } else { Fault::None });
+    let error = OpenStorages::new().open(&reference, false).await.err().unwrap();
+    assert_eq!(error.kind, Kind::Forbidden, "an object that is there is never called missing: {error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_waits_longer_for_a_server_that_answers_later() {
+    let server = S3Server::start().await;
+    let (_storages, _, storage) = impatient(&server).await;
+    let (first, count) = (std::sync::OnceLock::new(), AtomicUsize::new(0));
+    server.script(move |s| match s.is("PUT", "/data/") && first.get_or_init(Instant::now).elapsed() < Duration::from_secs(5) {
+        true => Fault::Answer([503, 520, 524][count.fetch_add(1, Ordering::SeqCst) % 3], ""),
+        false => Fault::None,
+    });
+    storage.put(&label(), source(), &quiet()).await.unwrap();
+    server.script(|_| Fault::Answer(503, ""));
+    let (start, moved) = (Instant::now(), storage.moved());
+    assert!(storage.list().await.unwrap_err().is_transient());
+    assert!(start.elapsed() < Duration::from_secs(9), "a question does not wait that long");
+    assert!(storage.moved() > moved, "an answer is a sign of life");
+}

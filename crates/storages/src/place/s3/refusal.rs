@@ -1,0 +1,86 @@
+//! What the refusals of S3 servers mean, and which of them are worth another attempt.
+
+use super::{
+    client::{Ask, CONFLICT, Client, Reply},
+    xml,
+};
+use mainstay_model::{Error, ErrorCode, Kind, error::shown};
+use reqwest::Method;
+
+/// Characters of a server's own message that are passed on.
+const MESSAGE: usize = 300;
+
+impl Client {
+    /// What a refusal means and what to do about it.
+    pub fn refusal(&self, doing: &str, key: &str, reply: &Reply) -> Error {
+        let code = reply.code();
+        let (bucket, name) = (&self.place.bucket, &self.name);
+        let what = if key.is_empty() { format!("bucket {bucket}") } else { format!("{bucket}/{key}") };
+        let head = format!("{doing} {what} in storage {name}");
+        let answer = answer(reply);
+        let failed = |code, why: &str| Error::failed(code, format!("{head}: {why}"));
+        match (reply.status, code.as_str()) {
+            (300..=399, _) | (_, "PermanentRedirect" | "TemporaryRedirect" | "IllegalLocationConstraintException") => {
+                let there = elsewhere(reply).map_or("elsewhere".into(), |endpoint| format!("at {}", shown(&endpoint)));
+                let advice = "add the storage with that endpoint, or with the region of the bucket";
+                failed(ErrorCode::StorageElsewhere, &format!("the server says that the bucket is {there}; {advice}"))
+            }
+            (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidSecurity") | (401, _) => Error::forbidden(format!(
+                "{head}: the server rejected the access key or its secret ({code}); set valid ones with `mainstay storage set {name} --access-key KEY --secret-key-file FILE`"
+            ))
+            .with_code(ErrorCode::DestinationAuth),
+            (_, "RequestTimeTooSkewed") => {
+                failed(ErrorCode::ClockSkew, "the clocks of this host and the server differ too much; set both with NTP")
+            }
+            (_, "NoSuchBucket") => failed(ErrorCode::NoBucket, "the bucket does not exist; create it, or use another one"),
+            (_, "InvalidObjectState") => failed(
+                ErrorCode::StorageRefused,
+                &format!("the object is in an archive tier ({answer}); restore the objects at the provider, and turn archiving off"),
+            ),
+            (507, _) | (_, "QuotaExceeded" | "XMinioStorageFull" | "XMinioAdminBucketQuotaExceeded" | "InsufficientStorage") => {
+                Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{head}: no space left; free some space, or raise the quota"))
+            }
+            (404 | 416, _) => Error::integrity(format!(
+                "{head}: the object is missing or was changed ({}); backups that need it are damaged",
+                reply.status
+            )),
+            // Backblaze B2 gives the same code when a spending cap is reached.
+            (403, "" | "AccessDenied") => Error::forbidden(format!(
+                "{head}: access was denied ({answer}); check that the access key may list, read, write and delete there, and that \
+                 the account has not reached a spending limit"
+            )),
+            (403, _) => Error::forbidden(format!("{head}: the server answered {answer}; check the account and the bucket at the provider")),
+            _ => failed(ErrorCode::StorageRefused, &format!("the server answered {answer}")),
+        }
+    }
+}
+
+/// The status, and the server's own code and message.
+pub fn answer(reply: &Reply) -> String {
+    let (code, message) = xml::fault(&reply.body);
+    let message: String = message.chars().take(MESSAGE).map(|c| shown(&c.to_string())).collect();
+    let status = format!("{} {}", reply.status, shown(&code));
+    if message.is_empty() { status.trim_end().into() } else { format!("{status}: {message}") }
+}
+
+/// Where a server that sends us elsewhere says the bucket is.
+fn elsewhere(reply: &Reply) -> Option<String> {
+    let said = xml::parse(&reply.body, |root| xml::text(root, "Endpoint")).ok().filter(|endpoint| !endpoint.is_empty());
+    said.or_else(|| Some(reply.header("location")?.to_owned()))
+}
+
+/// Why the same may be asked again, for answers that say so. An upload whose end met another's has to begin anew.
+pub fn later(ask: &Ask, reply: &Reply) -> Option<String> {
+    if ask.method == Method::POST && reply.status == 409 && reply.code() == CONFLICT {
+        return None;
+    }
+    let again = match reply.status {
+        // From 520 on they are Cloudflare's, in front of R2 and others.
+        408 | 429 | 500 | 502 | 503 | 504 | 520..=524 => true,
+        400 | 409 => matches!(reply.code().as_str(), "RequestTimeout" | "IncompleteBody" | "SlowDown" | "OperationAborted" | CONFLICT),
+        // A long answer begins before the work is done, so its error comes inside a 200.
+        200 if matches!(ask.method, Method::PUT | Method::POST) => matches!(reply.code().as_str(), "InternalError" | "SlowDown"),
+        _ => false,
+    };
+    again.then(|| format!("it answered {}", answer(reply)))
+}
