@@ -68,6 +68,10 @@ pub struct AddStorage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, write_only)]
     pub secret_key: Option<Secret>,
+    /// For `s3`: session token of temporary credentials. It is stored encrypted and never returned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, write_only)]
+    pub session_token: Option<Secret>,
     /// For `s3`: region that requests are signed for, such as `us-east-1`. Default: detected automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3_region: Option<String>,
@@ -131,6 +135,11 @@ pub struct PatchStorage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, write_only)]
     pub secret_key: Option<Secret>,
+    /// For `s3`: session token of temporary credentials. Requires `secret_key`; a new `secret_key` without it removes the token. It is
+    /// stored encrypted and never returned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, write_only)]
+    pub session_token: Option<Secret>,
     /// For `s3`: CA certificates in PEM format to trust in addition to the system's CA certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,

@@ -2,7 +2,7 @@
 
 use mainstay_api_types as dto;
 use mainstay_control::requests::{backups, recovery_kit};
-use mainstay_drivers::storage::{PASSWORD, PathStyle, Place, StorageSpec};
+use mainstay_drivers::storage::{PASSWORD, PathStyle, Place, S3Place, StorageSpec};
 use mainstay_model::{Secret, project::Project};
 use mainstay_store::storages::StorageRow;
 
@@ -51,7 +51,8 @@ fn storage(row: &StorageRow, spec: &StorageSpec) -> dto::AddStorage {
             bucket: Some(p.bucket),
             prefix: Some(p.prefix).filter(|p| !p.is_empty()),
             access_key: Some(p.access_key),
-            secret_key: spec.secret.clone(),
+            secret_key: spec.secret.as_ref().map(|secret| S3Place::split_secret(secret).0),
+            session_token: spec.secret.as_ref().and_then(|secret| S3Place::split_secret(secret).1),
             s3_region: p.s3_region,
             path_style: Some(path_style(p.path_style).into()),
             ca: p.ca,
@@ -104,7 +105,7 @@ pub fn commands(c: backups::ByHand) -> dto::CopyCommands {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use {mainstay_drivers::storage::BorgPlace, mainstay_drivers::storage::S3Place, mainstay_drivers::storage::SftpPlace};
+    use {mainstay_drivers::storage::BorgPlace, mainstay_drivers::storage::SftpPlace};
     use {mainstay_model::Name, mainstay_model::ProjectId, mainstay_model::StorageId, mainstay_model::Time};
 
     /// Storages in a recovery kit can be added again and have the same location.
@@ -122,7 +123,7 @@ mod tests {
         let sftp = SftpPlace { host: "h".into(), port: 2222, user: "u".into(), path: "/p".into(), host_key: "ssh-ed25519 AAAA".into() };
         let borg = BorgPlace { repository: "/srv/borg".into(), host_key: None };
         for place in [Place::Local { path: "/x".into() }, Place::S3(s3), Place::Sftp(sftp), Place::Borg(borg)] {
-            let secret = (!matches!(place, Place::Local { .. })).then(|| Secret::new("logs in"));
+            let secret = (!matches!(place, Place::Local { .. })).then(|| Secret::new("logs in\nwith a token"));
             let row = StorageRow {
                 id: StorageId::new(),
                 project: ProjectId::new(),

@@ -1,5 +1,6 @@
 //! Where storages lie, as configured.
 
+use mainstay_model::Secret;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
@@ -38,6 +39,22 @@ pub struct S3Place {
     /// PEM certificates to trust beside the system's.
     #[serde(default)]
     pub ca: Option<String>,
+}
+
+impl S3Place {
+    /// Temporary credentials are one secret, so that they are sealed and replaced together: the secret key, and the session
+    /// token on a second line.
+    pub fn join_secret(key: &Secret, token: Option<&Secret>) -> Secret {
+        token.map_or_else(|| key.clone(), |token| Secret::new(format!("{}\n{}", key.reveal(), token.reveal())))
+    }
+
+    /// The secret key and the session token.
+    pub fn split_secret(secret: &Secret) -> (Secret, Option<Secret>) {
+        match secret.reveal().split_once('\n') {
+            Some((key, token)) => (Secret::new(key), Some(Secret::new(token))),
+            None => (secret.clone(), None),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

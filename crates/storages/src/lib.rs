@@ -281,6 +281,7 @@ impl OpenStorages {
             return Ok(client.clone());
         }
         let client = s3::Client::new(&spec.name, place, spec.secret.as_ref(), self.limits, pace)?;
+        let client = client.following(buckets.get(&spec.id).map(|(_, earlier)| &**earlier));
         let client = Arc::new(client.noting(self.uploads.as_ref().map(|notes| notes.of(&spec.id))));
         buckets.insert(spec.id.clone(), (unlimited(spec), client.clone()));
         Ok(client)
@@ -377,6 +378,9 @@ impl Storages for OpenStorages {
 
     fn limit(&self, spec: &StorageSpec) {
         self.paces.of(spec);
+        if let Some((_, client)) = self.buckets.lock().unwrap_or_else(PoisonError::into_inner).get(&spec.id) {
+            client.renew(spec);
+        }
     }
 
     fn with_new_damage(&self) -> Vec<(StorageId, ClusterId)> {

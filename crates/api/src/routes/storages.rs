@@ -74,7 +74,7 @@ async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query
 pub fn new_storage(b: dto::AddStorage) -> Result<NewStorage> {
     let takes: &[&str] = match b.kind.as_str() {
         "local" => &["path"],
-        "s3" => &["endpoint", "bucket", "prefix", "access_key", "secret_key", "s3_region", "path_style", "ca"],
+        "s3" => &["endpoint", "bucket", "prefix", "access_key", "secret_key", "session_token", "s3_region", "path_style", "ca"],
         "sftp" => &["host", "port", "user", "path", "host_key", "ssh_key", "password"],
         "borg" => &["repository", "host_key", "ssh_key"],
         "snapshot" => &["path"],
@@ -91,9 +91,17 @@ pub fn new_storage(b: dto::AddStorage) -> Result<NewStorage> {
         return Err(Error::invalid(odd, format!("a storage of kind {} has no {odd}; it has {}", b.kind, takes.join(", "))));
     }
     let region = region(b.region.clone())?;
-    let secret = secret(b.secret_key.clone(), b.ssh_key.clone(), b.password.clone())?;
+    let secret = secret(s3_secret(b.secret_key.as_ref(), b.session_token.as_ref())?, b.ssh_key.clone(), b.password.clone())?;
     let limits = Limits { bandwidth: b.bandwidth, parallel: b.parallel };
     Ok(NewStorage { place: place(&b)?, name: b.name, region, secret, limits })
+}
+
+fn s3_secret(key: Option<&Secret>, token: Option<&Secret>) -> Result<Option<Secret>> {
+    match key {
+        None if token.is_some() => Err(Error::invalid("secret_key", "a session token needs its secret key")),
+        Some(key) if key.reveal().contains('\n') => Err(Error::invalid("secret_key", "must be one line")),
+        key => Ok(key.map(|key| S3Place::join_secret(key, token))),
+    }
 }
 
 /// The credentials in the form in which they are stored.
@@ -198,7 +206,11 @@ async fn set(
         return Err(Error::invalid("password", format!("a storage of kind {} has no password", row.kind)).into());
     }
     let host_key = b.host_key.as_deref().map(requests::storages::plain_host_key).transpose()?;
-    let login = Login { access_key: b.access_key, secret: secret(b.secret_key, b.ssh_key, b.password)?, ca: b.ca, host_key };
+    if b.session_token.is_some() && row.kind != "s3" {
+        return Err(Error::invalid("session_token", format!("a storage of kind {} has no session token", row.kind)).into());
+    }
+    let secret_key = s3_secret(b.secret_key.as_ref(), b.session_token.as_ref())?;
+    let login = Login { access_key: b.access_key, secret: secret(secret_key, b.ssh_key, b.password)?, ca: b.ca, host_key };
     let is_login = login.access_key.is_some() || login.secret.is_some() || login.ca.is_some() || login.host_key.is_some();
     let mut row = if is_login { requests::storages::set_login(&s.app, &row, login).await? } else { row };
     if let Some(region) = to_region {

@@ -25,7 +25,7 @@ use mainstay_drivers::{
     wal_archive::FoundLog,
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Name, OptionalExtension, Result, StorageId, Time,
+    ClusterId, Error, ErrorCode, Name, OptionalExtension, Result, Secret, StorageId, Time,
     backup::{Backup, BackupStatus, Copy},
     cluster::{Cluster, ClusterStatus, Wanted},
     restore::RestoreStatus,
@@ -46,6 +46,8 @@ pub struct Origin<'a> {
     /// The storage that it was in, by its ID at the time of the backup.
     pub storage: Option<StorageId>,
     pub place: &'a Place,
+    /// What logged in there. The credentials in the backup may have expired or been replaced since.
+    pub secret: Option<&'a Secret>,
     /// The directory of the storage `local` in the new data directory.
     pub local: &'a Path,
 }
@@ -59,7 +61,7 @@ pub async fn settle(opened: &Store, storages: &dyn Storages, origin: &Origin<'_>
     );
     let mut settled = Settled { interrupted_operations: journal.interrupt_all(&why, now).await?, ..Settled::default() };
     let mut tx = opened.begin_write().await?;
-    settled.to_old_folders = move_storages(&mut tx, origin).await?;
+    settled.to_old_folders = move_storages(opened, &mut tx, origin).await?;
     revoke_the_file(&mut tx, now).await?;
     end_backups(&mut tx, now).await?;
     end_restores(&mut tx, now).await?;
@@ -81,12 +83,18 @@ pub async fn settle(opened: &Store, storages: &dyn Storages, origin: &Origin<'_>
 
 /// The storage `local` is in the data directory. The old one becomes a storage for the folder that the backup came
 /// from, or for its previous folder, and a new, empty `local` replaces it.
-async fn move_storages(tx: &mut Tx, origin: &Origin<'_>) -> Result<Vec<String>> {
+async fn move_storages(opened: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Result<Vec<String>> {
     let mut left = vec![];
+    let named = store::storages::all(tx).await?.into_iter().find(|row| origin.storage.as_ref() == Some(&row.id));
     for project in store::projects::list(tx).await? {
         for row in store::storages::list(tx, &project.id).await? {
-            let is_origin = origin.storage.as_ref() == Some(&row.id);
             let old: Place = serde_json::from_value(row.place.clone()).map_err(Error::internal)?;
+            // The editions of a bucket need the new login too.
+            let is_edition = |named: &StorageRow| matches!(old, Place::S3(_)) && named.project == row.project && named.place == row.place;
+            let is_origin = named.as_ref().is_some_and(|named| named.id == row.id || is_edition(named));
+            if let Some(secret) = origin.secret.filter(|_| is_origin) {
+                store::secrets::put(tx, opened.sealer(), row.id.as_str(), storages::SECRET, secret).await?;
+            }
             let place = if is_origin { origin.place.clone() } else { old };
             let here = matches!(&place, Place::Local { path } if path == origin.local);
             let name = if row.name.as_str() == storages::DEFAULT && !here { unused(tx, &row).await? } else { row.name.clone() };

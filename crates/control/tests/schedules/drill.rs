@@ -226,7 +226,7 @@ async fn a_recovery_forgets_no_suspicion() {
     let mut tx = store.begin_write().await.unwrap();
     store::restores::insert(&mut tx, &restore).await.unwrap();
     store::commit(tx).await.unwrap();
-    let origin = Origin { storage: None, place: &Place::Local { path: folder.clone() }, local: &folder };
+    let origin = Origin { storage: None, secret: None, place: &Place::Local { path: folder.clone() }, local: &folder };
     reconcile::settle(store, &*scene.world.outside.storages, &origin, found, now).await.unwrap();
     let proofs: Vec<Proof> = scene.world.backups().await.unwrap().iter().map(|b| b.proof).collect();
     assert_eq!(proofs, [Proof::Verified, Proof::Suspicious]);

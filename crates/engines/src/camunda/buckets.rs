@@ -40,7 +40,7 @@ fn key_in_file(path: &str) -> Result<(String, Secret), String> {
     if about.ok_or("must be the full path of a small file on Mainstay's host")?.mode() & 0o007 != 0 {
         return Err("is open to all users of the host; restrict it with chmod 600".into());
     }
-    let form = "must have one key: a line aws_access_key_id = ID, a line aws_secret_access_key = SECRET, and no session token";
+    let form = "must have one key: a line aws_access_key_id = ID, a line aws_secret_access_key = SECRET, and at most one aws_session_token";
     Ok(key_in(&host_files::read_to_string(path).map_err(|e| format!("cannot be read: {e}"))?).ok_or(form)?)
 }
 
@@ -52,7 +52,9 @@ fn key_in(text: &str) -> Option<(String, Secret)> {
     };
     let is_word = |value: &str| !value.is_empty() && value.chars().all(|c| c.is_ascii_graphic());
     match (&*values("aws_access_key_id"), &*values("aws_secret_access_key"), &*values("aws_session_token")) {
-        ([id], [secret], []) if is_word(id) && is_word(secret) => Some((id.to_string(), Secret::new(*secret))),
+        ([id], [secret], token @ ([] | [_])) if [id, secret].into_iter().chain(token).all(|value| is_word(value)) => {
+            Some((id.to_string(), S3Place::join_secret(&Secret::new(*secret), token.first().map(|token| Secret::new(*token)).as_ref())))
+        }
         _ => None,
     }
 }
@@ -77,11 +79,12 @@ pub(super) fn items(bucket: &Arc<dyn Bucket>) -> Result<BTreeMap<PathBuf, Item>>
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_key_file_has_exactly_one_lasting_key() {
+    fn a_key_file_has_exactly_one_key() {
         let read = |text: &str| super::key_in(text).map(|(id, secret)| format!("{id} {}", secret.reveal()));
         let good = "[default]\r\n# aws_access_key_id = old\r\naws_access_key_id = AK\r\nAWS_SECRET_ACCESS_KEY=a/b=\r\n";
         assert_eq!(read(good).as_deref(), Some("AK a/b="));
-        for bad in ["", "secret", &good.replace("AK", ""), &good.repeat(2), &format!("{good}aws_session_token = x")] {
+        assert_eq!(read(&format!("{good}aws_session_token = x")).as_deref(), Some("AK a/b=\nx"));
+        for bad in ["", "secret", &good.replace("AK", ""), &good.repeat(2), &format!("{good}aws_session_token =")] {
             assert_eq!(read(bad), None, "{bad}");
         }
     }

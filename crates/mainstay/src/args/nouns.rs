@@ -129,6 +129,9 @@ pub struct Place {
     /// For s3: file with the secret access key
     #[arg(long, value_name = "FILE")]
     pub secret_key_file: Option<PathBuf>,
+    /// For s3: file with the session token of temporary credentials
+    #[arg(long, value_name = "FILE", requires = "secret_key_file")]
+    pub session_token_file: Option<PathBuf>,
     /// For s3: region for signing requests [default: detected automatically]
     #[arg(long, value_name = "NAME")]
     pub s3_region: Option<String>,
@@ -197,6 +200,9 @@ pub struct SetStorage {
     /// For s3: file with the secret access key
     #[arg(long, value_name = "FILE")]
     pub secret_key_file: Option<PathBuf>,
+    /// For s3: file with the session token of temporary credentials
+    #[arg(long, value_name = "FILE", requires = "secret_key_file")]
+    pub session_token_file: Option<PathBuf>,
     /// For s3: PEM file with CA certificates to trust in addition to the system CA certificates
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,

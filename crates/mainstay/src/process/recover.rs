@@ -153,6 +153,7 @@ async fn settle(storages: &dyn Storages, spec: &StorageSpec, backup: &FoundBacku
     let origin = Origin {
         storage: backup.facts.names.get("storage").and_then(|id| StorageId::parse(id)),
         place: &spec.place,
+        secret: spec.secret.as_ref(),
         local: &up::local_storage(dir),
     };
     let settled = reconcile::settle(&store, storages, &origin, recovery::backup, up::now()).await;

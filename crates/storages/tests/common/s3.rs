@@ -54,6 +54,7 @@ pub struct Seen {
     pub bytes: usize,
     /// It carries a checksum beside what is signed.
     pub summed: bool,
+    pub token: Option<String>,
 }
 
 impl Seen {
@@ -208,7 +209,8 @@ async fn serve(State(inside): State<Arc<Inside>>, request: Request) -> Response<
     let what = parts.uri.path_and_query().map_or("", |p| p.as_str());
     let what = what.strip_prefix(&format!("/{BUCKET}")).unwrap_or(what).to_owned();
     let summed = parts.headers.keys().any(|name| name == "content-md5" || name.as_str().starts_with("x-amz-checksum-"));
-    let seen = Seen { method: parts.method.to_string(), what, bytes: length, summed };
+    let token = parts.headers.get("x-amz-security-token").map(|token| token.to_str().unwrap().to_owned());
+    let seen = Seen { method: parts.method.to_string(), what, bytes: length, summed, token };
     let script = inside.script.lock().unwrap().clone();
     inside.seen.lock().unwrap().push(seen.clone());
     let fault = script(&seen);

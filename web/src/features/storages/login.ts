@@ -1,13 +1,14 @@
 import type { PatchStorage, Storage } from '~/api/schema';
 import { addable, filled, type Draft, type Field } from './model';
 
-const LOGIN = ['access_key', 'secret_key', 'ssh_key', 'host_key', 'ca'] as const;
+const LOGIN = ['access_key', 'secret_key', 'session_token', 'ssh_key', 'host_key', 'ca'] as const;
 
 const stays = 'Leave empty to keep the current value';
 
 const helps: Record<string, string> = {
   access_key: 'Enter its secret key too. Leave empty to keep the current one',
   secret_key: 'Leave empty to keep the current one. Stored encrypted',
+  session_token: 'Only for temporary credentials. A new secret key without it removes the current token',
   ssh_key: 'Leave empty to keep the current one. OpenSSH, PEM; stored encrypted',
 };
 
@@ -20,7 +21,9 @@ export function loginFields({ kind, location }: Storage): readonly Field[] {
 
 export function loginFaults(draft: Draft): Draft {
   const has = (name: string) => Boolean(draft[name]?.trim());
-  return has('access_key') && !has('secret_key') ? { secret_key: 'A new access key needs its secret key.' } : {};
+  if (has('secret_key')) return {};
+  if (has('access_key')) return { secret_key: 'A new access key needs its secret key.' };
+  return has('session_token') ? { secret_key: 'A session token needs its secret key.' } : {};
 }
 
 /** What is sent: only what was filled in. */

@@ -37,6 +37,7 @@ export const addable: readonly { kind: AddStorage['kind']; title: string; says: 
       { name: 'prefix', label: 'Prefix', help: 'Folder in the bucket' },
       { name: 'access_key', label: 'Access key', required: true },
       { name: 'secret_key', label: 'Secret key', help: 'Stored encrypted', required: true, secret: true },
+      { name: 'session_token', label: 'Session token', help: 'Only for temporary credentials. Stored encrypted', secret: true },
       { name: 's3_region', label: 'Region for signing', help: 'Leave empty to detect', placeholder: 'us-east-1' },
       {
         name: 'path_style',

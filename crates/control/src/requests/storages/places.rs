@@ -74,7 +74,9 @@ fn s3(place: &S3Place, secret: Option<&Secret>) -> Result<()> {
         word("s3_region", region, 63)?;
     }
     let secret = secret.ok_or_else(|| Error::invalid("secret_key", "an S3 storage needs the secret access key"))?;
-    word("secret_key", secret.reveal(), 1024)
+    let (key, token) = S3Place::split_secret(secret);
+    word("secret_key", key.reveal(), 1024)?;
+    token.map_or(Ok(()), |token| word("session_token", token.reveal(), 16_384))
 }
 
 fn prefix(text: &str) -> Result<()> {

@@ -39,6 +39,9 @@ impl S3 {
     fn reworded(&self, e: Error) -> Error {
         let place = self.shown(&self.prefix);
         match (&e.code, &e.kind) {
+            (ErrorCode::DestinationAuth, _) if self.client.logins.current().token.is_some() => {
+                Error::failed(ErrorCode::BucketRefused, format!("{place}: the server rejected the temporary credentials; renew them"))
+            }
             (ErrorCode::DestinationAuth, _) => {
                 Error::failed(ErrorCode::BucketRefused, format!("{place}: the server rejected the access key or its secret"))
             }

@@ -7,6 +7,7 @@
 //! counted without progress: a slow upload that moves is no silence.
 
 use super::{
+    login::{Login, Logins},
     multipart_journal::Begun,
     place::{Door, Target},
     refusal::later,
@@ -20,7 +21,7 @@ use crate::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
-use mainstay_drivers::storage::S3Place;
+use mainstay_drivers::storage::{Place, S3Place, StorageSpec};
 use mainstay_logins::sigv4::{EMPTY, Signed, Signer, encoded};
 use mainstay_model::{Error, ErrorCode, Result, Secret, error::shown};
 use md5::Md5;
@@ -71,7 +72,7 @@ pub struct Client {
     pub pace: Arc<RateLimiter>,
     /// Where uploads in parts are noted before they begin.
     pub begun: Option<Begun>,
-    secret: Secret,
+    pub logins: Logins,
     http: reqwest::Client,
     handle: Handle,
     /// Large transfers may be throttled for hours. Small requests, such as those of the WAL archive, must not wait for them.
@@ -204,7 +205,7 @@ impl Reply {
 impl Client {
     /// To be called on the runtime that will carry the requests.
     pub fn new(name: &str, place: &S3Place, secret: Option<&Secret>, limits: Limits, pace: Arc<RateLimiter>) -> Result<Self> {
-        let secret = secret.cloned().ok_or_else(|| {
+        let secret = secret.ok_or_else(|| {
             Error::invalid("secret_key", format!("storage {name} has no secret access key; remove it and add it again with its secret key"))
         })?;
         Ok(Client {
@@ -214,7 +215,7 @@ impl Client {
             limits,
             pace,
             begun: None,
-            secret,
+            logins: Logins::new(Login::new(place, secret)),
             handle: Handle::current(),
             large: Semaphore::new(limits.requests),
             small: Semaphore::new(limits.requests),
@@ -227,6 +228,21 @@ impl Client {
 
     pub fn noting(self, begun: Option<Begun>) -> Self {
         Client { begun, ..self }
+    }
+
+    /// Takes the place of the storage's `earlier` client, which may still be at work.
+    pub fn following(mut self, earlier: Option<&Client>) -> Self {
+        if let Some(earlier) = earlier {
+            self.logins.follow(&earlier.logins);
+        }
+        self
+    }
+
+    /// What is under way goes on with the credentials of `spec`.
+    pub fn renew(&self, spec: &StorageSpec) {
+        if let (Place::S3(place), Some(secret)) = (&spec.place, &spec.secret) {
+            self.logins.replace(&Login::new(place, secret));
+        }
     }
 
     /// Waits for `work` on a thread that may block: one of the storages' own, never a worker of the
@@ -365,12 +381,15 @@ impl Client {
         mut turn: Option<SemaphorePermit<'_>>,
     ) -> Result<Reply, (String, Option<Error>)> {
         let Target { url, path } = door.target(&ask.key, &ask.query_text()).map_err(|e| (e.message.clone(), Some(e)))?;
-        let signer = Signer { access_key: &self.place.access_key, secret: &self.secret, region: &door.region, service: "s3" };
+        let Login { access_key, secret, token } = self.logins.current();
+        let token = token.map(|token| ("x-amz-security-token", token.reveal().to_owned()));
+        let asked: Vec<_> = ask.headers.iter().cloned().chain(token).collect();
+        let signer = Signer { access_key: &access_key, secret: &secret, region: &door.region, service: "s3" };
         let query = ask.query_text();
-        let what = Signed { method: ask.method.as_str(), host: &door.host, path: &path, query: &query, headers: &ask.headers, payload };
+        let what = Signed { method: ask.method.as_str(), host: &door.host, path: &path, query: &query, headers: &asked, payload };
         let signed = signer.headers(&what, jiff::Timestamp::now());
         let mut request = self.http.request(ask.method.clone(), url);
-        for (name, value) in ask.headers.iter().chain(&signed) {
+        for (name, value) in asked.iter().chain(&signed) {
             request = request.header(*name, value);
         }
         if matches!(ask.method, Method::PUT | Method::POST) {

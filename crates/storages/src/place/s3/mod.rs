@@ -12,6 +12,7 @@ mod doctor;
 mod lifecycle;
 mod lock;
 mod locks;
+mod login;
 mod multipart;
 mod multipart_journal;
 mod place;
@@ -381,7 +382,8 @@ impl Objects for S3 {
     }
 
     fn manual(&self) -> Manual {
-        let S3Place { access_key, s3_region, path_style, ca, .. } = &self.client.place;
+        let login = self.client.logins.current();
+        let S3Place { s3_region, path_style, ca, .. } = &self.client.place;
         let region = s3_region.as_ref().map(|r| format!(" AWS_DEFAULT_REGION={}", super::quoted(r))).unwrap_or_default();
         let mut options = String::new();
         match path_style {
@@ -392,7 +394,9 @@ impl Objects for S3 {
         if ca.is_some() {
             options.push_str(" --cacert CA_FILE");
         }
-        let keys = format!("export AWS_ACCESS_KEY_ID={}{region}", super::quoted(access_key));
-        Manual { before: vec![keys, "read -rs AWS_SECRET_ACCESS_KEY && export AWS_SECRET_ACCESS_KEY".into()], options }
+        let keys = format!("export AWS_ACCESS_KEY_ID={}{region}", super::quoted(&login.access_key));
+        let mut before = vec![keys, "read -rs AWS_SECRET_ACCESS_KEY && export AWS_SECRET_ACCESS_KEY".into()];
+        before.extend(login.token.map(|_| "read -rs AWS_SESSION_TOKEN && export AWS_SESSION_TOKEN".into()));
+        Manual { before, options }
     }
 }

@@ -25,10 +25,11 @@ impl Client {
                 let advice = "add the storage with that endpoint, or with the region of the bucket";
                 failed(ErrorCode::StorageElsewhere, &format!("the server says that the bucket is {there}; {advice}"))
             }
-            (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidSecurity") | (401, _) => Error::forbidden(format!(
-                "{head}: the server rejected the access key or its secret ({code}); set valid ones with `mainstay storage set {name} --access-key KEY --secret-key-file FILE`"
-            ))
-            .with_code(ErrorCode::DestinationAuth),
+            (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidSecurity")
+            | (_, "ExpiredToken" | "InvalidToken" | "InvalidTokenId" | "TokenRefreshRequired")
+            | (401, _) => {
+                Error::forbidden(format!("{head}: {}", self.logins.current().rejection(&code, name))).with_code(ErrorCode::DestinationAuth)
+            }
             (_, "RequestTimeTooSkewed") => {
                 failed(ErrorCode::ClockSkew, "the clocks of this host and the server differ too much; set both with NTP")
             }

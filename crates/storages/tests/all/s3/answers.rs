@@ -164,3 +164,37 @@ async fn a_backup_waits_longer_for_a_server_that_answers_later() {
     assert!(start.elapsed() < Duration::from_secs(9), "a question does not wait that long");
     assert!(storage.moved() > moved, "an answer is a sign of life");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn temporary_credentials_expire_and_are_replaced_in_an_open_repository() {
+    let server = S3Server::start().await;
+    let accept = |token: &'static str| {
+        server.script(move |s| match s.token.as_deref() {
+            Some(sent) if sent == token => Fault::None,
+            Some(_) => Fault::Answer(400, "<Error><Code>ExpiredToken</Code></Error>"),
+            None => Fault::Answer(403, "<Error><Code>InvalidAccessKeyId</Code></Error>"),
+        });
+    };
+    let mut reference = server.reference("", PAGES);
+    let with = |token: &str| Some(S3Place::join_secret(&Secret::new(SECRET), Some(&Secret::new(token))));
+    let storages = OpenStorages::new();
+    accept("first-token");
+    reference.storage.secret = with("first-token");
+    let storage = storages.open(&reference, true).await.unwrap();
+    let commands = storage.manual_commands("s", "key", "out").join("\n");
+    assert!(commands.contains("AWS_SESSION_TOKEN") && !commands.contains("first-token"), "{commands}");
+
+    accept("second-token");
+    let error = storages.open(&reference, true).await.err().unwrap();
+    assert!(error.code == "destination_auth" && error.message.contains("have expired"), "{error:?}");
+    reference.storage.secret = with("second-token");
+    storages.open(&reference, true).await.unwrap();
+    storages.limit(&reference.storage);
+    storage.put(&label(), source(), &quiet()).await.unwrap();
+
+    let mut without = server.reference("", PAGES);
+    let Place::S3(place) = &mut without.storage.place else { unreachable!() };
+    place.access_key = "ASIAEXAMPLE".into();
+    let error = storages.open(&without, true).await.err().unwrap();
+    assert!(error.message.contains("needs its session token"), "{error:?}");
+}

@@ -1,0 +1,63 @@
+//! The credentials of a bucket. Temporary ones may expire before a backup ends, so they can be replaced while it runs.
+
+use mainstay_drivers::storage::S3Place;
+use mainstay_model::Secret;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+#[derive(Clone)]
+pub struct Login {
+    pub access_key: String,
+    pub secret: Secret,
+    pub token: Option<Secret>,
+}
+
+impl Login {
+    pub fn new(place: &S3Place, secret: &Secret) -> Self {
+        let (secret, token) = S3Place::split_secret(secret);
+        Login { access_key: place.access_key.clone(), secret, token }
+    }
+
+    /// Why the server may have refused them with this code, and what to do.
+    pub fn rejection(&self, code: &str, storage: &str) -> String {
+        let set = format!("`mainstay storage set {storage} --access-key KEY --secret-key-file FILE");
+        match &self.token {
+            Some(_) => {
+                let why = if code == "ExpiredToken" { "have expired" } else { "were rejected and may have expired" };
+                format!("the temporary credentials {why} ({code}); set new ones with {set} --session-token-file FILE`")
+            }
+            None if self.access_key.starts_with("ASIA") => format!(
+                "the server rejected the access key ({code}); a key that starts with ASIA is temporary and needs its session token: \
+                 add --session-token-file FILE, or use a permanent key"
+            ),
+            None => format!("the server rejected the access key or its secret ({code}); set valid ones with {set}`"),
+        }
+    }
+}
+
+/// The login of a client, and those of the storage's earlier clients that are still at work.
+pub struct Logins {
+    own: Arc<Mutex<Login>>,
+    earlier: Vec<Weak<Mutex<Login>>>,
+}
+
+impl Logins {
+    pub fn new(login: Login) -> Self {
+        Logins { own: Arc::new(Mutex::new(login)), earlier: vec![] }
+    }
+
+    pub fn current(&self) -> Login {
+        self.own.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn all(&self) -> impl Iterator<Item = Arc<Mutex<Login>>> {
+        self.earlier.iter().filter_map(Weak::upgrade).chain([self.own.clone()])
+    }
+
+    pub fn follow(&mut self, earlier: &Logins) {
+        self.earlier = earlier.all().map(|login| Arc::downgrade(&login)).collect();
+    }
+
+    pub fn replace(&self, new: &Login) {
+        self.all().for_each(|login| *login.lock().unwrap_or_else(PoisonError::into_inner) = new.clone());
+    }
+}
