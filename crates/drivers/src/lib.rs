@@ -32,6 +32,7 @@ mod place;
 pub mod pooler;
 pub mod progress;
 pub mod provider;
+pub mod proxy;
 pub mod runtime;
 pub mod script;
 mod scrub;

@@ -4,7 +4,8 @@
 //! hand out credentials, and Mainstay's own ports are not. A name is resolved once, and the checked address is the one
 //! that is used: a second lookup could have another result.
 
-use mainstay_model::{Error, ErrorCode, Result, error::shown};
+use crate::proxy;
+use mainstay_model::{Error, ErrorCode, Result, Secret, error::shown};
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     time::Duration,
@@ -19,6 +20,13 @@ const METADATA: [IpAddr; 3] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
 ];
 
+/// How an HTTP request gets to its host.
+pub enum Route {
+    Direct(Vec<SocketAddr>),
+    /// The URL of a proxy.
+    Proxy(&'static Secret),
+}
+
 #[derive(Debug, Clone, Default)]
 pub struct Outgoing {
     own: Vec<SocketAddr>,
@@ -28,6 +36,11 @@ impl Outgoing {
     /// `own` are the addresses Mainstay itself listens on.
     pub fn new(own: Vec<SocketAddr>) -> Self {
         Outgoing { own }
+    }
+
+    /// The host is judged also if a proxy connects to it.
+    pub async fn route(&self, field: &str, scheme: &str, host: &str, port: u16) -> Result<Route> {
+        route(scheme, proxy::for_host(scheme, host, port), self.resolve(field, host, port).await)
     }
 
     /// The addresses of a host, all of which may be connected to.
@@ -61,6 +74,16 @@ impl Outgoing {
         };
         let message = format!("connections to {} are not allowed: {why}; use another address", SocketAddr::new(ip, address.port()));
         Err(Error::invalid(field, message).with_code(ErrorCode::AddressBlocked))
+    }
+}
+
+/// Behind a proxy, outside names often have no address here. They are allowed with TLS only, which no metadata server speaks.
+fn route(scheme: &str, proxy: Option<&'static Secret>, judged: Result<Vec<SocketAddr>>) -> Result<Route> {
+    match (proxy, judged) {
+        (None, judged) => judged.map(Route::Direct),
+        (Some(_), Err(e)) if e.code != ErrorCode::HostUnknown => Err(e),
+        (Some(_), Err(e)) if scheme != "https" => Err(e.context("a name that only the proxy knows needs https")),
+        (Some(proxy), _) => Ok(Route::Proxy(proxy)),
     }
 }
 
@@ -152,6 +175,18 @@ mod tests {
         for good in ["127.0.0.1:25", "10.0.0.1:8420", "192.168.1.1:443", "[::1]:25", "[fd00::1]:25", "93.184.216.34:443", "127.70.1.2:25"] {
             assert_eq!(judged(good), Ok(()), "{good}");
         }
+    }
+
+    #[test]
+    fn a_proxy_is_no_way_around_the_rules() {
+        let proxy = Some(&*Box::leak(Box::new(Secret::new("http://proxy:3128"))));
+        let unknown = || Err(Error::unavailable(ErrorCode::HostUnknown, "no address"));
+        for scheme in ["http", "https"] {
+            assert!(route(scheme, proxy, judged("169.254.169.254:80").map(|()| vec![])).is_err_and(|e| e.code == "address_blocked"));
+            assert!(matches!(route(scheme, proxy, Ok(vec![])), Ok(Route::Proxy(_))));
+        }
+        assert!(route("https", proxy, unknown()).is_ok() && route("http", proxy, unknown()).is_err());
+        assert!(route("https", None, unknown()).is_err());
     }
 
     #[tokio::test]

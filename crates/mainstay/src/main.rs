@@ -44,6 +44,7 @@ fn usage(e: &clap::Error) -> Exit {
 }
 
 fn start(args: Args) -> Exit {
+    mainstay_drivers::proxy::Proxies::read(|name| std::env::var(name).ok()).install();
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(e) => return told(Err(Error::from(e).context("the runtime cannot start").into())),

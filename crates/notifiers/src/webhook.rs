@@ -9,12 +9,13 @@ use async_trait::async_trait;
 use aws_lc_rs::hmac;
 use mainstay_drivers::{
     notifier::{Chat, Notifier, Webhook},
-    outgoing::Outgoing,
+    outgoing::{Outgoing, Route},
+    proxy,
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret, Time, host, notice::Notice, text::with_times};
-use reqwest::{Certificate, Client, ClientBuilder, RequestBuilder, Url, redirect::Policy};
+use reqwest::{Certificate, Client, ClientBuilder, Proxy, RequestBuilder, Url, redirect::Policy};
 use serde::Serialize;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 pub const SIGNATURE: &str = "mainstay-signature";
 pub const DELIVERY: &str = "mainstay-delivery";
@@ -72,22 +73,25 @@ impl WebhookNotifier {
         Ok(WebhookNotifier { name: name.into(), url, host, port, certificates, chat: spec.chat, secret, outgoing })
     }
 
-    /// A client that reaches these addresses and no others, whatever the environment says.
-    fn client(&self, addresses: &[SocketAddr]) -> Result<Client> {
+    /// A client that takes this route and no other.
+    fn client(&self, route: Route) -> Result<Client> {
         let builder: ClientBuilder = Client::builder()
             .redirect(Policy::none())
             .no_proxy()
             .timeout(TIMEOUT)
             .connect_timeout(TIMEOUT)
             .pool_max_idle_per_host(0)
-            .user_agent(concat!("Mainstay/", env!("CARGO_PKG_VERSION")))
-            .resolve_to_addrs(&self.host, addresses);
+            .user_agent(concat!("Mainstay/", env!("CARGO_PKG_VERSION")));
+        let builder = match route {
+            Route::Direct(addresses) => builder.resolve_to_addrs(&self.host, &addresses),
+            Route::Proxy(at) => builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(self.url.scheme()))?),
+        };
         let builder = if self.certificates.is_empty() { builder } else { builder.tls_certs_merge(self.certificates.iter().cloned()) };
         builder.build().map_err(|e| Error::internal(e.without_url()))
     }
 
-    async fn addresses(&self) -> Result<Vec<SocketAddr>> {
-        self.outgoing.resolve("url", &self.host, self.port).await
+    async fn route(&self) -> Result<Route> {
+        self.outgoing.route("url", self.url.scheme(), &self.host, self.port).await
     }
 }
 
@@ -147,7 +151,14 @@ impl Notifier for WebhookNotifier {
     }
 
     async fn check(&self) -> Result<()> {
-        let addresses = self.addresses().await?;
+        let addresses = match self.route().await? {
+            Route::Direct(addresses) => addresses,
+            // Only a request shows that the proxy reaches the host. The path is left out, so that nothing is triggered.
+            route @ Route::Proxy(_) => {
+                let request = self.client(route)?.head(self.url.origin().ascii_serialization());
+                return request.send().await.map(drop).map_err(|e| broken(&self.target(), e));
+            }
+        };
         let connect = tokio::time::timeout(TIMEOUT, tokio::net::TcpStream::connect(addresses.as_slice()));
         match connect.await {
             Ok(Ok(_)) => Ok(()),
@@ -157,7 +168,7 @@ impl Notifier for WebhookNotifier {
     }
 
     async fn send(&self, notice: &Notice, now: Time) -> Result<String> {
-        let (client, secret) = (self.client(&self.addresses().await?)?, self.secret.as_ref().map(Secret::reveal));
+        let (client, secret) = (self.client(self.route().await?)?, self.secret.as_ref().map(Secret::reveal));
         let request = match self.chat {
             None => signed(client.post(self.url.clone()), notice, secret.unwrap_or_default(), now)?,
             Some(chat) => {

@@ -2,14 +2,15 @@
 
 use jiff::Timestamp;
 use mainstay_drivers::{
-    outgoing::{Outgoing, host_and_port},
+    outgoing::{Outgoing, Route, host_and_port},
     provider::ProviderSpec,
+    proxy,
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
     error::{Kind, shown},
 };
-use reqwest::{Certificate, Client, Method, Url, header::HeaderMap, redirect::Policy};
+use reqwest::{Certificate, Client, Method, Proxy, Url, header::HeaderMap, redirect::Policy};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::{
@@ -170,11 +171,12 @@ impl Http {
         }
     }
 
-    /// Reaches the judged addresses and no others, whatever the environment says.
+    /// Reaches the judged addresses or the proxy, and no others.
     async fn client(&self, url: &Url) -> Result<Client> {
         let (host, port) = (url.host_str().unwrap_or_default().trim_matches(['[', ']']), url.port_or_known_default().unwrap_or_default());
         let outgoing = Outgoing::new(self.spec.own_addresses.clone());
-        let addresses = outgoing.resolve("endpoint", host, port).await.map_err(|e| e.context(format!("provider {}", self.name())))?;
+        let route =
+            outgoing.route("endpoint", url.scheme(), host, port).await.map_err(|e| e.context(format!("provider {}", self.name())))?;
         let builder = Client::builder()
             .redirect(Policy::none())
             .retry(reqwest::retry::never())
@@ -182,8 +184,11 @@ impl Http {
             .timeout(TIMEOUT)
             .connect_timeout(CONNECT_TIMEOUT)
             .pool_max_idle_per_host(0)
-            .user_agent(concat!("Mainstay/", env!("CARGO_PKG_VERSION")))
-            .resolve_to_addrs(host, &addresses);
+            .user_agent(concat!("Mainstay/", env!("CARGO_PKG_VERSION")));
+        let builder = match route {
+            Route::Direct(addresses) => builder.resolve_to_addrs(host, &addresses),
+            Route::Proxy(at) => builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(url.scheme()))?),
+        };
         // Reading the system's certificates takes longer than a local request.
         let builder = if url.scheme() == "http" { builder.tls_certs_only(Vec::<Certificate>::new()) } else { builder };
         builder.build().map_err(|e| Error::internal(e.without_url()))

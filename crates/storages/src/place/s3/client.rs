@@ -9,7 +9,7 @@
 use super::{
     login::{Login, Logins},
     multipart_journal::Begun,
-    place::{Door, Target},
+    place::{Door, Target, admit_behind_proxy, endpoint, proxy_of},
     refusal::later,
     xml,
 };
@@ -73,6 +73,7 @@ pub struct Client {
     /// Where uploads in parts are noted before they begin.
     pub begun: Option<Begun>,
     pub logins: Logins,
+    pub is_proxied: bool,
     http: reqwest::Client,
     handle: Handle,
     /// Large transfers may be throttled for hours. Small requests, such as those of the WAL archive, must not wait for them.
@@ -211,6 +212,7 @@ impl Client {
         Ok(Client {
             name: name.to_owned(),
             http: super::place::http(place, limits.patience / 6)?,
+            is_proxied: proxy_of(&endpoint(&place.endpoint)?).is_some(),
             place: place.clone(),
             limits,
             pace,
@@ -381,6 +383,10 @@ impl Client {
         mut turn: Option<SemaphorePermit<'_>>,
     ) -> Result<Reply, (String, Option<Error>)> {
         let Target { url, path } = door.target(&ask.key, &ask.query_text()).map_err(|e| (e.message.clone(), Some(e)))?;
+        // Without TLS, nothing else keeps a name from changing its meaning.
+        if self.is_proxied && url.scheme() == "http" {
+            admit_behind_proxy(&url).await.map_err(|e| (e.message.clone(), Some(e).filter(|e| !e.is_transient())))?;
+        }
         let Login { access_key, secret, token } = self.logins.current();
         let token = token.map(|token| ("x-amz-security-token", token.reveal().to_owned()));
         let asked: Vec<_> = ask.headers.iter().cloned().chain(token).collect();
@@ -417,8 +423,9 @@ impl Client {
     }
 
     fn gone(&self, host: &str, quiet: Duration, why: &str) -> Error {
+        let through = if self.is_proxied { " through the proxy" } else { "" };
         let message = format!(
-            "storage {} did not answer correctly for {} s ({host}: {}); check that it is running and reachable from this host",
+            "storage {} did not answer correctly for {} s ({host}{through}: {}); check that it is running and reachable from this host",
             self.name,
             quiet.as_secs(),
             why

@@ -5,10 +5,14 @@ use super::{
     xml,
 };
 use crate::place::outgoing;
-use mainstay_drivers::storage::{PathStyle, S3Place};
+use mainstay_drivers::{
+    outgoing::Outgoing,
+    proxy,
+    storage::{PathStyle, S3Place},
+};
 use mainstay_logins::sigv4::encoded;
-use mainstay_model::{Error, Result};
-use reqwest::{Certificate, Method, Url};
+use mainstay_model::{Error, Result, Secret};
+use reqwest::{Certificate, Method, Proxy, Url};
 use std::{net::IpAddr, time::Duration};
 
 pub const DEFAULT_REGION: &str = "us-east-1";
@@ -86,6 +90,10 @@ pub fn http(place: &S3Place, connect: Duration) -> Result<reqwest::Client> {
         .connect_timeout(connect)
         .pool_idle_timeout(Duration::from_secs(20))
         .dns_resolver(outgoing::Guarded);
+    let url = endpoint(&place.endpoint)?;
+    if let Some(at) = proxy_of(&url) {
+        builder = builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(url.scheme()))?);
+    }
     if let Some(pem) = &place.ca {
         let broken = |_| Error::invalid("ca", "it has no readable PEM certificate");
         let certificates = Certificate::from_pem_bundle(pem.as_bytes()).map_err(broken)?;
@@ -95,6 +103,16 @@ pub fn http(place: &S3Place, connect: Duration) -> Result<reqwest::Client> {
         builder = builder.tls_certs_merge(certificates);
     }
     builder.build().map_err(Error::internal)
+}
+
+pub fn proxy_of(url: &Url) -> Option<&'static Secret> {
+    proxy::for_host(url.scheme(), url.host_str()?, url.port_or_known_default()?)
+}
+
+/// A proxy resolves names itself, so the guarded resolver never sees them.
+pub async fn admit_behind_proxy(url: &Url) -> Result<()> {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    Outgoing::default().route("endpoint", url.scheme(), host, url.port_or_known_default().unwrap_or_default()).await.map(drop)
 }
 
 /// Refuses an endpoint that is written as a forbidden address: no resolver is asked for those.
@@ -127,6 +145,9 @@ fn literal(url: &Url) -> Option<IpAddr> {
 /// Finds the addressing style and the region by asking for the bucket's location.
 pub async fn find_door(client: &Client) -> Result<Door> {
     let place = &client.place;
+    if client.is_proxied {
+        admit_behind_proxy(&endpoint(&place.endpoint)?).await?;
+    }
     let given = place.s3_region.as_deref();
     let styles: &[bool] = match place.path_style {
         PathStyle::On => &[true],

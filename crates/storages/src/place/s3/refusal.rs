@@ -45,6 +45,10 @@ impl Client {
                 "{head}: the object is missing or was changed ({}); backups that need it are damaged",
                 reply.status
             )),
+            (403 | 407, "") if self.is_proxied => failed(
+                ErrorCode::StorageRefused,
+                &format!("the proxy or the server answered {answer}; check the proxy's rules and login, or add the host to no_proxy"),
+            ),
             // Backblaze B2 gives the same code when a spending cap is reached.
             (403, "" | "AccessDenied") => Error::forbidden(format!(
                 "{head}: access was denied ({answer}); check that the access key may list, read, write and delete there, and that \
