@@ -161,6 +161,7 @@ table! {
     AdmitDirectory => admit_directory,
     CheckStorage => check_storage,
     LimitStorage => limit_storage,
+    StorageTraffic => storage_traffic,
     Capture => capture,
     CopySnapshot => copy_snapshot,
     VerifySnapshot => verify_snapshot,

@@ -35,6 +35,27 @@ pub struct Storage {
     pub parallel: Option<u32>,
     /// Result of the last health check. `null` if there was none.
     pub last_check: Option<LastCheck>,
+    /// Traffic of the last 24 hours. Only in the response of `GET /storages/{id}`, and absent if nothing was counted yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub traffic: Option<StorageTraffic>,
+}
+
+/// Traffic between Mainstay and a backup storage, without protocol overhead.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct StorageTraffic {
+    /// Start of the period: about 24 hours ago, or later if counting began later.
+    #[schema(value_type = String, format = DateTime)]
+    pub since: Time,
+    /// Bytes sent to the storage. For `borg`: before compression and deduplication.
+    pub sent_bytes: u64,
+    /// Bytes received from the storage. For `borg`: after decompression.
+    pub received_bytes: u64,
+    /// Requests that write or list objects. `null` for other kinds than `s3`.
+    pub write_requests: Option<u64>,
+    /// Requests that read objects or settings. `null` for other kinds than `s3`.
+    pub read_requests: Option<u64>,
+    /// Requests that delete objects. `null` for other kinds than `s3`.
+    pub delete_requests: Option<u64>,
 }
 
 /// A new backup storage. Each kind has its own fields; fields of other kinds are refused.

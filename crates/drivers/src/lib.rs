@@ -45,6 +45,7 @@ pub mod ssh;
 pub mod storage;
 pub mod synchronous;
 pub mod tested;
+pub mod traffic;
 pub mod upgrade;
 pub mod upkeep;
 pub mod users;

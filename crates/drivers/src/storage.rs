@@ -508,6 +508,10 @@ pub trait Storages: Send + Sync {
     fn with_new_damage(&self) -> Vec<(StorageId, ClusterId)> {
         vec![]
     }
+    /// Of each storage that this process has used.
+    fn traffic(&self) -> Vec<crate::traffic::MeterReading> {
+        vec![]
+    }
     /// Removes a whole repository, for a cluster whose backups are all given up. Absent is done.
     async fn remove(&self, repository: &RepositoryRef) -> Result<()>;
 }

@@ -98,6 +98,7 @@ pub const READ_ONLY: &[&str] = &[
     RouteStatuses::NAME,
     ShowSettings::NAME,
     SnapshotFacts::NAME,
+    StorageTraffic::NAME,
     UnloggedTables::NAME,
     VerifyBuild::NAME,
 ];

@@ -11,6 +11,7 @@
 
 mod borg;
 mod memory;
+mod meter;
 mod place;
 mod pool;
 mod rate_limiter;
@@ -374,6 +375,10 @@ impl Storages for OpenStorages {
             }
             opened => opened,
         }
+    }
+
+    fn traffic(&self) -> Vec<mainstay_drivers::traffic::MeterReading> {
+        self.paces.readings()
     }
 
     fn limit(&self, spec: &StorageSpec) {

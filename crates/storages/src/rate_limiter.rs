@@ -5,7 +5,8 @@
 //! than [`BURST`]. Pieces are small: who books much at once would hold up all others. Small requests may overtake, with up to half
 //! of the rate: at a low one, each of them would otherwise wait for a piece of every large transfer.
 
-use mainstay_drivers::storage::StorageSpec;
+use crate::meter::Meter;
+use mainstay_drivers::{storage::StorageSpec, traffic::MeterReading};
 use mainstay_model::StorageId;
 use std::{
     collections::HashMap,
@@ -28,6 +29,7 @@ const LOOK: Duration = Duration::from_secs(1);
 pub struct RateLimiter {
     line: Mutex<Line>,
     moved: AtomicU64,
+    pub meter: Meter,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -151,6 +153,10 @@ impl Paces {
         let pace = self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(spec.id.clone()).or_default().clone();
         pace.set(spec.limits.bandwidth);
         pace
+    }
+
+    pub fn readings(&self) -> Vec<MeterReading> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().map(|(storage, pace)| pace.meter.read(storage)).collect()
     }
 }
 

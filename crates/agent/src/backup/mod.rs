@@ -15,4 +15,5 @@ mod repair;
 mod shards;
 pub mod snapshot_copy;
 pub mod stall_watchdog;
+mod storages;
 pub mod tested;

@@ -189,7 +189,16 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<StorageRow> {
 
 async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let row = get(&s, &c, &id).await?;
-    Ok(with_etag(&tag(&row), Json(views::storage(&row))))
+    let requests = |count| (row.kind == "s3").then_some(count);
+    let traffic = state::traffic::last_day(&s.app, &row.id).await?.map(|(since, sum)| dto::StorageTraffic {
+        since,
+        sent_bytes: sum.sent,
+        received_bytes: sum.received,
+        write_requests: requests(sum.writes),
+        read_requests: requests(sum.reads),
+        delete_requests: requests(sum.deletes),
+    });
+    Ok(with_etag(&tag(&row), Json(dto::Storage { traffic, ..views::storage(&row) })))
 }
 
 async fn set(

@@ -45,6 +45,7 @@ pub mod storage;
 pub mod survival;
 pub mod suspicious;
 pub mod topology;
+pub mod traffic;
 pub mod tunnels;
 pub mod usage;
 pub mod write_queue;

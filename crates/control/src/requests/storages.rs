@@ -14,7 +14,7 @@ use crate::{
     state::{
         damage, projects, self_backup,
         storages::{self, DEFAULT, SECRET},
-        undeletable,
+        traffic, undeletable,
     },
 };
 use mainstay_drivers::storage::{BorgPlace, Place, S3Place, SftpPlace, StorageReport, StorageSpec};
@@ -357,6 +357,7 @@ pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
     keeps_no_log(&mut tx, row).await?;
     store::storages::delete(&mut tx, &row.id).await?;
     store::left_behind::remove_of_storage(&mut tx, &row.id).await?;
+    store::kv::delete(&mut tx, &traffic::key(&row.id)).await?;
     store::secrets::delete_owner(&mut tx, row.id.as_str()).await?;
     store::commit(tx).await
 }

@@ -39,6 +39,7 @@ pub mod slots;
 pub mod ssh;
 pub mod storages;
 pub mod topology;
+pub mod traffic;
 pub mod tunnels;
 pub mod undeletable;
 pub mod unlogged;

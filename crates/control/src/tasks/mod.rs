@@ -93,6 +93,7 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     tasks.every("resume_stuck", Duration::from_secs(5), |app| async move { resume_stuck::all(&app).await });
     tasks.every("unknown_nodes", Duration::from_secs(30), |app| async move { host_alerts::unknown_nodes(&app).await });
     tasks.every("first_host_backups", Duration::from_secs(30), |app| async move { first_host::check_backups(&app).await });
+    tasks.every("traffic", Duration::from_secs(60), |app| async move { crate::state::traffic::save(&app).await });
     tasks.every("heartbeat", Duration::from_secs(60), |app| async move { heartbeat::all(&app).await });
     tasks.every("bring_back", Duration::from_secs(2), |app| async move { bring_back::all(&app).await });
     tasks.every("shards", Duration::from_secs(2), |app| async move { shards::all(&app).await });

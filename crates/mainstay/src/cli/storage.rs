@@ -7,7 +7,7 @@ use crate::{
     output::{Row, Show, bytes, card, grid, local, note, or_dash, yes_no},
     session::{Ask, Session, nothing},
 };
-use mainstay_api_types::{AddStorage, PatchStorage, Storage, StorageCheck, StorageRepair};
+use mainstay_api_types::{AddStorage, PatchStorage, Storage, StorageCheck, StorageRepair, StorageTraffic};
 use mainstay_client::segment;
 use mainstay_model::{
     Secret, amount,
@@ -207,7 +207,7 @@ impl Row for Storage {
 
 impl Show for Storage {
     fn people(&self) -> String {
-        card(&[
+        let rows = [
             ("name", self.name.clone()),
             ("id", self.id.clone()),
             ("kind", self.kind.clone()),
@@ -221,8 +221,17 @@ impl Show for Storage {
             ("parallel backups", self.parallel.map_or("no limit".into(), |n| n.to_string())),
             ("added", local(self.created_at)),
             ("last check", looked(self.last_check.as_ref())),
-        ])
+        ];
+        card(&rows.into_iter().chain(self.traffic.iter().flat_map(traffic)).collect::<Vec<_>>())
     }
+}
+
+fn traffic(t: &StorageTraffic) -> Vec<(&'static str, String)> {
+    let mut rows = vec![("traffic since", local(t.since)), ("sent", bytes(t.sent_bytes)), ("received", bytes(t.received_bytes))];
+    if let (Some(writes), Some(reads), Some(deletes)) = (t.write_requests, t.read_requests, t.delete_requests) {
+        rows.push(("requests", format!("{writes} write or list, {reads} read, {deletes} delete")));
+    }
+    rows
 }
 
 impl Show for StorageCheck {

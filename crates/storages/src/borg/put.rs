@@ -169,6 +169,7 @@ async fn create(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, tal
 impl Repo {
     /// Borg holds its limit on connections only; into a directory what is fed is held to it.
     fn passes(&self, bytes: usize) {
+        self.pace.meter.sent(bytes);
         match self.address.is_far() {
             true => self.pace.count(bytes),
             false => self.pace.pass_blocking(bytes),

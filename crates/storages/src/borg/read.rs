@@ -103,6 +103,7 @@ impl Read for Paced {
         let most = buf.len().min(PIECE);
         let read = self.inner.read(&mut buf[..most])?;
         self.pace.pass_blocking(read);
+        self.pace.meter.received(read);
         Ok(read)
     }
 }

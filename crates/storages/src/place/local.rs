@@ -61,6 +61,7 @@ impl Local {
             for piece in content.iter().flat_map(|c| c.chunks(PIECE)) {
                 self.pace.pass_blocking(piece.len());
                 file.write_all(piece)?;
+                self.pace.meter.sent(piece.len());
             }
             file.sync_all()
         };
@@ -181,6 +182,7 @@ impl Objects for Local {
         let path = self.path(kind, id);
         let bytes = fs::read(&path).map(Bytes::from).map_err(|e| trouble("reading", &path, e))?;
         self.pace.pass_blocking(bytes.len());
+        self.pace.meter.received(bytes.len());
         Ok(bytes)
     }
 
@@ -189,6 +191,7 @@ impl Objects for Local {
         let file = File::open(&path).map_err(|e| trouble("reading", &path, e))?;
         let mut buffer = vec![0; length];
         self.pace.pass_blocking(length);
+        self.pace.meter.received(length);
         file.read_exact_at(&mut buffer, offset).map_err(|e| match e.kind() {
             ErrorKind::UnexpectedEof => {
                 Error::integrity(format!("{} is incomplete: {length} bytes at {offset} are missing", path.display()))

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { addable, bodyOf, faults, madeDirectory, weaknesses, storedIn, storedText, wayOut } from './model';
+import { addable, bodyOf, faults, madeDirectory, weaknesses, storedIn, storedText, wayOut, trafficText } from './model';
 
 const sftp = addable.find((k) => k.kind === 'sftp')!;
 const local = addable.find((k) => k.kind === 'local')!;
@@ -47,4 +47,10 @@ it('says that a directory was made by adding its storage, until the next look', 
   expect(madeDirectory(storage('directory_created', '2026-11-20T12:00:00.2Z', 'local'))).toBe(false);
   expect(madeDirectory(storage('directory', '2026-11-20T12:00:00.2Z'))).toBe(false);
   expect(madeDirectory(storage('directory_created', '2026-11-20T12:10:00Z'))).toBe(false);
+});
+
+it('names requests only where they are counted', () => {
+  const traffic = { since: '2026-01-01T00:00:00Z', sent_bytes: 0, received_bytes: 0 };
+  expect(trafficText(traffic)).not.toContain('request');
+  expect(trafficText({ ...traffic, write_requests: 7, read_requests: 1, delete_requests: 0 })).toContain('7 write or list requests, 1 read, 0 deletions.');
 });

@@ -1,4 +1,4 @@
-import type { AddStorage, Backup, Check, Storage } from '~/api/schema';
+import type { AddStorage, Backup, Check, Storage, StorageTraffic } from '~/api/schema';
 import { bytes, count } from '~/shared/lib/bytes';
 import { nameWrong } from '~/shared/lib/name';
 
@@ -192,4 +192,11 @@ export function storedIn(storage: string, backups: readonly Backup[]): Stored {
 export function storedText({ backups, clusters, bytes: sum }: Stored, whole: boolean): string {
   if (backups === 0) return whole ? 'No backups yet.' : 'This storage has none of the latest backups.';
   return `${whole ? '' : 'More than '}${count(backups, 'backup')} of ${count(clusters, 'cluster')}, ${bytes(sum)} written.`;
+}
+
+/** What providers bill, besides the space. */
+export function trafficText(t: StorageTraffic): string {
+  const moved = `${bytes(t.sent_bytes)} sent, ${bytes(t.received_bytes)} received`;
+  if (typeof t.write_requests !== 'number') return `${moved}.`;
+  return `${moved}; ${count(t.write_requests, 'write or list request')}, ${count(t.read_requests ?? 0, 'read')}, ${count(t.delete_requests ?? 0, 'deletion')}.`;
 }

@@ -16,6 +16,14 @@ export const storagesQuery = (project: string) =>
     meta: { belongs: () => true },
   });
 
+/** Lists and events do not carry the traffic. */
+export const trafficQuery = (project: string, name: string) =>
+  queryOptions({
+    queryKey: keys.part(project, NOUN, name, 'traffic'),
+    queryFn: async () => (await ask(api.GET('/api/v1/storages/{id}', { params: { path: { id: name }, query: { project } } }))).traffic ?? null,
+    refetchInterval: 60_000,
+  });
+
 const MOST_PAGES = 8;
 
 /** The backups of a project, to count what lies where: up to 4000, for the rest would keep the page waiting. */

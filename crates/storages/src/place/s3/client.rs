@@ -6,30 +6,26 @@
 //! until one succeeds, so that cleaning up behind a dead storage does not take hours. Time is
 //! counted without progress: a slow upload that moves is no silence.
 
+pub use super::request::{Ask, CONFLICT, Reply};
+
 use super::{
     login::{Login, Logins},
     multipart_journal::Begun,
     place::{Door, Target, admit_behind_proxy, endpoint, proxy_of},
     refusal::later,
-    xml,
+    request::LARGE,
 };
 use crate::{
     place::beat::Beat,
     pool,
     rate_limiter::{Lane, PIECE, RateLimiter},
 };
-use base64::{Engine, prelude::BASE64_STANDARD};
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use futures::{StreamExt, stream};
 use mainstay_drivers::storage::{Place, S3Place, StorageSpec};
-use mainstay_logins::sigv4::{EMPTY, Signed, Signer, encoded};
+use mainstay_logins::sigv4::{Signed, Signer};
 use mainstay_model::{Error, ErrorCode, Result, Secret, error::shown};
-use md5::Md5;
-use reqwest::{
-    Method,
-    header::{HeaderMap, HeaderValue},
-};
-use sha2::{Digest, Sha256};
+use reqwest::{Method, header::HeaderValue};
 use std::{
     convert::Infallible,
     sync::{
@@ -88,31 +84,6 @@ pub struct Client {
     given_up: Mutex<Option<Instant>>,
 }
 
-/// A request to the bucket (empty key) or to an object in it.
-#[derive(Clone, Default)]
-pub struct Ask {
-    pub method: Method,
-    pub key: String,
-    pub query: Vec<(&'static str, String)>,
-    pub headers: Vec<(&'static str, String)>,
-    pub body: Vec<Bytes>,
-    /// The body's SHA-256 in hex, where it is known already.
-    pub hash: Option<String>,
-    /// More than this is not taken as an answer.
-    pub most: usize,
-}
-
-pub struct Reply {
-    pub status: u16,
-    pub headers: HeaderMap,
-    pub body: Bytes,
-    /// How often it was asked: more than once means an earlier answer may have been lost.
-    pub attempts: u32,
-}
-
-/// Another process was writing under the same name.
-pub const CONFLICT: &str = "ConditionalRequestConflict";
-
 /// An attempt that came to nothing.
 struct Miss {
     quiet_since: Instant,
@@ -122,85 +93,6 @@ struct Miss {
     is_busy: bool,
     /// Asking again would not help.
     last_word: Option<Error>,
-}
-
-pub const MD5: &str = "content-md5";
-/// Answers other than objects are small.
-const SMALL: usize = 32 << 20;
-/// Transfers of more bytes are large.
-const LARGE: usize = 1 << 20;
-
-impl Ask {
-    pub fn new(method: Method, key: impl Into<String>) -> Self {
-        Ask { method, key: key.into(), most: SMALL, ..Ask::default() }
-    }
-    pub fn query(mut self, name: &'static str, value: impl Into<String>) -> Self {
-        self.query.push((name, value.into()));
-        self
-    }
-    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
-        self.headers.push((name, value.into()));
-        self
-    }
-    pub fn body(mut self, pieces: &[Bytes]) -> Self {
-        self.body = pieces.to_vec();
-        self
-    }
-
-    fn size(&self) -> usize {
-        self.body.iter().map(Bytes::len).sum()
-    }
-
-    /// The size of a whole object is known only from the answer.
-    fn is_large(&self) -> bool {
-        self.size() > LARGE || self.most > LARGE && self.headers.iter().any(|(name, _)| *name == "range")
-    }
-
-    fn payload(&self) -> String {
-        if let Some(hash) = &self.hash {
-            return hash.clone();
-        }
-        if self.body.is_empty() {
-            return EMPTY.into();
-        }
-        let mut hash = Sha256::new();
-        self.body.iter().for_each(|piece| hash.update(piece));
-        hex::encode(hash.finalize())
-    }
-
-    /// What is written carries a checksum of its own: buckets that lock what is written take nothing without, and
-    /// this is the one that every server knows.
-    pub fn summed(&self) -> Ask {
-        let is_there = self.headers.iter().any(|(name, _)| *name == MD5);
-        if is_there {
-            return self.clone();
-        }
-        let mut hash = Md5::new();
-        self.body.iter().for_each(|piece| hash.update(piece));
-        self.clone().header(MD5, BASE64_STANDARD.encode(hash.finalize()))
-    }
-
-    fn query_text(&self) -> String {
-        let mut pairs: Vec<_> = self.query.iter().map(|(n, v)| (encoded(n, false), encoded(v, false))).collect();
-        pairs.sort();
-        pairs.iter().map(|(n, v)| format!("{n}={v}")).collect::<Vec<_>>().join("&")
-    }
-}
-
-impl Reply {
-    pub fn missing() -> Self {
-        Reply { status: 404, headers: HeaderMap::new(), body: Bytes::new(), attempts: 1 }
-    }
-    pub fn is_good(&self) -> bool {
-        (200..300).contains(&self.status)
-    }
-    pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.get(name).and_then(|v| v.to_str().ok())
-    }
-    /// The code an S3 server gives its refusal, empty where it gave none.
-    pub fn code(&self) -> String {
-        xml::fault(&self.body).0
-    }
 }
 
 impl Client {
@@ -402,6 +294,7 @@ impl Client {
             request = request.header("content-length", ask.size()).body(moving(ask, beat, &self.pace));
         }
         let mut response = request.send().await.map_err(plain)?;
+        self.pace.meter.add(ask.billed());
         beat.touch();
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
         let is_large = |received: usize| received > LARGE || headers.get("content-length").and_then(length).is_some_and(|n| n > LARGE);
@@ -417,6 +310,7 @@ impl Client {
             if body.len() + piece.len() > ask.most.max(64 << 10) {
                 return Err((format!("the answer has more than {} bytes", ask.most), None));
             }
+            self.pace.meter.received(piece.len());
             body.extend_from_slice(&piece);
         }
         Ok(Reply { status, headers, body: body.freeze(), attempts: 0 })
@@ -458,6 +352,7 @@ fn moving(ask: &Ask, beat: &Beat, pace: &Arc<RateLimiter>) -> reqwest::Body {
         async move {
             pace.pass_in(lane, piece.len(), || beat.touch()).await;
             beat.touch();
+            pace.meter.sent(piece.len());
             Ok::<_, Infallible>(piece)
         }
     }))

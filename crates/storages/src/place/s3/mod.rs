@@ -17,6 +17,7 @@ mod multipart;
 mod multipart_journal;
 mod place;
 mod refusal;
+mod request;
 mod xml;
 
 pub use bucket::open_bucket;

@@ -84,6 +84,7 @@ async fn fill(s: &Session, handle: &str, content: &[Bytes]) -> Outcome<()> {
         let packet = packet.to_vec();
         async move {
             s.pace.pass(packet.len(), || s.heard.touch()).await;
+            s.pace.meter.sent(packet.len());
             s.sftp.write(handle, at, packet).await.map(drop)
         }
     };
@@ -121,5 +122,6 @@ async fn piece(s: &Session, handle: &str, offset: u64, size: usize) -> Outcome<B
             Err(fault) => return Err(fault),
         }
     }
+    s.pace.meter.received(bytes.len());
     Ok(bytes.freeze())
 }

@@ -198,3 +198,18 @@ async fn temporary_credentials_expire_and_are_replaced_in_an_open_repository() {
     let error = storages.open(&without, true).await.err().unwrap();
     assert!(error.message.contains("needs its session token"), "{error:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_meter_agrees_with_the_server() {
+    let server = S3Server::start().await;
+    let (storages, reference, storage) = impatient(&server).await;
+    storage.put(&label(), source(), &quiet()).await.unwrap();
+    storages.remove(&reference).await.unwrap();
+    let (seen, total) = (server.seen(), storages.traffic()[0].total);
+    let count = |is: &dyn Fn(&Seen) -> bool| seen.iter().filter(|s| is(s)).count() as u64;
+    assert_eq!(total.writes + total.reads + total.deletes, seen.len() as u64);
+    assert_eq!(total.deletes, count(&|s| s.method == "DELETE" || s.is("POST", "?delete")));
+    assert_eq!(total.writes, count(&|s| s.method == "PUT" || s.is("GET", "prefix=")));
+    assert_eq!(total.sent, seen.iter().map(|s| s.bytes as u64).sum::<u64>());
+    assert!(total.received > 900_000, "the backup is read back: {total:?}");
+}

@@ -1,0 +1,69 @@
+//! The traffic of a storage in the last 24 hours, from the readings of meters that start at zero with each process.
+
+use mainstay_drivers::traffic::{MeterReading, Traffic};
+use mainstay_model::Time;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+const SLOT_MICROS: i64 = 15 * 60 * 1_000_000;
+const SLOTS: i64 = 24 * 4;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct History {
+    /// When the first reading was taken.
+    began: Option<Time>,
+    meter: u64,
+    total: Traffic,
+    /// By the quarter of an hour.
+    slots: BTreeMap<i64, Traffic>,
+}
+
+fn window(now: Time) -> std::ops::RangeInclusive<i64> {
+    let slot = now.micros().div_euclid(SLOT_MICROS);
+    slot - SLOTS + 1..=slot
+}
+
+impl History {
+    /// Returns whether there was new traffic. A reading that is repeated, or older than the last one, adds nothing.
+    pub fn record(&mut self, reading: &MeterReading, now: Time) -> bool {
+        let before = if reading.meter == self.meter { self.total } else { Traffic::default() };
+        let new = reading.total.minus(before);
+        if new == Traffic::default() {
+            return false;
+        }
+        (self.meter, self.total) = (reading.meter, before.plus(new));
+        self.began.get_or_insert(now);
+        self.slots.retain(|slot, _| window(now).contains(slot));
+        let slot = self.slots.entry(*window(now).end()).or_default();
+        *slot = slot.plus(new);
+        true
+    }
+
+    /// Since when it was counted, and the sum. `None` if nothing was ever counted.
+    pub fn last_day(&self, now: Time) -> Option<(Time, Traffic)> {
+        let since = self.began?.max(Time(window(now).start() * SLOT_MICROS));
+        Some((since, self.slots.range(window(now)).fold(Traffic::default(), |sum, (_, slot)| sum.plus(*slot))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mainstay_model::StorageId;
+
+    #[test]
+    fn a_day_is_kept_across_restarts_and_no_more() {
+        let reading = |meter, reads| MeterReading { storage: StorageId::new(), meter, total: Traffic { reads, ..Traffic::default() } };
+        let minute = |n: u64| Time(0).plus_seconds(n as i64 * 60);
+        let mut history = History::default();
+        assert_eq!(history.last_day(minute(0)), None);
+        for n in 0..3 * 1440 {
+            // One request a minute, and a restart every 1,000 minutes.
+            assert!(history.record(&reading(1 + n / 1000, 1 + n % 1000), minute(n)));
+            assert!(!history.record(&reading(1 + n / 1000, n % 1000), minute(n)));
+        }
+        let day = |n| history.last_day(minute(n)).map(|(since, sum)| (since, sum.reads));
+        assert_eq!((day(3 * 1440 - 1), history.slots.len()), (Some((minute(2 * 1440), 1440)), 96));
+        assert_eq!(day(5 * 1440), Some((minute(4 * 1440 + 15), 0)));
+    }
+}

@@ -1,0 +1,44 @@
+//! What goes to a storage and comes from it, in the classes that providers bill.
+
+use mainstay_model::StorageId;
+use serde::{Deserialize, Serialize};
+
+/// Requests are counted for S3 only.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Traffic {
+    pub sent: u64,
+    pub received: u64,
+    /// Requests that write or list.
+    pub writes: u64,
+    pub reads: u64,
+    pub deletes: u64,
+}
+
+impl Traffic {
+    pub fn plus(self, other: Traffic) -> Traffic {
+        self.combine(other, u64::saturating_add)
+    }
+
+    pub fn minus(self, other: Traffic) -> Traffic {
+        self.combine(other, u64::saturating_sub)
+    }
+
+    fn combine(self, other: Traffic, with: fn(u64, u64) -> u64) -> Traffic {
+        Traffic {
+            sent: with(self.sent, other.sent),
+            received: with(self.received, other.received),
+            writes: with(self.writes, other.writes),
+            reads: with(self.reads, other.reads),
+            deletes: with(self.deletes, other.deletes),
+        }
+    }
+}
+
+/// The traffic of a storage since its meter was made.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MeterReading {
+    pub storage: StorageId,
+    /// Tells this meter from those of earlier processes.
+    pub meter: u64,
+    pub total: Traffic,
+}

@@ -1,0 +1,35 @@
+//! Counts the requests and bytes of one storage.
+
+use mainstay_drivers::traffic::{MeterReading, Traffic};
+use mainstay_model::StorageId;
+use std::sync::{Mutex, PoisonError};
+
+pub struct Meter {
+    id: u64,
+    total: Mutex<Traffic>,
+}
+
+impl Default for Meter {
+    fn default() -> Self {
+        Meter { id: rand::random(), total: Mutex::default() }
+    }
+}
+
+impl Meter {
+    pub fn add(&self, more: Traffic) {
+        let mut total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
+        *total = total.plus(more);
+    }
+
+    pub fn sent(&self, bytes: usize) {
+        self.add(Traffic { sent: bytes as u64, ..Traffic::default() });
+    }
+
+    pub fn received(&self, bytes: usize) {
+        self.add(Traffic { received: bytes as u64, ..Traffic::default() });
+    }
+
+    pub fn read(&self, storage: &StorageId) -> MeterReading {
+        MeterReading { storage: storage.clone(), meter: self.id, total: *self.total.lock().unwrap_or_else(PoisonError::into_inner) }
+    }
+}

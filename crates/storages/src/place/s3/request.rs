@@ -1,0 +1,125 @@
+//! A request to an S3 server, and its answer.
+
+use super::xml;
+use base64::{Engine, prelude::BASE64_STANDARD};
+use bytes::Bytes;
+use mainstay_drivers::traffic::Traffic;
+use mainstay_logins::sigv4::{EMPTY, encoded};
+use md5::Md5;
+use reqwest::{Method, header::HeaderMap};
+use sha2::{Digest, Sha256};
+
+/// A request to the bucket (empty key) or to an object in it.
+#[derive(Clone, Default)]
+pub struct Ask {
+    pub method: Method,
+    pub key: String,
+    pub query: Vec<(&'static str, String)>,
+    pub headers: Vec<(&'static str, String)>,
+    pub body: Vec<Bytes>,
+    /// The body's SHA-256 in hex, where it is known already.
+    pub hash: Option<String>,
+    /// More than this is not taken as an answer.
+    pub most: usize,
+}
+
+pub struct Reply {
+    pub status: u16,
+    pub headers: HeaderMap,
+    pub body: Bytes,
+    /// How often it was asked: more than once means an earlier answer may have been lost.
+    pub attempts: u32,
+}
+
+/// Another process was writing under the same name.
+pub const CONFLICT: &str = "ConditionalRequestConflict";
+
+pub const MD5: &str = "content-md5";
+/// Answers other than objects are small.
+const SMALL: usize = 32 << 20;
+/// Transfers of more bytes are large.
+pub const LARGE: usize = 1 << 20;
+
+impl Ask {
+    pub fn new(method: Method, key: impl Into<String>) -> Self {
+        Ask { method, key: key.into(), most: SMALL, ..Ask::default() }
+    }
+    pub fn query(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.query.push((name, value.into()));
+        self
+    }
+    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.headers.push((name, value.into()));
+        self
+    }
+    pub fn body(mut self, pieces: &[Bytes]) -> Self {
+        self.body = pieces.to_vec();
+        self
+    }
+
+    pub fn size(&self) -> usize {
+        self.body.iter().map(Bytes::len).sum()
+    }
+
+    /// The size of a whole object is known only from the answer.
+    pub fn is_large(&self) -> bool {
+        self.size() > LARGE || self.most > LARGE && self.headers.iter().any(|(name, _)| *name == "range")
+    }
+
+    pub fn payload(&self) -> String {
+        if let Some(hash) = &self.hash {
+            return hash.clone();
+        }
+        if self.body.is_empty() {
+            return EMPTY.into();
+        }
+        let mut hash = Sha256::new();
+        self.body.iter().for_each(|piece| hash.update(piece));
+        hex::encode(hash.finalize())
+    }
+
+    /// What is written carries a checksum of its own: buckets that lock what is written take nothing without, and
+    /// this is the one that every server knows.
+    pub fn summed(&self) -> Ask {
+        let is_there = self.headers.iter().any(|(name, _)| *name == MD5);
+        if is_there {
+            return self.clone();
+        }
+        let mut hash = Md5::new();
+        self.body.iter().for_each(|piece| hash.update(piece));
+        self.clone().header(MD5, BASE64_STANDARD.encode(hash.finalize()))
+    }
+
+    /// This one request, in the class in which providers bill it.
+    pub fn billed(&self) -> Traffic {
+        let has = |name| self.query.iter().any(|(n, _)| *n == name);
+        let is_list = self.method == Method::GET && ["list-type", "versions", "uploads", "uploadId"].into_iter().any(has);
+        match self.method {
+            _ if self.method == Method::DELETE || has("delete") => Traffic { deletes: 1, ..Traffic::default() },
+            Method::GET | Method::HEAD if !is_list => Traffic { reads: 1, ..Traffic::default() },
+            _ => Traffic { writes: 1, ..Traffic::default() },
+        }
+    }
+
+    pub fn query_text(&self) -> String {
+        let mut pairs: Vec<_> = self.query.iter().map(|(n, v)| (encoded(n, false), encoded(v, false))).collect();
+        pairs.sort();
+        pairs.iter().map(|(n, v)| format!("{n}={v}")).collect::<Vec<_>>().join("&")
+    }
+}
+
+impl Reply {
+    pub fn missing() -> Self {
+        Reply { status: 404, headers: HeaderMap::new(), body: Bytes::new(), attempts: 1 }
+    }
+    pub fn is_good(&self) -> bool {
+        (200..300).contains(&self.status)
+    }
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name).and_then(|v| v.to_str().ok())
+    }
+    /// The code an S3 server gives its refusal, empty where it gave none.
+    pub fn code(&self) -> String {
+        xml::fault(&self.body).0
+    }
+}
