@@ -178,6 +178,8 @@ table! {
     EnsureKeys => ensure_keys,
     RepositoryUsage => repository_usage,
     DiscoverStorage => discover_storage,
+    FindDeletions => find_deletions,
+    UndeleteObjects => undelete_objects,
     AdoptRepository => adopt_repository,
     CheckKey => check_key,
     ExportKey => export_key,

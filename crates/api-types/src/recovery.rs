@@ -17,6 +17,38 @@ pub struct LookForBackups {
     pub place: Option<AddStorage>,
     /// Recovery key: the content of the recovery key file.
     pub key: String,
+    /// For `s3` with versioning or object lock: read the bucket as it was at this time, such as `2026-11-30T14:05:00Z`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<String>,
+}
+
+/// Where to search for deleted backups. Give either `storage` or `place`.
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LookForDeletions {
+    /// Name or ID of a backup storage of the project.
+    #[serde(default)]
+    pub storage: Option<String>,
+    /// Location of a backup storage that is not part of the project. Same fields as for adding a storage.
+    #[serde(default)]
+    pub place: Option<AddStorage>,
+}
+
+/// Deletions that do not look like Mainstay's own, and whose old versions the bucket still has.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct StorageDeletions {
+    /// Deletions, newest first. Empty also if the storage keeps no versions.
+    pub items: Vec<StorageDeletion>,
+}
+
+/// Backups that were deleted or overwritten at about the same time.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct StorageDeletion {
+    /// A time just before the deletion began, for `as_of` of other requests.
+    #[schema(value_type = String, format = DateTime)]
+    pub as_of: Time,
+    /// What was found.
+    pub detail: String,
 }
 
 /// A cluster to recover from a backup storage. Give either `storage` or `place`.
@@ -43,6 +75,10 @@ pub struct Recover {
     /// Whether a new cluster may get an installed version that reads the backup, if the build that made the backup is not installed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub use_installed: bool,
+    /// For `s3` with versioning or object lock: read the bucket as it was at this time, such as `2026-11-30T14:05:00Z`. The bucket is added to the
+    /// project as a read-only storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<String>,
 }
 
 /// Backup repositories found in a backup storage.

@@ -35,6 +35,10 @@ pub struct Storage {
     pub parallel: Option<u32>,
     /// Result of the last health check. `null` if there was none.
     pub last_check: Option<LastCheck>,
+    /// If present, the storage is read-only and shows its bucket as it was at this time, until `POST /storages/{id}/undelete`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub as_of: Option<Time>,
     /// Traffic of the last 24 hours. Only in the response of `GET /storages/{id}`, and absent if nothing was counted yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traffic: Option<StorageTraffic>,
@@ -179,6 +183,15 @@ pub struct PatchStorage {
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub region: Option<Option<String>>,
+}
+
+/// Which objects of a bucket to make current again.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UndeleteStorage {
+    /// A time before the deletion, such as `2026-11-30T14:05:00Z`. Default for a read-only storage: its `as_of`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<String>,
 }
 
 /// Distinguishes `null` from a missing field.

@@ -119,6 +119,7 @@ mod tests {
             path_style: PathStyle::Off,
             access_key: "A".into(),
             ca: Some("PEM".into()),
+            as_of: None,
         };
         let sftp = SftpPlace { host: "h".into(), port: 2222, user: "u".into(), path: "/p".into(), host_key: "ssh-ed25519 AAAA".into() };
         let borg = BorgPlace { repository: "/srv/borg".into(), host_key: None };

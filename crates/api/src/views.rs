@@ -229,6 +229,7 @@ pub fn storage(row: &StorageRow) -> dto::Storage {
         bandwidth: row.limits.bandwidth,
         parallel: row.limits.parallel,
         last_check: row.last_check.clone(),
+        as_of: storage::as_of(row),
         traffic: None,
     }
 }

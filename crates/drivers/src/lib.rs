@@ -49,6 +49,7 @@ pub mod traffic;
 pub mod upgrade;
 pub mod upkeep;
 pub mod users;
+pub mod versions;
 pub mod wal_archive;
 pub mod workload;
 

@@ -1,6 +1,6 @@
 //! Where storages lie, as configured.
 
-use mainstay_model::Secret;
+use mainstay_model::{Error, Result, Secret, Time};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
@@ -39,6 +39,9 @@ pub struct S3Place {
     /// PEM certificates to trust beside the system's.
     #[serde(default)]
     pub ca: Option<String>,
+    /// The bucket is read as it was then, from the versions of its objects, and nothing is written to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<Time>,
 }
 
 impl S3Place {
@@ -111,6 +114,19 @@ impl Place {
             (Place::Sftp(a), Place::Sftp(b)) => (&a.host, a.port, &a.path) == (&b.host, b.port, &b.path),
             (Place::Borg(a), Place::Borg(b)) if a.repository == b.repository => true,
             _ => self.directory().is_some_and(|here| other.directory() == Some(here)),
+        }
+    }
+
+    pub fn as_of(&self) -> Option<Time> {
+        if let Place::S3(place) = self { place.as_of } else { None }
+    }
+
+    /// The place as it was at that time, or as it is.
+    pub fn at(self, as_of: Option<Time>) -> Result<Place> {
+        match self {
+            Place::S3(place) => Ok(Place::S3(S3Place { as_of, ..place })),
+            other if as_of.is_none() => Ok(other),
+            other => Err(Error::invalid("as_of", format!("a storage of kind {} keeps no old versions; only s3 can", other.kind()))),
         }
     }
 

@@ -512,6 +512,9 @@ pub trait Storages: Send + Sync {
     fn traffic(&self) -> Vec<crate::traffic::MeterReading> {
         vec![]
     }
+    fn versions(&self) -> Option<&dyn crate::versions::Versions> {
+        None
+    }
     /// Removes a whole repository, for a cluster whose backups are all given up. Absent is done.
     async fn remove(&self, repository: &RepositoryRef) -> Result<()>;
 }

@@ -159,6 +159,7 @@ const VERBS: &[&str] = &[
     "storage set abc --bandwidth 20MB/s",
     "storage rekey abc --yes",
     "storage repair abc",
+    "storage undelete abc --as-of 2026-01-01T00:00:00Z",
     "storage list",
     "storage show local",
     "storage check local",

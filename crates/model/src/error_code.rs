@@ -65,9 +65,8 @@ pub enum ErrorCode {
     WrongEngine, WrongHost, WrongKey, WrongPassword, WrongToken, WrongVersion,
     NotShardable, ShardDown, Sharded, SlotsMoving, SlotsOutdated,
     HostKeyUnknown, MachineInUse, MachineLimit, MachineNotOurs, MachineSilent, MachineUnfit, PriceChanged, ProviderCredentials,
-    ProviderInUse, ProviderProtocol, ProviderQuota, ProviderRateLimit, ProviderRefused, ProviderUnreachable,
-    ProxyInvalid, SoldOut, SshFailed, SshRefused,
-    SshUnreachable,
+    ProviderInUse, ProviderProtocol, ProviderQuota, ProviderRateLimit, ProviderRefused, ProviderUnreachable, SoldOut, SshFailed, SshRefused,
+    SshUnreachable, ProxyInvalid, StorageReadOnly,
     /// A code of another version of Mainstay.
     #[strum(default, transparent)]
     Other(String),

@@ -83,6 +83,7 @@ pub const READ_ONLY: &[&str] = &[
     DiscoverStorage::NAME,
     Disks::NAME,
     ExamineAttached::NAME,
+    FindDeletions::NAME,
     ListBuilds::NAME,
     ListDatabases::NAME,
     ListExtensions::NAME,

@@ -19,6 +19,7 @@ mod record;
 mod restic;
 mod snapshot;
 mod source;
+mod versions;
 mod workers;
 
 pub use borg::Borg;
@@ -200,8 +201,12 @@ impl OpenStorages {
             return Ok(());
         }
         let (name, at) = (&spec.name, directory.map_or_else(|| "the directory".into(), |path| path.display().to_string()));
+        let (at, advice) = match spec.place {
+            Place::S3(_) => ("the bucket".into(), "If it has versioning, `mainstay storage check` shows how to get them back"),
+            _ => (at, "Mount its disk again, or restore the directory"),
+        };
         let message = format!(
-            "{at} has none of the backups that storage {name} had. Mount its disk again, or restore the directory. Nothing was written \
+            "{at} has none of the backups that storage {name} had. {advice}. Nothing was written \
              there. If the backups are lost, start new ones with `mainstay storage rekey {name}`"
         );
         Err(Error::unavailable(STORAGE_EMPTY, message))
@@ -215,7 +220,7 @@ impl OpenStorages {
             return self.snapshots(repository, path, way).await;
         }
         let objects = self.objects(repository)?;
-        let shared = self.shared(&objects.location());
+        let shared = self.shared(&versions::site_name(objects.as_ref(), &repository.storage.place));
         let key = handle_of(repository)?;
         let mut open = shared.open.lock().await;
         if let Some(known) = open.get(&key) {
@@ -381,6 +386,10 @@ impl Storages for OpenStorages {
         self.paces.readings()
     }
 
+    fn versions(&self) -> Option<&dyn mainstay_drivers::versions::Versions> {
+        Some(self)
+    }
+
     fn limit(&self, spec: &StorageSpec) {
         self.paces.of(spec);
         if let Some((_, client)) = self.buckets.lock().unwrap_or_else(PoisonError::into_inner).get(&spec.id) {
@@ -404,7 +413,7 @@ impl Storages for OpenStorages {
             return self.pool.run(Lane::Ask, move |_| shelf.destroy()).await;
         }
         let objects = self.objects(repository)?;
-        let shared = self.shared(&objects.location());
+        let shared = self.shared(&versions::site_name(objects.as_ref(), &repository.storage.place));
         let mut open = shared.open.lock().await;
         let held = shared.site.alone().await;
         open.clear();

@@ -131,6 +131,10 @@ impl Storages for FakeStorages {
         vec!["local"]
     }
 
+    fn versions(&self) -> Option<&dyn mainstay_drivers::versions::Versions> {
+        Some(self)
+    }
+
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport> {
         self.faults.before("storage.check").await?;
         if self.faults.is_on(&format!("storage.gone.{}", spec.name)) {

@@ -178,6 +178,10 @@ const ROWS: &[(&str, &str)] = &[
         "repairStorage",
         "Reads all data, rebuilds the index, and copies damaged data from other storages. Fails with a list of what stays damaged.",
     ),
+    (
+        "undeleteStorage",
+        "For S3 buckets with versioning or object lock. Makes the objects of a past time current again. Newer objects stay.",
+    ),
     ("rekeyStorage", "Starts new repositories with new master keys. Existing backups stay in the old repositories."),
     (
         "backUpControlPlane",

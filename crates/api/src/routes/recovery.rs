@@ -17,7 +17,10 @@ use axum::{Extension, Json, extract::State, response::IntoResponse};
 use mainstay_api_types as dto;
 use mainstay_control::{
     ops::recover_cluster::RecoverCluster,
-    requests::recovery::{self, From, Request},
+    requests::{
+        recovery::{self, From, Request},
+        storages::deleted,
+    },
     state,
     tasks::self_backup,
 };
@@ -30,6 +33,12 @@ pub fn routes() -> Noun {
                 .body::<dto::LookForBackups>()
                 .reply::<dto::WhatIsThere>(),
             look,
+        )
+        .route(
+            Endpoint::new(Post, "/recoveries/deletions", "lookForDeletions", "Search a bucket for deleted or overwritten backups", OWNER)
+                .body::<dto::LookForDeletions>()
+                .reply::<dto::StorageDeletions>(),
+            deletions,
         )
         .route(
             Endpoint::new(Post, "/recoveries", "recoverCluster", "Recover a cluster with a recovery key", OWNER)
@@ -65,8 +74,21 @@ async fn from(s: &Shared, c: &Caller, storage: Option<String>, place: Option<dto
     }
 }
 
+async fn as_of(s: &Shared, from: From, time: Option<String>) -> Result<From> {
+    match time {
+        Some(time) => from.as_of(&s.app, deleted::past_time(&time, s.app.now())?).await,
+        None => Ok(from),
+    }
+}
+
+async fn deletions(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::LookForDeletions>) -> Answer {
+    let found = recovery::incidents(&s.app, &from(&s, &c, b.storage, b.place).await?).await?;
+    let items = found.into_iter().map(|incident| dto::StorageDeletion { as_of: incident.as_of, detail: incident.detail }).collect();
+    Ok(Json(dto::StorageDeletions { items }).into_response())
+}
+
 async fn look(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::LookForBackups>) -> Answer {
-    let from = from(&s, &c, b.storage, b.place).await?;
+    let from = as_of(&s, from(&s, &c, b.storage, b.place).await?, b.as_of).await?;
     let found = recovery::list(&s.app, &from, &recovery_key(&b.key)?).await?;
     Ok(Json(dto::WhatIsThere { items: found.into_iter().map(views::found).collect() }).into_response())
 }
@@ -74,7 +96,7 @@ async fn look(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b):
 async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::Recover>) -> Answer {
     let request = Request {
         use_installed: b.use_installed,
-        from: from(&s, &c, b.storage, b.place).await?,
+        from: as_of(&s, from(&s, &c, b.storage, b.place).await?, b.as_of).await?,
         key: recovery_key(&b.key)?,
         cluster: b.cluster,
         backup: b.backup,

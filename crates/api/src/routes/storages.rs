@@ -18,10 +18,10 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::{rekey_storage::RekeyStorage, repair_storage::RepairStorage},
+    ops::{rekey_storage::RekeyStorage, repair_storage::RepairStorage, undelete_storage::UndeleteStorage},
     requests::{
         self,
-        storages::{Login, NewStorage},
+        storages::{Login, NewStorage, deleted},
     },
     state,
 };
@@ -55,6 +55,13 @@ pub fn routes() -> Noun {
             rekey,
         )
         .route(Endpoint::new(Post, "/storages/{id}/repair", "repairStorage", "Repair a backup storage", ADMIN).operation().dry(), repair)
+        .route(
+            Endpoint::new(Post, "/storages/{id}/undelete", "undeleteStorage", "Get deleted backups back from old versions", OWNER)
+                .body::<dto::UndeleteStorage>()
+                .operation()
+                .dry(),
+            undelete,
+        )
         .route(
             Endpoint::new(Delete, "/storages/{id}", "removeStorage", "Remove a backup storage", OWNER).checked().status(204).guarded(),
             remove,
@@ -128,6 +135,7 @@ fn place(b: &dto::AddStorage) -> Result<Place> {
             path_style: path_style(b.path_style.as_deref())?,
             access_key: need("access_key", &b.access_key, "an access key")?,
             ca: b.ca.clone(),
+            as_of: None,
         }),
         "sftp" => Place::Sftp(SftpPlace {
             host: host::parse("host", need("host", &b.host, "a host")?.trim())?,
@@ -252,6 +260,23 @@ async fn repair(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(i
             .await;
     }
     accepted(&s, &requests::storages::repair(&s.app, &c.actor, &row).await?, None).await
+}
+
+async fn undelete(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+    Body(b): Body<dto::UndeleteStorage>,
+) -> Answer {
+    let row = get(&s, &c, &id).await?;
+    if q.is_true("dry_run") {
+        let time = deleted::undelete_time(&s.app, &row, b.as_of.as_deref()).await?;
+        let does = format!("the objects that storage {} had at {time} become current again; newer objects stay", row.name);
+        let warning = "recovery keys that were removed since then open the backups again".to_string();
+        return Would::of::<UndeleteStorage>(does).warning(vec![warning]).locking(row.id.as_str()).planned(&s).await;
+    }
+    accepted(&s, &deleted::undelete(&s.app, &c.actor, &row, b.as_of.as_deref()).await?, None).await
 }
 
 async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {

@@ -56,6 +56,7 @@ pub mod start_stop;
 pub mod submit;
 pub mod together;
 pub mod undelete_cluster;
+pub mod undelete_storage;
 pub mod undo_restore;
 pub mod upgrade;
 pub mod upgrade_hosts;
@@ -100,6 +101,7 @@ pub fn registry() -> Registry<App> {
         .with(purge::PurgeCluster)
         .with(recover_cluster::RecoverCluster)
         .with(rekey_storage::RekeyStorage)
+        .with(undelete_storage::UndeleteStorage)
         .with(remove_engine::RemoveEngine)
         .with(remove_node::RemoveNode)
         .with(repair_storage::RepairStorage)

@@ -8,6 +8,7 @@ pub mod certificate;
 pub mod collations;
 pub mod damage;
 pub mod db_users;
+pub mod deletions;
 pub mod delivery;
 pub mod disk;
 pub mod drift;

@@ -4,22 +4,25 @@
 use crate::{
     Actor, App,
     ops::{recover_cluster, restore_new, submit},
-    plan::{storage, suspicious},
+    plan::{
+        deletions::{self, Incident},
+        storage, suspicious,
+    },
     requests::{self, restores, schedules, storages::NewStorage},
     state::{
         self, clusters, engines, projects,
         recovery_keys::{self, KEY},
     },
 };
-use mainstay_drivers::storage::{FoundRepository, Holds, Place};
+use mainstay_drivers::storage::{FoundRepository, Holds, Place, StorageSpec};
 use mainstay_model::{
-    BackupId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result, Secret, StorageId,
+    BackupId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result, Secret, StorageId, Time,
     cluster::{Cluster, Mode},
     error::shown,
     restore::Restore,
 };
 use mainstay_operations::{Filter, Lock, Operation, Status};
-use mainstay_rpc::verbs::DiscoverStorage;
+use mainstay_rpc::verbs::{DiscoverStorage, FindDeletions};
 use mainstay_store as store;
 use mainstay_store::{Paging, restores::RestoreFilter, storages::StorageRow};
 
@@ -30,6 +33,27 @@ pub enum From {
     Storage(Box<StorageRow>),
     /// A place that is not a storage yet. It becomes one when something is recovered from it.
     Place(Box<NewStorage>),
+}
+
+impl From {
+    /// The place as it was at that time. It becomes a read-only storage of its own.
+    pub async fn as_of(self, app: &App, time: Time) -> Result<From> {
+        let new = match self {
+            From::Place(new) => *new,
+            From::Storage(row) => {
+                let StorageSpec { place, secret, limits, .. } = state::storages::spec(&app.store, &row).await?;
+                NewStorage { name: row.name.to_string(), place, region: row.region, secret, limits }
+            }
+        };
+        Ok(From::Place(Box::new(NewStorage { place: new.place.at(Some(time))?, ..new })))
+    }
+
+    async fn spec(&self, app: &App) -> Result<StorageSpec> {
+        match self {
+            From::Storage(row) => state::storages::spec(&app.store, row).await,
+            From::Place(new) => requests::storages::unlisted(new),
+        }
+    }
 }
 
 /// The options of `recover`.
@@ -49,11 +73,12 @@ pub struct Request {
 
 /// Lists the backups in the place. Nothing is saved.
 pub async fn list(app: &App, from: &From, key: &Secret) -> Result<Vec<FoundRepository>> {
-    let storage = match from {
-        From::Storage(row) => state::storages::spec(&app.store, row).await?,
-        From::Place(new) => requests::storages::unlisted(new)?,
-    };
-    app.agent.look(&DiscoverStorage { storage, recovery: key.clone() }).await
+    app.agent.look(&DiscoverStorage { storage: from.spec(app).await?, recovery: key.clone() }).await
+}
+
+/// What somebody deleted or overwrote there, newest first.
+pub async fn incidents(app: &App, from: &From) -> Result<Vec<Incident>> {
+    Ok(deletions::incidents(app.agent.look(&FindDeletions { storage: from.spec(app).await?, expected: None }).await?.unwrap_or_default()))
 }
 
 /// The project's storage at this place, or a new one.

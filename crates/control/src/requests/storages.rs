@@ -1,5 +1,6 @@
 //! Backup storages: add, change, check and remove them.
 
+pub mod deleted;
 pub mod places;
 pub mod rekey;
 mod repair;
@@ -210,9 +211,12 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
     let (place, secret) = login.into(old.place)?;
     let secret = secret.or(old.secret);
     places::admit(&place, secret.as_ref())?;
-    let storage = StorageSpec { place: place.clone(), secret: secret.clone(), ..storages::spec(&app.store, row).await? };
-    let report = app.agent.look(&CheckStorage { storage }).await?;
+    // A bucket is the same one for every key, and the key has to be replaced when somebody has emptied it.
+    let holds_backups = old.holds_backups && !matches!(place, Place::S3(_));
+    let storage = StorageSpec { place: place.clone(), secret: secret.clone(), holds_backups, ..storages::spec(&app.store, row).await? };
+    let mut report = app.agent.look(&CheckStorage { storage }).await?;
     refuse_unwell(&place, &report, Wanted::OldBackups)?;
+    report.rows.extend(deleted::alarm(row));
     let mut tx = app.store.begin_write().await?;
     let row = store::storages::get(&mut tx, &row.id).await?;
     let row = StorageRow { place: serde_json::to_value(&place).map_err(Error::internal)?, last_check: Some(seen(app, &report)), ..row };
@@ -296,7 +300,12 @@ pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
     let looked = app.agent.look(&CheckStorage { storage: storages::spec(&app.store, row).await? }).await;
     let left = row_left_behind(app, row).await?;
     let damaged = damage::row(&mut *app.store.read().await?, row).await?;
-    let looked = looked.map(|report| StorageReport { rows: report.rows.into_iter().chain(left).chain(damaged).collect(), ..report });
+    let is_reached = looked.as_ref().is_ok_and(|report| !report.rows.iter().any(|r| r.name == "reach" && r.failed()));
+    let deleted = if is_reached { deleted::check(app, row).await? } else { deleted::alarm(row) };
+    // An alarm comes first: alerts show the first row that failed.
+    let (alarm, calm): (Vec<Check>, Vec<Check>) = deleted.into_iter().partition(Check::failed);
+    let looked = looked
+        .map(|report| StorageReport { rows: [alarm, report.rows, calm, left.into_iter().chain(damaged).collect()].concat(), ..report });
     let report = match &looked {
         Ok(report) => report.clone(),
         Err(e) => StorageReport { rows: vec![Check::new("reach", false, e.message.clone())], free_bytes: None, total_bytes: None },

@@ -31,7 +31,7 @@ pub async fn places(app: &App, project: &ProjectId, named: &[String], dual_regio
     // Snapshots are on the same host as the data, whatever region the storage names.
     let regions: Vec<regions::Place<'_>> = all
         .iter()
-        .filter(|row| row.kind != SNAPSHOT && row.followed_by.is_none())
+        .filter(|row| row.kind != SNAPSHOT && storage::takes_backups(row))
         .map(|row| {
             let is_here = storage::place_of(row)?.directory().is_some();
             Ok(regions::Place { name: row.name.as_str(), region: row.region.as_deref(), is_here })

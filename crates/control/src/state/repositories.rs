@@ -50,7 +50,7 @@ pub(crate) fn pruned_at(cluster: &ClusterId) -> String {
     format!("pruned/{cluster}")
 }
 
-async fn path_project(app: &App, project: &ProjectId, cluster: &ClusterId) -> Result<ProjectId> {
+pub(crate) async fn path_project(app: &App, project: &ProjectId, cluster: &ClusterId) -> Result<ProjectId> {
     let kept = store::kv::get(&mut *app.store.read().await?, &path_of(cluster)).await?;
     Ok(kept.as_deref().and_then(ProjectId::parse).unwrap_or_else(|| project.clone()))
 }

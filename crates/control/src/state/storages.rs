@@ -58,8 +58,13 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
     Ok(row)
 }
 
-/// An error if the storage's encryption key was changed: its successor takes the backups.
+/// An error if the storage's encryption key was changed: its successor takes the backups. Also if it is read-only.
 pub fn takes_backups(row: &StorageRow) -> Result<()> {
+    if let Some(time) = storage::as_of(row) {
+        let why =
+            format!("storage {0} is read-only: it shows its bucket as of {time}; run `mainstay storage undelete {0}` first", row.name);
+        return Err(Error::conflict(ErrorCode::StorageReadOnly, why).with_field("storage"));
+    }
     match row.followed_by {
         None => Ok(()),
         Some(_) => {

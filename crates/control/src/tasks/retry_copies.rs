@@ -68,7 +68,7 @@ fn is_superseded(copy: &Copy, backup: &Backup, others: &[Backup]) -> bool {
 /// The attempt is counted when it starts. Even a storage with little free space may have enough for this copy.
 async fn complete(app: &Arc<App>, backup: &Backup, copy: &Copy, needed: u64) -> Result<()> {
     let row = store::storages::get(&mut *app.store.read().await?, &copy.storage).await?;
-    if row.followed_by.is_some() {
+    if !crate::plan::storage::takes_backups(&row) {
         return Ok(());
     }
     let report = storages::check(app, &row).await?;

@@ -123,7 +123,7 @@ async fn mark(app: &App) -> Result<String> {
 /// The storages that get new copies.
 async fn taking(app: &App) -> Result<Vec<StorageRow>> {
     let mut rows = self_backup::all_storages(app).await?;
-    rows.retain(|row| row.followed_by.is_none());
+    rows.retain(crate::plan::storage::takes_backups);
     Ok(rows)
 }
 

@@ -38,6 +38,7 @@ mod soak;
 mod staging;
 mod tuned;
 mod turns;
+mod undelete_storage;
 mod upgrades;
 mod year;
 use mainstay_control::ops::{self, set_db_user::Change};
@@ -153,6 +154,7 @@ loops! {
     reindex: collations::Reindex(LEDGERS);
     storage_rekey: rekey::Rekey(MEMO);
     storage_repair: repair::Repair(MEMO);
+    storage_undelete: undelete_storage::Undelete;
     set_allow_list: settings::SetAllowList(MEMO, Is::Running);
     set_allow_list_stopped: settings::SetAllowList(LEDGER, Is::Stopped);
     set_password_halting: settings::Rotate(LEDGERS, Default::default());

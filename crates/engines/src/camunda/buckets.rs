@@ -27,7 +27,7 @@ pub(super) fn open(node: &Node, name: &str, location: &str, open_bucket: OpenBuc
     let (access_key, secret) = key_in_file(&required(S3_KEY)?).map_err(|why| refuse(S3_KEY, &why))?;
     let ca = given(S3_CA).map(host_files::read_to_string).transpose().map_err(|e| refuse(S3_CA, &format!("cannot be read: {e}")))?;
     let (bucket, prefix) = (bucket.into(), prefix.trim_matches('/').into());
-    let place = S3Place { endpoint, bucket, prefix, s3_region: given(S3_REGION), path_style: PathStyle::Auto, access_key, ca };
+    let place = S3Place { endpoint, bucket, prefix, s3_region: given(S3_REGION), path_style: PathStyle::Auto, access_key, ca, as_of: None };
     open_bucket(&place, &secret, patience).map_err(|e| {
         let name = if e.field.as_deref() == Some("ca") { S3_CA } else { S3_URL };
         e.with_field(&format!("settings.{name}"))

@@ -67,6 +67,7 @@ Examples:
   mainstay storage rekey cloud --dry-run
   mainstay storage rekey cloud")]
     Rekey(OneStorage),
+    Undelete(UndeleteStorage),
     /// Remove a storage that holds no backups
     #[command(after_help = "Example:\n  mainstay storage remove second")]
     Remove(OneStorage),
@@ -215,6 +216,22 @@ pub struct SetStorage {
     /// For sftp: file with the password for the login, instead of a private key; use - for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "ssh_key_file")]
     pub password_file: Option<PathBuf>,
+}
+
+/// Get back backups that somebody deleted or overwrote in a bucket with versioning or object lock
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The objects that the bucket had at that time become current again. Newer objects stay. `mainstay storage check` suggests
+a time. A storage that is read-only since `mainstay recover --as-of` takes backups again afterwards.
+
+Example:
+  mainstay storage undelete cloud --as-of \"yesterday 14:05\"")]
+pub struct UndeleteStorage {
+    /// Storage name or ID
+    pub storage: String,
+    /// A time before the deletion [default for a read-only storage: the time that it shows]
+    #[arg(long, value_name = "TIME")]
+    pub as_of: Option<String>,
 }
 
 #[derive(Debug, Args)]

@@ -15,11 +15,15 @@ the server's host. Otherwise the recovery runs on the machine where you run this
 If the newest backup is suspicious (much smaller than the one before, or its data was replaced by a restore), you
 are asked which backup to restore. Scripts must choose one with --backup.
 
+If somebody deleted or overwrote backups in a bucket with versioning or object lock, this command says so and
+suggests a time for --as-of.
+
 Examples:
   mainstay recover --from /mnt/backups --key recovery.key
   mainstay recover --from /mnt/backups --key recovery.key --cluster shop --as shop-again
   mainstay recover --from /mnt/backups --key recovery.key --control-plane --data-dir /srv/mainstay
   mainstay recover --key recovery.kit --control-plane --data-dir /srv/mainstay
+  mainstay recover --key recovery.kit --from cloud --as-of \"yesterday 14:05\" --cluster shop
   mainstay recover --kind s3 --endpoint https://s3.example.com --bucket backups --access-key AKIAEXAMPLE \\
            --secret-key-file ./secret --key recovery.key")]
 #[command(mut_arg("kind", |kind| kind.required(false)))]
@@ -39,6 +43,9 @@ pub struct Recover {
     /// New name for the cluster [default: its old name]
     #[arg(long = "as", value_name = "NEW", requires = "cluster")]
     pub name: Option<String>,
+    /// For s3 with versioning or object lock: read the bucket as it was at this time, without writing to it
+    #[arg(long, value_name = "TIME")]
+    pub as_of: Option<String>,
     /// Restore the data of Mainstay itself (clusters, schedules, users, secrets) to an empty --data-dir
     #[arg(long)]
     pub control_plane: bool,

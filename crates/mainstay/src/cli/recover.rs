@@ -3,6 +3,7 @@ use super::{cluster, kit};
 use crate::{
     args::{Common, named_dirs, nouns::Place, recover::Recover},
     exit::{Exit, Failure, Outcome},
+    input,
     output::{self, Row, Show, bytes, card, clean, local, note, or_dash, yes_no},
     process::{
         data_dir,
@@ -11,20 +12,30 @@ use crate::{
     },
     session::{Ask, Begun, Session, choose},
 };
-use mainstay_api_types::{AddStorage, Found, LookForBackups, Operation, Plan, WhatIsThere};
-use mainstay_control::requests::storages;
+use mainstay_api_types::{AddStorage, Found, LookForBackups, LookForDeletions, Operation, Plan, StorageDeletions, WhatIsThere};
+use mainstay_control::{
+    plan::deletions::{self, Incident},
+    requests::storages::{self, deleted},
+};
 use mainstay_drivers::storage::StorageSpec;
-use mainstay_model::{Error, ErrorCode, Secret, amount::about};
+use mainstay_model::{Error, ErrorCode, Secret, Time, amount::about};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
+
+const READ_ONLY: &str = "the storage is read-only and takes no backups; before its old versions expire, replace its access key and \
+                         run: mainstay storage undelete STORAGE";
 
 pub async fn run(common: Common, a: Recover) -> Outcome {
     let key = kit::read(&a.key)?;
     let server = if a.control_plane { None } else { asked(&common)? };
     let config = up::Config { catalogue: up::catalogue(&a.source)?, ..up::Config::local(data_dir_of(&common), named_dirs(&a.engine_dirs)) };
     let sources = sources(a.from.as_deref(), a.place, key.storages, server.is_some())?;
-    let wanted = Wanted { cluster: a.cluster, backup: a.backup, name: a.name };
-    let looking = Looking { server: server.as_ref(), key: &key.key };
+    let as_of = input::moment("--as-of", a.as_of)?.map(|time| deleted::past_time(&time, up::now())).transpose()?;
+    let wanted = Wanted { cluster: a.cluster, backup: a.backup, name: a.name, as_of };
+    let looking = Looking { server: server.as_ref(), key: &key.key, as_of };
+    for source in &sources {
+        looking.warn_of_deletions(source, sources.len() > 1).await;
+    }
     let what = match &wanted.cluster {
         _ if a.control_plane => kit::Wanted::ControlPlane,
         Some(name) => kit::Wanted::Cluster(name),
@@ -39,7 +50,7 @@ pub async fn run(common: Common, a: Recover) -> Outcome {
     }
     let from = looking.choose(sources, &what, wanted.backup.as_deref()).await?;
     match &server {
-        _ if a.control_plane => control_plane(&common, spec(from)?, wanted.backup.as_deref(), &key.key).await,
+        _ if a.control_plane => control_plane(&common, spec(from, as_of)?, wanted.backup.as_deref(), &key.key).await,
         Some(s) => at_server(s, from, &wanted, &key.key).await,
         None => here(common, from, &wanted, &key.key, config).await,
     }
@@ -49,15 +60,40 @@ pub async fn run(common: Common, a: Recover) -> Outcome {
 struct Looking<'a> {
     server: Option<&'a Session>,
     key: &'a Secret,
+    as_of: Option<Time>,
 }
 
 impl Looking<'_> {
+    async fn incidents(&self, from: Source) -> Outcome<Vec<Incident>> {
+        let Some(s) = self.server else { return Ok(recover::incidents(&spec(from, None)?).await?) };
+        let (storage, place) = from.parts();
+        let found: StorageDeletions = s.send(&Ask::post("/recoveries/deletions", &LookForDeletions { storage, place }), false).await?;
+        Ok(found.items.into_iter().map(|item| Incident { as_of: item.as_of, detail: item.detail }).collect())
+    }
+
+    /// What is left after a deletion may look like a complete, but older, set of backups.
+    async fn warn_of_deletions(&self, from: &Source, is_one_of_several: bool) {
+        if matches!(from, Source::Place(place) if place.kind != "s3") {
+            return;
+        }
+        let named = if is_one_of_several { format!("--from {} ", from.name()) } else { String::new() };
+        match self.incidents(from.clone()).await {
+            Err(why) => note(format!("could not search for deleted backups: {}", why.message)),
+            Ok(found) => {
+                for Incident { as_of, detail } in found.into_iter().filter(|i| self.as_of.is_none_or(|time| i.as_of < time)).take(3) {
+                    let flag = deletions::flag(as_of);
+                    note(format!("warning: {detail}. To read the bucket as it was before, repeat this command with {named}{flag}"));
+                }
+            }
+        }
+    }
+
     async fn at(&self, from: Source) -> Outcome<Vec<Found>> {
         let Some(s) = self.server else {
-            return Ok(recover::look(&spec(from)?, self.key).await?.into_iter().map(mainstay_api::found).collect());
+            return Ok(recover::look(&spec(from, self.as_of)?, self.key).await?.into_iter().map(mainstay_api::found).collect());
         };
         let (storage, place) = from.parts();
-        let body = LookForBackups { storage, place, key: self.key.reveal().to_string() };
+        let body = LookForBackups { storage, place, key: self.key.reveal().to_string(), as_of: self.as_of.map(|time| time.to_string()) };
         Ok(s.send::<WhatIsThere>(&Ask::post("/recoveries/look", &body), false).await?.items)
     }
 
@@ -105,6 +141,7 @@ struct Wanted {
     cluster: Option<String>,
     backup: Option<String>,
     name: Option<String>,
+    as_of: Option<Time>,
 }
 
 /// Where from.
@@ -160,9 +197,12 @@ fn source(from: Option<&str>, place: Option<Place>, of_a_server: bool) -> Outcom
     Ok(Source::Place(Box::new(AddStorage { name, kind: "local".into(), path: Some(path), ..AddStorage::default() })))
 }
 
-fn spec(from: Source) -> Outcome<StorageSpec> {
+fn spec(from: Source, as_of: Option<Time>) -> Outcome<StorageSpec> {
     match from {
-        Source::Place(place) => Ok(storages::unlisted(&mainstay_api::new_storage(*place)?)?),
+        Source::Place(place) => {
+            let spec = storages::unlisted(&mainstay_api::new_storage(*place)?)?;
+            Ok(StorageSpec { place: spec.place.at(as_of)?, ..spec })
+        }
         Source::Storage(name) => {
             Err(Failure::usage(format!("{name} is not a directory on this machine; if it is a storage of a server, use --server")))
         }
@@ -195,8 +235,17 @@ async fn at_server(s: &Session, from: Source, wanted: &Wanted, key: &Secret) -> 
     let key = key.reveal().to_string();
     let cluster = wanted.cluster.as_deref().unwrap_or_default();
     let (backup, name) = (wanted.backup.clone(), wanted.name.clone());
-    let body =
-        mainstay_api_types::Recover { storage, place, key, cluster: cluster.into(), backup, name, use_installed: s.common.no_install };
+    let as_of = wanted.as_of.map(|time| time.to_string());
+    let body = mainstay_api_types::Recover {
+        as_of,
+        storage,
+        place,
+        key,
+        cluster: cluster.into(),
+        backup,
+        name,
+        use_installed: s.common.no_install,
+    };
     let Some(operation) = begin(s, body).await? else { return Ok(Exit::Done) };
     for over in operation.output["passed_over"].as_array().into_iter().flatten() {
         let (id, why) = (over["backup"].as_str().unwrap_or_default(), over["doubt"].as_str().unwrap_or_default());
@@ -204,6 +253,9 @@ async fn at_server(s: &Session, from: Source, wanted: &Wanted, key: &Secret) -> 
     }
     let back = cluster::get(s, cluster::id_in(&operation, "cluster", cluster)).await?;
     s.show(&back)?;
+    if wanted.as_of.is_some() {
+        note(READ_ONLY);
+    }
     note(format!("next: mainstay cluster credentials {}; to see its earlier backups: mainstay backup list", back.name));
     Ok(Exit::Done)
 }
@@ -285,6 +337,9 @@ async fn control_plane(common: &Common, from: StorageSpec, backup: Option<&str>,
         ));
     }
     note(format!("next: mainstay up --data-dir {}", back.data_dir.display()));
+    if from.place.as_of().is_some() {
+        note(READ_ONLY);
+    }
     if !hosts.is_empty() {
         note("add --host-address and --endpoint-address if this machine has another address, and all other flags that Mainstay had");
         note(match has_ca {

@@ -7,7 +7,7 @@ use crate::{
     output::{Row, Show, bytes, card, grid, local, note, or_dash, yes_no},
     session::{Ask, Session, nothing},
 };
-use mainstay_api_types::{AddStorage, PatchStorage, Storage, StorageCheck, StorageRepair, StorageTraffic};
+use mainstay_api_types::{AddStorage, PatchStorage, Storage, StorageCheck, StorageRepair, StorageTraffic, UndeleteStorage};
 use mainstay_client::segment;
 use mainstay_model::{
     Secret, amount,
@@ -25,6 +25,7 @@ pub async fn run(s: &Session, verb: StorageVerb) -> Outcome {
         StorageVerb::Set(a) => set(s, *a).await?,
         StorageVerb::Rekey(a) => rekey(s, &a.storage).await?,
         StorageVerb::Repair(a) => repair(s, &a.storage).await?,
+        StorageVerb::Undelete(a) => return undelete(s, &a.storage, input::moment("--as-of", a.as_of)?).await,
         StorageVerb::Remove(a) => remove(s, &a.storage).await?,
     }
     Ok(Exit::Done)
@@ -186,6 +187,17 @@ async fn repair(s: &Session, name: &str) -> Outcome<()> {
     s.show(&serde_json::from_value::<StorageRepair>(done.output).map_err(|e| Failure::new(Exit::Failed, e.to_string()))?)
 }
 
+async fn undelete(s: &Session, name: &str, as_of: Option<String>) -> Outcome {
+    let Some(done) = s.perform(Ask::post(format!("{}/undelete", path(name)), &UndeleteStorage { as_of })).await? else {
+        return Ok(Exit::Done);
+    };
+    match done.output["objects"].as_u64().unwrap_or_default() {
+        0 => note("no object of that time was missing or changed; if backups are still missing, use an earlier time"),
+        objects => note(format!("{} came back; next: mainstay backup verify BACKUP", text::count(objects as usize, "object"))),
+    }
+    check(s, name).await
+}
+
 async fn remove(s: &Session, name: &str) -> Outcome<()> {
     let storage: Storage = s.get(path(name)).await?;
     let removed = s.at_once::<serde_json::Value>(Ask::delete(path(name), &nothing()), &format!("remove storage {name}")).await?;
@@ -213,16 +225,21 @@ impl Show for Storage {
             ("kind", self.kind.clone()),
             ("region", self.region.clone().unwrap_or_else(|| "-".into())),
             ("location", self.location.clone()),
-            (
-                "new backups",
-                if self.rekeyed { "no: after `storage rekey`, it only keeps its existing backups".into() } else { "yes".to_string() },
-            ),
+            ("new backups", takes_backups(self)),
             ("bandwidth", self.bandwidth.map_or("no limit".into(), amount::write_rate)),
             ("parallel backups", self.parallel.map_or("no limit".into(), |n| n.to_string())),
             ("added", local(self.created_at)),
             ("last check", looked(self.last_check.as_ref())),
         ];
         card(&rows.into_iter().chain(self.traffic.iter().flat_map(traffic)).collect::<Vec<_>>())
+    }
+}
+
+fn takes_backups(storage: &Storage) -> String {
+    match storage.as_of {
+        Some(time) => format!("no: it shows the bucket as of {}, until `storage undelete`", local(time)),
+        None if storage.rekeyed => "no: after `storage rekey`, it only keeps its existing backups".into(),
+        None => "yes".into(),
     }
 }
 

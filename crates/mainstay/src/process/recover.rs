@@ -7,11 +7,15 @@
 use super::{data_dir, orphans, up};
 use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY, recovery};
 use mainstay_builds::{ARCH, Installs};
-use mainstay_control::requests::reconcile::{self, Origin, found::Settled};
+use mainstay_control::{
+    plan::deletions::{self, Incident},
+    requests::reconcile::{self, Origin, found::Settled},
+};
 use mainstay_drivers::{
     install::Distribution,
     progress::Progress,
     storage::{FileSink, FoundBackup, FoundRepository, Holds, Sink, SnapshotEntry, StorageSpec, Storages},
+    versions::Versions,
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret, StorageId, error::shown};
 use mainstay_storages::{Borg, OpenStorages};
@@ -46,6 +50,10 @@ fn open_storages() -> Result<Opened> {
 
 pub async fn look(spec: &StorageSpec, key: &Secret) -> Result<Vec<FoundRepository>> {
     recovery::survey(&open_storages()?.storages, spec, key, up::now()).await
+}
+
+pub async fn incidents(spec: &StorageSpec) -> Result<Vec<Incident>> {
+    Ok(deletions::incidents(OpenStorages::new().deletions(spec, None).await?.unwrap_or_default()))
 }
 
 /// What came back.

@@ -4,13 +4,18 @@ use super::{Done, StoredCopy, Verb};
 use mainstay_drivers::{
     storage::{FoundRepository, RepositoryRef, SnapshotLabel, StorageSpec},
     tested::Tests,
+    versions::{Deletion, Expected, Undeleted},
 };
-use mainstay_model::Secret;
+use mainstay_model::{Secret, Time};
 use serde::{Deserialize, Serialize};
 
 verbs! {
     /// What lies in the place, asked with nothing but a recovery key.
     DiscoverStorage { storage: StorageSpec, recovery: Secret } -> Vec<FoundRepository>;
+    /// What somebody deleted or overwrote in the `expected` repositories, or in all. `None` if the place keeps no versions.
+    FindDeletions { storage: StorageSpec, expected: Option<Vec<Expected>> } -> Option<Vec<Deletion>>;
+    /// Makes the objects of that time current again.
+    UndeleteObjects { storage: StorageSpec, as_of: Time } -> Undeleted;
     /// Opens the repository with a recovery key, lets its own keys open it from now on (none is
     /// removed), and says what it holds: a backup whose structure is damaged carries an error.
     AdoptRepository { repository: RepositoryRef, recovery: Secret } -> FoundRepository;

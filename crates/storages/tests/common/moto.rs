@@ -39,6 +39,7 @@ impl Moto {
             path_style: PathStyle::Auto,
             access_key: "AKIATEST".into(),
             ca: None,
+            as_of: None,
         };
         let storage = StorageSpec {
             id: StorageId::new(),

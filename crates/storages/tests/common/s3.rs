@@ -122,6 +122,7 @@ impl S3Server {
                 path_style: PathStyle::Auto,
                 access_key: ACCESS.into(),
                 ca: None,
+                as_of: None,
             }),
             secret: Some(Secret::new(SECRET)),
             limits: Default::default(),

@@ -1,6 +1,7 @@
 //! What only some kinds of storages can do.
 
 use super::*;
+use mainstay_drivers::versions::{Deletion, Expected, Undeleted, Versions};
 use mainstay_model::ErrorCode;
 
 #[async_trait]
@@ -58,5 +59,17 @@ impl Locks for FakeStorage {
         let kept = snapshots.get_mut(snapshot).ok_or_else(|| Error::not_found("snapshot", snapshot))?;
         kept.locked = kept.locked.max(Some(until));
         Ok(kept.locked)
+    }
+}
+
+#[async_trait]
+impl Versions for FakeStorages {
+    async fn deletions(&self, _: &StorageSpec, _: Option<Vec<Expected>>) -> Result<Option<Vec<Deletion>>> {
+        Ok(None)
+    }
+
+    async fn undelete(&self, _: &StorageSpec, _: Time, _: &Progress) -> Result<Undeleted> {
+        self.faults.before("storage.undelete").await?;
+        self.faults.after("storage.undelete").map(|()| Undeleted::default())
     }
 }

@@ -28,6 +28,7 @@ const kinds: Record<string, string> = {
   rehearse_upgrade: 'Rehearse upgrade',
   rekey_storage: 'Change encryption key',
   repair_storage: 'Repair storage',
+  undelete_storage: 'Undelete backups',
   remove_engine: 'Remove engine',
   remove_node: 'Remove node',
   reshard: 'Change shards',

@@ -261,6 +261,7 @@ mod tests {
             path_style: PathStyle::Auto,
             access_key: "AK".into(),
             ca: None,
+            as_of: None,
         }
     }
 

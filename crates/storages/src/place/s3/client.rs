@@ -11,6 +11,7 @@ pub use super::request::{Ask, CONFLICT, Reply};
 use super::{
     login::{Login, Logins},
     multipart_journal::Begun,
+    past::Past,
     place::{Door, Target, admit_behind_proxy, endpoint, proxy_of},
     refusal::later,
     request::LARGE,
@@ -70,6 +71,7 @@ pub struct Client {
     pub begun: Option<Begun>,
     pub logins: Logins,
     pub is_proxied: bool,
+    pub past: Option<Past>,
     http: reqwest::Client,
     handle: Handle,
     /// Large transfers may be throttled for hours. Small requests, such as those of the WAL archive, must not wait for them.
@@ -105,6 +107,7 @@ impl Client {
             name: name.to_owned(),
             http: super::place::http(place, limits.patience / 6)?,
             is_proxied: proxy_of(&endpoint(&place.endpoint)?).is_some(),
+            past: place.as_of.map(Past::new).transpose()?,
             place: place.clone(),
             limits,
             pace,
@@ -159,6 +162,14 @@ impl Client {
 
     /// The answer, whatever it says, as long as it is one.
     pub async fn send(&self, ask: &Ask) -> Result<Reply> {
+        match &self.past {
+            Some(past) => past.send(self, ask).await,
+            None => self.send_as_is(ask).await,
+        }
+    }
+
+    /// To the bucket as it is now.
+    pub async fn send_as_is(&self, ask: &Ask) -> Result<Reply> {
         let door = self.door().await?;
         let reply = self.send_to(door, ask, self.patience()).await?;
         let is_plain_read = matches!(ask.method, Method::GET | Method::HEAD) && !ask.key.is_empty() && ask.query.is_empty();

@@ -21,7 +21,9 @@ const PART: usize = 5 << 20;
 pub async fn check(s3: &S3) -> StorageReport {
     let mut rows = Vec::new();
     let reached = reach(s3, &mut rows).await;
-    if reached {
+    if let Some(past) = &s3.client.past {
+        rows.push(Check::absent("write", past.read_only(&s3.client.name)));
+    } else if reached {
         let probe = Probe { s3, key: format!("{}.mainstay-probe-{:016x}", s3.prefix, rand::random::<u64>()) };
         let full = probe.run(&mut rows).await;
         let versioning = versioning(s3).await;

@@ -10,7 +10,7 @@ use super::{
     http_date, xml,
 };
 use bytes::Bytes;
-use jiff::{Timestamp, tz::TimeZone};
+use jiff::{SignedDuration, Timestamp, tz::TimeZone};
 use mainstay_model::{Error, ErrorCode, Result};
 use reqwest::Method;
 
@@ -19,6 +19,8 @@ use reqwest::Method;
 pub struct Lock {
     pub now: Timestamp,
     mode: String,
+    /// How long the bucket locks every new object by itself.
+    pub default: SignedDuration,
 }
 
 impl S3 {
@@ -28,9 +30,10 @@ impl S3 {
         if !reply.is_good() {
             return Ok(None);
         }
-        let (enabled, mode) = xml::parse(&reply.body, |root| {
+        let (enabled, mode, days) = xml::parse(&reply.body, |root| {
             let rule = |name| root.descendants().find(|n| n.tag_name().name() == name).and_then(|n| n.text()).map(str::to_owned);
-            (rule("ObjectLockEnabled"), rule("Mode"))
+            let number = |name| rule(name).and_then(|text| text.parse::<u16>().ok()).map_or(0, i64::from);
+            (rule("ObjectLockEnabled"), rule("Mode"), number("Days") + 366 * number("Years"))
         })?;
         if enabled.as_deref() != Some("Enabled") {
             return Ok(None);
@@ -45,7 +48,7 @@ impl S3 {
         // Users with a special permission can remove governance locks; no user can remove compliance locks. So
         // compliance is the choice of the bucket's owner.
         let mode = mode.filter(|m| m == "COMPLIANCE").unwrap_or_else(|| "GOVERNANCE".into());
-        Ok(Some(Lock { now, mode }))
+        Ok(Some(Lock { now, mode, default: SignedDuration::from_hours(24 * days) }))
     }
 
     pub(super) async fn locked_until(&self, key: &str) -> Result<Option<Timestamp>> {

@@ -8,6 +8,7 @@
 mod bucket;
 mod client;
 mod delete;
+mod deletions;
 mod doctor;
 mod lifecycle;
 mod lock;
@@ -15,9 +16,12 @@ mod locks;
 mod login;
 mod multipart;
 mod multipart_journal;
+mod past;
 mod place;
 mod refusal;
 mod request;
+mod undelete;
+mod versions;
 mod xml;
 
 pub use bucket::open_bucket;
@@ -161,6 +165,9 @@ impl S3 {
 
     /// Everything below `prefix`.
     async fn below(&self, prefix: &str) -> Result<Vec<Listed>> {
+        if let Some(past) = &self.client.past {
+            return past.below(&self.client, prefix).await;
+        }
         let mut found = Vec::new();
         self.pages(Ask::new(Method::GET, "").query("prefix", prefix), |body| page(body, &mut found)).await?;
         Ok(found)
@@ -168,12 +175,14 @@ impl S3 {
 
     /// The names between `prefix` and the next slash.
     async fn directories(&self, prefix: &str) -> Result<Vec<String>> {
+        if self.client.past.is_some() {
+            return self.client.directories_ever(prefix).await;
+        }
         let mut found = Vec::new();
         let ask = Ask::new(Method::GET, "").query("prefix", prefix).query("delimiter", "/");
         self.pages(ask, |body| {
             xml::parse(body, |root| {
-                let names = root.children().filter(|n| n.tag_name().name() == "CommonPrefixes").map(|n| xml::text(n, "Prefix"));
-                found.extend(names.filter_map(|name| Some(name.strip_prefix(prefix)?.trim_end_matches('/').to_owned())));
+                found.extend(directory_names(root, prefix));
                 next_page(root)
             })
         })
@@ -228,6 +237,7 @@ impl S3 {
     }
 }
 
+#[derive(Clone)]
 struct Listed {
     key: String,
     size: u64,
@@ -259,6 +269,11 @@ fn page(body: &[u8], found: &mut Vec<Listed>) -> Result<Option<String>> {
     })?
 }
 
+fn directory_names(root: roxmltree::Node, prefix: &str) -> Vec<String> {
+    let names = root.children().filter(|n| n.tag_name().name() == "CommonPrefixes").map(|n| xml::text(n, "Prefix"));
+    names.filter_map(|name| Some(name.strip_prefix(prefix)?.trim_end_matches('/').to_owned())).collect()
+}
+
 fn next_page(root: roxmltree::Node) -> Option<String> {
     (xml::text(root, "IsTruncated") == "true").then(|| xml::text(root, "NextContinuationToken"))
 }
@@ -278,7 +293,7 @@ impl Objects for S3 {
 
     /// A bucket has no directories to make.
     fn create(&self) -> Result<()> {
-        Ok(())
+        self.client.wait(self.refuse_deleted())
     }
 
     fn list(&self, kind: FileType) -> Result<Vec<Object>> {
@@ -336,6 +351,9 @@ impl Objects for S3 {
     }
 
     fn sweep(&self, age: Duration) -> Result<()> {
+        if self.client.past.is_some() {
+            return Ok(());
+        }
         self.client.wait(async {
             self.take_back_left().await;
             self.abort_older(&self.prefix, age).await
@@ -346,6 +364,8 @@ impl Objects for S3 {
     fn destroy(&self) -> Result<()> {
         self.client.wait(async {
             self.delete(&self.key(FileType::Config, &Id::default())).await?;
+            // A full bucket refuses it, and must be emptied all the same.
+            let _ = self.client.send(&Ask::new(Method::PUT, format!("{}{}", self.prefix, deletions::TOMBSTONE))).await;
             let keys: Vec<String> = self.below(&self.prefix).await?.into_iter().map(|object| object.key).collect();
             self.delete_all(&keys).await?;
             match self.abort_older(&self.prefix, Duration::ZERO).await {
@@ -398,6 +418,7 @@ impl Objects for S3 {
         let keys = format!("export AWS_ACCESS_KEY_ID={}{region}", super::quoted(&login.access_key));
         let mut before = vec![keys, "read -rs AWS_SECRET_ACCESS_KEY && export AWS_SECRET_ACCESS_KEY".into()];
         before.extend(login.token.map(|_| "read -rs AWS_SESSION_TOKEN && export AWS_SESSION_TOKEN".into()));
+        before.extend(self.client.past.as_ref().map(|_| "# restic reads no old versions: run mainstay storage undelete first".into()));
         Manual { before, options }
     }
 }

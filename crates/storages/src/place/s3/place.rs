@@ -231,6 +231,7 @@ mod tests {
             path_style: PathStyle::Auto,
             access_key: "k".into(),
             ca: None,
+            as_of: None,
         }
     }
 

@@ -58,6 +58,15 @@ impl Client {
             _ => failed(ErrorCode::StorageRefused, &format!("the server answered {answer}")),
         }
     }
+
+    /// Old versions need permissions of their own.
+    pub fn version_refusal(&self, doing: &str, key: &str, reply: &Reply) -> Error {
+        let mut refusal = self.refusal(doing, key, reply);
+        if refusal.code == ErrorCode::Forbidden {
+            refusal.message.push_str("; old versions need the permissions s3:ListBucketVersions and s3:GetObjectVersion");
+        }
+        refusal
+    }
 }
 
 /// The status, and the server's own code and message.

@@ -34,6 +34,7 @@ pub struct Reply {
 /// Another process was writing under the same name.
 pub const CONFLICT: &str = "ConditionalRequestConflict";
 
+pub const COPY_SOURCE: &str = "x-amz-copy-source";
 pub const MD5: &str = "content-md5";
 /// Answers other than objects are small.
 const SMALL: usize = 32 << 20;
@@ -82,7 +83,7 @@ impl Ask {
     /// this is the one that every server knows.
     pub fn summed(&self) -> Ask {
         let is_there = self.headers.iter().any(|(name, _)| *name == MD5);
-        if is_there {
+        if is_there || self.headers.iter().any(|(name, _)| *name == COPY_SOURCE) {
             return self.clone();
         }
         let mut hash = Md5::new();

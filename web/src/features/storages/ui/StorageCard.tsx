@@ -25,11 +25,12 @@ export function StorageCard({ project, storage: s, warn, onAsk }: { project: str
   const check = useCheckStorage(project, s.name);
   const owner = useMay('owner');
   const { data: space } = useQuery(lastCheckQuery(project, s.name));
+  const blocked = s.as_of ? 'This storage is read-only.' : s.rekeyed ? REKEYED : undefined;
   const items: MenuItem[] = [
-    { label: 'Use for backups…', blocked: s.rekeyed ? REKEYED : undefined, onClick: () => onAsk('use') },
+    { label: 'Use for backups…', blocked, onClick: () => onAsk('use') },
     { label: 'Set limits…', onClick: () => onAsk('limits') },
     ...(loginFields(s).length > 0 ? [{ label: 'Change credentials…', onClick: () => onAsk('login') }] : []),
-    { label: 'Change encryption key…', blocked: s.rekeyed ? REKEYED : undefined, onClick: () => onAsk('rekey') },
+    { label: 'Change encryption key…', blocked, onClick: () => onAsk('rekey') },
     { label: 'Remove…', danger: true, divided: true, onClick: () => onAsk('remove') },
   ];
   return (
@@ -60,6 +61,11 @@ export function StorageCard({ project, storage: s, warn, onAsk }: { project: str
         ) : null}
         <Limits storage={s} />
         {s.rekeyed ? <Sentence tone="unknown">{REKEYED}</Sentence> : null}
+        {s.as_of ? (
+          <Sentence tone="warn" banner>
+            Read-only: shows the bucket as of <Time at={s.as_of} />. Before the old versions expire, run <code>mainstay storage undelete {s.name}</code>.
+          </Sentence>
+        ) : null}
         {isHere(s) && warn ? <Sentence tone="warn">On the machine that runs Mainstay: if the machine is lost, these backups are lost too.</Sentence> : null}
         {space?.free_bytes !== null && space?.free_bytes !== undefined && space.total_bytes ? <Space free={space.free_bytes} total={space.total_bytes} /> : null}
         <Stored project={project} storage={s.name} />

@@ -1,0 +1,110 @@
+//! Backups that somebody deleted in a bucket with versions: finds them, and gets them back.
+
+use crate::{
+    Actor, App,
+    ops::{submit, undelete_storage},
+    plan::{deletions, storage},
+    state::{repositories, self_backup, storages},
+};
+use mainstay_drivers::{storage::Place, versions::Expected};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, OperationId, Result, Time,
+    backup::{BackupStatus, Check},
+    moment,
+};
+use mainstay_operations::Lock;
+use mainstay_rpc::verbs::FindDeletions;
+use mainstay_store::{self as store, Paging, backups::BackupFilter, storages::StorageRow};
+use std::collections::BTreeMap;
+
+/// A time for `as_of`, as it was typed.
+pub fn past_time(text: &str, now: Time) -> Result<Time> {
+    match Time::from(moment::parse(text, now, None).map_err(|e| e.with_field("as_of"))?.timestamp()) {
+        // The client's clock may be a little ahead.
+        time if time > now.plus_seconds(60) => {
+            Err(Error::invalid("as_of", format!("{time} is in the future; use a time before the deletion")))
+        }
+        time => Ok(time),
+    }
+}
+
+/// The row of the storage's check; `None` if it keeps no versions.
+pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> {
+    if !matches!(storage::place_of(row)?, Place::S3(place) if place.as_of.is_none()) {
+        return Ok(None);
+    }
+    let storage = storages::spec(&app.store, row).await?;
+    let mut looks = 0;
+    loop {
+        let before = expected(app, row).await?;
+        looks += 1;
+        let found = match app.agent.look(&FindDeletions { storage: storage.clone(), expected: Some(before.clone()) }).await {
+            Ok(found) => found,
+            Err(e) => return Ok(alarm(row).or_else(|| Some(Check::absent(deletions::CHECK, format!("unknown: {}", e.message))))),
+        };
+        // A backup may have expired meanwhile.
+        if found.as_ref().is_none_or(Vec::is_empty) || looks == 3 || expected(app, row).await? == before {
+            return Ok(found.map(|found| deletions::row(row.name.as_str(), &found)));
+        }
+    }
+}
+
+/// What the last check found. It stands until a search finds otherwise.
+pub(super) fn alarm(row: &StorageRow) -> Option<Check> {
+    row.last_check.iter().flat_map(|last| &last.rows).find(|check| check.name == deletions::CHECK && check.failed()).cloned()
+}
+
+async fn expected(app: &App, row: &StorageRow) -> Result<Vec<Expected>> {
+    let mut copies: BTreeMap<ClusterId, (Vec<String>, Vec<Time>)> = BTreeMap::new();
+    let filter = BackupFilter { project: Some(row.project.clone()), ..BackupFilter::default() };
+    let mut paging = Paging::new(Some(500), None)?;
+    loop {
+        let page = store::backups::list(&mut *app.store.read().await?, &filter, &paging).await?;
+        for backup in page.items.iter().filter(|backup| backup.status != BackupStatus::Deleting) {
+            let Some(copy) = backup.copies.iter().find(|copy| copy.storage == row.id && !copy.is_let_go()) else { continue };
+            let Some(snapshot) = &copy.snapshot else { continue };
+            let (snapshots, damaged) = copies.entry(backup.cluster.clone()).or_default();
+            snapshots.push(snapshot.clone());
+            damaged.extend(backup.finished_at.filter(|_| copy.status == BackupStatus::Failed));
+        }
+        let Some(next) = page.next else { break };
+        paging.cursor = Some(next);
+    }
+    if let Some(last) = self_backup::standing(app, row).await?.last {
+        copies.insert(self_backup::repository(app, row).await?.cluster, (vec![last.snapshot], vec![]));
+    }
+    let mut all = Vec::new();
+    for (cluster, (snapshots, damaged)) in copies {
+        let project = repositories::path_project(app, &row.project, &cluster).await?;
+        all.push(Expected { project, cluster, snapshots, damaged: damaged.into_iter().min() });
+    }
+    Ok(all)
+}
+
+/// The time that [`undelete`] would use, or why it would refuse.
+pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> Result<Time> {
+    let place = storage::place_of(row)?;
+    let asked = as_of.map(|text| past_time(text, app.now())).transpose()?;
+    let missing = || Error::invalid("as_of", format!("a time is required; `mainstay storage check {}` suggests one", row.name));
+    place.clone().at(Some(app.now())).map_err(|e| e.with_field("storage"))?;
+    let time = asked.or(place.as_of()).ok_or_else(missing)?;
+    if place.as_of().is_none() {
+        return Ok(time);
+    }
+    // Two storages in the same place would delete each other's backups.
+    let is_same = |other: &Place| other.as_of().is_none() && other.is_same_as(&place);
+    let rows = storages::list(app, &row.project).await?;
+    match rows.iter().find(|other| other.edition == row.edition && storage::place_of(other).is_ok_and(|other| is_same(&other))) {
+        None => Ok(time),
+        Some(other) => {
+            let run = format!("mainstay storage undelete {} {}", other.name, deletions::flag(time));
+            Err(Error::conflict(ErrorCode::StorageTwice, format!("storage {} writes to this bucket; run `{run}`", other.name)))
+        }
+    }
+}
+
+pub async fn undelete(app: &App, by: &Actor, row: &StorageRow, as_of: Option<&str>) -> Result<OperationId> {
+    let state = undelete_storage::State { storage: row.id.clone(), as_of: undelete_time(app, row, as_of).await?, done: Default::default() };
+    let subject = submit::subject_of(&row.project, "", row.id.as_str());
+    app.runner.submit(submit::submission::<undelete_storage::UndeleteStorage>(&state, Some(subject), Lock::Exclusive, &by.name)?).await
+}

@@ -1,0 +1,46 @@
+//! A storage that shows its bucket as it was takes backups again when, and only when, its objects are back.
+
+use crate::scene::{Story, wrong};
+use async_trait::async_trait;
+use mainstay_control::{
+    App,
+    ops::undelete_storage::UndeleteStorage,
+    requests::storages::{self, NewStorage, deleted},
+    state,
+};
+use mainstay_model::{OperationId, Result, Secret};
+use mainstay_operations::Operation;
+use mainstay_store::storages::StorageRow;
+use mainstay_testkit::{
+    World,
+    world::{Desk, project, somebody},
+};
+
+async fn cloud(app: &App) -> Result<StorageRow> {
+    state::storages::resolve(app, &project(app).await?.id, "cloud").await
+}
+
+#[derive(Clone)]
+pub struct Undelete;
+
+#[async_trait(?Send)]
+impl Story for Undelete {
+    fn kind(&self) -> &'static str {
+        UndeleteStorage::KIND
+    }
+    async fn prepare(&self, _: &World, desk: &Desk) -> Result<()> {
+        let place = serde_json::json!({
+            "kind": "s3", "endpoint": "https://192.0.2.7", "bucket": "backups", "access_key": "AK", "as_of": "2026-01-01T00:00:00Z",
+        });
+        let (place, secret) = (serde_json::from_value(place).unwrap(), Some(Secret::new("secret")));
+        let new = NewStorage { name: "cloud".into(), place, region: None, secret, limits: Default::default() };
+        storages::add(&desk.app, &project(&desk.app).await?.id, new).await.map(drop)
+    }
+    async fn submit(&self, app: &App) -> Result<OperationId> {
+        deleted::undelete(app, &somebody(), &cloud(app).await?, None).await
+    }
+    async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
+        let row = cloud(app).await?;
+        if state::storages::takes_backups(&row).is_ok() == succeeded { Ok(()) } else { wrong(format!("{row:?}")) }
+    }
+}

@@ -1,0 +1,63 @@
+//! Finds and undoes deletions in buckets that keep versions.
+
+use crate::{
+    OpenStorages,
+    place::{
+        Objects, S3,
+        s3::{Client, Limits},
+    },
+    pool::Lane,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    progress::Progress,
+    storage::{Place, S3Place, StorageSpec},
+    versions::{Deletion, Expected, Undeleted, Versions},
+};
+use mainstay_model::{Error, Result, Time};
+use std::sync::Arc;
+
+/// What is known about a repository as it was must not be mixed with what is known about it now.
+pub(crate) fn site_name(objects: &dyn Objects, place: &Place) -> String {
+    place.as_of().map_or_else(|| objects.location(), |time| format!("{} as of {time}", objects.location()))
+}
+
+impl OpenStorages {
+    /// For the bucket as it is now, whichever time the storage shows. `None` for other kinds.
+    fn present(&self, spec: &StorageSpec, limits: Limits) -> Result<Option<Arc<Client>>> {
+        let Place::S3(place) = &spec.place else { return Ok(None) };
+        let place = S3Place { as_of: None, ..place.clone() };
+        Ok(Some(Arc::new(Client::new(&spec.name, &place, spec.secret.as_ref(), limits, self.paces.of(spec))?)))
+    }
+}
+
+#[async_trait]
+impl Versions for OpenStorages {
+    async fn deletions(&self, spec: &StorageSpec, expected: Option<Vec<Expected>>) -> Result<Option<Vec<Deletion>>> {
+        // A user is waiting.
+        let Some(client) = self.present(spec, Limits { patience: self.limits.patience / 4, ..self.limits })? else { return Ok(None) };
+        let edition = spec.edition;
+        self.pool.run(Lane::Ask, move |_| S3::find_deletions(&client, expected.as_deref(), edition)).await
+    }
+
+    async fn undelete(&self, spec: &StorageSpec, as_of: Time, progress: &Progress) -> Result<Undeleted> {
+        let client = self.present(spec, self.limits)?.ok_or_else(|| Error::invalid("storage", "only s3 keeps old versions"))?;
+        let (lister, mut done) = (client.clone(), Undeleted::default());
+        for spot in self.pool.run(Lane::Ask, move |_| S3::repositories_ever(lister)).await? {
+            let (objects, progress) = (S3::at(client.clone(), &spot), progress.clone());
+            let location = objects.location();
+            let shared = self.shared(&location);
+            let held = shared.site.alone().await;
+            let work = move |_| {
+                let _held = held;
+                objects.undelete_as_of(as_of, &progress)
+            };
+            match self.pool.run(Lane::Write, work).await? {
+                Some(count) => done.objects += count,
+                None => done.skipped.push(location),
+            }
+            shared.open.lock().await.clear();
+        }
+        Ok(done)
+    }
+}
