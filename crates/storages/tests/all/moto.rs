@@ -1,5 +1,7 @@
 //! Buckets of another server: a repository there, and object lock, which the access key cannot remove.
 
+mod deleted;
+
 use crate::common::{moto::Moto, *};
 use jiff::Timestamp;
 use mainstay_drivers::storage::*;

@@ -1,0 +1,123 @@
+//! MinIO on loopback, with one bucket that has object lock. It checks signatures and policies, and hands out temporary credentials.
+
+use mainstay_logins::sigv4::{EMPTY, Signed, Signer, encoded};
+use mainstay_model::Secret;
+use mainstay_testkit::{missing, reserve_port, until};
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    path::Path,
+    process::{Child, Command, Stdio},
+};
+
+const ACCESS: &str = "AKIAEXAMPLE";
+const SECRET: &str = "the-secret-key-of-the-test";
+
+pub struct Minio {
+    server: Child,
+    dir: tempfile::TempDir,
+    address: String,
+}
+
+/// The texts of all elements with this name.
+fn elements(xml: &str, name: &str) -> Vec<String> {
+    xml.split(&format!("<{name}>")).skip(1).map(|rest| rest.split('<').next().unwrap().to_owned()).collect()
+}
+
+impl Minio {
+    pub fn start() -> Option<Minio> {
+        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps/minio/usr/bin/minio");
+        if !program.exists() {
+            missing("MinIO; scripts/fetch.sh minio .deps/minio installs it");
+            return None;
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let address = format!("127.0.0.1:{}", reserve_port([127, 0, 0, 1]));
+        let mut run = Command::new(program);
+        run.args(["server", "--quiet", "--address", &address]).arg(dir.path().join("data")).env("HOME", dir.path());
+        run.envs([("MINIO_ROOT_USER", ACCESS), ("MINIO_ROOT_PASSWORD", SECRET), ("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off")]);
+        let server = run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let minio = Minio { server, dir, address };
+        let lock = [("x-amz-bucket-object-lock-enabled", "true".to_owned())];
+        until("MinIO makes the bucket", || minio.send("s3", ("PUT", "/vault", ""), &lock, ("", EMPTY)).map(drop));
+        Some(minio)
+    }
+
+    /// `body` is the text and its hash. The answer is an error unless it is a success.
+    fn send(
+        &self,
+        service: &str,
+        line: (&str, &str, &str),
+        headers: &[(&'static str, String)],
+        body: (&str, &str),
+    ) -> Result<String, String> {
+        let ((method, path, query), (text, payload)) = (line, body);
+        let signer = Signer { access_key: ACCESS, secret: &Secret::new(SECRET), region: "us-east-1", service };
+        let signed = signer.headers(&Signed { method, host: &self.address, path, query, headers, payload }, jiff::Timestamp::now());
+        let lines: String = headers.iter().chain(&signed).map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let mut stream = TcpStream::connect(&self.address).map_err(|e| e.to_string())?;
+        write!(stream, "{method} {path}?{query} HTTP/1.0\r\nhost: {}\r\n{lines}content-length: {}\r\n\r\n{text}", self.address, text.len())
+            .map_err(|e| e.to_string())?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).map_err(|e| e.to_string())?;
+        if answer.starts_with("HTTP/1.0 2") { Ok(answer) } else { Err(answer) }
+    }
+
+    fn list(&self, query: &str) -> Vec<String> {
+        let answer = self.send("s3", ("GET", "/vault", query), &[], ("", EMPTY)).unwrap();
+        assert_eq!(elements(&answer, "IsTruncated"), ["false"]);
+        elements(&answer, "Key")
+    }
+
+    pub fn keys(&self) -> Vec<String> {
+        self.list("list-type=2")
+    }
+
+    /// A key for each version and delete marker.
+    pub fn versions(&self) -> Vec<String> {
+        self.list("versions=")
+    }
+
+    pub fn delete(&self, key: &str) {
+        self.send("s3", ("DELETE", &format!("/vault/{key}"), ""), &[], ("", EMPTY)).unwrap();
+    }
+
+    pub fn overwrite(&self, key: &str) {
+        self.send("s3", ("PUT", &format!("/vault/{key}"), ""), &[], ("pay us", "UNSIGNED-PAYLOAD")).unwrap();
+    }
+
+    /// The flags of `storage add` and `recover`, with the key that [`Minio::delete`] uses.
+    pub fn flags(&self) -> Vec<String> {
+        self.flags_with(ACCESS, &[("--secret-key-file", SECRET)])
+    }
+
+    /// With temporary credentials that cannot delete versions.
+    pub fn temporary_flags(&self) -> Vec<String> {
+        let statement = |effect, action| serde_json::json!({ "Effect": effect, "Action": [action], "Resource": ["arn:aws:s3:::*"] });
+        let statements = [statement("Allow", "s3:*"), statement("Deny", "s3:DeleteObjectVersion")];
+        let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": statements }).to_string();
+        let query = format!("Action=AssumeRole&Policy={}&Version=2011-06-15", encoded(&policy, false));
+        let form = [("content-type", "application/x-www-form-urlencoded".to_owned())];
+        let answer = self.send("sts", ("POST", "/", &query), &form, ("", EMPTY)).unwrap();
+        let [key, secret, token] = ["AccessKeyId", "SecretAccessKey", "SessionToken"].map(|name| elements(&answer, name).remove(0));
+        self.flags_with(&key, &[("--secret-key-file", &secret), ("--session-token-file", &token)])
+    }
+
+    fn flags_with(&self, key: &str, secrets: &[(&str, &str)]) -> Vec<String> {
+        let place = format!("--kind s3 --endpoint http://{} --bucket vault --prefix shop --access-key {key}", self.address);
+        let mut flags: Vec<String> = place.split(' ').map(String::from).collect();
+        for (flag, secret) in secrets {
+            let file = self.dir.path().join(format!("{key}{flag}"));
+            std::fs::write(&file, secret).unwrap();
+            flags.extend([flag.to_string(), file.display().to_string()]);
+        }
+        flags
+    }
+}
+
+impl Drop for Minio {
+    fn drop(&mut self) {
+        let _ = self.server.kill();
+        let _ = self.server.wait();
+    }
+}

@@ -1,0 +1,86 @@
+//! What tells Mainstay's own delete markers from somebody else's, and the way back.
+
+use super::*;
+use mainstay_drivers::versions::{Deletion, Expected, Versions};
+use mainstay_model::{Kind, Time};
+
+/// This server's times have whole seconds.
+async fn moment() -> Time {
+    let now = Timestamp::now().into();
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    now
+}
+
+/// With the catalogue, and without.
+async fn deletions(reference: &RepositoryRef, snapshots: &[&Stored]) -> [Vec<Deletion>; 2] {
+    let snapshots = snapshots.iter().map(|stored| stored.snapshot.clone()).collect();
+    let expected = Expected { project: reference.project.clone(), cluster: reference.cluster.clone(), snapshots, damaged: None };
+    let storages = OpenStorages::new();
+    let known = storages.deletions(&reference.storage, Some(vec![expected])).await.unwrap();
+    [known.unwrap(), storages.deletions(&reference.storage, None).await.unwrap().unwrap()]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn own_deletions_raise_no_alarm() {
+    let Some(server) = Moto::start() else { return };
+    server.bucket("vault", true);
+    server.bucket("plain", false);
+    let storages = OpenStorages::with_keep_delete(Duration::ZERO);
+    assert_eq!(storages.deletions(&server.reference("plain").storage, None).await.unwrap(), None);
+    let (reference, removed) = (server.reference("vault"), server.reference("vault"));
+    storages.check(&reference.storage).await.unwrap();
+    storages.open(&removed, true).await.unwrap().put(&label(), source(1), &quiet()).await.unwrap();
+    storages.remove(&removed).await.unwrap();
+    let storage = storages.open(&reference, true).await.unwrap();
+    let expired = storage.put(&label(), source(1), &quiet()).await.unwrap();
+    let kept = storage.put(&label(), source(3), &quiet()).await.unwrap();
+    storage.delete(&[expired.snapshot]).await.unwrap();
+    storage.prune().await.unwrap();
+    storage.prune().await.unwrap();
+    storage.keys().unwrap().ensure_keys(&RepositoryKeys { recovery: vec![], ..reference.keys.clone() }).await.unwrap();
+    assert_eq!(deletions(&reference, &[&kept]).await, [vec![], vec![]]);
+    storage.delete(&[kept.snapshot]).await.unwrap();
+    moment().await;
+    storage.prune().await.unwrap();
+    storages.open(&removed, true).await.expect("a removed repository may be made again");
+    assert_eq!(storages.deletions(&reference.storage, None).await.unwrap(), Some(vec![]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_part_of_a_repository_is_missed_and_comes_back() {
+    let Some(server) = Moto::start() else { return };
+    let parts = ["/config", "/keys/", "/snapshots/", "/index/", "/data/", "the newest record"];
+    for (n, part) in parts.into_iter().enumerate() {
+        let bucket = format!("vault{n}");
+        server.bucket(&bucket, true);
+        let (storages, reference) = (OpenStorages::new(), server.reference(&bucket));
+        let storage = storages.open(&reference, true).await.unwrap();
+        let older = storage.put(&label(), source(1), &quiet()).await.unwrap();
+        let newest = storage.put(&label(), source(3), &quiet()).await.unwrap();
+        storage.locks().unwrap().lock(&newest.snapshot, DAY).await.unwrap();
+        let before = moment().await;
+        let name = if part.starts_with('/') { part } else { &newest.snapshot };
+        for (key, _) in server.versions(&bucket).iter().filter(|(key, _)| key.contains(name)) {
+            server.ask("DELETE", &format!("{bucket}/{key}"));
+        }
+        for found in deletions(&reference, &[&older, &newest]).await {
+            assert!(!found.is_empty() && found.iter().all(|deletion| deletion.at > before), "{part}: {found:?}");
+        }
+        if part == "/config" {
+            let refused = storages.open(&reference, true).await.err().unwrap();
+            assert!(refused.message.contains("somebody deleted the repository"), "{refused:?}");
+        }
+
+        let mut then = reference.clone();
+        // Packs are found also if the time is too late.
+        then.storage.place = then.storage.place.at(Some(if part == "/data/" { moment().await } else { before })).unwrap();
+        let past = storages.open(&then, false).await.unwrap();
+        past.verify(&newest.snapshot, Depth::Data, &quiet()).await.unwrap();
+        assert_eq!(past.put(&label(), source(5), &quiet()).await.unwrap_err().kind, Kind::Forbidden);
+
+        assert!(storages.undelete(&reference.storage, before, &quiet()).await.unwrap().objects > 0);
+        assert_eq!(storages.undelete(&reference.storage, before, &quiet()).await.unwrap().objects, 0);
+        assert_eq!(deletions(&reference, &[&older, &newest]).await, [vec![], vec![]], "{part}");
+        storages.open(&reference, false).await.unwrap().verify(&newest.snapshot, Depth::Data, &quiet()).await.unwrap();
+    }
+}
