@@ -7,10 +7,10 @@ use rustic_core::{ALL_FILE_TYPES, FileType, Id};
 use std::sync::atomic::Ordering;
 
 pub fn delete(repo: &Repo, ids: &[String]) -> Result<()> {
-    for id in ids.iter().filter_map(|id| snapshots::parse_id(id).ok()) {
-        repo.objects.remove(FileType::Snapshot, &id)?;
-        repo.site.keeps_locks.store(false, Ordering::Relaxed);
-    }
+    let ids: Vec<Id> = ids.iter().filter_map(|id| snapshots::parse_id(id).ok()).collect();
+    repo.objects.remove_all(FileType::Snapshot, &ids)?;
+    // The storage may have refused deletions until now.
+    repo.site.keeps_locks.fetch_and(ids.is_empty(), Ordering::Relaxed);
     Ok(())
 }
 
