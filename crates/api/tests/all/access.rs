@@ -28,6 +28,7 @@ pub fn body(endpoint: &Endpoint) -> serde_json::Value {
         "planRestore" | "runRestore" => json!({ "backup": "nobody", "new": "abc" }),
         "addRecoveryKey" => json!({ "name": "laptop" }),
         "lookForBackups" => json!({ "storage": "nobody", "key": "x" }),
+        "lookForDeletions" => json!({ "storage": "nobody" }),
         "recoverCluster" => json!({ "storage": "nobody", "key": "x", "cluster": "abc" }),
         "addNotifier" => json!({ "name": "x", "kind": "pigeon" }),
         "addProvider" => json!({ "name": "x", "kind": "none" }),
@@ -121,7 +122,7 @@ fn the_table_says_what_was_agreed() {
         ),
         (
             Need::Role(Role::Owner),
-            "deleteCluster undeleteCluster exportRecoveryKey exportRecoveryKit addRecoveryKey rotateRecoveryKey removeRecoveryKey inviteMember listInvitations withdrawInvitation setMemberRole removeMember lookForBackups recoverCluster checkMigration startMigration cutOverMigration uploadDump addStorage removeStorage addNotifier setNotifier removeNotifier listTokens createToken revokeToken",
+            "deleteCluster undeleteCluster exportRecoveryKey exportRecoveryKit addRecoveryKey rotateRecoveryKey removeRecoveryKey inviteMember listInvitations withdrawInvitation setMemberRole removeMember lookForBackups lookForDeletions undeleteStorage recoverCluster checkMigration startMigration cutOverMigration uploadDump addStorage removeStorage addNotifier setNotifier removeNotifier listTokens createToken revokeToken",
         ),
         (
             Need::Administrator,

@@ -184,6 +184,9 @@ async fn what_logs_in_is_changed_and_tried_first() {
     assert_eq!((status, code.as_str(), problem["field"].as_str()), (422, "secret_required", Some("secret_key")));
     for (storage, body, field) in [
         ("cloud", json!({ "host_key": "ssh-ed25519 AAAA" }), "host_key"),
+        ("cloud", json!({ "session_token": "t" }), "secret_key"),
+        ("cloud", json!({ "secret_key": "x", "session_token": "two words" }), "session_token"),
+        ("local", json!({ "secret_key": "x", "session_token": "t" }), "session_token"),
         ("local", json!({ "secret_key": "x" }), "ssh_key"),
         ("local", json!({ "access_key": "x", "secret_key": "x" }), "access_key"),
         ("cloud", json!({ "endpoint": "https://192.0.2.8:9000" }), "endpoint"),
@@ -206,6 +209,15 @@ async fn what_logs_in_is_changed_and_tried_first() {
     assert_eq!(login().await, (json!("new"), "new-secret".into()));
     assert!(!now.to_string().contains("new-secret"), "{now}");
     assert!(!s.get("/audit").await.to_string().contains("new-secret"));
+    for (path, body, field) in [
+        ("/storages/cloud/undelete", json!({}), "as_of"),
+        ("/storages/cloud/undelete", json!({ "as_of": "2999-01-01T00:00:00Z" }), "as_of"),
+        ("/storages/local/undelete", json!({ "as_of": "1 hour ago" }), "storage"),
+        ("/recoveries/look", json!({ "storage": "local", "key": "x", "as_of": "1 hour ago" }), "as_of"),
+    ] {
+        let (status, _, problem) = s.problem("POST", path, body).await;
+        assert_eq!((status, problem["field"].as_str()), (422, Some(field)), "{path}: {problem}");
+    }
 }
 
 #[tokio::test]

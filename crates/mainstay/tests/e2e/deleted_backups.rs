@@ -61,7 +61,6 @@ fn archived_moment(m: &Mainstay) -> String {
 fn the_rows_come_back_on_an_empty_machine() {
     let Some(bucket) = Minio::start() else { return };
     let (mut m, _) = shop(&bucket.flags());
-    let old = m.cli(&words("cluster show shop"))["id"].as_str().unwrap().to_owned();
     m.cli(&words("cluster pitr on shop --keep-days 3 --storage vault"));
     let base = m.cli(&words("backup create shop --storage vault"))["id"].as_str().unwrap().to_owned();
     let backed_up = m.psql("shop", ROWS);
@@ -84,7 +83,7 @@ fn the_rows_come_back_on_an_empty_machine() {
     m.up();
     assert_eq!(m.psql("shop", ROWS), backed_up);
     m.cli(&["backup", "verify", &base]);
-    m.cli(&["restore", "run", "--until", &moment, "--from-cluster", &old, "--new", "later"]);
+    m.cli(&["restore", "run", &base, "--until", &moment, "--new", "later"]);
     assert_eq!(m.psql("later", ROWS), latest);
 
     lose(&mut m);

@@ -1,8 +1,9 @@
 //! MinIO on loopback, with one bucket that has object lock. It checks signatures and policies, and hands out temporary credentials.
 
-use mainstay_logins::sigv4::{EMPTY, Signed, Signer, encoded};
+use mainstay_logins::sigv4::{Signed, Signer, encoded};
 use mainstay_model::Secret;
 use mainstay_testkit::{missing, reserve_port, until};
+use sha2::{Digest, Sha256};
 use std::{
     io::{Read, Write},
     net::TcpStream,
@@ -39,19 +40,14 @@ impl Minio {
         let server = run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         let minio = Minio { server, dir, address };
         let lock = [("x-amz-bucket-object-lock-enabled", "true".to_owned())];
-        until("MinIO makes the bucket", || minio.send("s3", ("PUT", "/vault", ""), &lock, ("", EMPTY)).map(drop));
+        until("MinIO makes the bucket", || minio.send("s3", ("PUT", "/vault", ""), &lock, "").map(drop));
         Some(minio)
     }
 
-    /// `body` is the text and its hash. The answer is an error unless it is a success.
-    fn send(
-        &self,
-        service: &str,
-        line: (&str, &str, &str),
-        headers: &[(&'static str, String)],
-        body: (&str, &str),
-    ) -> Result<String, String> {
-        let ((method, path, query), (text, payload)) = (line, body);
+    /// The answer is an error unless it is a success.
+    fn send(&self, service: &str, line: (&str, &str, &str), headers: &[(&'static str, String)], text: &str) -> Result<String, String> {
+        let (method, path, query) = line;
+        let payload = &hex::encode(Sha256::digest(text));
         let signer = Signer { access_key: ACCESS, secret: &Secret::new(SECRET), region: "us-east-1", service };
         let signed = signer.headers(&Signed { method, host: &self.address, path, query, headers, payload }, jiff::Timestamp::now());
         let lines: String = headers.iter().chain(&signed).map(|(name, value)| format!("{name}: {value}\r\n")).collect();
@@ -64,7 +60,7 @@ impl Minio {
     }
 
     fn list(&self, query: &str) -> Vec<String> {
-        let answer = self.send("s3", ("GET", "/vault", query), &[], ("", EMPTY)).unwrap();
+        let answer = self.send("s3", ("GET", "/vault", query), &[], "").unwrap();
         assert_eq!(elements(&answer, "IsTruncated"), ["false"]);
         elements(&answer, "Key")
     }
@@ -79,11 +75,11 @@ impl Minio {
     }
 
     pub fn delete(&self, key: &str) {
-        self.send("s3", ("DELETE", &format!("/vault/{key}"), ""), &[], ("", EMPTY)).unwrap();
+        self.send("s3", ("DELETE", &format!("/vault/{key}"), ""), &[], "").unwrap();
     }
 
     pub fn overwrite(&self, key: &str) {
-        self.send("s3", ("PUT", &format!("/vault/{key}"), ""), &[], ("pay us", "UNSIGNED-PAYLOAD")).unwrap();
+        self.send("s3", ("PUT", &format!("/vault/{key}"), ""), &[], "pay us").unwrap();
     }
 
     /// The flags of `storage add` and `recover`, with the key that [`Minio::delete`] uses.
@@ -96,9 +92,9 @@ impl Minio {
         let statement = |effect, action| serde_json::json!({ "Effect": effect, "Action": [action], "Resource": ["arn:aws:s3:::*"] });
         let statements = [statement("Allow", "s3:*"), statement("Deny", "s3:DeleteObjectVersion")];
         let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": statements }).to_string();
-        let query = format!("Action=AssumeRole&Policy={}&Version=2011-06-15", encoded(&policy, false));
+        let body = format!("Action=AssumeRole&Policy={}&Version=2011-06-15", encoded(&policy, false));
         let form = [("content-type", "application/x-www-form-urlencoded".to_owned())];
-        let answer = self.send("sts", ("POST", "/", &query), &form, ("", EMPTY)).unwrap();
+        let answer = self.send("sts", ("POST", "/", ""), &form, &body).unwrap();
         let [key, secret, token] = ["AccessKeyId", "SecretAccessKey", "SessionToken"].map(|name| elements(&answer, name).remove(0));
         self.flags_with(&key, &[("--secret-key-file", &secret), ("--session-token-file", &token)])
     }
