@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests play the part of a person at a terminal")]
 
 mod access;
+mod archive_cost;
 mod attached;
 mod background;
 mod builds;
