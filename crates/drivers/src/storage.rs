@@ -466,6 +466,11 @@ pub trait Keys: Send + Sync {
     async fn key_export(&self) -> Result<Option<Secret>> {
         Ok(None)
     }
+
+    /// The same for the WAL archive, if it has a repository of its own.
+    async fn log_key_export(&self) -> Result<Option<Secret>> {
+        Ok(None)
+    }
 }
 
 /// Snapshots that later ones build on.

@@ -201,6 +201,7 @@ impl Agent {
 impl Agent {
     pub(crate) async fn export_key(&self, verb: ExportKey, _: &Act) -> Result<Option<Secret>> {
         match self.opened(&verb.repository).await?.keys() {
+            Some(keys) if verb.of_log => keys.log_key_export().await,
             Some(keys) => keys.key_export().await,
             None => Ok(None),
         }

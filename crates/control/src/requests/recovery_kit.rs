@@ -58,18 +58,23 @@ pub async fn make(app: &App, project: &Project) -> Result<Kit> {
     }
     let mut borg = Vec::new();
     for repository in set_recovery_keys::repositories(app, &project.id).await? {
-        borg.extend(borg_key(app, repository).await);
+        borg.extend(borg_keys(app, repository).await);
     }
     Ok(Kit { made_at: app.now(), key, storages: places, borg, by_hand: by_hand(app, project).await? })
 }
 
-async fn borg_key(app: &App, repository: RepositoryRef) -> Option<BorgKey> {
-    let Place::Borg(place) = &repository.storage.place else { return None };
-    let at = format!("{}/{}/{}", place.repository.trim_end_matches('/'), repository.project, repository.cluster);
-    let (storage, passphrase) = (repository.storage.name.clone(), repository.keys.own.clone());
-    let export = app.agent.look(&ExportKey { repository }).await;
+/// The keys of the repository with the backups, and of the one with the WAL archive if there is one.
+async fn borg_keys(app: &App, repository: RepositoryRef) -> Vec<BorgKey> {
+    let Place::Borg(place) = &repository.storage.place else { return vec![] };
+    let at = format!("{}/{}", place.repository.trim_end_matches('/'), repository.below());
+    let key =
+        |at, export| BorgKey { storage: repository.storage.name.clone(), repository: at, passphrase: repository.keys.own.clone(), export };
+    let of_backups = app.agent.look(&ExportKey { repository: repository.clone(), of_log: false }).await;
+    let of_log = app.agent.look(&ExportKey { repository: repository.clone(), of_log: true }).await;
     let missing = || mainstay_model::Error::internal("the Borg repository has no key to export");
-    Some(BorgKey { storage, repository: at, passphrase, export: export.and_then(|key| key.ok_or_else(missing)) })
+    let mut keys = vec![key(at.clone(), of_backups.and_then(|export| export.ok_or_else(missing)))];
+    keys.extend(of_log.transpose().map(|export| key(format!("{at}.log"), export)));
+    keys
 }
 
 async fn by_hand(app: &App, project: &Project) -> Result<Vec<ByHand>> {

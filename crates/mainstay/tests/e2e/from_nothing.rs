@@ -126,6 +126,8 @@ fn the_kit_is_for_its_owner(day: &Day) {
         if far["kind"] == "borg" {
             let exported = |k: &Value| k["key_export"].as_str().is_some_and(|e| e.starts_with("BORG_KEY ")) && k["error"].is_null();
             assert!(kit["borg"].as_array().unwrap().iter().filter(|k| exported(k)).count() >= 2);
+            let is_of_wal = |k: &&Value| k["repository"].as_str().unwrap().ends_with(".log");
+            assert_eq!(kit["borg"].as_array().unwrap().iter().filter(is_of_wal).filter(|k| exported(k)).count(), 1);
         }
     }
     assert!(kit["by_hand"].as_array().unwrap().len() >= 2);

@@ -3,7 +3,7 @@
 use super::{Repo, child::QUICK};
 use mainstay_drivers::{
     runtime::ExecOutput,
-    storage::{Snapshot, SnapshotLabel},
+    storage::{LOG, Snapshot, SnapshotLabel},
 };
 use mainstay_model::{BackupId, Error, Result, Time};
 use serde::Deserialize;
@@ -21,7 +21,19 @@ struct Archives {
     archives: Vec<Archive>,
 }
 
-const PENDING: &str = "pending-";
+pub const PENDING: &str = "pending-";
+/// How the name of an archive begins in the repository of the WAL archive.
+pub const PART: &str = "log-";
+
+/// `None` for an archive that is neither a backup nor a part of the WAL archive.
+pub fn backup_of(name: &str) -> Option<BackupId> {
+    BackupId::parse(name.strip_prefix(PART).unwrap_or(name))
+}
+
+/// Whether the snapshot is in the repository of the WAL archive.
+pub fn is_part(snapshot: &str) -> bool {
+    snapshot.starts_with(PART) && backup_of(snapshot).is_some()
+}
 
 /// The name an archive has until it was read back.
 pub fn pending(backup: &BackupId) -> String {
@@ -39,12 +51,16 @@ impl Archive {
 
     /// `None` for an archive that is not a backup.
     pub fn backup(&self) -> Option<BackupId> {
-        BackupId::parse(&self.name)
+        backup_of(&self.name)
+    }
+
+    pub fn has_wal(&self) -> bool {
+        serde_json::from_str::<SnapshotLabel>(&self.comment).is_ok_and(|label| label.kind == LOG)
     }
 }
 
 /// Borg tells local times, and for our runs UTC is local.
-fn parse_time(text: &str) -> Result<Time> {
+pub fn parse_time(text: &str) -> Result<Time> {
     let civil: jiff::civil::DateTime = text.parse().map_err(Error::internal)?;
     let zoned = civil.to_zoned(jiff::tz::TimeZone::UTC).map_err(Error::internal)?;
     Ok(zoned.timestamp().into())
@@ -69,8 +85,12 @@ pub fn published(all: &[Archive]) -> Result<Vec<Snapshot>> {
             .ok_or_else(|| Error::integrity(format!("the comment of archive {} was changed", archive.name)))?;
         list.push(Snapshot { id: archive.name.clone(), label, time: archive.time()? });
     }
+    Ok(oldest_first(list))
+}
+
+pub fn oldest_first(mut list: Vec<Snapshot>) -> Vec<Snapshot> {
     list.sort_by(|a, b| (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup)));
-    Ok(list)
+    list
 }
 
 /// How Borg is asked which archives there are.
@@ -86,10 +106,8 @@ impl Repo {
         all_of(&self.run(&LIST, std::slice::from_ref(&self.url), QUICK).await?)
     }
 
-    /// Fails with `NotFound` for what is no published backup.
-    pub async fn published(&self, snapshot: &str) -> Result<Archive> {
-        let all = self.archives().await?;
-        let found = all.into_iter().find(|a| a.name == snapshot && a.backup().is_some());
-        found.ok_or_else(|| Error::not_found("snapshot", snapshot))
+    /// The name of a published archive, which is the id of its snapshot.
+    pub fn name_of(&self, backup: &BackupId) -> String {
+        if self.is_log { format!("{PART}{backup}") } else { backup.to_string() }
     }
 }

@@ -122,6 +122,10 @@ impl Borg {
         Ok(known.insert(id).clone())
     }
 
+    pub(super) fn labels(&self) -> PathBuf {
+        self.base.join("labels")
+    }
+
     fn runs(&self) -> PathBuf {
         self.base.join("runs")
     }

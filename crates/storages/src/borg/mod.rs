@@ -12,7 +12,7 @@
 //! `extract` gives the same bytes.
 //!
 //! Borg has one passphrase for a repository: Mainstay's own key of it. How a recovery key opens it
-//! all the same is told in [`keys`].
+//! all the same is told in [`keys`]. The WAL archive has a repository of its own: see [`log`].
 
 mod address;
 mod archives;
@@ -21,6 +21,8 @@ mod child;
 mod full;
 mod index;
 mod keys;
+mod labels;
+mod log;
 mod pipe;
 mod plain;
 mod put;
@@ -36,24 +38,26 @@ use crate::{
     place::{local, quoted},
     pool::{Lane, Pool},
     rate_limiter::RateLimiter,
+    source::admit_label,
 };
 use address::Address;
 use async_trait::async_trait;
 use child::QUICK;
 use index::Index;
+use log::Log;
 use mainstay_drivers::{
     engine::Chunking,
     progress::Progress,
     storage::{
-        BorgPlace, Depth, Described, Keys, RepositoryKeys, RepositoryRef, Sink, Snapshot, SnapshotEntry, SnapshotLabel, Source, Spot,
+        BorgPlace, Depth, Described, Keys, LOG, RepositoryKeys, RepositoryRef, Sink, Snapshot, SnapshotEntry, SnapshotLabel, Source, Spot,
         Storage, StorageReport, StorageSpec, StorageUsage, Stored,
     },
 };
-use mainstay_model::{ClusterId, Kind, Result, Secret, backup::Facts};
+use mainstay_model::{ClusterId, Error, Kind, Result, Secret, backup::Facts};
 use plain::Plain;
 use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
+    collections::{HashMap, HashSet},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, atomic::AtomicBool},
 };
 use tokio::sync::{OnceCell, RwLock};
 
@@ -69,11 +73,31 @@ pub struct Repositories {
 #[derive(Default)]
 struct Site {
     gate: Arc<RwLock<()>>,
-    /// Ways in that were found to open it, and the passphrase they lead to.
-    opened: Mutex<HashMap<[u8; 32], Secret>>,
+    /// Ways in that were found to open it.
+    opened: Mutex<HashMap<[u8; 32], Opened>>,
     append_only: OnceCell<bool>,
     /// There was no room when something was last written.
     full: AtomicBool,
+    /// The site of the repository with the WAL archive, which uses `parts` in place of `gate`.
+    log: OnceLock<Arc<Site>>,
+    parts: Arc<tokio::sync::Mutex<log::State>>,
+    /// Parts of the WAL archive that earlier versions stored beside the backups.
+    old_parts: Mutex<HashSet<String>>,
+}
+
+/// A key that opened a repository, and the passphrase that it leads to.
+struct Opened {
+    key: Secret,
+    passphrase: Secret,
+}
+
+impl Site {
+    /// With other credentials a repository is opened anew, but not while a backup uses it: the WAL archive would wait for that.
+    fn passphrase(&self, handle: &[u8; 32], key: &Secret) -> Option<Secret> {
+        let opened = lock(&self.opened);
+        let by_key = || opened.values().find(|opened| opened.key == *key && self.gate.try_write().is_err());
+        opened.get(handle).or_else(by_key).map(|opened| opened.passphrase.clone())
+    }
 }
 
 fn spot(repository: &RepositoryRef) -> Spot {
@@ -100,6 +124,7 @@ struct Repo {
     pace: Arc<RateLimiter>,
     /// How many runs at once have the bandwidth together.
     shares: u32,
+    is_log: bool,
 }
 
 impl Repositories {
@@ -147,6 +172,7 @@ impl Repositories {
             chunking: repository.chunking,
             pace,
             shares: repository.storage.limits.parallel.unwrap_or(1),
+            is_log: false,
         })
     }
 
@@ -154,9 +180,9 @@ impl Repositories {
         let repo = self.repo(repository, place, pace)?;
         let handle = crate::handle_of(repository)?;
         let keys = repository.keys.clone();
-        let known = lock(&repo.site.opened).get(&handle).cloned();
+        let known = repo.site.passphrase(&handle, &keys.own);
         if let Some(passphrase) = known.filter(|_| repo.address.may_hold(&repo.url)) {
-            return Ok(Arc::new(BorgStorage { repo: Repo { passphrase, ..repo }, keys }));
+            return Ok(Arc::new(BorgStorage::new(Repo { passphrase, ..repo }, keys)));
         }
         let alone = repo.site.gate.clone().write_owned().await;
         let repo = repo.opened(&keys, way).await?;
@@ -164,9 +190,9 @@ impl Repositories {
             self.noted(&repo, repository).await;
             repo.set_aside().await;
         }
-        lock(&repo.site.opened).insert(handle, repo.passphrase.clone());
+        lock(&repo.site.opened).insert(handle, Opened { key: keys.own.clone(), passphrase: repo.passphrase.clone() });
         drop(alone);
-        Ok(Arc::new(BorgStorage { repo, keys }))
+        Ok(Arc::new(BorgStorage::new(repo, keys)))
     }
 
     /// A backup that is missing in the index still works, but is harder to find after a disaster. The next opening
@@ -230,6 +256,7 @@ impl Repo {
                 (self, there)
             }
         };
+        lock(&repo.site.old_parts).extend(there.iter().filter(|archive| archive.has_wal()).map(|archive| archive.name.clone()));
         if way != Way::AsItIs {
             repo.add(keys, &there).await?;
         }
@@ -258,63 +285,102 @@ impl Repo {
 
 struct BorgStorage {
     repo: Repo,
+    log: Log,
     /// As it was opened with.
     keys: RepositoryKeys,
+}
+
+impl BorgStorage {
+    fn new(repo: Repo, keys: RepositoryKeys) -> BorgStorage {
+        BorgStorage { log: Log::beside(&repo), repo, keys }
+    }
+
+    fn repo_of(&self, snapshot: &str) -> &Repo {
+        if archives::is_part(snapshot) { &self.log.repo } else { &self.repo }
+    }
+
+    /// Runs `work` when the snapshot's repository can be read.
+    async fn reading<T>(&self, snapshot: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+        if archives::is_part(snapshot) {
+            return self.log.alone(work).await;
+        }
+        let _with_others = self.repo.site.gate.read().await;
+        self.repo.noticed(work.await)
+    }
+
+    async fn contents(&self, snapshot: &str) -> Result<read::Contents> {
+        self.reading(snapshot, read::contents(self.repo_of(snapshot), snapshot)).await
+    }
 }
 
 #[async_trait]
 impl Storage for BorgStorage {
     async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
+        admit_label(label)?;
+        if label.kind == LOG && self.repo.noticed(self.log.prepare(&self.repo).await)? {
+            return self.log.put(label, source, progress).await;
+        }
         let _alone = self.repo.site.gate.write().await;
         self.repo.noticed(put::put(&self.repo, label, source, progress).await)
     }
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
-        let _with_others = self.repo.site.gate.read().await;
-        let held = self.repo.noticed(read::contents(&self.repo, snapshot).await)?;
+        let held = self.contents(snapshot).await?;
         Ok(held.files.into_iter().map(|f| f.entry).collect())
     }
 
     async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
-        let _with_others = self.repo.site.gate.read().await;
-        self.repo.noticed(read::get(&self.repo, snapshot, sink, progress).await)
+        self.reading(snapshot, read::get(self.repo_of(snapshot), snapshot, sink, progress)).await
     }
 
     async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)> {
-        let _with_others = self.repo.site.gate.read().await;
-        let record = self.repo.noticed(read::contents(&self.repo, snapshot).await)?.record;
+        let record = self.contents(snapshot).await?.record;
         Ok((record.label, record.facts))
     }
 
     async fn describe(&self, snapshot: &str) -> Result<Described> {
-        let _with_others = self.repo.site.gate.read().await;
-        let record = self.repo.noticed(read::contents(&self.repo, snapshot).await)?.record;
+        let record = self.contents(snapshot).await?.record;
         Ok(Described { label: record.label, facts: record.facts, data_bytes: record.data_bytes })
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
         let _with_others = self.repo.site.gate.read().await;
-        archives::published(&self.repo.noticed(self.repo.archives().await)?)
+        let backups = archives::published(&self.repo.noticed(self.repo.archives().await)?)?;
+        Ok(archives::oldest_first([backups, self.log.list().await?].concat()))
     }
 
     async fn verify(&self, snapshot: &str, depth: Depth, progress: &Progress) -> Result<u64> {
+        if archives::is_part(snapshot) {
+            return self.log.verify(snapshot, depth, progress).await;
+        }
         let _alone = self.repo.site.gate.write().await;
         self.repo.noticed(read::verify(&self.repo, snapshot, depth, progress).await)
     }
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
-        let _alone = self.repo.site.gate.write().await;
-        self.repo.noticed(upkeep::delete(&self.repo, snapshots).await)
+        let (parts, rest): (Vec<String>, Vec<String>) = snapshots.iter().cloned().partition(|snapshot| archives::is_part(snapshot));
+        self.log.delete(&parts).await?;
+        if rest.is_empty() {
+            return Ok(());
+        }
+        // An upload of WAL deletes the part that it replaced, and must not wait for a backup.
+        let is_wal = rest.iter().all(|snapshot| lock(&self.repo.site.old_parts).contains(snapshot));
+        let busy = |_| Error::unavailable(trouble::LOCKED, format!("{} is in use; old WAL is deleted from it later", self.repo.url));
+        let _alone = if is_wal { self.repo.site.gate.try_write().map_err(busy)? } else { self.repo.site.gate.write().await };
+        self.repo.noticed(upkeep::delete(&self.repo, &rest).await)
     }
 
     async fn prune(&self) -> Result<u64> {
+        let of_log = self.log.prune().await;
         let _alone = self.repo.site.gate.write().await;
-        self.repo.noticed(upkeep::prune(&self.repo).await)
+        Ok(self.repo.noticed(upkeep::prune(&self.repo).await)? + of_log?)
     }
 
     async fn usage(&self) -> Result<StorageUsage> {
         let _with_others = self.repo.site.gate.read().await;
-        self.repo.noticed(upkeep::usage(&self.repo).await)
+        let backups = self.repo.noticed(upkeep::usage(&self.repo).await)?;
+        let log = self.log.usage().await?;
+        Ok(StorageUsage { repository_bytes: backups.repository_bytes + log.repository_bytes, snapshots: backups.snapshots + log.snapshots })
     }
 
     /// Of a repository on another host nothing is known: Borg has no word for it.
@@ -348,8 +414,10 @@ impl Storage for BorgStorage {
             lines.push(format!("(umask 077 && borg extract --stdout {from} {} > {})", keys::FILE, quoted(&passphrase)));
             lines.push(open_with(&passphrase));
         }
+        let repo = self.repo_of(snapshot);
         lines.push(format!("borg check --verify-data {}", quoted(&repo.url)));
         lines.push(format!("mkdir -p {target} && (cd {target} && borg extract {})", quoted(&repo.archive(snapshot))));
+        lines.push(format!("# With point-in-time recovery, the same passphrase opens the WAL archive in {}", self.log.repo.url));
         lines
     }
 
@@ -364,7 +432,7 @@ impl Keys for BorgStorage {
         let _alone = self.repo.site.gate.write().await;
         self.repo.noticed(self.repo.keep_only(keys).await)?;
         // A repository that was opened with a removed key must be opened again.
-        lock(&self.repo.site.opened).clear();
+        lock(&self.repo.site.opened).retain(|_, opened| opened.key == keys.own);
         Ok(())
     }
 
@@ -385,5 +453,9 @@ impl Keys for BorgStorage {
     async fn key_export(&self) -> Result<Option<Secret>> {
         let _with_others = self.repo.site.gate.read().await;
         self.repo.noticed(self.repo.key_export().await).map(Some)
+    }
+
+    async fn log_key_export(&self) -> Result<Option<Secret>> {
+        self.log.key_export().await
     }
 }

@@ -24,14 +24,14 @@ use super::{
 use crate::{
     pool::Lane,
     record::{self, Listed, Record},
-    source::{Order, Pending, Tally, Ticket, admit_label},
+    source::{Order, Pending, Tally, Ticket},
 };
 use mainstay_drivers::{
     engine::Chunking,
     progress::Progress,
     storage::{Entry, EntryKind, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Stored},
 };
-use mainstay_model::{Error, ErrorCode, Result, Time, backup::Check, text};
+use mainstay_model::{Error, ErrorCode, Kind, Result, Time, backup::Check, text};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use std::{
@@ -55,7 +55,6 @@ impl Drop for Abandon {
 }
 
 pub async fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
-    admit_label(label)?;
     let provisional = pending(&label.backup);
     let there = repo.archives().await?;
     if there.iter().any(|a| a.name == label.backup.as_str()) {
@@ -64,12 +63,19 @@ pub async fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, pr
     if there.iter().any(|a| a.name == provisional) {
         upkeep::drop_archives(repo, std::slice::from_ref(&provisional)).await?;
     }
+    let written = write(repo, label, source, progress).await;
+    written.map(|(stored, _)| stored)
+}
+
+/// Stores a snapshot of which the repository has no archive yet. Also returns the compressed size of all its chunks.
+pub async fn write(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<(Stored, u64)> {
+    let provisional = pending(&label.backup);
     let abandon = Abandon(Arc::default());
     let tally = Tally::new(progress, abandon.0.clone());
     progress.say("reading");
     progress.total(source.expected_bytes().unwrap_or(0));
     let fed = create(repo, label, source, &tally).await?;
-    let checked = read_back(repo, &provisional, &fed, progress, &tally).await;
+    let checked = read_back(repo, &provisional, &fed, progress, &tally).await.map_err(|e| with_remedy(repo, e));
     if let Err(e) = checked.as_ref().map_err(Clone::clone).and(tally.verdict()) {
         // It counts for nothing as it is; taking it away is only tidy.
         if let Err(left) = upkeep::drop_archives(repo, &[provisional]).await {
@@ -78,20 +84,29 @@ pub async fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, pr
         return Err(e);
     }
     let verified_at = Time::from(jiff::Timestamp::now());
-    repo.run(&["rename"], &[repo.archive(&provisional), label.backup.to_string()], QUICK).await?;
-    let mut stored = stored(label, &fed.record, fed.added_bytes, verified_at);
+    repo.run(&["rename"], &[repo.archive(&provisional), repo.name_of(&label.backup)], QUICK).await?;
+    let mut stored = stored(repo.name_of(&label.backup), &fed.record, fed.stats.deduplicated_size, verified_at);
     stored.checks.push(checked?);
-    Ok(stored)
+    Ok((stored, fed.stats.compressed_size))
+}
+
+/// Borg does not store a chunk again that it believes it has, so another attempt would fail in the same way.
+fn with_remedy(repo: &Repo, mut e: Error) -> Error {
+    if e.kind == Kind::Integrity && !repo.is_log {
+        let remedy = format!("New backups reuse damaged data and fail until you run: borg check --repair --verify-data {}", repo.url);
+        e.message = format!("{}. {remedy}", e.message);
+    }
+    e
 }
 
 /// The same backup, when an earlier call published it and its reply was lost.
-async fn already(repo: &Repo, label: &SnapshotLabel) -> Result<Stored> {
-    let name = label.backup.as_str();
-    let (contents, archive) = (read::contents(repo, name).await?, repo.published(name).await?);
-    let out = repo.run(&["info", "--json"], &[repo.archive(name)], QUICK).await?;
+pub async fn already(repo: &Repo, label: &SnapshotLabel) -> Result<Stored> {
+    let name = repo.name_of(&label.backup);
+    let contents = read::contents(repo, &name).await?;
+    let out = repo.run(&["info", "--json"], &[repo.archive(&name)], QUICK).await?;
     let info: Info = serde_json::from_slice(&out.stdout).map_err(Error::internal)?;
-    let added = info.archives.iter().map(|a| a.stats.deduplicated_size).sum();
-    let mut stored = stored(label, &contents.record, added, archive.time()?);
+    let archive = info.archives.first().ok_or_else(|| Error::not_found("snapshot", &name))?;
+    let mut stored = stored(name, &contents.record, archive.stats.deduplicated_size, archives::parse_time(&archive.end)?);
     stored.checks.push(Check::new("read_back", true, "read back and compared by an earlier attempt"));
     Ok(stored)
 }
@@ -104,10 +119,12 @@ struct Info {
 #[derive(Deserialize)]
 struct Sizes {
     stats: Stats,
+    end: String,
 }
 
 #[derive(Deserialize)]
 struct Stats {
+    compressed_size: u64,
     deduplicated_size: u64,
 }
 
@@ -117,9 +134,9 @@ struct Created {
     archive: Sizes,
 }
 
-fn stored(label: &SnapshotLabel, record: &Record, added_bytes: u64, verified_at: Time) -> Stored {
+fn stored(snapshot: String, record: &Record, added_bytes: u64, verified_at: Time) -> Stored {
     Stored {
-        snapshot: label.backup.to_string(),
+        snapshot,
         facts: record.facts.clone(),
         data_bytes: record.data_bytes,
         added_bytes,
@@ -133,7 +150,7 @@ fn stored(label: &SnapshotLabel, record: &Record, added_bytes: u64, verified_at:
 pub struct Fed {
     record: Record,
     files: Vec<Listed>,
-    added_bytes: u64,
+    stats: Stats,
 }
 
 async fn create(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, tally: &Arc<Tally>) -> Result<Fed> {
@@ -163,7 +180,7 @@ async fn create(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, tal
     let feed = move |line: &Line| Feed::open(&at, line, &tally, &into)?.run(label, source);
     let ((record, files), out) = repo.beside(&room, args, (Lane::Write, over), feed).await?;
     let created: Created = serde_json::from_slice(&out.stdout).map_err(Error::internal)?;
-    Ok(Fed { record, files, added_bytes: created.archive.stats.deduplicated_size })
+    Ok(Fed { record, files, stats: created.archive.stats })
 }
 
 impl Repo {

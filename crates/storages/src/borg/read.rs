@@ -3,6 +3,7 @@
 
 use super::{
     Repo,
+    archives::backup_of,
     pipe::{Line, Over, Reader},
     trouble::{NO_REPOSITORY, broken},
 };
@@ -16,7 +17,7 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{Depth, FileSink, Sink, SnapshotEntry, SnapshotEntryKind},
 };
-use mainstay_model::{BackupId, Error, Kind, Result};
+use mainstay_model::{Error, Kind, Result};
 use sha2::{Digest, Sha256};
 use std::{
     collections::HashMap,
@@ -68,6 +69,8 @@ async fn export<T: Send + 'static>(
     mut state: T,
     each: impl Fn(&mut T, &Path, &mut dyn Read) -> Result<()> + Send + 'static,
 ) -> Result<T> {
+    // Uploads wait for this run, so it must not queue behind the reading of backups.
+    let lane = if repo.is_log && matches!(lane, Lane::Read | Lane::Quiet) { Lane::Ask } else { lane };
     let room = repo.room().await?;
     let pipe = room.pipe("out")?;
     let mut args = vec!["export-tar".to_owned(), repo.archive(archive), "../out".into()];
@@ -141,7 +144,7 @@ fn read_error(e: io::Error) -> Error {
 pub async fn contents(repo: &Repo, snapshot: &str) -> Result<Contents> {
     // Each run of Borg costs a login and two starts of Python: that there is such an archive is not asked before.
     let missing = || Error::not_found("snapshot", snapshot);
-    BackupId::parse(snapshot).ok_or_else(missing)?;
+    let backup = backup_of(snapshot).ok_or_else(missing)?;
     let names = [record::LIST, record::NAME];
     let (over, _guard) = to_its_end();
     let found = export(repo, snapshot, &names, (Lane::Ask, over), HashMap::<PathBuf, Vec<u8>>::new(), |found, path, file| {
@@ -157,7 +160,7 @@ pub async fn contents(repo: &Repo, snapshot: &str) -> Result<Contents> {
         found.get(Path::new(name)).ok_or_else(none)
     };
     let record = Record::from_json(part(record::NAME)?)?;
-    if record.label.backup.as_str() != snapshot {
+    if record.label.backup != backup {
         return Err(Error::integrity(format!("archive {snapshot} has the record of backup {}", record.label.backup)));
     }
     let files = record::from_lines(part(record::LIST)?, snapshot)?;
@@ -230,8 +233,8 @@ pub async fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progre
     progress.say("checking the structure");
     let contents = contents(repo, snapshot).await?;
     let only = format!("--glob-archives={snapshot}");
-    // It needs room to write; there all data is read instead.
-    if !repo.is_full() {
+    // It needs room to write; there all data is read instead. It goes through the whole index, for which uploads of WAL cannot wait.
+    if !repo.is_full() && !repo.is_log {
         repo.run(&["check", "--archives-only", &only], std::slice::from_ref(&repo.url), super::child::LONG).await?;
     }
     if depth == Depth::Structure {

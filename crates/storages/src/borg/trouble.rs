@@ -35,6 +35,10 @@ pub fn is_append_only(e: &Error) -> bool {
     e.inside.as_deref().is_some_and(|text| text.contains("append-only"))
 }
 
+pub fn no_repository(url: &str) -> Error {
+    Error::new(Kind::NotFound, NO_REPOSITORY, format!("no Borg repository at {url}"))
+}
+
 pub fn is_broken_pipe(e: &Error) -> bool {
     e.code == BROKEN
 }
@@ -85,7 +89,7 @@ fn error(verb: &str, url: &str, id: &str, text: &str, status: i32) -> Error {
     let class = id.rsplit('.').next().unwrap_or(id);
     match class {
         "DoesNotExist" if id.starts_with("Archive") => Error::not_found("snapshot", url),
-        "DoesNotExist" | "ParentPathDoesNotExist" => Error::new(Kind::NotFound, NO_REPOSITORY, format!("no Borg repository at {url}")),
+        "DoesNotExist" | "ParentPathDoesNotExist" => no_repository(url),
         "PassphraseWrong" => Error::forbidden(format!(
             "the Borg repository at {url} cannot be opened with Mainstay's key; it belongs to another installation, or its passphrase \
              was changed: change it back with borg key change-passphrase"

@@ -9,6 +9,7 @@ use super::{
     address::Address,
     archives::Archive,
     child::{LONG, QUICK},
+    log::Log,
     trouble,
 };
 use crate::{
@@ -61,10 +62,14 @@ pub fn append_only(repo: &Repo, what: &str) -> Error {
 /// compact either.
 pub async fn is_append_only(repo: &Repo) -> Result<bool> {
     if let Address::Local(_) = *repo.address {
-        return Ok(says_append_only(Path::new(&repo.url)));
+        return Ok(is_append_only_here(repo));
     }
     let found = repo.site.append_only.get_or_try_init(|| async { compact(repo).await.map(|freed| freed.is_none()) }).await?;
     Ok(*found)
+}
+
+pub fn is_append_only_here(repo: &Repo) -> bool {
+    !repo.address.is_far() && says_append_only(Path::new(&repo.url))
 }
 
 fn says_append_only(path: &Path) -> bool {
@@ -80,12 +85,15 @@ const SILENT: u32 = 8;
 /// Bytes given back; `None` where nothing was compacted because that is not allowed.
 async fn compact(repo: &Repo) -> Result<Option<u64>> {
     for _ in 0..SILENT {
-        let out = repo.make_room(&["compact", "--info"], std::slice::from_ref(&repo.url)).await?;
-        if let Some(bytes) = freed(&out) {
+        if let Some(bytes) = compact_once(repo).await? {
             return Ok(Some(bytes));
         }
     }
     Ok(None)
+}
+
+pub async fn compact_once(repo: &Repo) -> Result<Option<u64>> {
+    Ok(freed(&repo.make_room(&["compact", "--info"], std::slice::from_ref(&repo.url)).await?))
 }
 
 fn freed(out: &ExecOutput) -> Option<u64> {
@@ -134,22 +142,26 @@ struct CacheStats {
     unique_csize: u64,
 }
 
-pub async fn usage(repo: &Repo) -> Result<StorageUsage> {
+pub async fn stored_bytes(repo: &Repo) -> Result<u64> {
     let out = repo.run(&["info", "--json"], std::slice::from_ref(&repo.url), QUICK).await?;
     let info: Info = serde_json::from_slice(&out.stdout).map_err(Error::internal)?;
-    let snapshots = repo.archives().await?.iter().filter(|a| a.backup().is_some()).count() as u64;
-    Ok(StorageUsage { repository_bytes: info.cache.stats.unique_csize, snapshots })
+    Ok(info.cache.stats.unique_csize)
 }
 
-/// Removes the whole repository, its further keys first. On this host that needs no key, and each is
+pub async fn usage(repo: &Repo) -> Result<StorageUsage> {
+    let repository_bytes = stored_bytes(repo).await?;
+    let snapshots = repo.archives().await?.iter().filter(|a| a.backup().is_some()).count() as u64;
+    Ok(StorageUsage { repository_bytes, snapshots })
+}
+
+/// Removes the whole repository, its WAL archive and its further keys first. On this host that needs no key, and each is
 /// renamed before it is removed.
 pub async fn destroy(repo: Repo, keys: &RepositoryKeys) -> Result<()> {
     if let Address::Local(_) = *repo.address {
-        let path = Path::new(&repo.url).to_owned();
-        if says_append_only(&path) {
-            return Err(append_only(&repo, "it was not deleted"));
+        if !is_append_only_here(&repo) {
+            Log::beside(&repo).destroy().await?;
         }
-        return repo.pool.run(Lane::Ask, move |_| remove_directories(&path)).await;
+        return destroy_here(&repo).await;
     }
     let repo = match repo.opened(keys, crate::Way::AsItIs).await {
         Err(e) if e.kind == Kind::NotFound => return Ok(()),
@@ -158,11 +170,20 @@ pub async fn destroy(repo: Repo, keys: &RepositoryKeys) -> Result<()> {
     if is_append_only(&repo).await? {
         return Err(append_only(&repo, "it was not deleted"));
     }
+    Log::beside(&repo).destroy().await?;
     repo.drop_keys().await?;
     match repo.run(&["delete"], std::slice::from_ref(&repo.url), LONG).await {
         Err(e) if e.kind == Kind::NotFound => Ok(()),
         done => done.map(drop),
     }
+}
+
+pub async fn destroy_here(repo: &Repo) -> Result<()> {
+    if is_append_only_here(repo) {
+        return Err(append_only(repo, "it was not deleted"));
+    }
+    let path = Path::new(&repo.url).to_owned();
+    repo.pool.run(Lane::Ask, move |_| remove_directories(&path)).await
 }
 
 fn remove_directories(path: &Path) -> Result<()> {

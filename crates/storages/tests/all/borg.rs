@@ -1,5 +1,7 @@
 //! Borg repositories against Borg itself, against damage, and against interruption.
 
+mod log;
+
 use crate::common::{borg::*, *};
 use mainstay_drivers::{engine::Chunking, progress::Progress, storage::*};
 use mainstay_model::{BackupId, Error, Kind, Secret};
@@ -101,19 +103,44 @@ async fn no_process_shows_the_passphrase() {
     assert!(seen.load(Ordering::SeqCst), "borg was not seen at work");
 }
 
+/// Flips a bit in the largest segment, and returns that.
+fn damage(repository: &Path) -> PathBuf {
+    let segments = fs::read_dir(repository.join("data/0")).unwrap().flatten().map(|e| e.path());
+    let largest = segments.max_by_key(|p| p.metadata().unwrap().len()).unwrap();
+    let mut bytes = fs::read(&largest).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(&largest, bytes).unwrap();
+    largest
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_backup_builds_on_damage_until_it_is_repaired() {
+    let Some(bed) = bed().await else { return };
+    let data = || list([file("big", noise(3, 4 << 20))]);
+    let old = bed.storage.put(&label(), data(), &quiet()).await.unwrap();
+    damage(&bed.url());
+    let restarted = storages(bed.dir.path()).open(&bed.reference, true).await.unwrap();
+    let error = restarted.put(&label(), data(), &quiet()).await.unwrap_err();
+    assert!(error.kind == Kind::Integrity && error.message.contains("borg check --repair --verify-data"), "{error:?}");
+    assert_eq!(restarted.list().await.unwrap().len(), 1);
+    let mut repair = command("borg");
+    repair.args(["check", "--repair", "--verify-data"]).arg(bed.url()).env("BORG_CHECK_I_KNOW_WHAT_I_AM_DOING", "YES");
+    let repaired = repair.env("BORG_BASE_DIR", bed.dir.path().join("person")).env("BORG_PASSPHRASE", OWN).output().unwrap();
+    assert!(repaired.status.success(), "{}", text(&repaired));
+    let new = restarted.put(&label(), data(), &quiet()).await.unwrap();
+    restarted.verify(&new.snapshot, Depth::Data, &quiet()).await.unwrap();
+    // Borg has put zeroes in place of what it lost.
+    assert_eq!(restarted.verify(&old.snapshot, Depth::Data, &quiet()).await.unwrap_err().kind, Kind::Integrity);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_segment_fails_verification_and_borgs_own_check() {
     let Some(bed) = bed().await else { return };
     let stored = bed.storage.put(&label(), list([file("big", noise(3, 4 << 20))]), &quiet()).await.unwrap();
     bed.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
     assert!(bed.stock(&["check", "--verify-data", "REPO"]).status.success());
-    let mut segments: Vec<PathBuf> = fs::read_dir(bed.url().join("data/0")).unwrap().flatten().map(|e| e.path()).collect();
-    segments.sort_by_key(|p| p.metadata().unwrap().len());
-    let largest = segments.pop().unwrap();
-    let mut bytes = fs::read(&largest).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
-    fs::write(&largest, bytes).unwrap();
+    let largest = damage(&bed.url());
     let error = bed.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err();
     assert_eq!(error.kind, Kind::Integrity, "{error:?}");
     let segment = largest.file_name().unwrap().to_str().unwrap();

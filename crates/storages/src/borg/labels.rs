@@ -1,0 +1,48 @@
+//! A cache of the labels of a repository's archives, one file for each. Borg needs a round trip for each label, during which no WAL
+//! can be stored. Whatever is missing here is read from the repository again, so errors only cost time.
+
+use super::room::private_dir;
+use mainstay_drivers::storage::Snapshot;
+use sha2::{Digest, Sha256};
+use std::{
+    collections::{HashMap, HashSet},
+    fs,
+    path::PathBuf,
+};
+
+#[derive(Clone)]
+pub struct Labels(PathBuf);
+
+impl Labels {
+    pub fn new(all: PathBuf, url: &str) -> Labels {
+        Labels(all.join(hex::encode(&Sha256::digest(url)[..16])))
+    }
+
+    pub fn write(&self, snapshot: &Snapshot) {
+        if let (Ok(()), Ok(json)) = (private_dir(&self.0), serde_json::to_vec(snapshot)) {
+            let _ = fs::write(self.0.join(&snapshot.id), json);
+        }
+    }
+
+    /// Returns the labels of these archives, and removes all others.
+    pub fn retain(&self, names: &[String]) -> HashMap<String, Snapshot> {
+        let names: HashSet<&String> = names.iter().collect();
+        let mut known = HashMap::new();
+        for file in fs::read_dir(&self.0).into_iter().flatten().flatten() {
+            let snapshot = fs::read(file.path()).ok().and_then(|json| serde_json::from_slice::<Snapshot>(&json).ok());
+            match snapshot.filter(|snapshot| names.contains(&snapshot.id)) {
+                Some(snapshot) => drop(known.insert(snapshot.id.clone(), snapshot)),
+                None => drop(fs::remove_file(file.path())),
+            }
+        }
+        known
+    }
+
+    pub fn remove(&self, name: &str) {
+        let _ = fs::remove_file(self.0.join(name));
+    }
+
+    pub fn remove_all(&self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
