@@ -132,3 +132,25 @@ async fn the_doctor_tries_all_a_backup_needs_and_leaves_nothing() {
     let report = storages.check(&server.spec()).await.unwrap();
     assert_eq!(report.rows.iter().filter(|r| r.failed()).map(|r| r.name.as_str()).collect::<Vec<_>>(), ["reach"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_throttled_backup_lets_small_requests_pass() {
+    let Some(server) = SftpServer::start() else { return };
+    let mut reference = server.reference(PAGES);
+    let storages = OpenStorages::new();
+    let storage = storages.open(&reference, true).await.unwrap();
+    let small = storage.put(&label(), list([file("a", noise(1, 1000))]), &quiet()).await.unwrap();
+    reference.storage.limits.bandwidth = Some(100_000);
+    storages.limit(&reference.storage);
+    let before = storage.moved();
+    let backups = storage.clone();
+    let backup = tokio::spawn(async move { backups.put(&label(), list([file("big", noise(2, 24 << 20))]), &quiet()).await });
+    mainstay_testkit::eventually("the backup sends packs", async || storage.moved() > before + 200_000).await;
+    // One transfer has up to 2 MiB on its way, which take 20 s at this rate.
+    let read = tokio::time::timeout(Duration::from_secs(15), storage.facts(&small.snapshot)).await;
+    assert!(!backup.is_finished());
+    reference.storage.limits.bandwidth = None;
+    storages.limit(&reference.storage);
+    backup.await.unwrap().unwrap();
+    assert_eq!(read.expect("small requests wait behind the backup").unwrap().1, facts());
+}

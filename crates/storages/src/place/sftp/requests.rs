@@ -80,15 +80,19 @@ async fn fill(s: &Session, handle: &str, content: &[Bytes]) -> Outcome<()> {
             at += packet.len() as u64;
         }
     }
-    let send = |(at, packet): (u64, &[u8])| {
-        let packet = packet.to_vec();
-        async move {
-            s.pace.pass(packet.len(), || s.heard.touch()).await;
-            s.pace.meter.sent(packet.len());
-            s.sftp.write(handle, at, packet).await.map(drop)
-        }
+    let send = |(at, packet): (u64, Vec<u8>)| async move {
+        s.pace.meter.sent(packet.len());
+        s.sftp.write(handle, at, packet).await.map(drop)
     };
-    stream::iter(packets).map(send).buffered(AT_ONCE).try_collect().await
+    let packets = stream::iter(packets).map(|(at, packet)| (at, packet.to_vec()));
+    packets.then(|packet| paced(s, packet.1.len(), packet)).map(send).buffered(AT_ONCE).try_collect().await
+}
+
+/// Returns `request` when the bandwidth allows its bytes. A transfer waits for one request at a time: if it booked all that may be
+/// on their way, every small request of others would queue behind megabytes.
+async fn paced<T>(s: &Session, bytes: usize, request: T) -> T {
+    s.pace.pass(bytes, || s.heard.touch()).await;
+    request
 }
 
 /// Up to `length` bytes: fewer where the file ends.
@@ -98,7 +102,8 @@ pub async fn read(s: &Session, path: &str, offset: u64, length: usize) -> Outcom
         let from = n * PACKET;
         (offset + from as u64, PACKET.min(length - from))
     });
-    let got: Outcome<Vec<Bytes>> = stream::iter(pieces).map(|(at, size)| piece(s, &handle, at, size)).buffered(AT_ONCE).try_collect().await;
+    let pieces = stream::iter(pieces).then(|(at, size)| paced(s, size, (at, size)));
+    let got: Outcome<Vec<Bytes>> = pieces.map(|(at, size)| piece(s, &handle, at, size)).buffered(AT_ONCE).try_collect().await;
     s.sftp.close(handle.as_str()).await?;
     let mut whole = BytesMut::with_capacity(length);
     for piece in got? {
@@ -113,7 +118,6 @@ pub async fn read(s: &Session, path: &str, offset: u64, length: usize) -> Outcom
 /// A server may answer with less than it was asked for without being at the end.
 async fn piece(s: &Session, handle: &str, offset: u64, size: usize) -> Outcome<Bytes> {
     let mut bytes = BytesMut::with_capacity(size);
-    s.pace.pass(size, || s.heard.touch()).await;
     while bytes.len() < size {
         match s.sftp.read(handle, offset + bytes.len() as u64, (size - bytes.len()) as u32).await {
             Ok(data) if data.data.is_empty() => break,
