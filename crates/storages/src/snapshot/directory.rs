@@ -142,6 +142,9 @@ impl SnapshotDirectory {
         let Ok(path) = self.found(id) else { return Ok(()) };
         let aside = self.root.join(TMP).join(format!("removed-{:016x}", rand::random::<u64>()));
         make_dir(&self.root.join(TMP))?;
+        // Every upload of WAL sweeps, and would otherwise join in removing a large snapshot.
+        let held = File::open(&path).map_err(|e| trouble("removing", &path, e))?;
+        let _ = flock(&held, FlockOperation::NonBlockingLockExclusive);
         fs::rename(&path, &aside).map_err(|e| trouble("removing", &path, e))?;
         sync_dir(&self.root.join(NAMED))?;
         fs::remove_dir_all(&aside).map_err(|e| trouble("removing", &aside, e))
@@ -175,7 +178,7 @@ impl SnapshotDirectory {
     }
 
     /// A new directory to be filled, held so that no sweep takes it away.
-    pub fn stage(&self) -> Result<Staging> {
+    pub fn stage(&self, has_few_files: bool) -> Result<Staging> {
         make_dir(&self.root.join(TMP))?;
         let path = self.root.join(TMP).join(format!("{:032x}", rand::random::<u128>()));
         let named = |e| trouble("creating", &path, e);
@@ -183,7 +186,7 @@ impl SnapshotDirectory {
         let held = File::open(&path).map_err(named)?;
         flock(&held, FlockOperation::NonBlockingLockExclusive).map_err(|e| named(e.into()))?;
         make_dir(&path.join(FILES))?;
-        Ok(Staging { path, held, published: false })
+        Ok(Staging { path, held, has_few_files, published: false })
     }
 
     /// Gives it its name; `false` where that is taken.
@@ -203,6 +206,8 @@ impl SnapshotDirectory {
 pub struct Staging {
     pub path: PathBuf,
     held: File,
+    /// They are synced one by one: a sync of the file system waits for all that databases and restores have written.
+    has_few_files: bool,
     published: bool,
 }
 
@@ -212,7 +217,8 @@ impl Staging {
     }
 
     pub fn sync(&self) -> Result<()> {
-        rustix::fs::syncfs(&self.held).map_err(|e| trouble("syncing", &self.path, e.into()))
+        let synced = if self.has_few_files { sync_tree(&self.path) } else { rustix::fs::syncfs(&self.held).map_err(io::Error::from) };
+        synced.map_err(|e| trouble("syncing", &self.path, e))
     }
 
     /// What the snapshot says of itself; the seal last.
@@ -231,6 +237,18 @@ impl Drop for Staging {
             tracing::warn!("data of an unfinished snapshot stays until the next prune: {}", trouble("removing", &self.path, e));
         }
     }
+}
+
+fn sync_tree(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        match entry.file_type()? {
+            kind if kind.is_dir() => sync_tree(&entry.path())?,
+            kind if kind.is_file() => File::open(entry.path())?.sync_all()?,
+            _ => {}
+        }
+    }
+    File::open(dir)?.sync_all()
 }
 
 /// The name of a backup's snapshot, which is always the same.

@@ -12,7 +12,7 @@ use crate::{
 };
 use mainstay_drivers::{
     progress::Progress,
-    storage::{Entry, EntryKind, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Stored},
+    storage::{Entry, EntryKind, LOG, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Stored},
 };
 use mainstay_model::{Error, Result, Time, backup::Check, text::count};
 use rustix::fs::{Advice, fadvise};
@@ -37,7 +37,7 @@ pub fn put(
         return Ok(stored);
     }
     let tally = Tally::new(progress, abandoned);
-    let staging = shelf.stage()?;
+    let staging = shelf.stage(label.kind == LOG)?;
     let clones = Clones::new(&staging, &tally);
     let filled = Filling::new(&staging, &tally, &clones).run(label, source, progress);
     let closed = clones.close();

@@ -145,7 +145,8 @@ async fn damage_is_found_and_never_restored() {
         for name in ["a", "b"] {
             fs::write(live.join(name), noise(7, 300_000)).unwrap();
         }
-        let storage = OpenStorages::new().open(&at(&place), true).await.unwrap();
+        let reference = at(&place);
+        let storage = OpenStorages::new().open(&reference, true).await.unwrap();
         let stored = storage.put(&label(), Live::new(&live, &["a", "b"]), &quiet()).await.unwrap();
         let good = storage.put(&label(), Live::new(&live, &["a", "b"]), &quiet()).await.unwrap();
         let here = PathBuf::from(storage.manual_commands(&stored.snapshot, "", "out")[1].split(' ').nth(3).unwrap());
@@ -158,6 +159,15 @@ async fn damage_is_found_and_never_restored() {
         assert!(error.kind == Kind::Integrity && error.message.contains("/b is damaged"), "{error:?}");
         let error = storage.get(&stored.snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap_err();
         assert_eq!(error.kind, Kind::Integrity, "{error:?}");
+        // A new snapshot takes nothing from an earlier one, so a restart has nothing to forget.
+        let restarted = OpenStorages::new().open(&reference, true).await.unwrap();
+        for kind in ["manual", LOG] {
+            let expected = fs::read(live.join("b")).unwrap();
+            let newer = restarted.put(&SnapshotLabel { kind: kind.into(), ..label() }, Live::new(&live, &["b"]), &quiet()).await.unwrap();
+            let sink = Collect::default();
+            restarted.get(&newer.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
+            assert!(sink.0.lock().unwrap().files["b"] == expected);
+        }
         File::options().write(true).open(&damaged).unwrap().set_len(5).unwrap();
         assert_eq!(storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap_err().kind, Kind::Integrity);
         // Its own record, in another snapshot.
