@@ -20,9 +20,12 @@ use mainstay_model::{
 use mainstay_rpc::verbs::{HoldLog, KeepLog, KeptLog, ReceiveSpool, ReleaseLog, ResumeLog, SendSpool, StoredLog};
 use mainstay_store as store;
 
-/// A part is stored again with newer WAL added, until it has this many pieces or reaches a maximum age.
+/// A part is stored again with newer WAL added, and each time all of it is read. These limits bound that work. The next part begins
+/// with the last piece of this one, so while there is only one piece, nothing is gained by ending it early.
 const PIECES: u64 = 32;
 const GROW_SECONDS: i64 = 3600;
+const BYTES_OF_SEVERAL_PIECES: u64 = 64 << 20;
+const GROW_SECONDS_OF_SEVERAL_PIECES: i64 = 600;
 /// A host that has just failed must not delay the archive.
 const HOLD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
@@ -221,7 +224,9 @@ pub(crate) fn next_part<'a>(parts: &'a [Part], storage: &StorageId, line: &Line,
 
 /// Whether the part is final and will not be replaced.
 pub(crate) fn is_grown(part: &Part, now: Time) -> bool {
-    part.pieces >= PIECES || now >= part.stored_at.plus_seconds(GROW_SECONDS)
+    let is_older_than = |seconds| now >= part.stored_at.plus_seconds(seconds);
+    let is_costly = part.bytes > BYTES_OF_SEVERAL_PIECES || is_older_than(GROW_SECONDS_OF_SEVERAL_PIECES);
+    part.pieces >= PIECES || is_older_than(GROW_SECONDS) || part.pieces > 1 && is_costly
 }
 
 pub(crate) fn part(app: &App, cluster: &Cluster, line: &Line, storage: &StorageId, id: &BackupId, stored: StoredLog) -> Part {
@@ -243,5 +248,63 @@ pub(crate) fn part(app: &App, cluster: &Cluster, line: &Line, storage: &StorageI
         bytes: stored.stored.data_bytes,
         lock: None,
         damage: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SEGMENT: u64 = 16 << 20;
+
+    /// Archives a day of WAL in files of this size. Returns the most that an upload read again, and the number of parts.
+    fn archive_a_day(bytes_per_second: u64, file: u64) -> (u64, usize) {
+        let line = new_line(Time(0));
+        let storage = StorageId::new();
+        let mut parts: Vec<Part> = vec![];
+        let mut most = 0;
+        for second in (10..86_400).step_by(10) {
+            let now = Time(0).plus_seconds(second);
+            let to = second.unsigned_abs() * bytes_per_second;
+            let (from, replaced) = next_part(&parts[parts.len().saturating_sub(1)..], &storage, &line, now);
+            let from = from - from % file;
+            let stored_at = replaced.map(|part| part.stored_at);
+            parts.truncate(parts.len() - usize::from(stored_at.is_some()));
+            most = most.max(to - from - 10 * bytes_per_second);
+            let pieces = (to - from).div_ceil(file);
+            parts.push(Part {
+                id: BackupId::new(),
+                cluster: ClusterId::new(),
+                storage: storage.clone(),
+                snapshot: String::new(),
+                line: line.id.clone(),
+                line_started_at: line.started_at,
+                history: String::new(),
+                from,
+                to,
+                until: now,
+                stored_at: stored_at.unwrap_or(now),
+                first: String::new(),
+                last: String::new(),
+                pieces,
+                bytes: pieces * file,
+                lock: None,
+            });
+        }
+        (most, parts.len())
+    }
+
+    #[test]
+    fn an_upload_reads_little_again_and_parts_are_few() {
+        for (bytes_per_second, most_segments, most_parts) in [(300, 2, 26), (20_000, 2, 144), (200_000, 4, 260), (1_000_000, 4, 1300)] {
+            let (read_again, parts) = archive_a_day(bytes_per_second, SEGMENT);
+            assert!(read_again <= most_segments * SEGMENT, "{read_again} bytes at {bytes_per_second} a second");
+            assert!(parts <= most_parts, "{parts} parts at {bytes_per_second} a second");
+        }
+    }
+
+    #[test]
+    fn one_large_file_does_not_make_a_part_of_every_upload() {
+        assert_eq!(archive_a_day(300, 1 << 30).1, 24);
     }
 }
