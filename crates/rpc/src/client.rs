@@ -1,7 +1,7 @@
 //! The control plane's side.
 
 use crate::{
-    Io, MAX_MESSAGE, PING, SILENCE, Verb,
+    CONNECTION_WINDOW, Io, MAX_MESSAGE, PING, SILENCE, Verb,
     message::{Event, Kind, PERFORM, Request},
 };
 use bytes::Bytes;
@@ -138,7 +138,7 @@ pub fn channel(dial: Dial) -> Channel {
         async move { dialed.await.map(TokioIo::new) }
     });
     let endpoint = Endpoint::from_static("http://agent.invalid").http2_keep_alive_interval(PING).keep_alive_timeout(SILENCE);
-    endpoint.connect_with_connector_lazy(connect)
+    endpoint.initial_connection_window_size(CONNECTION_WINDOW).connect_with_connector_lazy(connect)
 }
 
 fn with_input(input: Vec<u8>) -> Request {

@@ -7,6 +7,8 @@
 mod client;
 mod message;
 mod server;
+#[cfg(test)]
+mod tests;
 pub mod verbs;
 
 pub use client::{Agent, Chunks, Dial, channel};
@@ -24,6 +26,10 @@ impl<T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin> Io for T {}
 /// Between hosts, each side asks for a sign of life this often, and ends all calls if none comes within `SILENCE`.
 const PING: std::time::Duration = std::time::Duration::from_secs(3);
 const SILENCE: std::time::Duration = std::time::Duration::from_secs(15);
+
+/// How much all calls on a connection between hosts may have sent that was not read yet. Each call has a limit of its own, of one or two
+/// megabytes. By default one call can use up the connection's, so a backup that waits for its storage would stop all others.
+const CONNECTION_WINDOW: u32 = 1 << 30;
 
 /// Largest message either side takes. Log tails are the largest; bulk bytes come in chunks.
 const MAX_MESSAGE: usize = 8 * 1024 * 1024;

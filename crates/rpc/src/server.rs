@@ -1,7 +1,7 @@
 //! The agent's side.
 
 use crate::{
-    Io, MAX_MESSAGE, PING, SILENCE, Verb,
+    CONNECTION_WINDOW, Io, MAX_MESSAGE, PING, SILENCE, Verb,
     message::{self, Event, Kind, PERFORM, SERVICE},
     verbs::Cancel,
 };
@@ -235,7 +235,8 @@ pub async fn serve(socket: &Path, performer: Arc<dyn Performer>, shutdown: impl 
 /// Serves connections of other hosts until there are no more, each with the performer that is for its caller.
 pub async fn serve_connections(connections: mpsc::Receiver<(Box<dyn Io>, Arc<dyn Performer>)>) -> Result<()> {
     let connections = ReceiverStream::new(connections).map(|(io, performer)| Ok::<_, std::io::Error>(Connection(io, performer)));
-    let mut server = Server::builder().http2_keepalive_interval(Some(PING)).http2_keepalive_timeout(Some(SILENCE));
+    let server = Server::builder().http2_keepalive_interval(Some(PING)).http2_keepalive_timeout(Some(SILENCE));
+    let mut server = server.initial_connection_window_size(CONNECTION_WINDOW);
     server.add_service(Service::default()).serve_with_incoming(connections).await.map_err(Error::internal)
 }
 

@@ -1,0 +1,59 @@
+//! Calls that share a connection between hosts.
+
+use crate::{Agent, Call, Dial, Io, Out, Performer, serve_connections, verbs::SendSpool};
+use async_trait::async_trait;
+use futures::StreamExt;
+use mainstay_drivers::progress::Progress;
+use mainstay_model::{ClusterId, Result};
+use std::{sync::Arc, time::Duration};
+use tokio::{sync::mpsc, time::timeout};
+
+const CHUNK: usize = 64 << 10;
+
+/// For the line `stalled` it reads nothing and sends without end. For others it sends its input back.
+struct Echo;
+
+#[async_trait]
+impl Performer for Echo {
+    async fn perform(&self, call: Call, _: Progress, out: Out) -> Result<String> {
+        let is_stalled = call.read::<SendSpool>()?.line == "stalled";
+        while let Some(chunk) = if is_stalled { Some(vec![0; CHUNK]) } else { out.input().await } {
+            out.chunk(chunk).await?;
+        }
+        Ok("{}".into())
+    }
+}
+
+fn connect() -> Agent {
+    let (connections, incoming) = mpsc::channel::<(Box<dyn Io>, Arc<dyn Performer>)>(1);
+    tokio::spawn(serve_connections(incoming));
+    let dial: Dial = Arc::new(move || {
+        let (near, far) = tokio::io::duplex(CHUNK);
+        assert!(connections.try_send((Box::new(far), Arc::new(Echo))).is_ok());
+        Box::pin(async { Ok(Box::new(near) as Box<dyn Io>) })
+    });
+    Agent::dialing(dial, "silent")
+}
+
+#[tokio::test]
+async fn calls_that_are_not_read_hold_no_other_up() {
+    let agent = connect();
+    let verb = |line: &str| SendSpool { cluster: ClusterId::new(), line: line.into() };
+    let others = async {
+        let mut stalled = vec![];
+        for _ in 0..4 {
+            let (send, input) = mpsc::channel(1);
+            let unread = agent.exchange(&verb("stalled"), Some(input), &Progress::default()).await.unwrap();
+            while timeout(Duration::from_millis(200), send.send(vec![0; CHUNK])).await.is_ok_and(|sent| sent.is_ok()) {}
+            stalled.push((send, unread));
+        }
+        let (send, input) = mpsc::channel(1);
+        let mut echoed = agent.exchange(&verb("echoed"), Some(input), &Progress::default()).await.unwrap();
+        for _ in 0..100 {
+            send.send(vec![1; CHUNK]).await.unwrap();
+            assert_eq!(echoed.next().await.unwrap().unwrap().len(), CHUNK);
+        }
+        stalled.len()
+    };
+    assert_eq!(timeout(Duration::from_secs(20), others).await.ok(), Some(4), "a call waits for those that are not read");
+}
