@@ -132,3 +132,24 @@ fn overwritten_objects_come_back_with_temporary_credentials() {
     assert!(before > 1_000_000 && sent(&m) >= before, "the traffic survives a restart");
     assert!(is_calm(&m));
 }
+
+/// A merge or a prune replaces locked index files by others that are not locked.
+#[test]
+fn the_rows_come_back_from_locked_versions_alone() {
+    let Some(bucket) = Minio::start() else { return };
+    let (mut m, _) = shop(&bucket.flags());
+    let (rows, key) = (m.psql("shop", ROWS), m.dir.join("recovery.key"));
+    m.cli(&["project", "recovery-key", "default", "--file", key.to_str().unwrap()]);
+    let locked = bucket.keys().into_iter().find(|key| key.contains("/index/")).unwrap();
+    lose(&mut m);
+    let rebuilt = said(bucket.restic(&locked).args(["rebuild-index", "--read-all-packs", "--password-file"]).arg(key).output().unwrap());
+    assert!(rebuilt.code == 0 && !bucket.keys().contains(&locked), "{rebuilt:?}");
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    bucket.destroy();
+
+    let nothing = recover(&m, "--cluster shop");
+    let back = recover(&m, &format!("--cluster shop --as-of {}", suggested(&nothing.err)));
+    assert_eq!(back.code, 0, "{}", back.err);
+    m.up();
+    assert_eq!(m.psql("shop", ROWS), rows);
+}

@@ -78,6 +78,24 @@ impl Minio {
         self.send("s3", ("DELETE", &format!("/vault/{key}"), ""), &[], "").unwrap();
     }
 
+    /// Deletes all versions for good that no lock protects, and hides the others.
+    pub fn destroy(&self) {
+        let answer = self.send("s3", ("GET", "/vault", "versions="), &[], "").unwrap();
+        for version in answer.split("<Version>").skip(1) {
+            let [key, id] = ["Key", "VersionId"].map(|name| elements(version, name).remove(0));
+            let _locked = self.send("s3", ("DELETE", &format!("/vault/{key}"), &format!("versionId={id}")), &[], "");
+        }
+        self.keys().iter().for_each(|key| self.delete(key));
+    }
+
+    /// Stock restic for the repository with this object in it.
+    pub fn restic(&self, key: &str) -> Command {
+        let mut restic = Command::new("restic");
+        restic.args(["--no-cache", "-r", &format!("s3:http://{}/vault/{}", self.address, key.rsplitn(3, '/').last().unwrap())]);
+        restic.envs([("AWS_ACCESS_KEY_ID", ACCESS), ("AWS_SECRET_ACCESS_KEY", SECRET)]).stdin(Stdio::null());
+        restic
+    }
+
     pub fn overwrite(&self, key: &str) {
         self.send("s3", ("PUT", &format!("/vault/{key}"), ""), &[], "pay us").unwrap();
     }

@@ -120,6 +120,10 @@ pub trait Objects: SideFiles {
     fn is_far(&self) -> bool {
         false
     }
+    /// Whether it shows the objects of an earlier time.
+    fn is_past(&self) -> bool {
+        false
+    }
     /// What a person needs to get in with restic.
     fn manual(&self) -> Manual {
         Manual::default()

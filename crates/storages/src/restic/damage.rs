@@ -151,7 +151,9 @@ impl Repo {
     }
 
     fn local_dir(&self) -> Option<PathBuf> {
-        let name = hex::encode(&hash(self.objects.location().as_bytes())[..16]);
+        // An old version of an overwritten pack is good, although the current one is not.
+        let view = if self.objects.is_past() { "-past" } else { "" };
+        let name = format!("{}{view}", hex::encode(&hash(self.objects.location().as_bytes())[..16]));
         Some(self.state_dir.as_ref()?.join(DAMAGED).join(name))
     }
 

@@ -284,8 +284,8 @@ pub fn find_published(repo: &Repo, label: &SnapshotLabel, candidates: Vec<Id>) -
     }
     let mut records = snapshots::read_all(repo, candidates)?.sound.into_iter();
     let Some(found) = records.find(|s| s.label.as_ref().is_some_and(|l| l.backup == label.backup)) else { return Ok(None) };
-    let blobs = Blobs::open(repo)?;
-    match verify::structure(&blobs, &found, &Progress::default()) {
+    let mut blobs = Blobs::open(repo)?;
+    match verify::structure(&mut blobs, &found, &Progress::default()) {
         Err(e) if e.kind == Kind::Integrity => return repo.objects.remove(FileType::Snapshot, &found.id).map(|()| None),
         checked => drop(checked?),
     }

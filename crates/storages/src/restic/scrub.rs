@@ -41,7 +41,7 @@ fn check(repo: &Repo, wanted: &[String], depth: Depth, progress: &Progress, tall
     let mut damaged = HashMap::new();
     for snapshot in wanted {
         tally.verdict()?;
-        let checked = snapshots::get(repo, snapshot).and_then(|found| structure(&blobs, &found, progress));
+        let checked = snapshots::get(repo, snapshot).and_then(|found| structure(&mut blobs, &found, progress));
         match checked {
             Err(e) if matches!(e.kind, Kind::Integrity | Kind::NotFound) => drop(damaged.insert(snapshot.clone(), e.message)),
             checked => drop(checked?),

@@ -6,7 +6,7 @@ use super::{
     Repo,
     blobs::{Blobs, SLICE, check_object},
     guard,
-    index::{Index, Pack, Standing},
+    index::{Index, Pack, Scope, Standing},
     index_files::IndexPack,
     seal::name_of,
     snapshots::{self, Found},
@@ -35,7 +35,7 @@ pub fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, ab
     // Another copy of the data in a bad pack may be good. Each round knows more bad packs than the one before.
     loop {
         progress.say("checking the structure");
-        let survey = match structure(&blobs, &found, progress) {
+        let survey = match structure(&mut blobs, &found, progress) {
             Err(e) if e.kind == Kind::Integrity => {
                 // The snapshot itself may have been deleted and pruned meanwhile.
                 snapshots::get(repo, snapshot)?;
@@ -56,16 +56,25 @@ pub fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, ab
 }
 
 /// Reads the snapshot's trees and facts. An error unless all that it needs is in sound packs.
-pub fn structure(blobs: &Blobs, found: &Found, progress: &Progress) -> Result<Survey> {
+/// `blobs` is replaced if it turns out to be out of date.
+pub fn structure(blobs: &mut Blobs, found: &Found, progress: &Progress) -> Result<Survey> {
     let attempt = |blobs: &Blobs| {
         let survey = survey::take(blobs, &found.file.tree, progress)?;
         snapshots::record(blobs, found).map(|_| survey)
     };
-    let repo = &blobs.repo;
+    let repo = &blobs.repo.clone();
     let mut survey = attempt(blobs);
     // Reading them may have shown new damage.
     while survey.as_ref().is_ok_and(|survey| survey.packs.keys().any(|pack| guard(&repo.site.damage).has(pack))) {
-        survey = attempt(&Blobs::open(repo)?);
+        *blobs = Blobs::open(repo)?;
+        survey = attempt(blobs);
+    }
+    // Object lock keeps a snapshot's packs, but not the index files that were merged or pruned later. Nothing can be repaired there.
+    if repo.objects.is_past() && blobs.index.scope != Scope::Everything && survey.as_ref().is_err_and(|e| e.kind == Kind::Integrity) {
+        let mut index = Index::read(repo, Scope::Everything)?;
+        index.packs.iter_mut().filter(|pack| pack.standing == Standing::Unnamed).for_each(|pack| pack.standing = Standing::Sound);
+        *blobs = Blobs::new(repo, index);
+        survey = attempt(blobs);
     }
     survey.inspect_err(|e| {
         if e.kind == Kind::Integrity {

@@ -398,6 +398,10 @@ impl Objects for S3 {
         self.client.pace.moved()
     }
 
+    fn is_past(&self) -> bool {
+        self.client.place.as_of.is_some()
+    }
+
     fn is_far(&self) -> bool {
         true
     }
