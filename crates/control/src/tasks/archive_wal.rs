@@ -22,7 +22,7 @@ use mainstay_model::{
     node::Position,
 };
 use mainstay_operations::{Filter, Operation};
-use mainstay_rpc::verbs::{KeptLog, StoreLog};
+use mainstay_rpc::verbs::{DeleteSnapshots, KeptLog, StoreLog};
 use mainstay_store as store;
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -100,7 +100,24 @@ async fn release(app: &App, cluster: &Cluster) -> Result<()> {
     if topology.nodes.iter().any(|node| app.agent.is_silent(node.host.as_ref())) {
         return archive_wal::release(app, &cluster.id, topology.plans()?).await;
     }
+    if let Err(e) = delete_replaced(app, cluster).await {
+        tracing::warn!(inside = e.inside, "a replaced part of the WAL archive of {} stays in its storage: {e}", cluster.name);
+    }
     forget(app, &cluster.id, topology.plans()?).await
+}
+
+/// A replaced part is deleted with the next upload, and none follows the last.
+async fn delete_replaced(app: &App, cluster: &Cluster) -> Result<()> {
+    let archive = store::log::archive(&mut *app.store.read().await?, &cluster.id).await?.unwrap_or_default();
+    if wal_archive::in_use(&mut *app.store.read().await?, &cluster.id).await? {
+        return Ok(());
+    }
+    for (storage, place) in archive.places.into_iter().filter(|(_, place)| !place.garbage.is_empty() && place.trouble.is_none()) {
+        let Some(repository) = repositories::repository_there(app, cluster, &storage).await? else { continue };
+        let snapshots = place.garbage.into_iter().map(|part| part.snapshot).collect();
+        app.agent.look(&DeleteSnapshots { repository, snapshots, prune: false }).await?;
+    }
+    Ok(())
 }
 
 /// Stops archiving. The existing parts expire with their backups.
