@@ -6,6 +6,7 @@
 use crate::{Result, info::Chunking, progress::Progress};
 pub use crate::{
     edition::{Spot, directory_name, first, parse_directory},
+    found::{FoundBackup, FoundRepository, Holds},
     place::{BorgPlace, PathStyle, Place, S3Place, SNAPSHOT, SftpPlace},
     scrub::{Depth, Listing, Scrubbed},
 };
@@ -235,59 +236,6 @@ pub const LOG: &str = "log";
 
 /// The kind of the snapshots the control plane makes of itself.
 pub const CONTROL_PLANE: &str = "control_plane";
-
-/// A repository found in a place by somebody who has only a recovery key.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct FoundRepository {
-    pub project: ProjectId,
-    pub cluster: ClusterId,
-    #[serde(default = "first")]
-    pub edition: u32,
-    /// Whether the key opens it.
-    pub opens: bool,
-    /// Whether further keys could be let in: not where nothing can be written.
-    #[serde(default = "yes")]
-    pub takes_keys: bool,
-    pub holds: Holds,
-    /// What its newest backup calls it.
-    pub name: String,
-    /// Oldest first.
-    pub backups: Vec<FoundBackup>,
-    /// The parts of its log, where they were asked for.
-    #[serde(default)]
-    pub log: Vec<crate::found::FoundLog>,
-    /// Why there is no more to say of it.
-    pub error: Option<String>,
-}
-
-fn yes() -> bool {
-    true
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Holds {
-    Cluster,
-    ControlPlane,
-    /// No backup that could be believed.
-    Nothing,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct FoundBackup {
-    pub snapshot: String,
-    pub backup: BackupId,
-    pub kind: String,
-    pub description: String,
-    pub created_at: Time,
-    pub data_bytes: u64,
-    pub facts: Facts,
-    /// Why it is not to be used.
-    pub error: Option<String>,
-    /// What a restore test has shown, as the storage remembers it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tested: Option<crate::found::Tested>,
-}
 
 /// What `put` did.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

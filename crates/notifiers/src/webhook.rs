@@ -284,7 +284,7 @@ mod tests {
     fn forbidden_addresses_are_refused() {
         for bad in ["http://169.254.169.254/latest", "http://[::ffff:a9fe:a9fe]/"] {
             let (_, host, port) = address(bad).unwrap();
-            let e = Outgoing::default().judge("url", SocketAddr::new(host.parse().unwrap(), port)).expect_err(bad);
+            let e = Outgoing::default().judge("url", std::net::SocketAddr::new(host.parse().unwrap(), port)).expect_err(bad);
             assert_eq!(e.code, "address_blocked", "{bad}: {e}");
         }
     }

@@ -9,7 +9,7 @@ use crate::{
     app::act,
     ops::back_up,
     plan::{base, drill},
-    state::{backups, restore_tests, topology::Topology, wal_archive},
+    state::{backups, damage, restore_tests, topology::Topology, wal_archive},
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
@@ -89,7 +89,8 @@ impl Operation for Drill {
         }
         let mut backup = store::backups::get(tx, &s.backup).await?;
         put_checks(&mut backup, s);
-        condemn(cx, tx, backup, s.seconds, format!("the restore test failed: {}", e.message)).await.map(drop)
+        let backup = condemn(cx, tx, backup, s.seconds, format!("the restore test failed: {}", e.message)).await?;
+        blame_damaged_copy(tx, backup).await
     }
 
     fn output(&self, s: &State) -> serde_json::Value {
@@ -131,7 +132,18 @@ pub(crate) async fn refused(cx: &Cx<App>, tx: &mut Tx, id: &BackupId, refused: &
     let record = restore_tests::record(&cx.world, &backup, DrillResult::Failed, None, Some(refused.why.clone()));
     store::drills::insert(tx, &DrillRecord { storage, ..record }).await?;
     cx.world.drill_ended.notify_one();
-    Ok(())
+    blame_damaged_copy(tx, backup).await
+}
+
+/// The damage of the copy that was read may have been recorded before the failure was. Another copy then keeps the backup usable.
+async fn blame_damaged_copy(tx: &mut Tx, mut backup: Backup) -> Result<()> {
+    if !backup.copies.iter().any(|copy| copy.is_good()) {
+        return Ok(());
+    }
+    for copy in backup.copies.clone().iter().filter(|copy| copy.is_damaged()) {
+        damage::acquit(tx, &mut backup, &copy.storage).await?;
+    }
+    backups::update(tx, &backup).await
 }
 
 /// A restore from this storage passed all checks. If the backup had failed before, the damage is in the copies that were read then.

@@ -18,16 +18,15 @@ use crate::{
 };
 use mainstay_drivers::storage::{Depth, Scrubbed};
 use mainstay_model::{
-    BackupId, Error, ErrorCode, Kind, OptionalExtension, Result, StorageId,
-    backup::{Check, Copy},
+    BackupId, ClusterId, Error, ErrorCode, Kind, OptionalExtension, Result, StorageId,
+    backup::{BackupStatus, Copy},
     cluster::Cluster,
-    drill::{DrillRecord, DrillResult},
     log::Part,
     text::count,
 };
 use mainstay_operations::{Cx, Operation, Step, Undo, unknown_step};
 use mainstay_rpc::verbs::{CopyLog, DeleteSnapshots, RepairRepository};
-use mainstay_store::{self as store, Paging};
+use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -88,6 +87,7 @@ async fn repair_all(cx: &Cx<App>, s: &mut State) -> Result<()> {
     (s.lost, s.failures) = (vec![], vec![]);
     let ids = store::clusters::ids(&mut *cx.world.store.read().await?).await?;
     for id in ids {
+        finish_copies(cx, &id, &s.storage).await?;
         if damage::in_storage(&cx.world, &id, &s.storage, Which::All).await?.is_empty() {
             continue;
         }
@@ -95,7 +95,10 @@ async fn repair_all(cx: &Cx<App>, s: &mut State) -> Result<()> {
         let repaired = repair(cx, &cluster, s).await;
         note_failure(s, &cluster, repaired)?;
         for found in damage::in_storage(&cx.world, &id, &s.storage, Which::Damaged).await? {
-            s.lost.push((found.backup.clone(), describe(&cx.world, &cluster, &found).await?));
+            match describe(&cx.world, &cluster, &found).await? {
+                Some(what) => s.lost.push((found.backup, what)),
+                None => drop(s.damaged.remove(&found.backup)),
+            }
         }
     }
     let mut tx = cx.world.store.begin_write().await?;
@@ -156,35 +159,44 @@ async fn mend(cx: &Cx<App>, cluster: &Cluster, storage: &StorageId) -> Result<()
     scrub(cx, cluster, storage, Which::Damaged, Depth::Unread).await.map(drop)
 }
 
-/// A restore that failed on this damaged copy says nothing against the backup itself.
 async fn acquit(app: &App, damaged: &Found) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    let Some(mut backup) = store::backups::get(&mut tx, &damaged.backup).await.optional()? else { return Ok(()) };
-    let tests = store::drills::list(&mut tx, &backup.cluster, &Paging::new(Some(500), None)?).await?.items;
-    if is_explained(&tests, damaged) && backup.drill.take_if(|drill| !drill.ok).is_some() {
-        backups::settle(&mut backup);
-        damage::restore_proof(&mut backup);
+    if let Some(mut backup) = store::backups::get(&mut tx, &damaged.backup).await.optional()? {
+        damage::acquit(&mut tx, &mut backup, &damaged.storage).await?;
         backups::update(&mut tx, &backup).await?;
     }
     store::commit(tx).await
 }
 
-fn is_explained(tests: &[DrillRecord], damaged: &Found) -> bool {
-    let failed: Vec<&DrillRecord> =
-        tests.iter().filter(|test| test.backup == damaged.backup && test.result == DrillResult::Failed).collect();
-    let read_it = |test: &DrillRecord| test.storage.as_ref().is_some_and(|(id, _)| *id == damaged.storage);
-    !failed.is_empty() && failed.iter().all(|test| read_it(test) && !test.checks.iter().any(Check::failed))
+/// Waits for a copy that this operation began before a restart. The copy of another operation is refused, and left to that one.
+async fn finish_copies(cx: &Cx<App>, cluster: &ClusterId, storage: &StorageId) -> Result<()> {
+    let all = store::backups::of_cluster(&mut *cx.world.store.read().await?, cluster).await?;
+    for backup in all {
+        if backup.is_restorable() && backup.copies.iter().any(|c| &c.storage == storage && c.status == BackupStatus::Running) {
+            match copy_from_another(cx, backup.id, storage).await {
+                Err(e) if matches!(e.code, ErrorCode::Cancelled | ErrorCode::Stuck) => return Err(e),
+                // Its outcome shows in the state of the copy.
+                _ => {}
+            }
+        }
+    }
+    Ok(())
 }
 
 async fn copy_backup(cx: &Cx<App>, damaged: &Found) -> Result<()> {
     let Some(backup) = backups::get(&cx.world, &damaged.backup).await.optional()? else { return Ok(()) };
     // The copy of an earlier backup may have stored the data again.
-    let is_still_damaged = |copy: &Copy| copy.storage == damaged.storage && damage::is_damaged(copy);
+    let is_still_damaged = |copy: &Copy| copy.storage == damaged.storage && copy.is_damaged();
     if !backup.is_restorable() || !backup.copies.iter().any(is_still_damaged) {
         return Ok(());
     }
-    let state = copy_backup::State { backup: backup.id, storage: damaged.storage.clone(), before: None, stored: None, siblings: vec![] };
-    submit::child::<CopyBackup>(cx, damaged.backup.as_str(), &state).await.map(drop)
+    copy_from_another(cx, backup.id, &damaged.storage).await
+}
+
+async fn copy_from_another(cx: &Cx<App>, backup: BackupId, storage: &StorageId) -> Result<()> {
+    let key = backup.to_string();
+    let state = copy_backup::State { backup, storage: storage.clone(), before: None, stored: None, siblings: vec![] };
+    submit::child::<CopyBackup>(cx, &key, &state).await.map(drop)
 }
 
 /// Storages cut their archives into parts at different places, so all parts of another one that overlap are copied.
@@ -209,14 +221,16 @@ async fn copy_part(cx: &Cx<App>, cluster: &Cluster, damaged: &Found) -> Result<(
     store::commit(tx).await
 }
 
-async fn describe(app: &App, cluster: &Cluster, lost: &Found) -> Result<String> {
+/// `None` for a backup that has expired, which is no loss.
+async fn describe(app: &App, cluster: &Cluster, lost: &Found) -> Result<Option<String>> {
     let mut conn = app.store.read().await?;
     if let Some(part) = store::log::parts(&mut conn, &cluster.id).await?.into_iter().find(|part| part.id == lost.backup) {
-        return Ok(format!("the WAL archive of {} from about {} to {}", cluster.name, part.stored_at, part.until));
+        return Ok(Some(format!("the WAL archive of {} from about {} to {}", cluster.name, part.stored_at, part.until)));
     }
-    let backup = store::backups::get(&mut conn, &lost.backup).await?;
+    let backup = store::backups::get(&mut conn, &lost.backup).await.optional()?;
+    let Some(backup) = backup.filter(|backup| backup.status != BackupStatus::Deleting) else { return Ok(None) };
     let other = backup.copies.iter().find(|copy| copy.is_good()).map(|copy| format!(", good in storage {}", copy.storage_name));
-    Ok(format!("backup {} ({}, {}{})", backup.id, cluster.name, backup.created_at, other.unwrap_or_default()))
+    Ok(Some(format!("backup {} ({}, {}{})", backup.id, cluster.name, backup.created_at, other.unwrap_or_default())))
 }
 
 fn conclude(s: &State) -> Result<()> {
@@ -228,11 +242,11 @@ fn conclude(s: &State) -> Result<()> {
     let mut lost: Vec<String> = s.lost.iter().take(NAMED).map(|(_, what)| what.clone()).collect();
     lost.extend((s.lost.len() > NAMED).then(|| format!("and {} more", s.lost.len() - NAMED)));
     let repaired = s.damaged.iter().filter(|id| s.lost.iter().all(|(lost, _)| lost != *id)).count();
-    let why = if failures.is_empty() { "No other storage has a good copy".into() } else { format!("What failed: {failures}") };
+    let why = if failures.is_empty() { String::new() } else { format!(" What failed: {failures}.") };
     Err(Error::integrity(format!(
-        "{repaired} of {} could be repaired. Still damaged: {}. {why}. Make a new backup; it stores the damaged data again if the \
+        "{repaired} of {} could be repaired. Still damaged: {}.{why} Make a new backup; it stores the damaged data again if the \
          database still has it. Then repeat the repair, and delete what stays lost with `mainstay backup delete`",
-        count(repaired + s.lost.len(), "damaged snapshot"),
+        count(repaired + s.lost.len(), "damaged item"),
         lost.join("; "),
     )))
 }

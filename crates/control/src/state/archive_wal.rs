@@ -289,6 +289,7 @@ mod tests {
                 pieces,
                 bytes: pieces * file,
                 lock: None,
+                damage: None,
             });
         }
         (most, parts.len())

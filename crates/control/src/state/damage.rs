@@ -11,12 +11,13 @@ use mainstay_drivers::storage::{Depth, Scrubbed};
 use mainstay_model::{
     BackupId, ClusterId, OptionalExtension, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Check, Copy, PLAUSIBLE, Proof},
+    drill::{DrillRecord, DrillResult},
     log::Part,
     text::count,
 };
 use mainstay_operations::Tx;
 use mainstay_rpc::verbs::ScrubRepository;
-use mainstay_store::{self as store, storages::StorageRow};
+use mainstay_store::{self as store, Paging, storages::StorageRow};
 use serde::{Deserialize, Serialize};
 
 /// The name of the row in a storage's check that reports damage.
@@ -51,18 +52,14 @@ pub struct Scrub {
     pub before: Vec<Found>,
 }
 
-pub fn is_damaged(copy: &Copy) -> bool {
-    copy.status == BackupStatus::Failed && copy.snapshot.is_some()
-}
-
 /// The cluster's copies and parts in a storage.
 pub async fn in_storage(app: &App, cluster: &ClusterId, storage: &StorageId, which: Which) -> Result<Vec<Found>> {
     let mut conn = app.store.read().await?;
     let found = |backup, snapshot, damage, part_of| Found { backup, storage: storage.clone(), snapshot, at: app.now(), damage, part_of };
     let mut all = vec![];
     for backup in store::backups::of_cluster(&mut conn, cluster).await? {
-        let Some(copy) = backup.copies.iter().find(|c| &c.storage == storage && (c.is_good() || is_damaged(c))) else { continue };
-        let damage = is_damaged(copy).then(|| copy.error.clone().unwrap_or_default());
+        let Some(copy) = backup.copies.iter().find(|c| &c.storage == storage && (c.is_good() || c.is_damaged())) else { continue };
+        let damage = copy.is_damaged().then(|| copy.error.clone().unwrap_or_default());
         all.extend(copy.snapshot.clone().map(|snapshot| found(backup.id.clone(), snapshot, damage, None)));
     }
     let parts = store::log::parts(&mut conn, cluster).await?.into_iter().filter(|part| &part.storage == storage);
@@ -138,12 +135,30 @@ async fn record_copy(tx: &mut Tx, found: &Found) -> Result<()> {
     backups::settle(&mut backup);
     if found.damage.is_none() {
         restore_proof(&mut backup);
+    } else if backup.copies.iter().any(Copy::is_good) {
+        acquit(tx, &mut backup, &found.storage).await?;
     }
     backups::update(tx, &backup).await
 }
 
+/// Restores and tests that failed on the damaged copy in this storage say nothing against the backup itself.
+pub async fn acquit(tx: &mut Tx, backup: &mut Backup, damaged: &StorageId) -> Result<()> {
+    if backup.drill.as_ref().is_none_or(|drill| drill.ok) {
+        return Ok(());
+    }
+    let mut tests = store::drills::list(tx, &backup.cluster, &Paging::new(Some(500), None)?).await?.items;
+    tests.retain(|test| test.backup == backup.id && test.result == DrillResult::Failed);
+    let read_it = |test: &DrillRecord| test.storage.as_ref().is_some_and(|(id, _)| id == damaged);
+    if !tests.is_empty() && tests.iter().all(|test| read_it(test) && !test.checks.iter().any(Check::failed)) {
+        backup.drill = None;
+        backups::settle(backup);
+        restore_proof(backup);
+    }
+    Ok(())
+}
+
 /// Gives a backup whose data was read and is good the proof that it had after it was made.
-pub fn restore_proof(backup: &mut Backup) {
+fn restore_proof(backup: &mut Backup) {
     if backup.proof == Proof::None && backup.is_restorable() {
         let is_doubted = backup.checks.iter().any(|c| c.failed() && [PLAUSIBLE, "base"].contains(&c.name.as_str()));
         backup.proof = if is_doubted { Proof::Suspicious } else { Proof::Verified };
@@ -153,7 +168,10 @@ pub fn restore_proof(backup: &mut Backup) {
 /// The row for a storage's check; `None` if no damage is known.
 pub async fn row(conn: &mut Tx, storage: &StorageRow) -> Result<Option<Check>> {
     let failed = store::backups::with_failed_copy(conn, &storage.id).await?;
-    let backups = failed.iter().filter(|b| b.copies.iter().any(|c| c.storage == storage.id && is_damaged(c))).count();
+    let backups = failed
+        .iter()
+        .filter(|b| b.status != BackupStatus::Deleting && b.copies.iter().any(|c| c.storage == storage.id && c.is_damaged()))
+        .count();
     let mut parts = 0;
     for cluster in store::log::clusters_in(conn, &storage.id).await? {
         parts += store::log::parts(conn, &cluster).await?.iter().filter(|p| p.storage == storage.id && p.damage.is_some()).count();

@@ -70,7 +70,7 @@ async fn what_is_stored_is_read_again_and_what_cannot_be_is_told() {
     s.scheduled(&Retention::days(90)).await;
     assert_eq!(read(&s).await, 0, "it is young");
     s.clock.pass(8 * DAY);
-    assert_eq!((read(&s).await, read(&s).await, told(&s).await), (1, 0, false), "the newest, once");
+    assert_eq!((read(&s).await, read(&s).await, told(&s).await), (2, 0, false), "both, once");
     s.clock.pass(6 * DAY);
     assert_eq!(read(&s).await, 0);
 
@@ -82,16 +82,16 @@ async fn what_is_stored_is_read_again_and_what_cannot_be_is_told() {
     s.world.outside.faults.switch("storage.gone.local", false);
     assert_eq!(read(&s).await, 0, "not at once");
     s.clock.pass(DAY);
-    assert_eq!((read(&s).await, told(&s).await), (1, false));
+    assert_eq!((read(&s).await, told(&s).await), (2, false));
 
-    // Damaged: it stops counting, and the one before it is asked about what they share, and read the next day.
+    // Damaged: it stops counting, and the next day the one before it is the newest good one.
     let newest = s.all().await.pop().unwrap();
     s.world.outside.storages.damage(newest.copies[0].snapshot.as_ref().unwrap());
     s.clock.pass(8 * DAY);
     assert_eq!((read(&s).await, told(&s).await), (2, true));
     assert_eq!(state::backups::get(s.app(), &newest.id).await.unwrap().status, BackupStatus::Failed);
     s.clock.pass(DAY);
-    assert_eq!((read(&s).await, told(&s).await), (1, false));
+    assert_eq!((read(&s).await, told(&s).await), (2, false));
     assert!(state::backups::get(s.app(), &old.id).await.unwrap().checks.iter().any(|c| c.name == "verify" && c.ok));
 }
 

@@ -56,6 +56,7 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
     let s = Stand::new().await;
     let (cluster, alone) = Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.desk).await.unwrap();
     add_second(&s.desk, None).await.unwrap();
+    s.world.write(&cluster, "later").unwrap();
     let twice = into_both(&s.desk, &cluster).await.unwrap();
     let is_healthy = async || local(s.app()).await.unwrap().last_check.unwrap().ok;
     let repair = async || s.end(&storages::repair(s.app(), &somebody(), &local(s.app()).await.unwrap()).await.unwrap()).await;
@@ -63,7 +64,7 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
     assert_eq!((repair().await.status, is_healthy().await), (Status::Succeeded, true));
 
     for backup in [&alone, &twice] {
-        s.world.outside.storages.damage_in("local", backup.copies[0].snapshot.as_ref().unwrap());
+        s.world.outside.storages.damage_shared_in("local", backup.copies[0].snapshot.as_ref().unwrap());
     }
     let e = repair().await.error.unwrap();
     assert!(e.kind == Kind::Integrity && e.message.contains(alone.id.as_str()) && !e.message.contains(twice.id.as_str()), "{e}");

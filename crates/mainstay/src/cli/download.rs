@@ -67,7 +67,9 @@ async fn fetch(s: &Session, path: &str, query: &[(&str, &str)], file: &mut Named
     let bar = byte_bar(size);
     let mut written = 0u64;
     while let Some(chunk) = stream.next().await {
-        let chunk = chunk?;
+        // A download that has begun can only be broken off, without a reason.
+        let chunk =
+            chunk.map_err(|e| e.with_hint("if this happens again, `mainstay backup verify` tells whether the backup is damaged"))?;
         file.write_all(&chunk).map_err(Error::from)?;
         written += chunk.len() as u64;
         bar.iter().for_each(|b| b.set_position(written));

@@ -78,7 +78,8 @@ fn neither_a_damaged_page_nor_a_damaged_pack_reaches_the_live_data() {
 
 #[test]
 fn damage_in_one_storage_blocks_neither_the_other_copy_nor_the_next_backup() {
-    let m = Mainstay::start();
+    // Without the task that would blame the damaged copy within seconds, as with a storage that cannot tell.
+    let m = Mainstay::start_with(&["--disable-task=damage"]);
     let second = m.dir.join("second");
     m.cli(&["storage", "add", "second", "--kind", "local", "--path", second.to_str().unwrap()]);
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);

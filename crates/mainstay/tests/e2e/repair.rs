@@ -54,9 +54,11 @@ fn damage_outlasts_a_restart_and_a_recovery() {
     let sum = with_cold_table(&m);
     let (first, second) = (back_up(&m, "second"), back_up(&m, "second"));
     flip(&stored(&m, &kept.storage, "data")[0]);
-    assert_eq!(m.say(&["backup", "download", &first, "--file", m.dir.join("out").to_str().unwrap()]).code, 8);
+    let download = |backup: &str| m.say(&["backup", "download", backup, "--file", m.dir.join("out").to_str().unwrap()]);
+    let broken = download(&first);
+    assert!(broken.code != 0 && broken.err.contains("backup verify"), "{broken:?}");
     until("all backups that use the pack have failed", || [&first, &second].iter().all(|backup| status(&m, backup) == "failed"));
-    assert!(!is_healthy(&m));
+    assert!(!is_healthy(&m) && download(&second).code == 8);
     let listed = kept.recovered(&m.dir.join("empty"), &[]).json();
     let backups = listed.as_array().unwrap().iter().find(|found| found["holds"] == "cluster").unwrap()["backups"].as_array().unwrap();
     assert!(backups.len() == 2 && backups.iter().all(|backup| backup["error"].is_string()), "{listed}");
@@ -124,5 +126,18 @@ fn a_damaged_part_of_the_archive_is_taken_from_another_storage() {
     m.cli(&["storage", "repair", "local"]);
     let base = m.cli(&["backup", "list", "shop"])[0]["id"].as_str().unwrap().to_string();
     m.cli(&["restore", "run", &base, "--new", "copy", "--until", &text(moment)]);
+    assert_eq!(m.psql("copy", SUM), sum);
+}
+
+#[test]
+fn a_restore_that_fails_on_one_copy_leaves_the_other_in_use() {
+    let m = Mainstay::start();
+    let kept = Kept::of(&m);
+    let sum = with_cold_table(&m);
+    let backup = back_up(&m, "local,second");
+    flip(&stored(&m, &kept.storage, "data")[0]);
+    assert_eq!(m.say(&["restore", "run", &backup, "--new", "copy", "--storage", "second"]).code, 8);
+    until("the damaged copy is blamed", || status(&m, &backup) == "partial");
+    m.cli(&["restore", "run", &backup, "--new", "copy"]);
     assert_eq!(m.psql("copy", SUM), sum);
 }
