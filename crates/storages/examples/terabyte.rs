@@ -1,4 +1,4 @@
-//! The memory that backups and restores of a terabyte take, as rows of a table: `terabyte DIR [GB]`.
+//! The memory that backups, restores, WAL uploads and prunes of a terabyte take, as rows of a table: `terabyte DIR [GB]`.
 //!
 //! Chunks have 64 bytes instead of 64 KiB, so the index and the trees are those of a database that is 1024 times as large as the data.
 
@@ -116,18 +116,22 @@ async fn main() -> Result<()> {
         keys: RepositoryKeys { own: Secret::new("example"), recovery: Vec::new() },
     };
     let (storage, progress) = (OpenStorages::new().with_scratch(dir).open(&reference, true).await?, Progress::default());
-    let put = async |files, day, is_whole, base| {
-        let (backup, cluster, kind) = (BackupId::new(), reference.cluster.clone(), "manual".into());
+    let put_as = async |kind: &str, files, day, is_whole, base| {
+        let (backup, cluster, kind) = (BackupId::new(), reference.cluster.clone(), kind.into());
         let label = SnapshotLabel { backup, cluster, cluster_name: "large".into(), kind, description: String::new(), created_at: Time(0) };
         Ok(storage.put(&label, Box::new(Database { files, day, is_whole, base }), &progress).await?.snapshot)
     };
+    let put = async |files, day, is_whole, base| put_as("manual", files, day, is_whole, base).await;
     let first = measure("first backup", put(files.clone(), 0, true, None)).await?;
     // What the days in between add to the index, without the time that their backups would take.
-    put(files.end..files.end * DAYS, 1, false, None).await?;
+    let between = put(files.end..files.end * DAYS, 1, false, None).await?;
     let last = measure("backup on the last day", async {
         storage.bases().expect("restic has bases").base(&first, &[]).await?;
         put(files, DAYS, false, Some(first)).await
     });
     let last = last.await?;
-    measure("its restore", storage.get(&last, Arc::new(Compare(Cursor::default())), &progress)).await
+    measure("its restore", storage.get(&last, Arc::new(Compare(Cursor::default())), &progress)).await?;
+    measure("upload of WAL", put_as(LOG, 0..1, DAYS + 1, false, None)).await?;
+    storage.delete(&[between]).await?;
+    measure("prune of a third of the chunks", storage.prune()).await.map(drop)
 }
