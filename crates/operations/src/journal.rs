@@ -201,20 +201,27 @@ impl Journal {
 
     /// Newest first, those before `before`.
     pub(crate) async fn list(&self, filter: &Filter, before: Option<&OperationId>, limit: usize) -> Result<Vec<Record>> {
-        let text = concat!(
-            "SELECT ",
-            columns!(),
-            " FROM operations
-            WHERE ($1 = '' OR project = $1) AND ($2 = '' OR cluster_key = $2) AND ($3 = '' OR kind = $3) AND ($4 = '' OR status = $4)
-              AND ($5 = 0 OR finished_at IS NULL) AND ($6 = '' OR id < $6)
-            ORDER BY id DESC LIMIT $7"
-        );
+        macro_rules! select {
+            ($first:literal) => {
+                concat!(
+                    "SELECT ",
+                    columns!(),
+                    " FROM operations WHERE ",
+                    $first,
+                    " ($1 = '' OR project = $1) AND ($2 = '' OR cluster_key = $2) AND ($3 = '' OR kind = $3) AND ($4 = '' OR status = $4)
+                      AND ($5 = '' OR id < $5)
+                    ORDER BY id DESC LIMIT $6"
+                )
+            };
+        }
+        // Tasks ask for active operations every few seconds. Their index is used only if the condition is in the text.
+        let is_active = filter.active_only || filter.status.is_some_and(|status| status.is_active());
+        let text = if is_active { select!("finished_at IS NULL AND") } else { select!("") };
         sqlx::query_as(text)
             .bind(filter.project.as_deref().unwrap_or_default())
             .bind(filter.cluster_key.as_deref().unwrap_or_default())
             .bind(filter.kind.as_deref().unwrap_or_default())
             .bind(filter.status.map_or("", |s| s.as_str()))
-            .bind(i64::from(filter.active_only))
             .bind(before.map_or("", |id| id.as_str()))
             .bind(limit as i64)
             .fetch_all(self.pool())
@@ -234,7 +241,7 @@ pub(crate) async fn children(tx: &mut AnyConnection, parent: &OperationId) -> Sq
     sqlx::query_as(text).bind(parent.as_str()).fetch_all(tx).await
 }
 
-fn read_id(row: &sqlx::any::AnyRow) -> Sql<OperationId> {
+pub(crate) fn read_id(row: &sqlx::any::AnyRow) -> Sql<OperationId> {
     let text: String = row.try_get("id")?;
     OperationId::parse(&text).ok_or_else(|| sqlx::Error::ColumnDecode { index: "id".into(), source: text.into() })
 }

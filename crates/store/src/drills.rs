@@ -27,6 +27,14 @@ pub async fn insert(conn: &mut AnyConnection, drill: &DrillRecord) -> Result<()>
     sqlx::query(old).bind(drill.cluster.as_str()).bind(REMEMBERED - 1).execute(conn).await.map(drop).map_err(error)
 }
 
+/// Deletes those from before `before` of deleted clusters without backups.
+pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<()> {
+    let sql = "DELETE FROM drills WHERE at < $1
+        AND NOT EXISTS (SELECT 1 FROM clusters c WHERE c.id = drills.cluster AND c.deleted_at IS NULL)
+        AND NOT EXISTS (SELECT 1 FROM backups b WHERE b.cluster = drills.cluster)";
+    sqlx::query(sql).bind(before.micros()).execute(conn).await.map(drop).map_err(error)
+}
+
 /// Newest first.
 pub async fn list(conn: &mut AnyConnection, cluster: &ClusterId, paging: &Paging) -> Result<Page<DrillRecord>> {
     let select = Select::new("SELECT doc FROM drills")

@@ -6,7 +6,7 @@ use crate::{
     select::Select,
 };
 use mainstay_model::{
-    Error, ErrorCode, GroupBackupId, GroupId, ProjectId, Result,
+    Error, ErrorCode, GroupBackupId, GroupId, ProjectId, Result, Time,
     group::{Group, GroupBackup},
 };
 use sqlx::AnyConnection;
@@ -76,6 +76,22 @@ pub async fn update_backup(conn: &mut AnyConnection, backup: &GroupBackup) -> Re
     let update = sqlx::query("UPDATE group_backups SET doc = $2 WHERE id = $1").bind(backup.id.as_str()).bind(doc::write(backup)?);
     let done = update.execute(conn).await.map_err(error)?;
     if done.rows_affected() == 0 { Err(Error::not_found("group backup", backup.id.as_str())) } else { Ok(()) }
+}
+
+/// Deletes the group backups from before `before` whose parts were all deleted.
+pub async fn prune_backups(conn: &mut AnyConnection, before: Time) -> Result<()> {
+    let select = sqlx::query("SELECT doc FROM group_backups WHERE created_at < $1").bind(before.micros());
+    for whole in doc::read_all::<GroupBackup>(&select.fetch_all(&mut *conn).await.map_err(error)?)? {
+        let mut has_part = false;
+        for part in &whole.parts {
+            let select = sqlx::query("SELECT id FROM backups WHERE id = $1").bind(part.backup.as_str());
+            has_part = has_part || select.fetch_optional(&mut *conn).await.map_err(error)?.is_some();
+        }
+        if !has_part {
+            sqlx::query("DELETE FROM group_backups WHERE id = $1").bind(whole.id.as_str()).execute(&mut *conn).await.map_err(error)?;
+        }
+    }
+    Ok(())
 }
 
 /// Newest first; of one group where it is given.

@@ -18,3 +18,9 @@ pub async fn put(conn: &mut AnyConnection, key: &str, value: &str) -> Result<()>
     let sql = "INSERT INTO kv (name, value) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = excluded.value";
     sqlx::query(sql).bind(key).bind(value).execute(conn).await.map(drop).map_err(error)
 }
+
+/// The keys that start with `prefix`.
+pub async fn keys(conn: &mut AnyConnection, prefix: &str) -> Result<Vec<String>> {
+    let sql = "SELECT name FROM kv WHERE substr(name, 1, length($1)) = $1 ORDER BY name";
+    sqlx::query_scalar(sql).bind(prefix).fetch_all(conn).await.map_err(error)
+}

@@ -88,6 +88,17 @@ pub async fn in_use(conn: &mut AnyConnection) -> Result<Vec<BackupId>> {
     rows.into_iter().map(BackupId::try_from).collect()
 }
 
+/// Deletes those that started before `before` and have left no previous data. The one that a cluster's data comes from stays, as
+/// the cluster's next backup is compared with its source.
+pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<()> {
+    let sql = "DELETE FROM restores WHERE started_at < $1 AND status <> 'running' AND previous_until IS NULL AND (
+        status NOT IN ('completed', 'undone')
+        OR NOT EXISTS (SELECT 1 FROM clusters c WHERE c.id = restores.target AND c.deleted_at IS NULL)
+        OR EXISTS (SELECT 1 FROM restores later WHERE later.target = restores.target AND later.started_at > restores.started_at
+            AND later.status IN ('completed', 'undone')))";
+    sqlx::query(sql).bind(before.micros()).execute(conn).await.map(drop).map_err(error)
+}
+
 /// Newest first.
 pub async fn list(conn: &mut AnyConnection, filter: &RestoreFilter, paging: &Paging) -> Result<Page<Restore>> {
     let select = Select::new("SELECT doc FROM restores")

@@ -16,7 +16,7 @@ use mainstay_model::{
     node::NodeStatus,
     notice::{Events, Notice, NoticeKind},
     reading::Reading,
-    restore::RestoreStatus,
+    restore::{Restore, RestoreStatus},
     retention::BackupPolicy,
     role::Role,
     user::{Link, LinkKind, Session, User},
@@ -49,6 +49,8 @@ const BODIES: &[(&str, Body)] = bodies![
     storage_queries,
     backup_queries,
     restore_queries,
+    old_restores_are_pruned,
+    keys_by_prefix,
     retention_queries,
     log_queries,
     left_behind_queries,
@@ -543,6 +545,35 @@ async fn metrics_queries(p: Place) {
         assert_eq!(metrics::take_before(&mut tx, 300, 7200).await.unwrap(), [old]);
         assert_eq!(metrics::take_before(&mut tx, 300, 7200).await.unwrap(), []);
         assert_eq!(metrics::since(&mut tx, 0).await.unwrap(), [hour, new]);
+    });
+}
+
+async fn old_restores_are_pruned(p: Place) {
+    use RestoreStatus::{Completed, Failed, Running};
+    let backup = backup(&stored_cluster(&p.store, "shop").await, at(0), &[]);
+    let made = |seconds, status| Restore { status, ..restore(&backup, at(seconds)) };
+    let with_previous_data = Restore { previous_label: Some("before".into()), previous_until: Some(at(9)), ..made(2, Completed) };
+    let staying = [made(20, Failed), made(4, Completed), made(3, Running), with_previous_data];
+    let going = [made(1, Completed), made(5, Failed), Restore { target: ClusterId::new(), ..made(6, Completed) }];
+    write!(p.store, |tx| {
+        for restore in staying.iter().chain(&going) {
+            restores::insert(&mut tx, restore).await.unwrap();
+        }
+        restores::prune(&mut tx, at(10)).await.unwrap();
+        // Their texts have to suit both stores too; the control plane's tests show what they delete.
+        mainstay_store::drills::prune(&mut tx, at(10)).await.unwrap();
+        mainstay_store::groups::prune_backups(&mut tx, at(10)).await.unwrap();
+    });
+    let left = restores::list(&mut p.store.read().await.unwrap(), &Default::default(), &Paging::default()).await.unwrap();
+    assert_eq!(left.items, staying);
+}
+
+async fn keys_by_prefix(p: Place) {
+    write!(p.store, |tx| {
+        for key in ["a_b/1", "a_b/2", "a_b", "axb/1", "A_B/1"] {
+            kv::put(&mut tx, key, "").await.unwrap();
+        }
+        assert_eq!(kv::keys(&mut tx, "a_b/").await.unwrap(), ["a_b/1", "a_b/2"]);
     });
 }
 

@@ -133,8 +133,11 @@ pub(crate) async fn child_into(cx: &Cx<App>, cluster: &ClusterId, key: &str, new
     }
 }
 
+/// The start of the keys under which operations note their backups. The operation's ID follows.
+pub(crate) const KEY_PREFIX: &str = "child/";
+
 fn owner(cx: &Cx<App>, key: &str) -> String {
-    format!("child/{}/{key}", cx.operation)
+    format!("{KEY_PREFIX}{}/{key}", cx.operation)
 }
 
 /// Creates the backup's row, or finds it when the step is repeated. A failed backup gets a new row.

@@ -9,6 +9,7 @@ use mainstay_model::{ClusterId, Error, OptionalExtension, ProjectId, Result, Sec
 use mainstay_store as store;
 
 pub(crate) const OWN_KEY: &str = "repository_key";
+pub(crate) const PRUNED_PREFIX: &str = "pruned/";
 
 /// The cluster's repository in a storage, with the keys that open it.
 pub async fn repository(app: &App, cluster: &Cluster, storage: &StorageId) -> Result<RepositoryRef> {
@@ -47,7 +48,7 @@ pub(crate) fn path_of(cluster: &ClusterId) -> String {
 
 /// The key for the time of the last daily prune of the cluster's repositories.
 pub(crate) fn pruned_at(cluster: &ClusterId) -> String {
-    format!("pruned/{cluster}")
+    format!("{PRUNED_PREFIX}{cluster}")
 }
 
 pub(crate) async fn path_project(app: &App, project: &ProjectId, cluster: &ClusterId) -> Result<ProjectId> {

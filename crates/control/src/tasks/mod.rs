@@ -13,6 +13,7 @@ pub mod fail_over;
 pub mod first_host;
 pub mod health;
 pub mod heartbeat;
+pub mod history;
 pub mod host_alerts;
 pub mod hosts;
 pub mod keep_running;
@@ -124,6 +125,7 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     tasks.every("scrub", Duration::from_secs(3600), |app| async move { scrub::all(&app).await });
     tasks.every("forget_deliveries", Duration::from_secs(3600), |app| async move { deliver::forget(&app).await });
     tasks.every("forget_people", Duration::from_secs(3600), |app| async move { people::forget(&app).await });
+    tasks.every("prune_history", Duration::from_secs(3600), |app| async move { history::prune(&app).await });
     tasks.every("measure", Duration::from_secs(metrics::STEP_SECONDS.unsigned_abs()), |app| async move { measure::all(&app).await });
     tasks.every("retry_copies", retry_copies::period(app), |app| async move { retry_copies::all(&app).await });
 }

@@ -15,6 +15,9 @@ use mainstay_rpc::verbs::StoreTests;
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
+/// The start of the keys that note what each storage has. The cluster's ID follows.
+pub(super) const KEY_PREFIX: &str = "restore_tests/";
+
 /// A storage that does not respond does not delay the others and is updated the next time.
 pub async fn all(app: &App) -> Result<()> {
     let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
@@ -58,7 +61,7 @@ fn shown(backup: &Backup) -> Option<Tested> {
 }
 
 async fn keep(app: &App, cluster: &Cluster, storage: &StorageId, tests: &Tests) -> Result<()> {
-    let key = format!("restore_tests/{}/{storage}", cluster.id);
+    let key = format!("{KEY_PREFIX}{}/{storage}", cluster.id);
     let text = serde_json::to_string(tests).map_err(Error::internal)?;
     let known = store::kv::get(&mut *app.store.read().await?, &key).await?;
     if known.as_ref().map_or(tests.is_empty(), |known| *known == text) {

@@ -15,6 +15,7 @@ mod db_users;
 mod extract;
 mod fails_over;
 mod groups;
+mod history;
 mod locks;
 mod logs;
 mod machines;

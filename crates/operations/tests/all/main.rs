@@ -4,6 +4,7 @@ mod adoption;
 mod children;
 mod ends;
 mod harness;
+mod history;
 mod locks;
 mod postgres;
 mod stuck;

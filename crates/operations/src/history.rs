@@ -1,0 +1,39 @@
+//! Deletes operations that ended long ago.
+
+use crate::{
+    journal::{read_id, store_error},
+    runner::Runner,
+};
+use mainstay_model::{Result, Time};
+
+/// How many are deleted in one write, which all other writes wait for.
+const BATCH: i64 = 500;
+
+impl<W: Send + Sync + 'static> Runner<W> {
+    /// When the oldest active operation was submitted. It may still read whatever has ended since, such as its children.
+    pub async fn active_since(&self) -> Result<Option<Time>> {
+        let text = "SELECT created_at FROM operations WHERE finished_at IS NULL ORDER BY created_at LIMIT 1";
+        let oldest = sqlx::query_scalar(text).fetch_optional(self.inner.journal.pool()).await.map_err(store_error)?;
+        Ok(oldest.map(Time::from_micros))
+    }
+
+    /// Deletes the operations that ended before `before`, except the `keep` newest. See [`Runner::active_since`].
+    pub async fn delete_ended(&self, before: Time, keep: u32) -> Result<()> {
+        let journal = &self.inner.journal;
+        let text = "SELECT id FROM operations
+            WHERE finished_at < $1 AND id <= (SELECT id FROM operations ORDER BY id DESC LIMIT 1 OFFSET $2) ORDER BY id LIMIT $3";
+        loop {
+            let select = sqlx::query(text).bind(before.micros()).bind(i64::from(keep)).bind(BATCH);
+            let rows = select.fetch_all(journal.pool()).await.map_err(store_error)?;
+            if rows.is_empty() {
+                return Ok(());
+            }
+            let mut tx = journal.begin().await?;
+            for row in &rows {
+                let id = read_id(row).map_err(store_error)?;
+                sqlx::query("DELETE FROM operations WHERE id = $1").bind(id.as_str()).execute(&mut *tx).await.map_err(store_error)?;
+            }
+            tx.commit().await.map_err(store_error)?;
+        }
+    }
+}
