@@ -40,6 +40,13 @@ pub async fn put_notes(conn: &mut AnyConnection, cluster: &ClusterId, notes: &No
     sqlx::query(sql).bind(cluster.as_str()).bind(doc::write(notes)?).execute(conn).await.map(drop).map_err(error)
 }
 
+/// The clusters that retention looks at: all but deleted ones without backups.
+pub async fn clusters(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
+    let sql = "SELECT id FROM clusters c WHERE deleted_at IS NULL OR EXISTS (SELECT 1 FROM backups b WHERE b.cluster = c.id) ORDER BY id";
+    let rows: Vec<String> = sqlx::query_scalar(sql).fetch_all(conn).await.map_err(error)?;
+    rows.into_iter().map(ClusterId::try_from).collect()
+}
+
 /// With the cluster they belong to. Done as well when there is nothing.
 pub async fn delete_of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<()> {
     for sql in ["DELETE FROM backup_policies WHERE cluster = $1", "DELETE FROM retention_notes WHERE cluster = $1"] {

@@ -381,6 +381,7 @@ async fn retention_queries(p: Place) {
     assert_eq!(retention::policy(&mut conn, &cluster.id).await.unwrap(), policy);
     assert_eq!(retention::notes(&mut conn, &cluster.id).await.unwrap(), notes);
     assert_eq!(clusters::ids(&mut conn).await.unwrap(), std::slice::from_ref(&cluster.id));
+    assert_eq!(retention::clusters(&mut conn).await.unwrap(), std::slice::from_ref(&cluster.id));
     assert_eq!(restores::in_use(&mut conn).await.unwrap(), std::slice::from_ref(&one.id));
     assert_eq!(backups::manual_since(&mut conn, &cluster.id, at(0)).await.unwrap(), Some(two.clone()));
     assert_eq!(backups::manual_since(&mut conn, &cluster.id, at(2)).await.unwrap(), None);

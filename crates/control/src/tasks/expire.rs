@@ -53,7 +53,7 @@ async fn worth_a_look(app: &App) -> Result<BTreeSet<ClusterId>> {
     let mut clusters: BTreeSet<ClusterId> = store::backups::lapsed(&mut conn, now).await?.into_iter().collect();
     let notes: HashMap<ClusterId, Notes> = store::retention::all_notes(&mut conn).await?.into_iter().collect();
     let rests = |id: &ClusterId| notes.get(id).is_some_and(|n| n.warnings.is_empty() && !sweep::is_due(n, now));
-    clusters.extend(store::clusters::ids(&mut conn).await?.into_iter().filter(|id| !rests(id)));
+    clusters.extend(store::retention::clusters(&mut conn).await?.into_iter().filter(|id| !rests(id)));
     Ok(clusters)
 }
 

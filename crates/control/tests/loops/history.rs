@@ -87,7 +87,10 @@ async fn records_of_a_deleted_cluster_changes_and_stored_answers_are_deleted() {
 
     let how = clusters::Deletion { confirm: Some("shop".into()), skip_final_backup: true, delete_backups: true, ..Default::default() };
     s.desk.done(&clusters::delete(s.app(), &somebody(), &s.shop, how).await.unwrap()).await.unwrap();
+    s.look().await;
     prune_after(&s, 0).await;
     prune_after(&s, 0).await;
+    let secrets = format!("secrets WHERE owner LIKE '{}%'", s.shop.id);
+    assert_eq!((rows(&s, &secrets).await, rows(&s, "retention_notes").await), (0, 0));
     assert_eq!((of_cluster().await, rows(&s, "changes").await), ((0, 0), 1));
 }

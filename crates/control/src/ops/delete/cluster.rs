@@ -12,7 +12,7 @@ use crate::{
         placing, serving,
     },
     state::{
-        backups,
+        backups, repositories,
         routes::{self, Lead},
         topology::Topology,
         undeletable::{self, Refusals},
@@ -173,7 +173,9 @@ async fn forget_backups(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let cluster = store::clusters::get(tx, &s.cluster).await?;
     let name = cluster.name.as_str();
     if s.backup.is_none() {
-        undeletable::forget_all(tx, &s.cluster, name, &s.stays, now).await?;
+        if !undeletable::forget_all(tx, &s.cluster, name, &s.stays, now).await? {
+            store::secrets::delete_owner(tx, &repositories::keys_owner(&s.cluster)).await?;
+        }
         return store::log::delete_of_cluster(tx, &s.cluster).await;
     }
     for part in store::log::parts(tx, &s.cluster).await? {
@@ -218,6 +220,7 @@ async fn forget(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
 async fn into_bin(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<Option<Bin>> {
     if store::backups::of_cluster(tx, &s.cluster).await?.is_empty() && store::log::parts(tx, &s.cluster).await?.is_empty() {
         forget_backup_settings(tx, &s.cluster).await?;
+        store::secrets::delete_owner(tx, s.cluster.as_str()).await?;
         return Ok(None);
     }
     for mut schedule in store::schedules::of_cluster(tx, &s.cluster).await? {
