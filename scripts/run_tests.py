@@ -108,7 +108,7 @@ def run_group(group: Group, seed: int, args: argparse.Namespace) -> list[Result]
         for result in execute.run_all(group.tests, args.jobs, run):
             results.append(result)
             if not execute.interrupted.is_set():
-                show(report.progress(result, len(results), len(group.tests), args.verbose or group.tier == "bench"))
+                show(report.progress(result, len(results), len(group.tests), args.verbose or group.verbose or group.tier == "bench"))
     return results
 
 

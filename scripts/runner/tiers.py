@@ -17,6 +17,7 @@ class Group:
     name: str
     patterns: list[str]
     needs: list[str]
+    verbose: bool = False
     tests: list[Test] = field(default_factory=list)
 
     @property
@@ -35,7 +36,11 @@ class Tiers:
         self.engines: list[str] = config["engines"]
         self.alone: list[str] = config["alone"]
         tables = {"test": {"": config["test"]}, "full": config["full"], "soak": config["soak"], "bench": {"": config["bench"]}}
-        self.groups = [Group(tier, name, table["tests"], table.get("needs", [])) for tier in tables for name, table in tables[tier].items()]
+        self.groups = [
+            Group(tier, name, table["tests"], table.get("needs", []), table.get("verbose", False))
+            for tier in tables
+            for name, table in tables[tier].items()
+        ]
 
     def of(self, tier: str, names: list[str] | None = None) -> list[Group]:
         groups = {group.name: group for group in self.groups if group.tier == tier}

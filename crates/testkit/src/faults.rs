@@ -101,6 +101,11 @@ impl Faults {
         lock(&self.0).visits.clone()
     }
 
+    /// For tests that measure their memory.
+    pub fn forget_visits(&self) {
+        lock(&self.0).visits.clear();
+    }
+
     /// What a fake does first at `point`.
     pub async fn before(&self, point: &str) -> Result<()> {
         let delay = self.visit(point);

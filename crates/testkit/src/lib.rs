@@ -41,7 +41,10 @@ pub use wait::{eventually, saw, until, until_within};
 #[cfg(feature = "world")]
 pub use world::World;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{
+    Mutex, MutexGuard, PoisonError,
+    atomic::{AtomicI64, Ordering},
+};
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -53,8 +56,15 @@ pub fn pause_after_write(n: u64) -> std::time::Duration {
     std::time::Duration::from_millis(if soaks() { 1 } else { (n / 150).clamp(1, 10) })
 }
 
-/// Now, by the machine's clock.
+static SKIPPED_MICROS: AtomicI64 = AtomicI64::new(0);
+
+/// Sets the clock of [`now`], which goes on from there. It is that of the whole process, so the test needs a binary of its own.
+pub fn set_now(to: mainstay_model::Time) {
+    SKIPPED_MICROS.fetch_add(to.micros() - now().micros(), Ordering::SeqCst);
+}
+
+/// Now, by the machine's clock unless a test has called [`set_now`].
 pub fn now() -> mainstay_model::Time {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    mainstay_model::Time::from_micros(i64::try_from(since.as_micros()).unwrap_or(i64::MAX))
+    mainstay_model::Time::from_micros(i64::try_from(since.as_micros()).unwrap_or(i64::MAX) + SKIPPED_MICROS.load(Ordering::SeqCst))
 }

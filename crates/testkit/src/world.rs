@@ -27,6 +27,7 @@ use mainstay_control::{
     },
     state::{self, new_backup, projects, topology::Topology},
 };
+use mainstay_drivers::storage::Storages;
 use mainstay_model::{
     Error, NodeId, OperationId, Result,
     backup::Backup,
@@ -52,6 +53,10 @@ pub struct World {
     pub cloud: FakeCloud,
     store: Mutex<Store>,
     clock: Mutex<Arc<dyn Clock>>,
+    /// In place of the fake ones.
+    storages: Mutex<Option<Arc<dyn Storages>>>,
+    /// Control planes opened while this is set back up their own database.
+    pub backs_itself_up: AtomicBool,
     agent: Mutex<Option<tokio::runtime::Runtime>>,
 }
 
@@ -99,6 +104,8 @@ impl World {
             cloud,
             store,
             clock: Mutex::new(Arc::new(SystemClock)),
+            storages: Mutex::default(),
+            backs_itself_up: AtomicBool::new(false),
             agent: Mutex::default(),
         };
         world.start_agent().await?;
@@ -126,6 +133,11 @@ impl World {
     /// Control planes opened from now on live by this clock.
     pub fn set_clock(&self, clock: Arc<dyn Clock>) {
         *lock(&self.clock) = clock;
+    }
+
+    /// Agents started from now on use these storages.
+    pub fn set_storages(&self, storages: Arc<dyn Storages>) {
+        *lock(&self.storages) = Some(storages);
     }
 
     pub fn store(&self) -> Store {
@@ -160,7 +172,7 @@ impl World {
             data_dir: self.outside.data_dir(),
             engines: self.outside.engines(),
             runtime: self.outside.runtime.clone(),
-            storages: self.outside.storages.clone(),
+            storages: lock(&self.storages).clone().unwrap_or_else(|| self.outside.storages.clone()),
             endpoint: self.outside.endpoint.clone(),
             sealer: Arc::new(crate::FakeSealer),
             sockets_root: self.outside.sockets_root(),
@@ -184,6 +196,7 @@ impl World {
     /// What a starting control plane puts together, before its runner works.
     pub async fn open(&self, mut options: RunnerOptions) -> Result<Arc<App>> {
         options.faults = self.clients.watching(options.faults);
+        let copies = self.outside.data_dir().join(mainstay_agent::COPIES);
         let parts = Parts {
             store: self.store(),
             agent: mainstay_rpc::Agent::on_socket(self.socket())?,
@@ -193,6 +206,7 @@ impl World {
                 group_gather_ms: 1_000,
                 machine_timeout: Duration::from_millis(500),
                 default_storage: self.outside.scratch().join("storage"),
+                control_plane_copies: self.backs_itself_up.load(Ordering::Relaxed).then_some(copies),
                 ..Options::default()
             },
             runner_options: options,
@@ -332,6 +346,10 @@ impl Desk {
     }
 
     pub async fn close(self) {
+        self.stop().await;
+    }
+
+    pub async fn stop(&self) {
         self.shutdown.cancel();
         self.app.runner.stopped().await;
     }

@@ -10,7 +10,7 @@ impl Busy {
     pub(crate) fn begin(&self, cluster: &ClusterId, storage: &StorageId) -> bool {
         self.0.lock().unwrap_or_else(|e| e.into_inner()).insert((cluster.clone(), storage.clone()))
     }
-    pub(crate) fn has(&self, cluster: &ClusterId) -> bool {
+    pub fn has(&self, cluster: &ClusterId) -> bool {
         self.0.lock().unwrap_or_else(|e| e.into_inner()).iter().any(|(busy, _)| busy == cluster)
     }
     pub(crate) fn end(&self, cluster: &ClusterId, storage: &StorageId) {

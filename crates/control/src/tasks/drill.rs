@@ -48,9 +48,13 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
                 }
             }
         }
-        // Each part runs although an earlier one failed.
-        activate(&app, NAME, async { replace_failed(&app).await.and(once(&app).await).and(tested::all(&app).await) }).await;
+        activate(&app, NAME, all(&app)).await;
     }
+}
+
+/// Each part runs although an earlier one failed.
+pub async fn all(app: &App) -> Result<()> {
+    replace_failed(app).await.and(once(app).await).and(tested::all(app).await)
 }
 
 // ---- what a failed one means ----

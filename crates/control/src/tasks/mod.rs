@@ -44,6 +44,7 @@ pub mod undeletable;
 pub mod upgrade;
 
 use crate::{App, plan::metrics, requests::people};
+use futures::future::BoxFuture;
 use mainstay_model::{Error, Result};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -86,6 +87,15 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     tasks.spawn(schedule::NAME, schedule::run(app.clone(), shutdown.clone()));
     tasks.spawn(drill::NAME, drill::run(app.clone(), shutdown.clone()));
     tasks.spawn(overdue::NAME, overdue::run(app.clone(), shutdown.clone()));
+    for mut task in periodic(app) {
+        task.period = tasks.overrides.periods.remove(task.name).unwrap_or(task.period);
+        tasks.spawn(task.name, every(task, shutdown.clone(), app.clone()));
+    }
+}
+
+/// The tasks that only the time starts.
+pub fn periodic(app: &App) -> Vec<Periodic> {
+    let mut tasks = PeriodicList::default();
     tasks.every("fail_over", Duration::from_secs(1), |app| async move { fail_over::all(&app).await });
     tasks.every("hosts", Duration::from_secs(1), |app| async move { hosts::all(&app).await });
     tasks.every("leaders", Duration::from_secs(1), |app| async move { failover(&app).await });
@@ -128,6 +138,22 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     tasks.every("prune_history", Duration::from_secs(3600), |app| async move { history::prune(&app).await });
     tasks.every("measure", Duration::from_secs(metrics::STEP_SECONDS.unsigned_abs()), |app| async move { measure::all(&app).await });
     tasks.every("retry_copies", retry_copies::period(app), |app| async move { retry_copies::all(&app).await });
+    tasks.0
+}
+
+pub struct Periodic {
+    pub name: &'static str,
+    pub period: Duration,
+    pub run: Box<dyn Fn(Arc<App>) -> BoxFuture<'static, Result<()>> + Send + Sync>,
+}
+
+#[derive(Default)]
+struct PeriodicList(Vec<Periodic>);
+
+impl PeriodicList {
+    fn every<R: Future<Output = Result<()>> + Send + 'static>(&mut self, name: &'static str, period: Duration, run: fn(Arc<App>) -> R) {
+        self.0.push(Periodic { name, period, run: Box::new(move |app| Box::pin(run(app))) });
+    }
 }
 
 struct Tasks<'a> {
@@ -151,11 +177,6 @@ impl Tasks<'_> {
             tokio::spawn(task);
         }
     }
-
-    fn every<R: Future<Output = Result<()>> + Send + 'static>(&mut self, name: &'static str, period: Duration, run: fn(Arc<App>) -> R) {
-        let period = self.overrides.periods.remove(name).unwrap_or(period);
-        self.spawn(name, every(name, period, self.shutdown.clone(), self.app.clone(), run));
-    }
 }
 
 /// One after the other, so that nothing that was read in one life of etcd is taken for the next.
@@ -164,13 +185,10 @@ async fn failover(app: &App) -> Result<()> {
     leaders::all(app).await.and(etcd)
 }
 
-async fn every<R>(name: &'static str, period: Duration, shutdown: CancellationToken, app: Arc<App>, run: fn(Arc<App>) -> R)
-where
-    R: Future<Output = Result<()>>,
-{
-    let mut tick = tokio::time::interval(period);
+async fn every(task: Periodic, shutdown: CancellationToken, app: Arc<App>) {
+    let mut tick = tokio::time::interval(task.period);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while shutdown.run_until_cancelled(tick.tick()).await.is_some() {
-        supervisor::activate(&app, name, run(app.clone())).await;
+        supervisor::activate(&app, task.name, (task.run)(app.clone())).await;
     }
 }

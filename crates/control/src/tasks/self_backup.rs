@@ -57,7 +57,7 @@ pub struct CopyView {
 
 /// The known changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Seen {
+pub struct Seen {
     mark: String,
     /// The latest change.
     at: Time,
@@ -79,7 +79,8 @@ pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken)
     }
 }
 
-async fn check(app: &App, dir: &Path, seen: &mut Option<Seen>, asked: bool) -> Result<()> {
+/// Makes the copies that are due, by way of `dir`.
+pub async fn check(app: &App, dir: &Path, seen: &mut Option<Seen>, asked: bool) -> Result<()> {
     let (mark, now) = (mark(app).await?, app.now());
     let last = seen.get_or_insert_with(|| Seen { mark: String::new(), at: now, since: now });
     if last.mark != mark {

@@ -117,13 +117,17 @@ impl FakeEngine {
             ..Facts::default()
         };
         let log = std::fs::read(node.paths.data.join("log"))?;
-        let entries = vec![
+        let mut entries = vec![
             ("data", None),
             ("data/db.json", Some(serde_json::to_vec(&db).map_err(Error::internal)?)),
             (LOG, Some(log.clone())),
             ("late", None),
             ("late/mark", Some(rows.len().to_string().into_bytes())),
         ];
+        if let Ok(tables) = std::fs::read(node.paths.data.join("tables")) {
+            // A test has put this file there, for backups of some size.
+            entries.insert(3, ("data/tables", Some(tables)));
+        }
         let (faults, bytes) = (self.faults.clone(), log.len() as u64);
         Ok(Captured { faults, entries: entries.into_iter(), same_rows: None, facts, at: crate::now(), bytes })
     }

@@ -1,5 +1,5 @@
 //! Keeping the log: its rows are copied into the spool, each with the moment it was first seen there.
-//! Nobody has to run for that. A place in the log is a number of rows.
+//! Nobody has to run for that. A place in the log is a number of rows, and each segment is named after its first.
 
 use super::{
     FakeEngine,
@@ -13,11 +13,26 @@ use mainstay_drivers::{
     wal_archive::{Keeper, PIECES, Piece, Reach, WalArchive},
 };
 use mainstay_model::{Error, Time, backup::Check};
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
-/// `micros row` a line.
-const ROWS: &str = "rows";
+const SEGMENT_ROWS: usize = 16;
 
+fn segment(dir: &Path, first: usize) -> PathBuf {
+    dir.join(format!("{first:010}"))
+}
+
+/// The first row of each segment in `dir`, in order.
+fn segments(dir: &Path) -> Vec<usize> {
+    let names = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut all: Vec<usize> = names.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    all.sort();
+    all
+}
+
+/// A segment has `micros row` a line.
 fn seen(file: &Path) -> Vec<(i64, String)> {
     let text = std::fs::read_to_string(file).unwrap_or_default();
     let row = |line: &str| Some((line.split_once(' ')?.0.parse().ok()?, line.split_once(' ')?.1.to_string()));
@@ -37,27 +52,34 @@ impl WalArchive for FakeEngine {
         let at = crate::now();
         let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         let (db, rows) = (read_db(&server.data)?, read_log(&server.data));
-        let file = spool.join(ROWS);
-        let mut kept = seen(&file);
-        if rows.len() < kept.len() {
+        let newest = segments(spool).pop().unwrap_or(0);
+        let mut kept = seen(&segment(spool, newest));
+        let Some(new) = rows.get(newest + kept.len()..) else {
             let broken = Some("the database went back".to_string());
             return Ok(Reach { position: position_of(&db, 0), at: None, broken });
+        };
+        kept.extend(new.iter().map(|row| (at.micros(), row.clone())));
+        for (n, rows) in kept.chunks(SEGMENT_ROWS).enumerate() {
+            let fresh = spool.join("rows.new");
+            std::fs::write(&fresh, rows.iter().map(|(at, row)| format!("{at} {row}\n")).collect::<String>())?;
+            std::fs::rename(fresh, segment(spool, newest + n * SEGMENT_ROWS))?;
         }
-        kept.extend(rows[kept.len()..].iter().map(|row| (at.micros(), row.clone())));
-        let fresh = spool.join("rows.new");
-        std::fs::write(&fresh, kept.iter().map(|(at, row)| format!("{at} {row}\n")).collect::<String>())?;
-        std::fs::rename(fresh, file)?;
         Ok(Reach { position: position_of(&db, rows.len()), at: Some(at), broken: None })
     }
 
     fn pieces(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<Piece>> {
-        let path = spool.join(ROWS);
-        let rows = seen(&path).len() as u64;
-        if rows.min(to) <= from {
-            return Ok(vec![]);
+        let _world = lock(&self.world);
+        let mut pieces = vec![];
+        for first in segments(spool) {
+            let path = segment(spool, first);
+            let end = to.min((first + seen(&path).len()) as u64);
+            if end > from.max(first as u64) {
+                let size = std::fs::metadata(&path)?.len();
+                let range = Some((first as u64, end));
+                pieces.push(Piece { name: format!("{first:010}"), path, completed: None, range, valid: size, size });
+            }
         }
-        let size = std::fs::metadata(&path)?.len();
-        Ok(vec![Piece { name: ROWS.into(), path, completed: None, range: Some((0, rows.min(to))), valid: size, size }])
+        Ok(pieces)
     }
 
     async fn release(&self, _: &Node) -> Result<()> {
@@ -68,10 +90,14 @@ impl WalArchive for FakeEngine {
     async fn replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
         self.faults.before("engine.replay").await?;
         let parts: Vec<PathBuf> = (0..).map(|n| fetched.join(n.to_string())).take_while(|part| part.is_dir()).collect();
-        let newest = parts.iter().map(|part| seen(&part.join(PIECES).join(ROWS))).max_by_key(Vec::len).unwrap_or_default();
+        let mut log = BTreeMap::new();
+        for dir in parts.iter().map(|part| part.join(PIECES)) {
+            log.extend(segments(&dir).into_iter().flat_map(|first| (first..).zip(seen(&segment(&dir, first)))));
+        }
         let mut rows = read_log(&node.paths.data);
-        let captured = rows.len();
-        rows.extend(newest.into_iter().skip(captured).take_while(|(at, _)| *at <= until.micros()).map(|(_, row)| row));
+        while let Some((_, row)) = log.remove(&rows.len()).filter(|(at, _)| *at <= until.micros()) {
+            rows.push(row);
+        }
         write_log(&node.paths.data, &rows)?;
         std::fs::remove_dir_all(fetched)?;
         self.faults.after("engine.replay")
