@@ -453,6 +453,10 @@ pub trait Storages: Send + Sync {
     /// Opens the repository. `create` makes a missing one (with all its keys); without it a missing
     /// one is `NotFound`.
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>>;
+    /// The same, for a repository that was opened a moment ago. The storage need not be asked whether it is still there.
+    async fn reopen(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
+        self.open(repository, create).await
+    }
     /// From now on the storage is held to the limits of `spec`, what is under way included.
     fn limit(&self, spec: &StorageSpec) {
         let _ = spec;

@@ -390,6 +390,16 @@ impl Storages for OpenStorages {
         Some(self)
     }
 
+    async fn reopen(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
+        if let Ok(objects) = self.objects(repository) {
+            let shared = self.shared(&versions::site_name(objects.as_ref(), &repository.storage.place));
+            if let Some(known) = shared.open.lock().await.get(&handle_of(repository)?) {
+                return Ok(known.clone());
+            }
+        }
+        self.open(repository, create).await
+    }
+
     fn limit(&self, spec: &StorageSpec) {
         self.paces.of(spec);
         if let Some((_, client)) = self.buckets.lock().unwrap_or_else(PoisonError::into_inner).get(&spec.id) {

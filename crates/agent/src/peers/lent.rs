@@ -24,7 +24,10 @@ impl Agent {
     pub(crate) async fn use_repository(&self, host: &HostId, verb: UseRepository, act: &Act) -> Result<Done> {
         let Ticket { repository, rights, .. } = self.ticket(host, &verb.ticket)?;
         let create = rights.store.is_some() && matches!(verb.work, RepositoryWork::Open { create: true, .. } | RepositoryWork::Put { .. });
-        let storage = within(PATIENCE, self.parts.storages.open(&repository, create)).await?;
+        let storages = &self.parts.storages;
+        let is_first = matches!(verb.work, RepositoryWork::Open { .. });
+        let storage =
+            within(PATIENCE, if is_first { storages.open(&repository, create) } else { storages.reopen(&repository, create) }).await?;
         let work = async {
             match verb.work {
                 RepositoryWork::Open { can_compress, .. } => {

@@ -28,7 +28,7 @@ pub async fn survey(storages: &dyn Storages, spec: &StorageSpec, key: &Secret, n
     let mut found = Vec::new();
     for (project, cluster, edition) in storages.discover(spec).await? {
         let spec = StorageSpec { edition, ..spec.clone() };
-        found.push(list_repository(storages, &reference(&spec, &project, &cluster, key), now).await);
+        found.push(list_repository(storages, &reference(&spec, &project, &cluster, key), false, now).await);
     }
     found.sort_by(|a, b| (&a.name, &a.cluster, a.edition).cmp(&(&b.name, &b.cluster, b.edition)));
     Ok(found)
@@ -46,7 +46,8 @@ pub fn reference(spec: &StorageSpec, project: &ProjectId, cluster: &ClusterId, k
     }
 }
 
-async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, now: Time) -> FoundRepository {
+/// With `is_thorough`, the structure of each backup is checked. Otherwise that is done only if a file is known to be damaged or missing.
+async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, is_thorough: bool, now: Time) -> FoundRepository {
     let mut found = FoundRepository {
         project: repository.project.clone(),
         cluster: repository.cluster.clone(),
@@ -62,7 +63,7 @@ async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, no
     match storages.open(repository, false).await {
         Ok(storage) => {
             found.opens = true;
-            if let Err(e) = add_backups(&mut found, storage.as_ref(), now).await {
+            if let Err(e) = add_backups(&mut found, storage.as_ref(), is_thorough, now).await {
                 found.error = Some(clean(&e.message));
             }
         }
@@ -73,11 +74,13 @@ async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, no
 }
 
 /// Backups that use data which is missing, or known to be damaged, are listed with the reason.
-async fn add_backups(found: &mut FoundRepository, storage: &dyn Storage, now: Time) -> Result<()> {
+async fn add_backups(found: &mut FoundRepository, storage: &dyn Storage, is_thorough: bool, now: Time) -> Result<()> {
     let Listing { snapshots, damaged } = storage.listing().await?;
     let mut all = backups(storage, snapshots, &found.cluster, now).await;
     let plausible: Vec<String> = all.iter().filter(|(_, b)| b.error.is_none()).map(|(_, b)| b.snapshot.clone()).collect();
-    let scrubbed = storage.scrub(&plausible, Depth::Structure, &Progress::default()).await?;
+    let progress = Progress::default();
+    let is_needed = is_thorough || !storage.scrub(&[], Depth::Structure, &progress).await?.damaged_files.is_empty();
+    let scrubbed = if is_needed { storage.scrub(&plausible, Depth::Structure, &progress).await? } else { Default::default() };
     name(found, &all);
     for (_, backup) in all.iter_mut().filter(|(_, b)| b.error.is_none()) {
         backup.error = scrubbed.damaged.get(&backup.snapshot).map(|why| clean(why));
@@ -182,7 +185,7 @@ impl Agent {
             done => done.map(|()| true)?,
         };
         let mut found =
-            list_repository(self.parts.storages.as_ref(), if takes_keys { r } else { &by_recovery }, (self.parts.clock)()).await;
+            list_repository(self.parts.storages.as_ref(), if takes_keys { r } else { &by_recovery }, true, (self.parts.clock)()).await;
         found.takes_keys = takes_keys;
         found.log = wal_archive::found_in(storage.as_ref(), &r.cluster).await?;
         Ok(found)

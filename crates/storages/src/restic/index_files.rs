@@ -63,13 +63,19 @@ impl IndexFile {
     pub fn write(&self, repo: &Repo) -> Result<(Id, u64)> {
         let sealed = repo.seal.close_object(&serde_json::to_vec(self).map_err(Error::internal)?)?;
         let (id, size) = (name_of(&sealed), sealed.len() as u64);
-        repo.objects.write(FileType::Index, &id, &[sealed.into()]).map_err(|e| e.context("writing to the repository"))?;
-        read_object(repo.objects.as_ref(), FileType::Index, &id).inspect_err(|e| {
-            if !e.is_transient() {
-                let _ = repo.objects.remove(FileType::Index, &id);
-            }
-        })?;
-        Ok((id, size))
+        let write = || {
+            repo.objects.write(FileType::Index, &id, &[sealed.into()]).map_err(|e| e.context("writing to the repository"))?;
+            read_object(repo.objects.as_ref(), FileType::Index, &id).inspect_err(|e| {
+                if !e.is_transient() {
+                    let _ = repo.objects.remove(FileType::Index, &id);
+                }
+            })
+        };
+        // Until it was read back, no merge or prune replaces it.
+        repo.site.uploads.begin(id);
+        let written = write();
+        repo.site.uploads.end([id].iter());
+        written.map(|_| (id, size))
     }
 
     pub fn is_full(&self) -> bool {

@@ -25,7 +25,10 @@ pub fn merge(repo: &Repo) -> Result<bool> {
         return Ok(true);
     }
     let _one = guard(&repo.site.index_files);
-    let mut files = candidates(repo.objects.list(FileType::Index)?);
+    let uploads = repo.site.uploads.watch();
+    let mut listed = repo.objects.list(FileType::Index)?;
+    listed.retain(|file| !uploads.has(&file.id));
+    let mut files = candidates(listed);
     let is_last = files.len() <= BATCH;
     files.truncate(BATCH);
     if files.len() < UPLOADS / 2 {

@@ -59,7 +59,7 @@ struct Prune<'a> {
     lock: Lock,
     blobs: Blobs,
     needs: Needs,
-    /// The packs of the archive's current part.
+    /// The packs of the archive's current part, and the index files that were written during this prune.
     pinned: HashSet<Id>,
     /// The packs whose needed blobs were copied to new ones.
     emptied: HashSet<usize>,
@@ -76,7 +76,7 @@ pub fn prune(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Re
     progress.say("finding the data that is still needed");
     let records = snapshots::all(repo)?;
     let blobs = Blobs::new(repo, Index::read(repo, Scope::Everything)?);
-    pinned.extend(blobs.index.packs.iter().map(|pack| pack.id).filter(|id| uploads.has(id)));
+    pinned.extend(blobs.index.packs.iter().map(|pack| pack.id).chain(blobs.index.files.keys().copied()).filter(|id| uploads.has(id)));
     let needs = Needs::find(&blobs, &records, progress, &tally)?;
     let mut prune = Prune { repo, lock, blobs, needs, pinned, emptied: HashSet::new(), progress };
     let free = repo.objects.free().ok().flatten();
@@ -226,7 +226,8 @@ impl Prune<'_> {
         let is_unchanged = |pack: &Pack, fate: Fate| fate == Fate::Leave || fate == Fate::Keep && pack.file.is_some() && !pack.is_marked;
         let changed: Vec<&Pack> =
             index.packs.iter().zip(fates).filter(|(pack, fate)| !is_unchanged(pack, **fate)).map(|(pack, _)| pack).collect();
-        let mut files: HashSet<Id> = index.files.iter().filter(|(_, size)| **size < SMALL).map(|(id, _)| *id).collect();
+        let mut files: HashSet<Id> =
+            index.files.iter().filter(|(id, size)| **size < SMALL && !self.pinned.contains(id)).map(|(id, _)| *id).collect();
         if changed.is_empty() && files.len() <= 1 && index.redundant_files.is_empty() && index.damaged_files.is_empty() {
             return Ok(());
         }
