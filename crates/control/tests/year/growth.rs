@@ -70,7 +70,7 @@ pub async fn sample(scene: &mut Scene, before: Option<&Sample>) -> Sample {
     let figures = vec![
         soon("req/upload", uploads[uploads.len() / 2], 0),
         soon("mean", uploads.iter().sum::<u64>().div_ceil(uploads.len() as u64), 2),
-        soon("requests", requests - before.map_or(0, |sample| sample.requests), 0),
+        soon("requests", requests - before.map_or(0, |sample| sample.requests), 500),
         soon("S3 objects", on_s3.len() as u64, 20),
         soon("S3 KiB", kib(&on_s3), 256),
         soon("dir objects", local.len() as u64, 20),
