@@ -73,6 +73,7 @@ use crate::{
 };
 use mainstay_operations::Registry;
 
+#[expect(clippy::too_many_lines, reason = "one line for each operation")]
 pub fn registry() -> Registry<App> {
     Registry::default()
         .with(add_host::AddHost)
