@@ -3,7 +3,12 @@
 //! A snapshot exists when its record is published, which happens last, after everything it refers
 //! to was written, read back and checked. Before that no reader sees anything of it.
 
-use crate::{Result, info::Chunking, progress::Progress};
+use crate::{
+    Result,
+    info::Chunking,
+    progress::Progress,
+    versions::{Deletion, Expected, Undeleted},
+};
 pub use crate::{
     edition::{Spot, directory_name, first, parse_directory},
     found::{FoundBackup, FoundRepository, Holds},
@@ -469,9 +474,19 @@ pub trait Storages: Send + Sync {
     fn traffic(&self) -> Vec<crate::traffic::MeterReading> {
         vec![]
     }
-    fn versions(&self) -> Option<&dyn crate::versions::Versions> {
+    fn versions(&self) -> Option<&dyn Versions> {
         None
     }
     /// Removes a whole repository, for a cluster whose backups are all given up. Absent is done.
     async fn remove(&self, repository: &RepositoryRef) -> Result<()>;
+}
+
+/// Of buckets that keep what was deleted or overwritten.
+#[async_trait]
+pub trait Versions: Send + Sync {
+    /// Looks briefly at the `expected` repositories, or thoroughly at all. `None` if the place keeps no versions.
+    async fn deletions(&self, spec: &StorageSpec, expected: Option<Vec<Expected>>) -> Result<Option<Vec<Deletion>>>;
+
+    /// Makes the objects of that time current again, in all repositories of the place. Newer objects stay. Done already is done.
+    async fn undelete(&self, spec: &StorageSpec, as_of: Time, progress: &Progress) -> Result<Undeleted>;
 }

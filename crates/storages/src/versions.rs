@@ -11,8 +11,8 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     progress::Progress,
-    storage::{Place, S3Place, StorageSpec},
-    versions::{Deletion, Expected, Undeleted, Versions},
+    storage::{Place, S3Place, StorageSpec, Versions},
+    versions::{Deletion, Expected, Undeleted},
 };
 use mainstay_model::{Error, Result, Time};
 use std::sync::Arc;

@@ -131,7 +131,7 @@ impl Storages for FakeStorages {
         vec!["local"]
     }
 
-    fn versions(&self) -> Option<&dyn mainstay_drivers::versions::Versions> {
+    fn versions(&self) -> Option<&dyn mainstay_drivers::storage::Versions> {
         Some(self)
     }
 

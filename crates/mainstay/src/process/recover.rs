@@ -14,8 +14,7 @@ use mainstay_control::{
 use mainstay_drivers::{
     install::Distribution,
     progress::Progress,
-    storage::{FileSink, FoundBackup, FoundRepository, Holds, Sink, SnapshotEntry, StorageSpec, Storages},
-    versions::Versions,
+    storage::{FileSink, FoundBackup, FoundRepository, Holds, Sink, SnapshotEntry, StorageSpec, Storages, Versions},
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret, StorageId, error::shown};
 use mainstay_storages::{Borg, OpenStorages};

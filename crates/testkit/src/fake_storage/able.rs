@@ -1,7 +1,10 @@
 //! What only some kinds of storages can do.
 
 use super::*;
-use mainstay_drivers::versions::{Deletion, Expected, Undeleted, Versions};
+use mainstay_drivers::{
+    storage::Versions,
+    versions::{Deletion, Expected, Undeleted},
+};
 use mainstay_model::ErrorCode;
 
 #[async_trait]

@@ -1,7 +1,10 @@
 //! What tells Mainstay's own delete markers from somebody else's, and the way back.
 
 use super::*;
-use mainstay_drivers::versions::{Deletion, Expected, Versions};
+use mainstay_drivers::{
+    storage::Versions,
+    versions::{Deletion, Expected},
+};
 use mainstay_model::{Kind, Time};
 
 /// This server's times have whole seconds.
