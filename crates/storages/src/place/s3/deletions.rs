@@ -45,6 +45,14 @@ const BURST: SignedDuration = SignedDuration::from_secs(2);
 /// What happened, and when it began.
 type Finding = (String, Timestamp);
 
+/// The config since the repository was last made.
+struct Config {
+    history: History,
+    is_removed: bool,
+    /// When Mainstay removed an earlier repository in the same place.
+    replaces: Option<Timestamp>,
+}
+
 /// A directory of the repository, or a sample of it.
 struct Directory {
     noun: &'static str,
@@ -52,6 +60,11 @@ struct Directory {
 }
 
 impl Directory {
+    fn written_after(mut self, time: Option<Timestamp>) -> Self {
+        self.objects.retain(|history| time.is_none_or(|time| history.original(time).is_none()));
+        self
+    }
+
     fn deleted(&self) -> impl Iterator<Item = (&History, Timestamp)> {
         self.objects.iter().filter(|history| history.current().is_none()).filter_map(|history| Some((history, history.changed_at()?)))
     }
@@ -118,23 +131,22 @@ impl S3 {
         })
     }
 
-    /// The history of the config since the repository was last made, and whether Mainstay removed it.
-    async fn config_history(&self) -> Result<Option<(History, bool)>> {
+    async fn config_history(&self) -> Result<Option<Config>> {
         let mut all = Vec::new();
         self.client.histories(&format!("{}config", self.prefix), THOROUGH, |history| all.push(history)).await?;
         let named = |name: &str| all.iter().find(|history| history.key.strip_prefix(&self.prefix) == Some(name));
-        let Some(mut config) = named("config").cloned() else { return Ok(None) };
-        let Some(removed) = named(TOMBSTONE).map(|tombstone| tombstone.versions[0].at) else { return Ok(Some((config, false))) };
-        let is_made_again = config.versions.iter().any(|version| version.content.is_some() && version.at > removed);
-        config.versions.retain(|version| !is_made_again || version.at > removed);
-        let is_removed = !is_made_again && config.current().is_none();
-        Ok(Some((config, is_removed)))
+        let Some(mut history) = named("config").cloned() else { return Ok(None) };
+        let removed = named(TOMBSTONE).map(|tombstone| tombstone.versions[0].at);
+        let replaces = removed.filter(|removed| history.versions.iter().any(|version| version.content.is_some() && version.at > *removed));
+        history.versions.retain(|version| Some(version.at) > replaces);
+        let is_removed = removed.is_some() && replaces.is_none() && history.current().is_none();
+        Ok(Some(Config { history, is_removed, replaces }))
     }
 
     /// A new repository in the place of a deleted one would have another master key, so the old one could not come back.
     pub(super) async fn refuse_deleted(&self) -> Result<()> {
         match self.config_history().await {
-            Ok(Some((config, false))) if config.current().is_none() && config.changed_at().is_some() => {
+            Ok(Some(Config { history, is_removed: false, .. })) if history.current().is_none() && history.changed_at().is_some() => {
                 let (at, name) = (self.shown(&self.prefix), &self.client.name);
                 let message = format!(
                     "somebody deleted the repository {at}, and the bucket still has its objects. `mainstay storage check {name}` shows \
@@ -148,18 +160,19 @@ impl S3 {
     }
 
     async fn deletions(&self, expected: Option<&Expected>) -> Result<Vec<Finding>> {
-        let Some((config, is_removed)) = self.config_history().await? else { return Ok(vec![]) };
-        if is_removed && expected.is_none() {
+        let Some(config) = self.config_history().await? else { return Ok(vec![]) };
+        if config.is_removed && expected.is_none() {
             return Ok(vec![]);
         }
         let pages = if expected.is_some() { BRIEF } else { THOROUGH };
+        let directory = async |name, noun| Ok::<_, Error>(self.directory(name, noun, pages).await?.written_after(config.replaces));
         let (keys, records, index, packs) = futures::try_join!(
-            self.directory("keys", "key file", pages),
-            self.directory("snapshots", "snapshot record", pages),
-            self.directory("index", "index file", pages),
-            self.directory("data", "data file", pages),
+            directory("keys", "key file"),
+            directory("snapshots", "snapshot record"),
+            directory("index", "index file"),
+            directory("data", "data file"),
         )?;
-        let mut found = Vec::from_iter(self.changed_config(&config).await?);
+        let mut found = Vec::from_iter(self.changed_config(&config.history).await?);
         found.extend(keys.emptied());
         match expected {
             Some(expected) => {
