@@ -98,6 +98,9 @@ async fn paced<T>(s: &Session, bytes: usize, request: T) -> T {
 /// Up to `length` bytes: fewer where the file ends.
 pub async fn read(s: &Session, path: &str, offset: u64, length: usize) -> Outcome<Bytes> {
     let handle = s.sftp.open(path, OpenFlags::READ, mode(0o600)).await?.handle;
+    // Requests beyond the end would be charged to the bandwidth, and hold up others.
+    let size = if length > PACKET { s.sftp.fstat(handle.as_str()).await.ok().and_then(|file| file.attrs.size) } else { None };
+    let length = size.map_or(length, |size| size.saturating_sub(offset).min(length as u64) as usize);
     let pieces = (0..length.div_ceil(PACKET)).map(|n| {
         let from = n * PACKET;
         (offset + from as u64, PACKET.min(length - from))
