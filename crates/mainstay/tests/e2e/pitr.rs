@@ -255,7 +255,9 @@ fn a_storage_that_is_away_for_too_long_leaves_a_gap() {
     std::fs::write(&place, "not a directory").unwrap();
     until("it says that the storage is unwell", || window(&m, "shop")["storages"][0]["trouble"].is_string());
     let during = canary.moment();
-    m.psql("shop", "create table bulk as select g, repeat(md5(g::text), 30) as t from generate_series(1, 150000) g");
+    // A vacuum would write the table to the WAL again, faster than so small a spool is emptied.
+    let rows = "select g, repeat(md5(g::text), 30) as t from generate_series(1, 150000) g";
+    m.psql("shop", &format!("create table bulk with (autovacuum_enabled = false) as {rows}"));
     let spool = m.data().join("logs");
     let size = || crate::support::files(&spool).iter().map(|f| std::fs::metadata(f).map_or(0, |m| m.len())).sum::<u64>();
     until("the spool is kept small", || size() <= 48 << 20);

@@ -56,7 +56,8 @@ fn backup_fails(m: &Mainstay, storage: &str, good: &serde_json::Value) {
     let backups = m.cli(&["backup", "list", "shop"]);
     let failed = &backups[0];
     assert!(failed["status"] == "failed" && failed["proof"] == "none" && failed["copies"][0]["status"] == "failed", "{failed}");
-    assert!(failed["error"].as_str().unwrap().contains("os error"), "{failed}");
+    // The kernel reports a thin disk as full or as broken, depending on which write meets its end.
+    assert!(["os error", "no space left"].iter().any(|cause| failed["error"].as_str().unwrap().contains(cause)), "{failed}");
     assert!(backups[1]["id"] == good["id"] && backups[1]["status"] == "completed", "{backups}");
     assert_eq!(m.cli(&["cluster", "show", "shop"])["recoverability"]["to"], before);
 }
