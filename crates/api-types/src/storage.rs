@@ -217,8 +217,9 @@ pub struct StorageCheck {
 /// The output of the operation `repair_storage`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StorageRepair {
-    /// The files that were found damaged or missing.
+    /// The files that were found damaged, and the packs that were missing.
     pub damaged_files: Vec<String>,
-    /// The IDs of the backups and parts of WAL archives that were damaged and are good again.
+    /// The IDs of the backups whose copies were damaged or missing, and are good again.
     pub repaired: Vec<String>,
+    pub repaired_wal_parts: u64,
 }

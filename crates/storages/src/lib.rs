@@ -229,6 +229,7 @@ impl OpenStorages {
             }
             open.clear();
         }
+        shared.owners.lock().unwrap_or_else(PoisonError::into_inner).insert((repository.storage.id.clone(), repository.cluster.clone()));
         let opening = Opening {
             objects,
             keys: repository.keys.clone(),
@@ -244,7 +245,6 @@ impl OpenStorages {
         let pool = self.pool.clone();
         let opened = Arc::new(self.pool.run(Lane::Ask, move |_| opening.run(way, pool)).await?);
         open.insert(key, opened.clone());
-        shared.owners.lock().unwrap_or_else(PoisonError::into_inner).insert((repository.storage.id.clone(), repository.cluster.clone()));
         Ok(opened)
     }
 
@@ -386,7 +386,7 @@ impl Storages for OpenStorages {
         self.paces.readings()
     }
 
-    fn versions(&self) -> Option<&dyn mainstay_drivers::versions::Versions> {
+    fn versions(&self) -> Option<&dyn mainstay_drivers::storage::Versions> {
         Some(self)
     }
 

@@ -40,6 +40,8 @@ pub struct State {
     pub files: BTreeSet<String>,
     /// The backups and parts of archives that were found damaged.
     pub damaged: BTreeSet<BackupId>,
+    /// Which of them are parts.
+    pub parts: BTreeSet<BackupId>,
     /// Those of them that still are, each with a description.
     pub lost: Vec<(BackupId, String)>,
     /// What could not be checked or repaired for another reason.
@@ -48,7 +50,19 @@ pub struct State {
 
 impl State {
     pub fn new(storage: &StorageId) -> State {
-        State { storage: storage.clone(), files: BTreeSet::new(), damaged: BTreeSet::new(), lost: vec![], failures: vec![] }
+        State {
+            storage: storage.clone(),
+            files: BTreeSet::new(),
+            damaged: BTreeSet::new(),
+            parts: BTreeSet::new(),
+            lost: vec![],
+            failures: vec![],
+        }
+    }
+
+    fn note(&mut self, damaged: &[Found]) {
+        self.damaged.extend(damaged.iter().map(|found| found.backup.clone()));
+        self.parts.extend(damaged.iter().filter(|found| found.part_of.is_some()).map(|found| found.backup.clone()));
     }
 }
 
@@ -78,8 +92,8 @@ impl Operation for RepairStorage {
 
     fn output(&self, s: &State) -> serde_json::Value {
         let lost: Vec<&BackupId> = s.lost.iter().map(|(id, _)| id).collect();
-        let repaired: Vec<&BackupId> = s.damaged.iter().filter(|id| !lost.contains(id)).collect();
-        serde_json::json!({ "storage": s.storage, "damaged_files": s.files, "repaired": repaired, "lost": lost })
+        let (parts, repaired): (Vec<_>, Vec<_>) = s.damaged.iter().filter(|id| !lost.contains(id)).partition(|id| s.parts.contains(*id));
+        serde_json::json!({ "storage": s.storage, "damaged_files": s.files, "repaired": repaired, "repaired_wal_parts": parts.len(), "lost": lost })
     }
 }
 
@@ -87,13 +101,13 @@ async fn repair_all(cx: &Cx<App>, s: &mut State) -> Result<()> {
     (s.lost, s.failures) = (vec![], vec![]);
     let ids = store::clusters::ids(&mut *cx.world.store.read().await?).await?;
     for id in ids {
-        finish_copies(cx, &id, &s.storage).await?;
-        if damage::in_storage(&cx.world, &id, &s.storage, Which::All).await?.is_empty() {
-            continue;
-        }
         let cluster = store::clusters::get(&mut *cx.world.store.read().await?, &id).await?;
-        let repaired = repair(cx, &cluster, s).await;
-        note_failure(s, &cluster, repaired)?;
+        finish_copies(cx, &id, &s.storage).await?;
+        if !damage::in_storage(&cx.world, &id, &s.storage, Which::All).await?.is_empty() {
+            let repaired = repair(cx, &cluster, s).await;
+            note_failure(s, &cluster, repaired)?;
+        }
+        copy_missing(cx, &cluster, s).await?;
         for found in damage::in_storage(&cx.world, &id, &s.storage, Which::Damaged).await? {
             match describe(&cx.world, &cluster, &found).await? {
                 Some(what) => s.lost.push((found.backup, what)),
@@ -119,16 +133,16 @@ fn note_failure(s: &mut State, cluster: &Cluster, result: Result<()>) -> Result<
 async fn repair(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
     let (app, storage) = (&cx.world, s.storage.clone());
     let damaged = || damage::in_storage(app, &cluster.id, &storage, Which::Damaged);
-    s.damaged.extend(damaged().await?.into_iter().map(|found| found.backup));
+    s.note(&damaged().await?);
     let scrubbed = scrub(cx, cluster, &storage, Which::All, Depth::Data).await?;
     let found = damaged().await?;
     if scrubbed.damaged_files.is_empty() && found.is_empty() {
         return Ok(());
     }
     s.files.extend(scrubbed.damaged_files);
-    for one in found {
-        acquit(app, &one).await?;
-        s.damaged.insert(one.backup);
+    s.note(&found);
+    for one in &found {
+        acquit(app, one).await?;
     }
     let mended = mend(cx, cluster, &storage).await;
     note_failure(s, cluster, mended)?;
@@ -166,6 +180,21 @@ async fn acquit(app: &App, damaged: &Found) -> Result<()> {
         backups::update(&mut tx, &backup).await?;
     }
     store::commit(tx).await
+}
+
+/// Makes the copies that were never stored here, or were lost together with the storage's content.
+async fn copy_missing(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
+    let all = store::backups::of_cluster(&mut *cx.world.store.read().await?, &cluster.id).await?;
+    for backup in all {
+        let Some(copy) = backup.copies.iter().find(|copy| copy.storage == s.storage) else { continue };
+        let is_missing = copy.status == BackupStatus::Failed && copy.snapshot.is_none();
+        if is_missing && backup.is_restorable() && copy.expires_at.is_none_or(|end| end > cx.world.now()) {
+            let copied = copy_from_another(cx, backup.id.clone(), &s.storage).await;
+            s.damaged.extend(copied.is_ok().then_some(backup.id));
+            note_failure(s, cluster, copied)?;
+        }
+    }
+    Ok(())
 }
 
 /// Waits for a copy that this operation began before a restart. The copy of another operation is refused, and left to that one.
@@ -245,7 +274,7 @@ fn conclude(s: &State) -> Result<()> {
     let why = if failures.is_empty() { String::new() } else { format!(" What failed: {failures}.") };
     Err(Error::integrity(format!(
         "{repaired} of {} could be repaired. Still damaged: {}.{why} Make a new backup; it stores the damaged data again if the \
-         database still has it. Then repeat the repair, and delete what stays lost with `mainstay backup delete`",
+         database still has it. Then repeat the repair, and delete the backups that are good in no storage with `mainstay backup delete`",
         count(repaired + s.lost.len(), "damaged item"),
         lost.join("; "),
     )))

@@ -224,9 +224,10 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
     if let Some(secret) = &secret {
         store::secrets::put(&mut tx, app.store.sealer(), row.id.as_str(), SECRET, secret).await?;
     }
-    damage::update_health(&mut tx, &row.id).await?;
     store::commit(tx).await?;
-    Ok(row)
+    // The check above was only about the credentials. This one also knows which backups the storage should have.
+    let _recorded = check(app, &row).await;
+    store::storages::get(&mut *app.store.read().await?, &row.id).await
 }
 
 /// Whether a check failed for another reason than a lack of space or damage that new backups avoid.

@@ -1,7 +1,7 @@
 //! The repair of a storage.
 
 use crate::{
-    copies::{Stand, add_second, into_both},
+    copies::{Stand, add_second, into_both, partial},
     scene::{Shop, Story, wrong},
 };
 use async_trait::async_trait;
@@ -77,4 +77,13 @@ async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
     s.desk.done(&requests::backups::delete(s.app(), &somebody(), &lost).await.unwrap()).await.unwrap();
     damage::all(s.app()).await.unwrap();
     assert!(is_healthy().await);
+}
+
+#[tokio::test]
+async fn copies_that_were_never_stored_are_made() {
+    let s = Stand::new().await;
+    let backup = partial(&s.world, &s.desk, Shop { engine: "memo", replicas: 0 }).await.unwrap();
+    let second = state::storages::resolve(s.app(), &backup.project, "second").await.unwrap();
+    s.desk.done(&storages::repair(s.app(), &somebody(), &second).await.unwrap()).await.unwrap();
+    assert_eq!(s.look(&backup).await.status, BackupStatus::Completed);
 }

@@ -261,11 +261,14 @@ impl Show for StorageCheck {
 
 impl Show for StorageRepair {
     fn people(&self) -> String {
-        if self.damaged_files.is_empty() && self.repaired.is_empty() {
+        if self.damaged_files.is_empty() && self.repaired.is_empty() && self.repaired_wal_parts == 0 {
             return "All data was read. No damage was found.".into();
         }
         let list = |all: &[String]| if all.is_empty() { "none".into() } else { all.join(", ") };
-        let found = card(&[("damaged files", list(&self.damaged_files)), ("repaired", list(&self.repaired))]);
+        let files = (!self.damaged_files.is_empty()).then(|| ("damaged files", list(&self.damaged_files)));
+        let repaired =
+            [("repaired backups", list(&self.repaired)), ("repaired parts of WAL archives", self.repaired_wal_parts.to_string())];
+        let found = card(&files.into_iter().chain(repaired).collect::<Vec<_>>());
         format!("{found}\n\nAll backups and WAL archives in the storage are good now.")
     }
 }

@@ -96,7 +96,10 @@ fn a_repair_takes_data_from_another_storage_and_lists_what_is_lost() {
     assert_eq!(m.psql("copy", SUM), sum);
     m.cli(&["backup", "delete", &alone, "--yes"]);
     until("the storage is healthy", || is_healthy(&m));
-    assert_eq!(m.cli(&["storage", "repair", "second"]), serde_json::json!({ "damaged_files": [], "repaired": [] }));
+    assert_eq!(
+        m.cli(&["storage", "repair", "second"]),
+        serde_json::json!({ "damaged_files": [], "repaired": [], "repaired_wal_parts": 0 })
+    );
     let mut restic = std::process::Command::new("restic");
     restic.args(["check", "--read-data", "--no-cache", "--password-file"]).arg(&kept.key).arg("-r").arg(shared.ancestors().nth(3).unwrap());
     let checked = crate::support::said(restic.output().unwrap());
@@ -119,7 +122,7 @@ fn a_damaged_part_of_the_archive_is_taken_from_another_storage() {
     until("both storages have it", || m.cli(&["cluster", "pitr", "show", "shop"])["storages"].as_array().unwrap().iter().all(is_in_both));
     m.cli(&["cluster", "stop", "shop", "--yes"]);
     flip(&stored(&m, &kept.storage, "data").into_iter().find(|pack| !older.contains(pack)).unwrap());
-    assert!(!m.cli(&["storage", "repair", "second"])["repaired"].as_array().unwrap().is_empty());
+    assert!(m.cli(&["storage", "repair", "second"])["repaired_wal_parts"].as_u64() > Some(0));
 
     // Now the repaired storage has the only good archive.
     stored(&m, &m.data().join("storages/local"), "data").iter().for_each(|pack| fs::remove_file(pack).unwrap());
@@ -140,4 +143,23 @@ fn a_restore_that_fails_on_one_copy_leaves_the_other_in_use() {
     until("the damaged copy is blamed", || status(&m, &backup) == "partial");
     m.cli(&["restore", "run", &backup, "--new", "copy"]);
     assert_eq!(m.psql("copy", SUM), sum);
+}
+
+#[test]
+fn without_any_good_key_file_no_backup_counts() {
+    let m = Mainstay::start();
+    let kept = Kept::of(&m);
+    with_cold_table(&m);
+    let backups = [back_up(&m, "local,second"), back_up(&m, "local,second")];
+    let keys = stored(&m, &kept.storage, "keys");
+    let repository = keys[0].ancestors().nth(2).unwrap();
+    keys.iter().chain([&repository.join("config")]).for_each(|file| flip(file));
+    assert_eq!(m.say(&["backup", "verify", &backups[0]]).code, 8);
+    until("both copies have failed", || backups.iter().all(|backup| status(&m, backup) == "partial"));
+    let repair = m.say(&["storage", "repair", "second"]);
+    assert!(repair.code == 8 && repair.err.contains("move the repository away"), "{repair:?}");
+    fs::rename(repository, repository.with_file_name("moved")).unwrap();
+    fs::create_dir(repository).unwrap();
+    m.cli(&["storage", "repair", "second"]);
+    assert!(is_healthy(&m) && backups.iter().all(|backup| status(&m, backup) == "completed"));
 }

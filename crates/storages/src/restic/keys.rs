@@ -16,9 +16,12 @@ use super::{
 };
 use crate::place::Objects;
 use mainstay_drivers::storage::RepositoryKeys;
-use mainstay_model::{Error, ErrorCode, Result, Secret};
+use mainstay_model::{Error, ErrorCode, Kind, Result, Secret};
 use rand::Rng;
-use rustic_core::{Credentials, FileType, Id, Repository, repofile::KeyFile};
+use rustic_core::{
+    Credentials, FileType, Id, Repository,
+    repofile::{KeyFile, MasterKey},
+};
 use scrypt::Params;
 use std::collections::HashMap;
 
@@ -62,10 +65,48 @@ pub fn ensure(repo: &Repo, keys: &RepositoryKeys, exact: bool) -> Result<()> {
         });
     }
     if !exact {
+        // The library opens no repository with such a file. All keys have a good one by now.
+        for id in damaged(repo.objects.as_ref())? {
+            tracing::warn!("replacing the damaged key file {}", repo.objects.name(FileType::Key, &id));
+            let _ = repo.objects.remove(FileType::Key, &id);
+        }
         return Ok(());
     }
     let all = repo.objects.list(FileType::Key)?;
     all.iter().filter(|o| !keep.contains(&o.id)).try_for_each(|o| repo.objects.remove(FileType::Key, &o.id))
+}
+
+/// The key files whose content is not what their name says.
+pub fn damaged(objects: &dyn Objects) -> Result<Vec<Id>> {
+    let mut damaged = Vec::new();
+    for object in objects.list(FileType::Key)? {
+        match read_object(objects, FileType::Key, &object.id) {
+            Err(e) if e.kind == Kind::Integrity => damaged.push(object.id),
+            read => drop(read?),
+        }
+    }
+    Ok(damaged)
+}
+
+/// The master key from any good key file that one of the passwords opens.
+pub fn master(objects: &dyn Objects, keys: &RepositoryKeys) -> Result<Option<MasterKey>> {
+    let unlock = |file: &KeyFile, password: &Secret| {
+        let params = Params::new(u8::try_from(file.n.checked_ilog2()?).ok()?, file.r, file.p).ok()?;
+        let mut derived = [0; 64];
+        scrypt::scrypt(password.reveal().as_bytes(), &file.salt, &params, &mut derived).ok()?;
+        serde_json::from_slice(&Seal::from(derived).open(&file.data).ok()?).ok()
+    };
+    for object in objects.list(FileType::Key)? {
+        let file = match read_object(objects, FileType::Key, &object.id) {
+            Err(e) if e.kind == Kind::Integrity => None,
+            bytes => serde_json::from_slice::<KeyFile>(&bytes?).ok(),
+        };
+        let master = file.and_then(|file| std::iter::once(&keys.own).chain(&keys.recovery).find_map(|password| unlock(&file, password)));
+        if master.is_some() {
+            return Ok(master);
+        }
+    }
+    Ok(None)
 }
 
 /// Opens the repository anew with the password, from the key files that lie in the place now.

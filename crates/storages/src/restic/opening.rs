@@ -3,16 +3,20 @@
 use super::{
     Clock, Owner, PACK_BYTES, Repo, Restic, Site,
     backend::{Backend, unwrapped},
-    keys, options,
+    guard, keys, options,
     seal::Seal,
 };
-use crate::{Way, place::Objects, pool::Pool};
+use crate::{
+    Way,
+    place::{Object, Objects},
+    pool::Pool,
+};
 use bytesize::ByteSize;
 use mainstay_drivers::{engine::Chunking, storage::RepositoryKeys};
-use mainstay_model::{Error, ErrorCode, Result, Secret};
+use mainstay_model::{Error, ErrorCode, Kind, Result, Secret};
 use rustic_core::{
-    ConfigOptions, Credentials, FileType, KeyOptions, OpenStatus, Repository, RepositoryBackends, RusticError,
-    repofile::{Chunker, MasterKey},
+    ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, Repository, RepositoryBackends, RusticError,
+    repofile::{Chunker, ConfigFile, MasterKey},
 };
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -35,6 +39,18 @@ pub struct Opening {
     pub clock: Clock,
 }
 
+struct Unlocked {
+    master: MasterKey,
+    config: ConfigFile,
+    key_file: Option<Id>,
+}
+
+impl From<Repository<OpenStatus>> for Unlocked {
+    fn from(library: Repository<OpenStatus>) -> Self {
+        Unlocked { master: library.key(), config: library.config().clone(), key_file: library.key_id().map(|id| id.into_inner()) }
+    }
+}
+
 impl Opening {
     pub fn exists(objects: &dyn Objects) -> Result<bool> {
         Ok(!objects.list(FileType::Config)?.is_empty())
@@ -44,15 +60,14 @@ impl Opening {
     pub fn run(mut self, way: Way, pool: Pool) -> Result<Restic> {
         let keys = self.keys.clone();
         let backends = Backend::plain(&self.objects);
-        let library = match Self::exists(self.objects.as_ref())? {
-            true => self.open(&backends)?,
-            false if way == Way::OrNew => self.create(&backends)?,
+        let Unlocked { master, config, key_file } = match Self::exists(self.objects.as_ref())? {
+            true => self.open(&backends).map(Unlocked::from).or_else(|e| self.open_damaged(&backends, way, e))?,
+            false if way == Way::OrNew => self.create(&backends)?.into(),
             false => return Err(Error::not_found("repository", &self.objects.location())),
         };
-        let seal = Seal::new(library.key());
-        let opened = (seal.fingerprint(self.keys.own.reveal()), library.key_id().map(|id| id.into_inner()));
+        let seal = Seal::new(master);
+        let opened = (seal.fingerprint(self.keys.own.reveal()), key_file);
         let Opening { objects, scratch, state_dir, clock, site, keep_delete, owner, patience, .. } = self;
-        let config = library.config().clone();
         let repo = Repo { objects, seal, config, scratch, state_dir, clock, site, keep_delete, owner, opened, reads: Arc::default() };
         if way != Way::AsItIs {
             keys::ensure(&repo, &keys, false)?;
@@ -80,15 +95,54 @@ impl Opening {
         Err(self.refused(refused))
     }
 
-    fn refused(&self, e: Box<RusticError>) -> Error {
+    /// The library gives up at one damaged key file, or a damaged config. Any good key file is enough, and the config is needed only to
+    /// write: it holds nothing that cannot be chosen anew.
+    fn open_damaged(&self, backends: &RepositoryBackends, way: Way, refusal: Error) -> Result<Unlocked> {
+        let (objects, location) = (self.objects.as_ref(), self.objects.location());
+        if refusal.kind != Kind::Integrity && (refusal.code != ErrorCode::WrongKey || keys::damaged(objects)?.is_empty()) {
+            return Err(refusal);
+        }
+        let Some(master) = keys::master(objects, &self.keys)? else {
+            // A key that is wrong for the good files says nothing about the repository.
+            if keys::damaged(objects)?.len() < objects.list(FileType::Key)?.len() {
+                return Err(self.wrong_key());
+            }
+            guard(&self.site.damage).is_new = true;
+            return Err(Error::integrity(format!(
+                "all key files of the repository at {location} are damaged; put them back from a copy, or move the repository away and \
+                 run `mainstay storage repair` to copy its backups from other storages"
+            )));
+        };
+        let seal = Seal::new(master.clone());
+        if let Ok(plain) = seal.open_object(&objects.read(FileType::Config, &Id::default())?) {
+            return Ok(Unlocked { master, config: serde_json::from_slice(&plain).map_err(|_| refusal)?, key_file: None });
+        }
+        if way == Way::AsItIs {
+            return Ok(Unlocked { master, config: ConfigFile::default(), key_file: None });
+        }
+        let index_files = objects.list(FileType::Index)?;
+        let opens = |file: &Object| objects.read(FileType::Index, &file.id).is_ok_and(|bytes| seal.open(&bytes).is_ok());
+        if !index_files.is_empty() && !index_files.iter().any(opens) {
+            return Err(Error::integrity(format!("neither the config nor the index of the repository at {location} can be decrypted")));
+        }
+        tracing::warn!("replacing the damaged config of the repository at {location}");
+        objects.remove(FileType::Config, &Id::default())?;
+        self.write_config(backends, master).map(Unlocked::from)
+    }
+
+    fn wrong_key(&self) -> Error {
         let location = self.objects.location();
+        Error::forbidden(format!(
+            "the repository at {location} cannot be opened with Mainstay's key; it belongs to another installation, or its key was \
+             removed: add the key again with a recovery key (restic -r {location} key add)"
+        ))
+        .with_code(ErrorCode::WrongKey)
+    }
+
+    fn refused(&self, e: Box<RusticError>) -> Error {
         match e.is_incorrect_password() {
-            true => Error::forbidden(format!(
-                "the repository at {location} cannot be opened with Mainstay's key; it belongs to another installation, or its key was \
-                 removed: add the key again with a recovery key (restic -r {location} key add)"
-            ))
-            .with_code(ErrorCode::WrongKey),
-            false => unwrapped(&format!("opening the repository at {location}"), e),
+            true => self.wrong_key(),
+            false => unwrapped(&format!("opening the repository at {}", self.objects.location()), e),
         }
     }
 
@@ -109,6 +163,10 @@ impl Opening {
         }
         let master = MasterKey::new();
         keys::write(self.objects.as_ref(), &Seal::new(master.clone()), &self.keys.own)?;
+        self.write_config(backends, master)
+    }
+
+    fn write_config(&self, backends: &RepositoryBackends, master: MasterKey) -> Result<Repository<OpenStatus>> {
         let master = Credentials::Masterkey(master);
         let init = || Repository::new(&options(), backends)?.init(&master, &KeyOptions::default(), &self.config());
         init().map_err(|e| unwrapped("creating the repository", e))

@@ -5,7 +5,7 @@ use super::{
     blobs::Blobs,
     guard,
     index::Standing,
-    prune, snapshots,
+    keys, prune, snapshots,
     verify::{Reading, find_repaired, structure},
 };
 use crate::source::Tally;
@@ -50,10 +50,18 @@ fn check(repo: &Repo, wanted: &[String], depth: Depth, progress: &Progress, tall
     let is_bad = |id: &Id, standing| standing == Standing::Missing || guard(&repo.site.damage).has(id);
     let packs = blobs.index.packs.iter().filter(|pack| is_bad(&pack.id, pack.standing)).map(|pack| (FileType::Pack, pack.id));
     let index_files = blobs.index.damaged_files.iter().map(|id| (FileType::Index, *id));
-    let records = if depth == Depth::Data { snapshots::all(repo)?.damaged } else { vec![] };
-    let records = records.into_iter().map(|(id, _)| (FileType::Snapshot, id));
-    let damaged_files = packs.chain(index_files).chain(records).map(|(kind, id)| repo.objects.name(kind, &id)).collect();
+    let small_files = if depth == Depth::Data { damaged_small_files(repo)? } else { vec![] };
+    let damaged_files = packs.chain(index_files).chain(small_files).map(|(kind, id)| repo.objects.name(kind, &id)).collect();
     Ok(Scrubbed { bytes: reading.bytes, damaged: damaged.into_iter().collect(), damaged_files })
+}
+
+/// Records, key files and the config.
+fn damaged_small_files(repo: &Repo) -> Result<Vec<(FileType, Id)>> {
+    let mut files: Vec<_> = snapshots::all(repo)?.damaged.into_iter().map(|(id, _)| (FileType::Snapshot, id)).collect();
+    files.extend(keys::damaged(repo.objects.as_ref())?.into_iter().map(|id| (FileType::Key, id)));
+    let config = repo.objects.read(FileType::Config, &Id::default())?;
+    files.extend(repo.seal.open(&config).is_err().then_some((FileType::Config, Id::default())));
+    Ok(files)
 }
 
 /// Deletes the records that cannot be decrypted, as restic and prune stop at them. A prune then rebuilds the index, and saves the good

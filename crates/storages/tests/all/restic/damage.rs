@@ -247,3 +247,20 @@ async fn a_damaged_record_hides_no_other_and_keeps_its_data_until_the_repair() {
     assert!(!record.exists());
     assert_restic_finds_no_fault(&place);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_config_or_key_file_stops_no_restore_and_is_replaced() {
+    for damaged in 0..3 {
+        let place = local(PAGES).await;
+        let stored = put_small(&place.storage).await;
+        let file = [files_in(&place, "keys"), vec![place.repository().join("config")]].concat().remove(damaged);
+        flip(&file, 0);
+        let reader = restarted(&place).await;
+        assert!(restored(&reader, &stored.snapshot, "a").await == noise(1, 2 << 20));
+        assert_eq!(reader.scrub(&[], Depth::Data, &quiet()).await.unwrap().damaged_files, [file.display().to_string()]);
+        let writer = OpenStorages::new().open(&place.reference, true).await.unwrap();
+        assert!(put_small(&writer).await.added_bytes < 100_000);
+        assert_eq!(writer.scrub(&[], Depth::Data, &quiet()).await.unwrap().damaged_files, [""; 0]);
+        assert_restic_finds_no_fault(&place);
+    }
+}

@@ -68,7 +68,7 @@ export function StorageCard({ project, storage: s, warn, onAsk }: { project: str
         ) : null}
         {isHere(s) && warn ? <Sentence tone="warn">On the machine that runs Mainstay: if the machine is lost, these backups are lost too.</Sentence> : null}
         {space?.free_bytes !== null && space?.free_bytes !== undefined && space.total_bytes ? <Space free={space.free_bytes} total={space.total_bytes} /> : null}
-        <Stored project={project} storage={s.name} />
+        {s.last_check?.rows.some((row) => row.name === 'data') ? null : <Stored project={project} storage={s.name} />}
         <Traffic project={project} storage={s.name} />
         {s.last_check ? <Doctor rows={s.last_check.rows} /> : null}
         <ActError error={check.error} />
