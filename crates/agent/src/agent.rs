@@ -86,6 +86,7 @@ pub struct Agent {
     /// The last route and the engine of each cluster that may have firewall rules.
     pub(crate) guarded: tokio::sync::Mutex<BTreeMap<ClusterId, (ClusterRoute, String)>>,
     pub(crate) calls: crate::host::calls::Calls,
+    pub(crate) started_at: tokio::time::Instant,
     /// Not set on the first host itself.
     pub(crate) first_host: OnceLock<mainstay_rpc::Agent>,
 }
@@ -129,12 +130,15 @@ impl Agent {
             far_nodes: Mutex::default(),
             guarded: Default::default(),
             calls: Default::default(),
+            started_at: tokio::time::Instant::now(),
             first_host: OnceLock::new(),
             parts,
         };
         agent.end_isolated_of(None).await?;
         agent.sweep();
-        Ok(Arc::new(agent))
+        let agent = Arc::new(agent);
+        agent.parts.runtime.guard_restarts(Arc::<Agent>::downgrade(&agent));
+        Ok(agent)
     }
 
     /// Makes this the agent of a host that joined. Call it before the agent is served.

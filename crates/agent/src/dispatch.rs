@@ -128,6 +128,7 @@ table! {
     NoteKey => take_key,
     Promise => promise,
     Seal => seal,
+    ReplicasData => replicas_data,
     CopyNode => copy_node,
     CheckConversion => check_conversion,
     PrepareConversion => prepare_conversion,

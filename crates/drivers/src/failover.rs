@@ -3,6 +3,7 @@
 use crate::{
     Result,
     node::{Node, Upstream},
+    stored::{LogEnd, Stored},
 };
 use async_trait::async_trait;
 use mainstay_model::{backup::UnloggedTable, node::Position};
@@ -34,6 +35,16 @@ pub trait Failover: Send + Sync {
     /// such log, or the log is of another history. Taken already is done.
     async fn take_log(&self, _node: &Node, _lost: &Path) -> Result<Option<LogTaken>> {
         Ok(None)
+    }
+
+    /// What the node would start with. Changes nothing, and works whether its server runs or not. `None` if that cannot be known.
+    async fn stored(&self, _node: &Node) -> Result<Option<Stored>> {
+        Ok(None)
+    }
+
+    /// By how much a replica is ahead of the primary's files.
+    fn lacks(&self, end: &LogEnd, replica: &Position) -> u64 {
+        end.lacks(replica)
     }
 
     /// Tables of the running primary `node` that live on this node alone: whoever takes its place, and whatever

@@ -43,6 +43,7 @@ mod settings;
 pub mod sharding;
 pub mod ssh;
 pub mod storage;
+pub mod stored;
 pub mod synchronous;
 pub mod tested;
 pub mod traffic;

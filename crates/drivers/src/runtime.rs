@@ -12,6 +12,7 @@ use std::{
     collections::BTreeMap,
     fs::File,
     path::{Path, PathBuf},
+    sync::Weak,
     time::Duration,
 };
 use tokio::sync::broadcast;
@@ -242,6 +243,13 @@ pub struct ProcessorTime {
     pub total: u64,
 }
 
+/// Is asked before the runtime starts a crashed instance again.
+#[async_trait]
+pub trait RestartGuard: Send + Sync {
+    /// Why it must not start. It then stays crashed, with this as the detail.
+    async fn objection(&self, instance: &InstanceId) -> Option<String>;
+}
+
 #[async_trait]
 pub trait Runtime: Send + Sync {
     fn name(&self) -> &'static str;
@@ -273,6 +281,9 @@ pub trait Runtime: Send + Sync {
     async fn list(&self) -> Result<Vec<Instance>>;
 
     fn watch(&self) -> broadcast::Receiver<InstanceEvent>;
+
+    /// For runtimes that restart instances by themselves.
+    fn guard_restarts(&self, _guard: Weak<dyn RestartGuard>) {}
 
     /// Runs a tool to its end. `Ok` says only that it ran: look at `status`.
     async fn exec(&self, exec: Exec) -> Result<ExecOutput>;

@@ -186,6 +186,12 @@ pub struct Observed {
     /// The last time that failover killed it, since its agent started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kill: Option<Crash>,
+    /// Of a primary that is not started because replicas have more than its files: those with the most.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held_back_for: Vec<NodeId>,
+    /// Whether this replica has writes that its primary lacks. The control plane finds that out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_ahead: bool,
     /// Of a node of a sharded cluster that is ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<Box<ShardState>>,
@@ -199,6 +205,10 @@ impl Observed {
     /// Whether it serves clients, if only slowly.
     pub fn serves(&self) -> bool {
         self.state == EngineState::Ready || self.slow
+    }
+
+    pub fn is_held_back(&self) -> bool {
+        !self.held_back_for.is_empty()
     }
 
     pub fn unknown(at: Time, why: impl Into<String>) -> Self {
@@ -225,6 +235,8 @@ impl Observed {
             crashes: None,
             crash: None,
             kill: None,
+            held_back_for: vec![],
+            is_ahead: false,
             shard: None,
         }
     }

@@ -150,6 +150,10 @@ impl Runtime for ProcessRuntime {
         self.core.events.subscribe()
     }
 
+    fn guard_restarts(&self, guard: std::sync::Weak<dyn RestartGuard>) {
+        self.core.guard.send_replace(Some(guard));
+    }
+
     async fn exec(&self, exec: Exec) -> Result<ExecOutput> {
         exec::run(self.core.records.dir().to_owned(), exec, Streams::default()).await
     }

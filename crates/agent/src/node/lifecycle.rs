@@ -353,6 +353,7 @@ impl Agent {
             fenced_asides: Default::default(),
             runs_with: None,
             refused: None,
+            held_back: None,
         })
     }
 
@@ -405,6 +406,7 @@ impl Agent {
             let sentence = format!("{} is not started until its host knows that no other node has become the primary", node.plan.name);
             return Err(Error::unavailable(ErrorCode::NoLease, sentence));
         }
+        Box::pin(self.hold_back(&node.plan.id, act)).await?;
         self.registry.change(&node.plan.id, |r| r.wanted = Wanted::Running).await?;
         if self.is_attached(&node.plan) {
             engine.started(node).await?;

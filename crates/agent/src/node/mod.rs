@@ -4,6 +4,7 @@ mod attached;
 pub mod consoles;
 pub mod extensions;
 pub mod heartbeat;
+mod hold_back;
 pub mod lifecycle;
 pub mod locks;
 pub mod members;

@@ -56,6 +56,9 @@ impl Agent {
         let no_process = |state, detail| Observed { state, ..Observed::unknown(now, detail) };
         let instance = self.parts.runtime.inspect(&served(&plan.id)).await?;
         let seen = match instance.state {
+            InstanceState::Stopped | InstanceState::Crashed { .. } if let Some(held) = record.held_back.clone() => {
+                Observed { held_back_for: held.replicas, ..no_process(EngineState::Crashed, held.reason) }
+            }
             InstanceState::Stopped => no_process(EngineState::Stopped, "stopped".into()),
             InstanceState::Crashed { detail } => no_process(EngineState::Crashed, clean(&detail)),
             InstanceState::Running => {

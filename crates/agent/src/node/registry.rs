@@ -57,12 +57,24 @@ pub(crate) struct Record {
     /// Settings that the engine refused to start with since then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<RefusedTuning>,
+    /// It outlasts a stop, so that no restart gives the better copy up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_back: Option<HeldBack>,
+}
+
+/// A primary is not started, as replicas have more than its files.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct HeldBack {
+    /// Those with the most.
+    pub replicas: Vec<NodeId>,
+    pub reason: String,
 }
 
 impl Record {
     /// Call this before `data` is moved aside: its state moves with it. Can be repeated.
     pub fn note_aside(&mut self, aside: &str) {
         self.asides.entry(aside.into()).or_insert(self.initialised);
+        self.held_back = None;
         if self.fenced {
             self.fenced_asides.insert(aside.into());
         }

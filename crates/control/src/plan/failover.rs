@@ -1,11 +1,13 @@
 //! Decides what happens after a primary crashed. It is started again, several times if necessary. If that does not
 //! help, a replica takes its place, unless it would fail in the same way. Without enough information, nothing happens.
 //!
+//! A primary that is held back for a replica with more data is not waited for, and only such a replica takes over.
+//!
 //! Refused settings cause no failover: the node starts with its previous settings instead.
 
 use crate::plan::candidate::{LastKnown, best, may_force, stopped_applying};
 use mainstay_model::{
-    Time,
+    NodeId, Time,
     node::{Node, Observed},
 };
 
@@ -24,6 +26,7 @@ pub struct Outage {
     before: u32,
     failed_starts: u32,
     since: Option<Time>,
+    held_back_for: Vec<NodeId>,
 }
 
 impl Outage {
@@ -41,6 +44,17 @@ impl Outage {
             self.failed_starts = crashes - self.before - 1;
             self.since.get_or_insert(now);
         }
+        if seen.is_held_back() {
+            self.since.get_or_insert(now);
+        } else if !self.held_back_for.is_empty() {
+            // It is being started after all.
+            *self = Outage::new(seen);
+        }
+        self.held_back_for.clone_from(&seen.held_back_for);
+    }
+
+    fn has_better_than(&self, replica: &Node) -> bool {
+        !self.held_back_for.is_empty() && !self.held_back_for.contains(&replica.id)
     }
 
     fn is_final(&self, now: Time) -> bool {
@@ -81,7 +95,8 @@ pub enum Decision<'a> {
 }
 
 pub fn decide<'a>(f: &Facts<'a>) -> Decision<'a> {
-    if !f.outage.is_final(f.now) {
+    let is_final = f.outage.is_final(f.now);
+    if !is_final && f.outage.held_back_for.is_empty() {
         return Decision::Wait;
     }
     let able = f.candidates.iter().map(|c| may_take_over(f, c).map(|()| (c.node, &c.seen)));
@@ -92,10 +107,12 @@ pub fn decide<'a>(f: &Facts<'a>) -> Decision<'a> {
         _ if !f.is_on => "automatic failover is turned off".into(),
         _ if lately => "the last automatic failover was less than 10 minutes ago".into(),
         Some(node) => return Decision::Promote(node),
+        // The replica may be starting too.
+        None if !is_final => return Decision::Wait,
         None if unable.is_empty() => "no replica is connected to it".into(),
         None => unable.into_iter().filter_map(Result::err).collect::<Vec<_>>().join("; "),
     };
-    let all: Vec<_> = f.candidates.iter().map(|c| (c.node, &c.seen)).collect();
+    let all: Vec<_> = f.candidates.iter().filter(|c| !f.outage.has_better_than(c.node)).map(|c| (c.node, &c.seen)).collect();
     Decision::Tell(advice(f, &why, best(&all).map(|(node, _)| node)))
 }
 
@@ -105,9 +122,12 @@ fn may_take_over(f: &Facts, c: &Candidate) -> Result<(), String> {
     if let Some(error) = &c.seen.apply_error {
         return Err(format!("{name} cannot take over, as {}", stopped_applying(error)));
     }
+    if f.outage.has_better_than(c.node) {
+        return Err(format!("another replica has more than {name}"));
+    }
     let loss = may_force(c.node, &c.seen, f.position.as_ref(), f.now).map_err(|e| e.message)?;
     match (loss.bytes, c.free_bytes) {
-        (None, _) => Err(format!("it is unknown how much data {name} is missing")),
+        (None, _) if f.outage.held_back_for.is_empty() => Err(format!("it is unknown how much data {name} is missing")),
         (Some(bytes), _) if bytes > f.max_loss_bytes => Err(format!("{name} is missing more than {} bytes", f.max_loss_bytes)),
         (_, None) => Err(format!("the free disk space of {name} is unknown")),
         (_, Some(free)) if free < ROOM_BYTES => Err(format!("the disk of {name} is full")),
@@ -121,13 +141,18 @@ fn advice(f: &Facts, why: &str, node: Option<&Node>) -> String {
         Some(node) => format!("to make {} the primary, run `mainstay node promote {cluster} {} --allow-data-loss`", node.name, node.name),
         None => format!("to see why it does not start, run `mainstay node logs {cluster} {primary}`"),
     };
-    format!("{primary}, the primary of {cluster}, crashed and does not start again. No automatic failover: {why}. What to do: {way_out}")
+    let what = if f.outage.held_back_for.is_empty() {
+        "crashed and does not start again"
+    } else {
+        "has less data than a replica and is held back"
+    };
+    format!("{primary}, the primary of {cluster}, {what}. No automatic failover: {why}. What to do: {way_out}")
 }
 
 /// The sentence after a failover.
-pub fn outcome(cluster: &str, old: &str, new: &str, lost: &str) -> String {
+pub fn outcome(cluster: &str, (old, cause): (&str, &str), new: &str, lost: &str) -> String {
     format!(
-        "{old} crashed and did not start again; {new} is now the primary of {cluster}. {lost}. {old} is fenced and keeps its data; \
+        "{old} {cause}; {new} is now the primary of {cluster}. {lost}. {old} is fenced and keeps its data; \
          `mainstay cluster resync {cluster}` deletes that data and makes {old} a replica"
     )
 }
@@ -191,6 +216,35 @@ mod tests {
         for (what, looks, now, is_final) in cases {
             assert_eq!(outage(&looks).is_final(at(now)), is_final, "{what}");
         }
+    }
+
+    #[test]
+    fn only_the_replica_that_a_primary_is_held_back_for_takes_over() {
+        let (primary, nodes) = (node(1), [node(2), node(3)]);
+        let held = Observed { held_back_for: vec![nodes[1].id.clone()], ..seen(EngineState::Crashed, Some(0), 0) };
+        let decision = |best: Observed, is_on, second| {
+            let candidates =
+                nodes.iter().zip([replica("h", 700), best]).map(|(node, seen)| Candidate { node, seen, free_bytes: Some(1 << 40) });
+            let (outage, candidates) = (outage(std::slice::from_ref(&held)), candidates.collect());
+            decide(&Facts {
+                cluster: "shop",
+                is_on,
+                last: None,
+                primary: &primary,
+                outage,
+                position: None,
+                candidates,
+                max_loss_bytes: MAX,
+                now: at(second),
+            })
+        };
+        let starting = || seen(EngineState::Starting, Some(0), 0);
+        assert_eq!(decision(replica("h", 800), true, 0), Decision::Promote(&nodes[1]));
+        assert_eq!(decision(starting(), true, 5), Decision::Wait);
+        assert!(
+            matches!(decision(starting(), true, 11), Decision::Tell(text) if text.contains("held back") && !text.contains("promote shop"))
+        );
+        assert!(matches!(decision(replica("h", 800), false, 0), Decision::Tell(text) if text.contains("node promote shop shop-3")));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Alerts about nodes that are down and operations that are stuck.
 
 use crate::plan::{
-    candidate,
+    better_copy, candidate,
     pending::{Delays, Pending},
     status,
 };
@@ -191,6 +191,10 @@ fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, (since, now): (Tim
         // The reason for a fenced node already says what to do.
         _ if node.node.is_fenced() => ("a former primary", String::new()),
         _ if health.cluster.is_multi_primary() && health.nodes.len() > 1 => ("one of several primaries", format!("{logs}. {start}")),
+        (NodeRole::Primary, _) if let Some((better, _)) = replicas.iter().find(|(n, _)| node.seen.held_back_for.contains(&n.id)) => {
+            ("the primary", format!(". {}", better_copy::way_out(cluster.as_str(), &better.name)))
+        }
+        (NodeRole::Replica, _) if node.seen.is_ahead => ("a replica with writes that the primary lacks", format!("{logs}. {start}")),
         (NodeRole::Primary, Some((replica, _))) => {
             let promote = format!("to promote a replica, run `mainstay node promote {cluster} {}`", replica.name);
             ("the primary", format!("{logs}. {start}; {promote}"))

@@ -2,6 +2,7 @@
 
 pub mod activity;
 pub mod base;
+pub mod better_copy;
 pub mod builds;
 pub mod candidate;
 pub mod certificate;

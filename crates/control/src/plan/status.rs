@@ -46,6 +46,9 @@ fn ready(role: NodeRole, seen: &Observed) -> (NodeStatus, Option<String>) {
     if role == NodeRole::Primary {
         return (NodeStatus::Running, seen.detail.clone());
     }
+    if seen.is_ahead {
+        return (NodeStatus::Lagging, Some("has writes that the primary lacks; promote it to keep them".into()));
+    }
     if let Some(error) = &seen.apply_error {
         return (NodeStatus::Lagging, Some(format!("stopped applying changes: {error}")));
     }
@@ -131,7 +134,10 @@ fn replicas(nodes: &[(String, NodeRole, NodeStatus, Option<String>)]) -> (Cluste
     }
     (
         ClusterStatus::Degraded,
-        Some(format!("the primary is running, but not all replicas are: {}; rebuild them with `cluster resync`", bad.join(", "))),
+        Some(format!(
+            "the primary is running, but not all replicas are: {}; `cluster resync` rebuilds those that have no more than the primary",
+            bad.join(", ")
+        )),
     )
 }
 

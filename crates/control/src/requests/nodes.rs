@@ -52,6 +52,10 @@ pub async fn resync(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], 
     if chosen.is_empty() {
         chosen = topology.beside_primary().map(|n| n.id.clone()).collect();
     }
+    state::probe::look(app, &topology).await?;
+    for node in topology.nodes.iter().filter(|node| chosen.contains(&node.id)) {
+        crate::plan::better_copy::may_rebuild(cluster.name.as_str(), node, &app.observed(&node.id))?;
+    }
     let copied = if cluster.is_multi_primary() { Some(members::copied(app, &topology, &chosen).await?) } else { None };
     submit_to::<resync::Resync>(app, by, cluster, &resync::State { cluster: cluster.id.clone(), nodes: chosen }, copied).await
 }

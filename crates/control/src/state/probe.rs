@@ -1,9 +1,9 @@
 //! Probes nodes and remembers the result.
 
-use crate::{App, state::topology::Topology};
+use crate::{App, plan::better_copy, state::topology::Topology};
 use mainstay_model::{
     HostId, Result,
-    node::{Node, NodeRole, Observed},
+    node::{NodeRole, Observed},
 };
 use mainstay_rpc::verbs::Probe;
 use std::{collections::BTreeMap, time::Instant};
@@ -58,15 +58,18 @@ async fn look_on(app: &App, host: Option<&HostId>, verb: Probe) -> BTreeMap<Stri
     }
 }
 
-/// Computes the lag from the positions where the engine did not report it.
+/// Compares each replica with its primary. The lag is computed from the positions where the engine did not report it.
 fn with_lag(topology: &Topology, mut looks: Vec<Observed>) -> Vec<Observed> {
-    let of_primary = |node: &Node| {
-        let primary = topology.cluster.primary_of(&node.id)?;
-        looks[topology.nodes.iter().position(|n| n.id == *primary)?].position.clone()
-    };
-    let primaries: Vec<_> = topology.nodes.iter().map(of_primary).collect();
-    for (look, primary) in looks.iter_mut().zip(primaries).filter(|(l, _)| l.role == Some(NodeRole::Replica) && l.lag_bytes.is_none()) {
-        look.lag_bytes = look.position.as_ref().zip(primary).and_then(|(own, primary)| own.behind(&primary));
+    for (n, node) in topology.nodes.iter().enumerate() {
+        let primary = topology.cluster.primary_of(&node.id).and_then(|primary| topology.nodes.iter().position(|n| n.id == *primary));
+        let Some(primary) = primary.map(|at| &looks[at]) else { continue };
+        let is_ahead = better_copy::is_ahead(&node.id, &looks[n], primary);
+        let lag = looks[n].position.as_ref().zip(primary.position.as_ref()).and_then(|(own, primary)| own.behind(primary));
+        let look = &mut looks[n];
+        look.is_ahead = is_ahead;
+        if look.role == Some(NodeRole::Replica) {
+            look.lag_bytes = look.lag_bytes.or(lag);
+        }
     }
     looks
 }

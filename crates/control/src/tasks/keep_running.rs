@@ -147,7 +147,9 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteStatus>) -> Resu
         // A node that was left stopped needs an operation. One that keeps crashing is started again later; an operation
         // could not do more.
         let left = !ended.is_empty() && down(app, &topology).await?.iter().any(|n| app.observed(&n.id).state == EngineState::Stopped);
-        if left || leads_nowhere(app, cluster, route).await? {
+        // Failover opens the endpoint of a primary that is held back.
+        let is_held_back = cluster.primary.as_ref().is_some_and(|primary| app.observed(primary).is_held_back()) && !cluster.is_sharded();
+        if left || !is_held_back && leads_nowhere(app, cluster, route).await? {
             start(app, cluster).await?;
             good = false;
         }

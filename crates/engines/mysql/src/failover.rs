@@ -6,11 +6,13 @@ use crate::{
     connect::{Named, Session, admin, admin_if_running},
     events, gtid,
     role::{self, Role},
+    stored,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Failover, Node, Upstream, WritesStopped},
+    stored::Stored,
 };
 use mainstay_model::{Error, ErrorCode, node::Position};
 use std::time::Duration;
@@ -26,6 +28,10 @@ pub(super) const STILL: Duration = Duration::from_secs(120);
 impl Failover for MariaDb {
     async fn position(&self, node: &Node) -> Result<Position> {
         position(node, &mut admin(node).await?).await
+    }
+
+    async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
+        stored::read(node, stored::mariadb_log_end).await
     }
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {

@@ -46,6 +46,7 @@ mod restore;
 mod role;
 mod script;
 mod sizing;
+mod stored;
 mod stream_files;
 mod text_settings;
 mod time_zones;

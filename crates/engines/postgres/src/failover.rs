@@ -18,6 +18,7 @@ use mainstay_drivers::{
     engine::{Failover, LogTaken, Node, Server, Upstream, WritesStopped},
     files,
     runtime::{InstanceState, StopMode},
+    stored::Stored,
 };
 use mainstay_engine_support::served_instance;
 use mainstay_model::{Error, ErrorCode, backup::UnloggedTable, node::Position};
@@ -116,6 +117,10 @@ impl Failover for Postgres {
 
     async fn take_log(&self, node: &Node, lost: &Path) -> Result<Option<LogTaken>> {
         take_log::take(node, lost).await
+    }
+
+    async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
+        crate::stored::read(node).await.map(Some)
     }
 }
 

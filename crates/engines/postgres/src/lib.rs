@@ -52,6 +52,7 @@ mod sizing;
 mod slot_sync;
 mod slots;
 mod standby_limits;
+mod stored;
 mod survey;
 mod synchronous;
 mod take_log;

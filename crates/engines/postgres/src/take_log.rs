@@ -113,13 +113,13 @@ fn system_of(path: &Path) -> io::Result<Option<u64>> {
 }
 
 /// The end of the last whole record after `from`.
-async fn readable(node: &Node, dir: &Path, timeline: u32, from: u64, to: u64) -> Result<u64> {
+pub(super) async fn readable(node: &Node, dir: &Path, timeline: u32, from: u64, to: u64) -> Result<u64> {
     let args = ["--stats", "-p", &arg(dir), "-t", &timeline.to_string(), "-s", &lsn(from), "-e", &lsn(to)].map(String::from);
     // It ends with an error where the log ends, and without numbers where nothing follows.
     let out = Tool { name: "pg_waldump", args: args.into(), env: vec![], stdin: vec![], timeout: LONG }.run(node).await?;
     let end = end_in(&String::from_utf8_lossy(&out.stdout));
     if end.is_none() {
-        tracing::info!(node = node.plan.name, "the lost primary has no WAL after {}: {}", lsn(from), last_words(&out));
+        tracing::info!(node = node.plan.name, "there is no WAL after {}: {}", lsn(from), last_words(&out));
     }
     Ok(end.unwrap_or(from))
 }

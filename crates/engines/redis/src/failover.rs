@@ -16,6 +16,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Failover, Node, Upstream, WritesStopped},
+    stored::Stored,
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -40,6 +41,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(2);
 impl Failover for RedisFamily {
     async fn position(&self, node: &Node) -> Result<Position> {
         held(node, &admin(node).await?.info().await?)
+    }
+
+    async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
+        crate::stored::read(node).await
     }
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {

@@ -43,6 +43,7 @@ mod restore;
 mod role;
 mod sessions;
 mod sizing;
+mod stored;
 mod stream;
 mod users;
 mod values;

@@ -9,9 +9,12 @@ use crate::{
     config::question,
     connect::{FULL, try_admin},
     info::Info,
-    keydb, parameters, role,
+    keydb, parameters, role, stored,
 };
-use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
+use mainstay_drivers::{
+    engine::{Exposure, Node, PROBE_TIMEOUT},
+    stored::StoredData,
+};
 use mainstay_engine_support::by_process;
 use mainstay_model::{
     Time,
@@ -19,6 +22,9 @@ use mainstay_model::{
     node::{EngineState, NodeRole, Observed},
 };
 use redis::{ErrorKind, RedisError, aio::MultiplexedConnection};
+
+/// A replica whose primary runs has found it by then.
+const CONNECTS_WITHIN_SECONDS: u64 = 4;
 
 pub(super) async fn probe(node: &Node, now: Time) -> Observed {
     match tokio::time::timeout(PROBE_TIMEOUT, look(node, now)).await {
@@ -41,12 +47,27 @@ async fn look(node: &Node, now: Time) -> Observed {
             let info = Info::parse(&text);
             let unfinished = role::writes_first_log(node, &info);
             let seen = Observed { waiting: waiting(node, &mut link).await, ..observe(&info, unfinished, now) };
+            let seen =
+                if node.plan.peers.is_none() && node.exposure == Exposure::Served { with_files(node, seen, &info).await } else { seen };
             if cluster::is_member(node) {
                 return as_shard(node, seen, &info, &mut link).await;
             }
             if node.plan.peers.is_some() && node.exposure == Exposure::Served { keydb::observe(seen, &mut link).await } else { seen }
         }
         Err(e) => Observed::unknown(now, format!("the server accepted the login, but did not answer a command: {e}")),
+    }
+}
+
+/// A replica that does not find its primary after a start knows no offset. Its files do, and it may have to take over with them.
+async fn with_files(node: &Node, seen: Observed, info: &Info) -> Observed {
+    stored::note(node, info, seen.at).await;
+    let is_alone = info.is("master_link_down_since_seconds", "-1") && info.is("loading", "0") && info.is("master_sync_in_progress", "0");
+    if !is_alone || info.number::<u64>("uptime_in_seconds") < Some(CONNECTS_WITHIN_SECONDS) || role::writes_first_log(node, info) {
+        return seen;
+    }
+    match stored::read(node).await.ok().flatten().map(|stored| stored.data) {
+        Some(StoredData::Log(end)) => Observed { state: EngineState::Ready, position: Some(end.position), ..seen },
+        _ => seen,
     }
 }
 

@@ -12,6 +12,7 @@ use mainstay_drivers::{
     files::{self, unblocked},
 };
 use mainstay_engine_support::private_file;
+use mainstay_model::node::NodeRole;
 use std::path::{Path, PathBuf};
 
 /// The directory of the append-only log, inside the data directory.
@@ -33,6 +34,12 @@ impl Role<'_> {
 
 pub(super) fn file(data: &Path) -> PathBuf {
     data.join(LOG_DIR).join("role.conf")
+}
+
+/// `None` where the file is not there.
+pub(super) fn written(data: &Path) -> Option<NodeRole> {
+    let text = files::read_to_string(file(data)).ok()?;
+    Some(if text.starts_with("replicaof") { NodeRole::Replica } else { NodeRole::Primary })
 }
 
 /// Whether a server that has just been filled still writes its first log. Until that is done its data

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Failover, LogTaken, Node, Upstream, WritesStopped},
+    stored::Stored,
     synchronous::{Synchronous, Watch},
 };
 use mainstay_model::node::Position;
@@ -44,6 +45,10 @@ impl Failover for Keycloak {
 
     async fn take_log(&self, node: &Node, lost: &Path) -> Result<Option<LogTaken>> {
         POSTGRES.take_log(&database(node), lost).await
+    }
+
+    async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
+        POSTGRES.stored(&database(node)).await
     }
 }
 

@@ -8,6 +8,7 @@ mod access;
 mod archive_cost;
 mod attached;
 mod background;
+mod better_copy;
 mod builds;
 mod candidates;
 mod checked;

@@ -1,7 +1,10 @@
 //! Verbs for promotions and failover.
 
 use super::{Done, EtcdHealth, GroupBarrier, Verb};
-use mainstay_drivers::engine::{LogTaken, NodePlan, Upstream, WritesStopped};
+use mainstay_drivers::{
+    engine::{LogTaken, NodePlan, Upstream, WritesStopped},
+    stored::ReplicaData,
+};
 use mainstay_model::{
     ClusterId, HostId, NodeId, Secret,
     leader::{Coordination, EtcdLogin, Members, Replication, Sealed, Versioned},
@@ -43,6 +46,8 @@ verbs! {
     Promise { node: NodeId, epoch: u64 } -> bool;
     /// From the agent that chooses a successor: the node is cut off from `primary`, and then says what it has.
     Seal { node: NodeId, epoch: u64, primary: NodeId } -> Option<Sealed>;
+    /// From the host of a primary that is about to start: what the cluster's replicas on this host have.
+    ReplicasData { cluster: ClusterId, primary: NodeId, with_stopped: bool } -> Vec<ReplicaData>;
     /// A capture for a new replica, as frames of the agent's `relay`. `password` is that of the cluster's replicas.
     /// With a barrier, it is the capture of a shard. With `lent`, the engine's files of that name are sent in its place.
     /// Older hosts ignore `compress`.

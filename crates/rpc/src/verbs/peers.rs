@@ -22,7 +22,8 @@ verbs! {
 pub const ALL: &[&str] = NAMES;
 
 /// What hosts may ask of each other, the first one or not.
-pub const OF_EVERY_HOST: [&str; 4] = [super::Promise::NAME, super::Seal::NAME, super::CopyNode::NAME, super::CoversFirstHost::NAME];
+pub const OF_EVERY_HOST: [&str; 5] =
+    [super::Promise::NAME, super::Seal::NAME, super::ReplicasData::NAME, super::CopyNode::NAME, super::CoversFirstHost::NAME];
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Joined {

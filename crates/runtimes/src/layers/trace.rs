@@ -100,6 +100,9 @@ impl Runtime for Traced {
     fn watch(&self) -> broadcast::Receiver<InstanceEvent> {
         self.inner.watch()
     }
+    fn guard_restarts(&self, guard: std::sync::Weak<dyn mainstay_drivers::runtime::RestartGuard>) {
+        self.inner.guard_restarts(guard);
+    }
     async fn exec(&self, exec: Exec) -> Result<ExecOutput> {
         self.inner.exec(exec).await
     }

@@ -34,6 +34,7 @@ pub(crate) struct Core {
     pub records: Records,
     pub options: Options,
     pub events: broadcast::Sender<InstanceEvent>,
+    pub guard: tokio::sync::watch::Sender<Option<std::sync::Weak<dyn mainstay_drivers::runtime::RestartGuard>>>,
     boot_id: String,
     slots: Mutex<HashMap<InstanceId, Arc<Slot>>>,
 }
@@ -41,7 +42,7 @@ pub(crate) struct Core {
 impl Core {
     pub fn new(records: Records, options: Options) -> Result<Self> {
         let (events, _) = broadcast::channel(256);
-        Ok(Core { records, options, events, boot_id: procs::boot_id()?, slots: Mutex::default() })
+        Ok(Core { records, options, events, guard: Default::default(), boot_id: procs::boot_id()?, slots: Mutex::default() })
     }
 
     pub async fn ensure(self: &Arc<Self>, id: &InstanceId, spec: &InstanceSpec) -> Result<Instance> {

@@ -84,9 +84,17 @@ impl Core {
 
     /// Restarts it, unless it was stopped or started in the meantime.
     async fn restart(self: &Arc<Self>, slot: &Arc<Slot>, ended: &Held) {
+        let guard = self.guard.borrow().as_ref().and_then(Weak::upgrade);
+        let objection = match guard {
+            Some(guard) => guard.objection(&slot.id).await,
+            None => None,
+        };
         let _turn = slot.turn().await;
         let waits = |r: &Record| matches!(r.phase, Phase::Restarting { .. }) && r.main.as_ref() == Some(&ended.main);
         let Some(record) = slot.record().filter(waits) else { return };
+        if let Some(objection) = objection {
+            return self.give_up(slot, record, objection).await;
+        }
         match self.start(slot, record.spec.clone(), record.restarted).await {
             Ok(()) => {
                 let _ = self.events.send(InstanceEvent::Restarted { id: slot.id.clone() });

@@ -55,6 +55,9 @@ pub struct State {
     /// Whether Mainstay started this promotion by itself.
     #[serde(default)]
     pub automatic: bool,
+    /// Whether the old primary's files have less than a replica. Then its log does not tell what was lost.
+    #[serde(default)]
+    pub was_held_back: bool,
 }
 
 impl State {
@@ -72,6 +75,7 @@ impl State {
             backup: None,
             emptied: None,
             automatic: false,
+            was_held_back: false,
         }
     }
 }
@@ -177,6 +181,7 @@ async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
     if s.automatic && cx.world.observed(&s.old).serves() {
         return Err(Error::conflict(ErrorCode::PrimaryBack, "the old primary answers again, so no other node is promoted"));
     }
+    s.was_held_back = cx.world.observed(&s.old).is_held_back();
     s.ran = !s.automatic && !matches!(old, EngineState::Stopped | EngineState::Crashed);
     Ok(())
 }
@@ -228,7 +233,7 @@ async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
         taken => taken?,
     };
     let lost = estimate(&cx.world, &topology, &s.node).await?;
-    s.lost = Some(match taken {
+    s.lost = Some(match taken.filter(|_| !s.was_held_back) {
         Some(log) => lost.with_log(log.unreadable),
         None => lost,
     });
@@ -258,7 +263,8 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     if s.automatic {
         let (old, new) = (store::nodes::get(tx, &s.old).await?, store::nodes::get(tx, &s.node).await?);
         let lost = s.lost.as_ref().unwrap_or(&s.expected).outcome();
-        let outcome = failover::outcome(cluster.name.as_str(), &old.name, &new.name, &lost);
+        let cause = if s.was_held_back { "came back with less data than its replica" } else { "crashed and did not start again" };
+        let outcome = failover::outcome(cluster.name.as_str(), (&old.name, cause), &new.name, &lost);
         store::audit::append(tx, &event(now, &cluster, s, &outcome)).await?;
         cluster.failover = Some(Failover { at: now, from: old.id, outcome: Some(outcome) });
     }

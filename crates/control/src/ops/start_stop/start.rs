@@ -14,7 +14,7 @@ use crate::{
         topology::Topology,
     },
 };
-use mainstay_model::{Result, cluster::Wanted};
+use mainstay_model::{ErrorCode, Result, cluster::Wanted};
 use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
 use mainstay_rpc::verbs::StartNode;
 
@@ -39,7 +39,7 @@ impl Operation for StartCluster {
     async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match step {
-            "start_primary" => members::start_primary(cx, &topology).await,
+            "start_primary" => start_primary(cx, &topology, s).await,
             "open_endpoint" => routes::lead_by_role(cx, &s.cluster).await,
             "start_replicas" => start_replicas(cx, &topology).await,
             "wait_running" => serving::wait_running(cx, &s.cluster).await,
@@ -82,6 +82,16 @@ impl Operation for StartCluster {
     fn output(&self, s: &State) -> serde_json::Value {
         serde_json::json!({ "cluster": s.cluster })
     }
+}
+
+/// If the primary is held back, the cluster stays wanted and its replicas are started, so that one of them can take over.
+async fn start_primary(cx: &Cx<App>, topology: &Topology, s: &mut State) -> Result<()> {
+    let started = members::start_primary(cx, topology).await;
+    if started.as_ref().is_err_and(|e| e.code == ErrorCode::HeldBack) {
+        s.wanted_before = Some(Wanted::Running);
+        start_replicas(cx, topology).await?;
+    }
+    started
 }
 
 /// Starts all replicas at once; one whose host does not answer is started when that is back. Where all nodes are primaries, one after the other joins.

@@ -11,9 +11,9 @@ const QUERY: u8 = 2;
 /// Rows of a table follow.
 const TABLE_MAP: u8 = 19;
 /// A transaction begins.
-const GTID: u8 = 162;
+pub(crate) const GTID: u8 = 162;
 /// The last transaction of each server before this file.
-const GTID_LIST: u8 = 163;
+pub(crate) const GTID_LIST: u8 = 163;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Transaction {
@@ -72,14 +72,18 @@ pub(super) fn read(path: &Path, from: u64, to: u64) -> Result<Events> {
     noted.map(|()| events).map_err(|e| Error::from(e).context(format!("reading the binary log {}", path.display())))
 }
 
+/// Of the body of a [`GTID_LIST`].
+pub(crate) fn listed(body: &[u8]) -> Vec<Gtid> {
+    // Its four highest bits mean something else.
+    let count = number(body) & 0x0fff_ffff;
+    let listed = body.get(4..).unwrap_or_default().chunks_exact(16).take(count as usize);
+    listed.filter(|one| number(one) == 0).map(|one| Gtid { server: number(&one[4..]).into(), number: long(&one[8..]) }).collect()
+}
+
 fn note(events: &mut Events, event: &Event<'_>) {
     let body = event.body;
     if event.kind == GTID_LIST {
-        // Its four highest bits mean something else.
-        let count = number(body) & 0x0fff_ffff;
-        let listed = body.get(4..).unwrap_or_default().chunks_exact(16).take(count as usize);
-        let own = listed.filter(|one| number(one) == 0).map(|one| Gtid { server: number(&one[4..]).into(), number: long(&one[8..]) });
-        events.before = own.max_by_key(|gtid| gtid.number);
+        events.before = listed(body).into_iter().max_by_key(|gtid| gtid.number);
     } else if event.kind == GTID && body.len() >= 12 && number(&body[8..]) == 0 {
         let gtid = Gtid { server: event.server.into(), number: long(body) };
         events.transactions.push(Transaction {
@@ -102,7 +106,7 @@ fn note(events: &mut Events, event: &Event<'_>) {
 }
 
 /// After the fixed part come the session's variables, and the name of the database with a zero.
-fn statement(body: &[u8]) -> Option<&[u8]> {
+pub(super) fn statement(body: &[u8]) -> Option<&[u8]> {
     let variables = u16::from_le_bytes(*body.get(11..)?.first_chunk()?);
     body.get(13 + usize::from(variables) + usize::from(body[8]) + 1..)
 }

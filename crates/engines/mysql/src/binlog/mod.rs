@@ -7,7 +7,8 @@
 //! For a replay the logs lie beside the restored data. The server's own tool makes statements of them once the isolated
 //! server runs. What MySQL does otherwise is in [`super::mysql`].
 
-mod events;
+pub(super) mod end;
+pub(super) mod events;
 pub(super) mod replay;
 pub(super) mod spool;
 pub(super) mod walk;

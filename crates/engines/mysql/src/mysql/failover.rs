@@ -4,6 +4,7 @@ use super::{
     MySql, gtid,
     role::{follow_later, refuse_other_history, replica_of, take},
     status::status,
+    stored,
 };
 use crate::{
     MariaDb,
@@ -16,6 +17,7 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Failover, Node, Upstream, WritesStopped},
+    stored::{LogEnd, Stored},
 };
 use mainstay_model::{Error, ErrorCode, node::Position};
 use std::time::Duration;
@@ -32,6 +34,14 @@ pub(super) const HELD: &str = "SELECT @@server_uuid AS server, @@GLOBAL.gtid_exe
 impl Failover for MySql {
     async fn position(&self, node: &Node) -> Result<Position> {
         position(&mut admin(node).await?).await
+    }
+
+    async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
+        crate::stored::read(node, stored::log_end).await
+    }
+
+    fn lacks(&self, end: &LogEnd, replica: &Position) -> u64 {
+        stored::lacks(end, replica)
     }
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {

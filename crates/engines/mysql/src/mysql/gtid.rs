@@ -24,6 +24,12 @@ pub(super) fn transactions(set: &str) -> u64 {
     count(set, "").0
 }
 
+/// The highest number of one server's transactions in a set, of those without a tag.
+pub(super) fn highest(set: &str, server: &str) -> u64 {
+    let own = set.split(',').filter_map(|member| member.trim().split_once(':')).filter(|(uuid, _)| uuid.eq_ignore_ascii_case(server));
+    own.flat_map(|(_, ranges)| ranges.split([':', '-']).map_while(|number| number.parse::<u64>().ok())).max().unwrap_or(0)
+}
+
 /// A set without the line breaks that servers put into it.
 pub(super) fn written(set: &str) -> String {
     set.split_whitespace().collect()
@@ -60,6 +66,12 @@ pub(super) fn missing(lacking: &str, held: &str, wanted: &Position) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_highest_number_is_that_of_one_server() {
+        let set = "a-1:1-5:9-12:tag:1-99,\nb-2:40,a-1:13";
+        assert_eq!([highest(set, "a-1"), highest(set, "B-2"), highest(set, "c"), highest("", "")], [13, 40, 0, 0]);
+    }
 
     const A: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
     const B: &str = "4a6f2a67-87be-11e9-b3a1-000c292c8a5b";

@@ -30,6 +30,7 @@ mod restore;
 mod role;
 mod shutdown;
 mod status;
+mod stored;
 mod sums;
 
 use crate::discover::discover;

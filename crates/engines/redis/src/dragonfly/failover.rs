@@ -14,7 +14,9 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{AccountKeeper, Failover, Node, Upstream, WritesStopped},
+    files::unblocked,
     runtime::StopMode,
+    stored::{Stored, StoredData},
 };
 use mainstay_engine_support::{served_instance, staged::STILL};
 use mainstay_model::{
@@ -47,6 +49,12 @@ fn incomplete(node: &Node) -> Error {
 
 #[async_trait]
 impl Failover for Dragonfly {
+    async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
+        let flags = unblocked::read_to_string(node.paths.data.join(config::ROLE)).await?;
+        let role = if flags.contains("--replicaof") { NodeRole::Replica } else { NodeRole::Primary };
+        Ok(Some(Stored { role, data: StoredData::Snapshot }))
+    }
+
     async fn position(&self, node: &Node) -> Result<Position> {
         let mut session = admin(node).await?;
         let info = info(&mut session).await?;

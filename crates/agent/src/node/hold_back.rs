@@ -1,0 +1,199 @@
+//! Holds back a primary that ended unasked if a replica has more than its files. Started, it would serve old data, and its replicas
+//! would copy that or stop following. Failover then treats it like a primary that does not start.
+
+use crate::{
+    agent::{Act, Agent},
+    backup::pipe::lock,
+    node::{
+        heartbeat::going_on,
+        registry::{HeldBack, Record, Wanted, served},
+    },
+};
+use async_trait::async_trait;
+use futures::future::join_all;
+use mainstay_drivers::{
+    engine::NodePlan,
+    runtime::{InstanceId, RestartGuard},
+    stored::{LogEnd, ReplicaData, Stored, StoredData},
+};
+use mainstay_model::{
+    Error, ErrorCode, HostId, NodeId, Result,
+    node::{NodeRole, Position},
+};
+use mainstay_rpc::verbs::{CoversFirstHost, ReplicasData};
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::{sleep, timeout};
+
+const HOST_TIMEOUT: Duration = Duration::from_secs(1);
+/// A host may have to read a replica's whole log.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// After a power cut, the hosts of the replicas may take longer to boot. They get so long from this agent's start.
+const BOOT_GRACE: Duration = Duration::from_secs(20);
+/// A replica that started within so many seconds may not have replayed all of its files.
+const REPLAY_SECONDS: f64 = 60.0;
+
+enum Verdict {
+    Start,
+    /// No replica that answered has more, but a host is silent.
+    Unsure,
+    Hold(HeldBack),
+}
+
+#[async_trait]
+impl RestartGuard for Agent {
+    /// The hold is recorded by the next attempt to start the node, which has the node's lock.
+    async fn objection(&self, instance: &InstanceId) -> Option<String> {
+        let record = self.registry.find(&NodeId::parse(&instance.0)?).ok()??;
+        match self.compare(&record).await {
+            Verdict::Hold(held) => Some(held.reason),
+            Verdict::Start | Verdict::Unsure => None,
+        }
+    }
+}
+
+impl Agent {
+    /// An error if the node must not be started. Needs its lock.
+    pub(crate) async fn hold_back(&self, id: &NodeId, act: &Act) -> Result<()> {
+        let record = self.registry.get(id)?;
+        // An operation that stopped the node may have given it other data on purpose.
+        if record.wanted == Wanted::Stopped && record.held_back.is_none() || self.runs(id).await? {
+            return Ok(());
+        }
+        let held = loop {
+            match going_on(&act.progress, "comparing the primary with its replicas", self.compare(&record)).await {
+                Verdict::Hold(held) => break Some(held),
+                Verdict::Unsure if record.held_back.is_some() => break record.held_back.clone(),
+                Verdict::Unsure if self.started_at.elapsed() < BOOT_GRACE => sleep(HOST_TIMEOUT / 2).await,
+                Verdict::Start | Verdict::Unsure => break None,
+            }
+        };
+        self.registry.change(id, |record| record.held_back.clone_from(&held)).await?;
+        held.map_or(Ok(()), |held| Err(Error::conflict(ErrorCode::HeldBack, format!("{} is {}", record.plan.name, held.reason))))
+    }
+
+    async fn compare(&self, record: &Record) -> Verdict {
+        let plan = &record.plan;
+        let failover = self.engine(&plan.engine).ok().and_then(|engine| engine.abilities().failover);
+        let hosts = self.other_hosts(plan);
+        let is_alone = hosts.is_empty() && self.registry.ids_of(&plan.cluster).len() == 1;
+        let Some(failover) = failover.filter(|_| record.initialised && plan.peers.is_none() && !is_alone) else { return Verdict::Start };
+        let Some(Stored { role: NodeRole::Primary, data }) = self.stored(plan).await else { return Verdict::Start };
+        let ask = ReplicasData { cluster: plan.cluster.clone(), primary: plan.id.clone(), with_stopped: record.held_back.is_some() };
+        let (own, others) = tokio::join!(self.replicas_here(&ask), join_all(hosts.iter().map(|host| self.replicas_on(host, &ask))));
+        let is_silent = others.iter().any(Option::is_none);
+        let replicas: Vec<ReplicaData> = own.into_iter().chain(others.into_iter().flatten().flatten()).collect();
+        let best = best_copies(&data, &replicas, ask.with_stopped, |end, replica| failover.lacks(end, replica));
+        match best.first() {
+            Some(first) => Verdict::Hold(HeldBack {
+                replicas: best.iter().map(|replica| replica.node.clone()).collect(),
+                reason: format!("held back, as the replica {} has writes that its files lack", first.name),
+            }),
+            None if is_silent => Verdict::Unsure,
+            None => Verdict::Start,
+        }
+    }
+
+    /// Files that cannot be read are left to the engine, which does not start from them.
+    async fn stored(&self, plan: &NodePlan) -> Option<Stored> {
+        let failover = self.engine(&plan.engine).ok()?.abilities().failover?;
+        let stored = async { failover.stored(&self.node(plan).await?).await }.await;
+        stored.inspect_err(|e| tracing::warn!(inside = e.inside, "the log of {} could not be read: {e}", plan.name)).ok()?
+    }
+
+    fn other_hosts(&self, plan: &NodePlan) -> BTreeSet<HostId> {
+        let members = self.leads.shared(&plan.cluster).into_iter().flat_map(|shared| shared.members.nodes.into_values());
+        let own = lock(&self.leads.setup).own.clone();
+        let hosts = members.map(|member| member.host).chain(plan.far.values().cloned());
+        hosts.filter(|host| own.as_ref().is_some_and(|own| own != host)).collect()
+    }
+
+    /// `None` if the host is silent. One with an older agent refuses the question.
+    async fn replicas_on(&self, host: &HostId, ask: &ReplicasData) -> Option<Vec<ReplicaData>> {
+        let Some(peer) = self.dial_peer(host) else { return Some(vec![]) };
+        timeout(HOST_TIMEOUT, peer.look(&CoversFirstHost {})).await.ok()?.ok()?;
+        match timeout(READ_TIMEOUT, peer.look(ask)).await.ok()? {
+            Err(e) if e.code == ErrorCode::AgentUnreachable => None,
+            replicas => Some(replicas.unwrap_or_default()),
+        }
+    }
+
+    pub(crate) async fn replicas_data(&self, verb: ReplicasData, _: &Act) -> Result<Vec<ReplicaData>> {
+        Ok(self.replicas_here(&verb).await)
+    }
+
+    async fn replicas_here(&self, ask: &ReplicasData) -> Vec<ReplicaData> {
+        let others = self.registry.ids_of(&ask.cluster).into_iter().filter(|id| *id != ask.primary);
+        let counts = |record: &Record| record.initialised && !record.fenced && (ask.with_stopped || record.wanted == Wanted::Running);
+        let records: Vec<Record> = others.filter_map(|id| self.registry.get(&id).ok()).filter(counts).collect();
+        join_all(records.iter().map(|record| self.replica_data(&record.plan))).await.into_iter().flatten().collect()
+    }
+
+    /// `None` if the node is no replica, or has no data.
+    async fn replica_data(&self, plan: &NodePlan) -> Option<ReplicaData> {
+        let seen = self.probe_one(plan).await;
+        if seen.role == Some(NodeRole::Primary) {
+            return None;
+        }
+        let running = seen.position.clone().filter(|_| seen.serves());
+        let started_at = self.parts.runtime.inspect(&served(&plan.id)).await.ok().and_then(|instance| instance.started_at);
+        let has_replayed = running.is_some() && started_at.is_some_and(|at| seen.at.seconds_since(at) > REPLAY_SECONDS);
+        let files = if has_replayed { None } else { self.stored(plan).await.filter(|stored| stored.role == NodeRole::Replica) };
+        let stored = match files.map(|files| files.data) {
+            Some(StoredData::Log(end)) => Some(end.position),
+            Some(StoredData::Nothing) | None if running.is_none() => return None,
+            _ => None,
+        };
+        Some(ReplicaData { node: plan.id.clone(), name: plan.name.clone(), running, stored })
+    }
+}
+
+/// Of the replicas that have more than the primary, those with the most. `lacks` is the engine's comparison.
+fn best_copies<'a>(
+    primary: &StoredData,
+    replicas: &'a [ReplicaData],
+    is_held: bool,
+    lacks: impl Fn(&LogEnd, &Position) -> u64,
+) -> Vec<&'a ReplicaData> {
+    let lead = |replica: &ReplicaData| {
+        let positions = replica.running.iter().chain(&replica.stored);
+        match primary {
+            StoredData::Log(end) => positions.map(|position| lacks(end, position)).max().filter(|ahead| *ahead > 0),
+            // After a boot, a replica has only a snapshot too.
+            StoredData::Snapshot if replica.running.is_none() && !is_held => None,
+            StoredData::Snapshot | StoredData::Nothing => Some(positions.map(|position| position.bytes).max().unwrap_or(0)),
+        }
+    };
+    let most = replicas.iter().filter_map(lead).max();
+    replicas.iter().filter(|replica| most.is_some() && lead(replica) == most).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_replicas_with_the_most_are_named_if_they_have_more() {
+        let at = |bytes| Position::in_bytes("h", "", bytes);
+        let replica = |name: &str, running: Option<u64>, stored: Option<u64>| ReplicaData {
+            node: NodeId::new(),
+            name: name.into(),
+            running: running.map(at),
+            stored: stored.map(at),
+        };
+        let log = StoredData::Log(LogEnd::at(at(100)));
+        let cases = [
+            (&log, vec![], false, ""),
+            (&log, vec![replica("a", Some(100), None), replica("b", None, Some(90))], false, ""),
+            (&log, vec![replica("a", Some(101), None), replica("b", Some(50), Some(120))], false, "b"),
+            (&log, vec![replica("a", Some(120), None), replica("b", None, Some(120))], false, "ab"),
+            (&StoredData::Nothing, vec![replica("a", None, None)], false, "a"),
+            (&StoredData::Snapshot, vec![replica("a", None, None)], false, ""),
+            (&StoredData::Snapshot, vec![replica("a", None, None)], true, "a"),
+            (&StoredData::Snapshot, vec![replica("a", None, None), replica("b", Some(0), None)], false, "b"),
+        ];
+        for (primary, replicas, is_held, expected) in cases {
+            let names: String = best_copies(primary, &replicas, is_held, LogEnd::lacks).iter().map(|best| best.name.as_str()).collect();
+            assert_eq!(names, expected, "{primary:?} and {replicas:?}");
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! What a data directory has, by its binary logs.
+
+use crate::{
+    binlog::{
+        end::{self, Kinds},
+        events::{GTID, GTID_LIST, listed},
+        walk::{long, number},
+    },
+    gtid::Gtid,
+    role,
+};
+use mainstay_drivers::{
+    Result,
+    engine::Node,
+    files,
+    stored::{LogEnd, Stored, StoredData},
+};
+use mainstay_model::{Error, node::NodeRole};
+use std::{collections::BTreeMap, path::Path};
+
+/// `None` without the role file, as the server does not start then.
+pub(crate) async fn read(node: &Node, log_end: fn(&Path) -> Result<Option<LogEnd>>) -> Result<Option<Stored>> {
+    let data = node.paths.data.clone();
+    let Some(is_replica) = role::is_replica(&data) else { return Ok(None) };
+    let role = if is_replica { NodeRole::Replica } else { NodeRole::Primary };
+    // The server would create its tablespace anew.
+    if !files::is_file(data.join("ibdata1")) {
+        return Ok(Some(Stored { role, data: StoredData::Nothing }));
+    }
+    let end = tokio::task::spawn_blocking(move || log_end(&data)).await.map_err(Error::internal)??;
+    Ok(Some(Stored { role, data: end.map_or(StoredData::Nothing, StoredData::Log) }))
+}
+
+pub(crate) fn mariadb_log_end(data: &Path) -> Result<Option<LogEnd>> {
+    let mut last_of = BTreeMap::new();
+    let list = end::read(data, &Kinds { list: GTID_LIST, gtid: GTID }, |server, event| {
+        if event.get(8..).is_some_and(|domain| number(domain) == 0) {
+            last_of.insert(u64::from(server), long(event));
+        }
+    })?;
+    let before = listed(&list.unwrap_or_default());
+    let all: Vec<Gtid> = before.into_iter().chain(last_of.into_iter().map(|(server, number)| Gtid { server, number })).collect();
+    let Some(last) = all.iter().max_by_key(|gtid| gtid.number) else { return Ok(None) };
+    let former = all.iter().filter(|gtid| gtid.server != last.server).map(|gtid| gtid.position().history).collect();
+    Ok(Some(LogEnd { former, ..LogEnd::at(last.position()) }))
+}
