@@ -79,6 +79,7 @@ pub struct Agent {
     pub(crate) disks: Looking,
     pub(crate) leads: Leads,
     pub(crate) findings: crate::node::upkeep::Findings,
+    pub(crate) health: crate::node::health::HealthResults,
     pub(crate) answers: crate::node::slow::Answers,
     pub(crate) samplers: Samplers,
     /// Nodes on other hosts whose addresses the gateway listens on.
@@ -125,6 +126,7 @@ impl Agent {
             disks: Looking::default(),
             leads: Leads::open(own.join("lead"))?,
             findings: Default::default(),
+            health: Default::default(),
             answers: Default::default(),
             samplers: Samplers::new(own.join("queries")),
             far_nodes: Mutex::default(),

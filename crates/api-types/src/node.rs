@@ -1,5 +1,6 @@
 //! Nodes.
 
+pub use mainstay_model::node_limit::{LimitEffect, LimitName, NodeLimit};
 use mainstay_model::{
     Time,
     node::{NodeRole, NodeStatus, PositionUnit},
@@ -50,6 +51,9 @@ pub struct Node {
     pub position: Option<String>,
     /// Number of client connections. `null` if unknown.
     pub connections: Option<u64>,
+    /// What the node can use up, and how much of it is used. A limit that is not measured at the moment is left out.
+    #[serde(default)]
+    pub limits: Vec<NodeLimit>,
     /// When the node was created.
     #[schema(value_type = String, format = DateTime)]
     pub created_at: Time,

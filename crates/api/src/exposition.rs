@@ -124,6 +124,9 @@ fn of_cluster(s: &Shared, own: &Labels, view: &ClusterView, families: &mut Famil
         let role = if node.role == NodeRole::Primary { "primary" } else { "replica" };
         let labels = [cluster.clone(), vec![("node", node.node.name.clone()), ("role", role.into())]].concat();
         families.set("node_up", "Whether the database server of the node accepts connections", &labels, f64::from(node.observed.serves()));
+        for gauge in crate::limit_gauges::of_node(node) {
+            families.set(gauge.name, gauge.help, &[cluster.clone(), gauge.labels].concat(), gauge.value);
+        }
         for (series, value) in s.app.measures.newest(&node.node.id, s.app.now()) {
             let (name, value) = match series.strip_suffix("_percent") {
                 Some(part) => (format!("node_{part}_ratio"), value / 100.0),

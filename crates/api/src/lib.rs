@@ -18,6 +18,7 @@ mod guard;
 mod hosts;
 mod idempotency;
 mod kit;
+mod limit_gauges;
 mod problem;
 mod rate;
 mod routes;

@@ -9,6 +9,7 @@ use crate::{
     browse::Browse,
     console::Console,
     extract::Extract,
+    health::HealthChecks,
     migration::Migration,
     multi_primary::MultiPrimary,
     pooler::Pooler,
@@ -87,6 +88,7 @@ pub struct Abilities<'a> {
     pub databases: Option<&'a dyn Databases>,
     pub slots: Option<&'a dyn Slots>,
     pub workload: Option<&'a dyn Workload>,
+    pub health: Option<&'a dyn HealthChecks>,
     pub browse: Option<&'a dyn Browse>,
     pub log_format: Option<&'a dyn LogFormat>,
 }

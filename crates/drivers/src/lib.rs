@@ -20,6 +20,7 @@ mod failover;
 pub mod files;
 mod found;
 pub mod gate;
+pub mod health;
 mod info;
 pub mod install;
 pub mod migration;

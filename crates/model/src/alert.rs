@@ -1,7 +1,7 @@
 //! An alert: a condition that holds now. It is raised once, however often the condition is reported, and cleared when
 //! the condition is over.
 
-use crate::{AlertId, ClusterId, ProjectId, Time, cluster::Cluster, notice::NoticeKind};
+use crate::{AlertId, ClusterId, ProjectId, Time, cluster::Cluster, node::Node, notice::NoticeKind};
 use serde::{Deserialize, Serialize};
 
 /// Type of an alert. `drill_failed` and `drill_overdue`: a restore test failed or is overdue. `run_missed`: a schedule missed a run.
@@ -63,8 +63,12 @@ pub enum AlertKind {
     HostUnreachable,
     /// A member of the etcd that failover between hosts needs does not answer.
     EtcdUnwell,
-    /// A cluster accepts no writes, because replicas or hosts that it needs do not answer.
+    /// A cluster accepts no writes, because replicas or hosts that it needs do not answer, or because it has reached a limit.
     WritesBlocked,
+    /// A node has used most of its connections, its memory, its transaction IDs or the values of a sequence.
+    LimitNear,
+    /// A node refuses new connections, or inserts that need a sequence.
+    LimitReached,
     /// A node sorts text by other rules than its indexes were built with, because ICU or the C library has changed.
     CollationChanged,
     /// A background task of Mainstay crashed and was started again.
@@ -123,6 +127,8 @@ impl AlertKind {
             AlertKind::HostUnreachable => "host_unreachable",
             AlertKind::EtcdUnwell => "etcd_unwell",
             AlertKind::WritesBlocked => "writes_blocked",
+            AlertKind::LimitNear => "limit_near",
+            AlertKind::LimitReached => "limit_reached",
             AlertKind::CollationChanged => "collation_changed",
             AlertKind::TaskCrashed => "task_crashed",
             AlertKind::SingleCopy => "single_copy",
@@ -194,6 +200,11 @@ impl Condition {
             clusters: vec![],
             sentence,
         }
+    }
+
+    pub fn of_node(cluster: &Cluster, node: &Node, kind: AlertKind, sentence: String) -> Condition {
+        let of_cluster = Condition::of_cluster(cluster, kind, sentence);
+        Condition { object_kind: "node".into(), object: node.id.to_string(), object_name: node.name.clone(), ..of_cluster }
     }
 
     /// About something that belongs to no single cluster.

@@ -4,6 +4,8 @@ use crate::{
     ClusterId, HostId, NodeId, Time,
     cluster::SocketAddress,
     engine::{RefusedTuning, WaitingSetting},
+    health::Health,
+    node_limit::{LimitEffect, NodeLimit},
     shard::ShardState,
 };
 use serde::{Deserialize, Serialize};
@@ -165,6 +167,8 @@ pub struct Observed {
     /// Why it answers but refuses writes, and what to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
+    #[serde(default, skip_serializing_if = "Health::is_empty")]
+    pub health: Health,
     /// What is wrong although the node runs, and what the steps after a start may mend. The cluster is degraded meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
@@ -211,6 +215,12 @@ impl Observed {
         !self.held_back_for.is_empty()
     }
 
+    /// Why it refuses all writes, and what to do.
+    pub fn write_refusal(&self) -> Option<String> {
+        let reached = self.health.all_limits().find(|limit| limit.refuses() && limit.effect == LimitEffect::RefusesWrites);
+        self.blocked.clone().or_else(|| reached.map(NodeLimit::reason))
+    }
+
     pub fn unknown(at: Time, why: impl Into<String>) -> Self {
         Observed {
             at,
@@ -228,6 +238,7 @@ impl Observed {
             slow: false,
             detail: Some(why.into()),
             blocked: None,
+            health: Health::default(),
             trouble: None,
             changed_collations: None,
             waiting: vec![],

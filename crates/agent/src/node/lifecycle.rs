@@ -244,6 +244,7 @@ impl Agent {
         let cluster = record.as_ref().map(|record| record.plan.cluster.clone());
         files::blocking(move || volumes.remove(&node, record.as_ref().map(|r| &r.plan))).await?;
         self.samplers.forget(&id).await?;
+        self.health.forget(&id);
         self.registry.remove(&id).await?;
         if let Some(cluster) = cluster {
             self.guard_again(&cluster).await;

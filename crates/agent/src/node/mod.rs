@@ -3,6 +3,7 @@
 mod attached;
 pub mod consoles;
 pub mod extensions;
+pub mod health;
 pub mod heartbeat;
 mod hold_back;
 pub mod lifecycle;
@@ -10,6 +11,7 @@ pub mod locks;
 pub mod members;
 pub mod membership;
 pub mod migration;
+mod paced;
 pub mod probe;
 pub mod ready;
 pub mod registry;

@@ -67,6 +67,7 @@ impl Agent {
                 let mut seen = self.probe_served(engine, &node).await;
                 if seen.state == EngineState::Ready {
                     seen.changed_collations = self.findings.changed_collations(engine, &node, instance.pid).await;
+                    self.health.add_to(&mut seen, engine, &node, instance.pid);
                 }
                 Observed { refused: record.refused, ..seen }
             }

@@ -191,6 +191,7 @@ pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
         lag_seconds: v.observed.lag_seconds,
         position: v.observed.position.map(|p| p.text),
         connections: v.observed.connections,
+        limits: v.limits,
         created_at: v.node.created_at,
         observed_at: v.observed.at,
     }

@@ -1,7 +1,10 @@
 //! How full the disks are, and since when, kept in memory for forecasts and alerts.
 
-use crate::plan::disk;
-use mainstay_model::{NodeId, Time};
+use crate::{app::measures::days_to_full, plan::disk};
+use mainstay_model::{
+    NodeId, Time,
+    node_limit::{LimitEffect, LimitName, NodeLimit},
+};
 use mainstay_rpc::verbs::Disk;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -42,6 +45,17 @@ impl Disks {
         }
         all.retain(|k| (0.0..=REMEMBERED_SECONDS).contains(&now.seconds_since(k.at)));
         all.sort_by(|a, b| a.disk.path.cmp(&b.disk.path));
+    }
+
+    /// The disk of a node at the latest measurement.
+    pub(crate) fn limit_of(&self, node: &NodeId) -> Option<NodeLimit> {
+        let all = self.lock();
+        let known = all.iter().find(|known| known.disk.nodes.contains(node) && known.disk.total_bytes > 0)?;
+        let max = known.disk.total_bytes;
+        let used = if disk::is_full(&known.disk) { max } else { max.saturating_sub(known.disk.free_bytes) };
+        let advice = "see what uses the space with `mainstay disk list`; free some of it, or enlarge the disk";
+        let limit = NodeLimit::new(LimitName::Disk, used, max, LimitEffect::RefusesWrites, advice.into());
+        Some(NodeLimit { object: Some(known.disk.path.display().to_string()), days_to_full: days_to_full(&known.past), ..limit })
     }
 
     /// Why these nodes cannot write, if their disk was full at the latest measurement.

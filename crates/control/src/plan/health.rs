@@ -142,7 +142,7 @@ pub fn writes_refused(health: &ClusterHealth, (open, pending, now): (&[Alert], &
     let mut known = health.nodes.iter().filter(answers).peekable();
     let is_known = known.peek().is_some();
     let why =
-        known.find_map(|n| Some(format!("node {} of cluster {} refuses writes: {}", n.node.name, cluster.name, n.seen.blocked.as_ref()?)));
+        known.find_map(|n| Some(format!("node {} of cluster {} refuses writes: {}", n.node.name, cluster.name, n.seen.write_refusal()?)));
     let bad = if cluster.wanted == Wanted::Running { is_known.then_some(why.is_some()) } else { Some(false) };
     let told = open.iter().find(|a| a.condition.is(kind, cluster.id.as_str()));
     let delays = Delays { raise: if health.is_worked_on { WORKED_ON_SECONDS } else { DOWN_SECONDS }, pause: 10.0, clear: 10.0 };
@@ -273,6 +273,10 @@ pub(super) mod tests {
         });
         let seen = Observed { state, role: Some(role), link_up: Some(true), ..Observed::unknown(at(0), "exit code 1") };
         NodeHealth { node: serde_json::from_value(text).unwrap(), role, seen }
+    }
+
+    pub fn raised_at(condition: Condition, raised_at: Time) -> Alert {
+        Alert { id: mainstay_model::AlertId::new(), condition, raised_at, acknowledged_at: None, acknowledged_by: None, cleared_at: None }
     }
 
     /// The alert, and after how many seconds it is raised.

@@ -21,6 +21,7 @@ pub mod machines;
 pub mod members;
 pub mod metrics;
 pub mod migration;
+pub mod node_limits;
 pub mod notes;
 pub mod notices;
 pub mod outlook;

@@ -18,7 +18,7 @@ use crate::{
     },
     plan::{
         leader::Outlook,
-        notes,
+        node_limits, notes,
         recoverability::{self, Drills, Kept, RECENT_DAYS, Recoverability},
         status, storage,
     },
@@ -37,6 +37,7 @@ use mainstay_model::{
     cluster::{Cluster, ClusterStatus, Wanted},
     error::nearest,
     node::{Node, NodeRole, NodeStatus, Observed},
+    node_limit::NodeLimit,
 };
 use mainstay_operations::Status;
 use mainstay_rpc::verbs::EngineFacts;
@@ -82,6 +83,8 @@ pub struct NodeView {
     /// Whether the endpoint leads to it.
     pub receives_clients: bool,
     pub observed: Observed,
+    /// Those that its driver reported lately, and its disk.
+    pub limits: Vec<NodeLimit>,
     /// The name of its plan, unless it shares the machine.
     pub size: Option<mainstay_model::size_plan::SizePlan>,
 }
@@ -232,7 +235,7 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
 async fn status_of(app: &App, cluster: &Cluster, nodes: &[NodeView]) -> Result<(ClusterStatus, Option<String>)> {
     let rows: Vec<_> = nodes.iter().map(|n| (n.node.name.clone(), n.role, n.status, n.status_reason.clone())).collect();
     let full_disk = app.disks.trouble_of(nodes.iter().map(|n| &n.node.id));
-    let blocked = nodes.iter().find_map(|n| Some(format!("{} refuses writes: {}", n.node.name, n.observed.blocked.as_ref()?)));
+    let blocked = nodes.iter().find_map(|n| node_limits::refusal(&n.node.name, &n.observed));
     let trouble = nodes.iter().find_map(|n| n.observed.trouble.clone());
     let sorting = crate::plan::collations::changed(cluster, &nodes.iter().map(|n| (&n.node, &n.observed)).collect::<Vec<_>>());
     let slow = nodes.iter().filter(|n| n.observed.slow).find_map(|n| Some(format!("{} {}", n.node.name, n.observed.detail.as_ref()?)));
@@ -252,7 +255,9 @@ pub(crate) fn node_view(app: &App, cluster: &Cluster, node: Node) -> NodeView {
     let (status, status_reason) = status::node_status(&node, role, cluster.wanted, &observed, app.now());
     let size = cluster.setup.size_of(&node.id).cloned();
     let (shard, receives_clients) = (cluster.shard_of(&node.id).map(|shard| shard.number), cluster.primary_of(&node.id) == Some(&node.id));
-    NodeView { size, shard, receives_clients, node, role, status, status_reason, observed }
+    let is_recent = app.now().seconds_since(observed.at) <= status::STALE_SECONDS;
+    let limits = observed.health.all_limits().filter(|_| is_recent).cloned().chain(app.disks.limit_of(&node.id)).collect();
+    NodeView { size, shard, receives_clients, node, role, status, status_reason, observed, limits }
 }
 
 pub async fn stop(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {

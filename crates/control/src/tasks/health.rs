@@ -3,7 +3,7 @@
 use crate::{
     Actor, App,
     ops::{back_up::BackUp, extract::Extract, upgrade::rehearse::RehearseUpgrade},
-    plan::{certificate, collations, disk, health, single_copy, usage},
+    plan::{certificate, collations, disk, health, node_limits, single_copy, usage},
     requests::{activity, coordination, disks, thresholds::AllThresholds},
     state::{alerts, hosts, leaders, projects, topology::census},
 };
@@ -45,6 +45,7 @@ async fn check(app: &App) -> Result<()> {
         &health::KINDS[..],
         &disk::KINDS,
         &usage::KINDS,
+        &node_limits::KINDS,
         &[AlertKind::CertificateExpiring, AlertKind::EtcdUnwell, AlertKind::WritesBlocked],
         &[AlertKind::CollationChanged, AlertKind::SingleCopy],
     ]
@@ -65,7 +66,8 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
     let (mut blocked, mut without_lease, stored) = (vec![], vec![], leaders::stored(app).await?);
     for health in clusters {
         let outlook = leaders::outlook(app, &stored, &health.cluster, health.nodes.iter().map(|n| &n.node).collect()).await?;
-        match outlook.filter(|_| !health.cluster.has_own_failover()) {
+        let refuses_writes = health.nodes.iter().any(|n| n.seen.write_refusal().is_some());
+        match outlook.filter(|outlook| !health.cluster.has_own_failover() && (outlook.is_blocked || !refuses_writes)) {
             Some(outlook) => blocked.push((&health.cluster, outlook.is_blocked.then_some(outlook.sentence))),
             None => without_lease.push(health),
         }
@@ -83,6 +85,7 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
     all.extend(without_lease.iter().filter_map(|health| health::writes_refused(health, (open, &mut pending, now))));
     all.extend(clusters.iter().filter_map(|health| single_copy::condition(health, (open, &mut pending, now))));
     all.extend(health::nodes_slow(clusters, open, &mut pending, now));
+    all.extend(clusters.iter().flat_map(|health| node_limits::conditions(health, open, &mut pending, now)));
     for host in &hosts {
         let key = host.key();
         let there: Vec<_> = held.iter().filter(|(health, _)| health.nodes.iter().any(|n| n.node.host == key)).cloned().collect();

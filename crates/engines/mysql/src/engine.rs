@@ -91,6 +91,7 @@ impl Engine for MariaDb {
             users: Some(self),
             databases: Some(self),
             workload: Some(self),
+            health: Some(self),
             browse: Some(self),
             log_format: Some(self),
             ..Abilities::default()

@@ -3,7 +3,7 @@
 use crate::{
     connect::{Session, TOO_MANY_CONNECTIONS, by_name, is_timeout, server_error, try_admin, words},
     dialect::{Vendor, dialect},
-    mysql,
+    health, mysql,
     observe::{observe, waiting},
     role,
 };
@@ -36,10 +36,16 @@ async fn look(node: &Node, now: Time) -> Observed {
             None => return without_server(node, now, &words(&e)).await,
         },
     };
-    match seen(node, &mut session, now).await {
+    match seen_with_limits(node, &mut session, now).await {
         Ok(observed) => observed,
         Err(e) => Observed::unknown(now, format!("the server accepted the login, but did not answer: {}", words(&e))),
     }
+}
+
+async fn seen_with_limits(node: &Node, session: &mut Session, now: Time) -> sqlx::Result<Observed> {
+    let mut observed = seen(node, session, now).await?;
+    observed.health.limits.extend(health::connections(node, session).await?);
+    Ok(observed)
 }
 
 pub(crate) async fn seen(node: &Node, session: &mut Session, now: Time) -> sqlx::Result<Observed> {

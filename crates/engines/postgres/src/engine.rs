@@ -118,6 +118,7 @@ impl Engine for Postgres {
             databases: Some(self),
             slots: Some(self),
             workload: Some(self),
+            health: Some(self),
             browse: Some(self),
             log_format: Some(self),
             ..Abilities::default()

@@ -12,6 +12,7 @@ use mainstay_model::{
     Time,
     engine::WaitingSetting,
     node::{EngineState, NodeRole, Observed, Position},
+    node_limit::{LimitEffect, LimitName, NodeLimit},
 };
 use std::time::Duration;
 use tokio_postgres::error::SqlState;
@@ -57,7 +58,11 @@ SELECT (SELECT count(*) FROM pg_stat_activity
            AND application_name NOT IN ('pg_basebackup', 'mainstay_log')) AS replicas,
        (SELECT string_agg(slot_name, ', ' ORDER BY slot_name) FROM pg_replication_slots
          WHERE slot_type = 'physical' AND wal_status = 'lost') AS lost,
-       current_setting('synchronous_standby_names') <> '' AS waits";
+       current_setting('synchronous_standby_names') <> '' AS waits,
+       (SELECT count(*) FROM pg_stat_activity
+         WHERE backend_type = 'client backend' AND (usename <> 'mainstay' OR backend_start < now() - interval '10 seconds')) AS taken,
+       current_setting('max_connections')::bigint - current_setting('superuser_reserved_connections')::bigint
+           - coalesce(current_setting('reserved_connections', true)::bigint, 0) AS unreserved";
 
 /// Where a running server stands.
 pub(super) struct Standing {
@@ -160,6 +165,7 @@ async fn observe(session: &Session, node: &Node, now: Time) -> Result<Observed, 
         waiting,
         ..Observed::unknown(now, "")
     };
+    seen.health.limits.push(connections(node, who.try_get("taken")?, who.try_get("unreserved")?));
     if standing.recovering {
         seen.link_up = Some(standing.is_streaming());
         seen.lag_bytes = standing.lag_bytes();
@@ -172,6 +178,16 @@ async fn observe(session: &Session, node: &Node, now: Time) -> Result<Observed, 
         }
     }
     Ok(seen)
+}
+
+/// Clients get the connections that are not reserved. A long session of Mainstay, such as a backup, takes one of them.
+fn connections(node: &Node, taken: i64, unreserved: i64) -> NodeLimit {
+    let cluster = &node.plan.cluster_name;
+    let advice = format!(
+        "see who has them with `mainstay cluster activity {cluster} --idle`; close some in the application, use a pool (`mainstay \
+         cluster pooling {cluster}`), or raise max_connections with `mainstay cluster settings {cluster}`"
+    );
+    NodeLimit::new(LimitName::Connections, taken.unsigned_abs(), unreserved.unsigned_abs(), LimitEffect::RefusesConnections, advice)
 }
 
 /// An isolated instance runs with settings of its own.

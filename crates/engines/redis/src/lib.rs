@@ -31,6 +31,7 @@ mod info;
 mod key_counts;
 mod keydb;
 mod keydb_members;
+mod limits;
 mod log_format;
 mod migration;
 mod names;

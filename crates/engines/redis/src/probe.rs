@@ -9,7 +9,7 @@ use crate::{
     config::question,
     connect::{FULL, try_admin},
     info::Info,
-    keydb, parameters, role, stored,
+    keydb, limits, parameters, role, stored,
 };
 use mainstay_drivers::{
     engine::{Exposure, Node, PROBE_TIMEOUT},
@@ -25,6 +25,7 @@ use redis::{ErrorKind, RedisError, aio::MultiplexedConnection};
 
 /// A replica whose primary runs has found it by then.
 const CONNECTS_WITHIN_SECONDS: u64 = 4;
+const DEFAULT_MAX_CLIENTS: u64 = 10_000;
 
 pub(super) async fn probe(node: &Node, now: Time) -> Observed {
     match tokio::time::timeout(PROBE_TIMEOUT, look(node, now)).await {
@@ -39,14 +40,15 @@ async fn look(node: &Node, now: Time) -> Observed {
         // Somebody listens and does not answer: it hangs, and what it is nobody knows.
         Err(e) if e.is_timeout() => return Observed::unknown(now, "the server does not answer"),
         Err(e) if e.kind() == ErrorKind::Io => return without_server(node, now, &e).await,
-        Err(e) if e.code() == Some(FULL) => return Observed::unknown(now, e.detail().unwrap_or(FULL)),
+        Err(e) if e.code() == Some(FULL) => return without_free_connection(node, now, e.detail().unwrap_or(FULL)),
         Err(e) => return Observed::unknown(now, format!("the server rejected Mainstay's login: {e}")),
     };
     match redis::cmd("INFO").query_async::<String>(&mut link).await {
         Ok(text) => {
             let info = Info::parse(&text);
             let unfinished = role::writes_first_log(node, &info);
-            let seen = Observed { waiting: waiting(node, &mut link).await, ..observe(&info, unfinished, now) };
+            let mut seen = Observed { waiting: waiting(node, &mut link).await, ..observe(&info, unfinished, now) };
+            seen.health.limits = limits::all(&info, &node.plan.cluster_name);
             let seen =
                 if node.plan.peers.is_none() && node.exposure == Exposure::Served { with_files(node, seen, &info).await } else { seen };
             if cluster::is_member(node) {
@@ -95,6 +97,14 @@ async fn waiting(node: &Node, link: &mut MultiplexedConnection) -> Vec<WaitingSe
     if node.exposure == Exposure::Isolated { vec![] } else { wanted.iter().filter_map(|w| w.waiting(&now)).collect() }
 }
 
+/// The server has no connection in reserve for Mainstay, so nothing else is known of it.
+fn without_free_connection(node: &Node, now: Time, why: &str) -> Observed {
+    let max = node.plan.settings.get("maxclients").and_then(|max| max.parse().ok()).unwrap_or(DEFAULT_MAX_CLIENTS);
+    let mut seen = Observed::unknown(now, why);
+    seen.health.limits.push(limits::connections(max, max, &node.plan.cluster_name));
+    seen
+}
+
 async fn without_server(node: &Node, now: Time, e: &RedisError) -> Observed {
     by_process(node, Observed::unknown(now, format!("no answer on the socket: {e}")), Some(role::file(&node.paths.data))).await
 }
@@ -109,6 +119,7 @@ fn observe(info: &Info, unfinished: bool, now: Time) -> Observed {
         connections: info.number::<u64>("connected_clients").map(|n| n.saturating_sub(1)),
         replicas: info.replicas(),
         detail: trouble(info),
+        blocked: trouble(info).filter(|_| role == Some(NodeRole::Primary) && info.is("aof_last_write_status", "err")),
         ..Observed::unknown(now, "")
     };
     if !info.is("loading", "0") {

@@ -299,6 +299,7 @@ impl Show for Cluster {
             .extend(sized_apart.filter_map(|n| Some(("other size", format!("{}: {}", n.name, super::resize::in_words(n.size.as_ref()?))))));
         let receiver = self.nodes.iter().find(|n| n.receives_clients && self.mode == Mode::MultiPrimary);
         fields.extend(receiver.map(|n| ("clients are sent to", n.name.clone())));
+        fields.extend(super::node_limits::fields(&self.nodes));
         fields.extend(self.point_in_time.as_ref().map(|p| ("point-in-time recovery", log::line(p))));
         fields.extend(self.recoverability.last_drill_seconds.map(|d| ("last restore test", seconds(d))));
         fields.extend(self.deleted_at.map(|t| ("deleted", local(t))));

@@ -35,6 +35,7 @@ mod member;
 mod metrics;
 mod migration;
 mod node;
+mod node_limits;
 mod node_logs;
 mod notifier;
 mod operation;

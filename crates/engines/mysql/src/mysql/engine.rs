@@ -97,6 +97,7 @@ impl Engine for MySql {
             users: Some(&MariaDb),
             databases: Some(&MariaDb),
             workload: Some(&MariaDb),
+            health: Some(&MariaDb),
             browse: Some(&MariaDb),
             log_format: Some(&MariaDb),
             ..Abilities::default()

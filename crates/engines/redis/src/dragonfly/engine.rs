@@ -22,6 +22,7 @@ use mainstay_model::{
     cluster::Mode,
     credentials::Credentials,
     engine::{EngineCategory, Parameter},
+    health::Health,
     node::{EngineState, NodeRole, Observed, PositionUnit},
 };
 use redis::cmd;
@@ -192,6 +193,7 @@ async fn look(node: &Node, now: Time) -> Result<Observed> {
         trouble: failed_snapshot(&info).map(|why| format!("{}: {why}", node.plan.name)),
         connections: info.number::<u64>("connected_clients").map(|n| n.saturating_sub(1)),
         replicas: info.replicas(),
+        health: Health { limits: crate::limits::all(&info, &node.plan.cluster_name), ..Health::default() },
         waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
         ..unknown
     })

@@ -1,0 +1,92 @@
+//! A check that repeats in the background, with pauses that grow with its cost.
+
+use crate::backup::pipe::lock;
+use mainstay_model::{Error, Result};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tokio::time::{Instant, timeout};
+
+/// A pause is at least this many times as long as the check, which keeps the check below 0.4 % of a core.
+const PAUSE_FACTOR: u32 = 250;
+const LONGEST_PAUSE: Duration = Duration::from_secs(6 * 3600);
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+pub(super) struct PacedCheck<T> {
+    shortest_pause: Duration,
+    state: Arc<Mutex<State<T>>>,
+}
+
+struct State<T> {
+    result: Option<T>,
+    /// `None` while a check runs.
+    next_check: Option<Instant>,
+    last_duration: Duration,
+    has_failed: bool,
+}
+
+impl<T> State<T> {
+    /// Returns the pause that the cost of the check asks for. One slow check says more about the load of the machine than about
+    /// that cost, and one failure keeps the last result.
+    fn record(&mut self, result: Option<T>, duration: Duration) -> Duration {
+        let has_failed = result.is_none();
+        if !has_failed || self.has_failed {
+            self.result = result;
+        }
+        self.has_failed = has_failed;
+        let cost = duration.min(self.last_duration);
+        self.last_duration = duration;
+        (cost * PAUSE_FACTOR).min(LONGEST_PAUSE)
+    }
+}
+
+impl<T: Clone + Send + 'static> PacedCheck<T> {
+    pub fn new(shortest_pause: Duration) -> Self {
+        let state = State { result: None, next_check: Some(Instant::now()), last_duration: Duration::ZERO, has_failed: false };
+        PacedCheck { shortest_pause, state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// The last result, at once. Starts `check` if it is due.
+    pub fn latest<F: Future<Output = Result<T>> + Send + 'static>(&self, node_name: &str, check: impl FnOnce() -> F) -> Option<T> {
+        let mut state = lock(&self.state);
+        if state.next_check.is_some_and(|at| at <= Instant::now()) {
+            state.next_check = None;
+            tokio::spawn(run(self.state.clone(), self.shortest_pause, node_name.to_string(), check()));
+        }
+        state.result.clone()
+    }
+}
+
+async fn run<T>(state: Arc<Mutex<State<T>>>, shortest_pause: Duration, node_name: String, check: impl Future<Output = Result<T>>) {
+    let began = Instant::now();
+    let result = timeout(TIMEOUT, check).await.unwrap_or_else(|_| Err(Error::timed_out("the server did not answer in time")));
+    let mut state = lock(&state);
+    match &result {
+        Err(e) if state.has_failed && state.result.is_some() => tracing::warn!("a health check of {node_name} fails: {e}"),
+        Err(e) => tracing::debug!("a health check of {node_name} failed: {e}"),
+        Ok(_) => {}
+    }
+    let pause = state.record(result.ok(), began.elapsed());
+    state.next_check = Some(Instant::now() + pause.max(shortest_pause));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_costly_check_runs_rarely_and_two_failures_make_its_result_unknown() {
+        let mut state = State { result: None, next_check: None, last_duration: Duration::ZERO, has_failed: false };
+        for (result, seconds, kept, pause) in [
+            (Some(1), 2, Some(1), 0),
+            (Some(2), 4, Some(2), 500),
+            (None, 1, Some(2), 250),
+            (None, 300, None, 250),
+            (Some(3), 300, Some(3), 6 * 3600),
+        ] {
+            let paused = state.record(result, Duration::from_secs(seconds));
+            assert_eq!((state.result, paused.as_secs()), (kept, pause));
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! Checks of a running server that cost too much for each probe. None of them waits long for a lock that a client holds.
+
+use crate::{Result, node::Node};
+use async_trait::async_trait;
+use mainstay_model::{Time, health::HealthReport, node_limit::NodeLimit};
+
+#[async_trait]
+pub trait HealthChecks: Send + Sync {
+    /// On primaries and replicas. Its cost does not grow with the data.
+    async fn check_health(&self, node: &Node, now: Time) -> Result<HealthReport>;
+
+    /// On a primary: the sequence or auto-increment column that is nearest to its end. It may read the whole catalogue, and is
+    /// called less often the longer it takes.
+    async fn fullest_sequence(&self, node: &Node) -> Result<Option<NodeLimit>>;
+}

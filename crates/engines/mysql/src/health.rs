@@ -1,0 +1,42 @@
+//! The limit of connections, and the checks that run beside the probe, for MariaDB and MySQL.
+
+use crate::{
+    MariaDb,
+    connect::{Session, by_name},
+    sequences,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
+use mainstay_model::{
+    Time,
+    health::HealthReport,
+    node_limit::{LimitEffect, LimitName, NodeLimit},
+};
+
+/// Replicas count too. The administrator has one connection beyond the limit.
+const CONNECTIONS: &str = "
+SELECT COUNT(*) AS used, @@max_connections AS most FROM information_schema.PROCESSLIST
+ WHERE USER NOT IN ('system user', 'event_scheduler') AND ID <> CONNECTION_ID()";
+
+pub(super) async fn connections(node: &Node, session: &mut Session) -> sqlx::Result<Option<NodeLimit>> {
+    let row = session.try_rows(CONNECTIONS).await?.first().map(by_name).unwrap_or_default();
+    let number = |name: &str| row.get(name)?.parse::<u64>().ok();
+    let cluster = &node.plan.cluster_name;
+    let advice = format!(
+        "see who has them with `mainstay cluster activity {cluster} --idle`; close some in the application, or raise max_connections \
+         with `mainstay cluster settings {cluster}`"
+    );
+    let limit = |(used, max)| NodeLimit::new(LimitName::Connections, used, max, LimitEffect::RefusesConnections, advice);
+    Ok(number("used").zip(number("most")).map(limit))
+}
+
+#[async_trait]
+impl HealthChecks for MariaDb {
+    async fn check_health(&self, _node: &Node, _now: Time) -> Result<HealthReport> {
+        Ok(HealthReport::default())
+    }
+
+    async fn fullest_sequence(&self, node: &Node) -> Result<Option<NodeLimit>> {
+        sequences::fullest(node).await
+    }
+}

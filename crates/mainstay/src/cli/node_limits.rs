@@ -1,0 +1,38 @@
+//! The limits in `mainstay cluster show`.
+
+use crate::output::bytes;
+use mainstay_api_types::{LimitEffect, LimitName, Node, NodeLimit};
+use mainstay_model::{node::NodeRole, text::count};
+
+/// One field for each kind of limit, of the primary that is nearest to it.
+pub fn fields(nodes: &[Node]) -> Vec<(&'static str, String)> {
+    let titles = [
+        (LimitName::Connections, "connections"),
+        (LimitName::Memory, "memory"),
+        (LimitName::Disk, "disk"),
+        (LimitName::TransactionIds, "transaction IDs"),
+        (LimitName::MultixactIds, "multixact IDs"),
+        (LimitName::Sequence, "fullest sequence"),
+    ];
+    let field = |(name, title): (LimitName, &'static str)| {
+        let limits = nodes.iter().filter(|node| node.role == NodeRole::Primary).flat_map(|node| &node.limits);
+        let fullest = limits.filter(|limit| limit.name == name).max_by(|a, b| a.percent().total_cmp(&b.percent()))?;
+        Some((title, usage(fullest)))
+    };
+    titles.into_iter().filter_map(field).collect()
+}
+
+fn usage(limit: &NodeLimit) -> String {
+    let used = match limit.name {
+        LimitName::Connections => format!("{} of {}", limit.used, limit.max),
+        LimitName::Memory | LimitName::Disk => format!("{} of {}", bytes(limit.used), bytes(limit.max)),
+        LimitName::TransactionIds | LimitName::MultixactIds => format!("{} % used", limit.percent().floor()),
+        LimitName::Sequence => format!("{} % of {}", limit.percent().floor(), limit.subject()),
+    };
+    match limit.days_to_full {
+        Some(days) if days < 1.0 => format!("{used}; full in less than a day"),
+        Some(days) => format!("{used}; full in {}", count(days.round() as u64, "day")),
+        None if limit.effect == LimitEffect::Evicts => format!("{used}; keys are evicted at the limit"),
+        None => used,
+    }
+}

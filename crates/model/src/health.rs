@@ -1,0 +1,33 @@
+//! How well a running server serves its applications.
+
+use crate::node_limit::NodeLimit;
+use serde::{Deserialize, Serialize};
+
+/// A part of each probe. What was not checked yet, or could not be checked, is `None`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// The limits that the probe itself measures.
+    pub limits: Vec<NodeLimit>,
+    pub report: Option<Box<HealthReport>>,
+    /// The sequence that is nearest to its end. Empty if there is none, and for a replica.
+    pub sequences: Option<Vec<NodeLimit>>,
+}
+
+/// The result of the check that runs in the background, less often than a probe.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HealthReport {
+    pub limits: Vec<NodeLimit>,
+}
+
+impl Health {
+    pub fn is_empty(&self) -> bool {
+        *self == Health::default()
+    }
+
+    pub fn all_limits(&self) -> impl Iterator<Item = &NodeLimit> {
+        let reported = self.report.iter().flat_map(|report| &report.limits);
+        self.limits.iter().chain(reported).chain(self.sequences.iter().flatten())
+    }
+}
