@@ -3,6 +3,9 @@
 use crate::node_limit::NodeLimit;
 use serde::{Deserialize, Serialize};
 
+/// A server reports a damaged page for so long after it last read one.
+pub const DAMAGE_SECONDS: u64 = 3600;
+
 /// A part of each probe. What was not checked yet, or could not be checked, is `None`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -19,6 +22,8 @@ pub struct Health {
 #[serde(default)]
 pub struct HealthReport {
     pub limits: Vec<NodeLimit>,
+    /// Where the server has read a damaged page lately: `database shop`.
+    pub damage: Option<String>,
 }
 
 impl Health {

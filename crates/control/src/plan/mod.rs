@@ -8,6 +8,7 @@ pub mod candidate;
 pub mod certificate;
 pub mod collations;
 pub mod damage;
+pub mod damaged_nodes;
 pub mod db_users;
 pub mod deletions;
 pub mod delivery;

@@ -90,11 +90,16 @@ fn key(c: &Condition) -> (AlertKind, &str) {
 
 /// Raises and clears alerts of these kinds, so that exactly these conditions are open.
 pub async fn settle(app: &App, kinds: &[AlertKind], holding: &[Condition]) -> Result<()> {
+    settle_where(app, |condition| kinds.contains(&condition.kind), holding).await
+}
+
+/// The same for the alerts that `is_decided` selects.
+pub async fn settle_where(app: &App, is_decided: impl Fn(&Condition) -> bool + Send + Sync, holding: &[Condition]) -> Result<()> {
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let told: HashMap<_, &Condition> = open.iter().map(|a| (key(&a.condition), &a.condition)).collect();
     let holds: HashSet<_> = holding.iter().map(key).collect();
     let known = |c: &Condition| told.get(&key(c)) == Some(&c);
-    let gone = |a: &&Alert| kinds.contains(&a.condition.kind) && !holds.contains(&key(&a.condition));
+    let gone = |a: &&Alert| is_decided(&a.condition) && !holds.contains(&key(&a.condition));
     let (news, past): (Vec<_>, Vec<_>) = (holding.iter().filter(|c| !known(c)).collect(), open.iter().filter(gone).collect());
     if news.is_empty() && past.is_empty() {
         return Ok(());

@@ -3,7 +3,7 @@
 use crate::{
     Actor, App,
     ops::{back_up::BackUp, extract::Extract, upgrade::rehearse::RehearseUpgrade},
-    plan::{certificate, collations, disk, health, node_limits, single_copy, usage},
+    plan::{certificate, collations, damaged_nodes, disk, health, node_limits, single_copy, usage},
     requests::{activity, coordination, disks, thresholds::AllThresholds},
     state::{alerts, hosts, leaders, projects, topology::census},
 };
@@ -40,6 +40,7 @@ async fn check(app: &App) -> Result<()> {
     for health in &clusters {
         let nodes: Vec<_> = health.nodes.iter().map(|n| (&n.node, &n.seen)).collect();
         holding.extend(collations::condition(&health.cluster, &nodes, &open));
+        holding.extend(damaged_nodes::conditions(health, &open));
     }
     let kinds = [
         &health::KINDS[..],
@@ -50,7 +51,7 @@ async fn check(app: &App) -> Result<()> {
         &[AlertKind::CollationChanged, AlertKind::SingleCopy],
     ]
     .concat();
-    alerts::settle(app, &kinds, &holding).await?;
+    alerts::settle_where(app, |c: &Condition| kinds.contains(&c.kind) || damaged_nodes::decides(c), &holding).await?;
     disks::keep_reserve(app).await
 }
 

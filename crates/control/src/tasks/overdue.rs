@@ -7,6 +7,7 @@ use super::supervisor::activate;
 use crate::{
     App,
     plan::{
+        damaged_nodes,
         overdue::{self, BackupSummary, WatchedCluster, WatchedGroup, WatchedStorage},
         pitr,
     },
@@ -58,7 +59,8 @@ pub async fn all(app: &App) -> Result<()> {
     holding.extend(self_backup::late(app).await?);
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let is_open = |c: &Condition| open.iter().any(|a| c.is(a.condition.kind, &a.condition.object));
-    alerts::settle(app, &overdue::KINDS, &overdue::one_matter_each(holding, is_open)).await
+    let is_decided = |c: &Condition| overdue::KINDS.contains(&c.kind) && !damaged_nodes::decides(c);
+    alerts::settle_where(app, is_decided, &overdue::one_matter_each(holding, is_open)).await
 }
 
 fn place(row: StorageRow) -> WatchedStorage {

@@ -3,7 +3,7 @@
 use crate::{
     MariaDb,
     connect::{Session, by_name},
-    sequences,
+    damage, sequences,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
@@ -32,8 +32,8 @@ pub(super) async fn connections(node: &Node, session: &mut Session) -> sqlx::Res
 
 #[async_trait]
 impl HealthChecks for MariaDb {
-    async fn check_health(&self, _node: &Node, _now: Time) -> Result<HealthReport> {
-        Ok(HealthReport::default())
+    async fn check_health(&self, node: &Node, now: Time) -> Result<HealthReport> {
+        Ok(HealthReport { damage: damage::recent(node, now).await?, ..HealthReport::default() })
     }
 
     async fn fullest_sequence(&self, node: &Node) -> Result<Option<NodeLimit>> {

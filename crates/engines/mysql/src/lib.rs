@@ -18,6 +18,7 @@ mod config;
 mod connect;
 mod console;
 mod counts;
+mod damage;
 mod databases;
 mod defaults;
 mod dialect;

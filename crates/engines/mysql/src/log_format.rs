@@ -7,7 +7,7 @@ use mainstay_model::{Time, server_log::LogSeverity};
 /// An entry of the slow log. The line with the time before it is left out if that has not changed.
 const SLOW: &str = "# User@Host: ";
 
-fn time(line: &str) -> Option<Time> {
+pub(super) fn time(line: &str) -> Option<Time> {
     let mut words = line.split_whitespace();
     let first = words.next().filter(|first| line.starts_with(first) && first.get(4..5) == Some("-"))?;
     if first.ends_with('Z') { Time::parse(first) } else { Time::parse(&format!("{first}T{:0>8}Z", words.next()?)) }

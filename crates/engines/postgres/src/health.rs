@@ -1,18 +1,42 @@
 //! The checks that run beside the probe. Texts are read as bytes, as each database has them in its own encoding.
 
-use crate::{Postgres, connect::admin, sequences, wraparound};
+use crate::{
+    Postgres,
+    cells::Cells,
+    connect::{Session, admin, sql},
+    names::Name,
+    sequences, wraparound,
+};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
-use mainstay_model::{Time, health::HealthReport, node_limit::NodeLimit};
+use mainstay_model::{
+    Time,
+    error::shown,
+    health::{DAMAGE_SECONDS, HealthReport},
+    node_limit::NodeLimit,
+};
 
 #[async_trait]
 impl HealthChecks for Postgres {
     async fn check_health(&self, node: &Node, _now: Time) -> Result<HealthReport> {
         let session = admin(node).await?;
-        Ok(HealthReport { limits: wraparound::limits(&session, node).await? })
+        Ok(HealthReport { limits: wraparound::limits(&session, node).await?, damage: damage(&session).await? })
     }
 
     async fn fullest_sequence(&self, node: &Node) -> Result<Option<NodeLimit>> {
         sequences::fullest(node).await
     }
+}
+
+/// The catalogues that all databases share have a row without a name.
+async fn damage(session: &Session) -> Result<Option<String>> {
+    let failures = format!(
+        "SELECT textsend(datname::text) FROM pg_stat_database WHERE checksum_last_failure > now() - interval '{DAMAGE_SECONDS} seconds'
+          ORDER BY checksum_last_failure DESC LIMIT 1"
+    );
+    let Some(row) = session.query_opt(&failures, &[]).await.map_err(sql("looking for damaged pages"))? else { return Ok(None) };
+    Ok(Some(match row.cell::<Option<&[u8]>>(0)? {
+        Some(name) => format!("database {}", shown(&Name::new(name).to_string())),
+        None => "the shared catalogues".into(),
+    }))
 }
