@@ -15,6 +15,10 @@ pub struct Health {
     pub report: Option<Box<HealthReport>>,
     /// The sequence that is nearest to its end. Empty if there is none, and for a replica.
     pub sequences: Option<Vec<NodeLimit>>,
+    /// Why a replica has given up receiving changes. What it has received is still the primary's data.
+    pub receive_error: Option<String>,
+    /// Names of the replicas for which this primary no longer has the WAL that they need.
+    pub lost_replicas: Vec<String>,
 }
 
 /// The result of the check that runs in the background, less often than a probe.

@@ -45,6 +45,7 @@ pub mod single_copy;
 pub mod sizes;
 pub mod slot_map;
 pub mod status;
+pub mod stopped_replicas;
 pub mod storage;
 pub mod survival;
 pub mod suspicious;

@@ -3,6 +3,7 @@
 use crate::plan::{
     health::{ClusterHealth, NodeHealth},
     pending::{Delays, Pending},
+    stopped_replicas,
 };
 use mainstay_model::{
     ProjectId, Time,
@@ -25,6 +26,8 @@ pub struct Use {
 
 const MINUTE: f64 = 60.0;
 const CLEAR_SECONDS: f64 = 300.0;
+/// A replica that has stopped for an error will not catch up, so its alert does not wait for `lag_minutes`.
+const STOPPED_SECONDS: f64 = 10.0;
 
 /// A cluster with its thresholds.
 pub type Held<'a> = (&'a ClusterHealth, Thresholds);
@@ -83,17 +86,23 @@ fn of_machine(project: &ProjectId, kind: AlertKind, name: &str, object: String, 
 pub fn lagging(clusters: &[Held<'_>], open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
     let replicas = clusters.iter().flat_map(|(health, held)| {
         let replicas = health.nodes.iter().filter(|n| n.role == NodeRole::Replica);
-        replicas.map(move |node| (&health.cluster, node, held))
+        replicas.map(move |node| (*health, node, held))
     });
     let mut all = vec![];
-    for (cluster, node, held) in replicas {
+    for (health, node, held) in replicas {
+        let cluster = &health.cluster;
+        let error = stopped_replicas::reason(&node.node, &node.seen, health.nodes.iter().map(|other| &other.seen));
         let (kind, id) = (AlertKind::ReplicationLag, node.node.id.as_str());
         let told = open_alert(open, kind, id);
-        let delays = delays(held.value(Threshold::LagMinutes));
+        let usual = delays(held.value(Threshold::LagMinutes));
+        let delays = if error.is_some() { Delays { raise: STOPPED_SECONDS, ..usual } } else { usual };
         let Some(since) = pending.lasts((kind, id), is_behind(cluster, node, held), delays, told.map(|a| a.raised_at), now) else {
             continue;
         };
-        all.push(told.map_or_else(|| behind(cluster, node, held, since), |a| a.condition.clone()));
+        all.push(match error {
+            Some(error) => stopped(cluster, node, &error),
+            None => told.map_or_else(|| behind(cluster, node, held, since), |a| a.condition.clone()),
+        });
     }
     all
 }
@@ -114,6 +123,15 @@ fn is_behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds) -> Option<
         (_, None, None) => None,
         (_, bytes, seconds) => Some(bytes == Some(true) || seconds == Some(true)),
     }
+}
+
+fn stopped(cluster: &Cluster, node: &NodeHealth, error: &str) -> Condition {
+    let (cluster_name, name) = (&cluster.name, &node.node.name);
+    let sentence = format!(
+        "the replica {name} of cluster {cluster_name} has stopped and will not catch up: {error}. Its data is old, so the read-only \
+         endpoint sends it no clients; rebuild it with `mainstay cluster resync {cluster_name} --node {name}`"
+    );
+    Condition::of_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
 }
 
 fn behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds, since: Time) -> Condition {
@@ -163,6 +181,18 @@ mod tests {
         assert_eq!(minutes(used(Some(90.0), Some(89.0)), &[]), None);
         assert_eq!(minutes(used(None, None), &[]), None, "what cannot be measured is no trouble");
         assert_eq!(minutes(used(Some(60.0), None), &[("cpu_percent", 50), ("usage_minutes", 5)]), Some(5));
+    }
+
+    #[test]
+    fn the_alert_of_a_stopped_replica_comes_soon_and_has_the_error() {
+        let mut replica = node(NodeRole::Replica, None, EngineState::Ready);
+        replica.seen.link_up = Some(false);
+        replica.seen.apply_error = Some("Duplicate entry".into());
+        let (health, mut pending) = (health(vec![replica]), Pending::default());
+        let clusters = [(&health, Thresholds::default())];
+        let raised = (0..60).find_map(|seconds| Some((seconds, lagging(&clusters, &[], &mut pending, at(seconds)).pop()?)));
+        let (seconds, alert) = raised.unwrap();
+        assert!(seconds == 10 && alert.sentence.contains("Duplicate entry"), "{seconds} {alert:?}");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use crate::{
     App,
     app::{census::Census, leaders::Standing, lock},
     ops::child_backup,
-    plan::{candidate, leader::why_not},
+    plan::{candidate, leader::why_not, stopped_replicas},
     state::{
         copies, hosts,
         leaders::{self, Stored},
@@ -204,7 +204,11 @@ fn outdated(app: &App, topology: &Topology) -> Vec<NodeId> {
     match topology.cluster.mode {
         Mode::MultiPrimary => crate::plan::members::absent(&crate::state::shards::looks(app, &topology.nodes)),
         Mode::Sharded => vec![],
-        _ => candidate::outdated(&topology.replicas().map(|node| (node, app.observed(&node.id))).collect::<Vec<_>>(), app.now()),
+        _ => {
+            let replicas: Vec<_> = topology.replicas().map(|node| (node, app.observed(&node.id))).collect();
+            let stopped = stopped_replicas::all(&crate::state::shards::looks(app, &topology.nodes));
+            [candidate::outdated(&replicas, app.now()), stopped].concat()
+        }
     }
 }
 

@@ -27,6 +27,7 @@ pub mod overdue;
 pub mod pooling;
 pub mod providers;
 pub mod prune;
+pub mod read_only;
 pub mod recovery_keys;
 pub mod refresh;
 pub mod resume_stuck;
@@ -111,6 +112,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("pooling", Duration::from_secs(3), |app| async move { pooling::all(&app).await });
     tasks.every("firewalls", Duration::from_secs(3), |app| async move { providers::firewalls(&app).await });
     tasks.every("observe", Duration::from_secs(3), |app| async move { observe::all(&app).await });
+    tasks.every("read_only", Duration::from_secs(3), |app| async move { read_only::all(&app).await });
     tasks.every("settings", Duration::from_secs(3), |app| async move { settings::all(&app).await });
     tasks.every("health", Duration::from_secs(5), |app| async move { health::all(&app).await });
     tasks.every("damage", Duration::from_secs(5), |app| async move { damage::all(&app).await });

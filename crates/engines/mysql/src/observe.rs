@@ -40,6 +40,9 @@ pub(super) fn observe(standing: &Named, following: Option<&Named>, idle: bool, n
         let up = is_running("Slave_IO_Running") && is_running("Slave_SQL_Running");
         seen.link_up = Some(up);
         seen.apply_error = status.get("Last_SQL_Error").filter(|why| !why.is_empty() && !is_running("Slave_SQL_Running")).cloned();
+        // While the thread keeps trying, its state is `Connecting`.
+        let has_given_up = status.get("Slave_IO_Running").is_some_and(|said| said == "No");
+        seen.health.receive_error = status.get("Last_IO_Error").filter(|why| has_given_up && !why.is_empty()).cloned();
         seen.lag_seconds = status.get("Seconds_Behind_Master").and_then(|s| s.parse().ok());
         seen.detail = (!up).then(|| trouble(status));
     }

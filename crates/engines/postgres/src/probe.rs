@@ -161,10 +161,11 @@ async fn observe(session: &Session, node: &Node, now: Time) -> Result<Observed, 
         connections: u64::try_from(who.try_get::<_, i64>("clients")?).ok(),
         replicas: who.try_get("replicas")?,
         waits_for_replica: (!standing.recovering).then(|| who.try_get("waits")).transpose()?,
-        detail: lost.map(|slots| format!("WAL that {slots} needed was deleted; rebuild these nodes")),
+        detail: lost.as_ref().map(|slots| format!("WAL that {slots} needed was deleted; rebuild these nodes")),
         waiting,
         ..Observed::unknown(now, "")
     };
+    seen.health.lost_replicas = lost.iter().flat_map(|slots| slots.split(", ")).map(|slot| slot.replace('_', "-")).collect();
     seen.health.limits.push(connections(node, who.try_get("taken")?, who.try_get("unreserved")?));
     if standing.recovering {
         seen.link_up = Some(standing.is_streaming());
