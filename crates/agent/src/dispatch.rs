@@ -241,6 +241,7 @@ table! {
     SyncedSlots => synced_slots,
     RemoveSlot => remove_slot,
     ListSessions => list_sessions,
+    ListPrepared => list_prepared,
     EndSession => end_session,
     TopQueries => top_queries,
     ListLargest => list_largest,

@@ -3,7 +3,7 @@
 use mainstay_model::Time;
 pub use mainstay_model::{
     browse::{DataItem, DataItems, DataRows},
-    workload::{DbSession, DbSessionState, LargeItem, Largest, QueryStats},
+    workload::{DbSession, DbSessionState, LargeItem, Largest, PreparedTransaction, QueryStats},
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -13,6 +13,9 @@ use utoipa::ToSchema;
 pub struct DbSessions {
     /// Sessions of each node, at most 500 per node. Those that block others come first, idle ones last.
     pub sessions: Vec<DbSession>,
+    /// Prepared transactions, oldest first, at most 100 per primary. They have no session.
+    #[serde(default)]
+    pub prepared_transactions: Vec<PreparedTransaction>,
     /// Nodes that did not answer, one sentence each.
     pub warnings: Vec<String>,
 }

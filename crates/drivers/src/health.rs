@@ -2,12 +2,15 @@
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
-use mainstay_model::{Time, health::HealthReport, node_limit::NodeLimit};
+use mainstay_model::{Time, health::HealthReport, node_limit::NodeLimit, workload::PreparedTransaction};
 
 #[async_trait]
 pub trait HealthChecks: Send + Sync {
     /// On primaries and replicas. Its cost does not grow with the data.
     async fn check_health(&self, node: &Node, now: Time) -> Result<HealthReport>;
+
+    /// Without an age where the server does not know it.
+    async fn prepared_transactions(&self, node: &Node) -> Result<Vec<PreparedTransaction>>;
 
     /// On a primary: the sequence or auto-increment column that is nearest to its end. It may read the whole catalogue, and is
     /// called less often the longer it takes.

@@ -69,6 +69,12 @@ pub enum AlertKind {
     LimitNear,
     /// A node refuses new connections, or inserts that need a sequence.
     LimitReached,
+    /// A prepared transaction was neither committed nor rolled back for a long time.
+    PreparedTransaction,
+    /// A session has had a transaction open for a long time.
+    LongTransaction,
+    /// A session has waited for a lock for a long time.
+    LongLockWait,
     /// A node sorts text by other rules than its indexes were built with, because ICU or the C library has changed.
     CollationChanged,
     /// A background task of Mainstay crashed and was started again.
@@ -129,6 +135,9 @@ impl AlertKind {
             AlertKind::WritesBlocked => "writes_blocked",
             AlertKind::LimitNear => "limit_near",
             AlertKind::LimitReached => "limit_reached",
+            AlertKind::PreparedTransaction => "prepared_transaction",
+            AlertKind::LongTransaction => "long_transaction",
+            AlertKind::LongLockWait => "long_lock_wait",
             AlertKind::CollationChanged => "collation_changed",
             AlertKind::TaskCrashed => "task_crashed",
             AlertKind::SingleCopy => "single_copy",

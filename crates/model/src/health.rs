@@ -1,10 +1,12 @@
 //! How well a running server serves its applications.
 
-use crate::node_limit::NodeLimit;
+use crate::{node_limit::NodeLimit, workload::PreparedTransaction};
 use serde::{Deserialize, Serialize};
 
 /// A server reports a damaged page for so long after it last read one.
 pub const DAMAGE_SECONDS: u64 = 3600;
+/// Shorter transactions and waits are not reported.
+pub const SLOW_SECONDS: u64 = 30;
 
 /// A part of each probe. What was not checked yet, or could not be checked, is `None`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -28,6 +30,16 @@ pub struct HealthReport {
     pub limits: Vec<NodeLimit>,
     /// Where the server has read a damaged page lately: `database shop`.
     pub damage: Option<String>,
+    pub prepared: Vec<PreparedTransaction>,
+    pub longest_transaction: Option<SlowSession>,
+    pub longest_lock_wait: Option<SlowSession>,
+}
+
+/// A session of a client, and for how long it has been in a transaction or has waited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlowSession {
+    pub session: u64,
+    pub seconds: u64,
 }
 
 impl Health {

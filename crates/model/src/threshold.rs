@@ -15,6 +15,9 @@ pub enum Threshold {
     LagBytes,
     LagSeconds,
     LagMinutes,
+    TransactionMinutes,
+    LockWaitMinutes,
+    PreparedMinutes,
     CertificateDays,
 }
 
@@ -33,7 +36,7 @@ const fn row(threshold: Threshold, name: &'static str, default: u64, (least, mos
 }
 
 /// THE LIST, in the order people read it.
-pub const ALL: [Row; 9] = [
+pub const ALL: [Row; 12] = [
     row(Threshold::DiskPercent, "disk_percent", 80, (1, 100), "Disk usage for the first alert, in percent"),
     row(Threshold::DiskCriticalPercent, "disk_critical_percent", 95, (1, 100), "Disk usage for the second alert, in percent"),
     row(Threshold::CpuPercent, "cpu_percent", 90, (1, 100), "CPU usage of the host, in percent"),
@@ -42,6 +45,9 @@ pub const ALL: [Row; 9] = [
     row(Threshold::LagBytes, "lag_bytes", 16 << 20, (1, 1 << 50), "Replication lag of a replica, in bytes"),
     row(Threshold::LagSeconds, "lag_seconds", 60, (1, 86_400), "Replication lag of a replica, in seconds"),
     row(Threshold::LagMinutes, "lag_minutes", 5, (1, 1440), "How long the replication lag must last, in minutes"),
+    row(Threshold::TransactionMinutes, "transaction_minutes", 60, (1, 43_200), "How long a transaction may be open, in minutes"),
+    row(Threshold::LockWaitMinutes, "lock_wait_minutes", 2, (1, 43_200), "How long a session may wait for a lock, in minutes"),
+    row(Threshold::PreparedMinutes, "prepared_minutes", 5, (1, 43_200), "How long a transaction may stay prepared, in minutes"),
     row(Threshold::CertificateDays, "certificate_days", 14, (1, 365), "How many days before a certificate expires"),
 ];
 

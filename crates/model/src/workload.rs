@@ -7,6 +7,8 @@ use utoipa::ToSchema;
 pub const QUERY_CHARS: usize = 2_000;
 /// The most sessions of one node that are listed. Idle ones are left out first.
 pub const MAX_SESSIONS: usize = 500;
+/// The most prepared transactions of one node that are listed.
+pub const MAX_PREPARED: usize = 100;
 /// How many tables or keys are listed as the largest.
 pub const LARGEST: usize = 20;
 
@@ -46,6 +48,26 @@ pub struct DbSession {
     pub query: Option<String>,
     /// Sessions on the same node that this one waits for.
     pub blocked_by: Vec<u64>,
+    /// Whether it waits for a prepared transaction, which has no session. Absent if it does not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub blocked_by_prepared: bool,
+}
+
+/// A transaction that was prepared for a two-phase commit. It keeps its locks until it is committed or rolled back.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PreparedTransaction {
+    /// Name of the node.
+    pub node: String,
+    /// Name of the transaction as statements take it, with its quotes.
+    pub name: String,
+    /// Database user that prepared it. `null` if the engine does not record it.
+    pub user: Option<String>,
+    /// Database. `null` if the engine does not record it.
+    pub database: Option<String>,
+    /// Age in seconds; where the engine does not record it, the time since Mainstay first saw the transaction. `null` if unknown.
+    pub seconds: Option<u64>,
+    /// The statement that rolls it back.
+    pub rollback: String,
 }
 
 /// How often one kind of query ran, and for how long.

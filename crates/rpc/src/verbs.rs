@@ -87,6 +87,7 @@ pub const READ_ONLY: &[&str] = &[
     ListBuilds::NAME,
     ListDatabases::NAME,
     ListExtensions::NAME,
+    ListPrepared::NAME,
     ListSessions::NAME,
     ListSlots::NAME,
     ListSnapshots::NAME,

@@ -8,9 +8,9 @@ use mainstay_drivers::{browse::Browse, engine::NodePlan, workload::Workload};
 use mainstay_model::{
     Error, ErrorCode, Result,
     browse::{DataItems, DataRows},
-    workload::{DbSession, DbSessionState, Largest, MAX_SESSIONS},
+    workload::{DbSession, DbSessionState, Largest, MAX_SESSIONS, PreparedTransaction},
 };
-use mainstay_rpc::verbs::{BrowseItems, BrowseRows, EndSession, FoundQueries, ListLargest, ListSessions, TopQueries};
+use mainstay_rpc::verbs::{BrowseItems, BrowseRows, EndSession, FoundQueries, ListLargest, ListPrepared, ListSessions, TopQueries};
 
 impl Agent {
     fn workload(&self, plan: &NodePlan) -> Result<&dyn Workload> {
@@ -28,6 +28,13 @@ impl Agent {
         let rank = |session: &DbSession| (!blocking.contains(&session.id), session.state);
         all.sort_by(|a, b| rank(a).cmp(&rank(b)).then(b.seconds.total_cmp(&a.seconds)));
         Ok(all.into_iter().take(MAX_SESSIONS).map(|session| DbSession { query: shown_query(session.query), ..session }).collect())
+    }
+
+    pub(crate) async fn list_prepared(&self, ListPrepared { plan }: ListPrepared, _: &Act) -> Result<Vec<PreparedTransaction>> {
+        let Some(checks) = self.engine(&plan.engine)?.abilities().health else { return Ok(vec![]) };
+        let node = self.running_node(&plan).await?;
+        let found = in_time(&plan, checks.prepared_transactions(&node)).await?;
+        Ok(self.health.with_ages(&plan.id, found))
     }
 
     pub(crate) async fn end_session(&self, EndSession { plan, session, terminates }: EndSession, _: &Act) -> Result<bool> {

@@ -1,17 +1,19 @@
 //! Adds the results of the engine's background checks to a probe.
 
-use crate::{backup::pipe::lock, node::paced::PacedCheck};
+use crate::{backup::pipe::lock, node::paced::PacedCheck, text::clean};
 use mainstay_drivers::engine::{Engine, Node};
 use mainstay_model::{
     NodeId, Result, Time,
-    health::HealthReport,
+    health::{HealthReport, SLOW_SECONDS},
     node::{NodeRole, Observed},
     node_limit::NodeLimit,
+    workload::PreparedTransaction,
 };
 use std::{
+    cmp::Reverse,
     collections::HashMap,
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 const CHECK_PAUSE: Duration = Duration::from_secs(15);
@@ -25,6 +27,32 @@ struct OfProcess {
     pid: Option<i32>,
     report: PacedCheck<HealthReport>,
     sequences: PacedCheck<Vec<NodeLimit>>,
+    /// When each prepared transaction was first seen, by its name.
+    first_seen: Mutex<HashMap<String, Instant>>,
+}
+
+impl OfProcess {
+    /// `found` are all prepared transactions of the server. They are returned oldest first, with texts that are safe to print.
+    fn with_ages(&self, mut found: Vec<PreparedTransaction>) -> Vec<PreparedTransaction> {
+        let mut first_seen = lock(&self.first_seen);
+        first_seen.retain(|name, _| found.iter().any(|prepared| prepared.name == *name));
+        for prepared in &mut found {
+            let since = first_seen.entry(prepared.name.clone()).or_insert_with(Instant::now);
+            prepared.seconds = prepared.seconds.or(Some(since.elapsed().as_secs()));
+        }
+        found.sort_by_key(|prepared| Reverse(prepared.seconds));
+        found.into_iter().map(cleaned).collect()
+    }
+}
+
+fn cleaned(prepared: PreparedTransaction) -> PreparedTransaction {
+    PreparedTransaction {
+        name: clean(&prepared.name),
+        user: prepared.user.as_deref().map(clean),
+        database: prepared.database.as_deref().map(clean),
+        rollback: clean(&prepared.rollback),
+        ..prepared
+    }
 }
 
 impl HealthResults {
@@ -33,13 +61,27 @@ impl HealthResults {
         if let Some(known) = all.get(node).filter(|known| known.pid == pid) {
             return known.clone();
         }
-        let new = Arc::new(OfProcess { pid, report: PacedCheck::new(CHECK_PAUSE), sequences: PacedCheck::new(SEQUENCES_PAUSE) });
+        let new = Arc::new(OfProcess {
+            pid,
+            report: PacedCheck::new(CHECK_PAUSE),
+            sequences: PacedCheck::new(SEQUENCES_PAUSE),
+            first_seen: Mutex::default(),
+        });
         all.insert(node.clone(), new.clone());
         new
     }
 
     pub(crate) fn forget(&self, node: &NodeId) {
         lock(&self.0).remove(node);
+    }
+
+    /// Adds the ages that the server does not know.
+    pub(crate) fn with_ages(&self, node: &NodeId, found: Vec<PreparedTransaction>) -> Vec<PreparedTransaction> {
+        let known = lock(&self.0).get(node).cloned();
+        match known {
+            Some(known) => known.with_ages(found),
+            None => found.into_iter().map(cleaned).collect(),
+        }
     }
 
     /// `seen` is a probe of the server process `pid`, which is ready. Starts the checks that are due, and waits for none.
@@ -49,7 +91,7 @@ impl HealthResults {
         }
         let known = self.of_process(&node.plan.id, pid);
         let now = seen.at;
-        seen.health.report = known.report.latest(&node.plan.name, || check(engine.clone(), node.clone(), now)).map(Box::new);
+        seen.health.report = known.report.latest(&node.plan.name, || check(known.clone(), engine.clone(), node.clone(), now)).map(Box::new);
         seen.health.sequences = match seen.role {
             Some(NodeRole::Primary) => known.sequences.latest(&node.plan.name, || sequences(engine.clone(), node.clone())),
             _ => Some(vec![]),
@@ -57,9 +99,12 @@ impl HealthResults {
     }
 }
 
-async fn check(engine: Arc<dyn Engine>, node: Node, now: Time) -> Result<HealthReport> {
+/// Of the prepared transactions, a probe carries only the oldest.
+async fn check(known: Arc<OfProcess>, engine: Arc<dyn Engine>, node: Node, now: Time) -> Result<HealthReport> {
     let Some(checks) = engine.abilities().health else { return Ok(HealthReport::default()) };
-    checks.check_health(&node, now).await
+    let report = checks.check_health(&node, now).await?;
+    let oldest = known.with_ages(report.prepared).into_iter().take(1);
+    Ok(HealthReport { prepared: oldest.filter(|prepared| prepared.seconds >= Some(SLOW_SECONDS)).collect(), ..report })
 }
 
 async fn sequences(engine: Arc<dyn Engine>, node: Node) -> Result<Vec<NodeLimit>> {

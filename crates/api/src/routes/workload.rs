@@ -47,8 +47,10 @@ pub fn routes() -> Noun {
 }
 
 async fn sessions(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
-    let (sessions, warnings) = inspect::sessions(&s.app, &find(&s, &c, &id).await?, c.is_viewer()).await?;
-    Ok(Json(dto::DbSessions { sessions, warnings }).into_response())
+    let cluster = find(&s, &c, &id).await?;
+    let (sessions, warnings) = inspect::sessions(&s.app, &cluster, c.is_viewer()).await?;
+    let (prepared_transactions, left_out) = inspect::prepared_transactions(&s.app, &cluster).await?;
+    Ok(Json(dto::DbSessions { sessions, prepared_transactions, warnings: [warnings, left_out].concat() }).into_response())
 }
 
 type Session = Path<(String, String, String)>;

@@ -51,6 +51,7 @@ pub mod survival;
 pub mod suspicious;
 pub mod topology;
 pub mod traffic;
+pub mod transactions;
 pub mod tunnels;
 pub mod usage;
 pub mod write_queue;

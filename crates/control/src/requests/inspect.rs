@@ -11,13 +11,15 @@ use mainstay_model::{
     Error, ErrorCode, Kind, Result, Time,
     browse::{DataItems, DataRows, PageRequest},
     cluster::Cluster,
+    node::EngineState,
     server_log::{FoundEntries, LogEntry, LogFilter},
-    workload::{DbSession, LargeItem, Largest, QueryStats},
+    workload::{DbSession, LargeItem, Largest, PreparedTransaction, QueryStats},
 };
 use mainstay_rpc::{
     Chunks, Verb,
     verbs::{
-        BrowseItems, BrowseRows, DownloadLogs, EndSession, FoundQueries, ListLargest, ListSessions, NodeLogs, SearchLogs, TopQueries, since,
+        BrowseItems, BrowseRows, DownloadLogs, EndSession, FoundQueries, ListLargest, ListPrepared, ListSessions, NodeLogs, SearchLogs,
+        TopQueries, since,
     },
 };
 
@@ -48,6 +50,20 @@ pub async fn sessions(app: &App, cluster: &Cluster, hides_queries: bool) -> Resu
     let (replies, warnings) = ask_all(app, cluster, |plan| ListSessions { plan }).await?;
     let shown = |session: DbSession| DbSession { query: session.query.filter(|_| !hides_queries), ..session };
     Ok((replies.into_iter().flatten().map(shown).collect(), warnings))
+}
+
+/// Those of the primaries that answer probes, with warnings about the ones that could not list them.
+pub async fn prepared_transactions(app: &App, cluster: &Cluster) -> Result<(Vec<PreparedTransaction>, Vec<String>)> {
+    let topology = clusters::serving(app, cluster).await?;
+    let primaries: Vec<_> = topology.writable().filter(|node| app.observed(&node.id).state == EngineState::Ready).collect();
+    let (mut all, mut warnings) = (vec![], vec![]);
+    for node in primaries {
+        match app.agent.look(&ListPrepared { plan: topology.plan(node)? }).await {
+            Ok(found) => all.extend(found),
+            Err(e) => warnings.push(format!("the prepared transactions of {} are left out: {}", node.name, e.message)),
+        }
+    }
+    Ok((all, warnings))
 }
 
 pub async fn end_session(app: &App, cluster: &Cluster, node: &str, session: u64, terminates: bool) -> Result<()> {

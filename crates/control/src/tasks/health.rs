@@ -3,7 +3,7 @@
 use crate::{
     Actor, App,
     ops::{back_up::BackUp, extract::Extract, upgrade::rehearse::RehearseUpgrade},
-    plan::{certificate, collations, damaged_nodes, disk, health, node_limits, single_copy, usage},
+    plan::{certificate, collations, damaged_nodes, disk, health, node_limits, single_copy, transactions, usage},
     requests::{activity, coordination, disks, thresholds::AllThresholds},
     state::{alerts, hosts, leaders, projects, topology::census},
 };
@@ -47,6 +47,7 @@ async fn check(app: &App) -> Result<()> {
         &disk::KINDS,
         &usage::KINDS,
         &node_limits::KINDS,
+        &transactions::KINDS,
         &[AlertKind::CertificateExpiring, AlertKind::EtcdUnwell, AlertKind::WritesBlocked],
         &[AlertKind::CollationChanged, AlertKind::SingleCopy],
     ]
@@ -93,6 +94,7 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
         all.extend(usage::machine(&there, &host.name, app.machines.now(&key, now), open, &mut pending, now));
     }
     all.extend(usage::lagging(&held, open, &mut pending, now));
+    all.extend(held.iter().flat_map(|(health, thresholds)| transactions::conditions(health, thresholds, open, &mut pending, now)));
     all.extend(etcd.and_then(|etcd| health::etcd_unwell(etcd.is_unwell, etcd.sentence, &project, (open, &mut pending, now))));
     pending.forget(now);
     let days = thresholds.holding(&project, None).value(Threshold::CertificateDays);

@@ -59,6 +59,23 @@ async fn ensure(node: &Node) -> Result<()> {
     if is_offered && session.one(DOING, &installed).await? == "0" {
         session.run(DOING, &format!("INSTALL COMPONENT 'file://{HASHING}'")).await?;
     }
+    if node.exposure == Exposure::Served && dialect(node).vendor == Vendor::MySql {
+        allow_xa_recover(node, &mut session).await?;
+    }
+    Ok(())
+}
+
+/// The cluster's user of an older cluster lacks the right to list prepared transactions.
+async fn allow_xa_recover(node: &Node, session: &mut Session) -> Result<()> {
+    const DOING: &str = "allowing XA RECOVER";
+    let user = literal(&node.plan.accounts.user.user);
+    let lacking = format!(
+        "SELECT COUNT(*) FROM mysql.user u WHERE u.User = {user} AND u.Host = '%' AND NOT EXISTS
+            (SELECT 1 FROM mysql.global_grants g WHERE g.USER = {user} AND g.HOST = '%' AND g.PRIV = 'XA_RECOVER_ADMIN')"
+    );
+    if session.one(DOING, &lacking).await? == "1" {
+        session.run(DOING, &format!("GRANT XA_RECOVER_ADMIN ON *.* TO {user}@'%'")).await?;
+    }
     Ok(())
 }
 

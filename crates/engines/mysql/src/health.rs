@@ -2,8 +2,8 @@
 
 use crate::{
     MariaDb,
-    connect::{Session, by_name},
-    damage, sequences,
+    connect::{Session, admin, by_name},
+    damage, sequences, transactions,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
@@ -11,6 +11,7 @@ use mainstay_model::{
     Time,
     health::HealthReport,
     node_limit::{LimitEffect, LimitName, NodeLimit},
+    workload::PreparedTransaction,
 };
 
 /// Replicas count too. The administrator has one connection beyond the limit.
@@ -33,7 +34,20 @@ pub(super) async fn connections(node: &Node, session: &mut Session) -> sqlx::Res
 #[async_trait]
 impl HealthChecks for MariaDb {
     async fn check_health(&self, node: &Node, now: Time) -> Result<HealthReport> {
-        Ok(HealthReport { damage: damage::recent(node, now).await?, ..HealthReport::default() })
+        let damage = damage::recent(node, now).await?;
+        let mut session = admin(node).await?;
+        Ok(HealthReport {
+            limits: vec![],
+            damage,
+            prepared: transactions::prepared(&mut session, node).await?,
+            longest_transaction: transactions::longest(&mut session).await?,
+            longest_lock_wait: transactions::longest_lock_wait(&mut session).await?,
+        })
+    }
+
+    async fn prepared_transactions(&self, node: &Node) -> Result<Vec<PreparedTransaction>> {
+        let mut session = admin(node).await?;
+        transactions::prepared(&mut session, node).await
     }
 
     async fn fullest_sequence(&self, node: &Node) -> Result<Option<NodeLimit>> {

@@ -54,6 +54,7 @@ mod stream_files;
 mod text_settings;
 mod time_zones;
 mod tools;
+mod transactions;
 mod unpack;
 mod upgrade;
 mod users;

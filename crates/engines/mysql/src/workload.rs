@@ -20,7 +20,8 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, path::Path, str::FromStr};
 
-const OF_CLIENTS: &str = "USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user')";
+pub(super) const OF_CLIENTS: &str =
+    "USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user')";
 
 /// Who waits for whom to use a table. Locks of plain reads and writes do not exclude each other.
 const TABLE_WAITS: &str = "
@@ -84,7 +85,8 @@ impl Workload for MariaDb {
                 seconds: number(&seconds).unwrap_or(0.0),
                 transaction_seconds: number::<f64>(&transaction).map(|seconds| seconds.max(0.0)),
                 query,
-                blocked_by,
+                blocked_by_prepared: blocked_by.contains(&0),
+                blocked_by: blocked_by.into_iter().filter(|blocking| *blocking != 0).collect(),
             })
         };
         Ok(rows.into_iter().filter_map(session).collect())

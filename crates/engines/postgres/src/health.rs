@@ -5,7 +5,7 @@ use crate::{
     cells::Cells,
     connect::{Session, admin, sql},
     names::Name,
-    sequences, wraparound,
+    sequences, transactions, wraparound,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
@@ -14,13 +14,25 @@ use mainstay_model::{
     error::shown,
     health::{DAMAGE_SECONDS, HealthReport},
     node_limit::NodeLimit,
+    workload::PreparedTransaction,
 };
 
 #[async_trait]
 impl HealthChecks for Postgres {
     async fn check_health(&self, node: &Node, _now: Time) -> Result<HealthReport> {
         let session = admin(node).await?;
-        Ok(HealthReport { limits: wraparound::limits(&session, node).await?, damage: damage(&session).await? })
+        Ok(HealthReport {
+            limits: wraparound::limits(&session, node).await?,
+            damage: damage(&session).await?,
+            prepared: transactions::prepared(&session, node).await?,
+            longest_transaction: transactions::longest(&session).await?,
+            longest_lock_wait: transactions::longest_lock_wait(&session).await?,
+        })
+    }
+
+    async fn prepared_transactions(&self, node: &Node) -> Result<Vec<PreparedTransaction>> {
+        let session = admin(node).await?;
+        transactions::prepared(&session, node).await
     }
 
     async fn fullest_sequence(&self, node: &Node) -> Result<Option<NodeLimit>> {

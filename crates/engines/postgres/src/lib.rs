@@ -59,6 +59,7 @@ mod survey;
 mod synchronous;
 mod take_log;
 mod tools;
+mod transactions;
 mod trouble;
 mod unlogged;
 mod upgrade;

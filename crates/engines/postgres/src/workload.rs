@@ -56,7 +56,8 @@ impl Workload for Postgres {
                 seconds: row.cell::<Option<f64>>(6)?.unwrap_or_default().max(0.0),
                 transaction_seconds: row.cell::<Option<f64>>(7)?.map(|seconds| seconds.max(0.0)),
                 query: text(row, 8)?,
-                blocked_by,
+                blocked_by_prepared: blocked_by.contains(&0),
+                blocked_by: blocked_by.into_iter().filter(|pid| *pid != 0).collect(),
             })
         };
         admin(node).await?.query(&all, &[]).await.map_err(sql("listing the sessions"))?.iter().map(session).collect()

@@ -58,6 +58,7 @@ fn session(node: &Node, line: &str) -> Option<DbSession> {
         transaction_seconds: None,
         query: text("cmd").map(|command| command.replace('|', " ").to_uppercase()),
         blocked_by: vec![],
+        blocked_by_prepared: false,
     })
 }
 

@@ -8,7 +8,7 @@ use crate::{
     output::{Show, bytes, cell, grid, local, note, or_dash, seconds, word},
     session::{Ask, Session, nothing},
 };
-use mainstay_api_types::{DbSession, DbSessionState, DbSessions, LargeItem, Largest, QueryStats, TopQueries};
+use mainstay_api_types::{DbSession, DbSessionState, DbSessions, LargeItem, Largest, PreparedTransaction, QueryStats, TopQueries};
 use mainstay_client::segment;
 use mainstay_model::{browse::cut, text::count};
 use serde::Serialize;
@@ -19,6 +19,7 @@ const SHOWN: usize = 10;
 #[derive(Serialize)]
 struct Report {
     sessions: Vec<DbSession>,
+    prepared_transactions: Vec<PreparedTransaction>,
     /// `None` if that part could not be read.
     top_queries: Option<TopQueries>,
     largest: Option<Largest>,
@@ -48,6 +49,7 @@ pub async fn run(s: &Session, a: Activity) -> Outcome {
     let largest = if has_shards { Ok(None) } else { s.get::<Largest>(format!("{path}/largest")).await.map(Some) };
     s.show(&Report {
         sessions: found.sessions,
+        prepared_transactions: found.prepared_transactions,
         top_queries: top_queries.as_ref().ok().cloned(),
         largest: largest.as_ref().ok().cloned().flatten(),
         with_idle: a.idle,
@@ -89,13 +91,23 @@ impl Report {
             idle => format!("sessions, without {idle} idle (--idle lists them)"),
         };
         section(title, &["session", "node", "user", "database", "state", "for", "blocking", "query"], &shown, |one| {
-            let waits_for = one.blocked_by.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
+            let prepared = one.blocked_by_prepared.then(|| "a prepared transaction".to_string());
+            let waits_for = one.blocked_by.iter().map(u64::to_string).chain(prepared).collect::<Vec<_>>().join(", ");
             let state = if waits_for.is_empty() { word(&one.state).replace('_', " ") } else { format!("blocked by {waits_for}") };
             let (database, blocking) = (or_dash(one.database.clone(), String::from), Some(blocked_by(one)).filter(|n| *n > 0));
             let blocking = or_dash(blocking, |n| count(n, "session"));
             vec![one.id.to_string(), one.node.clone(), one.user.clone(), database, state, seconds(one.seconds), blocking, query(&one.query)]
         })
     }
+}
+
+fn prepared_transactions(all: &[PreparedTransaction]) -> String {
+    let header = ["name", "node", "user", "database", "age", "to roll it back"];
+    section("prepared transactions".into(), &header, all, |one: &PreparedTransaction| {
+        let age = or_dash(one.seconds, |age| seconds(age as f64));
+        let [user, database] = [&one.user, &one.database].map(|name| or_dash(name.clone(), String::from));
+        vec![one.name.clone(), one.node.clone(), user, database, age, one.rollback.clone()]
+    })
 }
 
 fn top_queries(top: &TopQueries) -> String {
@@ -117,7 +129,8 @@ fn largest(found: &Largest) -> String {
 
 impl Show for Report {
     fn people(&self) -> String {
-        let parts = [Some(self.sessions()), self.top_queries.as_ref().map(top_queries), self.largest.as_ref().map(largest)];
+        let prepared = (!self.prepared_transactions.is_empty()).then(|| prepared_transactions(&self.prepared_transactions));
+        let parts = [Some(self.sessions()), prepared, self.top_queries.as_ref().map(top_queries), self.largest.as_ref().map(largest)];
         parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
     }
 }

@@ -7,12 +7,14 @@ use mainstay_model::{
     browse::{DataItems, DataRows, PageRequest},
     server_log::{FoundEntries, LogFilter},
     size_plan::SizePlan,
-    workload::{DbSession, Largest},
+    workload::{DbSession, Largest, PreparedTransaction},
 };
 use serde::{Deserialize, Serialize};
 
 verbs! {
     ListSessions { plan: NodePlan } -> Vec<DbSession> where on plan.id;
+    /// Oldest first.
+    ListPrepared { plan: NodePlan } -> Vec<PreparedTransaction> where on plan.id;
     /// Cancels the session's query, or ends the session. `false` if there is no such session.
     EndSession { plan: NodePlan, session: u64, terminates: bool } -> bool where on plan.id;
     /// The queries that took the most time in a period.

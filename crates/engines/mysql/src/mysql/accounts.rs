@@ -50,7 +50,7 @@ fn others(node: &Node) -> Vec<String> {
     statements.push(format!("GRANT SELECT, EXECUTE, SHOW VIEW ON sys.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT ON performance_schema.* TO {user}@'%'"));
     statements.push(format!("GRANT ALL PRIVILEGES ON `%`.* TO {user}@'%'"));
-    statements.push(format!("GRANT PROCESS ON *.* TO {user}@'%'"));
+    statements.push(format!("GRANT PROCESS, XA_RECOVER_ADMIN ON *.* TO {user}@'%'"));
     statements
 }
 

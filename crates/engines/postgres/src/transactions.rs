@@ -1,0 +1,53 @@
+//! Transactions of clients that are prepared, last long, or wait long for a lock.
+
+use crate::{
+    cells::Cells,
+    connect::{Session, literal, sql},
+    names::Name,
+};
+use mainstay_drivers::{Result, engine::Node};
+use mainstay_model::{
+    health::{SLOW_SECONDS, SlowSession},
+    workload::{MAX_PREPARED, PreparedTransaction},
+};
+use tokio_postgres::Row;
+
+const DOING: &str = "reading the open transactions";
+const OF_CLIENTS: &str = "backend_type = 'client backend' AND usename NOT IN ('mainstay', 'mainstay_replication')";
+
+pub(super) async fn prepared(session: &Session, node: &Node) -> Result<Vec<PreparedTransaction>> {
+    let all = format!(
+        "SELECT textsend(gid), textsend(owner::text), textsend(database::text), extract(epoch FROM now() - prepared)::bigint
+           FROM pg_prepared_xacts ORDER BY prepared LIMIT {MAX_PREPARED}"
+    );
+    let transaction = |row: &Row| -> Result<PreparedTransaction> {
+        let text = |column: usize| row.cell::<Option<&[u8]>>(column).map(|bytes| bytes.map(|bytes| Name::new(bytes).to_string()));
+        let name = literal(&text(0)?.unwrap_or_default()).trim_start().to_string();
+        let rollback = format!("ROLLBACK PREPARED {name}");
+        Ok(PreparedTransaction { node: node.plan.name.clone(), name, user: text(1)?, database: text(2)?, seconds: row.count(3)?, rollback })
+    };
+    session.query(&all, &[]).await.map_err(sql(DOING))?.iter().map(transaction).collect()
+}
+
+pub(super) async fn longest(session: &Session) -> Result<Option<SlowSession>> {
+    earliest(session, &format!("SELECT pid, xact_start AS since FROM pg_stat_activity WHERE {OF_CLIENTS}")).await
+}
+
+/// Applications wait for advisory locks on purpose, for example to elect a leader.
+pub(super) async fn longest_lock_wait(session: &Session) -> Result<Option<SlowSession>> {
+    let waits = format!(
+        "SELECT pid, waitstart AS since FROM pg_locks JOIN pg_stat_activity USING (pid)
+          WHERE NOT granted AND locktype <> 'advisory' AND {OF_CLIENTS}"
+    );
+    earliest(session, &waits).await
+}
+
+/// `sessions` selects `pid` and `since`.
+async fn earliest(session: &Session, sessions: &str) -> Result<Option<SlowSession>> {
+    let first = format!(
+        "SELECT pid::bigint, extract(epoch FROM now() - since)::bigint FROM ({sessions}) sessions
+          WHERE since < now() - interval '{SLOW_SECONDS} seconds' ORDER BY since LIMIT 1"
+    );
+    let Some(row) = session.query_opt(&first, &[]).await.map_err(sql(DOING))? else { return Ok(None) };
+    Ok(row.count(0)?.zip(row.count(1)?).map(|(session, seconds)| SlowSession { session, seconds }))
+}
