@@ -21,6 +21,7 @@ const RELEASE = act('Release reserve…', { what: 'release' }, 'operator');
 const BACKUPS = { label: 'View backups', page: 'backups' };
 const TEST = { label: 'Choose a backup to test', page: 'backups' };
 const NODES = { label: 'View nodes', page: 'nodes' };
+const ACTIVITY = { label: 'View activity', page: 'activity' };
 const METRICS = { label: 'View metrics', page: 'metrics' };
 const SETTINGS = { label: 'View settings', page: 'settings' };
 const HOSTS = { label: 'View hosts', page: '/hosts' };
@@ -54,6 +55,11 @@ const BY_KIND: Partial<Record<string, Remedy[]>> = {
   host_unreachable: [HOSTS],
   etcd_unwell: [HOSTS],
   writes_blocked: [NODES, SETTINGS],
+  limit_near: [ACTIVITY, SETTINGS],
+  limit_reached: [ACTIVITY, SETTINGS],
+  prepared_transaction: [ACTIVITY],
+  long_transaction: [ACTIVITY],
+  long_lock_wait: [ACTIVITY],
   single_copy: [act('Add replica…', { what: 'add' }), NODES],
   collation_changed: [act('Rebuild indexes…', { what: 'reindex' }), NODES],
 };
@@ -62,7 +68,7 @@ const BY_KIND: Partial<Record<string, Remedy[]>> = {
 const OF_BACKUPS = new Set<Remedy>([BACK_UP, BACKUPS, STORAGES, STUCK]);
 
 /** These say why a cluster does not serve, so they come before its status. */
-const OUTAGES = ['primary_lost', 'disk_full', 'data_damaged', 'writes_blocked', 'host_unreachable', 'node_down'];
+const OUTAGES = ['primary_lost', 'disk_full', 'data_damaged', 'writes_blocked', 'limit_reached', 'host_unreachable', 'node_down'];
 
 const logs = (node: string): Remedy => ({ label: 'View logs', page: 'nodes', search: { node } });
 

@@ -7,10 +7,10 @@ const curves = { step_seconds: 5, times: [0, 5, 10], nodes: [node([null, 2e7, 3e
 const machine = { cpus: 8, memory_bytes: 2 * 2 ** 30, storage_bytes: 80 * 2 ** 30 } as SizePlan;
 
 it('adds up what the nodes use, and says of what', () => {
-  const [cpu, memory, disk, connections] = usageOf(curves, machine, 100);
+  const [cpu, memory, disk, connections] = usageOf(curves, machine, { used: 40, max: 40 });
   expect([cpu?.now, cpu?.of]).toEqual([undefined, 'of 8 CPUs']);
   expect([memory?.now, memory?.of, memory?.values]).toEqual(['38.1 MB', 'of 2 GB', [null, 2e7, 4e7]]);
   expect([disk?.now, disk?.of, disk?.top]).toEqual(['40 GB', 'of 80 GB', 100]);
-  expect(connections?.of).toBe('of 200');
+  expect([connections?.now, connections?.of]).toEqual(['40', 'of 40']);
   expect(usageOf(curves)[2]?.now).toBe('50 %');
 });

@@ -16,14 +16,6 @@ export const settingsQuery = (project: string, cluster: string) =>
     staleTime: 0,
   });
 
-/** How many connections a node takes, where its engine says so. */
-export const connectionsQuery = (project: string, cluster: string) =>
-  queryOptions({
-    ...settingsQuery(project, cluster),
-    staleTime: 60_000,
-    select: ({ in_force }): number | undefined => Number(in_force?.['max_connections'] ?? in_force?.['maxclients']) || undefined,
-  });
-
 export const settingsPlanQuery = (project: string, cluster: string, settings: Draft) =>
   queryOptions({
     queryKey: keys.plan(project, 'clusters', cluster, 'settings-plan', { settings }),

@@ -32,14 +32,14 @@ function zoomed(u: uPlot): boolean {
 
 /** A chart whose cursor all charts of a cluster share; what it says stands in the line above, and in its name. */
 export function Chart(props: Props) {
-  const { title, lines, sentence, sync, max } = props;
+  const { title, lines, sentence, sync, max, limit } = props;
   const peaks = props.data.peaks !== undefined;
   const place = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(undefined);
   const current = useRef(props);
   const [text, setText] = useState('');
   const scheme = useComputedColorScheme();
-  const shape = `${lines.map((l) => `${l.label} ${l.index}`).join()} ${max}`;
+  const shape = `${lines.map((l) => `${l.label} ${l.index}`).join()} ${max} ${limit}`;
   useEffect(() => {
     current.current = props;
     const u = plot.current;

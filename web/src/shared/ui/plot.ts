@@ -26,6 +26,8 @@ export interface Drawing {
   format: (value: number) => string;
   /** A fixed top, for percents. */
   max?: number;
+  /** Drawn as a line once the values reach a quarter of it. */
+  limit?: number;
   /** The least top: what is tiny is not drawn as if it were much. */
   least?: number;
   sync: string;
@@ -119,20 +121,43 @@ function drawMarks(u: uPlot, marks: readonly Mark[]) {
   ctx.restore();
 }
 
+function drawLimit(u: uPlot, limit: number, label: string) {
+  const { ctx, bbox } = u;
+  const ratio = devicePixelRatio;
+  const y = u.valToPos(limit, 'y', true);
+  if (y < bbox.top) return;
+  ctx.save();
+  ctx.strokeStyle = ctx.fillStyle = colour('bad-text-ink');
+  ctx.lineWidth = ratio;
+  ctx.setLineDash([6 * ratio, 4 * ratio]);
+  ctx.beginPath();
+  ctx.moveTo(bbox.left, y);
+  ctx.lineTo(bbox.left + bbox.width, y);
+  ctx.stroke();
+  ctx.font = `${11 * ratio}px system-ui`;
+  ctx.textAlign = 'left';
+  ctx.textBaseline = 'bottom';
+  ctx.fillText(label, bbox.left + 3 * ratio, y - 2 * ratio);
+  ctx.restore();
+}
+
+/** A limit far above the values would flatten their lines. */
+const withLimit = (top: number, limit = 0) => (top * 4 >= limit ? Math.max(top, limit) : top);
+
 const seriesColour = (line: Line) => colour(`series-${(line.index % 4) + 1}`);
 
 /** A value between two gaps makes no line: it is a dot. */
 const lonely: uPlot.Series.Points = { show: false, size: 4, filter: (u, series) => alone(u.data[series] ?? []) };
 
 /** `read` hears what stands under the cursor, as a line of text. */
-export function plotOptions({ lines, format, max, least = 1, sync, peaks }: Drawing, width: number, read: (text: string) => void, marks: () => readonly Mark[]): uPlot.Options {
+export function plotOptions({ lines, format, max, limit, least = 1, sync, peaks }: Drawing, width: number, read: (text: string) => void, marks: () => readonly Mark[]): uPlot.Options {
   const axis = { stroke: colour('dim'), grid: { stroke: colour('line'), width: 1 }, ticks: { stroke: colour('control'), size: 4 }, font: '12px system-ui' };
   return {
     width,
     height: HEIGHT,
     legend: { show: false },
     cursor: { sync: { key: sync }, drag: { x: true, y: false }, points: { size: 6 } },
-    scales: { y: { range: (_, __, top) => [0, max ?? Math.max((top ?? 0) * 1.1, least)] } },
+    scales: { y: { range: (_, __, top) => [0, max ?? Math.max(withLimit(top ?? 0, limit) * 1.1, least)] } },
     axes: [
       { ...axis, space: 80, values: (_, ticks, __, ___, step) => ticks.map((t) => tick(t, step)), size: 28 },
       { ...axis, space: 36, size: 72, ...(format === engineBytes && { incrs: POWERS_OF_TWO }), values: (_, ticks) => ticks.map((t) => format(t)) },
@@ -148,7 +173,7 @@ export function plotOptions({ lines, format, max, least = 1, sync, peaks }: Draw
     bands: (peaks ? lines : []).map((line, n) => ({ series: [lines.length + n + 1, n + 1], fill: `${seriesColour(line)}33` })),
     hooks: {
       drawClear: [hatch],
-      draw: [(u) => drawMarks(u, marks())],
+      draw: [(u) => drawMarks(u, marks()), (u) => (limit === undefined ? undefined : drawLimit(u, limit, `Limit ${format(limit)}`))],
       setCursor: [
         (u) => {
           const i = u.cursor.idx;

@@ -2,7 +2,7 @@ import { useState } from 'react';
 import { Button, Group, Stack, Text } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { useNavigate, useParams, useSearch } from '@tanstack/react-router';
-import type { Curves } from '~/api/schema';
+import type { Cluster, Curves } from '~/api/schema';
 import { clusterQuery } from '~/features/clusters';
 import { useSettled } from '~/shared/lib/settled';
 import { duration } from '~/shared/lib/time';
@@ -15,6 +15,7 @@ import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
 import { clean, type MetricsSearch } from '~/search';
 import { marksOf, metricsOf } from '../charts';
+import { limitLine } from '../limits';
 import { sentence, seriesOf, silentSince, toFull } from '../model';
 import { curvesQuery, type Range } from '../queries';
 import { Numbers } from './Numbers';
@@ -62,7 +63,7 @@ export function MetricsPage() {
         </Group>
       ) : null}
       <Loaded query={query} things="the metrics">
-        {(curves) => <Charts key={cluster?.id} curves={curves} sync={cluster?.id ?? name} custom={custom} left={search.without ?? []} change={change} />}
+        {(curves) => <Charts key={cluster?.id} curves={curves} limited={cluster?.nodes} sync={cluster?.id ?? name} custom={custom} left={search.without ?? []} change={change} />}
       </Loaded>
     </Stack>
   );
@@ -70,6 +71,8 @@ export function MetricsPage() {
 
 interface Props {
   curves: Curves;
+  /** The nodes with their limits. */
+  limited?: Cluster['nodes'];
   sync: string;
   custom: boolean;
   /** Nodes that are not drawn. */
@@ -77,7 +80,7 @@ interface Props {
   change: (part: Partial<MetricsSearch>) => void;
 }
 
-function Charts({ curves, sync, custom, left, change }: Props) {
+function Charts({ curves, limited, sync, custom, left, change }: Props) {
   const [table, setTable] = useState(false);
   const nodes = curves.nodes.map((node, index) => ({ node, index }));
   const drawn = nodes.filter(({ node }) => !left.includes(node.name));
@@ -151,6 +154,7 @@ function Charts({ curves, sync, custom, left, change }: Props) {
               data={seriesOf(curves, m.name, of)}
               format={m.format}
               max={m.max}
+              limit={limitLine(limited, m.name)}
               least={m.least}
               marks={marks}
               sync={sync}

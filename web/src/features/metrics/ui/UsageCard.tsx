@@ -3,23 +3,23 @@ import { useQuery } from '@tanstack/react-query';
 import { Link } from '@tanstack/react-router';
 import { clusterQuery, plansQuery } from '~/features/clusters';
 import { useHosts } from '~/features/hosts';
-import { connectionsQuery } from '~/features/settings';
 import { Sparkline } from '~/shared/ui/Sparkline';
 import { Unknown } from '~/shared/ui/Time';
+import { limitOf } from '../limits';
 import { toFull } from '../model';
 import { useCurves } from '../queries';
 import { usageOf } from '../usage';
 import classes from './MetricsPage.module.css';
 
 /** What the whole cluster used in the last hour, and of what. */
-export function UsageCard({ project, cluster, running }: { project: string; cluster: string; running: boolean }) {
+export function UsageCard({ project, cluster }: { project: string; cluster: string }) {
   const { data: curves } = useCurves(project, cluster, '1h');
   const first = useHosts(project).find((h) => h.first);
   const nodes = useQuery(clusterQuery(project, cluster)).data?.nodes;
   const plans = useQuery(plansQuery(project)).data?.items;
   // The first plan is the size of the first host: no limit for nodes elsewhere.
   const machine = nodes?.every((n) => n.host === first?.name) ? plans?.[0] : undefined;
-  const { data: connections } = useQuery({ ...connectionsQuery(project, cluster), enabled: running });
+  const connections = limitOf(nodes, 'connections');
   const full = toFull(curves?.nodes ?? []);
   return (
     <Card withBorder padding="md" radius="md" component="section" aria-label="Usage" style={{ '--order': 4 }}>

@@ -23,7 +23,8 @@ import classes from './Activity.module.css';
 /** Of blockers, and of those that wait for each. The table has all. */
 const SHOWN = 5;
 
-const state = (s: DbSession) => (s.blocked_by.length > 0 ? `Blocked by ${s.blocked_by.join(', ')}` : stateTitles[s.state]);
+const waitsFor = (s: DbSession) => [...s.blocked_by, ...(s.blocked_by_prepared ? ['a prepared transaction'] : [])].join(', ');
+const state = (s: DbSession) => (waitsFor(s) ? `Blocked by ${waitsFor(s)}` : stateTitles[s.state]);
 const stateFor = (s: DbSession) => `${state(s)} for ${duration(s.seconds)}`;
 const origin = (s: DbSession) => [s.database, s.application].filter(Boolean).join(' · ');
 
@@ -69,7 +70,7 @@ export function Sessions({ project, cluster }: { project: string; cluster: Clust
   ];
   return (
     <Loaded query={query} things="the sessions">
-      {({ sessions, warnings }) => (
+      {({ sessions, prepared_transactions: prepared = [], warnings }) => (
         <Stack gap="md">
           {query.error ? (
             <Sentence tone="unknown">
@@ -77,6 +78,12 @@ export function Sessions({ project, cluster }: { project: string; cluster: Clust
             </Sentence>
           ) : null}
           <Warnings warnings={warnings} />
+          {prepared.slice(0, SHOWN).map((p) => (
+            <Sentence key={`${p.node} ${p.name}`} tone="idle">
+              Transaction {p.name} on {p.node} is prepared{typeof p.seconds === 'number' ? ` for ${duration(p.seconds)}` : ''} and keeps its locks. To roll it back, run <code>{p.rollback}</code>
+              {p.database ? ` in database ${p.database}` : ''}.
+            </Sentence>
+          ))}
           {blockers(sessions)
             .slice(0, SHOWN)
             .map((blocker) => (

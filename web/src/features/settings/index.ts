@@ -1,1 +1,0 @@
-export { connectionsQuery } from './queries';
