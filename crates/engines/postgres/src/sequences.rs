@@ -12,7 +12,7 @@ use mainstay_model::{
 };
 
 const DOING: &str = "reading the sequences";
-const ADVICE: &str = "change its column and the sequence to bigint with ALTER TABLE and ALTER SEQUENCE, which rewrites the table";
+const ADVICE: &str = "change the sequence and its column to bigint, which rewrites the table, or raise a MAXVALUE that you have set";
 
 /// A statement locks each sequence that it reads, and the server's table of locks is shared with the clients.
 const SEQUENCES_A_STATEMENT: usize = 200;

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args};
 
-/// Show sessions, who blocks whom, top queries and the largest tables or keys; cancel or terminate a session
+/// Show sessions, prepared transactions, who blocks whom, top queries and the largest tables or keys; cancel or terminate a session
 #[derive(Debug, Args)]
 #[command(
     group = ArgGroup::new("end").conflicts_with_all(["since", "until", "idle"]),
