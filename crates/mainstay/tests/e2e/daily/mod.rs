@@ -2,6 +2,7 @@
 
 mod activity;
 mod change_capture;
+mod health;
 mod keys;
 mod resize;
 mod users;
