@@ -1,6 +1,7 @@
 //! Alerts about high resource use of a machine, and about replicas that stay behind.
 
 use crate::plan::{
+    better_copy,
     health::{ClusterHealth, NodeHealth},
     pending::{Delays, Pending},
     stopped_replicas,
@@ -95,11 +96,12 @@ pub fn lagging(clusters: &[Held<'_>], open: &[Alert], pending: &mut Pending, now
         let (kind, id) = (AlertKind::ReplicationLag, node.node.id.as_str());
         let told = open_alert(open, kind, id);
         let usual = delays(held.value(Threshold::LagMinutes));
-        let delays = if error.is_some() { Delays { raise: STOPPED_SECONDS, ..usual } } else { usual };
+        let delays = if error.is_some() || node.seen.is_ahead { Delays { raise: STOPPED_SECONDS, ..usual } } else { usual };
         let Some(since) = pending.lasts((kind, id), is_behind(cluster, node, held), delays, told.map(|a| a.raised_at), now) else {
             continue;
         };
         all.push(match error {
+            _ if node.seen.is_ahead => ahead(cluster, node),
             Some(error) => stopped(cluster, node, &error),
             None => told.map_or_else(|| behind(cluster, node, held, since), |a| a.condition.clone()),
         });
@@ -123,6 +125,13 @@ fn is_behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds) -> Option<
         (_, None, None) => None,
         (_, bytes, seconds) => Some(bytes == Some(true) || seconds == Some(true)),
     }
+}
+
+fn ahead(cluster: &Cluster, node: &NodeHealth) -> Condition {
+    let (cluster_name, name) = (cluster.name.as_str(), &node.node.name);
+    let way_out = better_copy::way_out(cluster_name, name);
+    let sentence = format!("the replica {name} of cluster {cluster_name} has writes that the primary lacks. {way_out}");
+    Condition::of_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
 }
 
 fn stopped(cluster: &Cluster, node: &NodeHealth, error: &str) -> Condition {
