@@ -80,6 +80,15 @@ impl Channel {
     }
 }
 
+/// A message that the other side accepted for at least one recipient.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Sent {
+    /// What the other side said.
+    pub answer: String,
+    /// For each recipient that does not get the message: its address and the reason.
+    pub refusals: Vec<String>,
+}
+
 #[async_trait]
 pub trait Notifier: Send + Sync {
     fn name(&self) -> &str;
@@ -93,7 +102,7 @@ pub trait Notifier: Send + Sync {
 
     /// Sends one message and returns what the other side said. A second call sends it again, under
     /// the same id. Ends within half a minute. An error that is not transient will come again.
-    async fn send(&self, notice: &Notice, now: Time) -> Result<String>;
+    async fn send(&self, notice: &Notice, now: Time) -> Result<Sent>;
 }
 
 /// Opens notifiers.

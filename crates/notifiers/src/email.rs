@@ -6,19 +6,21 @@
 use crate::{MAX_TEXT, TIMEOUT};
 use async_trait::async_trait;
 use lettre::{
-    AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor,
+    Message,
     message::{
         Mailbox,
         header::{ContentType, HeaderName, HeaderValue},
     },
     transport::smtp::{
         Error as SmtpError,
-        authentication::Credentials,
-        client::{Certificate, Tls, TlsParameters},
+        authentication::{Credentials, DEFAULT_MECHANISMS},
+        client::{AsyncSmtpConnection, Certificate, TlsParameters},
+        commands::{Data, Mail, Rcpt},
+        extension::{ClientId, Extension, MailBodyParameter, MailParameter},
     },
 };
 use mainstay_drivers::{
-    notifier::{Email, Notifier},
+    notifier::{Email, Notifier, Sent},
     outgoing::Outgoing,
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret, Time, error::shown, host, notice::Notice, text::with_times};
@@ -31,8 +33,7 @@ use std::{
 const MAX_TO: usize = 20;
 /// Greeting, TLS, login, message: several answers, each of which may take a while.
 const CONVERSATION: Duration = Duration::from_secs(20);
-
-type Transport = AsyncSmtpTransport<Tokio1Executor>;
+const GOODBYE: Duration = Duration::from_secs(1);
 
 pub(crate) struct EmailNotifier {
     name: String,
@@ -76,30 +77,88 @@ impl EmailNotifier {
         })
     }
 
-    fn tls(&self, address: SocketAddr) -> Result<Tls> {
+    /// `None` for a plain connection.
+    fn tls(&self, address: SocketAddr) -> Result<Option<TlsParameters>> {
         if !self.server.implicit && self.certificate.is_none() && address.ip().to_canonical().is_loopback() {
-            return Ok(Tls::None);
+            return Ok(None);
         }
         let mut parameters = TlsParameters::builder(self.server.host.clone());
         if let Some(certificate) = &self.certificate {
             parameters = parameters.add_root_certificate(certificate.clone());
         }
-        let parameters = parameters.build().map_err(Error::internal)?;
-        Ok(if self.server.implicit { Tls::Wrapper(parameters) } else { Tls::Required(parameters) })
+        parameters.build().map(Some).map_err(Error::internal)
     }
 
-    /// Connects to this very address; the name is what its certificate must be for.
-    fn transport(&self, address: SocketAddr) -> Result<Transport> {
-        let mut builder =
-            Transport::builder_dangerous(address.ip().to_string()).port(address.port()).timeout(Some(TIMEOUT)).tls(self.tls(address)?);
-        if let Some((user, password)) = &self.login {
-            builder = builder.credentials(Credentials::new(user.clone(), password.reveal().into()));
+    /// Connects to this very address and logs in; the name is what its certificate must be for.
+    async fn connect(&self, address: SocketAddr) -> Result<AsyncSmtpConnection> {
+        let tls = self.tls(address)?;
+        let (implicit_tls, starttls) = if self.server.implicit { (tls, None) } else { (None, tls) };
+        let client = ClientId::default();
+        let connected = AsyncSmtpConnection::connect_tokio1(address, Some(TIMEOUT), &client, implicit_tls, None).await;
+        let mut connection = connected.map_err(|e| self.broken(e))?;
+        if let Some(parameters) = starttls {
+            connection.starttls(parameters, &client).await.map_err(|e| self.broken(e))?;
         }
-        Ok(builder.build())
+        if let Some((user, password)) = &self.login {
+            let credentials = Credentials::new(user.clone(), password.reveal().into());
+            connection.auth(DEFAULT_MECHANISMS, &credentials).await.map_err(|e| self.broken(e))?;
+        }
+        Ok(connection)
+    }
+
+    /// Sends the message to each recipient that the server accepts. The transports of lettre give up at the first refusal.
+    async fn submit(&self, connection: &mut AsyncSmtpConnection, notice: &Notice) -> Result<Sent> {
+        self.name_sender(connection).await?;
+        let mut accepted = vec![];
+        let mut refusals: Vec<Error> = vec![];
+        for to in &self.to {
+            match self.name_recipient(connection, to).await? {
+                None => accepted.push(to.clone()),
+                Some(refusal) => refusals.push(refusal.context(&to.email)),
+            }
+        }
+        if accepted.is_empty() {
+            // The message is sent again for as long as one of the refusals may pass.
+            let index = refusals.iter().position(Error::is_transient).unwrap_or(0);
+            return Err(refusals.swap_remove(index));
+        }
+        let message = self.message(notice, &accepted)?.formatted();
+        connection.command(Data).await.map_err(|e| self.broken(e))?;
+        let response = connection.message(&message).await.map_err(|e| self.broken(e))?;
+        let words: Vec<&str> = response.message().collect();
+        let answer = format!("{} {}", response.code(), shown(&words.join(" "))).trim_end().to_string();
+        Ok(Sent { answer, refusals: refusals.into_iter().map(|refusal| refusal.message).collect() })
+    }
+
+    async fn name_sender(&self, connection: &mut AsyncSmtpConnection) -> Result<()> {
+        if !is_ascii(&self.from) && !supports_utf8(connection) {
+            return Err(self.lacks_utf8());
+        }
+        let mut parameters = vec![];
+        if supports_utf8(connection) && !(is_ascii(&self.from) && self.to.iter().all(is_ascii)) {
+            parameters = vec![MailParameter::SmtpUtfEight, MailParameter::Body(MailBodyParameter::EightBitMime)];
+        }
+        connection.command(Mail::new(Some(self.from.email.clone()), parameters)).await.map(drop).map_err(|e| self.broken(e))
+    }
+
+    /// The refusal, if the server refuses this recipient. An error is about the connection, and so about all recipients.
+    async fn name_recipient(&self, connection: &mut AsyncSmtpConnection, to: &Mailbox) -> Result<Option<Error>> {
+        if !is_ascii(to) && !supports_utf8(connection) {
+            return Ok(Some(self.lacks_utf8()));
+        }
+        match connection.command(Rcpt::new(to.email.clone(), vec![])).await {
+            Ok(_) => Ok(None),
+            Err(e) if e.status().is_some() => Ok(Some(self.broken(e))),
+            Err(e) => Err(self.broken(e)),
+        }
+    }
+
+    fn lacks_utf8(&self) -> Error {
+        Error::failed(ErrorCode::SmtpRefused, format!("{} accepts only addresses with ASCII characters", self.target()))
     }
 
     /// Of a host with several addresses, the first one that takes a connection.
-    async fn reachable(&self) -> Result<Transport> {
+    async fn reachable(&self) -> Result<SocketAddr> {
         let addresses = self.outgoing.resolve("smtp", &self.server.host, self.server.port).await?;
         let connected = tokio::time::timeout(TIMEOUT, async {
             let mut last = None;
@@ -112,7 +171,7 @@ impl EmailNotifier {
             Err(last.map_or_else(String::new, |e| e.to_string()))
         });
         match connected.await {
-            Ok(Ok(address)) => self.transport(address),
+            Ok(Ok(address)) => Ok(address),
             Ok(Err(why)) => Err(Error::unavailable(ErrorCode::SmtpUnreachable, format!("{} cannot be reached: {why}", self.target()))),
             Err(_) => Err(self.slow()),
         }
@@ -122,7 +181,7 @@ impl EmailNotifier {
         Error::timed_out(format!("{} did not answer in time", self.target()))
     }
 
-    fn message(&self, notice: &Notice) -> Result<Message> {
+    fn message(&self, notice: &Notice, recipients: &[Mailbox]) -> Result<Message> {
         let header = |name: &'static str, value: &str| HeaderValue::new(HeaderName::new_from_ascii_str(name), value.into());
         // What is in a title may come from users: a line break in it would begin another header.
         let mut builder = Message::builder()
@@ -134,7 +193,7 @@ impl EmailNotifier {
             .raw_header(header("Mainstay-Delivery", notice.id.as_str()))
             .raw_header(header("Mainstay-Event", notice.kind.as_str()))
             .header(ContentType::TEXT_PLAIN);
-        for to in &self.to {
+        for to in recipients {
             builder = builder.to(to.clone());
         }
         let about = notice.cluster.as_ref().map(|c| format!("Cluster: {c}\r\n")).unwrap_or_default();
@@ -145,11 +204,8 @@ impl EmailNotifier {
         builder.body(body).map_err(|e| Error::failed(ErrorCode::MailNotMade, format!("could not create the message: {e}")))
     }
 
-    async fn within<T>(&self, work: impl Future<Output = std::result::Result<T, SmtpError>>) -> Result<T> {
-        match tokio::time::timeout(CONVERSATION, work).await {
-            Ok(done) => done.map_err(|e| self.broken(e)),
-            Err(_) => Err(self.slow()),
-        }
+    async fn within<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        tokio::time::timeout(CONVERSATION, work).await.unwrap_or_else(|_| Err(self.slow()))
     }
 
     fn broken(&self, e: SmtpError) -> Error {
@@ -196,6 +252,14 @@ fn mailbox(field: &str, text: &str) -> Result<Mailbox> {
     parsed.ok_or_else(|| Error::invalid(field, format!("\"{}\" is not an e-mail address", shown(text))))
 }
 
+fn is_ascii(mailbox: &Mailbox) -> bool {
+    mailbox.email.user().is_ascii() && mailbox.email.domain().is_ascii()
+}
+
+fn supports_utf8(connection: &AsyncSmtpConnection) -> bool {
+    connection.server_info().supports_feature(Extension::SmtpUtfEight)
+}
+
 fn one_line(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect()
 }
@@ -218,19 +282,29 @@ impl Notifier for EmailNotifier {
     }
 
     async fn check(&self) -> Result<()> {
-        let transport = self.reachable().await?;
-        match self.within(transport.test_connection()).await? {
+        let address = self.reachable().await?;
+        let conversation = async {
+            let mut connection = self.connect(address).await?;
+            let is_connected = connection.test_connected().await;
+            connection.abort().await;
+            Ok(is_connected)
+        };
+        match self.within(conversation).await? {
             true => Ok(()),
             false => Err(Error::unavailable(ErrorCode::SmtpUnreachable, format!("{} closed the connection", self.target()))),
         }
     }
 
-    async fn send(&self, notice: &Notice, _: Time) -> Result<String> {
-        let message = self.message(notice)?;
-        let transport = self.reachable().await?;
-        let said = self.within(transport.send(message)).await?;
-        let words: Vec<&str> = said.message().collect();
-        Ok(format!("{} {}", said.code(), shown(&words.join(" "))).trim_end().to_string())
+    async fn send(&self, notice: &Notice, _: Time) -> Result<Sent> {
+        let address = self.reachable().await?;
+        let conversation = async {
+            let mut connection = self.connect(address).await?;
+            let sent = self.submit(&mut connection, notice).await;
+            // A server that does not answer the QUIT has the message anyway.
+            let _ = tokio::time::timeout(GOODBYE, connection.abort()).await;
+            sent
+        };
+        self.within(conversation).await
     }
 }
 
@@ -306,7 +380,8 @@ mod tests {
             title: "shop\r\nBcc: evil@example.com\r\n\r\n<b>naïve</b>".into(),
             text: "down since 2026-12-23T16:50:22.155316Z\n.\nsecond".into(),
         };
-        let text = String::from_utf8(opened(spec()).unwrap().message(&notice).unwrap().formatted()).unwrap();
+        let notifier = opened(spec()).unwrap();
+        let text = String::from_utf8(notifier.message(&notice, &notifier.to).unwrap().formatted()).unwrap();
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
         let names: Vec<_> =
             head.lines().filter(|l| !l.starts_with(' ')).filter_map(|l| l.split_once(':')).map(|(n, _)| n.to_ascii_lowercase()).collect();

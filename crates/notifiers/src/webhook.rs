@@ -8,7 +8,7 @@ use crate::{MAX_TEXT, TIMEOUT, chat};
 use async_trait::async_trait;
 use aws_lc_rs::hmac;
 use mainstay_drivers::{
-    notifier::{Chat, Notifier, Webhook},
+    notifier::{Chat, Notifier, Sent, Webhook},
     outgoing::{Outgoing, Route},
     proxy,
 };
@@ -167,7 +167,7 @@ impl Notifier for WebhookNotifier {
         }
     }
 
-    async fn send(&self, notice: &Notice, now: Time) -> Result<String> {
+    async fn send(&self, notice: &Notice, now: Time) -> Result<Sent> {
         let (client, secret) = (self.client(self.route().await?)?, self.secret.as_ref().map(Secret::reveal));
         let request = match self.chat {
             None => signed(client.post(self.url.clone()), notice, secret.unwrap_or_default(), now)?,
@@ -184,7 +184,8 @@ impl Notifier for WebhookNotifier {
         let request = request.header("content-type", "application/json");
         // The body of the response is ignored: it could reveal internal services to the user who entered the address.
         let status = request.send().await.map_err(|e| broken(&self.target(), e))?.status();
-        judged(&self.target(), status.as_u16(), &status.to_string())
+        let answer = judged(&self.target(), status.as_u16(), &status.to_string())?;
+        Ok(Sent { answer, refusals: vec![] })
     }
 }
 

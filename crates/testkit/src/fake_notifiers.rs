@@ -3,7 +3,7 @@
 
 use crate::lock;
 use async_trait::async_trait;
-use mainstay_drivers::notifier::{Channel, Notifier, NotifierSpec, Notifiers};
+use mainstay_drivers::notifier::{Channel, Notifier, NotifierSpec, Notifiers, Sent};
 use mainstay_model::{Error, ErrorCode, Result, Time, notice::Notice};
 use std::{
     net::SocketAddr,
@@ -18,6 +18,8 @@ pub enum Mood {
     Away,
     /// Takes messages and never says so.
     Mute,
+    /// Takes messages for all recipients but one.
+    RefusesOne,
 }
 
 #[derive(Default)]
@@ -70,7 +72,7 @@ impl Notifier for Fake {
         Ok(())
     }
 
-    async fn send(&self, notice: &Notice, _: Time) -> Result<String> {
+    async fn send(&self, notice: &Notice, _: Time) -> Result<Sent> {
         match self.does.as_str() {
             "hangs" => std::future::pending().await,
             "refuses" => Err(Error::failed(ErrorCode::Refused, "it does not want that")),
@@ -80,7 +82,7 @@ impl Notifier for Fake {
 }
 
 impl Fake {
-    async fn hear(&self, notice: &Notice) -> Result<String> {
+    async fn hear(&self, notice: &Notice) -> Result<Sent> {
         let mood = *lock(&self.mood);
         if mood == Mood::Away {
             return Err(Error::unavailable("away".into(), "nobody answers"));
@@ -89,6 +91,7 @@ impl Fake {
         if mood == Mood::Mute {
             std::future::pending::<()>().await;
         }
-        Ok("taken".into())
+        let refusals = Vec::from_iter((mood == Mood::RefusesOne).then(|| "gone@example.com: no such user".to_string()));
+        Ok(Sent { answer: "taken".into(), refusals })
     }
 }

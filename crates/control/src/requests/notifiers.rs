@@ -8,6 +8,7 @@ use crate::{
 use mainstay_drivers::notifier::{Channel, Notifier, NotifierSpec};
 use mainstay_model::{
     Error, ErrorCode, Kind, Name, NotifierId, ProjectId, Result, Secret,
+    alert::{AlertKind, Condition},
     notice::{Events, Notice, NoticeKind},
 };
 use mainstay_operations::Tx;
@@ -116,7 +117,42 @@ pub(crate) async fn send(app: &App, id: &NotifierId, notice: &Notice) -> Result<
         (None, _) => "alerts".into(),
     };
     let link = app.options.dashboard_url.as_ref().map(|base| format!("{}/p/{project}/{page}", base.trim_end_matches('/')));
-    open(app, id).await?.send(&Notice { link, ..notice.clone() }, app.now()).await
+    let sent = open(app, id).await?.send(&Notice { link, ..notice.clone() }, app.now()).await?;
+    // The message is delivered. An error would send it again.
+    if let Err(e) = report_refusals(app, id, &sent.refusals).await {
+        tracing::warn!(inside = e.inside, "the alert about the recipients of notification channel {id} was not saved: {e}");
+    }
+    Ok([vec![sent.answer], sent.refusals].concat().join("; "))
+}
+
+/// The object of the alert about refused recipients. It is not the notifier itself, so the other recipients get this alert too.
+fn recipients_of(id: &NotifierId) -> String {
+    format!("{id}/recipients")
+}
+
+/// Keeps an alert open for as long as the latest message did not reach all recipients.
+async fn report_refusals(app: &App, id: &NotifierId, refusals: &[String]) -> Result<()> {
+    let object = recipients_of(id);
+    let open_alert = store::alerts::open(&mut *app.store.read().await?, AlertKind::NotifierUnwell, &object).await?;
+    if refusals.is_empty() && open_alert.is_none() {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    if refusals.is_empty() {
+        alerts::over(&mut tx, app.now(), AlertKind::NotifierUnwell, &object).await?;
+    } else {
+        let row = store::notifiers::get(&mut tx, id).await?;
+        let name = row.name.to_string();
+        let sentence = format!(
+            "notification channel {name} does not reach all its recipients: {}. Repair the mailbox and run `notifier test {name}`, \
+             or remove the channel and add it again without the address",
+            refusals.join("; ")
+        );
+        let condition =
+            Condition::of_object(&row.project, AlertKind::NotifierUnwell, ("notifier", object.as_str(), name.as_str()), sentence);
+        alerts::hold(&mut tx, app.now(), &condition).await?;
+    }
+    store::commit(tx).await
 }
 
 /// All addresses of Mainstay and of the databases that it runs.
@@ -197,8 +233,9 @@ fn at_once(app: &App, row: &mut NotifierRow) {
 
 pub async fn remove(app: &App, row: &NotifierRow) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    alerts::over(&mut tx, app.now(), mainstay_model::alert::AlertKind::NotifierUnwell, row.id.as_str()).await?;
+    alerts::over(&mut tx, app.now(), AlertKind::NotifierUnwell, row.id.as_str()).await?;
     store::notifiers::delete(&mut tx, &row.id).await?;
+    alerts::over(&mut tx, app.now(), AlertKind::NotifierUnwell, &recipients_of(&row.id)).await?;
     store::commit(tx).await
 }
 

@@ -51,6 +51,30 @@ async fn a_backup_that_fails_is_told_with_its_reason() {
 }
 
 #[tokio::test]
+async fn a_refused_recipient_is_reported_to_the_others_and_holds_nothing_up() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    let row = notifier(&desk.app, "ops", "ok", &["all"]).await;
+    let open_alerts = async || store::alerts::all_open(&mut desk.app.store.read().await.unwrap()).await.unwrap();
+    world.notifiers.are(Mood::RefusesOne);
+    assert_eq!(notifiers::test(&desk.app, &row).await.unwrap(), "taken; gone@example.com: no such user");
+    assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::Test, NoticeKind::AlertRaised]);
+    assert!(world.notifiers.sent("ops")[1].text.contains("gone@example.com"));
+    assert!(view(&desk.app, &row).await.undelivered.is_empty());
+    assert_eq!(open_alerts().await.len(), 1);
+
+    world.notifiers.are(Mood::Fine);
+    notifiers::test(&desk.app, &row).await.unwrap();
+    assert!(open_alerts().await.is_empty());
+
+    world.notifiers.are(Mood::RefusesOne);
+    notifiers::test(&desk.app, &row).await.unwrap();
+    notifiers::remove(&desk.app, &row).await.unwrap();
+    assert!(open_alerts().await.is_empty());
+    desk.close().await;
+}
+
+#[tokio::test]
 async fn a_restore_is_told_once() {
     let world = World::new().await.unwrap();
     let desk = world.desk().await.unwrap();

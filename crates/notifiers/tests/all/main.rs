@@ -63,8 +63,8 @@ fn no_secret_in(e: &Error) {
 async fn a_webhook_is_signed_over_its_time_and_body() {
     let receiver = Receiver::answering("200 OK").await;
     let (hook, notice) = (webhook(receiver.url("/token-in-path")), notice());
-    assert_eq!(hook.send(&notice, NOW).await.unwrap(), "200 OK");
-    assert_eq!(hook.send(&notice, NOW.plus_seconds(60)).await.unwrap(), "200 OK");
+    assert_eq!(hook.send(&notice, NOW).await.unwrap().answer, "200 OK");
+    assert_eq!(hook.send(&notice, NOW.plus_seconds(60)).await.unwrap().answer, "200 OK");
     let got = receiver.got();
     assert_eq!(got.len(), 2);
     assert_eq!(got[0].line, "POST /token-in-path HTTP/1.1");
@@ -167,11 +167,31 @@ async fn mail_over_tls_with_a_login() {
         let notice = notice();
         mail.check().await.unwrap();
         assert!(sink.got().is_empty(), "a check sends nothing");
-        let said = mail.send(&notice, NOW).await.unwrap();
+        let said = mail.send(&notice, NOW).await.unwrap().answer;
         assert!(said.starts_with("250") && said.contains("queued as 7"), "{speaks:?}: {said}");
         arrived(&sink, &notice);
         assert!(sink.got()[0].encrypted, "{speaks:?}");
     }
+}
+
+#[tokio::test]
+async fn refused_recipients_do_not_keep_the_mail_from_the_others() {
+    let sink = Sink::new(Speaks::Plain).start().await;
+    let mail_to = |to: &[&str]| {
+        let to = to.iter().map(ToString::to_string).collect();
+        let channel = Channel::Email(Email { smtp: sink.url(), from: "mainstay@example.com".into(), to, username: None, ca: None });
+        OpenNotifiers.open(&NotifierSpec { name: "mail".into(), channel, secret: None }, vec![]).unwrap()
+    };
+    let notice = notice();
+    let mixed = mail_to(&["gone@example.com", "ops@example.com", "full@example.com", "ops@bücher.example", "boss@example.com"]);
+    let refusals = mixed.send(&notice, NOW).await.unwrap().refusals;
+    arrived(&sink, &notice);
+    assert_eq!(refusals.len(), 3, "{refusals:?}");
+    assert!(refusals[0].starts_with("gone@example.com: ") && refusals[0].contains("550 no such user"), "{refusals:?}");
+
+    let e = mail_to(&["gone@example.com", "full@example.com"]).send(&notice, NOW).await.unwrap_err();
+    assert!(e.is_transient() && e.message.contains("452"), "{e}");
+    assert_eq!(sink.got().len(), 1);
 }
 
 #[tokio::test]

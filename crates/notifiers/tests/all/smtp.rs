@@ -167,6 +167,8 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(sink: &Sink, stream: S, gre
             }
             "RCPT" if sink.speaks == Speaks::Refuses => "550 no such user".into(),
             "RCPT" if sink.speaks == Speaks::PutsOff => "451 come back later".into(),
+            "RCPT" if inside().starts_with("gone@") => "550 no such user".into(),
+            "RCPT" if inside().starts_with("full@") => "452 mailbox full".into(),
             "RCPT" => {
                 mail.to.push(inside());
                 "250 ok".into()
