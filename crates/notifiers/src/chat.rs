@@ -3,6 +3,7 @@
 
 use mainstay_drivers::notifier::Chat;
 use mainstay_model::{Time, notice::Notice, text::with_times};
+use reqwest::Url;
 use serde_json::{Value, json};
 
 const OPEN: &str = "Open in Mainstay";
@@ -54,10 +55,15 @@ fn discord(notice: &Notice, text: &str) -> Value {
         "color": if notice.good { 0x2f_9e_44 } else { 0xe0_31_31 },
         "timestamp": notice.at,
     });
-    if let Some(link) = &notice.link {
+    // Discord refuses the whole message if the host of its link has no dot.
+    if let Some(link) = notice.link.as_ref().filter(|link| has_dotted_host(link)) {
         embed["url"] = link.as_str().into();
     }
     json!({ "embeds": [embed], "allowed_mentions": { "parse": [] } })
+}
+
+fn has_dotted_host(link: &str) -> bool {
+    Url::parse(link).is_ok_and(|url| url.host_str().is_some_and(|host| host.trim_end_matches('.').contains('.')))
 }
 
 /// A `TextRun` is the only text of an Adaptive Card that is not Markdown. A message has at most 28 kB.
@@ -94,8 +100,8 @@ mod tests {
 
     const LINK: &str = "https://db.example.com/p/default/alerts";
 
-    fn sent(chat: Chat, text: &str) -> Value {
-        let notice = Notice {
+    fn notice(text: &str) -> Notice {
+        Notice {
             id: NoticeId::new(),
             project: ProjectId::new(),
             kind: NoticeKind::AlertRaised,
@@ -107,8 +113,11 @@ mod tests {
             title: text.into(),
             text: text.into(),
             link: Some(LINK.into()),
-        };
-        payload(chat, &notice, "ops")
+        }
+    }
+
+    fn sent(chat: Chat, text: &str) -> Value {
+        payload(chat, &notice(text), "ops")
     }
 
     #[test]
@@ -125,6 +134,20 @@ mod tests {
             json!([{ "type": "TextRun", "text": text }])
         );
         assert_eq!((&sent(Chat::Ntfy, text)["message"], sent(Chat::Ntfy, text).get("markdown")), (&json!(text), None));
+    }
+
+    #[test]
+    fn discord_gets_only_links_whose_host_has_a_dot() {
+        for (link, is_kept) in [
+            (LINK, true),
+            ("http://10.0.0.1:8420/p", true),
+            ("http://db1:8420/p/a.b", false),
+            ("http://db1./", false),
+            ("http://[fd00::1]:8420/p", false),
+        ] {
+            let body = payload(Chat::Discord, &Notice { link: Some(link.into()), ..notice("down") }, "");
+            assert_eq!(body["embeds"][0].get("url").is_some(), is_kept, "{link}");
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ use mainstay_drivers::{
     proxy,
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret, Time, host, notice::Notice, text::with_times};
-use reqwest::{Certificate, Client, ClientBuilder, Proxy, RequestBuilder, Url, redirect::Policy};
+use reqwest::{Certificate, Client, ClientBuilder, Proxy, RequestBuilder, Response, Url, redirect::Policy};
 use serde::Serialize;
 use std::net::IpAddr;
 
@@ -93,6 +93,23 @@ impl WebhookNotifier {
     async fn route(&self) -> Result<Route> {
         self.outgoing.route("url", self.url.scheme(), &self.host, self.port).await
     }
+
+    async fn post(&self, client: &Client, notice: &Notice, now: Time) -> Result<Response> {
+        let secret = self.secret.as_ref().map(Secret::reveal);
+        let request = match self.chat {
+            None => signed(client.post(self.url.clone()), notice, secret.unwrap_or_default(), now)?,
+            Some(chat) => {
+                let mut url = self.url.clone();
+                if chat == Chat::Ntfy {
+                    // JSON goes to the root of the server.
+                    url.set_path(self.url.path().trim_end_matches('/').strip_suffix(topic(&self.url)).unwrap_or_default());
+                }
+                let request = client.post(url).body(chat::payload(chat, notice, topic(&self.url)).to_string());
+                secret.into_iter().fold(request, RequestBuilder::bearer_auth)
+            }
+        };
+        request.header("content-type", "application/json").send().await.map_err(|e| broken(&self.target(), e))
+    }
 }
 
 fn check_login(chat: Option<Chat>, url: &Url, secret: Option<&str>) -> Result<()> {
@@ -168,22 +185,14 @@ impl Notifier for WebhookNotifier {
     }
 
     async fn send(&self, notice: &Notice, now: Time) -> Result<Sent> {
-        let (client, secret) = (self.client(self.route().await?)?, self.secret.as_ref().map(Secret::reveal));
-        let request = match self.chat {
-            None => signed(client.post(self.url.clone()), notice, secret.unwrap_or_default(), now)?,
-            Some(chat) => {
-                let mut url = self.url.clone();
-                if chat == Chat::Ntfy {
-                    // JSON goes to the root of the server.
-                    url.set_path(self.url.path().trim_end_matches('/').strip_suffix(topic(&self.url)).unwrap_or_default());
-                }
-                let request = client.post(url).body(chat::payload(chat, notice, topic(&self.url)).to_string());
-                secret.into_iter().fold(request, RequestBuilder::bearer_auth)
-            }
-        };
-        let request = request.header("content-type", "application/json");
+        let client = self.client(self.route().await?)?;
+        let mut response = self.post(&client, notice, now).await?;
+        // Chat services have undocumented rules for links, and refuse the whole message for a link that breaks one.
+        if response.status().as_u16() == 400 && self.chat.is_some() && notice.link.is_some() {
+            response = self.post(&client, &Notice { link: None, ..notice.clone() }, now).await?;
+        }
         // The body of the response is ignored: it could reveal internal services to the user who entered the address.
-        let status = request.send().await.map_err(|e| broken(&self.target(), e))?.status();
+        let status = response.status();
         let answer = judged(&self.target(), status.as_u16(), &status.to_string())?;
         Ok(Sent { answer, refusals: vec![] })
     }

@@ -4,7 +4,7 @@ mod http;
 mod smtp;
 
 use http::Receiver;
-use mainstay_drivers::notifier::{Channel, Email, Notifier, NotifierSpec, Notifiers, Webhook};
+use mainstay_drivers::notifier::{Channel, Chat, Email, Notifier, NotifierSpec, Notifiers, Webhook};
 use mainstay_model::{
     Error, Kind, NoticeId, ProjectId, Secret, Time,
     notice::{Notice, NoticeKind},
@@ -98,6 +98,17 @@ async fn webhooks_that_fail_say_how_and_whether_to_try_again() {
         assert!(e.message.contains(&answer[..3]) && !e.message.contains("private words"), "{e}");
         no_secret_in(&e);
     }
+}
+
+#[tokio::test]
+async fn a_chat_message_that_is_refused_is_sent_again_without_its_link() {
+    let receiver = Receiver::answering("400 Bad Request").await;
+    let channel = Channel::Webhook(Webhook { url: receiver.url("/"), ca: None, chat: Some(Chat::Slack) });
+    let chat = OpenNotifiers.open(&NotifierSpec { name: "team".into(), channel, secret: None }, vec![]).unwrap();
+    let linked = Notice { link: Some("https://db_1.example.com/p".into()), ..notice() };
+    assert_eq!(chat.send(&linked, NOW).await.unwrap_err().kind, Kind::Failed);
+    let has_link: Vec<bool> = receiver.got().iter().map(|request| String::from_utf8_lossy(&request.body).contains("db_1")).collect();
+    assert_eq!(has_link, [true, false]);
 }
 
 #[tokio::test]
