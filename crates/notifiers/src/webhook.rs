@@ -62,6 +62,11 @@ pub fn sign(secret: &str, at: Time, body: &[u8]) -> String {
 impl WebhookNotifier {
     pub fn new(name: &str, spec: &Webhook, secret: Option<Secret>, outgoing: Outgoing) -> Result<Self> {
         let (url, host, port) = address(&spec.url)?;
+        if spec.chat == Some(Chat::Teams) && is_office_connector(&host) {
+            let retired = "Microsoft has retired Office 365 connectors, and their URLs drop messages without an error; \
+                           create a webhook with the Workflows app in Teams, and add a channel with its URL";
+            return Err(Error::invalid("url", retired));
+        }
         check_login(spec.chat, &url, secret.as_ref().map(Secret::reveal))?;
         let certificates = match &spec.ca {
             None => vec![],
@@ -126,6 +131,11 @@ fn check_login(chat: Option<Chat>, url: &Url, secret: Option<&str>) -> Result<()
         (Some(Chat::Slack | Chat::Discord | Chat::Teams), Some(_)) => refused("this service needs no secret besides its URL"),
         _ => Ok(()),
     }
+}
+
+fn is_office_connector(host: &str) -> bool {
+    let host = host.trim_end_matches('.');
+    host.ends_with(".webhook.office.com") || ["webhook.office.com", "outlook.office.com", "outlook.office365.com"].contains(&host)
 }
 
 /// The last part of the path.
@@ -280,6 +290,19 @@ mod tests {
             "http://0/",
         ] {
             assert_eq!(opened(bad).err().and_then(|e| e.field), Some("url".into()), "{bad}");
+        }
+    }
+
+    #[test]
+    fn teams_needs_the_url_of_a_workflow() {
+        for (url, is_refused) in [
+            ("https://Contoso.webhook.office.com/webhookb2/a", true),
+            ("https://outlook.office.com/webhook/a", true),
+            ("https://prod-05.westeurope.logic.azure.com/workflows/a", false),
+        ] {
+            let spec = Webhook { url: url.into(), ca: None, chat: Some(Chat::Teams) };
+            let refusal = WebhookNotifier::new("ops", &spec, None, Outgoing::default()).err();
+            assert_eq!(refusal.is_some_and(|e| e.message.contains("Workflows")), is_refused, "{url}");
         }
     }
 
