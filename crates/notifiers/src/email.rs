@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use lettre::{
     Message,
     message::{
-        Mailbox,
-        header::{ContentType, HeaderName, HeaderValue},
+        Mailbox, SinglePart,
+        header::{HeaderName, HeaderValue},
     },
     transport::smtp::{
         Error as SmtpError,
@@ -28,12 +28,14 @@ use std::{
     net::SocketAddr,
     time::{Duration, UNIX_EPOCH},
 };
+use tokio_rustls::rustls;
 
 /// Most addresses one message goes to.
 const MAX_TO: usize = 20;
 /// Greeting, TLS, login, message: several answers, each of which may take a while.
 const CONVERSATION: Duration = Duration::from_secs(20);
 const GOODBYE: Duration = Duration::from_secs(1);
+const OFTEN_BLOCKED_PORTS: [u16; 2] = [25, 465];
 
 pub(crate) struct EmailNotifier {
     name: String,
@@ -173,8 +175,16 @@ impl EmailNotifier {
         match connected.await {
             Ok(Ok(address)) => Ok(address),
             Ok(Err(why)) => Err(Error::unavailable(ErrorCode::SmtpUnreachable, format!("{} cannot be reached: {why}", self.target()))),
-            Err(_) => Err(self.slow()),
+            Err(_) => Err(self.no_connection()),
         }
+    }
+
+    fn no_connection(&self) -> Error {
+        let port = self.server.port;
+        if !OFTEN_BLOCKED_PORTS.contains(&port) {
+            return self.slow();
+        }
+        self.slow().with_hint(format!("many hosting providers block outgoing port {port}, so try STARTTLS with smtp://HOST:587"))
     }
 
     fn slow(&self) -> Error {
@@ -191,8 +201,7 @@ impl EmailNotifier {
             .message_id(Some(format!("<{}@mainstay>", notice.id)))
             .raw_header(header("Auto-Submitted", "auto-generated"))
             .raw_header(header("Mainstay-Delivery", notice.id.as_str()))
-            .raw_header(header("Mainstay-Event", notice.kind.as_str()))
-            .header(ContentType::TEXT_PLAIN);
+            .raw_header(header("Mainstay-Event", notice.kind.as_str()));
         for to in recipients {
             builder = builder.to(to.clone());
         }
@@ -201,7 +210,9 @@ impl EmailNotifier {
         let link = notice.link.as_ref().map(|link| format!("{link}\r\n")).unwrap_or_default();
         let body =
             format!("{text}\r\n\r\n{link}{about}{}: {}\r\nTime: {}\r\n", capital(&notice.object_kind), notice.object, notice.at.in_utc());
-        builder.body(body).map_err(|e| Error::failed(ErrorCode::MailNotMade, format!("could not create the message: {e}")))
+        builder
+            .singlepart(SinglePart::plain(body))
+            .map_err(|e| Error::failed(ErrorCode::MailNotMade, format!("could not create the message: {e}")))
     }
 
     async fn within<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
@@ -220,6 +231,11 @@ impl EmailNotifier {
             Some(code) if e.is_permanent() => Error::failed(ErrorCode::MailRefused, format!("{target} refused the message: {code} {why}")),
             Some(code) => Error::unavailable(ErrorCode::MailPutOff, format!("{target} temporarily refused the message: {code} {why}")),
             None if e.is_timeout() => self.slow(),
+            // A certificate can be renewed, so the message stays in the queue.
+            None if is_bad_certificate(&e) => Error::unavailable(
+                ErrorCode::SmtpTls,
+                format!("the certificate of {target} is not trusted: {why}; to trust another CA certificate, use --ca-file"),
+            ),
             None if e.is_tls() => Error::failed(
                 ErrorCode::SmtpTls,
                 format!("the TLS connection to {target} failed: {why}; to trust another CA certificate, use --ca-file"),
@@ -228,6 +244,18 @@ impl EmailNotifier {
             None => Error::unavailable(ErrorCode::SmtpUnreachable, format!("the connection to {target} was lost: {why}")),
         }
     }
+}
+
+/// lettre reports a failed handshake as a connection error, with the error of rustls inside an I/O error.
+fn is_bad_certificate(e: &SmtpError) -> bool {
+    let mut cause = std::error::Error::source(e);
+    while let Some(error) = cause {
+        if let Some(inner) = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
+            return matches!(inner.downcast_ref::<rustls::Error>(), Some(rustls::Error::InvalidCertificate(_)));
+        }
+        cause = error.source();
+    }
+    false
 }
 
 /// `smtps://host[:port]` or `smtp://host[:port]`.
@@ -355,6 +383,16 @@ mod tests {
     }
 
     #[test]
+    fn a_timeout_names_a_port_that_is_often_blocked() {
+        for (smtp, has_hint) in
+            [("smtps://mail.example.com", true), ("smtp://mail.example.com:25", true), ("smtp://mail.example.com", false)]
+        {
+            let e = opened(Email { smtp: smtp.into(), ..spec() }).unwrap().no_connection();
+            assert_eq!(e.message.contains("block outgoing port"), has_hint, "{e}");
+        }
+    }
+
+    #[test]
     fn addresses_and_login() {
         for bad in ["", "nobody", "a@b\r\nBcc: c@d", "a@b, c@d", "a@b\0"] {
             assert_eq!(opened(Email { to: vec![bad.into()], ..spec() }).err().and_then(|e| e.field), Some("to".into()), "{bad}");
@@ -386,6 +424,7 @@ mod tests {
         let names: Vec<_> =
             head.lines().filter(|l| !l.starts_with(' ')).filter_map(|l| l.split_once(':')).map(|(n, _)| n.to_ascii_lowercase()).collect();
         assert!(!names.contains(&"bcc".into()) && names.contains(&"subject".into()), "{head}");
+        assert!(head.contains("MIME-Version: 1.0") && head.contains("Content-Type: text/plain; charset=utf-8"), "{head}");
         assert!(head.contains(&format!("Message-ID: <{}@mainstay>", notice.id)), "{head}");
         assert!(body.contains("down since 2026-12-23 16:50:22 UTC") && body.contains("second"), "{body}");
     }

@@ -38,7 +38,7 @@ loopback address, such as localhost.
 Examples:
   mainstay notifier add team --kind slack --url-file slack.url
   mainstay notifier add ops --kind webhook --url https://hooks.example.com/mainstay --secret-file hook.secret
-  mainstay notifier add mail --kind email --smtp smtps://mail.example.com --from mainstay@example.com \\
+  mainstay notifier add mail --kind email --smtp smtp://mail.example.com --from mainstay@example.com \\
       --to ops@example.com --username mainstay --password-file mail.password --events backup_failed,backup_overdue")]
     Add(Add),
     /// List the notification channels of the project

@@ -210,7 +210,7 @@ async fn a_certificate_nobody_vouches_for_is_refused() {
     for speaks in [Speaks::Tls, Speaks::StartTls] {
         let (sink, other) = (Sink::new(speaks).start().await, Sink::new(speaks).start().await);
         let e = email(sink.url(), Some(other.ca()), None).send(&notice(), NOW).await.unwrap_err();
-        assert!(matches!(e.kind, Kind::Failed | Kind::Unavailable), "{e}");
+        assert!(e.is_transient() && e.message.contains("--ca-file"), "{e}");
         assert!(sink.got().is_empty());
     }
 }
