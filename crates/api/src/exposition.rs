@@ -1,6 +1,10 @@
-//! `GET /metrics`: metrics for monitoring, in the OpenMetrics text format.
+//! `GET /metrics`: metrics for monitoring, in the text format of Prometheus, or in OpenMetrics if the request accepts it.
 //!
 //! A token sees its own projects. Requests from this machine need no token, unless they may come through a proxy.
+//!
+//! A released series keeps its name and its labels: another label would start a new series, and break the joins in users' queries.
+
+mod databases;
 
 use crate::{auth, problem::Answer, shared::Shared, tls::Peer};
 use axum::{
@@ -17,12 +21,13 @@ use mainstay_operations::{Filter, Status};
 use mainstay_store::{self as store, Paging, alerts::AlertFilter};
 use prometheus_client::{
     encoding::text,
-    metrics::{family::Family, gauge::Gauge, info::Info},
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
 use std::{collections::BTreeMap, sync::atomic::AtomicU64};
 
 const MEDIA: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PLAIN_MEDIA: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// More clusters than an installation can have.
 const ALL: u32 = 500;
 
@@ -34,6 +39,7 @@ type Gauges = Family<Labels, Gauge<f64, AtomicU64>>;
 struct Families {
     registry: Registry,
     known: BTreeMap<String, Gauges>,
+    counters: BTreeMap<String, Family<Labels, Counter>>,
 }
 
 impl Families {
@@ -44,6 +50,31 @@ impl Families {
             family
         });
         family.get_or_create(labels).set(value);
+    }
+
+    /// The name of the series is `name` with `_total`. No gauge may have this `name`.
+    fn set_counter(&mut self, name: &str, help: &str, labels: &Labels, value: u64) {
+        let family = self.counters.entry(name.into()).or_insert_with(|| {
+            let family = Family::<Labels, Counter>::default();
+            self.registry.register(format!("mainstay_{name}"), help, family.clone());
+            family
+        });
+        family.get_or_create(labels).inc_by(value);
+    }
+
+    /// The formats differ only in the lines that describe a counter: OpenMetrics names it without `_total` there.
+    fn encode(&self, is_openmetrics: bool) -> Result<String> {
+        let mut out = String::new();
+        text::encode(&mut out, &self.registry).map_err(Error::internal)?;
+        if is_openmetrics {
+            return Ok(out);
+        }
+        for name in self.counters.keys() {
+            for keyword in ["HELP", "TYPE"] {
+                out = out.replacen(&format!("\n# {keyword} mainstay_{name} "), &format!("\n# {keyword} mainstay_{name}_total "), 1);
+            }
+        }
+        Ok(out)
     }
 }
 
@@ -59,20 +90,22 @@ pub async fn show(
         found.retain(|project| actor.sees(&project.id));
     }
     let mut families = Families::default();
-    families.registry.register("mainstay", "Version of Mainstay", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
+    families.set("info", "Version of Mainstay", &vec![("version", env!("CARGO_PKG_VERSION").to_string())], 1.0);
     of_tasks(&s, &mut families);
     for project in &found {
         of_project(&s, project, &mut families).await?;
     }
-    let mut out = String::new();
-    text::encode(&mut out, &families.registry).map_err(Error::internal)?;
-    Ok(([(header::CONTENT_TYPE, MEDIA)], out))
+    let mut accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let is_openmetrics = accepted.any(|media| media.contains("application/openmetrics-text"));
+    let media = if is_openmetrics { MEDIA } else { PLAIN_MEDIA };
+    Ok(([(header::CONTENT_TYPE, media)], families.encode(is_openmetrics)?))
 }
 
 fn of_tasks(s: &Shared, families: &mut Families) {
     for (task, result) in s.app.tasks.all() {
         let labels = vec![("task", task.to_string())];
         families.set("task_crashes", "How often the background task crashed since Mainstay started", &labels, result.panics as f64);
+        families.set_counter("task_panics", "Crashes of the background task", &labels, result.panics);
         if let Some((at, succeeded)) = result.last_run {
             families.set(
                 "task_last_run_successful",
@@ -89,8 +122,10 @@ fn of_tasks(s: &Shared, families: &mut Families) {
 async fn of_project(s: &Shared, project: &Project, families: &mut Families) -> Result<()> {
     let own = || vec![("project", project.name.to_string())];
     let paging = Paging { limit: ALL, cursor: None };
+    let hosts = mainstay_control::state::hosts::all(&s.app).await?;
     for view in clusters::list(&s.app, &project.id, false, &paging).await?.items {
         of_cluster(s, &own(), &view, families);
+        databases::add_cluster(s, &view, &hosts, families).await?;
     }
     let mut conn = s.app.store.read().await?;
     for storage in store::storages::list(&mut conn, &project.id).await? {
@@ -104,6 +139,9 @@ async fn of_project(s: &Shared, project: &Project, families: &mut Families) -> R
         let c = alert.condition;
         let labels = [own(), vec![("kind", c.kind.as_str().to_string()), ("object", c.object_name)]].concat();
         families.set("alert", "Open alerts", &labels, 1.0);
+        let labels = [labels, vec![("cluster", c.cluster_name.unwrap_or_default()), ("id", alert.id.to_string())]].concat();
+        let help = "When the open alert was raised, as a Unix timestamp";
+        families.set("alert_raised_timestamp_seconds", help, &labels, alert.raised_at.micros() as f64 / 1e6);
     }
     drop(conn);
     let stuck = Filter { project: Some(project.id.to_string()), status: Some(Status::Stuck), ..Filter::default() };
@@ -116,10 +154,9 @@ fn of_cluster(s: &Shared, own: &Labels, view: &ClusterView, families: &mut Famil
     let cluster = [own.clone(), vec![("cluster", view.cluster.name.to_string())]].concat();
     let serves = matches!(view.status, ClusterStatus::Running | ClusterStatus::Degraded);
     families.set("cluster_up", "Whether the cluster accepts client connections", &cluster, f64::from(serves));
-    if let Some(to) = view.recoverability.to {
-        let help = "Latest point in time that the cluster can be restored to, as a Unix timestamp";
-        families.set("cluster_recoverable_to_timestamp_seconds", help, &cluster, to.micros() as f64 / 1e6);
-    }
+    let recoverable_to = view.recoverability.to.map_or(0.0, |to| to.micros() as f64 / 1e6);
+    let help = "Latest point in time that the cluster can be restored to, as a Unix timestamp; 0 if there is none";
+    families.set("cluster_recoverable_to_timestamp_seconds", help, &cluster, recoverable_to);
     for node in &view.nodes {
         let role = if node.role == NodeRole::Primary { "primary" } else { "replica" };
         let labels = [cluster.clone(), vec![("node", node.node.name.clone()), ("role", role.into())]].concat();

@@ -4,6 +4,8 @@ use crate::{Result, node::Node};
 use async_trait::async_trait;
 use mainstay_model::workload::{DbSession, Largest, QueryStats};
 
+pub use mainstay_model::workload::Counters;
+
 #[async_trait]
 pub trait Workload: Send + Sync {
     /// Of clients: not those of Mainstay or of other nodes.
@@ -22,14 +24,4 @@ pub enum Statements {
     Recorded { all: Vec<QueryStats>, uptime_seconds: f64 },
     /// They are recorded with this `NAME=VALUE`, after a restart.
     Off { setting: &'static str },
-}
-
-/// Totals that only grow, until the server restarts.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Counters {
-    /// Transactions, statements or commands.
-    pub operations: u64,
-    pub cache_hits: u64,
-    pub cache_misses: u64,
-    pub evictions: Option<u64>,
 }

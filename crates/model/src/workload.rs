@@ -139,4 +139,47 @@ pub struct Rates {
     pub cache_hit_percent: Option<f64>,
     pub evictions_per_second: Option<f64>,
     pub data_bytes: Option<u64>,
+    /// Since the node's agent started. These never decrease, even if the server's own do.
+    #[serde(default)]
+    pub counters: Option<Counters>,
+}
+
+/// Totals of a server. They decrease when it restarts, or when a database is dropped. `None` is not counted by its engine.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Counters {
+    /// Transactions, statements or commands.
+    pub operations: u64,
+    pub cache_hits: u64,
+    pub cache_misses: u64,
+    pub evictions: Option<u64>,
+    pub expirations: Option<u64>,
+    pub rollbacks: Option<u64>,
+    pub deadlocks: Option<u64>,
+    pub lock_waits: Option<u64>,
+    pub temp_file_bytes: Option<u64>,
+    pub rejected_connections: Option<u64>,
+}
+
+impl Counters {
+    /// Adds what has grown between two readings. A total that decreased adds nothing.
+    pub fn plus_growth(self, before: Counters, now: Counters) -> Counters {
+        let add = |field: fn(&Counters) -> Option<u64>| -> Option<u64> {
+            let reading = field(&now)?;
+            let growth = reading.saturating_sub(field(&before).unwrap_or(reading));
+            Some(field(&self).unwrap_or(0).saturating_add(growth))
+        };
+        Counters {
+            operations: add(|c| Some(c.operations)).unwrap_or(0),
+            cache_hits: add(|c| Some(c.cache_hits)).unwrap_or(0),
+            cache_misses: add(|c| Some(c.cache_misses)).unwrap_or(0),
+            evictions: add(|c| c.evictions),
+            expirations: add(|c| c.expirations),
+            rollbacks: add(|c| c.rollbacks),
+            deadlocks: add(|c| c.deadlocks),
+            lock_waits: add(|c| c.lock_waits),
+            temp_file_bytes: add(|c| c.temp_file_bytes),
+            rejected_connections: add(|c| c.rejected_connections),
+        }
+    }
 }

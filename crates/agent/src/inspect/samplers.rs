@@ -115,9 +115,11 @@ impl Sampler {
         let (counters, now) = (workload.counters(node).await?, clock());
         let is_size_due = {
             let mut latest = lock(&self.latest);
+            let previous = latest.counters.map_or(counters, |(_, previous)| previous);
+            let grown = latest.rates.counters.unwrap_or_default().plus_growth(previous, counters);
             let before = latest.counters.replace((now, counters)).filter(|(at, _)| !is_due(Some(*at), now, STALE_SECONDS));
             let rates = before.and_then(|(at, before)| rates(before, counters, now.seconds_since(at))).unwrap_or_default();
-            latest.rates = Rates { data_bytes: latest.rates.data_bytes, ..rates };
+            latest.rates = Rates { data_bytes: latest.rates.data_bytes, counters: Some(grown), ..rates };
             is_due(latest.sized_at, now, SIZE_SECONDS)
         };
         if is_size_due {
@@ -160,6 +162,7 @@ fn rates(before: Counters, now: Counters, seconds: f64) -> Option<Rates> {
         cache_hit_percent: (hits + misses > 0.0).then(|| hits * 100.0 / (hits + misses)),
         evictions_per_second: now.evictions.zip(before.evictions).and_then(|(now, before)| per_second(now, before)),
         data_bytes: None,
+        counters: None,
     })
 }
 
@@ -169,10 +172,20 @@ mod tests {
 
     #[test]
     fn rates_are_unknown_after_a_restart_and_hits_without_reads() {
-        let counters = |operations, cache_hits, cache_misses| Counters { operations, cache_hits, cache_misses, evictions: None };
+        let counters = |operations, cache_hits, cache_misses| Counters { operations, cache_hits, cache_misses, ..Counters::default() };
         let busy = rates(counters(10, 10, 10), counters(40, 100, 20), 15.0).unwrap();
         assert_eq!((busy.operations_per_second, busy.cache_hit_percent, busy.evictions_per_second), (Some(2.0), Some(90.0), None));
         assert_eq!(rates(counters(10, 10, 10), counters(10, 10, 10), 15.0).unwrap().cache_hit_percent, None);
         assert_eq!(rates(counters(10, 10, 10), counters(5, 20, 20), 15.0), None);
+    }
+
+    #[test]
+    fn counters_keep_growing_after_a_restart_of_the_server() {
+        let reading = |total| Counters { operations: total, deadlocks: Some(total), ..Counters::default() };
+        let mut grown = Counters::default();
+        for (before, now, expected) in [(100, 100, 0), (100, 130, 30), (130, 4, 30), (4, 9, 35)] {
+            grown = grown.plus_growth(reading(before), reading(now));
+            assert_eq!(grown, reading(expected), "from {before} to {now}");
+        }
     }
 }

@@ -168,7 +168,7 @@ fn warnings(v: &ClusterView, hosts: &[Host]) -> Vec<String> {
     out
 }
 
-fn host_name<'a>(node: &mainstay_model::node::Node, hosts: &'a [Host]) -> &'a str {
+pub(crate) fn host_name<'a>(node: &mainstay_model::node::Node, hosts: &'a [Host]) -> &'a str {
     hosts.iter().find(|host| host.key() == node.host).map_or(UNKNOWN, |host| &host.name)
 }
 

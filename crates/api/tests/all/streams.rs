@@ -88,7 +88,16 @@ async fn monitoring_reads_what_there_is_with_a_token_or_from_here() {
     mainstay_control::tasks::supervisor::activate(&s.app, "tidy", async { Ok(()) }).await;
     let (status, media, text) = get(None, false).await;
     assert!(text.contains("mainstay_task_last_run_successful{task=\"tidy\"} 1.0\n"), "{text}");
-    assert!(status == 200 && media.starts_with("application/openmetrics-text"), "{status} {media}");
+    assert!(status == 200 && media.starts_with("text/plain; version=0.0.4"), "{status} {media}");
+    assert!(text.contains("# TYPE mainstay_task_panics_total counter\nmainstay_task_panics_total{"), "{text}");
+    assert!(
+        text.contains("mainstay_cluster_status{project=\"default\",cluster=\"shop\",engine=\"memo\",status=\"running\"} 1.0\n"),
+        "{text}"
+    );
+    let request = reqwest::Client::new().get(format!("{}/metrics", s.url)).header("accept", "application/openmetrics-text;version=1.0.0");
+    let openmetrics = request.send().await.unwrap();
+    assert!(openmetrics.headers()["content-type"].to_str().unwrap().starts_with("application/openmetrics-text"));
+    assert!(openmetrics.text().await.unwrap().contains("# TYPE mainstay_task_panics counter\nmainstay_task_panics_total{"));
     assert!(text.contains("mainstay_cluster_up{project=\"default\",cluster=\"shop\"} 1.0\n") && text.ends_with("# EOF\n"), "{text}");
     assert_eq!(get(None, true).await.0, 401, "a proxy speaks for anybody");
     assert_eq!(get(Some("mst_wrong"), false).await.0, 401);

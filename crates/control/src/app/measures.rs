@@ -2,7 +2,7 @@
 
 use crate::plan::metrics::{BUCKET_SECONDS, RECENT_SECONDS, Range, STEP_SECONDS, average, maximum, usage};
 use mainstay_drivers::runtime::ProcessorTime;
-use mainstay_model::{NodeId, Time, metrics::Bucket, node::Observed};
+use mainstay_model::{NodeId, Time, metrics::Bucket, node::Observed, workload::Counters};
 use mainstay_rpc::verbs::NodeMeasured;
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -54,6 +54,7 @@ pub struct Sample {
     read: Option<u64>,
     written: Option<u64>,
     host: Option<ProcessorTime>,
+    counters: Option<Counters>,
     /// In the order of [`SERIES`]. NaN is unknown, and so are rates without a previous measurement.
     values: [f32; SERIES.len()],
 }
@@ -89,6 +90,7 @@ impl Sample {
             read: usage.disk_read_bytes,
             written: usage.disk_written_bytes,
             host: host.processors,
+            counters: found.rates.counters,
             values,
         }
     }
@@ -245,6 +247,13 @@ impl Measures {
             return vec![];
         }
         SERIES.iter().zip(values).filter(|(_, v)| !v.is_nan()).map(|(name, v)| (*name, f64::from(*v))).collect()
+    }
+
+    /// The current counters of a node's server.
+    pub fn counters(&self, node: &NodeId, now: Time) -> Option<Counters> {
+        let nodes = self.lock();
+        let last = nodes.get(node)?.last.as_ref()?;
+        last.counters.filter(|_| now.seconds_since(last.at) <= self.longest_gap())
     }
 
     pub(crate) fn days_to_full(&self, node: &NodeId) -> Option<f64> {

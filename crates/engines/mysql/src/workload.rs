@@ -145,10 +145,23 @@ impl Workload for MariaDb {
     }
 
     async fn counters(&self, node: &Node) -> Result<Counters> {
-        let status = status(&mut admin(node).await?).await?;
+        // MySQL has no status variable for deadlocks.
+        const DEADLOCKS: &str = "SELECT COUNT FROM information_schema.INNODB_METRICS WHERE NAME = 'lock_deadlocks'";
+        let mut session = admin(node).await?;
+        let status = status(&mut session).await?;
+        let deadlocks = session.one("reading its statistics", DEADLOCKS).await?;
         let [operations, requests, cache_misses] = ["Questions", "Innodb_buffer_pool_read_requests", "Innodb_buffer_pool_reads"]
             .map(|name| status.get(name).copied().unwrap_or(0));
-        Ok(Counters { operations, cache_hits: requests.saturating_sub(cache_misses), cache_misses, evictions: None })
+        Ok(Counters {
+            operations,
+            cache_hits: requests.saturating_sub(cache_misses),
+            cache_misses,
+            rollbacks: status.get("Com_rollback").copied(),
+            deadlocks: deadlocks.parse().ok(),
+            lock_waits: status.get("Innodb_row_lock_waits").copied(),
+            rejected_connections: status.get("Connection_errors_max_connections").copied(),
+            ..Counters::default()
+        })
     }
 
     /// Each database is a directory.
@@ -165,8 +178,8 @@ impl Workload for MariaDb {
 }
 
 async fn status(session: &mut Session) -> Result<BTreeMap<String, u64>> {
-    const STATUS: &str =
-        "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Questions', 'Innodb_buffer_pool_read_requests', 'Innodb_buffer_pool_reads')";
+    const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Questions', 'Innodb_buffer_pool_read_requests',
+        'Innodb_buffer_pool_reads', 'Com_rollback', 'Innodb_row_lock_waits', 'Connection_errors_max_connections')";
     let rows = session.rows("reading its statistics", STATUS).await?;
     Ok(rows.into_iter().filter_map(pair).filter_map(|(name, value)| Some((name, value.parse().ok()?))).collect())
 }

@@ -127,11 +127,20 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
 
     /// Mainstay's own queries run in the database `postgres`.
     async fn counters(&self, node: &Node) -> Result<Counters> {
-        const TOTALS: &str = "SELECT sum(xact_commit + xact_rollback)::bigint, sum(blks_hit)::bigint, sum(blks_read)::bigint
+        const TOTALS: &str = "SELECT sum(xact_commit + xact_rollback)::bigint, sum(blks_hit)::bigint, sum(blks_read)::bigint,
+                                     sum(xact_rollback)::bigint, sum(deadlocks)::bigint, sum(temp_bytes)::bigint
                                 FROM pg_stat_database WHERE datname <> 'postgres'";
         let row = admin(node).await?.query_one(TOTALS, &[]).await.map_err(sql("reading its statistics"))?;
         let [operations, cache_hits, cache_misses] = [row.count(0)?, row.count(1)?, row.count(2)?].map(Option::unwrap_or_default);
-        Ok(Counters { operations, cache_hits, cache_misses, evictions: None })
+        Ok(Counters {
+            operations,
+            cache_hits,
+            cache_misses,
+            rollbacks: row.count(3)?,
+            deadlocks: row.count(4)?,
+            temp_file_bytes: row.count(5)?,
+            ..Counters::default()
+        })
     }
 
     async fn data_bytes(&self, node: &Node) -> Result<u64> {

@@ -129,7 +129,15 @@ impl Workload for RedisFamily {
         let info = admin(node).await?.info().await?;
         let [operations, cache_hits, cache_misses] =
             ["total_commands_processed", "keyspace_hits", "keyspace_misses"].map(|name| info.number(name).unwrap_or(0));
-        Ok(Counters { operations, cache_hits, cache_misses, evictions: info.number("evicted_keys") })
+        Ok(Counters {
+            operations,
+            cache_hits,
+            cache_misses,
+            evictions: info.number("evicted_keys"),
+            expirations: info.number("expired_keys"),
+            rejected_connections: info.number("rejected_connections"),
+            ..Counters::default()
+        })
     }
 
     async fn data_bytes(&self, node: &Node) -> Result<u64> {
