@@ -51,6 +51,12 @@ put_generated() {
   put 644 "$work/zsh" "$1/$2/_mainstay"
 }
 
+# Alert rules for Prometheus and a dashboard for Grafana.
+put_monitoring() {
+  local file
+  for file in packaging/monitoring/*; do put 644 "$file" "$1/${file##*/}"; done
+}
+
 # A script with the lines that several of them share.
 script() {
   sed -e '/^#STARTED#$/{' -e 'r packaging/started.sh' -e 'd' -e '}' "$1" | sed '/^ *# shellcheck/d' >"$work/script"
@@ -72,6 +78,7 @@ debian_package() {
   put 644 packaging/autoremove.conf "$root/etc/apt/apt.conf.d/01autoremove-mainstay"
   put 644 LICENSE "$root/usr/share/doc/mainstay/copyright"
   put 644 docs/run/running-as-a-service.md "$root/usr/share/doc/mainstay/running-as-a-service.md"
+  put_monitoring "$root/usr/share/mainstay/monitoring"
   put_generated "$root/usr/share" zsh/vendor-completions
   install -d -m 711 "$root/var/lib/mainstay"
   control=$(<packaging/deb/control)
@@ -98,6 +105,7 @@ archive() {
   put 644 packaging/mainstay.default "$root/mainstay.default"
   put 644 LICENSE "$root/LICENSE"
   put 644 docs/run/running-as-a-service.md "$root/running-as-a-service.md"
+  put_monitoring "$root/monitoring"
   put_generated "$root/share" zsh/site-functions
   (cd "$root" && find . -type f ! -name SHA256SUMS -print0 | sort -z | xargs -0 sha256sum >"$work/sums" && mv "$work/sums" SHA256SUMS)
   tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -C "$work" -c "$name" | gzip -n >"$file"

@@ -105,7 +105,7 @@ install_packages() {
   fi
   rm -f .setup.log
   if [ -d /run/systemd/system ]; then
-    for unit in redis-server valkey-server postgresql pgbouncer patroni keepalived; do
+    for unit in redis-server valkey-server postgresql pgbouncer patroni keepalived prometheus; do
       if printf '%s\n' "${packages[@]}" | grep -q "^${unit}"; then "${sudo[@]}" systemctl disable -q "$unit" 2>/dev/null || true; fi
     done
     if printf '%s\n' "${packages[@]}" | grep -qx openssh-server; then "${sudo[@]}" systemctl disable -q ssh 2>/dev/null || true; fi

@@ -46,6 +46,7 @@ mod pitr;
 mod places;
 mod plans;
 mod pooling;
+mod prometheus;
 mod proof;
 mod providers;
 mod proxies;
