@@ -22,6 +22,25 @@ groups:
           summary: Cluster {{ $labels.cluster }} does not serve clients.
           description: Run `mainstay cluster show {{ $labels.cluster }}` for the cause.
 
+      # Disks are left to Mainstay's own alerts, which come once for a disk instead of once for each node on it.
+      - alert: MainstayLimitNear
+        expr: mainstay_limit_used{limit!="disk"} / mainstay_limit_max > 0.8
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.node }} uses {{ $value | humanizePercentage }} of its limit for {{ $labels.limit }}.
+          description: Run `mainstay cluster show {{ $labels.cluster }}` for what helps.
+
+      - alert: MainstayLimitReached
+        expr: mainstay_limit_used{limit!="disk"} >= mainstay_limit_max
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Node {{ $labels.node }} has reached its limit for {{ $labels.limit }}, and refuses connections or writes.
+          description: Run `mainstay cluster show {{ $labels.cluster }}` for what helps.
+
       - alert: MainstayNoBackup
         expr: mainstay_cluster_recoverable_to_timestamp_seconds == 0
         for: 26h

@@ -65,3 +65,20 @@ tests:
         exp_samples:
           - { labels: '{kind="disk_full",severity="critical"}', value: 2 }
           - { labels: '{kind="run_missed",severity="warning"}', value: 1 }
+
+  - name: limits are near or reached
+    interval: 1m
+    input_series:
+      - { series: 'mainstay_limit_used{node="a",limit="connections"}', values: 100x20 }
+      - { series: 'mainstay_limit_max{node="a",limit="connections"}', values: 100x20 }
+      - { series: 'mainstay_limit_used{node="a",limit="sequence"}', values: 90x20 }
+      - { series: 'mainstay_limit_max{node="a",limit="sequence"}', values: 100x20 }
+      - { series: 'mainstay_limit_used{node="a",limit="memory"}', values: 50x20 }
+      - { series: 'mainstay_limit_max{node="a",limit="memory"}', values: 100x20 }
+    promql_expr_test:
+      - expr: count by (alertname, limit) (ALERTS{alertstate="firing",node="a"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="MainstayLimitNear",limit="connections"}', value: 1 }
+          - { labels: '{alertname="MainstayLimitNear",limit="sequence"}', value: 1 }
+          - { labels: '{alertname="MainstayLimitReached",limit="connections"}', value: 1 }
