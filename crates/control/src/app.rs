@@ -203,6 +203,8 @@ pub struct App {
     pub(crate) resumed: Mutex<HashMap<OperationId, Time>>,
     /// Since when a promotion would spread the primaries of a sharded cluster better.
     pub(crate) crowded: Mutex<HashMap<ClusterId, Time>>,
+    /// Notifications that were delivered while the store could not be written.
+    pub(crate) unsaved_deliveries: Mutex<Vec<mainstay_store::outbox::Delivery>>,
     pub crashes: crashes::Crashes,
     pub disks: disks::Disks,
     pub machines: machine::Machines,
@@ -297,6 +299,7 @@ impl App {
             census: Default::default(),
             resumed: Mutex::default(),
             crowded: Mutex::default(),
+            unsaved_deliveries: Mutex::default(),
             crashes: crashes::Crashes::default(),
             disks: disks::Disks::default(),
             machines: machine::Machines::default(),

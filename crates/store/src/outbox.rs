@@ -65,6 +65,14 @@ pub async fn head(conn: &mut AnyConnection, notifier: &NotifierId) -> Result<Opt
     row.as_ref().map(doc::read).transpose()
 }
 
+/// The same without these notices, which were delivered although their rows do not say so yet.
+pub async fn head_except(conn: &mut AnyConnection, notifier: &NotifierId, delivered: &[NoticeId]) -> Result<Option<Delivery>> {
+    let sql = "SELECT doc FROM outbox WHERE notifier = $1 AND status = 'pending' ORDER BY notice LIMIT $2";
+    let rows = sqlx::query(sql).bind(notifier.as_str()).bind(delivered.len() as i64 + 1).fetch_all(conn).await.map_err(error)?;
+    let pending: Vec<Delivery> = doc::read_all(&rows)?;
+    Ok(pending.into_iter().find(|delivery| !delivered.contains(&delivery.notice.id)))
+}
+
 pub async fn get(conn: &mut AnyConnection, notifier: &NotifierId, notice: &NoticeId) -> Result<Delivery> {
     let select = sqlx::query("SELECT doc FROM outbox WHERE notifier = $1 AND notice = $2").bind(notifier.as_str()).bind(notice.as_str());
     let row = select.fetch_optional(conn).await.map_err(error)?;

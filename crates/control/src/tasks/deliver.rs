@@ -1,17 +1,19 @@
 //! Delivers queued notifications, at least once.
 //!
 //! Each notifier has its own queue, so that a slow or broken one does not delay the others. A notification is marked as
-//! delivered afterwards. If Mainstay stops in between, it is sent again with the same ID.
+//! delivered afterwards. If Mainstay stops in between, it is sent again with the same ID. While the mark cannot be
+//! written, as on a full disk, the delivery is remembered in memory.
 
 use super::supervisor::{activate, catch_panic};
 use crate::{
     App,
+    app::lock,
     plan::delivery::{self, Next},
     requests::notifiers,
     state::alerts,
 };
 use mainstay_model::{
-    Error, Kind, NotifierId, Result,
+    Error, Kind, NoticeId, NotifierId, Result,
     alert::{AlertKind, Condition},
 };
 use mainstay_store::{
@@ -27,6 +29,8 @@ pub(super) const NAME: &str = "deliver";
 const PERIOD: Duration = Duration::from_secs(1);
 /// Longer than the time limit of any channel.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(60);
+/// How long a notifier waits after a failure that could not be recorded with its time for a retry.
+const UNRECORDED_RETRY: Duration = Duration::from_secs(30);
 /// How long finished notifications are kept.
 const REMEMBERED_DAYS: i64 = 14;
 const CLEARED_ALERTS_DAYS: i64 = 90;
@@ -89,15 +93,40 @@ async fn drain(app: Arc<App>, id: NotifierId) {
 
 /// Sends the notifier's next notification. `false` if there is none.
 async fn next(app: &App, id: &NotifierId) -> Result<bool> {
+    let unsaved = save_remembered(app, id).await;
     let (row, head) = {
         let mut conn = app.store.read().await?;
-        (store::notifiers::get(&mut conn, id).await?, store::outbox::head(&mut conn, id).await?)
+        (store::notifiers::get(&mut conn, id).await?, store::outbox::head_except(&mut conn, id, &unsaved).await?)
     };
     let Some(delivery) = head.filter(|_| is_due(app, &row)) else { return Ok(false) };
     let sent = tokio::time::timeout(GIVEN_UP_AFTER, notifiers::send(app, id, &delivery.notice)).await;
     let sent = sent.unwrap_or_else(|_| Err(Error::timed_out(format!("no result within {} s", GIVEN_UP_AFTER.as_secs()))));
-    note(app, delivery, sent).await?;
+    let is_delivered = sent.is_ok();
+    match note(app, delivery.clone(), sent).await {
+        Err(e) if e.kind != Kind::NotFound && is_delivered => {
+            tracing::warn!(inside = e.inside, "the delivery of message {} is saved later: {e}", delivery.notice.id);
+            lock(&app.unsaved_deliveries).push(delivery);
+        }
+        Err(e) if e.kind == Kind::NoSpace => {
+            tokio::time::sleep(UNRECORDED_RETRY).await;
+            return Err(e);
+        }
+        saved => saved?,
+    }
     Ok(true)
+}
+
+/// Saves the notifier's deliveries that are only in memory. Returns those that still are.
+async fn save_remembered(app: &App, id: &NotifierId) -> Vec<NoticeId> {
+    let remembered: Vec<Delivery> = lock(&app.unsaved_deliveries).iter().filter(|d| d.notifier == *id).cloned().collect();
+    let mut unsaved = vec![];
+    for delivery in remembered {
+        match note(app, delivery.clone(), Ok(String::new())).await {
+            Err(e) if e.kind != Kind::NotFound => unsaved.push(delivery.notice.id),
+            _ => lock(&app.unsaved_deliveries).retain(|other| *other != delivery),
+        }
+    }
+    unsaved
 }
 
 async fn note(app: &App, mut delivery: Delivery, sent: Result<String>) -> Result<()> {
