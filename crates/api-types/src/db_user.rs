@@ -27,3 +27,15 @@ pub struct CreateDatabase {
     /// Name of the database.
     pub name: String,
 }
+
+/// Deletion of a database.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DeleteDatabase {
+    /// Name of the database, as confirmation.
+    #[serde(default)]
+    pub confirm: Option<String>,
+    /// Do not back up the cluster first, for example because the disk has no room for a backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_backup: bool,
+}

@@ -12,7 +12,10 @@ const ROWS: &[(&str, &str)] = &[
     ("uploadDump", "The dump is deleted when its migration ends."),
     ("createDbUser", "When the operation has succeeded, the user's `credentials` have the password and the connection URL."),
     ("deleteDbUser", "In PostgreSQL, the cluster's user becomes the owner of the user's tables."),
-    ("deleteDatabase", "Backs up the cluster first. The database in the cluster's connection URL cannot be deleted."),
+    (
+        "deleteDatabase",
+        "Backs up the cluster first, unless `skip_backup` is set. The database in the cluster's connection URL cannot be deleted.",
+    ),
     ("deleteSlot", "The consumer of the slot misses the changes that it has not read yet."),
     ("listDbSessions", "Viewers get no query texts."),
     ("showTopQueries", "Figures are kept for 7 days. Viewers get no query texts."),

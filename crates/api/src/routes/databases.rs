@@ -27,7 +27,10 @@ pub fn routes() -> Noun {
     Noun::new("databases")
         .route(Endpoint::new(Get, "/clusters/{id}/databases", "listDatabases", "List databases", VIEWER).list::<dto::Database>(), list)
         .route(verb(Post, "/clusters/{id}/databases", "createDatabase", "Create a database").body::<dto::CreateDatabase>(), create)
-        .route(verb(Delete, "/clusters/{id}/databases/{database}", "deleteDatabase", "Delete a database").body::<dto::Confirm>(), delete)
+        .route(
+            verb(Delete, "/clusters/{id}/databases/{database}", "deleteDatabase", "Delete a database").body::<dto::DeleteDatabase>(),
+            delete,
+        )
         .route(
             Endpoint::new(Get, "/clusters/{id}/slots", "listSlots", "List replication slots", VIEWER).list::<dto::ReplicationSlot>(),
             slots,
@@ -48,22 +51,27 @@ async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) -> Answer {
         let would = Would::of::<SetDatabase>(format!("database {} is created in {}", shown(&b.name), cluster.name));
         return would.without(&["back_up", "delete"]).locking(cluster.id.as_str()).planned(s).await;
     }
-    accepted(s, &db_users::set_database(&s.app, &on.caller.actor, &cluster, &b.name, true, None).await?, None).await
+    accepted(s, &db_users::create_database(&s.app, &on.caller.actor, &cluster, &b.name).await?, None).await
 }
 
-async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::Confirm>) -> Answer {
+async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::DeleteDatabase>) -> Answer {
     let (s, cluster) = (&on.shared, on.cluster().await?);
     let (database, users) = db_users::removable_database(&s.app, &cluster, &name).await?;
     if on.is_dry_run() {
         let size = database.size_bytes.map(|bytes| format!(" ({})", about(bytes))).unwrap_or_default();
         let would =
-            Would::of::<SetDatabase>(format!("database {}{size} of {} is deleted; its connections are closed", shown(&name), cluster.name))
+            Would::of::<SetDatabase>(format!("database {}{size} of {} is deleted; its connections are closed", shown(&name), cluster.name));
+        let would = match b.skip_backup {
+            true => would.without(&["back_up"]).warning(vec!["no backup is made: what was written since the last backup is lost".into()]),
+            false => would
                 .also(format!("the cluster is backed up first; that backup is kept for {} days", s.app.options.final_backup_days))
-                .warning(vec!["what is written to the database during that backup may be missing from it".into()])
-                .warning(users.iter().map(|user| format!("user {} is limited to this database", shown(user))).collect());
+                .warning(vec!["what is written to the database during that backup may be missing from it".into()]),
+        };
+        let would = would.warning(users.iter().map(|user| format!("user {} is limited to this database", shown(user))).collect());
         return would.without(&["create"]).locking(cluster.id.as_str()).planned(s).await;
     }
-    accepted(s, &db_users::set_database(&s.app, &on.caller.actor, &cluster, &name, false, b.confirm.as_deref()).await?, None).await
+    let operation = db_users::delete_database(&s.app, &on.caller.actor, &cluster, &name, b.skip_backup, b.confirm.as_deref()).await?;
+    accepted(s, &operation, None).await
 }
 
 async fn slots(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {

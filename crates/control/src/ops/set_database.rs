@@ -16,13 +16,15 @@ pub struct State {
     pub name: String,
     pub wanted: bool,
     pub backup: Option<BackupId>,
+    #[serde(default)]
+    pub skips_backup: bool,
 }
 
 steps! {
     enum Steps {
         Create = Step::effect("create", "Create the database", Undo::Nothing("clients may have written to it already")).no_return(),
         BackUp = Step::effect("back_up", "Back up the cluster", Undo::Nothing("a good backup stays")),
-        Delete = Step::effect("delete", "Delete the database", Undo::Nothing("the backup has it")).no_return(),
+        Delete = Step::effect("delete", "Delete the database", Undo::Nothing("only a backup has it")).no_return(),
     }
 }
 
@@ -39,7 +41,8 @@ impl Operation for SetDatabase {
         match Steps::named(step)? {
             Steps::BackUp => {
                 let (why, days) = (format!("before database {} was deleted", shown(&s.name)), Some(cx.world.options.final_backup_days));
-                s.backup = Some(child_backup::child(cx, &s.cluster, "safety", BackupKind::PreRestore, why, days, ReadFrom::Primary).await?);
+                let made = child_backup::child(cx, &s.cluster, "safety", BackupKind::PreRestore, why, days, ReadFrom::Primary).await;
+                s.backup = Some(made.map_err(|e| e.with_hint("to delete the database without a backup, add --skip-backup"))?);
                 Ok(())
             }
             Steps::Create | Steps::Delete => {
@@ -50,7 +53,11 @@ impl Operation for SetDatabase {
     }
 
     fn needs(&self, step: &str, s: &State) -> bool {
-        matches!(Steps::named(step), Ok(Steps::Create)) == s.wanted
+        match Steps::named(step) {
+            Ok(Steps::Create) => s.wanted,
+            Ok(Steps::BackUp) => !s.wanted && !s.skips_backup,
+            _ => !s.wanted,
+        }
     }
 
     fn gives_way(&self, _: bool) -> bool {

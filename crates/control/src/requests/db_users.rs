@@ -116,19 +116,22 @@ pub async fn removable_database(app: &App, cluster: &Cluster, name: &str) -> Res
     Ok((found.clone(), users.map(|user| user.name).collect()))
 }
 
-pub async fn set_database(
+pub async fn create_database(app: &App, by: &Actor, cluster: &Cluster, name: &str) -> Result<OperationId> {
+    let state = set_database::State { cluster: cluster.id.clone(), name: name.into(), wanted: true, backup: None, skips_backup: false };
+    submit::<SetDatabase>(app, by, cluster, &state).await
+}
+
+pub async fn delete_database(
     app: &App,
     by: &Actor,
     cluster: &Cluster,
     name: &str,
-    wanted: bool,
+    skips_backup: bool,
     confirm: Option<&str>,
 ) -> Result<OperationId> {
-    if !wanted {
-        app::confirmed(confirm, name)?;
-    }
-    submit::<SetDatabase>(app, by, cluster, &set_database::State { cluster: cluster.id.clone(), name: name.into(), wanted, backup: None })
-        .await
+    app::confirmed(confirm, name)?;
+    let state = set_database::State { cluster: cluster.id.clone(), name: name.into(), wanted: false, backup: None, skips_backup };
+    submit::<SetDatabase>(app, by, cluster, &state).await
 }
 
 pub async fn slots(app: &App, cluster: &Cluster) -> Result<Vec<ReplicationSlot>> {

@@ -69,7 +69,11 @@ impl Story for User {
 pub struct Database(pub Shop, pub bool);
 
 async fn set_database(app: &App, wanted: bool) -> Result<OperationId> {
-    db_users::set_database(app, &somebody(), &cluster(app, "shop").await?, NAME, wanted, Some(NAME)).await
+    let shop = cluster(app, "shop").await?;
+    match wanted {
+        true => db_users::create_database(app, &somebody(), &shop, NAME).await,
+        false => db_users::delete_database(app, &somebody(), &shop, NAME, false, Some(NAME)).await,
+    }
 }
 
 #[async_trait(?Send)]

@@ -23,7 +23,16 @@ pub enum DatabaseVerb {
     List(Of),
     /// Back up the cluster, then delete a database
     #[command(after_help = "Open connections to the database are closed.\n\nExample:\n  mainstay database delete shop reports")]
-    Delete(OneDatabase),
+    Delete(DeleteDatabase),
+}
+
+#[derive(Debug, Args)]
+pub struct DeleteDatabase {
+    #[command(flatten)]
+    pub one: OneDatabase,
+    /// Delete without a backup, for example on a full disk
+    #[arg(long)]
+    pub skip_backup: bool,
 }
 
 #[derive(Debug, Args)]

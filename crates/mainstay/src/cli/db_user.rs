@@ -2,7 +2,7 @@
 
 use super::cluster;
 use crate::{
-    args::db_user::{Create, DatabaseVerb, OneDatabase, OneUser, Slots, UserVerb},
+    args::db_user::{Create, DatabaseVerb, DeleteDatabase, OneDatabase, OneUser, Slots, UserVerb},
     exit::{Exit, Outcome},
     output::{Row, bytes, local, note, or_dash, yes_no},
     session::{Ask, Session, nothing},
@@ -18,14 +18,15 @@ pub async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
             let Some(_) = s.perform(Ask::post(path(&cluster), &CreateDatabase { name: database })).await? else { return Ok(Exit::Done) };
             cluster
         }
-        DatabaseVerb::Delete(OneDatabase { cluster, database }) => {
-            let ask = Ask::delete(format!("{}/{}", path(&cluster), segment(&database)), &Confirm { confirm: Some(database.clone()) });
+        DatabaseVerb::Delete(DeleteDatabase { one: OneDatabase { cluster, database }, skip_backup }) => {
+            let body = mainstay_api_types::DeleteDatabase { confirm: Some(database.clone()), skip_backup };
+            let ask = Ask::delete(format!("{}/{}", path(&cluster), segment(&database)), &body);
             s.confirm_warned(&ask, &database).await?;
             let Some(done) = s.perform(ask).await? else { return Ok(Exit::Done) };
-            note(format!(
-                "database {database} deleted; backup {} still has it: see `mainstay restore extract --help`",
-                cluster::id_in(&done, "backup", "")
-            ));
+            note(match done.output["backup"].as_str() {
+                Some(backup) => format!("database {database} deleted; backup {backup} still has it: see `mainstay restore extract --help`"),
+                None => format!("database {database} deleted without a backup"),
+            });
             cluster
         }
     };
