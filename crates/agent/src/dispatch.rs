@@ -147,6 +147,8 @@ table! {
     Disks => disks,
     KeepReserve => keep_reserve,
     GiveReserve => give_reserve,
+    MeasureDiskUse => measure_disk_use,
+    LimitDiskUse => limit_disk_use,
     OpenConsole => open_console,
     TellConsole => tell_console,
     InterruptConsole => interrupt_console,

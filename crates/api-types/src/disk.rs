@@ -1,5 +1,6 @@
 //! Disks.
 
+pub use mainstay_model::disk::DiskUseKind;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -23,6 +24,43 @@ pub struct Disk {
     pub clusters: Vec<String>,
     /// Names of the backup storages on this disk.
     pub storages: Vec<String>,
+    /// What the clusters keep on this disk besides their databases, largest first. `null` if the host does not tell.
+    #[serde(default)]
+    pub uses: Option<Vec<DiskUse>>,
+}
+
+/// Space that a node takes for something other than its databases.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct DiskUse {
+    /// Name of the cluster.
+    pub cluster: String,
+    /// Name of the node.
+    pub node: String,
+    /// What takes the space.
+    pub kind: DiskUseKind,
+    /// Size in bytes.
+    pub bytes: u64,
+    /// The command that frees the space.
+    pub command: String,
+}
+
+/// Request to free disk space of a cluster.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FreeDiskSpace {
+    /// Also delete the data that restores, upgrades and failovers have replaced. They cannot be undone after that.
+    #[serde(default)]
+    pub replaced_data: bool,
+    /// Name of the cluster, as confirmation. Required with `replaced_data`.
+    #[serde(default)]
+    pub confirm: Option<String>,
+}
+
+/// Result of freeing disk space of a cluster.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct FreedDiskSpace {
+    /// Freed space in bytes, of all nodes.
+    pub bytes: u64,
 }
 
 /// Result of releasing the reserved disk space.

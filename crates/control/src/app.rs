@@ -207,6 +207,8 @@ pub struct App {
     pub(crate) unsaved_deliveries: Mutex<Vec<mainstay_store::outbox::Delivery>>,
     pub crashes: crashes::Crashes,
     pub disks: disks::Disks,
+    /// When the limits of logs and temporary files were last applied on each host.
+    pub(crate) limit_rounds: Mutex<HashMap<Option<mainstay_model::HostId>, crate::plan::disk_use::LimitRound>>,
     pub machines: machine::Machines,
     /// What nodes used in the last hour.
     pub measures: measures::Measures,
@@ -302,6 +304,7 @@ impl App {
             unsaved_deliveries: Mutex::default(),
             crashes: crashes::Crashes::default(),
             disks: disks::Disks::default(),
+            limit_rounds: Mutex::default(),
             machines: machine::Machines::default(),
             measures: measures::Measures::default(),
             traffic: Default::default(),

@@ -12,6 +12,7 @@ pub mod background;
 mod backups;
 pub mod browse;
 pub mod console;
+pub mod disk_limits;
 mod edition;
 pub mod endpoint;
 pub mod engine;

@@ -188,6 +188,7 @@ const VERBS: &[&str] = &[
     "host remove db2 --yes",
     "host replace db2 db4 --yes",
     "disk list",
+    "disk free abc --replaced-data --yes",
     "disk release --yes",
     "operation list",
     "operation show op",

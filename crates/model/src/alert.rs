@@ -49,6 +49,8 @@ pub enum AlertKind {
     DiskCritical,
     /// A disk is full.
     DiskFull,
+    /// A disk was almost full, so Mainstay deleted logs or replaced data that were still of use, or cancelled a query.
+    SpaceReclaimed,
     /// CPU usage is high for a long time.
     CpuHigh,
     /// Memory usage is high for a long time.
@@ -125,6 +127,7 @@ impl AlertKind {
             AlertKind::DiskFilling => "disk_filling",
             AlertKind::DiskCritical => "disk_critical",
             AlertKind::DiskFull => "disk_full",
+            AlertKind::SpaceReclaimed => "space_reclaimed",
             AlertKind::CpuHigh => "cpu_high",
             AlertKind::MemoryHigh => "memory_high",
             AlertKind::ReplicationLag => "replication_lag",

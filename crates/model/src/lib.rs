@@ -16,6 +16,7 @@ pub mod console;
 pub mod contents;
 pub mod credentials;
 pub mod db_user;
+pub mod disk;
 pub mod drill;
 pub mod engine;
 pub mod error;

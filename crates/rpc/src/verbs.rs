@@ -45,6 +45,7 @@ macro_rules! verbs {
 mod backup;
 mod builds;
 mod console;
+mod disk;
 mod endpoint;
 mod failover;
 mod host;
@@ -60,8 +61,8 @@ mod users;
 mod wal;
 
 pub use {
-    backup::*, builds::*, console::*, endpoint::*, failover::*, host::*, inspect::*, migration::*, node::*, recovery::*, restore::*,
-    shards::*, upgrade::*, users::*, wal::*,
+    backup::*, builds::*, console::*, disk::*, endpoint::*, failover::*, host::*, inspect::*, migration::*, node::*, recovery::*,
+    restore::*, shards::*, upgrade::*, users::*, wal::*,
 };
 
 /// The verbs that a dry run may ask: they change nothing.
@@ -92,6 +93,7 @@ pub const READ_ONLY: &[&str] = &[
     ListSlots::NAME,
     ListSnapshots::NAME,
     Measure::NAME,
+    MeasureDiskUse::NAME,
     NameAccounts::NAME,
     NodeUsage::NAME,
     PlanUpgrade::NAME,
@@ -111,6 +113,7 @@ pub fn since(verb: &str) -> u32 {
         CheckAssertions::NAME | CountDatabase::NAME | MaskBeside::NAME | Reindex::NAME | VerifySource::NAME => 2,
         HoldLog::NAME | InstallEtcd::NAME | ReplicasData::NAME | ResumeLog::NAME | SetWatch::NAME | TakeOwnUser::NAME => 2,
         verb if [builds::NAMES, inspect::NAMES, shards::NAMES, users::NAMES].iter().any(|names| names.contains(&verb)) => 2,
+        verb if disk::NAMES.contains(&verb) => 3,
         _ => 1,
     }
 }
@@ -119,6 +122,7 @@ pub fn since(verb: &str) -> u32 {
 pub fn all() -> Vec<&'static str> {
     [
         host::NAMES,
+        disk::NAMES,
         builds::NAMES,
         node::NAMES,
         failover::NAMES,

@@ -60,9 +60,7 @@ pub async fn add(conn: &mut AnyConnection, notifier: &NotifierId, notice: &Notic
 
 /// What is to be delivered next.
 pub async fn head(conn: &mut AnyConnection, notifier: &NotifierId) -> Result<Option<Delivery>> {
-    let sql = "SELECT doc FROM outbox WHERE notifier = $1 AND status = 'pending' ORDER BY notice LIMIT 1";
-    let row = sqlx::query(sql).bind(notifier.as_str()).fetch_optional(conn).await.map_err(error)?;
-    row.as_ref().map(doc::read).transpose()
+    head_except(conn, notifier, &[]).await
 }
 
 /// The same without these notices, which were delivered although their rows do not say so yet.

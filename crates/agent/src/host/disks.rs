@@ -5,6 +5,7 @@ use crate::{
     agent::{Act, Agent},
     host::files::{at, blocking},
 };
+use mainstay_drivers::disk_limits::Space;
 use mainstay_model::{NodeId, Result};
 use mainstay_rpc::verbs::{Disk, Disks, Done, GiveReserve, Given, KeepReserve};
 use rustix::fs::{FallocateFlags, fallocate};
@@ -20,6 +21,9 @@ use std::{
 const WAIT: Duration = Duration::from_secs(5);
 const LEAST_RESERVE: u64 = 32 << 20;
 const MOST_RESERVE: u64 = 256 << 20;
+/// How much of the reserve is released at a time, and in all, so that Mainstay can delete something by itself.
+const SPACE_TO_DELETE: u64 = 2 << 20;
+const MOST_TO_DELETE: u64 = 16 << 20;
 /// Space is reserved if more than this part of the disk is free.
 const FREE_PART: f64 = 0.3;
 
@@ -72,11 +76,11 @@ impl Agent {
 
     pub(crate) async fn keep_reserve(&self, _: KeepReserve, _: &Act) -> Result<Done> {
         let file = self.reserve();
-        if file.exists() {
+        let host = self.parts.runtime.host(&self.parts.data_dir).await?;
+        let wanted = wanted_reserve(host.disk_total_bytes);
+        if file.metadata().is_ok_and(|found| found.len() >= wanted) {
             return Ok(Done {});
         }
-        let host = self.parts.runtime.host(&self.parts.data_dir).await?;
-        let wanted = (host.disk_total_bytes / 100).clamp(LEAST_RESERVE, MOST_RESERVE);
         let is_free = host.disk_free_bytes.saturating_sub(wanted) as f64 > host.disk_total_bytes as f64 * FREE_PART;
         if is_free {
             blocking(move || keep(&file, wanted)).await?;
@@ -88,6 +92,22 @@ impl Agent {
         let file = self.reserve();
         blocking(move || give(&file, verb.bytes).map(|bytes| Given { bytes })).await
     }
+
+    /// Deleting logs or replaced data needs some space itself. On a full disk it comes from the reserve, of which most is left
+    /// for the user unless the user has asked.
+    pub(crate) async fn make_room_to_delete(&self, is_asked_for: bool) -> Result<()> {
+        let file = self.reserve();
+        let space = Space::from(&self.parts.runtime.host(&self.parts.data_dir).await?);
+        let may_take = is_asked_for || kept(&file) + MOST_TO_DELETE > wanted_reserve(space.total_bytes);
+        if space.is_full() && may_take {
+            blocking(move || give(&file, Some(SPACE_TO_DELETE))).await?;
+        }
+        Ok(())
+    }
+}
+
+fn wanted_reserve(total_bytes: u64) -> u64 {
+    (total_bytes / 100).clamp(LEAST_RESERVE, MOST_RESERVE)
 }
 
 /// The mount points of these paths. Missing paths are ignored.
@@ -108,11 +128,7 @@ fn kept(file: &Path) -> u64 {
 
 /// Allocates real blocks, as an empty file would free nothing.
 fn keep(file: &Path, bytes: u64) -> Result<()> {
-    let reserve = match OpenOptions::new().write(true).create_new(true).mode(0o600).open(file) {
-        Ok(reserve) => reserve,
-        Err(e) if e.kind() == ErrorKind::AlreadyExists => return Ok(()),
-        Err(e) => return Err(at(file, e)),
-    };
+    let reserve = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(file).map_err(|e| at(file, e))?;
     if let Err(e) = fallocate(&reserve, FallocateFlags::empty(), 0, bytes) {
         // Not supported by some file systems, and part of it would not help.
         tracing::debug!("no space is kept aside in {}: {e}", file.display());
@@ -151,7 +167,8 @@ mod tests {
             assert_eq!(kept(&file), 4 << 20);
         }
         assert_eq!((give(&file, Some(1 << 20)).unwrap(), kept(&file)), (1 << 20, 3 << 20));
-        assert_eq!((give(&file, None).unwrap(), file.exists()), (3 << 20, false));
+        keep(&file, 4 << 20).unwrap();
+        assert_eq!((give(&file, None).unwrap(), file.exists()), (4 << 20, false));
     }
 
     #[test]

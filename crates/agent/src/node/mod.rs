@@ -2,6 +2,7 @@
 
 mod attached;
 pub mod consoles;
+mod disk_use;
 pub mod extensions;
 pub mod health;
 pub mod heartbeat;

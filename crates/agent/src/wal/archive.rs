@@ -2,8 +2,8 @@
 //! spool. From there it is stored in parts, in the same repositories as the backups. The process continues while the
 //! agent is stopped.
 //!
-//! If a storage does not respond, the spool grows up to a limit. Then the oldest WAL is deleted, which leaves a gap in
-//! that storage's archive. The engine limits the WAL that the database itself keeps.
+//! If a storage does not respond, the spool grows up to a limit, or until the disk is almost full. Then the oldest WAL is
+//! deleted, which leaves a gap in that storage's archive. The engine limits the WAL that the database itself keeps.
 
 use crate::{
     agent::{Act, Agent},
@@ -23,7 +23,7 @@ use mainstay_drivers::{
     storage::{Entry, EntryKind, Keep, LOG, Source, Storage},
     wal_archive::{COUNT, FIRST, FROM, LAST, LINE, PIECES, Piece, UNTIL, WalArchive},
 };
-use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, Time, backup::Facts, node::Position};
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, Time, backup::Facts};
 use mainstay_rpc::verbs::{Deleted, Done, KeepLog, KeptLog, ReleaseLog, StoreLog, StoredLog};
 use std::{
     fs::File,
@@ -54,7 +54,7 @@ impl Agent {
         let segments = self.wal_archive(&verb.plan.engine)?;
         let spool = self.keeping(&verb, &node, segments).await?;
         let reach = segments.reach(&node, &spool).await?;
-        trim(segments, &spool, &reach.position, verb.trim_before, verb.limit_bytes)?;
+        trim(segments, &spool, reach.position.bytes, verb.trim_before, verb.limit_bytes)?;
         Ok(KeptLog { position: reach.position, at: reach.at, broken: reach.broken, spool_bytes: size(&spool)? })
     }
 
@@ -191,8 +191,8 @@ async fn remove(storage: &dyn Storage, verb: &StoreLog) -> Option<Deleted> {
 
 /// Deletes WAL that all storages have, then the oldest if the spool is still too large. The newest file stays, as the
 /// process continues from it.
-fn trim(segments: &dyn WalArchive, spool: &Path, reach: &Position, before: u64, limit_bytes: u64) -> Result<()> {
-    let pieces: Vec<Piece> = segments.pieces(spool, 0, reach.bytes)?.into_iter().filter(|p| p.range.is_some()).collect();
+pub(crate) fn trim(segments: &dyn WalArchive, spool: &Path, reach: u64, before: u64, limit_bytes: u64) -> Result<()> {
+    let pieces: Vec<Piece> = segments.pieces(spool, 0, reach)?.into_iter().filter(|p| p.range.is_some()).collect();
     let mut total: u64 = pieces.iter().map(|p| p.size).sum();
     for piece in pieces.iter().take(pieces.len().saturating_sub(1)) {
         let (_, end) = piece.range.unwrap_or_default();

@@ -110,6 +110,7 @@ const ROWS: &[(&str, &str)] = &[
     ("patchSettings", "Some parameters take effect after the next restart."),
     ("undeleteCluster", "Restores a cluster from the recycle bin with the data of its latest good backup."),
     ("listDisks", "Disks that hold clusters or backup storages of the project."),
+    ("freeDiskSpace", "Deletes the WAL or binary logs of running nodes that no replica, WAL archive or consumer of changes needs."),
     ("releaseReserve", "Mainstay reserves some disk space that you can release when a disk is full."),
     ("listEngines", "Shows which versions are installed and how to install others."),
     (

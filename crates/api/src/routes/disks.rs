@@ -3,29 +3,45 @@
 use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
-    body::Query,
-    endpoint::{Endpoint, Noun, OPERATOR, VIEWER},
+    body::{Json as Body, Query},
+    endpoint::{ADMIN, Endpoint, Noun, OPERATOR, VIEWER},
     problem::Answer,
-    routes::answers::part,
+    routes::{answers::part, on_cluster::find},
     shared::Shared,
 };
-use axum::{Extension, Json, extract::State, response::IntoResponse};
+use axum::{
+    Extension, Json,
+    extract::{Path, State},
+    response::IntoResponse,
+};
 use mainstay_api_types as dto;
 use mainstay_control::{
-    plan::disk::{DiskUsage, Tenant, percent},
-    requests::disks,
+    plan::{
+        disk::{DiskUsage, Tenant, percent},
+        disk_use::command,
+    },
+    requests::{
+        disk_use::{self, DiskUse},
+        disks,
+    },
 };
 
 pub fn routes() -> Noun {
-    Noun::new("disks").route(Endpoint::new(Get, "/disks", "listDisks", "List disks", VIEWER).list::<dto::Disk>(), list).route(
-        // Not a POST: it would first be recorded in the store, for which there may be no space.
-        Endpoint::new(Delete, "/disks/reserve", "releaseReserve", "Release the reserved disk space", OPERATOR)
-            .reply::<dto::ReleasedReserve>(),
-        release,
-    )
+    // Not POST requests: they would first be recorded in the store, for which there may be no space.
+    let release_route = Endpoint::new(Delete, "/disks/reserve", "releaseReserve", "Release the reserved disk space", OPERATOR);
+    let free_route = Endpoint::new(Delete, "/clusters/{id}/disk-use", "freeDiskSpace", "Free disk space of a cluster", ADMIN);
+    Noun::new("disks")
+        .route(Endpoint::new(Get, "/disks", "listDisks", "List disks", VIEWER).list::<dto::Disk>(), list)
+        .route(release_route.reply::<dto::ReleasedReserve>(), release)
+        .route(free_route.body::<dto::FreeDiskSpace>().reply::<dto::FreedDiskSpace>().checked(), free)
 }
 
-fn view((usage, tenant): (DiskUsage, Tenant)) -> dto::Disk {
+fn use_view(found: DiskUse) -> dto::DiskUse {
+    let command = command(found.kind, &found.cluster);
+    dto::DiskUse { cluster: found.cluster, node: found.node, kind: found.kind, bytes: found.bytes, command }
+}
+
+fn view(usage: DiskUsage, tenant: Tenant, uses: Option<Vec<DiskUse>>) -> dto::Disk {
     dto::Disk {
         path: usage.disk.path.display().to_string(),
         total_bytes: usage.disk.total_bytes,
@@ -35,15 +51,30 @@ fn view((usage, tenant): (DiskUsage, Tenant)) -> dto::Disk {
         reserve_bytes: usage.disk.reserve_bytes,
         clusters: tenant.clusters.into_iter().map(|(_, name)| name).collect(),
         storages: tenant.storages,
+        uses: uses.map(|uses| uses.into_iter().map(use_view).collect()),
     }
 }
 
 async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
-    let items: Vec<dto::Disk> = disks::of_project(&s.app, &c.project.id).await?.into_iter().map(view).collect();
+    let mut items: Vec<dto::Disk> = vec![];
+    for (usage, tenant) in disks::of_project(&s.app, &c.project.id).await? {
+        let uses = disk_use::on_disk(&s.app, &usage.disk, &tenant).await?;
+        items.push(view(usage, tenant, uses));
+    }
     Ok(part(&q, items, |d| &d.path)?.into_response())
 }
 
 async fn release(State(s): State<Shared>, Extension(c): Extension<Caller>) -> Answer {
     c.on("disk", "reserve", "reserve");
     Ok(Json(dto::ReleasedReserve { bytes: disks::release(&s.app, None).await? }).into_response())
+}
+
+async fn free(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    Body(b): Body<dto::FreeDiskSpace>,
+) -> Answer {
+    let bytes = disk_use::free(&s.app, &find(&s, &c, &id).await?, b.replaced_data, b.confirm.as_deref()).await?;
+    Ok(Json(dto::FreedDiskSpace { bytes }).into_response())
 }

@@ -135,7 +135,7 @@ fn the_table_says_what_was_agreed() {
         (
             Need::Role(Role::Admin),
             "createDbUser showDbUserCredentials rotateDbUser disableDbUser enableDbUser deleteDbUser createDatabase deleteDatabase \
-             deleteSlot browseData browseRows resizeCluster setShards",
+             deleteSlot freeDiskSpace browseData browseRows resizeCluster setShards",
         ),
         (Need::Open, "signIn lookAtLink acceptLink"),
         (Need::Administrator, "listUsers showUser patchUser deleteUser createPasswordLink createFirstLink createProject addMember"),

@@ -13,6 +13,7 @@ pub mod db_users;
 pub mod deletions;
 pub mod delivery;
 pub mod disk;
+pub mod disk_use;
 pub mod drift;
 pub mod drill;
 pub mod failover;

@@ -10,6 +10,7 @@ pub mod clusters;
 pub mod coordination;
 pub mod copies;
 pub mod db_users;
+pub mod disk_use;
 pub mod disks;
 pub mod drills;
 pub mod engines;

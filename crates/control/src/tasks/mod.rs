@@ -6,6 +6,7 @@ pub mod bring_back;
 pub mod check_storages;
 pub mod damage;
 pub mod deliver;
+pub mod disk_use;
 pub mod drill;
 pub mod etcd;
 pub mod expire;
@@ -101,6 +102,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("hosts", Duration::from_secs(1), |app| async move { hosts::all(&app).await });
     tasks.every("leaders", Duration::from_secs(1), |app| async move { failover(&app).await });
     tasks.every("unreachable_hosts", Duration::from_secs(1), |app| async move { host_alerts::unreachable(&app).await });
+    tasks.every("disk_use", Duration::from_secs(1), |app| async move { disk_use::all(&app).await });
     tasks.every("watchers", Duration::from_secs(2), |app| async move { first_host::appoint_watchers(&app).await });
     tasks.every("resume_stuck", Duration::from_secs(5), |app| async move { resume_stuck::all(&app).await });
     tasks.every("unknown_nodes", Duration::from_secs(30), |app| async move { host_alerts::unknown_nodes(&app).await });
@@ -127,6 +129,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("refresh", Duration::from_secs(60), |app| async move { refresh::all(&app).await });
     tasks.every("expire_wal", Duration::from_secs(600), |app| async move { archive_wal::expire(&app).await });
     tasks.every("tidy", Duration::from_secs(600), |app| async move { tidy::all(&app).await });
+    tasks.every("disk_use_alerts", Duration::from_secs(600), |app| async move { disk_use::clear_alerts(&app).await });
     tasks.every("tidy_upgrades", Duration::from_secs(600), |app| async move { tidy::upgrades(&app).await });
     tasks.every("check_storages", Duration::from_secs(600), |app| async move { check_storages::all(&app).await });
     tasks.every("lock", Duration::from_secs(600), |app| async move { lock::all(&app).await });

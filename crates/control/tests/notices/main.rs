@@ -2,6 +2,7 @@
 //! take, refuse, hang or are gone.
 
 mod alerts;
+mod full_disk;
 mod health;
 mod outbox;
 mod tasks;

@@ -81,6 +81,7 @@ impl Engine for MariaDb {
             consistency: Some(self),
             assertion_queries: Some(self),
             wal_archive: Some(self),
+            disk_limits: Some(self),
             console: Some(self),
             extract: Some(self),
             upgrades: Some(self),

@@ -23,6 +23,7 @@ mod databases;
 mod defaults;
 mod dialect;
 mod discover;
+mod disk_limits;
 mod engine;
 mod events;
 mod extract;

@@ -42,6 +42,11 @@ pub(super) fn time_zone() -> Row {
     )
 }
 
+pub(super) fn binary_log_expiry() -> Row {
+    let purpose = "Seconds for which binary logs are kept, as far as the disk has room; a replica that is away for longer must be rebuilt";
+    Row("binlog_expire_logs_seconds", seconds(60, 8_553_600), "259200", false, purpose)
+}
+
 pub(super) fn rows() -> Vec<Row> {
     [memory(), sessions(), watching(), searching()].into_iter().flatten().collect()
 }
@@ -56,6 +61,7 @@ fn memory() -> Vec<Row> {
         Row("join_buffer_size", bytes(16 * KB, GB), "256kB", false, "Memory for one join without an index"),
         Row("max_allowed_packet", bytes(MB, GB), "16MB", false, "Largest statement, row or value"),
         Row("innodb_io_capacity", count(100, 2000), "200", false, "Number of disk operations per second for background work"),
+        binary_log_expiry(),
     ]
 }
 

@@ -33,6 +33,8 @@ const SUMMARIES_SINCE: u32 = 17;
 /// The first version in which a role that is no superuser may have connections kept for it.
 pub(super) const RESERVED_SINCE: u32 = 16;
 
+const INCLUDE: &str = "include_if_exists";
+
 /// Names of the files of one exposure, so that a check beside a served node overwrites nothing.
 struct Files {
     main: PathBuf,
@@ -108,7 +110,11 @@ fn main_file(node: &Node, files: &Files) -> String {
         Exposure::Isolated => lines.extend(isolated_lines(node)),
     }
     let head = "# Written by Mainstay before every start. Change settings with Mainstay, not here.\n";
-    lines.iter().fold(head.to_string(), |all, (name, value)| format!("{all}{name} = {}\n", quoted(value)))
+    appended(head.to_string(), &lines)
+}
+
+fn appended(start: String, lines: &[Line]) -> String {
+    lines.iter().fold(start, |all, (name, value)| format!("{all}{name} = {}\n", quoted(value)))
 }
 
 type Line = (&'static str, String);
@@ -163,7 +169,31 @@ fn served_lines(node: &Node) -> Vec<Line> {
     }
     lines.extend(parameters::lines(&node.plan));
     lines.push((PRELOAD, preloaded(node)));
+    lines.extend(disk_limit_lines(node));
     lines
+}
+
+/// Has the limits that follow the disk.
+pub(super) fn disk_limits_file(node: &Node) -> PathBuf {
+    node.paths.run.join("disk-limits.conf")
+}
+
+/// The last value of a parameter counts, so chosen values are repeated after that file.
+fn disk_limit_lines(node: &Node) -> Vec<Line> {
+    let is_chosen_limit = |name: &str| node.plan.settings.contains_key(name) && parameters::ALWAYS.iter().any(|(limit, _)| *limit == name);
+    let mut lines = vec![(INCLUDE, text(&disk_limits_file(node)))];
+    lines.extend(parameters::lines(&node.plan).into_iter().filter(|(name, _)| is_chosen_limit(name)));
+    lines
+}
+
+/// The main file with the limits that follow the disk, if an earlier version of Mainstay has written it without them.
+pub(super) async fn with_disk_limits(node: &Node) -> Result<Option<FileSpec>> {
+    let path = Files::of(node).main;
+    let written = unblocked::read_to_string(&path).await?;
+    if written.lines().any(|line| line.starts_with(INCLUDE)) {
+        return Ok(None);
+    }
+    Ok(Some(private_file(path, appended(written, &disk_limit_lines(node)))))
 }
 
 /// Connections that an application cannot take, however many it opens: a cluster whose clients hold all others

@@ -61,12 +61,12 @@ SELECT coalesce(f.name, f.sourcefile), coalesce(f.setting, f.error) FROM pg_file
     row.map(|row| Ok((row.cell(0)?, row.cell(1)?))).transpose()
 }
 
-fn differs(file: &FileSpec) -> bool {
+pub(super) fn differs(file: &FileSpec) -> bool {
     files::read(&file.path).ok().as_ref() != Some(&file.content)
 }
 
 /// Returns when this session's own process has read the files, which then knows what is pending.
-async fn reload(session: &Session) -> Result<()> {
+pub(super) async fn reload(session: &Session) -> Result<()> {
     const LOADED: &str = "SELECT extract(epoch FROM pg_conf_load_time())::float8";
     let doing = "reloading the configuration";
     let before: f64 = session.query_one_scalar(LOADED, &[]).await.map_err(sql(doing))?;

@@ -103,6 +103,7 @@ impl Engine for Postgres {
             consistency: Some(self),
             assertion_queries: Some(self),
             wal_archive: Some(self),
+            disk_limits: Some(self),
             console: Some(self),
             extensions: Some(self),
             extract: Some(self),

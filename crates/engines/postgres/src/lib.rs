@@ -20,6 +20,7 @@ mod connect;
 mod console;
 mod databases;
 mod discover;
+mod disk_limits;
 mod edition;
 mod engine;
 mod extensions;

@@ -13,17 +13,18 @@ use mainstay_model::{
     engine::{Parameter, ParameterKind},
 };
 
-/// Not the server's default but ours: an absent replica must not fill the primary's disk.
-const ALWAYS: [(&str, &str); 1] = [("max_slot_wal_keep_size", "8GB")];
+/// Not the server's defaults but ours: an absent replica or one query must not fill the disk. On a disk with less room they are lowered.
+pub(super) const ALWAYS: [(&str, &str); 2] = [("max_slot_wal_keep_size", "8GB"), ("temp_file_limit", "1000GB")];
 
 /// What every cluster was once given, chosen or not. Those that began so keep it until somebody
 /// applies other settings: an upgrade alone changes nothing.
-const ONCE: [(&str, &str); 28] = [
+const ONCE: [(&str, &str); 29] = [
     ("max_connections", "100"),
     ("shared_buffers", "32MB"),
     ("work_mem", "4MB"),
     ("maintenance_work_mem", "64MB"),
     ("temp_buffers", "8MB"),
+    ("temp_file_limit", "1000GB"),
     ("wal_buffers", "1MB"),
     ("wal_keep_size", "0MB"),
     ("max_slot_wal_keep_size", "8GB"),
@@ -121,7 +122,7 @@ mod tests {
             let names: std::collections::HashSet<_> = all.iter().map(|p| p.name.as_str()).collect();
             assert_eq!(names.len(), all.len());
             for part in ["command", "preload", "directory", "fsync", "listen", "hba", "_file"] {
-                assert!(!names.iter().any(|n| n.contains(part) && *n != "log_temp_files"), "{part}");
+                assert!(!names.iter().any(|n| n.contains(part) && !["log_temp_files", "temp_file_limit"].contains(n)), "{part}");
             }
             assert!(all.iter().all(|p| with_unit(&p.kind, &p.default).is_some()));
             assert!(ALWAYS.iter().chain(&ONCE).all(|(name, _)| names.contains(name)));
@@ -134,7 +135,8 @@ mod tests {
         let written = lines(&plan(&chosen, true));
         assert_eq!(
             written,
-            [("work_mem", "8MB"), ("max_slot_wal_keep_size", "8GB"), ("checkpoint_timeout", "5min")].map(|(n, v)| (n, v.to_string()))
+            [("work_mem", "8MB"), ("temp_file_limit", "1000GB"), ("max_slot_wal_keep_size", "8GB"), ("checkpoint_timeout", "5min")]
+                .map(|(n, v)| (n, v.to_string()))
         );
     }
 

@@ -1,20 +1,75 @@
 //! `mainstay disk …`
 
+use super::cluster;
 use crate::{
-    args::disk::Verb,
+    args::disk::{Free, Verb},
     exit::{Exit, Outcome},
-    output::{Row, Show, bytes, or_dash},
+    output::{Format, Row, Show, bytes, grid, note, or_dash, write},
     session::{Ask, Session, nothing},
 };
-use mainstay_api_types::{Disk, ReleasedReserve};
+use mainstay_api_types::{Cluster, Disk, DiskUse, DiskUseKind, FreeDiskSpace, FreedDiskSpace, ReleasedReserve};
 use mainstay_model::text::count;
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::List => s.show(&s.list::<Disk>("/disks", &[]).await?)?,
+        Verb::List => list(s).await?,
+        Verb::Free(a) => free(s, a).await?,
         Verb::Release => release(s).await?,
     }
     Ok(Exit::Done)
+}
+
+async fn list(s: &Session) -> Outcome<()> {
+    let disks = s.list::<Disk>("/disks", &[]).await?;
+    s.show(&disks)?;
+    if !matches!(s.format(), Format::Table) {
+        return Ok(());
+    }
+    let mut rows = vec![];
+    for disk in &disks {
+        match &disk.uses {
+            Some(uses) => rows.extend(uses.iter().map(|found| use_cells(disk, found))),
+            None => note(format!("the sizes of logs and temporary files on {} are unknown: its host does not tell them", disk.path)),
+        }
+    }
+    if rows.is_empty() {
+        return Ok(());
+    }
+    write(&format!("\n{}", grid(&["disk", "node", "besides databases", "size", "freed by"], rows.into_iter())))
+}
+
+fn use_cells(disk: &Disk, found: &DiskUse) -> Vec<String> {
+    let what = match found.kind {
+        DiskUseKind::Log => "WAL or binary log",
+        DiskUseKind::WalBuffer => "WAL buffer",
+        DiskUseKind::TemporaryFiles => "temporary files",
+        DiskUseKind::ReplacedData => "replaced data",
+    };
+    vec![disk.path.clone(), found.node.clone(), what.into(), bytes(found.bytes), found.command.clone()]
+}
+
+async fn free(s: &Session, a: Free) -> Outcome<()> {
+    let path = cluster::path(&a.cluster);
+    let name = s.get::<Cluster>(&path).await?.name;
+    let ask = Ask::delete(format!("{path}/disk-use"), &FreeDiskSpace { replaced_data: a.replaced_data, confirm: Some(name.clone()) });
+    let mut would = format!("delete the logs of {name} that nothing needs");
+    if a.replaced_data {
+        note("replaced data may be the only copy of some writes; without it, restores and upgrades cannot be undone");
+        s.confirm(&ask, &name).await?;
+        would.push_str(", and its replaced data");
+    }
+    let freed = s.at_once::<FreedDiskSpace>(ask, &would).await?;
+    freed.map_or(Ok(()), |freed| s.show(&freed))
+}
+
+impl Show for FreedDiskSpace {
+    fn people(&self) -> String {
+        match self.bytes {
+            0 => "nothing was freed; logs are kept while a replica, the WAL archive, a consumer of changes or the server itself needs them"
+                .into(),
+            freed => format!("freed {}", bytes(freed)),
+        }
+    }
 }
 
 async fn release(s: &Session) -> Outcome<()> {

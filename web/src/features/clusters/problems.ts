@@ -49,6 +49,7 @@ const BY_KIND: Partial<Record<string, Remedy[]>> = {
   disk_filling: [METRICS, BACKUPS],
   disk_critical: [RELEASE, BACKUPS],
   disk_full: [RELEASE, BACKUPS],
+  space_reclaimed: [NODES, BACKUPS],
   cpu_high: [METRICS],
   memory_high: [METRICS],
   replication_lag: [NODES, RESYNC],

@@ -9,6 +9,7 @@
 
 pub(super) mod end;
 pub(super) mod events;
+pub(super) mod purge;
 pub(super) mod replay;
 pub(super) mod spool;
 pub(super) mod walk;

@@ -87,6 +87,7 @@ impl Engine for MySql {
             consistency: Some(self),
             assertion_queries: Some(&MariaDb),
             wal_archive: Some(self),
+            disk_limits: Some(&MariaDb),
             console: Some(&MariaDb),
             extract: Some(&MariaDb),
             upgrades: Some(self),

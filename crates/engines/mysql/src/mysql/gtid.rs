@@ -20,7 +20,7 @@ fn count(set: &str, server: &str) -> (u64, u64) {
 }
 
 /// How many transactions are in a set.
-pub(super) fn transactions(set: &str) -> u64 {
+pub(crate) fn transactions(set: &str) -> u64 {
     count(set, "").0
 }
 

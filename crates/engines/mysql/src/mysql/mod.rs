@@ -20,7 +20,7 @@ pub(super) mod failover;
 mod group;
 mod group_config;
 mod group_log;
-mod gtid;
+pub(super) mod gtid;
 pub(super) mod parameters;
 mod password;
 mod point_in_time;

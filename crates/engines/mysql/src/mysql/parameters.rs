@@ -1,7 +1,7 @@
 //! What users may set, by the same rules as for MariaDB.
 
 use crate::{
-    parameters::{GB, KB, MB, ON_OFF, YEAR, bytes, count, seconds, sql_mode, time_zone},
+    parameters::{GB, KB, MB, ON_OFF, YEAR, binary_log_expiry, bytes, count, seconds, sql_mode, time_zone},
     sizing::Log,
 };
 use mainstay_engine_support::Row;
@@ -31,6 +31,7 @@ fn memory() -> Vec<Row> {
             "When commits are flushed to disk: 1 at once, 2 every second (a crash of the host can then lose the last second)",
         ),
         Row("innodb_io_capacity", count(100, 20_000), "10000", false, "Number of disk operations per second for background work"),
+        binary_log_expiry(),
     ]
 }
 

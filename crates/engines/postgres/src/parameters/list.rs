@@ -47,6 +47,13 @@ fn memory() -> Vec<Row> {
         Row("hash_mem_multiplier", decimal(1.0, 1000.0), "2", RELOAD, "Hash operations can use work_mem times this factor"),
         Row("maintenance_work_mem", size(MB, 64 * GB), "64MB", RELOAD, "Memory for VACUUM and index builds"),
         Row("temp_buffers", size(800 * KB, 64 * GB), "8MB", RELOAD, "Memory for temporary tables in each session"),
+        Row(
+            "temp_file_limit",
+            size(MB, 2047 * GB),
+            "1000GB",
+            RELOAD,
+            "Maximum size of the temporary files of one process; unless set, at most half of the free disk space",
+        ),
         Row("huge_pages", one_of(&["off", "try"]), "try", RESTART, "Use huge memory pages, if the system has reserved some"),
     ]
 }

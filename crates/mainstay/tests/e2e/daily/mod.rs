@@ -3,6 +3,7 @@
 mod activity;
 mod change_capture;
 mod health;
+mod disk_space;
 mod keys;
 mod resize;
 mod users;

@@ -1,0 +1,94 @@
+//! Decides when the limits of logs and temporary files are applied, and which log is still needed.
+
+use mainstay_drivers::disk_limits::LogReader;
+use mainstay_model::{NodeId, Time, disk::DiskUseKind};
+
+const PERIOD_SECONDS: f64 = 30.0;
+const LEAST_CHANGE_BYTES: u64 = 1 << 20;
+
+/// The state of a host when its limits were applied.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct LimitRound {
+    pub at: Time,
+    pub free_bytes: u64,
+    /// Changes when a node or a cluster begins to serve.
+    pub nodes: (u64, usize),
+}
+
+/// The less space is free, the smaller is the change that makes a new round due.
+pub fn is_due(last: &LimitRound, now: &LimitRound) -> bool {
+    let is_old = !(0.0..PERIOD_SECONDS).contains(&now.at.seconds_since(last.at));
+    let has_changed = now.free_bytes.abs_diff(last.free_bytes) >= (last.free_bytes / 8).max(LEAST_CHANGE_BYTES);
+    is_old || has_changed || now.nodes != last.nodes
+}
+
+/// All that may read the logs of a cluster. Positions are in bytes, and zero where they are unknown.
+#[derive(Debug, Clone, Default)]
+pub struct ClusterReaders {
+    /// With their names and positions.
+    pub nodes: Vec<(NodeId, String, u64)>,
+    /// How far the WAL archive is stored, if there is one.
+    pub archive: Option<u64>,
+    pub has_consumers: bool,
+    /// A backup or a new replica needs the log from its start on.
+    pub has_operation: bool,
+}
+
+impl ClusterReaders {
+    /// A replica has the same readers as the primary, as it can become the primary at any time.
+    pub fn of_node(&self, node: &NodeId) -> Vec<LogReader> {
+        let reader = |name: &str, reached| LogReader { name: name.into(), reached, is_archive: false };
+        let others = self.nodes.iter().filter(|(id, ..)| id != node);
+        let mut all: Vec<LogReader> = others.map(|(_, name, reached)| reader(name, *reached)).collect();
+        all.extend(self.archive.map(|stored| LogReader { is_archive: true, ..reader("the WAL archive", stored) }));
+        all.extend(self.has_consumers.then(|| reader("consumers of changes", 0)));
+        all.extend(self.has_operation.then(|| reader("a running operation", 0)));
+        all
+    }
+}
+
+/// The command that frees this kind of space.
+pub fn command(kind: DiskUseKind, cluster: &str) -> String {
+    match kind {
+        DiskUseKind::Log => format!("mainstay disk free {cluster}"),
+        DiskUseKind::WalBuffer => format!("mainstay cluster pitr off {cluster}"),
+        DiskUseKind::TemporaryFiles => format!("mainstay cluster activity {cluster} --cancel SESSION"),
+        DiskUseKind::ReplacedData => format!("mainstay disk free {cluster} --replaced-data"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1 << 20;
+
+    #[test]
+    fn a_round_is_due_after_a_while_or_a_change() {
+        let round = |seconds, free, clusters| LimitRound { at: Time(0).plus_seconds(seconds), free_bytes: free * MB, nodes: (1, clusters) };
+        for (last, now, expected) in [
+            (round(0, 800, 1), round(29, 701, 1), false),
+            (round(0, 800, 1), round(30, 800, 1), true),
+            (round(9, 800, 1), round(0, 800, 1), true),
+            (round(0, 800, 1), round(1, 700, 1), true),
+            (round(0, 800, 1), round(1, 800, 2), true),
+            (round(0, 0, 1), round(1, 0, 1), false),
+            (round(0, 0, 1), round(1, 32, 1), true),
+        ] {
+            assert_eq!(is_due(&last, &now), expected, "{last:?} {now:?}");
+        }
+    }
+
+    #[test]
+    fn everything_but_the_node_itself_reads_its_log() {
+        let (first, second) = (NodeId::new(), NodeId::new());
+        let reached = |readers: &ClusterReaders| readers.of_node(&first).iter().map(|reader| reader.reached).collect::<Vec<_>>();
+        let mut readers = ClusterReaders { nodes: vec![(first.clone(), "shop-1".into(), 9)], ..ClusterReaders::default() };
+        assert!(reached(&readers).is_empty());
+        readers.nodes.push((second, "shop-2".into(), 7));
+        readers.archive = Some(5);
+        assert_eq!(reached(&readers), [7, 5]);
+        (readers.has_consumers, readers.has_operation) = (true, true);
+        assert_eq!(reached(&readers), [7, 5, 0, 0]);
+    }
+}

@@ -1,0 +1,50 @@
+//! What gives way on a disk that is almost full, and notifications while the store cannot be written.
+
+use super::*;
+use mainstay_control::{requests::restores, tasks::disk_use};
+use mainstay_model::alert::AlertKind;
+use mainstay_store as store;
+use mainstay_testkit::{World, world::somebody};
+
+#[tokio::test]
+async fn a_message_is_sent_once_while_its_delivery_cannot_be_saved() {
+    const REFUSE: &str = "CREATE TRIGGER no_space BEFORE UPDATE ON outbox BEGIN SELECT RAISE(ABORT, 'no space'); END";
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    let row = notifier(&desk.app, "ops", "ok", &["backup_succeeded"]).await;
+    let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
+    for _ in 0..2 {
+        desk.back_up(&cluster).await.unwrap();
+    }
+    sqlx::query(REFUSE).execute(desk.app.store.pool()).await.unwrap();
+    for _ in 0..3 {
+        assert_eq!(told(&world, &desk, "ops").await.len(), 2);
+    }
+    sqlx::query("DROP TRIGGER no_space").execute(desk.app.store.pool()).await.unwrap();
+    assert_eq!(told(&world, &desk, "ops").await.len(), 2);
+    assert_eq!(store::outbox::head(&mut desk.app.store.read().await.unwrap(), &row.id).await.unwrap(), None);
+    desk.close().await;
+}
+
+#[tokio::test]
+async fn the_data_before_a_restore_gives_way_with_an_alert() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    let cluster = desk.deploy("shop", "ledger", 0).await.unwrap();
+    let backup = desk.back_up(&cluster).await.unwrap();
+    let project = project(&desk.app).await.unwrap().id;
+    let (backup, to) = (Some(backup.id.to_string()), Some("shop".to_string()));
+    let request = restores::RestoreRequest { backup, confirm: to.clone(), to, ..Default::default() };
+    let planned = restores::plan(&desk.app, &project, &request).await.unwrap();
+    let (restore, operation) = restores::run(&desk.app, &somebody(), &project, &request, &planned.hash).await.unwrap();
+    desk.done(&operation).await.unwrap();
+    for (free_bytes, is_kept) in [(3 << 30, true), (1 << 30, false)] {
+        world.outside.runtime.set_disk_free(free_bytes);
+        disk_use::all(&desk.app).await.unwrap();
+        let mut conn = desk.app.store.read().await.unwrap();
+        assert_eq!(store::restores::get(&mut conn, &restore.id).await.unwrap().previous_label.is_some(), is_kept);
+        let open = store::alerts::all_open(&mut conn).await.unwrap();
+        assert_eq!(open.iter().any(|alert| alert.condition.kind == AlertKind::SpaceReclaimed), !is_kept, "{open:?}");
+    }
+    desk.close().await;
+}

@@ -1,0 +1,148 @@
+//! Deletes the oldest binary logs of a node when they take too much of its disk.
+
+use crate::{
+    connect::{Session, admin, literal},
+    dialect::{Vendor, dialect},
+    gtid, mysql,
+};
+use mainstay_drivers::{
+    Result,
+    disk_limits::{LimitGoal, LimitRequest, LogReader},
+    engine::Node,
+    files,
+};
+use mainstay_model::{Error, ErrorCode, node::TRANSACTION_BYTES};
+use std::{path::Path, time::Duration};
+use tokio::time::{sleep, timeout};
+
+const DOING: &str = "deleting old binary logs";
+/// A server that waits for disk space does not show its logs.
+const SHOW_TIMEOUT: Duration = Duration::from_secs(1);
+/// MariaDB keeps a log until its transactions are flushed, which it does every second.
+const FLUSH_DELAY: Duration = Duration::from_millis(1500);
+
+#[derive(Debug, Clone, PartialEq)]
+struct BinaryLog {
+    name: String,
+    bytes: u64,
+}
+
+/// Returns a sentence if logs were deleted that a reader needs.
+pub(crate) async fn purge(node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>> {
+    if request.goal == LimitGoal::DeleteSpare {
+        admin(node).await?.run(DOING, "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS").await?;
+        sleep(FLUSH_DELAY).await;
+    }
+    let logs = list(&node.paths.data)?;
+    let used: u64 = logs.iter().map(|log| log.bytes).sum();
+    let limit = match request.goal {
+        LimitGoal::Routine => request.space.for_spare_log(used),
+        LimitGoal::DeleteSpare => 0,
+        LimitGoal::Emergency => request.space.room(used),
+    };
+    let mut count = beyond(&logs, limit);
+    if count == 0 {
+        return Ok(None);
+    }
+    let readers = readers(request)?;
+    let slowest = readers.iter().map(|reader| reader.reached).min();
+    if let Some(reached) = slowest.filter(|_| request.goal != LimitGoal::Emergency) {
+        count = read_by_all(node, &logs[..=count], reached).await?;
+    }
+    if count == 0 {
+        return Ok(None);
+    }
+    admin(node).await?.run(DOING, &format!("PURGE BINARY LOGS TO {}", literal(&logs[count].name))).await?;
+    // The server keeps a log that it is sending or has not flushed.
+    let oldest = list(&node.paths.data)?.into_iter().next().filter(|oldest| oldest.name != logs[0].name);
+    match oldest.filter(|_| request.goal == LimitGoal::Emergency && !readers.is_empty()) {
+        Some(oldest) => Ok(loss(node, &oldest, &readers).await),
+        None => Ok(None),
+    }
+}
+
+/// Oldest first. They are read from the disk, as a server that waits for space does not list them.
+fn list(data: &Path) -> Result<Vec<BinaryLog>> {
+    let index = files::read_to_string(data.join("binlog.index"))?;
+    let log = |line: &str| {
+        let name = Path::new(line).file_name()?.to_str()?;
+        Some(BinaryLog { name: name.into(), bytes: files::metadata(data.join(name)).ok()?.len() })
+    };
+    Ok(index.lines().filter_map(log).collect())
+}
+
+/// How many of the oldest logs have to go so that the others fit into `limit`. The newest stays, as the server writes it.
+fn beyond(logs: &[BinaryLog], limit: u64) -> usize {
+    let mut rest: u64 = logs.iter().map(|log| log.bytes).sum();
+    let mut count = 0;
+    while rest > limit && count + 1 < logs.len() {
+        rest -= logs[count].bytes;
+        count += 1;
+    }
+    count
+}
+
+fn readers(request: &LimitRequest<'_>) -> Result<Vec<LogReader>> {
+    let spooled = request.spool.map(super::reached).transpose()?.flatten().map(|position| position.bytes);
+    let with_spool =
+        |reader: &LogReader| LogReader { reached: spooled.filter(|_| reader.is_archive).unwrap_or(reader.reached), ..reader.clone() };
+    Ok(request.readers.iter().map(with_spool).collect())
+}
+
+/// How many of the oldest of these logs end at or before `reached`. The last one is not counted.
+async fn read_by_all(node: &Node, logs: &[BinaryLog], reached: u64) -> Result<usize> {
+    let mut session = admin(node).await?;
+    let mut count = 0;
+    while count + 1 < logs.len() && start_of(node, &mut session, &logs[count + 1]).await? <= reached {
+        count += 1;
+    }
+    Ok(count)
+}
+
+/// The position before the first transaction of a log.
+async fn start_of(node: &Node, session: &mut Session, log: &BinaryLog) -> Result<u64> {
+    let unknown = || Error::unavailable(ErrorCode::PositionUnknown, format!("{} does not tell where {} begins", node.plan.name, log.name));
+    let show = format!("SHOW BINLOG EVENTS IN {} LIMIT 3", literal(&log.name));
+    let events = timeout(SHOW_TIMEOUT, session.rows(DOING, &show)).await.map_err(|_| unknown())??;
+    let is_list =
+        |event: &&Vec<Option<String>>| matches!(event.get(2), Some(Some(kind)) if kind == "Gtid_list" || kind == "Previous_gtids");
+    let earlier = events.iter().find(is_list).and_then(|event| event.get(5)?.clone()).ok_or_else(unknown)?;
+    if dialect(node).vendor == Vendor::MariaDb {
+        return Ok(gtid::position(earlier.trim_start_matches('[').trim_end_matches(']')).map_or(0, |position| position.bytes));
+    }
+    // The transactions that came with the node's data are in no log.
+    let union = format!("SELECT CONCAT(@@GLOBAL.gtid_purged, ',', GTID_SUBTRACT({}, @@GLOBAL.gtid_purged))", literal(&earlier));
+    Ok(mysql::gtid::transactions(&session.one(DOING, &union).await?) * TRANSACTION_BYTES)
+}
+
+/// Names the readers that have not reached the oldest log, or all if the server does not tell where that begins.
+async fn loss(node: &Node, oldest: &BinaryLog, readers: &[LogReader]) -> Option<String> {
+    let start = match admin(node).await {
+        Ok(mut session) => start_of(node, &mut session, oldest).await.unwrap_or(u64::MAX),
+        Err(_) => u64::MAX,
+    };
+    let names: Vec<&str> = readers.iter().filter(|reader| reader.reached < start).map(|reader| reader.name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "binary logs of {} were deleted that these may still need: {}. A replica that lacks them needs `mainstay cluster resync {}`, \
+             the WAL archive has a gap, and a consumer of changes needs a new snapshot",
+            node.plan.name,
+            names.join(", "),
+            node.plan.cluster_name
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_logs_go_and_the_newest_stays() {
+        let logs = [10, 20, 30].map(|bytes| BinaryLog { name: String::new(), bytes });
+        for (limit, count) in [(60, 0), (59, 1), (50, 1), (49, 2), (0, 2)] {
+            assert_eq!(beyond(&logs, limit), count, "{limit}");
+        }
+        assert_eq!(beyond(&[], 0), 0);
+    }
+}

@@ -1,0 +1,84 @@
+//! Keeps the binary logs and temporary files of MariaDB and MySQL within the disk.
+
+use crate::{
+    MariaDb,
+    binlog::purge::purge,
+    config::pair,
+    connect::{CLIENTS, admin},
+    dialect::{Vendor, dialect},
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    disk_limits::{DiskLimits, LimitGoal, LimitRequest, bytes_in, in_steps},
+    engine::{Node, Paths},
+};
+use mainstay_model::{Error, ErrorCode};
+
+/// Only whole files can be deleted, so they are small on a small disk.
+const FILE_SIZE: &str = "max_binlog_size";
+const LEAST_FILE_BYTES: u64 = 16 << 20;
+
+/// MySQL has no limit for temporary files. MariaDB has one for each table, and from 11.5 on one for all files.
+const LIMITS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('max_binlog_size', 'tmp_disk_table_size', 'max_tmp_total_space_usage')";
+
+/// Neither server tells whose a temporary file is. These conditions find the statements that sort or fill a temporary table.
+const SORTS_IN_MARIADB: &str = "(STATE LIKE '%sort%' OR STATE LIKE '%tmp table%' OR STATE LIKE '%group table%')";
+const SORTS_IN_MYSQL: &str = "ID IN (SELECT t.PROCESSLIST_ID
+    FROM performance_schema.events_statements_current s JOIN performance_schema.threads t USING (THREAD_ID)
+    WHERE s.END_EVENT_ID IS NULL AND s.SORT_SCAN + s.SORT_RANGE + s.CREATED_TMP_DISK_TABLES > 0)";
+
+#[async_trait]
+impl DiskLimits for MariaDb {
+    fn log_bytes(&self, paths: &Paths) -> u64 {
+        bytes_in(&paths.data, "binlog.") + bytes_in(&paths.data, "relay.")
+    }
+
+    fn temporary_bytes(&self, paths: &Paths) -> u64 {
+        bytes_in(&paths.run, "#sql") + bytes_in(&paths.data, "#innodb_temp")
+    }
+
+    async fn limit(&self, node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>> {
+        // The server would wait for space, and hold the lock of its logs meanwhile.
+        if request.space.is_full() {
+            let sentence = format!("{} needs 1MB of free space to delete its logs; run `mainstay disk release` first", node.plan.name);
+            return Err(Error::failed(ErrorCode::NoSpace, sentence));
+        }
+        let has_log = node.plan.peers.is_none() || !dialect(node).has_galera;
+        let loss = if has_log { purge(node, request).await? } else { None };
+        if request.goal == LimitGoal::Routine {
+            set_limits(node, request).await?;
+        }
+        Ok(loss)
+    }
+
+    async fn cancel_temporary(&self, node: &Node) -> Result<bool> {
+        const DOING: &str = "cancelling a query";
+        let (sorts, what) = match dialect(node).vendor {
+            Vendor::MariaDb => (SORTS_IN_MARIADB, "QUERY"),
+            // It keeps the file of a session's temporary tables until the session ends.
+            Vendor::MySql => (SORTS_IN_MYSQL, "CONNECTION"),
+        };
+        let mut session = admin(node).await?;
+        let longest = session.one(DOING, &format!("{CLIENTS} AND TIME >= 1 AND {sorts} ORDER BY TIME DESC LIMIT 1")).await?;
+        let Ok(id) = longest.parse::<u64>() else { return Ok(false) };
+        session.run(DOING, &format!("KILL {what} {id}")).await.map(|()| true)
+    }
+}
+
+/// The server knows them until its next start.
+async fn set_limits(node: &Node, request: &LimitRequest<'_>) -> Result<()> {
+    const DOING: &str = "setting its limits of disk space";
+    let mut session = admin(node).await?;
+    for (name, in_force) in session.rows(DOING, LIMITS).await?.into_iter().filter_map(pair) {
+        let Ok(in_force) = in_force.parse::<u64>() else { continue };
+        let wanted = match name.as_str() {
+            FILE_SIZE => in_steps(request.space.total_bytes / 40).max(LEAST_FILE_BYTES).min(in_force),
+            _ => request.space.for_temporary_files(request.temporary_bytes),
+        };
+        if wanted != in_force {
+            session.run(DOING, &format!("SET GLOBAL {name} = {wanted}")).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,118 @@
+//! Lowers `max_slot_wal_keep_size` and `temp_file_limit` to what the disk has room for. The server enforces them itself, also while
+//! Mainstay is stopped. A value that a user has chosen stays in force.
+
+use crate::{
+    Postgres,
+    cells::first_column,
+    config::{disk_limits_file, with_disk_limits},
+    configure::{differs, reload},
+    connect::{admin, sql},
+    parameters::ALWAYS,
+};
+use async_trait::async_trait;
+use mainstay_drivers::{
+    Result,
+    disk_limits::{DiskLimits, LimitGoal, LimitRequest, bytes_in, in_steps},
+    engine::{Node, Paths},
+    files,
+};
+use mainstay_engine_support::private_file;
+use mainstay_model::amount::{size, write_size};
+use std::path::PathBuf;
+
+const SLOT_LIMIT: &str = "max_slot_wal_keep_size";
+const SEGMENT_BYTES: u64 = 16 << 20;
+/// The directory of temporary files, and how their names begin. The ID of the process follows.
+const TEMPORARY: &str = "pgsql_tmp";
+
+#[async_trait]
+impl DiskLimits for Postgres {
+    fn log_bytes(&self, paths: &Paths) -> u64 {
+        bytes_in(&paths.data.join("pg_wal"), "")
+    }
+
+    fn temporary_bytes(&self, paths: &Paths) -> u64 {
+        bytes_in(&temporary_dir(paths), TEMPORARY)
+    }
+
+    async fn limit(&self, node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>> {
+        const BEYOND: &str = "SELECT slot_name::text FROM pg_replication_slots WHERE wal_status = 'lost' OR safe_wal_size < 0 ORDER BY 1";
+        let for_slots = in_steps(request.space.room(self.log_bytes(&node.paths)));
+        let lowered = lowered_limits(for_slots, request.space.for_temporary_files(request.temporary_bytes));
+        let content = lowered.iter().fold(String::new(), |all, (name, bytes)| format!("{all}{name} = '{}'\n", write_size(*bytes)));
+        let mut changed = Vec::from_iter(with_disk_limits(node).await?);
+        changed.extend(Some(private_file(disk_limits_file(node), content)).filter(differs));
+        let session = admin(node).await?;
+        if !changed.is_empty() {
+            node.put_files(changed).await?;
+            reload(&session).await?;
+        }
+        let mut slots: Vec<String> = vec![];
+        if lowered.iter().any(|(name, _)| *name == SLOT_LIMIT) && !node.plan.settings.contains_key(SLOT_LIMIT) {
+            let rows = session.query(BEYOND, &[]).await.map_err(sql("reading the replication slots"))?;
+            slots = first_column(&rows)?;
+        }
+        // Only a checkpoint deletes WAL. Without space for its own WAL it would stop the server.
+        let is_wanted = request.goal == LimitGoal::DeleteSpare || request.goal == LimitGoal::Emergency && !slots.is_empty();
+        if is_wanted && request.space.free_bytes >= SEGMENT_BYTES {
+            session.batch_execute("CHECKPOINT").await.map_err(sql("making a checkpoint"))?;
+        }
+        Ok((!slots.is_empty()).then(|| {
+            format!(
+                "these replication slots of {} need more WAL than the disk has room for, and lose it at a checkpoint: {}. A replica \
+                 then needs `mainstay cluster resync {}`, the WAL archive has a gap, and a consumer of changes needs a new snapshot",
+                node.plan.name,
+                slots.join(", "),
+                node.plan.cluster_name
+            )
+        }))
+    }
+
+    async fn cancel_temporary(&self, node: &Node) -> Result<bool> {
+        // A parallel worker is cancelled through its leader.
+        const CANCEL: &str =
+            "SELECT pg_cancel_backend(coalesce(leader_pid, pid)) FROM pg_stat_activity WHERE pid = $1 AND state = 'active'";
+        let dir = temporary_dir(&node.paths);
+        let mut writers: Vec<i32> = files::read_dir(&dir)?.flatten().filter_map(|file| writer(file.file_name().to_str()?)).collect();
+        writers.sort_unstable();
+        writers.dedup();
+        let Some(pid) = writers.into_iter().max_by_key(|pid| bytes_in(&dir, &format!("{TEMPORARY}{pid}."))) else { return Ok(false) };
+        let session = admin(node).await?;
+        Ok(session.query_opt(CANCEL, &[&pid]).await.map_err(sql("cancelling a query"))?.is_some())
+    }
+}
+
+fn temporary_dir(paths: &Paths) -> PathBuf {
+    paths.data.join("base").join(TEMPORARY)
+}
+
+/// The process that has created the temporary file with this name.
+fn writer(name: &str) -> Option<i32> {
+    name.strip_prefix(TEMPORARY)?.split('.').next()?.parse().ok()
+}
+
+/// The limits that are below their defaults, in bytes.
+fn lowered_limits(for_slots: u64, for_temporary_files: u64) -> Vec<(&'static str, u64)> {
+    let lowered = |(name, default): (&'static str, &str)| {
+        let bytes = if name == SLOT_LIMIT { for_slots } else { for_temporary_files };
+        (bytes < size(default)?).then_some((name, bytes))
+    };
+    ALWAYS.into_iter().filter_map(lowered).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_are_only_lowered() {
+        assert_eq!(lowered_limits(1 << 30, 1 << 29), [(SLOT_LIMIT, 1 << 30), ("temp_file_limit", 1 << 29)]);
+        assert_eq!(lowered_limits(1 << 36, 1 << 35), [("temp_file_limit", 1 << 35)]);
+        assert!(lowered_limits(1 << 43, 1 << 42).is_empty());
+    }
+
+    #[test]
+    fn a_temporary_file_names_its_process() {
+        assert_eq!(["pgsql_tmp2261.0", "pgsql_tmp77.3.fileset", "other"].map(writer), [Some(2261), Some(77), None]);
+    }
+}
