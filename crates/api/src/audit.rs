@@ -2,8 +2,11 @@
 
 use crate::{Endpoint, problem, shared};
 use axum::{extract::Request, response::Response};
-use mainstay_control::{Actor, App, requests::clusters};
-use mainstay_model::{AuditEntry, AuditId, AuditResult, Error, Result, error::shown, project::Project};
+use mainstay_control::{
+    Actor, App,
+    requests::{clusters, disks},
+};
+use mainstay_model::{AuditEntry, AuditId, AuditResult, Error, Kind, Result, error::shown, project::Project};
 use serde_json::{Value, json};
 use std::{
     net::IpAddr,
@@ -90,7 +93,11 @@ pub async fn write(app: &App, act: &Act<'_>, outcome: Outcome) -> Result<()> {
         from: Some(act.peer.to_string()),
         detail: outcome.detail,
     };
-    append(app, &entry).await
+    match append(app, &entry).await {
+        // Only known users may use up the reserved disk space.
+        Err(e) if e.kind == Kind::NoSpace && act.actor.is_some() && disks::release_for_request(app).await => append(app, &entry).await,
+        done => done,
+    }
 }
 
 /// A request that was refused for its host name or origin, before routing and authentication.

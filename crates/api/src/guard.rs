@@ -22,7 +22,10 @@ use axum::{
     routing::get,
 };
 use futures::FutureExt;
-use mainstay_control::{Actor, requests::projects};
+use mainstay_control::{
+    Actor,
+    requests::{disks, projects},
+};
 use mainstay_model::{AuditEntry, Error, ErrorCode, Kind, OperationId, Result};
 use std::{
     collections::HashMap,
@@ -200,6 +203,9 @@ async fn admit(shared: &Shared, act: &mut Act<'_>, mut parts: Parts, content: Bo
     }
     if act.is_dry_run {
         return dry_run::answer(endpoint, parts, bytes, |request| run(next.clone(), request)).await;
+    }
+    if act.actor.is_some() && endpoint.audited && endpoint.method != endpoint::Method::Get {
+        disks::make_room_for_request(&shared.app).await;
     }
     let request = Request::from_parts(parts, Body::from(bytes));
     let Some(key) = key else { return Ok(run(next, request).await) };

@@ -16,6 +16,8 @@ use mainstay_rpc::verbs::{self, Disk, GiveReserve, KeepReserve};
 use mainstay_store::{self as store, storages::StorageRow};
 use std::{collections::HashSet, path::PathBuf};
 
+const SPACE_FOR_REQUEST: u64 = 1 << 20;
+
 /// Asks the agents for all disks. Those of other hosts are named `host:path`.
 pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
     let census = census(app).await?;
@@ -89,4 +91,19 @@ pub async fn release(app: &App, bytes: Option<u64>) -> Result<u64> {
         released += app.agent.on(host.as_ref()).look(&GiveReserve { bytes }).await?.bytes;
     }
     Ok(released)
+}
+
+/// Releases enough of the reserved space for Mainstay's database to record one request. `false` if none is left.
+pub async fn release_for_request(app: &App) -> bool {
+    release(app, Some(SPACE_FOR_REQUEST)).await.is_ok_and(|bytes| bytes > 0)
+}
+
+/// The same before a request, if the disk with the first host's reserve had no room for it at the latest measurement.
+pub async fn make_room_for_request(app: &App) {
+    // The disks of other hosts are named `host:path`.
+    let has_no_room = |disk: &Disk| disk.path.is_absolute() && disk.reserve_bytes > 0 && disk.free_bytes < SPACE_FOR_REQUEST;
+    let is_needed = app.disks.lock().iter().any(|known| has_no_room(&known.disk));
+    if is_needed {
+        release_for_request(app).await;
+    }
 }

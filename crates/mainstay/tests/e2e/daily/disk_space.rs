@@ -92,3 +92,19 @@ fn temporary_files_and_the_wal_buffer_stay_within_the_disk() {
     until("the gap is reported", || has_reclaimed(&shop));
     assert!(used(&shop, "wal_buffer") > 0);
 }
+
+#[test]
+fn a_database_can_be_deleted_on_a_full_disk() {
+    let Some(disk) = small_disk() else { return };
+    let m = Mainstay::start_in(&disk.path());
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
+    m.cli(&["database", "create", "shop", "junk"]);
+    until("space is reserved", || m.cli(&["disk", "list"])[0]["reserve_bytes"].as_u64() > Some(0));
+    let mut filler = std::fs::File::create(disk.path().join("filler")).unwrap();
+    while filler.write_all(&[1; 4096]).is_ok() {}
+    m.cli(&["disk", "list"]);
+    assert!(m.cli(&["cluster", "credentials", "shop"])["url"].is_string());
+    m.cli(&["disk", "release"]);
+    assert!(!each(&m.cli(&["database", "delete", "shop", "junk", "--skip-backup", "--yes"]), "name").contains(&"junk".into()));
+    assert_eq!(m.cli(&["backup", "list"]).as_array().unwrap().len(), 0);
+}
