@@ -107,6 +107,7 @@ impl Engine for Keycloak {
             consistency: Some(self),
             assertion_queries: Some(self),
             wal_archive: Some(self),
+            disk_limits: Some(self),
             upgrades: Some(self),
             ..Abilities::default()
         }

@@ -6,6 +6,7 @@
 mod admin;
 mod backups;
 mod database;
+mod disk_limits;
 mod engine;
 mod failover;
 mod server;
