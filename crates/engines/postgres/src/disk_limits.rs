@@ -22,6 +22,8 @@ use std::path::PathBuf;
 
 const SLOT_LIMIT: &str = "max_slot_wal_keep_size";
 const SEGMENT_BYTES: u64 = 16 << 20;
+/// With less, a slot could be lost although its reader keeps up.
+const LEAST_FOR_SLOTS: u64 = 4 * SEGMENT_BYTES;
 /// The directory of temporary files, and how their names begin. The ID of the process follows.
 const TEMPORARY: &str = "pgsql_tmp";
 
@@ -37,7 +39,7 @@ impl DiskLimits for Postgres {
 
     async fn limit(&self, node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>> {
         const BEYOND: &str = "SELECT slot_name::text FROM pg_replication_slots WHERE wal_status = 'lost' OR safe_wal_size < 0 ORDER BY 1";
-        let for_slots = in_steps(request.space.room(self.log_bytes(&node.paths)));
+        let for_slots = in_steps(request.space.room(self.log_bytes(&node.paths))).max(LEAST_FOR_SLOTS);
         let lowered = lowered_limits(for_slots, request.space.for_temporary_files(request.temporary_bytes));
         let content = lowered.iter().fold(String::new(), |all, (name, bytes)| format!("{all}{name} = '{}'\n", write_size(*bytes)));
         let mut changed = Vec::from_iter(with_disk_limits(node).await?);
