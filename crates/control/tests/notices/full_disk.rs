@@ -6,6 +6,12 @@ use mainstay_model::alert::AlertKind;
 use mainstay_store as store;
 use mainstay_testkit::{World, world::somebody};
 
+async fn execute(app: &App, statement: &'static str) {
+    let mut tx = app.store.begin_write().await.unwrap();
+    sqlx::query(statement).execute(&mut *tx).await.unwrap();
+    store::commit(tx).await.unwrap();
+}
+
 #[tokio::test]
 async fn a_message_is_sent_once_while_its_delivery_cannot_be_saved() {
     const REFUSE: &str = "CREATE TRIGGER no_space BEFORE UPDATE ON outbox BEGIN SELECT RAISE(ABORT, 'no space'); END";
@@ -16,11 +22,11 @@ async fn a_message_is_sent_once_while_its_delivery_cannot_be_saved() {
     for _ in 0..2 {
         desk.back_up(&cluster).await.unwrap();
     }
-    sqlx::query(REFUSE).execute(desk.app.store.pool()).await.unwrap();
+    execute(&desk.app, REFUSE).await;
     for _ in 0..3 {
         assert_eq!(told(&world, &desk, "ops").await.len(), 2);
     }
-    sqlx::query("DROP TRIGGER no_space").execute(desk.app.store.pool()).await.unwrap();
+    execute(&desk.app, "DROP TRIGGER no_space").await;
     assert_eq!(told(&world, &desk, "ops").await.len(), 2);
     assert_eq!(store::outbox::head(&mut desk.app.store.read().await.unwrap(), &row.id).await.unwrap(), None);
     desk.close().await;
