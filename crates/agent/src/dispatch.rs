@@ -139,6 +139,8 @@ table! {
     IncomingSlots => incoming_slots,
     MoveSlots => move_slots,
     CloseSlots => close_slots,
+    EndMove => end_move,
+    FindLargeKeys => find_large_keys,
     Probe => probe,
     UnloggedTables => unlogged_tables,
     NodeUsage => node_usage,

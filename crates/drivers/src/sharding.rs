@@ -11,12 +11,28 @@ use mainstay_model::{
     backup::{Check, Facts},
     shard::HashSlots,
 };
+use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 /// What is restored of one shard, or of a cluster without shards.
 pub struct RestoredPart {
     pub directory: PathBuf,
     pub facts: Facts,
+}
+
+/// Keys that keep the clients of two shards waiting while they move.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LargeKeys {
+    pub keys: Vec<LargeKey>,
+    /// Whether there were too many keys to measure all.
+    pub is_partial: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LargeKey {
+    /// As it is shown to people.
+    pub name: String,
+    pub bytes: u64,
 }
 
 /// Unless it is said otherwise, `node` runs and has a shard in its plan. An error that a failover may have caused is transient.
@@ -42,10 +58,19 @@ pub trait Sharding: Send + Sync {
     /// Slots of other shards that the primary imports, or has keys of.
     async fn incoming(&self, node: &Node) -> Result<HashSlots>;
     /// Moves slots with their keys from the primary `node` to the primary `target`, while clients work. It continues an interrupted
-    /// move, and can be interrupted at any time.
+    /// move, and can be interrupted at any time. The error `KeysInDoubt` names keys that people must check; a further call continues.
     async fn move_slots(&self, node: &Node, target: &Upstream, slots: &HashSlots, progress: &Progress) -> Result<()>;
     /// Ends the primary's open moves. The caller knows that no key of them is on the way.
     async fn close_slots(&self, node: &Node) -> Result<()>;
+    /// All nodes that answer get their usual settings back. After an interrupted move, a replica that has taken over refuses writes
+    /// until this is called or the move is continued.
+    async fn end_move(&self, _node: &Node) -> Result<()> {
+        Ok(())
+    }
+    /// The large keys that the primary has in these slots. Its cluster may have no shards yet.
+    async fn large_keys(&self, _node: &Node, _slots: &HashSlots) -> Result<LargeKeys> {
+        Ok(LargeKeys::default())
+    }
 
     /// The isolated `node` has started with the first part. It loads the others, and keeps the keys of `slots`, or without them all
     /// keys. The checks compare counts.

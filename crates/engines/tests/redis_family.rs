@@ -6,6 +6,8 @@
 
 #[path = "redis_family/experimental.rs"]
 mod experimental;
+#[path = "redis_family/moves.rs"]
+mod moves;
 #[path = "redis_family/patience.rs"]
 mod patience;
 mod support;

@@ -95,6 +95,8 @@ pub enum AlertKind {
     MaintenanceRefused,
     /// One host has most primaries of a sharded cluster, so that no replica takes over if it is lost.
     PrimariesOnOneHost,
+    /// After a move of slots was interrupted, keys had two different values or may be missing.
+    KeysInDoubt,
     /// A provider has machines, disks or addresses with the label of this installation, of which Mainstay has no record.
     UnknownMachines,
     /// The machines of a provider could not be listed.
@@ -150,6 +152,7 @@ impl AlertKind {
             AlertKind::SlotBehind => "slot_behind",
             AlertKind::MaintenanceRefused => "maintenance_refused",
             AlertKind::PrimariesOnOneHost => "primaries_on_one_host",
+            AlertKind::KeysInDoubt => "keys_in_doubt",
             AlertKind::UnknownMachines => "unknown_machines",
             AlertKind::ProviderUnreachable => "provider_unreachable",
             AlertKind::FirewallOutdated => "firewall_outdated",

@@ -63,7 +63,7 @@ pub enum ErrorCode {
     UntilBeforeWindow, UntilInFuture, UntilInGap, UpgradeFailed, UploadLeft, Upstream, UserInUse, UserTaken, UsersExist,
     VersionMismatch, VersionTooOld, WebhookFailed, WebhookRefused, WebhookUnreachable, WindowTooShort, WritersBusy, WrongDirectory,
     WrongEngine, WrongHost, WrongKey, WrongPassword, WrongToken, WrongVersion,
-    NotShardable, ShardDown, Sharded, SlotsMoving, SlotsOutdated,
+    KeysInDoubt, NotShardable, ShardDown, Sharded, SlotsMoving, SlotsOutdated,
     HostKeyUnknown, MachineInUse, MachineLimit, MachineNotOurs, MachineSilent, MachineUnfit, PriceChanged, ProviderCredentials,
     ProviderInUse, ProviderProtocol, ProviderQuota, ProviderRateLimit, ProviderRefused, ProviderUnreachable, SoldOut, SshFailed, SshRefused,
     SshUnreachable, ProxyInvalid, StorageReadOnly,

@@ -140,6 +140,9 @@ pub struct ShardState {
     pub view: String,
     /// Whether it remembers nodes that were removed or rebuilt.
     pub knows_former_nodes: bool,
+    /// Whether it has settings that are meant only for the time of a move of slots.
+    #[serde(default)]
+    pub has_move_settings: bool,
 }
 
 /// One shard's part of a backup.

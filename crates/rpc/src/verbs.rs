@@ -85,6 +85,7 @@ pub const READ_ONLY: &[&str] = &[
     Disks::NAME,
     ExamineAttached::NAME,
     FindDeletions::NAME,
+    FindLargeKeys::NAME,
     ListBuilds::NAME,
     ListDatabases::NAME,
     ListExtensions::NAME,

@@ -10,7 +10,7 @@ use crate::{
 };
 use mainstay_drivers::{
     engine::{Node, NodePlan, Upstream},
-    sharding::Sharding,
+    sharding::{LargeKeys, Sharding},
 };
 use mainstay_model::{
     Result,
@@ -18,7 +18,8 @@ use mainstay_model::{
     shard::HashSlots,
 };
 use mainstay_rpc::verbs::{
-    CheckConversion, ClaimSlots, CloseSlots, Done, ForgetNodes, IncomingSlots, MeetNodes, MoveSlots, PrepareConversion, TakeOverShard,
+    CheckConversion, ClaimSlots, CloseSlots, Done, EndMove, FindLargeKeys, ForgetNodes, IncomingSlots, MeetNodes, MoveSlots,
+    PrepareConversion, TakeOverShard,
 };
 
 impl Agent {
@@ -77,6 +78,14 @@ impl Agent {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.running_node(&verb.plan).await?;
         self.sharding(&verb.plan)?.move_slots(&node, &verb.target, &verb.slots, &act.progress).await.map(|()| Done {})
+    }
+
+    pub(crate) async fn end_move(&self, verb: EndMove, _: &Act) -> Result<Done> {
+        self.sharding(&verb.plan)?.end_move(&self.running_node(&verb.plan).await?).await.map(|()| Done {})
+    }
+
+    pub(crate) async fn find_large_keys(&self, verb: FindLargeKeys, _: &Act) -> Result<LargeKeys> {
+        self.sharding(&verb.plan)?.large_keys(&self.running_node(&verb.plan).await?, &verb.slots).await
     }
 
     pub(crate) async fn close_slots(&self, verb: CloseSlots, act: &Act) -> Result<Done> {

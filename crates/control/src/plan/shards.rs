@@ -1,7 +1,9 @@
 //! Decisions about sharded clusters: who the primaries are, whether the nodes agree, and where primaries should be.
 
+use mainstay_drivers::sharding::LargeKeys;
 use mainstay_model::{
     Error, ErrorCode, HostId, NodeId, Result,
+    amount::about,
     cluster::{Cluster, ClusterStatus},
     node::{EngineState, Node, NodeRole, Observed},
     shard::{HashSlots, Shard, ShardState},
@@ -9,6 +11,9 @@ use mainstay_model::{
 
 /// With fewer, the primaries that are left after a failure are no majority.
 pub const LEAST_FOR_FAILOVER: usize = 3;
+
+/// A plan names so many large keys of one node.
+const NAMED_KEYS: usize = 10;
 
 pub type Looks<'a> = [(&'a Node, Observed)];
 
@@ -158,6 +163,31 @@ pub fn warnings(shards: usize, replicas: usize) -> Vec<String> {
     vec!["applications need a cluster client; only database 0 exists, and the keys of one command must be in one slot".into(), failover]
 }
 
+/// What people should know of the keys that leave this node.
+pub fn large_key_warnings(node: &str, found: Result<LargeKeys>) -> Vec<String> {
+    let LargeKeys { mut keys, is_partial } = match found {
+        Ok(found) => found,
+        Err(e) => return vec![format!("{node} could not be searched for large keys: {}", e.message)],
+    };
+    keys.sort_by_key(|key| std::cmp::Reverse(key.bytes));
+    let mut names: Vec<String> = keys.iter().take(NAMED_KEYS).map(|key| format!("{} ({})", key.name, about(key.bytes))).collect();
+    if keys.len() > NAMED_KEYS {
+        names.push(format!("and {} more", keys.len() - NAMED_KEYS));
+    }
+    let mut warnings = vec![];
+    if !names.is_empty() {
+        warnings.push(format!(
+            "large keys move from {node}: {}. While one moves, all clients of its old and its new shard wait, a few seconds for each \
+             100 MB, and a failover in the cluster takes longer",
+            names.join(", ")
+        ));
+    }
+    if is_partial {
+        warnings.push(format!("only some keys of {node} were measured; clients wait while a large key moves"));
+    }
+    warnings
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
@@ -201,6 +231,19 @@ pub(crate) mod tests {
             let shards = with_elected(&cluster.setup.shards, |id| seen(&looks(&all), id).unwrap().clone());
             assert_eq!(shards[0].primary, all[elected].0.id, "{epoch} {has_slots} {old_runs}");
         }
+    }
+
+    #[test]
+    fn large_keys_are_named_and_an_unfinished_search_is_told() {
+        let found = |keys: u64, is_partial| {
+            let keys = (1..=keys).map(|n| mainstay_drivers::sharding::LargeKey { name: format!("k{n}"), bytes: n << 24 }).collect();
+            large_key_warnings("cache-1", Ok(LargeKeys { keys, is_partial })).join("\n")
+        };
+        assert_eq!(found(0, false), "");
+        for (keys, is_partial, words) in [(2, false, "cache-1: k2 ("), (12, false, "and 2 more"), (0, true, "only some keys")] {
+            assert!(found(keys, is_partial).contains(words), "{words}");
+        }
+        assert!(large_key_warnings("cache-1", Err(Error::timed_out("no answer")))[0].contains("could not be searched"));
     }
 
     #[test]

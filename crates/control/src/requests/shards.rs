@@ -3,16 +3,20 @@
 use crate::{
     Actor, App, app,
     ops::shards::{convert, reshard},
-    plan::{self, slot_map},
+    plan::{
+        self,
+        slot_map::{self, Move},
+    },
     requests::submit::submit,
     state::{clusters, engines, placement, shards, topology::Topology},
 };
+use futures::future::join_all;
 use mainstay_model::{
     Error, ErrorCode, NodeId, OperationId, Result,
     cluster::{Cluster, Mode},
     shard::HashSlots,
 };
-use mainstay_rpc::verbs::CheckConversion;
+use mainstay_rpc::verbs::{CheckConversion, FindLargeKeys};
 
 pub struct Planned {
     /// Whether the cluster has no shards yet.
@@ -53,6 +57,7 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
         warnings = warnings.split_off(if count < plan::shards::LEAST_FOR_FAILOVER as u32 { 1 } else { warnings.len() });
     }
     warnings.extend(placed.warnings);
+    warnings.extend(large_key_warnings(app, &topology, &moves).await?);
     Ok(Planned {
         converts,
         slots_to_move: moves.iter().map(|one| one.slots.len() as u64).sum(),
@@ -71,6 +76,18 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
         },
         hosts: placed.names,
     })
+}
+
+async fn large_key_warnings(app: &App, topology: &Topology, moves: &[Move]) -> Result<Vec<String>> {
+    let mut searches = vec![];
+    // The moves of one shard follow each other.
+    for of_shard in moves.chunk_by(|one, next| one.from == next.from) {
+        let source = if topology.cluster.is_sharded() { topology.shard_primary(of_shard[0].from)? } else { topology.primary()? };
+        let slots = of_shard.iter().flat_map(|one| one.slots.iter()).collect();
+        let verb = FindLargeKeys { plan: topology.plan(source)?, slots };
+        searches.push(async move { plan::shards::large_key_warnings(&source.name, app.agent.look(&verb).await) });
+    }
+    Ok(join_all(searches).await.concat())
 }
 
 async fn check_conversion(app: &App, topology: &Topology) -> Result<()> {

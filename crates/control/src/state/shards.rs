@@ -47,14 +47,19 @@ pub async fn record(app: &App, cluster: &ClusterId, is_planned: bool) -> Result<
     let mut tx = app.store.begin_write().await?;
     let stored = store::clusters::get(&mut tx, cluster).await?;
     let mut seen = as_seen(app, stored.clone());
-    if let Some((old, new)) = stored.setup.shards.iter().zip(&seen.setup.shards).find(|(old, new)| !is_planned && old != new) {
+    let changed: Vec<_> = stored.setup.shards.iter().zip(&seen.setup.shards).filter(|(old, new)| !is_planned && old != new).collect();
+    let mut outcomes = vec![];
+    for (old, new) in &changed {
         let (from, to) = (store::nodes::get(&mut tx, &old.primary).await?, store::nodes::get(&mut tx, &new.primary).await?);
         let outcome = format!(
             "{} took over shard {} of cluster {} from {}. Writes that it had not received are lost; how many is unknown. When {} runs, \
              it is a replica",
             to.name, old.number, stored.name, from.name, from.name
         );
-        seen.failover = Some(Failover { at: app.now(), from: from.id, outcome: Some(outcome) });
+        outcomes.push(outcome);
+    }
+    if let Some(from) = changed.first().map(|(old, _)| old.primary.clone()) {
+        seen.failover = Some(Failover { at: app.now(), from, outcome: Some(outcomes.join(". ")) });
     }
     if stored.phase.is_none() {
         store::clusters::update(&mut tx, &seen).await?;

@@ -1,10 +1,14 @@
-//! Follows what the engines of sharded clusters do by themselves: records their failovers, has them forget former nodes, and
-//! spreads the primaries over the hosts again.
+//! Follows what the engines of sharded clusters do by themselves: records their failovers, has them forget former nodes, ends
+//! what an interrupted move of slots has left, and spreads the primaries over the hosts again.
 
 use crate::{
     Actor, App,
     app::lock,
-    ops::{shards::promote, submit},
+    ops::{
+        back_up::BackUp,
+        shards::{convert::ConvertToShards, promote, reshard::Reshard},
+        submit,
+    },
     plan,
     state::{
         alerts, hosts, shards,
@@ -17,31 +21,52 @@ use mainstay_model::{
     cluster::{Cluster, Wanted},
     node::Node,
 };
-use mainstay_operations::Lock;
-use mainstay_rpc::verbs::ForgetNodes;
+use mainstay_operations::{Lock, Operation, Status, View};
+use mainstay_rpc::verbs::{EndMove, ForgetNodes};
+use mainstay_store as store;
 
 /// How long a replica must have been fit before it is promoted, in case its host fails again.
 const SPREAD_DELAY_SECONDS: f64 = 30.0;
+/// The operations that move slots. They promote no node.
+const MOVES: [&str; 2] = [Reshard::KIND, ConvertToShards::KIND];
 
 pub async fn all(app: &App) -> Result<()> {
     let (census, mut holding) = (census(app).await?, vec![]);
     lock(&app.crowded).retain(|cluster, _| census.get(cluster).is_some());
     for topology in census.all().filter(|t| t.cluster.is_sharded() && t.cluster.wanted == Wanted::Running && t.cluster.phase.is_none()) {
         let cluster = shards::as_seen(app, topology.cluster.clone());
-        let is_idle = app.runner.holder(cluster.id.as_str()).await?.is_none();
-        if let Err(e) = keep(app, topology, &cluster, is_idle).await {
+        let holder = app.runner.holder(cluster.id.as_str()).await?;
+        let is_idle = holder.is_none();
+        if let Err(e) = keep(app, topology, &cluster, holder.as_ref()).await {
             tracing::warn!(inside = e.inside, "the shards of {} are not looked after, retrying: {e}", cluster.name);
         }
         holding.extend(crowded(app, &cluster, &topology.nodes, is_idle).await?);
     }
+    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
+    for alert in open.iter().filter(|alert| alert.condition.kind == AlertKind::KeysInDoubt) {
+        let is_deleted = alert.condition.cluster.as_ref().is_none_or(|cluster| census.get(cluster).is_none());
+        if is_deleted || alert.acknowledged_at.is_some() {
+            let mut tx = app.store.begin_write().await?;
+            alerts::over(&mut tx, app.now(), AlertKind::KeysInDoubt, &alert.condition.object).await?;
+            store::commit(tx).await?;
+        }
+    }
     alerts::settle(app, &[AlertKind::PrimariesOnOneHost], &holding).await
 }
 
-async fn keep(app: &App, topology: &Topology, seen: &Cluster, is_idle: bool) -> Result<()> {
+async fn keep(app: &App, topology: &Topology, seen: &Cluster, holder: Option<&View>) -> Result<()> {
+    let is_idle = holder.is_none();
+    let working = holder.filter(|holder| holder.status != Status::Stuck).map(|holder| holder.kind.as_str());
+    let is_moving = working.is_some_and(|kind| MOVES.contains(&kind));
     if *seen != topology.cluster {
-        shards::record(app, &seen.id, !is_idle).await?;
+        let may_promote = !is_moving && working.is_some_and(|kind| kind != BackUp::KIND);
+        shards::record(app, &seen.id, may_promote).await?;
     }
     let looks = shards::looks(app, &topology.nodes);
+    let unreset = looks.iter().find(|(_, seen)| !is_moving && seen.shard.as_ref().is_some_and(|state| state.has_move_settings));
+    if let Some((node, _)) = unreset {
+        app.agent.look(&EndMove { plan: topology.plan(node)? }).await?;
+    }
     for (node, _) in looks.iter().filter(|(_, seen)| is_idle && seen.shard.as_ref().is_some_and(|state| state.knows_former_nodes)) {
         app.agent.look(&ForgetNodes { plan: topology.plan(node)?, leaving: vec![] }).await?;
     }
@@ -66,7 +91,7 @@ async fn keep(app: &App, topology: &Topology, seen: &Cluster, is_idle: bool) -> 
 async fn crowded(app: &App, cluster: &Cluster, nodes: &[Node], is_idle: bool) -> Result<Option<Condition>> {
     let (looks, count, name) = (shards::looks(app, nodes), cluster.setup.shards.len(), &cluster.name);
     let Some((key, most)) = plan::shards::fullest_host(cluster, &looks).filter(|(_, most)| most * 2 > count) else { return Ok(None) };
-    let open = mainstay_store::alerts::all_open(&mut *app.store.read().await?).await?;
+    let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     if !is_idle && !open.iter().any(|alert| alert.condition.is(AlertKind::PrimariesOnOneHost, cluster.id.as_str())) {
         return Ok(None);
     }

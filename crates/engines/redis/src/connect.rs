@@ -149,6 +149,11 @@ impl Session {
         Ok(Session { link, whom: whom.into() })
     }
 
+    /// How long an answer may take from now on.
+    pub fn set_timeout(&mut self, answer: Duration) {
+        self.link.set_response_timeout(answer);
+    }
+
     pub async fn ask<T: FromRedisValue>(&mut self, doing: &str, cmd: &Cmd) -> Result<T> {
         cmd.query_async(&mut self.link).await.map_err(|e| reading(&self.whom, doing, &e))
     }

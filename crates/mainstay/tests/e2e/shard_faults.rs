@@ -4,7 +4,7 @@ use crate::{
     clients::{change, restore, runs, with},
     fleet::{Fleet, placed},
     sharded::{Follower, IOREDIS, NAME, REDIS_PY, create, load, node, pid, primary, replica, session, shards, size},
-    support::Mainstay,
+    support::{Load, Mainstay},
     voting_hosts::{fleet_with, survives},
 };
 use mainstay_testkit::{assert_fast, until};
@@ -19,6 +19,9 @@ use std::{
 /// Hash tags in the first, second and third of three shards.
 const TAGS: [&str; 3] = ["b", "c", "a"];
 const KEYS: u64 = 200_000;
+/// Counts the keys that lack the value which `fill` gave them, apart from what was appended.
+const WRONG_VALUES: &str = "local wrong = 0 for n = 1, ARGV[1] do \
+    if string.match(redis.call('GET', KEYS[1] .. n) or '', '^%d+') ~= tostring(n) then wrong = wrong + 1 end end return wrong";
 
 fn total(m: &Mainstay) -> u64 {
     (1..=shards(m, NAME).len()).map(|shard| size(&mut session(m, &primary(m, shard)))).sum()
@@ -43,6 +46,17 @@ fn finish_move(m: &Mainstay, operation: &str) {
     assert_eq!(ended.code, 0, "{ended:?}");
     runs(m, NAME, 4);
     assert_eq!(total(m), KEYS);
+    assert_eq!(Follower::of(m, NAME).call(&["EVAL", WRONG_VALUES, "1", "{a}", &KEYS.to_string()]), ":0");
+}
+
+/// Adds `+` to the value of one key after the other, whether it has moved or not. Appending to a key that was lost leaves only `+`.
+fn append(m: &Mainstay) -> Load {
+    let mut client = Follower::of(m, NAME);
+    Load::start(move |n| client.try_call(&["APPEND", &format!("{{a}}{}", n % KEYS + 1), "+"]).is_ok_and(|reply| reply.starts_with(':')))
+}
+
+fn tells_of_a_failover(m: &Mainstay) {
+    until("the failover is told", || m.cli(&["alert", "list"]).to_string().contains("took over shard"));
 }
 
 /// Redis 7.0 forgets the open slot at the failover, and Valkey remembers it.
@@ -51,9 +65,43 @@ fn survives_a_failover_of_the_source(m: &Mainstay, engine: &str) {
     let (source, mut successor) = (pid(m, &primary(m, 3)), session(m, &replica(m, 3)));
     kill_process(source, Signal::STOP).unwrap();
     assert!(size(&mut successor) > 0, "the move had ended");
-    until("the replica takes over", || successor.call(&["SET", "{a}1", "1"]).is_ok_and(|reply| !reply.starts_with("-MOVED")));
+    until("the replica takes over", || successor.call(&["GET", "{a}none"]).is_ok_and(|reply| !reply.starts_with("-MOVED")));
+    // Some of these keys have moved.
+    for n in (1..=KEYS).step_by(40) {
+        successor.call(&["APPEND", &format!("{{a}}{n}"), "+"]).unwrap();
+    }
+    tells_of_a_failover(m);
     kill_process(source, Signal::KILL).unwrap();
     finish_move(m, &operation);
+}
+
+#[test]
+fn a_move_under_writes_survives_a_failover_of_its_target() {
+    let m = Mainstay::start();
+    let (operation, target) = begin_move(&m, "redis");
+    let lost = pid(&m, &primary(&m, target));
+    let writes = append(&m);
+    writes.more(1);
+    kill_process(lost, Signal::STOP).unwrap();
+    tells_of_a_failover(&m);
+    kill_process(lost, Signal::KILL).unwrap();
+    assert_eq!(m.say(&["operation", "watch", &operation]).code, 0);
+    writes.end();
+    finish_move(&m, &operation);
+}
+
+#[test]
+fn a_large_key_is_named_in_the_plan_and_moves_without_a_failover() {
+    let m = Mainstay::start();
+    create(&m, "redis", "3", "1");
+    let mut client = Follower::of(&m, NAME);
+    let fill = "for n = 1, 300000 do redis.call('HSET', KEYS[1], n, string.format('%048d', n)) end return 'filled'";
+    assert_eq!(client.call(&["EVAL", fill, "1", "{a}large"]), "filled");
+    assert!(m.cli(&["cluster", "shards", NAME, "--set", "2", "--dry-run"])["warnings"].to_string().contains("{a}large"));
+    change(&m, &["cluster", "shards", NAME, "--set", "2"]);
+    let mut client = Follower::of(&m, NAME);
+    assert_eq!((client.call(&["HLEN", "{a}large"]), client.call(&["HGET", "{a}large", "7"])), (":300000".into(), format!("{:048}", 7)));
+    assert!(!m.cli(&["alert", "list"]).to_string().contains("primary_lost"));
 }
 
 #[test]

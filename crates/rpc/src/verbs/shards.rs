@@ -1,7 +1,10 @@
 //! Verbs for sharded clusters.
 
 use super::{Done, Verb};
-use mainstay_drivers::engine::{NodePlan, Upstream};
+use mainstay_drivers::{
+    engine::{NodePlan, Upstream},
+    sharding::LargeKeys,
+};
 use mainstay_model::{NodeId, shard::HashSlots};
 use serde::{Deserialize, Serialize};
 
@@ -24,4 +27,8 @@ verbs! {
     MoveSlots { plan: NodePlan, target: Upstream, slots: HashSlots } -> Done where on plan.id;
     /// Ends the open moves of a primary, when no key of them is on the way.
     CloseSlots { plan: NodePlan } -> Done where on plan.id;
+    /// The running node gives all nodes that answer the settings back that a move of slots has changed.
+    EndMove { plan: NodePlan } -> Done where on plan.id;
+    /// The large keys that the running primary has in these slots.
+    FindLargeKeys { plan: NodePlan, slots: HashSlots } -> LargeKeys where on plan.id;
 }

@@ -31,6 +31,7 @@ const kinds: Record<string, string> = {
   slot_behind: 'Replication slot behind',
   maintenance_refused: 'Planned maintenance could not start',
   primaries_on_one_host: 'Most primaries on one host',
+  keys_in_doubt: 'Keys in doubt after a move of slots',
   machine_unused: 'Rented machine unused',
   unknown_machines: 'Unknown machines at a provider',
   provider_unreachable: 'Provider unreachable',

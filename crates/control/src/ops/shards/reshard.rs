@@ -15,17 +15,19 @@ use crate::{
         shards,
         slot_map::{self, Move, SlotMap},
     },
-    state::{self, hosts, routes, topology::Topology, tunnels},
+    state::{self, alerts, hosts, routes, topology::Topology, tunnels},
 };
 use futures::future::try_join_all;
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, HostId, NodeId, Result,
+    alert::{AlertKind, Condition},
     backup::{BackupKind, ReadFrom},
+    cluster::Cluster,
     node::{Node, NodeStatus},
     shard::Shard,
 };
 use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, steps};
-use mainstay_rpc::verbs::{BootstrapNode, CloseSlots, IncomingSlots, MeetNodes, MoveSlots, PrepareNode, RemoveNode};
+use mainstay_rpc::verbs::{BootstrapNode, CloseSlots, EndMove, IncomingSlots, MeetNodes, MoveSlots, PrepareNode, RemoveNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -50,6 +52,9 @@ impl State {
         self.new.values().flatten().any(|(id, _)| id == node)
     }
 }
+
+/// An alert that is this long gets no further reports.
+const MAX_ALERT_BYTES: usize = 2000;
 
 const LOOKS: Undo = Undo::Nothing("only looks");
 const FORWARD: Undo = Undo::Nothing("past the point of no return");
@@ -205,7 +210,28 @@ async fn set_phase(tx: &mut Tx, s: &State, phase: Option<NodeStatus>) -> Result<
 
 async fn perform(cx: &Cx<App>, topology: &Topology, Move { from, to, slots }: Move) -> Result<()> {
     let (plan, target) = (topology.plan(topology.shard_primary(from)?)?, topology.peer(topology.shard_primary(to)?)?);
-    act(cx, MoveSlots { plan, target, slots }).await.map(drop)
+    let verb = MoveSlots { plan, target, slots };
+    // Each report is about other keys, so the loop ends.
+    loop {
+        match act(cx, verb.clone()).await {
+            Err(e) if e.code == ErrorCode::KeysInDoubt => report_keys(&cx.world, &topology.cluster, e.message).await?,
+            moved => return moved.map(drop),
+        }
+    }
+}
+
+/// Adds the report to the cluster's alert, which stays open until somebody acknowledges it.
+async fn report_keys(app: &App, cluster: &Cluster, report: String) -> Result<()> {
+    tracing::warn!("cluster {}: {report}", cluster.name);
+    let mut tx = app.store.begin_write().await?;
+    let open = store::alerts::open(&mut tx, AlertKind::KeysInDoubt, cluster.id.as_str()).await?;
+    let sentence = match open.map(|alert| alert.condition.sentence) {
+        Some(earlier) if earlier.len() >= MAX_ALERT_BYTES => earlier,
+        Some(earlier) => format!("{earlier}. {report}"),
+        None => report,
+    };
+    alerts::hold(&mut tx, app.now(), &Condition::of_cluster(cluster, AlertKind::KeysInDoubt, sentence)).await?;
+    store::commit(tx).await
 }
 
 /// Each slot that has begun to move goes on in that direction, as some of its keys may be at the target.
@@ -223,6 +249,10 @@ async fn finish_moves(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     }
     for (number, _) in states.iter().filter(|(_, state)| !state.open.is_empty()) {
         act(cx, CloseSlots { plan: topology.plan(topology.shard_primary(*number)?)? }).await?;
+    }
+    let has_move_settings = |node: &&Node| cx.world.observed(&node.id).shard.is_some_and(|state| state.has_move_settings);
+    if let Some(node) = topology.nodes.iter().find(has_move_settings) {
+        act(cx, EndMove { plan: topology.plan(node)? }).await?;
     }
     Ok(())
 }

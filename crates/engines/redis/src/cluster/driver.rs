@@ -1,13 +1,13 @@
 //! Which module does what for a sharded cluster.
 
-use super::{form, merge, moving, slot};
+use super::{form, large_keys, merge, move_settings, moving, slot};
 use crate::{RedisFamily, connect::admin};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{Node, Upstream},
     progress::Progress,
-    sharding::{RestoredPart, Sharding},
+    sharding::{LargeKeys, RestoredPart, Sharding},
 };
 use mainstay_model::{backup::Check, shard::HashSlots};
 
@@ -52,6 +52,14 @@ impl Sharding for RedisFamily {
 
     async fn close_slots(&self, node: &Node) -> Result<()> {
         moving::close(node).await
+    }
+
+    async fn end_move(&self, node: &Node) -> Result<()> {
+        move_settings::reset_all(node).await
+    }
+
+    async fn large_keys(&self, node: &Node, slots: &HashSlots) -> Result<LargeKeys> {
+        large_keys::find(node, slots).await
     }
 
     async fn merge(&self, node: &Node, parts: &[RestoredPart], slots: Option<&HashSlots>) -> Result<Vec<Check>> {

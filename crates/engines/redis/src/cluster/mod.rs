@@ -5,10 +5,15 @@
 
 mod driver;
 pub(crate) mod form;
+mod importing;
+mod large_keys;
 mod merge;
+mod move_settings;
 mod moving;
+mod primary;
 pub(crate) mod slot;
 pub(crate) mod table;
+mod transfer;
 
 use crate::{flavour::VALKEY, info::Info, parameters::Line, role::LOG_DIR};
 use mainstay_drivers::{
@@ -17,6 +22,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::version_key;
 use mainstay_model::shard::{HashSlots, ShardState};
+use std::{collections::BTreeMap, time::Duration};
 use table::Table;
 
 /// The bus is at a node's port plus this, as is usual.
@@ -24,6 +30,8 @@ const BUS_OFFSET: u16 = 10_000;
 pub(crate) const PEER_PORTS: PeerPorts =
     PeerPorts { of: |_, address| PeerPorts::at(address, address.port().checked_add(BUS_OFFSET)), have_login: false };
 const NODES_FILE: &str = "nodes.conf";
+/// How long a node may be silent before the others declare it failed.
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether the server runs in cluster mode. An isolated one never does.
 pub(crate) fn is_member(node: &Node) -> bool {
@@ -48,7 +56,7 @@ pub(crate) fn lines(node: &Node) -> Vec<Line> {
         ("cluster-announce-ip", address),
         ("cluster-announce-hostname", for_clients.clone()),
         ("cluster-preferred-endpoint-type", "hostname".into()),
-        ("cluster-node-timeout", "3000".into()),
+        ("cluster-node-timeout", NODE_TIMEOUT.as_millis().to_string()),
         // Nodes stay in their shard.
         ("cluster-allow-replica-migration", "no".into()),
         ("cluster-require-full-coverage", "no".into()),
@@ -62,8 +70,9 @@ pub(crate) fn lines(node: &Node) -> Vec<Line> {
 
 /// The node's part in the cluster. `None` if it does not say.
 pub(crate) async fn observe(node: &Node, info: &Info, link: &mut redis::aio::MultiplexedConnection) -> Option<ShardState> {
-    let (state, nodes): (String, String) =
-        redis::pipe().cmd("CLUSTER").arg("INFO").cmd("CLUSTER").arg("NODES").query_async(link).await.ok()?;
+    let mut questions = redis::pipe();
+    questions.cmd("CLUSTER").arg("INFO").cmd("CLUSTER").arg("NODES").cmd("CONFIG").arg("GET").arg(move_settings::NAMES.as_slice());
+    let (state, nodes, settings): (String, String, BTreeMap<String, String>) = questions.query_async(link).await.ok()?;
     let table = Table::parse(&nodes).ok()?;
     let used = info.number::<u64>("used_memory")?.saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
     Some(ShardState {
@@ -77,5 +86,6 @@ pub(crate) async fn observe(node: &Node, info: &Info, link: &mut redis::aio::Mul
         is_up: Info::parse(&state).is("cluster_state", "ok"),
         view: table.view(),
         knows_former_nodes: table.former(|port| node_at(node, port).is_some()).next().is_some(),
+        has_move_settings: move_settings::are_set(&settings),
     })
 }
