@@ -1,6 +1,8 @@
 //! What Mainstay sees of this engine: its facts, and which module does what.
 
-use crate::{RedisFamily, WIRE, cluster, config, discover, flavour::VALKEY, keydb, keydb_members, parameters, probe, replicate, sizing};
+use crate::{
+    RedisFamily, WIRE, cluster, config, discover, flavour::VALKEY, keydb, keydb_members, parameters, probe, replicate, sizing, zero_tail,
+};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -117,6 +119,7 @@ impl Server for RedisFamily {
         if cluster::is_member(node) {
             cluster::form::refuse_without_log(node).await?;
         }
+        zero_tail::repair(node).await?;
         keydb_members::drop_half_copy(node).await.map(|()| node.clone())
     }
 

@@ -50,6 +50,7 @@ mod users;
 mod values;
 mod walk;
 mod workload;
+mod zero_tail;
 
 use crate::flavour::{Flavour, REDIS, VALKEY};
 pub use dragonfly::Dragonfly;

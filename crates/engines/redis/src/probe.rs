@@ -9,7 +9,7 @@ use crate::{
     config::question,
     connect::{FULL, try_admin},
     info::Info,
-    keydb, limits, parameters, role, stored,
+    keydb, limits, parameters, role, stored, zero_tail,
 };
 use mainstay_drivers::{
     engine::{Exposure, Node, PROBE_TIMEOUT},
@@ -49,6 +49,7 @@ async fn look(node: &Node, now: Time) -> Observed {
             let unfinished = role::writes_first_log(node, &info);
             let mut seen = Observed { waiting: waiting(node, &mut link).await, ..observe(&info, unfinished, now) };
             seen.health.limits = limits::all(&info, &node.plan.cluster_name);
+            seen.detail = seen.detail.or_else(|| zero_tail::note(node));
             let seen =
                 if node.plan.peers.is_none() && node.exposure == Exposure::Served { with_files(node, seen, &info).await } else { seen };
             if cluster::is_member(node) {

@@ -17,6 +17,19 @@ fn may(user: &Credentials, command: &str) -> bool {
 }
 
 #[test]
+fn zeros_at_the_end_of_the_append_only_file_are_removed() {
+    let m = cache(&[]);
+    m.redis("shop", &["SET", "kept", "1"]);
+    let id = m.nodes("shop")[0]["id"].as_str().unwrap().to_string();
+    let data = m.data().join("nodes").join(&id).join("data");
+    let log = files(&data).into_iter().find(|file| file.to_string_lossy().ends_with(".incr.aof")).unwrap();
+    std::fs::OpenOptions::new().append(true).open(log).unwrap().write_all(&[0; 4096]).unwrap();
+    crate::clients::kill(&m, &id);
+    until("the repair is told", || saw(m.cli(&["node", "list", "shop"]).to_string()).contains("appendonly.before-repair"));
+    assert_eq!(m.redis("shop", &["GET", "kept"]), "1");
+}
+
+#[test]
 fn users_are_held_to_their_commands_and_keys() {
     let m = cache(&["--replicas", "1"]);
     let (reader, web) =

@@ -1,0 +1,146 @@
+//! A power failure can leave zero bytes at the end of the append-only file, where the size had reached the disk and the data had
+//! not. The server refuses such a file, but accepts one whose last command is incomplete.
+
+use crate::{keydb, role::LOG_DIR};
+use mainstay_drivers::{
+    Result,
+    engine::{Exposure, Node},
+    files,
+    runtime::InstanceState,
+};
+use mainstay_engine_support::served_instance;
+use mainstay_model::Error;
+use std::{
+    fs::{File, Permissions},
+    io,
+    os::unix::fs::{FileExt, PermissionsExt},
+    path::{Path, PathBuf},
+};
+
+/// The file as it was before the last repair, in the data directory.
+const COPY: &str = "appendonly.before-repair";
+const UNFINISHED_COPY: &str = "appendonly.before-repair.part";
+/// KeyDB's file begins with a snapshot, and may end with its checksum, which can have zeros.
+const CHECKSUM_BYTES: u64 = 8;
+const BLOCK_BYTES: u64 = 64 << 10;
+
+/// Does nothing while the server runs.
+pub(super) async fn repair(node: &Node) -> Result<()> {
+    if node.exposure != Exposure::Served || node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running {
+        return Ok(());
+    }
+    let data = node.paths.data.clone();
+    let Some(log) = last_part(&data) else { return Ok(()) };
+    let doing = format!("removing the zero bytes at the end of {}, which needs room for a copy of that file", log.display());
+    let repaired = tokio::task::spawn_blocking(move || cut(&log, &data)).await.map_err(Error::internal)?;
+    repaired.map_err(|e| Error::from(e).context(doing))
+}
+
+/// Tells of a repair for as long as its copy is there.
+pub(super) fn note(node: &Node) -> Option<String> {
+    let copy = node.paths.data.join(COPY);
+    files::is_file(&copy).then(|| {
+        format!(
+            "its append-only file ended with zero bytes, as after a power failure, and Mainstay removed them; the last writes before \
+             that failure may be lost. The file as it was is {}; delete it to end this note",
+            copy.display()
+        )
+    })
+}
+
+/// The file to which the server appends.
+fn last_part(data: &Path) -> Option<PathBuf> {
+    let directory = data.join(LOG_DIR);
+    let path = match files::read_to_string(directory.join("appendonly.aof.manifest")) {
+        Ok(manifest) => directory.join(last_increment(&manifest)?),
+        Err(_) => data.join(keydb::LOG),
+    };
+    files::is_file(&path).then_some(path)
+}
+
+/// From lines of `file NAME seq NUMBER type i`.
+fn last_increment(manifest: &str) -> Option<&str> {
+    manifest.lines().rev().find_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
+        ["file", name, "seq", _, "type", "i", ..] if !name.contains('/') => Some(name),
+        _ => None,
+    })
+}
+
+fn cut(log: &Path, data: &Path) -> io::Result<()> {
+    let mut file = files::open(log)?;
+    let length = file.metadata()?.len();
+    let end = end_of_content(&file, length)?;
+    let mut beginning = [0; 5];
+    let has_snapshot = file.read_exact_at(&mut beginning, 0).is_ok() && &beginning == b"REDIS";
+    let tolerated = if has_snapshot { CHECKSUM_BYTES } else { 0 };
+    if length - end <= tolerated {
+        return Ok(());
+    }
+    let unfinished = data.join(UNFINISHED_COPY);
+    if let Err(e) = write_copy(&mut file, &unfinished) {
+        files::remove_file(&unfinished).ok();
+        return Err(e);
+    }
+    files::rename(&unfinished, data.join(COPY))?;
+    files::open(data)?.sync_all()?;
+    let writable = files::edit(log)?;
+    writable.set_len(end)?;
+    writable.sync_all()
+}
+
+fn write_copy(file: &mut File, path: &Path) -> io::Result<()> {
+    let mut copy = files::create(path)?;
+    copy.set_permissions(Permissions::from_mode(0o600))?;
+    io::copy(file, &mut copy)?;
+    copy.sync_all()
+}
+
+/// The position after the last byte that is not zero.
+fn end_of_content(file: &File, length: u64) -> io::Result<u64> {
+    let mut end = length;
+    while end > 0 {
+        let start = end.saturating_sub(BLOCK_BYTES);
+        let mut block = vec![0u8; (end - start) as usize];
+        file.read_exact_at(&mut block, start)?;
+        if let Some(last) = block.iter().rposition(|byte| *byte != 0) {
+            return Ok(start + last as u64 + 1);
+        }
+        end = start;
+    }
+    Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_zeros_at_the_end_are_removed_and_a_copy_stays() {
+        for (content, zeros, is_cut) in [
+            ("*1\r\n$4\r\nPING\r\n", 0, false),
+            ("*1\r\n$4\r\nPING\r\n", 1, true),
+            ("*1\r\n$4\r\nPI", 200_000, true),
+            ("*1\r\n\0\0\0\0$4\r\nPING\r\n", 0, false),
+            ("", 4096, true),
+            ("", 0, false),
+            ("REDIS0009 snapshot", 8, false),
+            ("REDIS0009 snapshot*1\r\n$4\r\nPING\r\n", 4096, true),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let log = directory.path().join("log");
+            let before = [content.as_bytes().to_vec(), vec![0; zeros]].concat();
+            std::fs::write(&log, &before).unwrap();
+            cut(&log, directory.path()).unwrap();
+            let expected = if is_cut { content.as_bytes() } else { before.as_slice() };
+            assert_eq!(std::fs::read(&log).unwrap(), expected, "{content:?} {zeros}");
+            assert_eq!(std::fs::read(directory.path().join(COPY)).ok(), is_cut.then_some(before), "{content:?} {zeros}");
+        }
+    }
+
+    #[test]
+    fn the_last_increment_of_the_manifest_is_the_end_of_the_log() {
+        let manifest = "file a.2.base.rdb seq 2 type b\nfile a.2.incr.aof seq 2 type i\nfile a.3.incr.aof seq 3 type i startoffset 7\n";
+        assert_eq!(last_increment(manifest), Some("a.3.incr.aof"));
+        assert_eq!(last_increment("file a.2.base.rdb seq 2 type b\nfile ../other seq 2 type i\n"), None);
+    }
+}
