@@ -3,6 +3,7 @@
 use super::{
     Dragonfly, NAME, config, failover,
     server::{info, save},
+    snapshot_files,
 };
 use crate::{WIRE, connect::admin, info::Info as ServerInfo, names::USER};
 use async_trait::async_trait;
@@ -110,6 +111,7 @@ impl Server for Dragonfly {
         let role = files::read_to_string(data.join(config::ROLE)).map_err(|_| data_lost(node, &data.join(config::ROLE)))?;
         if node.exposure == Exposure::Served {
             config::threads(node)?;
+            snapshot_files::complete(node).await?;
         }
         match role.contains("--replicaof") || files::exists(data.join(config::NEW)) || files::is_file(&summary) {
             true => Ok(node.clone()),

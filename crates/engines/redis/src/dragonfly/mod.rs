@@ -8,6 +8,7 @@ mod config;
 mod engine;
 mod failover;
 mod server;
+mod snapshot_files;
 
 pub(crate) const NAME: &str = "dragonfly";
 
