@@ -37,11 +37,9 @@ impl Backups for Dragonfly {
         let after = info(&mut session).await?;
         (facts.stop, facts.memory_bytes) = (position(&mut session, &after).await?, after.number("used_memory"));
         facts.history = facts.stop.as_ref().map(|stop| stop.history.clone()).unwrap_or_default();
-        // Without a replica the server counts no records, but always the changes since a snapshot began.
-        let is_unchanged = before.keyspace() == after.keyspace() && after.is("rdb_changes_since_last_success_save", "0");
+        // The counts are not exact: the server resets its count of changes when a snapshot ends, so changes during it are unknown.
         for (db, keys) in after.keyspace() {
             facts.estimates.extend([(format!("keys.db{db}"), keys.keys), (format!("expires.db{db}"), keys.expires)]);
-            facts.exact.extend(is_unchanged.then(|| (format!("keys.db{db}"), keys.keys)));
         }
         staged.source(facts)
     }
