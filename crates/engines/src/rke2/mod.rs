@@ -181,9 +181,10 @@ impl Attached for Rke2 {
         let data = quoted(facts.names.get(DATA_DIR).map_or("", String::as_str));
         let (version, start) = (&facts.engine_version, "systemctl start rke2-server".to_string());
         let bin_dir = quoted(facts.names.get(BIN_DIR).map_or("/usr/local/bin", String::as_str));
+        // On a new machine, a restore does not accept `--token-file`.
         let reset = format!(
-            "PATH=\"$PATH\":{bin_dir} rke2 server --data-dir={data} --cluster-reset --cluster-reset-restore-path=\"$DIR/{SNAPSHOT}\" \
-             --token-file=\"$DIR/{TOKEN}\" --etcd-s3=false"
+            "RKE2_TOKEN=\"$(cat \"$DIR/{TOKEN}\")\" PATH=\"$PATH\":{bin_dir} rke2 server --data-dir={data} --cluster-reset \
+             --cluster-reset-restore-path=\"$DIR/{SNAPSHOT}\" --etcd-s3=false"
         );
         vec![
             check_files(),
