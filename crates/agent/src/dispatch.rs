@@ -75,6 +75,7 @@ table! {
     CheckSettings => check_settings,
     RecommendSettings => recommend_settings,
     ShowSettings => show_settings,
+    TrySettings => try_settings,
     ListExtensions => list_extensions,
     SetExtension => set_extension,
     Reindex => reindex,

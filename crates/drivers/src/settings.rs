@@ -60,6 +60,10 @@ pub trait Settings: Send + Sync {
     async fn resident_bytes(&self, _node: &Node) -> Result<Option<u64>> {
         Ok(None)
     }
+    /// What would become of the running node's data with `node.plan.settings`, if it does not fit them.
+    async fn settings_warning(&self, _node: &Node) -> Result<Option<String>> {
+        Ok(None)
+    }
     /// Brings the running instance's settings to `node.plan.settings` (already validated).
     async fn configure(&self, node: &Node) -> Result<Configured>;
 

@@ -294,6 +294,20 @@ impl Session {
         typed(name).await
     }
 
+    /// The same for the warnings of a request whose plan has this number.
+    pub async fn agree_if_planned(&self, ask: &Ask, number: &str, name: &str) -> Outcome<()> {
+        if self.common.yes || self.common.dry_run || !can_ask() {
+            return Ok(());
+        }
+        let plan = self.answer::<Plan>(ask, true).await;
+        // The request itself returns the same error and the same warnings.
+        self.client.take_warnings();
+        match plan.ok().filter(|plan| plan.numbers.contains_key(number)) {
+            Some(plan) => self.agree(&output::clean(&plan.warnings.join(". ")), name).await,
+            None => Ok(()),
+        }
+    }
+
     /// The same where what would be lost was shown already.
     pub async fn confirm_shown(&self, name: &str) -> Outcome<()> {
         if self.common.yes || self.common.dry_run {

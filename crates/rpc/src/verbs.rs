@@ -104,6 +104,7 @@ pub const READ_ONLY: &[&str] = &[
     ShowSettings::NAME,
     SnapshotFacts::NAME,
     StorageTraffic::NAME,
+    TrySettings::NAME,
     UnloggedTables::NAME,
     VerifyBuild::NAME,
 ];
@@ -112,7 +113,8 @@ pub const READ_ONLY: &[&str] = &[
 pub fn since(verb: &str) -> u32 {
     match verb {
         CheckAssertions::NAME | CountDatabase::NAME | MaskBeside::NAME | Reindex::NAME | VerifySource::NAME => 2,
-        HoldLog::NAME | InstallEtcd::NAME | ReplicasData::NAME | ResumeLog::NAME | SetWatch::NAME | TakeOwnUser::NAME => 2,
+        HoldLog::NAME | InstallEtcd::NAME | ResumeLog::NAME | SetWatch::NAME | TakeOwnUser::NAME => 2,
+        ListPrepared::NAME | ReplicasData::NAME | TrySettings::NAME => 3,
         verb if [builds::NAMES, inspect::NAMES, shards::NAMES, users::NAMES].iter().any(|names| names.contains(&verb)) => 2,
         verb if disk::NAMES.contains(&verb) => 3,
         _ => 1,

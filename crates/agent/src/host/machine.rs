@@ -10,7 +10,7 @@ use mainstay_drivers::{
     runtime::HostFacts,
 };
 use mainstay_model::{Error, ErrorCode, Result, amount::about, engine::RecommendedSetting, size_plan::SizePlan};
-use mainstay_rpc::verbs::{CheckSettings, CheckSize, Done, RecommendSettings, ShowSettings};
+use mainstay_rpc::verbs::{CheckSettings, CheckSize, Done, RecommendSettings, ShowSettings, TrySettings};
 use std::collections::BTreeMap;
 
 /// The most that all nodes together may use of the machine's memory and disk, in tenths.
@@ -23,6 +23,11 @@ impl Agent {
         let host = self.parts.runtime.host(&self.parts.data_dir).await?;
         let concerned = |need: &&Need| need.settings.iter().any(|name| verb.changed.iter().any(|c| c == name));
         needs.iter().filter(concerned).try_for_each(|need| fits(need, &host, &verb.settings)).map(|()| Done {})
+    }
+
+    pub(crate) async fn try_settings(&self, verb: TrySettings, _: &Act) -> Result<Option<String>> {
+        let node = self.running_node(&verb.plan).await?;
+        self.engine(&verb.plan.engine)?.settings_warning(&node).await
     }
 
     pub(crate) async fn check_size(&self, CheckSize { plan, size }: CheckSize, _: &Act) -> Result<Done> {

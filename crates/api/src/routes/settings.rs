@@ -7,7 +7,7 @@ use crate::{
     endpoint::{ADMIN, Endpoint, Noun, VIEWER},
     problem::Answer,
     routes::{
-        answers::{warned, with_etag},
+        answers::{Would, accepted, warned, with_etag},
         clusters::entries,
         on_cluster::{OnCluster, find, tag},
     },
@@ -94,18 +94,22 @@ async fn show_settings(State(s): State<Shared>, Extension(c): Extension<Caller>,
 async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettings>) -> Answer {
     let change = settings::Change { settings: b.settings, recommended: b.recommended };
     let set = change.settings.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
-    let mut assumed = vec![];
-    let check = async |cluster: &Cluster| {
-        settings::planned(&on.shared.app, cluster, &change).await?;
-        assumed = settings::assumed_units(&on.shared.app, &cluster.engine, &set).await?;
-        Ok::<_, Error>(())
-    };
+    let (s, cluster) = (&on.shared, on.cluster().await?);
+    let planned = settings::planned(&s.app, &cluster, &change).await?;
+    let assumed = settings::assumed_units(&s.app, &cluster.engine, &set).await?;
+    let warnings = settings::data_warnings(&s.app, &planned).await;
     let mut names: Vec<&str> = change.settings.keys().map(String::as_str).collect();
     names.extend(change.recommended.then_some("the values recommended for this machine"));
     let summary = format!("changes {}; parameters that need a restart take effect after `mainstay cluster restart`", names.join(", "));
-    let act = async |cluster: &Cluster| settings::change(&on.shared.app, &on.caller.actor, cluster, &change).await;
-    let answer = on.run::<configure::Configure, _, _>(&summary, check, act).await?;
-    Ok(warned(answer, assumed))
+    if on.is_dry_run() {
+        let mut would = Would::of::<configure::Configure>(format!("{}: {summary}", cluster.name)).locking(cluster.id.as_str());
+        if !warnings.is_empty() {
+            would = would.number("primaries_without_room", Some(warnings.len() as u64)).warning(warnings);
+        }
+        return Ok(warned(would.planned(s).await?, assumed));
+    }
+    let answer = accepted(s, &settings::change(&s.app, &on.caller.actor, &cluster, &change).await?, None).await?;
+    Ok(warned(answer, assumed.into_iter().chain(warnings)))
 }
 
 async fn show_allow_list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {

@@ -131,6 +131,12 @@ pub async fn planned(app: &App, cluster: &Cluster, change: &Change) -> Result<co
     Ok(configure::State { settings, server_defaults, reasons: Some(reasons), ..configure::State::of(cluster) })
 }
 
+/// What the planned settings would do to the data. Settings can also be changed while the primary does not answer.
+pub async fn data_warnings(app: &App, planned: &configure::State) -> Vec<String> {
+    let asking = state::settings::data_warnings(app, &planned.cluster, &planned.settings);
+    tokio::time::timeout(unlogged::ANSWERS, asking).await.ok().and_then(Result::ok).unwrap_or_default()
+}
+
 pub async fn change(app: &App, by: &Actor, cluster: &Cluster, change: &Change) -> Result<OperationId> {
     let state = planned(app, cluster, change).await?;
     let submission = |lock| submit::submission::<configure::Configure>(&state, Some(submit::subject(cluster)), lock, &by.name);

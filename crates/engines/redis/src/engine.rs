@@ -1,7 +1,8 @@
 //! What Mainstay sees of this engine: its facts, and which module does what.
 
 use crate::{
-    RedisFamily, WIRE, cluster, config, discover, flavour::VALKEY, keydb, keydb_members, parameters, probe, replicate, sizing, zero_tail,
+    RedisFamily, WIRE, cluster, config, connect::admin, discover, flavour::VALKEY, keydb, keydb_members, parameters, probe, replicate,
+    sizing, zero_tail,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -102,6 +103,12 @@ impl Settings for RedisFamily {
 
     async fn resident_bytes(&self, node: &Node) -> Result<Option<u64>> {
         self.data_bytes(node).await.map(Some)
+    }
+
+    async fn settings_warning(&self, node: &Node) -> Result<Option<String>> {
+        let info = admin(node).await?.info().await?;
+        let evicts = node.plan.settings.get("maxmemory-policy").is_some_and(|policy| policy != "noeviction");
+        Ok(sizing::lowered_limit(&info, &node.plan.settings, evicts))
     }
 
     async fn configure(&self, node: &Node) -> Result<Configured> {

@@ -1,5 +1,6 @@
 //! What settings take of a machine, and which ones suit it.
 
+use crate::info::Info;
 use mainstay_drivers::engine::{Need, Resource, Share};
 use mainstay_model::{
     amount::{about, size, write_size},
@@ -25,6 +26,23 @@ pub(super) fn becomes(memory_bytes: u64, settings: &BTreeMap<String, String>) ->
     Some(format!("the data used {} of memory, but {MAX_MEMORY} here is {}: {what}", about(memory_bytes), about(most)))
 }
 
+/// What happens on a server with this `INFO` if it gets these settings. `None` unless they lower the limit to near its data.
+pub(super) fn lowered_limit(info: &Info, settings: &BTreeMap<String, String>, evicts: bool) -> Option<String> {
+    let wanted = settings.get(MAX_MEMORY).and_then(|value| size(value)).filter(|wanted| *wanted > 0)?;
+    let used = info.number::<u64>("used_memory")?.saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
+    let is_lowered = info.number::<u64>(MAX_MEMORY).is_none_or(|now| now == 0 || wanted < now);
+    if !is_lowered || used <= wanted / 10 * 9 {
+        return None;
+    }
+    let what = match (used > wanted, evicts) {
+        (true, true) => "keys are evicted at once until the rest fits",
+        (true, false) => "writes are refused until some data is deleted",
+        (false, true) => "keys will soon be evicted",
+        (false, false) => "writes will soon be refused",
+    };
+    Some(format!("the data takes {} of memory; with a {MAX_MEMORY} of {}, {what}", about(used), about(wanted)))
+}
+
 /// Without a limit a server that grows takes the memory of everything else on the machine. A part stays free
 /// for the copy that a snapshot makes of what changes meanwhile.
 pub(super) fn recommended(share: &Share) -> Vec<RecommendedSetting> {
@@ -44,6 +62,23 @@ mod tests {
         assert!(becomes(20 * MB, &set(&[("maxmemory", "10MB")])).unwrap().contains("no writes"));
         for fits in [&[][..], &[("maxmemory", "0MB")], &[("maxmemory", "20MB")]] {
             assert_eq!(becomes(20 * MB, &set(fits)), None);
+        }
+    }
+
+    #[test]
+    fn a_limit_that_is_lowered_to_the_data_is_told() {
+        for (now, wanted, evicts, expected) in [
+            (0, "50MB", true, Some("evicted at once")),
+            (200, "50MB", false, Some("writes are refused")),
+            (200, "105MB", false, Some("soon be refused")),
+            (200, "150MB", true, None),
+            (200, "0MB", true, None),
+            (100, "100MB", true, None),
+        ] {
+            let info = Info::parse(&format!("used_memory:{}\r\nmaxmemory:{}\r\n", 100 * MB, now * MB));
+            let warning = lowered_limit(&info, &BTreeMap::from([(MAX_MEMORY.to_string(), wanted.to_string())]), evicts);
+            assert_eq!(warning.is_some(), expected.is_some(), "{now} {wanted}");
+            assert!(warning.unwrap_or_default().contains(expected.unwrap_or_default()), "{now} {wanted}");
         }
     }
 

@@ -29,7 +29,9 @@ pub async fn run(s: &Session, a: Wanted) -> Outcome {
         return Ok(Exit::Done);
     }
     let before: Settings = s.get(&path).await?;
-    if s.perform(Ask::patch(&path, &PatchSettings { settings: changes.clone(), recommended: applies })).await?.is_none() {
+    let ask = Ask::patch(&path, &PatchSettings { settings: changes.clone(), recommended: applies });
+    s.agree_if_planned(&ask, "primaries_without_room", &a.name).await?;
+    if s.perform(ask).await?.is_none() {
         return Ok(Exit::Done);
     }
     let now: Settings = s.get(&path).await?;

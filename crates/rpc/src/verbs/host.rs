@@ -21,6 +21,8 @@ verbs! {
     CheckTarget { names: AccountNames, settings: BTreeMap<String, String>, facts: Facts } -> Vec<String>;
     /// Refuses settings that this machine cannot carry, as far as `changed` has a part in it.
     CheckSettings { engine: String, version: String, settings: BTreeMap<String, String>, changed: Vec<String> } -> Done;
+    /// What would become of the running node's data with the settings of this plan, if it does not fit them.
+    TrySettings { plan: NodePlan } -> Option<String> where on plan.id;
     /// Settings that suit a node of this plan, or else one of so many nodes on this machine.
     RecommendSettings { engine: String, version: String, nodes: u32, #[serde(default)] plan: Option<SizePlan> } -> Vec<RecommendedSetting>;
     /// Every listed parameter as the running node has it now.

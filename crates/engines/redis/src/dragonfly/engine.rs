@@ -5,7 +5,7 @@ use super::{
     server::{info, save},
     snapshot_files,
 };
-use crate::{WIRE, connect::admin, info::Info as ServerInfo, names::USER};
+use crate::{WIRE, connect::admin, info::Info as ServerInfo, names::USER, sizing};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -91,6 +91,13 @@ impl Engine for Dragonfly {
 impl Settings for Dragonfly {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
         config::parameters()
+    }
+
+    async fn settings_warning(&self, node: &Node) -> Result<Option<String>> {
+        let mut session = admin(node).await?;
+        let evicts = node.plan.settings.get("cache_mode").is_some_and(|mode| mode == "on");
+        let warning = sizing::lowered_limit(&info(&mut session).await?, &node.plan.settings, evicts);
+        Ok(warning.map(|warning| format!("after the next restart: {warning}")))
     }
 
     async fn configure(&self, node: &Node) -> Result<Configured> {

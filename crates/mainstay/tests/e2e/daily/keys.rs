@@ -30,6 +30,17 @@ fn zeros_at_the_end_of_the_append_only_file_are_removed() {
 }
 
 #[test]
+fn a_memory_limit_below_the_data_is_warned_of() {
+    let m = cache(&[]);
+    m.redis("shop", &["SETRANGE", "large", "30000000", "x"]);
+    let plan = |limit: &str| m.cli(&["cluster", "settings", "shop", "--set", limit, "--dry-run"]).to_string();
+    assert!(plan("maxmemory=20MB").contains("writes are refused"));
+    assert!(!plan("maxmemory=200MB").contains("refused"));
+    let lowered = m.say(&["cluster", "settings", "shop", "--set", "maxmemory=20MB"]);
+    assert!(lowered.code == 0 && lowered.err.contains("writes are refused"), "{lowered:?}");
+}
+
+#[test]
 fn users_are_held_to_their_commands_and_keys() {
     let m = cache(&["--replicas", "1"]);
     let (reader, web) =
