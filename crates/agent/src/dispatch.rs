@@ -238,6 +238,7 @@ table! {
     CheckUserRemoval => check_user_removal,
     ApplyUser => apply_user,
     EnforceUser => enforce_user,
+    UpdateReplicationRights => update_replication_rights,
     ListDatabases => list_databases,
     CheckDatabase => check_database,
     SetDatabase => set_database,

@@ -20,6 +20,11 @@ pub trait Users: Send + Sync {
     }
     /// On the running primary: the user is as the plan has it, or does not exist if the plan has none of that name.
     async fn apply(&self, node: &Node, name: &str) -> Result<()>;
+    /// Gives a replication user the rights that an earlier version of Mainstay did not grant. It can run beside any operation: it
+    /// changes no login, creates no user, and does nothing on a node that accepts no writes.
+    async fn update_replication_rights(&self, _node: &Node, _name: &str) -> Result<()> {
+        Ok(())
+    }
     /// On every node, running or not: what does not come with the data. Ends the sessions of a user that is disabled.
     async fn enforce(&self, node: &Node, name: &str) -> Result<()>;
 }

@@ -9,12 +9,12 @@ use mainstay_drivers::{
     users::{Databases, Slots, Users},
 };
 use mainstay_model::{
-    Result,
+    Error, ErrorCode, Result,
     db_user::{Database, ReplicationSlot},
 };
 use mainstay_rpc::verbs::{
     ApplyUser, CheckDatabase, CheckUser, CheckUserRemoval, Done, EnforceUser, KeepSlots, ListDatabases, ListSlots, RemoveSlot, SetDatabase,
-    SyncedSlots,
+    SyncedSlots, UpdateReplicationRights,
 };
 
 impl Agent {
@@ -46,6 +46,20 @@ impl Agent {
     pub(crate) async fn enforce_user(&self, EnforceUser { plan, name }: EnforceUser, act: &Act) -> Result<Done> {
         let _held = self.enter(&plan, act, Entry::Known).await?;
         self.users(&plan)?.enforce(&self.complete(&plan).await?, &name).await.map(|()| Done {})
+    }
+
+    /// The lock keeps the node from becoming a replica meanwhile.
+    pub(crate) async fn update_replication_rights(&self, verb: UpdateReplicationRights, act: &Act) -> Result<Done> {
+        let plan = &verb.plan;
+        let _held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
+        let node = self.running_node(plan).await?;
+        let users = self.users(plan)?;
+        for account in plan.accounts.users.iter().filter(|account| account.user.replicates()) {
+            let update = users.update_replication_rights(&node, &account.user.name);
+            let late = |_| Error::unavailable(ErrorCode::TimedOut, format!("{} did not change the rights of a user in time", plan.name));
+            tokio::time::timeout(std::time::Duration::from_secs(10), update).await.map_err(late)??;
+        }
+        Ok(Done {})
     }
 
     pub(crate) async fn list_databases(&self, ListDatabases { plan }: ListDatabases, _: &Act) -> Result<Vec<Database>> {

@@ -31,6 +31,7 @@ pub mod prune;
 pub mod read_only;
 pub mod recovery_keys;
 pub mod refresh;
+pub mod replication_rights;
 pub mod resume_stuck;
 pub mod retry_copies;
 pub mod schedule;
@@ -121,6 +122,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("limits", Duration::from_secs(10), |app| async move { limits::all(&app).await });
     tasks.every(archive_wal::NAME, Duration::from_secs(10), |app| async move { archive_wal::all(&app).await });
     tasks.every("slots", Duration::from_secs(10), |app| async move { slots::all(&app).await });
+    tasks.every("replication_rights", Duration::from_secs(60), |app| async move { replication_rights::all(&app).await });
     tasks.every("maintenance", Duration::from_secs(15), |app| async move { maintenance::all(&app).await });
     tasks.every("lock_newest", Duration::from_secs(15), |app| async move { lock::newest(&app).await });
     tasks.every("unused_machines", Duration::from_secs(60), |app| async move { providers::unused_machines(&app).await });

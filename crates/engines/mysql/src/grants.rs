@@ -2,7 +2,7 @@
 //! rights on all databases (`%`) away from them.
 
 use crate::{
-    connect::{Session, ident, literal},
+    connect::{Session, admin, ident, literal},
     dialect::{Vendor, dialect},
 };
 use mainstay_drivers::{
@@ -30,7 +30,8 @@ pub(super) async fn ensure(node: &Node, session: &mut Session, user: &DbUser, [c
     let (doing, who) = (format!("setting up user {}", shown(&user.name)), format!("{}@'%'", literal(&user.name)));
     let log_rights = match dialect(node).vendor {
         Vendor::MariaDb => "REPLICATION SLAVE, BINLOG MONITOR",
-        Vendor::MySql => "REPLICATION SLAVE, REPLICATION CLIENT",
+        // Debezium locks the tables for its snapshot. In MariaDB that takes RELOAD, which can also delete the binary log.
+        Vendor::MySql => "REPLICATION SLAVE, REPLICATION CLIENT, FLUSH_TABLES",
     };
     session.run(&doing, &create).await?;
     let mut statements = vec![];
@@ -48,6 +49,24 @@ pub(super) async fn ensure(node: &Node, session: &mut Session, user: &DbUser, [c
     statements.extend(user.replicates().then(|| format!("GRANT {log_rights} ON *.* TO {who}")));
     statements.push(set_login);
     session.run_all(&doing, &statements).await
+}
+
+/// Earlier versions of Mainstay created replication users of MySQL without `FLUSH_TABLES`.
+pub(super) async fn update_replication_rights(node: &Node, name: &str) -> Result<()> {
+    if dialect(node).vendor != Vendor::MySql {
+        return Ok(());
+    }
+    let doing = format!("updating the rights of user {}", shown(name));
+    let user = literal(name);
+    let outdated = format!(
+        "SELECT COUNT(*) FROM mysql.user u WHERE User = {user} AND Host = '%' AND Repl_slave_priv = 'Y' AND NOT @@read_only
+            AND NOT EXISTS (SELECT 1 FROM mysql.global_grants g WHERE g.USER = u.User AND g.HOST = u.Host AND g.PRIV = 'FLUSH_TABLES')"
+    );
+    let mut session = admin(node).await?;
+    if session.one(&doing, &outdated).await? == "0" {
+        return Ok(());
+    }
+    session.run(&doing, &format!("GRANT FLUSH_TABLES ON *.* TO {user}@'%'")).await
 }
 
 /// In a grant, `_` and `%` stand for any characters.

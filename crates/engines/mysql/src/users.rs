@@ -76,6 +76,10 @@ impl Users for MariaDb {
         }
     }
 
+    async fn update_replication_rights(&self, node: &Node, name: &str) -> Result<()> {
+        grants::update_replication_rights(node, name).await
+    }
+
     async fn enforce(&self, node: &Node, name: &str) -> Result<()> {
         let is_admitted = node.plan.accounts.find(name).is_some_and(|account| !account.user.disabled);
         let Some(mut session) = admin_if_running(node).await?.filter(|_| !is_admitted) else { return Ok(()) };

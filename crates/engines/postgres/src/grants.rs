@@ -36,8 +36,9 @@ fn owns_all(user: &DbUser) -> bool {
 
 pub(super) async fn ensure(session: &Session, node: &Node, Account { user, password }: &Account) -> Result<()> {
     let no = |is_allowed: bool| if is_allowed { "" } else { "NO" };
+    // A consumer takes its snapshot with SELECT, which silently skips the rows that a policy hides.
     let rights =
-        format!("{}LOGIN {}REPLICATION NOSUPERUSER NOCREATEDB NOCREATEROLE NOBYPASSRLS", no(!user.disabled), no(user.replicates()));
+        format!("{0}LOGIN {1}REPLICATION {1}BYPASSRLS NOSUPERUSER NOCREATEDB NOCREATEROLE", no(!user.disabled), no(user.replicates()));
     ensure_role(session, &user.name, &rights, password).await?;
     let owner = node.plan.accounts.user.user.as_str();
     let wanted: &[&str] = match user.access {
@@ -69,6 +70,18 @@ SELECT format('REVOKE %I FROM %I GRANTED BY %I', r.rolname, m.rolname, coalesce(
         allow_creating(node, user, database).await?;
     }
     Ok(())
+}
+
+/// Earlier versions of Mainstay created replication users without `BYPASSRLS`.
+pub(super) async fn update_replication_rights(session: &Session, name: &str) -> Result<()> {
+    const OUTDATED: &str =
+        "SELECT count(*) FROM pg_roles WHERE rolname = $1 AND rolreplication AND NOT rolbypassrls AND NOT pg_is_in_recovery()";
+    let doing = format!("updating the rights of user {}", shown(name));
+    let outdated: i64 = session.query_one_scalar(OUTDATED, &[&name]).await.map_err(sql(&doing))?;
+    if outdated == 0 {
+        return Ok(());
+    }
+    session.batch_execute(&format!("ALTER ROLE {} BYPASSRLS", ident(name))).await.map_err(sql(&doing))
 }
 
 /// Not in schemas of the superuser, where the scripts of extensions would find what the user left there.

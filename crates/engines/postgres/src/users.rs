@@ -55,6 +55,10 @@ impl Users for Postgres {
         }
     }
 
+    async fn update_replication_rights(&self, node: &Node, name: &str) -> Result<()> {
+        grants::update_replication_rights(&admin(node).await?, name).await
+    }
+
     async fn enforce(&self, node: &Node, name: &str) -> Result<()> {
         node.put_files(vec![access_spec(node, true)]).await?;
         let Some(session) = unless_stopped(node, admin(node).await).await? else { return Ok(()) };

@@ -17,6 +17,8 @@ verbs! {
     ApplyUser { plan: NodePlan, name: String } -> Done where on plan.id;
     /// The same for what each node has by itself, running or not.
     EnforceUser { plan: NodePlan, name: String } -> Done where on plan.id;
+    /// The replication users of the running primary get the rights that an earlier version of Mainstay did not grant.
+    UpdateReplicationRights { plan: NodePlan } -> Done where on plan.id;
     ListDatabases { plan: NodePlan } -> Vec<Database> where on plan.id;
     /// An error unless a new database can have this name.
     CheckDatabase { plan: NodePlan, name: String } -> Done where on plan.id;
