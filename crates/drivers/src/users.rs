@@ -47,11 +47,12 @@ pub trait Databases: Send + Sync {
 pub trait Slots: Send + Sync {
     /// The settings that a replication user needs.
     fn settings(&self) -> &'static [(&'static str, &'static str)];
+    /// `failover` says only that a slot is to be copied. A replica lists its complete copies.
     async fn list(&self, node: &Node) -> Result<Vec<ReplicationSlot>>;
     /// On the running primary: sets its slots up to follow a promotion, if the version can.
     async fn keep(&self, node: &Node) -> Result<()>;
     /// On the running primary. Absent is done.
     async fn remove(&self, node: &Node, name: &str) -> Result<()>;
-    /// On a running replica: the slots that it could serve after a promotion. Asks it to copy the others.
+    /// The slots that a running node has copied from a primary, also after its promotion. Asks a replica to copy the others.
     async fn synced(&self, node: &Node) -> Result<Vec<String>>;
 }

@@ -91,6 +91,8 @@ pub enum AlertKind {
     UnknownNodes,
     /// A replication slot holds back much WAL, or is lost.
     SlotBehind,
+    /// A failover, promotion, restore or upgrade did not keep a replication slot.
+    SlotLost,
     /// A restart or resize could not start in its maintenance window.
     MaintenanceRefused,
     /// One host has most primaries of a sharded cluster, so that no replica takes over if it is lost.
@@ -150,6 +152,7 @@ impl AlertKind {
             AlertKind::BackupsOnFirstHost => "backups_on_first_host",
             AlertKind::UnknownNodes => "unknown_nodes",
             AlertKind::SlotBehind => "slot_behind",
+            AlertKind::SlotLost => "slot_lost",
             AlertKind::MaintenanceRefused => "maintenance_refused",
             AlertKind::PrimariesOnOneHost => "primaries_on_one_host",
             AlertKind::KeysInDoubt => "keys_in_doubt",

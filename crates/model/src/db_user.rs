@@ -119,7 +119,7 @@ pub struct ReplicationSlot {
     pub limit_bytes: Option<u64>,
     /// Whether changes that the consumer has not read are gone. The consumer must start again with a new slot.
     pub lost: bool,
-    /// Whether the slot is copied to the replicas, so that it follows a promotion.
+    /// Whether the slot follows a promotion: the cluster has replicas, and each has a complete copy of the slot.
     pub failover: bool,
 }
 

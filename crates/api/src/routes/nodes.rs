@@ -226,7 +226,12 @@ async fn promote(
             return would.locking(cluster.id.as_str()).planned(&s).await;
         }
         let keeps_sessions = nodes::keeps_sessions(&s.app, &cluster).await?;
-        let would = match nodes::promotion(&s.app, &topology, node, b.allow_data_loss).await? {
+        let promotion = nodes::promotion(&s.app, &topology, node, b.allow_data_loss).await?;
+        let lost_slots = match &promotion {
+            Promotion::Planned(_) => slots::lost_by_promotion(&s.app, &topology).await,
+            Promotion::Forced(_) => slots::lost_by_forced_promotion(&s.app, &topology, &node.id).await?,
+        };
+        let would = match promotion {
             // The old primary becomes a replica.
             Promotion::Planned(lag) => {
                 handed_over(&cluster, node, lag, keeps_sessions).number("replicas_left", Some(topology.replicas().count() as u64))
@@ -237,7 +242,7 @@ async fn promote(
         };
         let emptied = damage::emptied(&unlogged::unlogged(&s.app, &topology).await);
         let would = would
-            .warning(emptied.into_iter().chain(slots::lost_by_promotion(&s.app, &topology).await).collect())
+            .warning(emptied.into_iter().chain(lost_slots).collect())
             .number("connections_cut", impact::sessions(&s.app, &cluster.id, true).await);
         return would.locking(cluster.id.as_str()).planned(&s).await;
     }

@@ -26,6 +26,7 @@ use mainstay_control::{
         self, RestoreRequest,
         extract::{ExtractRequest, Extraction},
     },
+    state::slots,
 };
 use mainstay_model::{
     Error, ErrorCode, Kind, Result,
@@ -203,7 +204,8 @@ async fn undo(
         let summary = format!("{} returns to the data it had {from}", restore.target_name);
         let aside = format!("data written since {since} is kept for {} days; undo again to return to it", s.app.options.previous_days);
         let emptied = restores::emptied_by_undo(&s.app, &restore).await?;
-        let would = Would::of::<undo_restore::UndoRestore>(summary).also(aside).warning(emptied.into_iter().collect());
+        let lost_slots = slots::lost_with_data(&s.app, &restore.target).await?;
+        let would = Would::of::<undo_restore::UndoRestore>(summary).also(aside).warning(emptied.into_iter().chain(lost_slots).collect());
         return would.locking(restore.target.as_str()).planned(&s).await;
     }
     confirmed(b.confirm.as_deref(), "name", &restore.target_name)?;

@@ -27,6 +27,7 @@ use mainstay_control::{
         schedules,
         upgrades::{self, How, Planned},
     },
+    state::slots,
 };
 use mainstay_model::{Result, cluster::Cluster, schedule::Window};
 
@@ -119,7 +120,12 @@ async fn undo(
             "the cluster loses all data written since {since}; it is kept for {} days, undo again to return to it",
             s.app.options.previous_days
         );
-        return Would::of::<UndoUpgrade>(summary).warning(vec![lost]).locking(cluster.id.as_str()).planned(&s).await;
+        let lost_slots = slots::lost_with_data(&s.app, &cluster.id).await?;
+        return Would::of::<UndoUpgrade>(summary)
+            .warning([lost].into_iter().chain(lost_slots).collect())
+            .locking(cluster.id.as_str())
+            .planned(&s)
+            .await;
     }
     confirmed(b.confirm.as_deref(), "name", cluster.name.as_str())?;
     accepted(&s, &upgrades::undo(&s.app, &c.actor, &cluster).await?, None).await

@@ -45,6 +45,7 @@ pub mod shards;
 pub mod single_copy;
 pub mod sizes;
 pub mod slot_map;
+pub mod slots;
 pub mod status;
 pub mod stopped_replicas;
 pub mod storage;

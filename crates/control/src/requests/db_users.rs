@@ -9,7 +9,7 @@ use crate::{
     requests::submit::submit,
     state::{
         clusters::{managed, serving},
-        engines,
+        engines, slots,
         topology::Topology,
     },
 };
@@ -20,7 +20,7 @@ use mainstay_model::{
     db_user::{Account, Database, DbUser, MAX_USERS, ReplicationSlot, check_name},
     error::{nearest, shown},
 };
-use mainstay_rpc::verbs::{CheckDatabase, CheckUser, CheckUserRemoval, ListDatabases, ListSlots, RemoveSlot};
+use mainstay_rpc::verbs::{CheckDatabase, CheckUser, CheckUserRemoval, ListDatabases, RemoveSlot};
 
 pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<DbUser>> {
     managed(cluster)?;
@@ -135,7 +135,7 @@ pub async fn delete_database(
 }
 
 pub async fn slots(app: &App, cluster: &Cluster) -> Result<Vec<ReplicationSlot>> {
-    app.agent.look(&ListSlots { plan: serving(app, cluster).await?.primary_plan()? }).await
+    slots::list(app, &serving(app, cluster).await?).await
 }
 
 pub async fn remove_slot(app: &App, cluster: &Cluster, name: &str, confirm: Option<&str>) -> Result<()> {
@@ -144,5 +144,6 @@ pub async fn remove_slot(app: &App, cluster: &Cluster, name: &str, confirm: Opti
         return Err(missing("replication slot", name, all.iter().map(|slot| &slot.name)));
     }
     app::confirmed(confirm, name)?;
-    app.agent.look(&RemoveSlot { plan: serving(app, cluster).await?.primary_plan()?, name: name.into() }).await.map(drop)
+    app.agent.look(&RemoveSlot { plan: serving(app, cluster).await?.primary_plan()?, name: name.into() }).await?;
+    slots::forget(app, &cluster.id, name).await
 }

@@ -23,6 +23,7 @@ pub(crate) fn title(kind: AlertKind) -> String {
         AlertKind::ControlPlaneLate => "backup of Mainstay's own database overdue".into(),
         AlertKind::NodeSlow => "node responds slowly".into(),
         AlertKind::SlotBehind => "replication slot behind".into(),
+        AlertKind::SlotLost => "replication slot lost".into(),
         AlertKind::MaintenanceRefused => "planned maintenance could not start".into(),
         AlertKind::CpuHigh => "CPU high".into(),
         AlertKind::BackupsOnFirstHost => "backups depend on the first host".into(),

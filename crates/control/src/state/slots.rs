@@ -1,10 +1,20 @@
 //! Replication slots of consumers, and whether they follow a promotion.
 
-use crate::{App, state::topology::Topology};
-use mainstay_model::{Error, ErrorCode, NodeId, Result};
+use crate::{
+    App,
+    plan::slots::{SeenSlots, usable, will_be_lost},
+    state::topology::Topology,
+};
+use futures::future::join_all;
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, db_user::ReplicationSlot};
 use mainstay_rpc::verbs::{KeepSlots, ListSlots, SyncedSlots};
+use mainstay_store as store;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
+
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The slots of each cluster are stored, because a primary that is lost cannot name them.
+const SEEN: &str = "slots/";
 
 /// A copy is complete only after the consumer has confirmed a later position, which many do every 10 s.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(45);
@@ -12,6 +22,90 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(45);
 /// Only a replication user can create one.
 pub(crate) async fn may_have(app: &App, topology: &Topology) -> Result<bool> {
     Ok(topology.accounts.has_replication_user() && app.engine_can(&topology.cluster.engine, "slots").await?)
+}
+
+pub(crate) async fn last_seen(app: &App, cluster: &ClusterId) -> Result<Option<SeenSlots>> {
+    let stored = store::kv::get(&mut *app.store.read().await?, &format!("{SEEN}{cluster}")).await?;
+    stored.map(|text| serde_json::from_str(&text).map_err(Error::internal)).transpose()
+}
+
+pub(crate) async fn remember(app: &App, cluster: &ClusterId, seen: &SeenSlots) -> Result<()> {
+    let text = serde_json::to_string(seen).map_err(Error::internal)?;
+    let mut tx = app.store.begin_write().await?;
+    store::kv::put(&mut tx, &format!("{SEEN}{cluster}"), &text).await?;
+    store::commit(tx).await
+}
+
+/// A slot that was deleted on purpose raises no alert, even if a promotion follows at once.
+pub(crate) async fn forget(app: &App, cluster: &ClusterId, name: &str) -> Result<()> {
+    let Some(mut seen) = last_seen(app, cluster).await? else { return Ok(()) };
+    seen.names.retain(|other| other != name);
+    remember(app, cluster, &seen).await
+}
+
+/// Deletes what is stored about the slots of all other clusters.
+pub(crate) async fn remember_only(app: &App, clusters: &[&Topology]) -> Result<()> {
+    let mut keys = store::kv::keys(&mut *app.store.read().await?, SEEN).await?;
+    keys.retain(|key| clusters.iter().all(|topology| key.strip_prefix(SEEN) != Some(topology.cluster.id.as_str())));
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let mut tx = app.store.begin_write().await?;
+    for key in &keys {
+        store::kv::delete(&mut tx, key).await?;
+    }
+    store::commit(tx).await
+}
+
+/// The usable slots of a node; on a replica, the complete copies. `None` if the node does not answer.
+async fn names_on(app: &App, topology: &Topology, node: &NodeId) -> Option<Vec<String>> {
+    let verb = ListSlots { plan: topology.plan_of(node).ok()? };
+    let slots = timeout(LIST_TIMEOUT, app.agent.look(&verb)).await.ok()?.ok()?;
+    Some(usable(&slots))
+}
+
+/// The slots of the primary, or those that it had when it last answered.
+async fn names(app: &App, topology: &Topology) -> Result<Vec<String>> {
+    if !may_have(app, topology).await? {
+        return Ok(vec![]);
+    }
+    if let Some(primary) = &topology.cluster.primary
+        && let Some(names) = names_on(app, topology, primary).await
+    {
+        return Ok(names);
+    }
+    Ok(last_seen(app, &topology.cluster.id).await?.map(|seen| seen.names).unwrap_or_default())
+}
+
+/// The slots of the primary. One follows a promotion only if each replica has a complete copy, as any of them can take over.
+pub(crate) async fn list(app: &App, topology: &Topology) -> Result<Vec<ReplicationSlot>> {
+    let mut slots = app.agent.look(&ListSlots { plan: topology.primary_plan()? }).await?;
+    if slots.iter().all(|slot| !slot.failover) {
+        return Ok(slots);
+    }
+    let replicas: Vec<&NodeId> = topology.replicas().map(|replica| &replica.id).collect();
+    let copies = join_all(replicas.iter().map(|replica| names_on(app, topology, replica))).await;
+    for slot in &mut slots {
+        let is_copied = !copies.is_empty() && copies.iter().all(|names| names.as_ref().is_some_and(|names| names.contains(&slot.name)));
+        slot.failover &= is_copied && !slot.lost;
+    }
+    Ok(slots)
+}
+
+/// A sentence about the slots that are lost when the data of the cluster is replaced.
+pub async fn lost_with_data(app: &App, cluster: &ClusterId) -> Result<Option<String>> {
+    let topology = Topology::load(app, cluster).await?;
+    Ok(will_be_lost(&names(app, &topology).await?))
+}
+
+/// A sentence about the slots of which this replica has no complete copy. A forced promotion does not wait for one.
+pub async fn lost_by_forced_promotion(app: &App, topology: &Topology, replica: &NodeId) -> Result<Option<String>> {
+    let mut lost = names(app, topology).await?;
+    if !lost.is_empty() {
+        let copies = names_on(app, topology, replica).await.unwrap_or_default();
+        lost.retain(|name| !copies.contains(name));
+    }
+    Ok(will_be_lost(&lost))
 }
 
 /// A sentence about the slots that no replica has.

@@ -64,7 +64,9 @@ impl Slots for Postgres {
         // The process that copies them sleeps for up to 30 s, or until a reload.
         const WAKE: &str = "SELECT pg_reload_conf() FROM pg_stat_activity WHERE backend_type = 'slotsync worker'";
         session.batch_execute(WAKE).await.map_err(sql("copying the replication slots"))?;
-        Ok(list(&session).await?.into_iter().filter(|slot| slot.failover && !slot.lost).map(|slot| slot.name).collect())
+        const COPIED: &str = "SELECT slot_name::text FROM pg_replication_slots s WHERE (to_jsonb(s) ->> 'synced')::bool";
+        let copied: Vec<String> = session.query_scalar(COPIED, &[]).await.map_err(sql("listing the copies of replication slots"))?;
+        Ok(list(&session).await?.into_iter().filter(|slot| !slot.lost && copied.contains(&slot.name)).map(|slot| slot.name).collect())
     }
 }
 

@@ -228,6 +228,19 @@ async fn accounts_are_put_back_whole_and_nothing_is_taken_from_anybody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_replication_user_of_an_earlier_version_gets_to_read_all_rows() {
+    let bed = Bed::new().await;
+    let node = bed.primary("earlier").await;
+    admin(&node).await.batch_execute("CREATE ROLE feed REPLICATION; CREATE ROLE reader").await.unwrap();
+    let users = bed.engine.abilities().users.unwrap();
+    for name in ["feed", "reader", "deleted"] {
+        users.update_replication_rights(&node, name).await.unwrap();
+    }
+    let bypassing = "SELECT rolname::text FROM pg_roles WHERE rolbypassrls AND rolname IN ('feed', 'reader', 'deleted')";
+    assert_eq!(admin(&node).await.query_scalar::<String, _>(bypassing, &[]).await.unwrap(), ["feed"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_page_is_named_by_the_backup_that_reads_it() {
     let bed = Bed::new().await;
     let node = filled(&bed).await;

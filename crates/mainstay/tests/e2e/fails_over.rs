@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::path::PathBuf;
 
 /// Damages these files of the first node, kills it, and returns its data directory.
-fn lose(m: &Mainstay, cluster: &str, damaged: impl Fn(&str) -> bool) -> PathBuf {
+pub fn lose(m: &Mainstay, cluster: &str, damaged: impl Fn(&str) -> bool) -> PathBuf {
     let node = m.nodes(cluster)[0].clone();
     let data = m.data().join("nodes").join(node["id"].as_str().unwrap()).join("data");
     let hit: Vec<_> = files(&data).into_iter().filter(|f| damaged(f.file_name().unwrap().to_str().unwrap())).collect();

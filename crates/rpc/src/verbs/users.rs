@@ -27,7 +27,7 @@ verbs! {
     ListSlots { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
     /// Sets the slots of the running primary up to follow a promotion, and lists them.
     KeepSlots { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
-    /// The slots that this replica could serve after a promotion.
+    /// The slots that this node has copied from a primary, and can serve after its promotion.
     SyncedSlots { plan: NodePlan } -> Vec<String> where on plan.id;
     RemoveSlot { plan: NodePlan, name: String } -> Done where on plan.id;
 }

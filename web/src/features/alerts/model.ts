@@ -29,6 +29,7 @@ const kinds: Record<string, string> = {
   backups_on_first_host: 'Backups depend on the first host',
   unknown_nodes: 'Unknown nodes',
   slot_behind: 'Replication slot behind',
+  slot_lost: 'Replication slot lost',
   maintenance_refused: 'Planned maintenance could not start',
   primaries_on_one_host: 'Most primaries on one host',
   keys_in_doubt: 'Keys in doubt after a move of slots',

@@ -43,6 +43,7 @@ const BY_KIND: Partial<Record<string, Remedy[]>> = {
   data_damaged: [act('Restore…', { what: 'restore', backup: 'newest' }, 'operator'), NODES],
   settings_refused: [SETTINGS],
   slot_behind: [{ label: 'View replication slots', page: 'users' }],
+  slot_lost: [{ label: 'View replication slots', page: 'users' }],
   maintenance_refused: [NODES],
   primaries_on_one_host: [NODES, HOSTS],
   operation_stuck: [STUCK],

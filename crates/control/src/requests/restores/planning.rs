@@ -152,6 +152,7 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     let mut plan = base(&source, &copy, target.name.as_str(), action, restore_in_place::RestoreInPlace::STEPS);
     plan.loses.push(format!("all changes to {} since {} are lost", target.name, plan.recovery_point));
     plan.loses.extend(source.emptied());
+    plan.loses.extend(state::slots::lost_with_data(app, &target.id).await?);
     let contents = backup.facts.as_ref().and_then(|facts| facts.contents.as_ref());
     plan.loses.extend(contents.map(|contents| format!("only what the backup has remains: {contents}")));
     plan.warnings.extend(restore::other_build(&backup.engine_version, upgrade.as_ref().map_or(&target.version, |to| &to.version)));

@@ -3,12 +3,14 @@
 use super::{Shop, create_user, each};
 use crate::{
     clients::project,
-    support::{Credentials, sql_load},
+    fails_over::lose,
+    support::{Credentials, Mainstay, sql_load},
 };
 use mainstay_testkit::{saw, until};
 use std::{
     collections::BTreeSet,
     process::{Child, Command, Stdio},
+    time::Duration,
 };
 
 fn receiver(login: &Credentials) -> Command {
@@ -18,7 +20,7 @@ fn receiver(login: &Credentials) -> Command {
     command
 }
 
-struct Running(Child);
+pub(super) struct Running(pub Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -55,7 +57,9 @@ fn no_change_is_missed_across_promotions() {
     assert_eq!(received(), stored);
 
     let slots = m.cli(&["cluster", "slots", "shop"]);
-    assert!(each(&slots, "name") == ["feed"] && slots[0]["failover"] == true && slots[0]["limit_bytes"].is_u64(), "{slots}");
+    assert!(each(&slots, "name") == ["feed"] && slots[0]["limit_bytes"].is_u64(), "{slots}");
+    until("the replica has a copy again", || saw(m.cli(&["cluster", "slots", "shop"]))[0]["failover"] == true);
+    assert!(!each(&m.cli(&["alert", "list", "--state", "all"]), "kind").contains(&"slot_lost".into()));
     let deleted = m.say(&["db-user", "delete", "shop", "feed", "--yes"]);
     assert!(deleted.code == 0 && deleted.err.contains("slot feed is deleted"), "{deleted:?}");
     assert_eq!(each(&m.cli(&["cluster", "slots", "shop"]), "name").len(), 0);
@@ -71,4 +75,45 @@ fn a_slot_that_holds_wal_back_raises_an_alert() {
     until("the alert is raised", is_raised);
     shop.m.cli(&["cluster", "slots", "shop", "--delete", "feed", "--yes"]);
     until("the alert is over", || !is_raised());
+}
+
+/// Creates the slot `feed`, and returns when Mainstay has had time to notice it.
+fn create_slot(m: &Mainstay, login: &Credentials) {
+    assert!(receiver(login).arg("--create-slot").status().unwrap().success());
+    assert_eq!(each(&m.cli(&["cluster", "slots", "shop"]), "name"), ["feed"]);
+    std::thread::sleep(Duration::from_secs(3));
+}
+
+fn lost_slots(m: &Mainstay) -> Vec<String> {
+    let alerts = m.cli(&["alert", "list", "shop"]);
+    let lost = alerts.as_array().unwrap().iter().filter(|alert| alert["kind"] == "slot_lost");
+    lost.map(ToString::to_string).collect()
+}
+
+#[test]
+fn a_slot_that_a_failover_or_a_restore_loses_is_named() {
+    let Ok(dir) = project().join(".deps/postgresql17").canonicalize() else { return mainstay_testkit::missing("PostgreSQL 17") };
+    let m = &Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap(), "--task-period=slots=1s"]);
+    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--version", "17", "--replicas", "1", "--set", "wal_level=logical"]);
+    // Until it restarts, the replica copies no slots.
+    let login = create_user(m, "feed", "replication", &[]);
+    create_slot(m, &login);
+    assert_eq!(m.cli(&["cluster", "slots", "shop"])[0]["failover"], false);
+    lose(m, "shop", |name| name == "pg_control");
+    let is_named = |cause: &str| saw(lost_slots(m)).iter().any(|alert| alert.contains("slot feed") && alert.contains(cause));
+    until("the failover is named", || is_named("another node became the primary"));
+
+    until("the failover has ended", || m.cli(&["operation", "list"]).as_array().unwrap().iter().all(|o| o["finished_at"].is_string()));
+    create_slot(m, &login);
+    until("the new slot ends the alert", || lost_slots(m).is_empty());
+    let backups = m.cli(&["backup", "list", "shop"]);
+    let backup = backups[0]["id"].as_str().unwrap();
+    let plan = m.cli(&["restore", "plan", backup, "--to", "shop"]).to_string();
+    assert!(plan.contains("the replication slot feed is lost"), "{plan}");
+    m.cli(&["restore", "run", backup, "--to", "shop", "--yes"]);
+    until("the restore is named", || is_named("a restore replaced the data"));
+    let alerts = m.cli(&["alert", "list", "shop"]);
+    let alert = alerts.as_array().unwrap().iter().find(|alert| alert["kind"] == "slot_lost").unwrap();
+    m.cli(&["alert", "acknowledge", alert["id"].as_str().unwrap()]);
+    until("acknowledging ends the alert", || lost_slots(m).is_empty());
 }
