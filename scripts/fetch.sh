@@ -23,6 +23,7 @@ fetch() {
   opensearch) opensearch 2.19.1 ;;
   kafka) kafka 4.4.0 ;;
   keycloak) keycloak 26.7.3 ;;
+  debezium) debezium 3.3.2.Final ;;
   clickhouse) chdb 26.11.1 ;;
   cluster-clients) cluster_clients 8.2.1 6.2.0 ;;
   released) released 23d561c ;;
@@ -63,18 +64,16 @@ minio() {
 # The jars of its release, which has scripts besides.
 kafka() {
   begin opt/kafka mvn java python3
-  local jar jars=''
-  for jar in org.apache.kafka:{kafka_2.13,kafka-tools}:"$1" org.apache.logging.log4j:log4j-slf4j-impl:2.25.5; do
-    IFS=: read -r group name_of version <<<"$jar"
-    jars+="<dependency><groupId>$group</groupId><artifactId>$name_of</artifactId><version>$version</version></dependency>"
-  done
-  mkdir -p "$work"
-  echo "<project><modelVersion>4.0.0</modelVersion><groupId>a</groupId><artifactId>a</artifactId><version>1</version>" \
-    "<dependencies>$jars</dependencies></project>" >"$work/pom.xml"
-  maven copy-dependencies -f "$work/pom.xml" "-DoutputDirectory=$work/kafka/libs"
+  jars "$work/kafka/libs" org.apache.kafka:{kafka_2.13,kafka-tools}:"$1" org.apache.logging.log4j:log4j-slf4j-impl:2.25.5
   # For tests. Debian's librdkafka is too old to log in with SCRAM.
   library confluent-kafka==2.12.2 "$work/kafka/client"
   finish "$work/kafka"
+}
+
+debezium() {
+  begin opt/debezium mvn java
+  jars "$work/debezium" io.debezium:debezium-{embedded,connector-postgres,connector-mysql}:"$1"
+  finish "$work/debezium"
 }
 
 keycloak() {
@@ -134,6 +133,19 @@ finish() {
   mkdir -p "${home%/*}"
   mv "$1" "$home"
   say "done: $dir"
+}
+
+# Copies artifacts of Maven, each as GROUP:NAME:VERSION, and all that they need into the directory $1.
+jars() {
+  local jar group artifact version dependencies=''
+  for jar in "${@:2}"; do
+    IFS=: read -r group artifact version <<<"$jar"
+    dependencies+="<dependency><groupId>$group</groupId><artifactId>$artifact</artifactId><version>$version</version></dependency>"
+  done
+  mkdir -p "$work"
+  echo "<project><modelVersion>4.0.0</modelVersion><groupId>a</groupId><artifactId>a</artifactId><version>1</version>" \
+    "<dependencies>$dependencies</dependencies></project>" >"$work/pom.xml"
+  maven copy-dependencies -f "$work/pom.xml" "-DoutputDirectory=$1"
 }
 
 # One at a time: they share Maven's own directory.

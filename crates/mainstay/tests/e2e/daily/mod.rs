@@ -2,8 +2,9 @@
 
 mod activity;
 mod change_capture;
-mod health;
+mod debezium;
 mod disk_space;
+mod health;
 mod keys;
 mod resize;
 mod users;
