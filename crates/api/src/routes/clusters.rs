@@ -235,7 +235,9 @@ async fn deletion_warnings(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster
     let nodes: Vec<_> =
         mainstay_store::nodes::of_cluster(&mut *s.app.store.read().await?, &cluster.id).await?.into_iter().map(|node| node.id).collect();
     let lacks = note.map(|note| format!("the final backup is made of the running cluster. {note}"));
-    Ok(lacks.into_iter().chain(machines::left_idle(&s.app, &nodes).await?).collect())
+    let groups = impact::broken_groups(&s.app, cluster).await?;
+    let idle = machines::left_idle(&s.app, &nodes).await?;
+    Ok(lacks.into_iter().chain(groups).chain(idle).collect())
 }
 
 async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> Answer {
@@ -249,6 +251,7 @@ async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster) -> 
     let would = Would::of::<cluster::DeleteCluster>(format!("cluster {} {what}", cluster.name)).without(&idle);
     if cluster.setup.attached {
         return would
+            .warning(impact::broken_groups(&s.app, cluster).await?)
             .number("backups_left", Some(left))
             .number("backups_removed", Some(removed))
             .locking(cluster.id.as_str())

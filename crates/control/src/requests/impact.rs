@@ -5,9 +5,19 @@ use crate::{
     requests::nodes,
     state::{probe, topology::Topology},
 };
-use mainstay_model::{ClusterId, NodeId, Result, backup::BackupStatus, route::RouteStatus};
+use mainstay_model::{ClusterId, NodeId, Result, backup::BackupStatus, cluster::Cluster, group::Group, route::RouteStatus};
 use mainstay_rpc::verbs::RouteStatuses;
 use mainstay_store as store;
+
+/// A sentence for each group that cannot be backed up after this member is deleted.
+pub async fn broken_groups(app: &App, cluster: &Cluster) -> Result<Vec<String>> {
+    let mut groups = store::groups::list(&mut *app.store.read().await?, &cluster.project).await?;
+    groups.retain(|group| group.members.contains(&cluster.id));
+    let sentence = |group: &Group| {
+        format!("{} is a member of group {}, which cannot be backed up until you change its members", cluster.name, group.name)
+    };
+    Ok(groups.iter().map(sentence).collect())
+}
 
 /// The sessions of the cluster's endpoints, on all hosts that answer.
 pub async fn route(app: &App, cluster: &ClusterId) -> Option<RouteStatus> {

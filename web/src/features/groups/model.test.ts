@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { GroupBackup } from '~/api/schema';
-import { lanesOf, membersChange, membersFault, newestWhole, partOf, partsText, suffixFault } from './model';
+import { deletedMembersText, lanesOf, membersChange, membersFault, newestWhole, partOf, partsText, suffixFault } from './model';
 
 const now = Date.parse('2026-11-20T12:00:00Z');
 const whole = (id: string, at: string, restorable: boolean, statuses: (string | null)[]): GroupBackup =>
@@ -37,4 +37,9 @@ it('finds a name that is taken', () => {
   expect(suffixFault('restored', ['shop'], ['shop-restored'])).toContain('shop-restored is taken');
   expect(suffixFault('b-', ['shop'], [])).toContain('not ending');
   expect(suffixFault('b', ['shop'], [])).toBeUndefined();
+});
+
+it('says that a group with a deleted member cannot be backed up', () => {
+  expect(deletedMembersText({ members: ['a', 'b'], size: 2 })).toBeUndefined();
+  expect(deletedMembersText({ members: ['a'], size: 2 })).toContain('1 of 2 members was deleted');
 });

@@ -1,4 +1,4 @@
-import type { GroupBackup } from '~/api/schema';
+import type { Group, GroupBackup } from '~/api/schema';
 import { parse } from '~/shared/lib/time';
 
 export type PartState = 'there' | 'missing' | 'running' | 'failed';
@@ -40,6 +40,12 @@ export const newestWhole = (backups: readonly GroupBackup[]): GroupBackup | unde
 export function partsText(b: GroupBackup): string {
   const there = b.parts.filter((p) => p.backup?.status === 'completed').length;
   return `${there} of ${b.parts.length} ${b.parts.length === 1 ? 'part' : 'parts'}`;
+}
+
+export function deletedMembersText({ members, size }: Pick<Group, 'members' | 'size'>): string | undefined {
+  const deleted = size - members.length;
+  if (deleted <= 0) return undefined;
+  return `${deleted} of ${size} members ${deleted === 1 ? 'was' : 'were'} deleted, so the group cannot be backed up. Edit its members, or delete the group.`;
 }
 
 export const membersFault = (members: readonly string[]): string | undefined => (members.length < 2 ? 'Choose at least two clusters.' : undefined);

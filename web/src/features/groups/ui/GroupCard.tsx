@@ -10,7 +10,7 @@ import { Loaded } from '~/shared/ui/Loaded';
 import { ActButton } from '~/shared/ui/RoleGate';
 import { Sentence } from '~/shared/ui/Sentence';
 import { Time } from '~/shared/ui/Time';
-import { newestWhole } from '../model';
+import { deletedMembersText, newestWhole } from '../model';
 import { useGroupBackups } from '../queries';
 import { GroupBackups } from './GroupBackups';
 import { BackUpGroupDialog, DeleteGroupDialog, MembersDialog } from './GroupDialogs';
@@ -37,6 +37,7 @@ export function GroupCard({ project, group: g, schedule, onSchedule }: Props) {
   const members = (clusters?.items ?? []).filter((c) => g.members.includes(c.name));
   const backups = query.data?.items ?? [];
   const newest = newestWhole(backups) ?? (g.last_backup?.restorable ? g.last_backup : undefined);
+  const deleted = deletedMembersText(g);
   const close = () => setAsked(undefined);
   const items: MenuItem[] = [
     { label: 'Edit members…', onClick: () => setAsked({ what: 'members' }) },
@@ -58,6 +59,7 @@ export function GroupCard({ project, group: g, schedule, onSchedule }: Props) {
           </ActButton>
           {admin ? <RowMenu name={g.name} items={() => items} /> : null}
         </div>
+        {deleted ? <Sentence tone="bad">{deleted}</Sentence> : null}
         {newest ? (
           <Sentence tone="good">
             You can restore the group to <Time at={newest.created_at} />: the backups of all members are complete and verified.
@@ -85,5 +87,5 @@ export function GroupCard({ project, group: g, schedule, onSchedule }: Props) {
 
 function standing(g: Group, members: readonly Cluster[]): string {
   const running = members.filter((c) => c.status === 'running').length;
-  return `${running} of ${g.members.length} running`;
+  return `${running} of ${g.size} running`;
 }
