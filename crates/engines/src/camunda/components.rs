@@ -93,7 +93,9 @@ impl Components {
 
 impl Component {
     pub async fn backups(&self) -> Result<Value> {
-        let needs = |e: Error| if e.is_transient() { e } else { e.with_hint("it needs Camunda 8.2 or later, with backups set up") };
+        let needs = |e: Error| {
+            if e.is_transient() { e } else { e.with_hint("it needs Camunda 8.2.27, 8.3.11, 8.4.7, 8.5.1 or later, with backups set up") }
+        };
         self.api.ask("listing its backups", Method::GET, self.path, None).await.map_err(needs)
     }
 
