@@ -41,6 +41,9 @@ pub struct State {
     pub held_at: Option<Time>,
     pub opened_at: Option<Time>,
     pub backup: Option<BackupId>,
+    /// Why the new primary could not be backed up.
+    #[serde(default)]
+    pub backup_refused: Option<String>,
     /// A sentence about tables that are empty on the new primary.
     #[serde(default)]
     pub emptied: Option<String>,
@@ -64,6 +67,7 @@ impl State {
             held_at: None,
             opened_at: None,
             backup: None,
+            backup_refused: None,
             emptied: None,
             paused_on: vec![],
             sessions: None,
@@ -105,7 +109,7 @@ impl Operation for Promote {
             "follow" => new_primary::follow(cx, &s.cluster).await,
             "wait_running" => serving::wait_running(cx, &s.cluster).await,
             "back_up" => {
-                s.backup = Some(new_primary::back_up(cx, &s.cluster, "after the promotion").await?);
+                s.backup = new_primary::back_up(cx, &s.cluster, "after the promotion", &mut s.backup_refused).await?;
                 Ok(())
             }
             _ => Err(unknown_step(Self::KIND, step)),
@@ -142,6 +146,7 @@ impl Operation for Promote {
         let gap = new_primary::gap_seconds(s.held_at, s.opened_at);
         serde_json::json!({
             "cluster": s.cluster, "node": s.node, "gap_seconds": gap, "backup": s.backup, "emptied": s.emptied,
+            "backup_refused": s.backup_refused,
             "lost_slots": s.lost_slots, "sessions": s.sessions, "connections": s.sessions.as_ref().map(MovedSessions::sentence),
         })
     }

@@ -106,7 +106,7 @@ async fn promote(s: &Session, a: &One, allow_data_loss: bool) -> Outcome<()> {
     if let Some(gap) = o.output.get("gap_seconds").and_then(|v| v.as_f64()) {
         note(format!("clients had to wait for {}", seconds(gap)));
     }
-    ["connections", "lost_slots"].iter().filter_map(|sentence| o.output.get(sentence)?.as_str()).for_each(note);
+    ["connections", "lost_slots", "backup_refused"].iter().filter_map(|sentence| o.output.get(sentence)?.as_str()).for_each(note);
     tell_emptied(&o);
     if let Some(lost) = o.output.get("lost") {
         let known = lost.get("bytes").and_then(|v| v.as_u64()).map_or("an unknown amount".into(), bytes);

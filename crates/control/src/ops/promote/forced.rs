@@ -49,6 +49,9 @@ pub struct State {
     pub held_at: Option<Time>,
     pub opened_at: Option<Time>,
     pub backup: Option<BackupId>,
+    /// Why the new primary could not be backed up.
+    #[serde(default)]
+    pub backup_refused: Option<String>,
     /// A sentence about tables that are empty on the new primary.
     #[serde(default)]
     pub emptied: Option<String>,
@@ -73,6 +76,7 @@ impl State {
             held_at: None,
             opened_at: None,
             backup: None,
+            backup_refused: None,
             emptied: None,
             automatic: false,
             was_held_back: false,
@@ -117,7 +121,7 @@ impl Operation for ForcePromote {
             "follow" => follow(cx, s).await,
             "wait_running" => serving::wait_running(cx, &s.cluster).await,
             "back_up" => {
-                s.backup = Some(new_primary::back_up(cx, &s.cluster, "after a promotion with possible data loss").await?);
+                s.backup = new_primary::back_up(cx, &s.cluster, "after a promotion with possible data loss", &mut s.backup_refused).await?;
                 Ok(())
             }
             _ => Err(unknown_step(Self::KIND, step)),
@@ -147,6 +151,7 @@ impl Operation for ForcePromote {
         let gap = new_primary::gap_seconds(s.held_at, s.opened_at);
         serde_json::json!({
             "cluster": s.cluster, "node": s.node, "gap_seconds": gap, "backup": s.backup, "emptied": s.emptied,
+            "backup_refused": s.backup_refused,
             "fenced": std::iter::once(&s.old).chain(&s.ahead).collect::<Vec<_>>(),
             "lost": s.lost.as_ref().unwrap_or(&s.expected),
         })

@@ -11,7 +11,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, ClusterId, NodeId, Result, Time,
+    BackupId, ClusterId, ErrorCode, NodeId, Result, Time,
     backup::{BackupKind, ReadFrom},
 };
 use mainstay_operations::Cx;
@@ -52,10 +52,23 @@ async fn follow_with_archive(app: &App, cluster: &ClusterId) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn back_up(cx: &Cx<App>, cluster: &ClusterId, description: &str) -> Result<BackupId> {
+/// Tables that no backup can have are no reason to hold the cluster's lock: that is a sentence in `warning`, and there is no backup.
+pub(super) async fn back_up(
+    cx: &Cx<App>,
+    cluster: &ClusterId,
+    description: &str,
+    warning: &mut Option<String>,
+) -> Result<Option<BackupId>> {
     follow_with_archive(&cx.world, cluster).await?;
     let days = Some(backups::DEFAULT_RETENTION_DAYS);
-    child_backup::child(cx, cluster, "backup", BackupKind::Promotion, description.into(), days, ReadFrom::Primary).await
+    let made = child_backup::child(cx, cluster, "backup", BackupKind::Promotion, description.into(), days, ReadFrom::Primary).await;
+    match made.map_err(|e| e.context("the promotion has succeeded and clients are served, but the new primary has no backup")) {
+        Err(e) if e.code == ErrorCode::NotInnodb => {
+            *warning = Some(e.message);
+            Ok(None)
+        }
+        made => made.map(Some),
+    }
 }
 
 /// How long clients could not write.

@@ -6,6 +6,7 @@ mod debezium;
 mod disk_space;
 mod health;
 mod keys;
+mod myisam;
 mod resize;
 mod users;
 
