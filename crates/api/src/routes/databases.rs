@@ -18,7 +18,7 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::{ops::set_database::SetDatabase, requests::db_users};
+use mainstay_control::{ops::set_database::SetDatabase, requests::db_users, state::slots};
 use mainstay_model::{amount::about, error::shown};
 
 pub fn routes() -> Noun {
@@ -68,6 +68,7 @@ async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::Delete
                 .warning(vec!["what is written to the database during that backup may be missing from it".into()]),
         };
         let would = would.warning(users.iter().map(|user| format!("user {} is limited to this database", shown(user))).collect());
+        let would = would.warning(slots::lost_with_database(&s.app, &cluster.id, &name).await?.into_iter().collect());
         return would.without(&["create"]).locking(cluster.id.as_str()).planned(s).await;
     }
     let operation = db_users::delete_database(&s.app, &on.caller.actor, &cluster, &name, b.skip_backup, b.confirm.as_deref()).await?;

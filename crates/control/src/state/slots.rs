@@ -98,6 +98,17 @@ pub async fn lost_with_data(app: &App, cluster: &ClusterId) -> Result<Option<Str
     Ok(will_be_lost(&names(app, &topology).await?))
 }
 
+/// A sentence about the slots that are deleted together with this database.
+pub async fn lost_with_database(app: &App, cluster: &ClusterId, database: &str) -> Result<Option<String>> {
+    let topology = Topology::load(app, cluster).await?;
+    if !may_have(app, &topology).await? {
+        return Ok(None);
+    }
+    let mut slots = app.agent.look(&ListSlots { plan: topology.primary_plan()? }).await?;
+    slots.retain(|slot| slot.database == database);
+    Ok(will_be_lost(&usable(&slots)))
+}
+
 /// A sentence about the slots of which this replica has no complete copy. A forced promotion does not wait for one.
 pub async fn lost_by_forced_promotion(app: &App, topology: &Topology, replica: &NodeId) -> Result<Option<String>> {
     let mut lost = names(app, topology).await?;
