@@ -3,8 +3,9 @@
 use mainstay_drivers::sharding::LargeKeys;
 use mainstay_model::{
     Error, ErrorCode, HostId, NodeId, Result,
-    amount::about,
+    amount::{about, size},
     cluster::{Cluster, ClusterStatus},
+    engine::RecommendedSetting,
     node::{EngineState, Node, NodeRole, Observed},
     shard::{HashSlots, Shard, ShardState},
 };
@@ -163,6 +164,30 @@ pub fn warnings(shards: usize, replicas: usize) -> Vec<String> {
     vec!["applications need a cluster client; only database 0 exists, and the keys of one command must be in one slot".into(), failover]
 }
 
+/// Of the sizes that suit a node when the new nodes share the machine: those that are lower than the cluster's.
+pub fn lower_sizes(cluster: &Cluster, mut recommended: Vec<RecommendedSetting>) -> Vec<RecommendedSetting> {
+    recommended.retain(|setting| {
+        let now = cluster.settings.get(&setting.name).and_then(|value| size(value));
+        size(&setting.value).zip(now).is_some_and(|(suitable, now)| suitable < now)
+    });
+    recommended
+}
+
+/// What a conversion does with one of [`lower_sizes`].
+pub fn size_warning(cluster: &Cluster, setting: &RecommendedSetting) -> String {
+    let RecommendedSetting { name, value, .. } = setting;
+    if !cluster.is_chosen(name) {
+        return format!(
+            "{name} is lowered to {value} for each node, as more nodes share the machine; it stays if a shard's data needs more"
+        );
+    }
+    format!(
+        "your {name} stays and applies to each node, which is more than the {value} that a node has room for; afterwards, lower it with \
+         `mainstay cluster settings {} --set {name}={value}`",
+        cluster.name
+    )
+}
+
 /// What people should know of the keys that leave this node.
 pub fn large_key_warnings(node: &str, found: Result<LargeKeys>) -> Vec<String> {
     let LargeKeys { mut keys, is_partial } = match found {
@@ -230,6 +255,16 @@ pub(crate) mod tests {
                 (Some(NodeRole::Primary), Some(Box::new(ShardState { slots, epoch, ..ShardState::default() })));
             let shards = with_elected(&cluster.setup.shards, |id| seen(&looks(&all), id).unwrap().clone());
             assert_eq!(shards[0].primary, all[elected].0.id, "{epoch} {has_slots} {old_runs}");
+        }
+    }
+
+    #[test]
+    fn only_a_size_that_is_too_high_is_lowered() {
+        let suitable = RecommendedSetting { name: "memory".into(), value: "1GB".into(), reason: String::new() };
+        for (now, is_lowered) in [(Some("3GB"), true), (Some("1GB"), false), (Some("0MB"), false), (None, false)] {
+            let (mut cluster, _) = sharded("a");
+            cluster.settings.extend(now.map(|now| ("memory".to_string(), now.to_string())));
+            assert_eq!(lower_sizes(&cluster, vec![suitable.clone()]).len(), usize::from(is_lowered), "{now:?}");
         }
     }
 

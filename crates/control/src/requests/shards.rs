@@ -7,13 +7,14 @@ use crate::{
         self,
         slot_map::{self, Move},
     },
-    requests::submit::submit,
+    requests::{settings, submit::submit},
     state::{clusters, engines, placement, shards, topology::Topology},
 };
 use futures::future::join_all;
 use mainstay_model::{
-    Error, ErrorCode, NodeId, OperationId, Result,
+    Error, ErrorCode, HostId, NodeId, OperationId, Result,
     cluster::{Cluster, Mode},
+    engine::RecommendedSetting,
     shard::HashSlots,
 };
 use mainstay_rpc::verbs::{CheckConversion, FindLargeKeys};
@@ -30,6 +31,7 @@ pub struct Planned {
     pub removed: Vec<String>,
     pub warnings: Vec<String>,
     state: reshard::State,
+    lower_sizes: Vec<RecommendedSetting>,
 }
 
 pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
@@ -58,8 +60,11 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
     }
     warnings.extend(placed.warnings);
     warnings.extend(large_key_warnings(app, &topology, &moves).await?);
+    let lower_sizes = if converts { lower_sizes(app, cluster, &placed.hosts).await? } else { vec![] };
+    warnings.extend(lower_sizes.iter().map(|setting| plan::shards::size_warning(cluster, setting)));
     Ok(Planned {
         converts,
+        lower_sizes,
         slots_to_move: moves.iter().map(|one| one.slots.len() as u64).sum(),
         keys_to_move: (!converts).then(|| moves.iter().map(|one| slot_map::share(&states, one, |from| from.keys)).sum()),
         removed: topology.nodes.iter().filter(|node| goes(&node.id)).map(|node| node.name.clone()).collect(),
@@ -76,6 +81,16 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
         },
         hosts: placed.names,
     })
+}
+
+/// `hosts` are those of the new nodes.
+async fn lower_sizes(app: &App, cluster: &Cluster, hosts: &[Option<HostId>]) -> Result<Vec<RecommendedSetting>> {
+    if hosts.is_empty() {
+        return Ok(vec![]);
+    }
+    let kind = (cluster.engine.as_str(), cluster.version.as_str(), cluster.setup.plan.as_ref());
+    let recommended = settings::recommended(app, kind, hosts, true).await?;
+    Ok(plan::shards::lower_sizes(cluster, recommended))
 }
 
 async fn large_key_warnings(app: &App, topology: &Topology, moves: &[Move]) -> Result<Vec<String>> {
@@ -109,5 +124,6 @@ pub async fn set(app: &App, by: &Actor, cluster: &Cluster, planned: Planned, con
         return submit::<reshard::Reshard>(app, by, cluster, &planned.state).await;
     }
     app::confirmed(confirm, cluster.name.as_str())?;
-    submit::<convert::ConvertToShards>(app, by, cluster, &convert::State { reshard: planned.state, before: None }).await
+    let state = convert::State { reshard: planned.state, before: None, lower_sizes: planned.lower_sizes };
+    submit::<convert::ConvertToShards>(app, by, cluster, &state).await
 }

@@ -281,8 +281,10 @@ fn a_conversion_keeps_the_keys_although_the_log_has_emptied_another_database() {
     assert!(refused.code != 0 && refused.err.contains("database"), "{refused:?}");
     m.redis(NAME, &["-n", "1", "FLUSHDB"]);
     assert!(m.say(&set[..5]).err.contains("--yes"));
-    let converted = m.say(&set);
+    let limit = |m: &Mainstay| m.cli(&["cluster", "settings", NAME])["settings"]["maxmemory"].clone();
+    let (whole, converted) = (limit(&m), m.say(&set));
     assert!(converted.code == 0 && converted.err.contains("cluster client"), "{converted:?}");
+    assert_ne!(limit(&m), whole, "six nodes share the machine now");
     runs(&m, NAME, 6);
     is_balanced(&m, NAME, 3);
     Follower::of(&m, NAME).has("key", &filled);

@@ -5,9 +5,10 @@
 use crate::{
     App,
     app::act,
-    ops::{members, placing, restore_in_place, serving, sharded, shards::reshard, submit::child},
+    ops::{configure, members, placing, restore_in_place, serving, sharded, shards::reshard, submit::child},
     state::{
         routes::{self, Lead},
+        settings,
         topology::Topology,
         tunnels,
     },
@@ -15,6 +16,7 @@ use crate::{
 use mainstay_model::{
     Error, Result,
     cluster::{ClusterStatus, Mode, SocketAddress},
+    engine::RecommendedSetting,
     node::Node,
     shard::{HashSlots, Shard},
 };
@@ -27,6 +29,9 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub reshard: reshard::State,
     pub before: Option<Before>,
+    /// Settings that suit a node when all new nodes are there.
+    #[serde(default)]
+    pub lower_sizes: Vec<RecommendedSetting>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -85,7 +90,10 @@ impl Operation for ConvertToShards {
                 serving::wait_running(cx, &id).await?;
                 routes::lead_by_role(cx, &id).await
             }
-            Steps::Reshard => child::<reshard::Reshard>(cx, "reshard", &s.reshard).await.map(drop),
+            Steps::Reshard => {
+                child::<reshard::Reshard>(cx, "reshard", &s.reshard).await?;
+                lower_sizes(cx, s).await
+            }
             Steps::Mark | Steps::Record | Steps::Finish => Ok(()),
         }
     }
@@ -148,4 +156,20 @@ impl Operation for ConvertToShards {
     fn output(&self, s: &State) -> serde_json::Value {
         serde_json::json!({ "cluster": s.reshard.cluster, "shards": s.reshard.numbers.len(), "safety_backup": s.reshard.safety })
     }
+}
+
+/// What a user chose stays. So does everything if the data of a shard would not fit, as no key may be evicted.
+async fn lower_sizes(cx: &Cx<App>, s: &State) -> Result<()> {
+    let cluster = Topology::load(&cx.world, &s.reshard.cluster).await?.cluster;
+    let mut wanted = configure::State::of(&cluster);
+    let mut reasons = cluster.setup.reasons.clone();
+    for setting in s.lower_sizes.iter().filter(|setting| !cluster.is_chosen(&setting.name)) {
+        wanted.settings.insert(setting.name.clone(), setting.value.clone());
+        reasons.insert(setting.name.clone(), setting.reason.clone());
+    }
+    if wanted.settings == cluster.settings || !settings::data_warnings(&cx.world, &cluster.id, &wanted.settings).await?.is_empty() {
+        return Ok(());
+    }
+    wanted.reasons = Some(reasons);
+    child::<configure::Configure>(cx, "lower-sizes", &wanted).await.map(drop)
 }
