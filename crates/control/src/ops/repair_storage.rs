@@ -18,20 +18,22 @@ use crate::{
 };
 use mainstay_drivers::storage::{Depth, Scrubbed};
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, Kind, OptionalExtension, Result, StorageId,
+    BackupId, Error, ErrorCode, Kind, OptionalExtension, Result, StorageId,
     backup::{BackupStatus, Copy},
     cluster::Cluster,
     log::Part,
     text::count,
 };
-use mainstay_operations::{Cx, Operation, Step, Undo, unknown_step};
+use mainstay_operations::{Cx, Filter, Operation, Status, Step, Undo, View, unknown_step};
 use mainstay_rpc::verbs::{CopyLog, DeleteSnapshots, RepairRepository};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 /// So many losses are named in the error.
 const NAMED: usize = 50;
+/// More than there are at a time.
+const ACTIVE_COPIES: usize = 1000;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
@@ -99,10 +101,10 @@ impl Operation for RepairStorage {
 
 async fn repair_all(cx: &Cx<App>, s: &mut State) -> Result<()> {
     (s.lost, s.failures) = (vec![], vec![]);
+    wait_for_own_copy(cx).await?;
     let ids = store::clusters::ids(&mut *cx.world.store.read().await?).await?;
     for id in ids {
         let cluster = store::clusters::get(&mut *cx.world.store.read().await?, &id).await?;
-        finish_copies(cx, &id, &s.storage).await?;
         if !damage::in_storage(&cx.world, &id, &s.storage, Which::All).await?.is_empty() {
             let repaired = repair(cx, &cluster, s).await;
             note_failure(s, &cluster, repaired)?;
@@ -197,17 +199,15 @@ async fn copy_missing(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<
     Ok(())
 }
 
-/// Waits for a copy that this operation began before a restart. The copy of another operation is refused, and left to that one.
-async fn finish_copies(cx: &Cx<App>, cluster: &ClusterId, storage: &StorageId) -> Result<()> {
-    let all = store::backups::of_cluster(&mut *cx.world.store.read().await?, cluster).await?;
-    for backup in all {
-        if backup.is_restorable() && backup.copies.iter().any(|c| &c.storage == storage && c.status == BackupStatus::Running) {
-            match copy_from_another(cx, backup.id, storage).await {
-                Err(e) if matches!(e.code, ErrorCode::Cancelled | ErrorCode::Stuck) => return Err(e),
-                // Its outcome shows in the state of the copy.
-                _ => {}
-            }
-        }
+/// Waits for a copy that this operation began before a restart. While it runs, its backup does not show as damaged.
+async fn wait_for_own_copy(cx: &Cx<App>) -> Result<()> {
+    let copies = || Filter { kind: Some(CopyBackup::KIND.into()), active_only: true, ..Filter::default() };
+    let is_own = |copy: &View| copy.parent.as_ref() == Some(&cx.operation) && copy.status != Status::Stuck;
+    while !cx.is_cancelled() {
+        let active = cx.world.runner.list(copies(), None, ACTIVE_COPIES).await?.items;
+        let Some(copy) = active.into_iter().find(is_own) else { break };
+        cx.progress(None, &copy.sentence);
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
     Ok(())
 }
