@@ -95,7 +95,7 @@ pub struct Plan {
     /// Risks to consider before running the request, one sentence each.
     pub warnings: Vec<String>,
     /// Expected impact. Only the relevant keys are present: `connections_cut`, `bytes_to_copy`, `replicas_left`, `backups_left`,
-    /// `backups_removed`, `slots_to_move`, `keys_to_move` (an estimate), `bytes_lost` and `seconds_unseen`.
+    /// `backups_removed`, `slots_to_move`, `keys_to_move` (an estimate), `primaries_without_room`, `bytes_lost` and `seconds_unseen`.
     /// `bytes_lost` is how far the replica is behind the last known position of the
     /// primary. `seconds_unseen` is the time since Mainstay last reached the primary; writes during that time are not included in
     /// `bytes_lost`. In a planned promotion, `connections_cut` is an upper limit. A value is `null` if it is unknown.

@@ -18,6 +18,7 @@ use mainstay_model::{
     shard::HashSlots,
 };
 use mainstay_rpc::verbs::{CheckConversion, FindLargeKeys};
+use std::collections::BTreeMap;
 
 pub struct Planned {
     /// Whether the cluster has no shards yet.
@@ -52,6 +53,7 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
     let placed = placement::choose_shards(app, &Cluster { mode: Mode::Sharded, ..cluster.clone() }, added.len(), each, &[]).await?;
     let new =
         added.into_iter().zip(placed.hosts.chunks(each)).map(|(n, hosts)| (n, hosts.iter().map(|h| (NodeId::new(), h.clone())).collect()));
+    let new: BTreeMap<_, _> = new.collect();
     let goes = |node: &NodeId| cluster.shard_of(node).is_some_and(|shard| !numbers.contains(&shard.number));
     let mut warnings = plan::shards::warnings(count as usize, each - 1);
     // A sharded cluster has its clients, and loses only its failover.
@@ -71,7 +73,7 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
         warnings,
         state: reshard::State {
             cluster: cluster.id.clone(),
-            new: new.collect(),
+            new,
             numbers,
             default_port: entry.default_port,
             placing: Default::default(),

@@ -22,7 +22,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::version_key;
 use mainstay_model::shard::{HashSlots, ShardState};
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 use table::Table;
 
 /// The bus is at a node's port plus this, as is usual.
@@ -30,8 +30,6 @@ const BUS_OFFSET: u16 = 10_000;
 pub(crate) const PEER_PORTS: PeerPorts =
     PeerPorts { of: |_, address| PeerPorts::at(address, address.port().checked_add(BUS_OFFSET)), have_login: false };
 const NODES_FILE: &str = "nodes.conf";
-/// How long a node may be silent before the others declare it failed.
-const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether the server runs in cluster mode. An isolated one never does.
 pub(crate) fn is_member(node: &Node) -> bool {
@@ -56,7 +54,7 @@ pub(crate) fn lines(node: &Node) -> Vec<Line> {
         ("cluster-announce-ip", address),
         ("cluster-announce-hostname", for_clients.clone()),
         ("cluster-preferred-endpoint-type", "hostname".into()),
-        ("cluster-node-timeout", NODE_TIMEOUT.as_millis().to_string()),
+        ("cluster-node-timeout", move_settings::NODE_TIMEOUT.as_millis().to_string()),
         // Nodes stay in their shard.
         ("cluster-allow-replica-migration", "no".into()),
         ("cluster-require-full-coverage", "no".into()),

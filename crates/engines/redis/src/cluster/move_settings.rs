@@ -1,6 +1,5 @@
 //! Settings that nodes have only while slots move. They are in no file, so a restart ends them too.
 
-use super::{NODE_TIMEOUT, others};
 use crate::{
     connect::{Session, admin, admin_at},
     parameters,
@@ -10,6 +9,8 @@ use redis::{Cmd, cmd};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::timeout;
 
+/// How long a node may be silent before the others declare it failed.
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const TIMEOUT: &str = "cluster-node-timeout";
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 pub(super) const NAMES: [&str; 2] = [TIMEOUT, MIN_REPLICAS];
@@ -71,7 +72,8 @@ fn usual_limits(node: &Node) -> Result<Cmd> {
 async fn send_to_all(node: &Node, change: &Cmd) {
     let doing = "changing its settings for a move of slots";
     let _ = timeout(ANSWER_TIMEOUT, async { admin(node).await?.ask::<()>(doing, change).await }).await;
-    for other in others(node) {
+    let Some(shard) = &node.plan.shard else { return };
+    for other in &shard.others {
         let _ = timeout(ANSWER_TIMEOUT, async { admin_at(node, other).await?.ask::<()>(doing, change).await }).await;
     }
 }

@@ -86,7 +86,11 @@ impl Primary {
             session.set_timeout(patience);
             let (mut last, mut since) = (None, Instant::now());
             loop {
-                match replication(session).await?.position().and_then(|position| position.behind(&wanted)) {
+                let seen = replication(session).await?;
+                if seen.role() == Some(NodeRole::Primary) {
+                    return Err(demoted(&self.name));
+                }
+                match seen.position().and_then(|position| position.behind(&wanted)) {
                     Some(0) => break,
                     behind if behind != last => (last, since) = (behind, Instant::now()),
                     _ if since.elapsed() > patience => {
@@ -94,6 +98,11 @@ impl Primary {
                             ErrorCode::ReplicaBehind,
                             format!("{} does not keep up with {}", replica.name, self.name),
                         ));
+                    }
+                    // The replica waits in vain if its primary is gone.
+                    _ if !seen.is("master_link_status", "up") => {
+                        replication(&mut self.session).await?;
+                        sleep(Duration::from_millis(20)).await;
                     }
                     _ => sleep(Duration::from_millis(1)).await,
                 }

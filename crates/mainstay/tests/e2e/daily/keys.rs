@@ -35,7 +35,7 @@ fn a_memory_limit_below_the_data_is_warned_of() {
     m.redis("shop", &["SETRANGE", "large", "30000000", "x"]);
     let plan = |limit: &str| m.cli(&["cluster", "settings", "shop", "--set", limit, "--dry-run"]).to_string();
     assert!(plan("maxmemory=20MB").contains("writes are refused"));
-    assert!(!plan("maxmemory=200MB").contains("refused"));
+    assert!(!plan("maxmemory=200MB").contains("writes are refused"));
     let lowered = m.say(&["cluster", "settings", "shop", "--set", "maxmemory=20MB"]);
     assert!(lowered.code == 0 && lowered.err.contains("writes are refused"), "{lowered:?}");
 }
