@@ -5,6 +5,7 @@
 //! A released series keeps its name and its labels: another label would start a new series, and break the joins in users' queries.
 
 mod databases;
+mod families;
 
 use crate::{auth, problem::Answer, shared::Shared, tls::Peer};
 use axum::{
@@ -12,71 +13,19 @@ use axum::{
     http::{HeaderMap, Method, header},
     response::IntoResponse,
 };
+use families::{Families, Labels};
 use mainstay_control::requests::{
     clusters::{self, ClusterView},
     projects,
 };
-use mainstay_model::{Error, Result, cluster::ClusterStatus, node::NodeRole, project::Project};
+use mainstay_model::{Result, cluster::ClusterStatus, node::NodeRole, project::Project};
 use mainstay_operations::{Filter, Status};
 use mainstay_store::{self as store, Paging, alerts::AlertFilter};
-use prometheus_client::{
-    encoding::text,
-    metrics::{counter::Counter, family::Family, gauge::Gauge},
-    registry::Registry,
-};
-use std::{collections::BTreeMap, sync::atomic::AtomicU64};
 
 const MEDIA: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PLAIN_MEDIA: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// More clusters than an installation can have.
 const ALL: u32 = 500;
-
-type Labels = Vec<(&'static str, String)>;
-type Gauges = Family<Labels, Gauge<f64, AtomicU64>>;
-
-/// Metric families by name.
-#[derive(Default)]
-struct Families {
-    registry: Registry,
-    known: BTreeMap<String, Gauges>,
-    counters: BTreeMap<String, Family<Labels, Counter>>,
-}
-
-impl Families {
-    fn set(&mut self, name: &str, help: &str, labels: &Labels, value: f64) {
-        let family = self.known.entry(name.into()).or_insert_with(|| {
-            let family = Gauges::default();
-            self.registry.register(format!("mainstay_{name}"), help, family.clone());
-            family
-        });
-        family.get_or_create(labels).set(value);
-    }
-
-    /// The name of the series is `name` with `_total`. No gauge may have this `name`.
-    fn set_counter(&mut self, name: &str, help: &str, labels: &Labels, value: u64) {
-        let family = self.counters.entry(name.into()).or_insert_with(|| {
-            let family = Family::<Labels, Counter>::default();
-            self.registry.register(format!("mainstay_{name}"), help, family.clone());
-            family
-        });
-        family.get_or_create(labels).inc_by(value);
-    }
-
-    /// The formats differ only in the lines that describe a counter: OpenMetrics names it without `_total` there.
-    fn encode(&self, is_openmetrics: bool) -> Result<String> {
-        let mut out = String::new();
-        text::encode(&mut out, &self.registry).map_err(Error::internal)?;
-        if is_openmetrics {
-            return Ok(out);
-        }
-        for name in self.counters.keys() {
-            for keyword in ["HELP", "TYPE"] {
-                out = out.replacen(&format!("\n# {keyword} mainstay_{name} "), &format!("\n# {keyword} mainstay_{name}_total "), 1);
-            }
-        }
-        Ok(out)
-    }
-}
 
 pub async fn show(
     State(s): State<Shared>,

@@ -2,7 +2,7 @@
 //!
 //! None has the label `role`, so that a failover does not split it.
 
-use super::{Families, Labels};
+use super::families::{Families, Labels};
 use crate::{shared::Shared, views::host_name};
 use mainstay_control::requests::clusters::ClusterView;
 use mainstay_model::{Error, Result, backup::Backup, fleet::Host, node::NodeRole, workload::Counters};
