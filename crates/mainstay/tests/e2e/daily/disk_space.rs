@@ -91,6 +91,7 @@ fn temporary_files_and_the_wal_buffer_stay_within_the_disk() {
     }
     until("the gap is reported", || has_reclaimed(&shop));
     assert!(used(&shop, "wal_buffer") > 0);
+    assert!(!storage.exists(), "a storage that is away was begun anew");
 }
 
 #[test]
