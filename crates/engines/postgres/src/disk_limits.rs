@@ -6,7 +6,7 @@ use crate::{
     cells::first_column,
     config::{disk_limits_file, with_disk_limits},
     configure::{differs, reload},
-    connect::{admin, sql},
+    connect::{Session, admin, sql},
     parameters::ALWAYS,
 };
 use async_trait::async_trait;
@@ -17,7 +17,10 @@ use mainstay_drivers::{
     files,
 };
 use mainstay_engine_support::private_file;
-use mainstay_model::amount::{size, write_size};
+use mainstay_model::{
+    Error, ErrorCode,
+    amount::{size, write_size},
+};
 use std::path::PathBuf;
 
 const SLOT_LIMIT: &str = "max_slot_wal_keep_size";
@@ -54,6 +57,9 @@ impl DiskLimits for Postgres {
             let rows = session.query(BEYOND, &[]).await.map_err(sql("reading the replication slots"))?;
             slots = first_column(&rows)?;
         }
+        if request.goal == LimitGoal::DeleteSpare {
+            refuse_to_lose_slots(&session, node).await?;
+        }
         // Only a checkpoint deletes WAL. Without space for its own WAL it would stop the server.
         let is_wanted = request.goal == LimitGoal::DeleteSpare || request.goal == LimitGoal::Emergency && !slots.is_empty();
         if is_wanted && request.space.free_bytes >= SEGMENT_BYTES {
@@ -82,6 +88,23 @@ impl DiskLimits for Postgres {
         let session = admin(node).await?;
         Ok(session.query_opt(CANCEL, &[&pid]).await.map_err(sql("cancelling a query"))?.is_some())
     }
+}
+
+/// A slot beyond its limit can be saved until the next checkpoint.
+async fn refuse_to_lose_slots(session: &Session, node: &Node) -> Result<()> {
+    const UNRESERVED: &str = "SELECT slot_name::text FROM pg_replication_slots WHERE wal_status = 'unreserved' ORDER BY 1";
+    let rows = session.query(UNRESERVED, &[]).await.map_err(sql("reading the replication slots"))?;
+    let slots: Vec<String> = first_column(&rows)?;
+    if slots.is_empty() {
+        return Ok(());
+    }
+    let sentence = format!(
+        "freeing the WAL of {} would lose these replication slots, which hold back more than {SLOT_LIMIT}: {}. Start their consumers, \
+         raise that setting, or delete them",
+        node.plan.name,
+        slots.join(", ")
+    );
+    Err(Error::conflict(ErrorCode::Failed, sentence))
 }
 
 fn temporary_dir(paths: &Paths) -> PathBuf {
