@@ -95,8 +95,11 @@ fn a_large_key_is_named_in_the_plan_and_moves_without_a_failover() {
     let m = Mainstay::start();
     create(&m, "redis", "3", "1");
     let mut client = Follower::of(&m, NAME);
-    let fill = "for n = 1, 300000 do redis.call('HSET', KEYS[1], n, string.format('%048d', n)) end return 'filled'";
-    assert_eq!(client.call(&["EVAL", fill, "1", "{a}large"]), "filled");
+    // In pieces: one long script would be taken for a failure of its node.
+    let fill = "for n = ARGV[1] + 1, ARGV[1] + 10000 do redis.call('HSET', KEYS[1], n, string.format('%048d', n)) end return 'filled'";
+    for first in (0..300_000).step_by(10_000) {
+        assert_eq!(client.call(&["EVAL", fill, "1", "{a}large", &first.to_string()]), "filled");
+    }
     assert!(m.cli(&["cluster", "shards", NAME, "--set", "2", "--dry-run"])["warnings"].to_string().contains("{a}large"));
     change(&m, &["cluster", "shards", NAME, "--set", "2"]);
     let mut client = Follower::of(&m, NAME);
