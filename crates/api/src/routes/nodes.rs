@@ -196,8 +196,9 @@ async fn remove(
         let clients = impact::clients(&s.app, &topology, std::slice::from_ref(&node.id)).await;
         let alone = cluster.shard_of(&node.id).filter(|_| left == 0);
         let alone = alone.map(|shard| format!("shard {} has no replica then, so nothing takes over if its primary fails", shard.number));
+        let only_copy = nodes::lost_writes(&s.app, &node.id, &node.name);
         return Would::of::<remove_node::RemoveNode>(format!("node {} and its data are deleted", node.name))
-            .warning(alone.into_iter().chain(idle).collect())
+            .warning(only_copy.into_iter().chain(alone).chain(idle).collect())
             .number("connections_cut", clients)
             .number("replicas_left", Some(left))
             .number("backups_left", Some(impact::restorable(&s.app, &cluster.id).await?))

@@ -23,8 +23,8 @@ pub fn may_rebuild(cluster: &str, node: &Node, seen: &Observed) -> Result<()> {
 
 pub fn way_out(cluster: &str, replica: &str) -> String {
     format!(
-        "To keep these writes, run `mainstay node promote {cluster} {replica} --allow-data-loss`; to give them up, run `mainstay node \
-         remove {cluster} {replica}`"
+        "To keep these writes, run `mainstay node promote {cluster} {replica} --allow-data-loss` (the flag is about what only the \
+         primary had); to give them up, run `mainstay node remove {cluster} {replica}`"
     )
 }
 

@@ -241,6 +241,11 @@ async fn status_of(app: &App, cluster: &Cluster, nodes: &[NodeView]) -> Result<(
     let slow = nodes.iter().filter(|n| n.observed.slow).find_map(|n| Some(format!("{} {}", n.node.name, n.observed.detail.as_ref()?)));
     let problem = full_disk.or(blocked).or(trouble).or(slow).or(sorting);
     let mut status = status::cluster_status(cluster, &rows);
+    if let Some(better) = nodes.iter().find(|better| nodes.iter().any(|n| n.observed.held_back_for.contains(&better.node.id))) {
+        let (name, way_out) = (&better.node.name, crate::plan::better_copy::way_out(cluster.name.as_str(), &better.node.name));
+        let reason = format!("the primary is held back, as the replica {name} has writes that its files lack. {way_out}");
+        status.1 = if status.0 == ClusterStatus::Failed { Some(reason) } else { status.1 };
+    }
     if cluster.is_sharded() {
         let is_worked_on = app.runner.holder(cluster.id.as_str()).await?.is_some_and(|holder| holder.status != Status::Stuck);
         let looks: Vec<_> = nodes.iter().map(|n| (&n.node, n.observed.clone())).collect();

@@ -60,6 +60,11 @@ pub async fn resync(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], 
     submit_to::<resync::Resync>(app, by, cluster, &resync::State { cluster: cluster.id.clone(), nodes: chosen }, copied).await
 }
 
+/// The warning before a replica is removed that has more than its primary.
+pub fn lost_writes(app: &App, node: &mainstay_model::NodeId, name: &str) -> Option<String> {
+    app.observed(node).is_ahead.then(|| format!("{name} has writes that the primary lacks; they are lost unless another replica has them"))
+}
+
 /// Finds a node of the cluster by ID or name.
 pub fn find<'a>(topology: &'a Topology, id_or_name: &str) -> Result<&'a Node> {
     let fits = |n: &&Node| n.id.as_str() == id_or_name || n.name == id_or_name;

@@ -186,7 +186,8 @@ fn connections(node: &Node, taken: i64, unreserved: i64) -> NodeLimit {
     let cluster = &node.plan.cluster_name;
     let advice = format!(
         "see who has them with `mainstay cluster activity {cluster} --idle`; close some in the application, use a pool (`mainstay \
-         cluster pooling {cluster}`), or raise max_connections with `mainstay cluster settings {cluster}`"
+         cluster pooling {cluster} transaction`), or raise max_connections with `mainstay cluster settings {cluster}`, which \
+         needs a restart"
     );
     NodeLimit::new(LimitName::Connections, taken.unsigned_abs(), unreserved.unsigned_abs(), LimitEffect::RefusesConnections, advice)
 }
