@@ -82,7 +82,7 @@ fn temporary_files_and_the_wal_buffer_stay_within_the_disk() {
     assert_eq!(shop.sql("show temp_file_limit"), "2GB");
 
     shop.sql("create table t (v text)");
-    until("WAL is archived", || saw(said(shop.m.command(&["cluster", "pitr", "shop"]).output().unwrap()).out).contains("archived up to"));
+    until("the recovery window begins", || saw(shop.m.cli(&["cluster", "pitr", "shop"]))["from"].is_string());
     std::fs::rename(&storage, elsewhere.path().join("away")).unwrap();
     for _ in 0..40 {
         shop.sql("insert into t select repeat('x', 1000) from generate_series(1, 20000); truncate t");
