@@ -3,7 +3,7 @@
 //! The files have no offsets, but they grow by the same commands as the stream. So a probe notes the difference between the offset
 //! and the size of the files in an *anchor*. Pings and published messages are only in the stream, and change that difference.
 
-use crate::{cluster, info::Info, keydb, role};
+use crate::{cluster, info::Info, keydb, role, zero_tail::end_of_content};
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -18,7 +18,7 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 use std::{
     io,
-    os::unix::fs::{FileExt, MetadataExt},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -79,17 +79,7 @@ impl Log {
 fn zeros_at_end(path: &Path) -> io::Result<u64> {
     let file = files::open(path)?;
     let size = file.metadata()?.len();
-    let (mut end, mut buffer) = (size, vec![0; 64 << 10]);
-    while end > 0 {
-        let start = end.saturating_sub(buffer.len() as u64);
-        let block = &mut buffer[..(end - start) as usize];
-        file.read_exact_at(block, start)?;
-        if let Some(last) = block.iter().rposition(|byte| *byte != 0) {
-            return Ok(size - start - last as u64 - 1);
-        }
-        end = start;
-    }
-    Ok(size)
+    Ok(size - end_of_content(&file, size)?)
 }
 
 /// What the stream of an idle primary grows by at most.

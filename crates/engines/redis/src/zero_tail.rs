@@ -96,7 +96,7 @@ fn write_copy(file: &mut File, path: &Path) -> io::Result<()> {
 }
 
 /// The position after the last byte that is not zero.
-fn end_of_content(file: &File, length: u64) -> io::Result<u64> {
+pub(super) fn end_of_content(file: &File, length: u64) -> io::Result<u64> {
     let mut end = length;
     while end > 0 {
         let start = end.saturating_sub(BLOCK_BYTES);
