@@ -1,4 +1,4 @@
-//! What a node's files hold, read without its server. A primary that ended unasked is compared with its replicas by this.
+//! What a node's files hold, read without its server. Before a primary starts, it is compared with its replicas by this.
 
 use mainstay_model::{
     NodeId,

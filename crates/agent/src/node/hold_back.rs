@@ -1,4 +1,4 @@
-//! Holds back a primary that ended unasked if a replica has more than its files. Started, it would serve old data, and its replicas
+//! Holds back a primary if a replica has more than its files. Started, it would serve old data, and its replicas
 //! would copy that or stop following. Failover then treats it like a primary that does not start.
 
 use crate::{
@@ -55,15 +55,16 @@ impl Agent {
     /// An error if the node must not be started. Needs its lock.
     pub(crate) async fn hold_back(&self, id: &NodeId, act: &Act) -> Result<()> {
         let record = self.registry.get(id)?;
-        // An operation that stopped the node may have given it other data on purpose.
-        if record.wanted == Wanted::Stopped && record.held_back.is_none() || self.runs(id).await? {
+        // An operation has given such a node other data on purpose.
+        let has_new_data = record.wanted == Wanted::Stopped && record.stop.is_none() && record.held_back.is_none();
+        if has_new_data || self.runs(id).await? {
             return Ok(());
         }
         let held = loop {
             match going_on(&act.progress, "comparing the primary with its replicas", self.compare(&record)).await {
                 Verdict::Hold(held) => break Some(held),
                 Verdict::Unsure if record.held_back.is_some() => break record.held_back.clone(),
-                Verdict::Unsure if self.started_at.elapsed() < BOOT_GRACE => sleep(HOST_TIMEOUT / 2).await,
+                Verdict::Unsure if !ended_cleanly(&record) && self.started_at.elapsed() < BOOT_GRACE => sleep(HOST_TIMEOUT / 2).await,
                 Verdict::Start | Verdict::Unsure => break None,
             }
         };
@@ -78,11 +79,18 @@ impl Agent {
         let is_alone = hosts.is_empty() && self.registry.ids_of(&plan.cluster).len() == 1;
         let Some(failover) = failover.filter(|_| record.initialised && plan.peers.is_none() && !is_alone) else { return Verdict::Start };
         let Some(Stored { role: NodeRole::Primary, data }) = self.stored(plan).await else { return Verdict::Start };
-        let ask = ReplicasData { cluster: plan.cluster.clone(), primary: plan.id.clone(), with_stopped: record.held_back.is_some() };
+        let with_stopped = record.held_back.is_some();
+        let stopped_by = record.stop.map(|stop| stop.generation);
+        let ask = ReplicasData { cluster: plan.cluster.clone(), primary: plan.id.clone(), with_stopped, stopped_by };
         let (own, others) = tokio::join!(self.replicas_here(&ask), join_all(hosts.iter().map(|host| self.replicas_on(host, &ask))));
         let is_silent = others.iter().any(Option::is_none);
-        let replicas: Vec<ReplicaData> = own.into_iter().chain(others.into_iter().flatten().flatten()).collect();
-        let best = best_copies(&data, &replicas, ask.with_stopped, |end, replica| failover.lacks(end, replica));
+        let mut replicas: Vec<ReplicaData> = own.into_iter().chain(others.into_iter().flatten().flatten()).collect();
+        if ended_cleanly(record) && data != StoredData::Nothing {
+            // A running replica has also received what a server sends as it shuts down, which is in no file.
+            replicas.retain(|replica| replica.running.is_none());
+        }
+        let has_crashed_before_stop = record.stop.is_some_and(|stop| !stop.was_running);
+        let best = best_copies(&data, &replicas, with_stopped || has_crashed_before_stop, |end, replica| failover.lacks(end, replica));
         match best.first() {
             Some(first) => Verdict::Hold(HeldBack {
                 replicas: best.iter().map(|replica| replica.node.clone()).collect(),
@@ -123,7 +131,9 @@ impl Agent {
 
     async fn replicas_here(&self, ask: &ReplicasData) -> Vec<ReplicaData> {
         let others = self.registry.ids_of(&ask.cluster).into_iter().filter(|id| *id != ask.primary);
-        let counts = |record: &Record| record.initialised && !record.fenced && (ask.with_stopped || record.wanted == Wanted::Running);
+        let stopped_with_primary = |record: &Record| record.stop.is_some_and(|stop| Some(stop.generation) == ask.stopped_by);
+        let is_current = |record: &Record| ask.with_stopped || record.wanted == Wanted::Running || stopped_with_primary(record);
+        let counts = |record: &Record| record.initialised && !record.fenced && is_current(record);
         let records: Vec<Record> = others.filter_map(|id| self.registry.get(&id).ok()).filter(counts).collect();
         join_all(records.iter().map(|record| self.replica_data(&record.plan))).await.into_iter().flatten().collect()
     }
@@ -147,11 +157,15 @@ impl Agent {
     }
 }
 
+fn ended_cleanly(record: &Record) -> bool {
+    record.held_back.is_none() && record.stop.is_some_and(|stop| stop.was_running)
+}
+
 /// Of the replicas that have more than the primary, those with the most. `lacks` is the engine's comparison.
 fn best_copies<'a>(
     primary: &StoredData,
     replicas: &'a [ReplicaData],
-    is_held: bool,
+    replicas_ran_longer: bool,
     lacks: impl Fn(&LogEnd, &Position) -> u64,
 ) -> Vec<&'a ReplicaData> {
     let lead = |replica: &ReplicaData| {
@@ -159,7 +173,7 @@ fn best_copies<'a>(
         match primary {
             StoredData::Log(end) => positions.map(|position| lacks(end, position)).max().filter(|ahead| *ahead > 0),
             // After a boot, a replica has only a snapshot too.
-            StoredData::Snapshot if replica.running.is_none() && !is_held => None,
+            StoredData::Snapshot if replica.running.is_none() && !replicas_ran_longer => None,
             StoredData::Snapshot | StoredData::Nothing => Some(positions.map(|position| position.bytes).max().unwrap_or(0)),
         }
     };
@@ -191,8 +205,8 @@ mod tests {
             (&StoredData::Snapshot, vec![replica("a", None, None)], true, "a"),
             (&StoredData::Snapshot, vec![replica("a", None, None), replica("b", Some(0), None)], false, "b"),
         ];
-        for (primary, replicas, is_held, expected) in cases {
-            let names: String = best_copies(primary, &replicas, is_held, LogEnd::lacks).iter().map(|best| best.name.as_str()).collect();
+        for (primary, replicas, ran_longer, expected) in cases {
+            let names: String = best_copies(primary, &replicas, ran_longer, LogEnd::lacks).iter().map(|best| best.name.as_str()).collect();
             assert_eq!(names, expected, "{primary:?} and {replicas:?}");
         }
     }

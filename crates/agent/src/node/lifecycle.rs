@@ -10,7 +10,7 @@ use crate::{
         locks::Held,
         membership::Start,
         ready::{Awaited, is_in_step, is_ready},
-        registry::{self, Record, Wanted},
+        registry::{self, Record, Stop, Wanted},
         volumes::{DATA, Stands},
     },
 };
@@ -156,7 +156,11 @@ impl Agent {
         let _held = self.enter_by_id(&verb.node, act).await?;
         if let Some(record) = self.registry.find(&verb.node)? {
             going_on(&act.progress, "writing a checkpoint before stopping", self.before_stop(&record.plan)).await;
-            self.registry.change(&verb.node, |r| r.wanted = Wanted::Stopped).await?;
+            let stop = match record.wanted {
+                Wanted::Running => Some(Stop { generation: record.generation, was_running: self.runs(&verb.node).await? }),
+                Wanted::Stopped => record.stop,
+            };
+            self.registry.put(Record { wanted: Wanted::Stopped, stop, ..record }).await?;
         }
         self.stop_cleanly(&registry::served(&verb.node), act).await?;
         Ok(Done {})
@@ -355,6 +359,8 @@ impl Agent {
             runs_with: None,
             refused: None,
             held_back: None,
+            held_asides: Default::default(),
+            stop: None,
         })
     }
 
@@ -408,7 +414,11 @@ impl Agent {
             return Err(Error::unavailable(ErrorCode::NoLease, sentence));
         }
         Box::pin(self.hold_back(&node.plan.id, act)).await?;
-        self.registry.change(&node.plan.id, |r| r.wanted = Wanted::Running).await?;
+        let want = |record: &mut Record| {
+            record.wanted = Wanted::Running;
+            record.stop = None;
+        };
+        self.registry.change(&node.plan.id, want).await?;
         if self.is_attached(&node.plan) {
             engine.started(node).await?;
             return Ok(self.look(engine.as_ref(), node).await);

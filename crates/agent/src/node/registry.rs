@@ -60,6 +60,20 @@ pub(crate) struct Record {
     /// It outlasts a stop, so that no restart gives the better copy up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_back: Option<HeldBack>,
+    /// The holds of directories that were moved aside, for an operation that fails and puts them back.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub held_asides: BTreeMap<String, HeldBack>,
+    /// How the node was stopped. It is forgotten when the node starts or gets other data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop: Option<Stop>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Stop {
+    /// Nodes that one operation stopped have data of the same time.
+    pub generation: i64,
+    /// False if the node had crashed before.
+    pub was_running: bool,
 }
 
 /// A primary is not started, as replicas have more than its files.
@@ -74,7 +88,8 @@ impl Record {
     /// Call this before `data` is moved aside: its state moves with it. Can be repeated.
     pub fn note_aside(&mut self, aside: &str) {
         self.asides.entry(aside.into()).or_insert(self.initialised);
-        self.held_back = None;
+        self.held_asides.extend(self.held_back.take().map(|held| (aside.into(), held)));
+        self.stop = None;
         if self.fenced {
             self.fenced_asides.insert(aside.into());
         }

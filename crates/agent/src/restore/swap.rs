@@ -126,6 +126,7 @@ impl Agent {
                 if let Some(complete) = r.asides.remove(aside.as_str()) {
                     r.initialised = complete;
                     r.fenced = r.fenced_asides.remove(aside.as_str());
+                    r.held_back = r.held_asides.remove(aside.as_str());
                 }
             })
             .await?;
@@ -141,6 +142,7 @@ impl Agent {
         let plan = record.plan.clone();
         record.asides.remove(label.as_str());
         record.fenced_asides.remove(label.as_str());
+        record.held_asides.remove(label.as_str());
         self.registry.put(record).await?;
         drop(held);
         let _beside = self.locks.hold(beside_key(&verb.node), &act.progress).await?;

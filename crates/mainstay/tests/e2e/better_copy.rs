@@ -60,13 +60,15 @@ impl Shop {
         said(client.args([&login.database, "-e", sql]).env("MYSQL_PWD", &login.password).output().unwrap())
     }
 
-    /// No client ever gets a part of the rows.
+    /// No client ever gets a part of the rows, or other values.
     fn serves_all_rows(&self) {
+        let count = "local n = 0 for _, key in ipairs(redis.call('keys', 'key*')) do \
+                     if redis.call('get', key) == (tonumber(key:sub(4)) < tonumber(ARGV[1]) and 'first' or ARGV[2]) then n = n + 1 end end return n";
         until("the rows are served", || {
             let said = saw(if self.engine == "valkey" {
-                self.m.credentials("shop").redis(&["dbsize"])
+                self.m.credentials("shop").redis(&["eval", count, "0", &(ROWS / 2).to_string(), MARK])
             } else {
-                self.sql("select count(*) from t")
+                self.sql(&format!("select count(distinct n) from t where v = case when n < {ROWS} then 'first' else '{MARK}' end"))
             });
             said.out.trim().parse::<u32>().inspect(|rows| assert_eq!(*rows, ROWS)).is_ok()
         });
@@ -145,6 +147,7 @@ fn cut_at_a_crash(engine: &'static str) {
     let killed = Instant::now();
     shop.crash(|_| {});
     shop.serves_all_rows();
+    println!("{engine} served again after {:?}", killed.elapsed());
     assert_fast("a restart with whole data", killed.elapsed(), Duration::from_secs(2));
     assert_eq!(shop.primary(), "shop-1");
     assert!(!shop.m.log().contains("held back"), "{}", shop.m.log());
@@ -172,6 +175,29 @@ fn whole_at_a_boot_and_gone_at_a_crash(engine: &'static str) {
     shop.replica_takes_over();
 }
 
+/// The disk may only be mounted late, and have more than the replica. So the user may have to decide.
+fn gone_at_a_boot(engine: &'static str) {
+    let Some(mut shop) = Shop::create(engine, &[]) else { return };
+    shop.boot(remove_everything);
+    until("it is told", || shop.alerts().contains("node promote shop shop-2"));
+    until("the replica is promoted", || saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code == 0);
+    shop.serves_all_rows();
+}
+
+fn damaged_while_stopped(engine: &'static str) {
+    let Some(shop) = Shop::create(engine, &[]) else { return };
+    shop.m.cli(&["cluster", "stop", "shop", "--yes"]);
+    shop.m.cli(&["cluster", "start", "shop"]);
+    assert_eq!(shop.primary(), "shop-1");
+
+    let shop = Shop::create(engine, &[]).unwrap();
+    shop.m.cli(&["cluster", "stop", "shop", "--yes"]);
+    cut_log(&shop.first_data());
+    let start = shop.m.say(&["cluster", "start", "shop"]);
+    assert!(start.code != 0 && start.err.contains("held back"), "{start:?}");
+    shop.replica_takes_over();
+}
+
 macro_rules! for_engines {
     ($($engine:ident),*) => {$(
         mod $engine {
@@ -188,6 +214,14 @@ macro_rules! for_engines {
                 super::at_a_boot(stringify!($engine), super::remove_logs);
             }
             #[test]
+            fn gone_at_a_boot() {
+                super::gone_at_a_boot(stringify!($engine));
+            }
+            #[test]
+            fn damaged_while_stopped() {
+                super::damaged_while_stopped(stringify!($engine));
+            }
+            #[test]
             fn whole_at_a_boot_and_gone_at_a_crash() {
                 super::whole_at_a_boot_and_gone_at_a_crash(stringify!($engine));
             }
@@ -196,12 +230,13 @@ macro_rules! for_engines {
 }
 for_engines!(postgres, mariadb, mysql, valkey);
 
-/// The disk may only be mounted late, and have more than the replica.
 #[test]
-fn a_primary_without_files_after_a_boot_is_told_and_can_be_replaced() {
-    let mut shop = Shop::create("valkey", &[]).unwrap();
-    shop.boot(remove_everything);
-    until("it is told", || shop.alerts().contains("node promote shop shop-2"));
+fn a_stop_right_after_a_crash_keeps_the_replica() {
+    let shop = Shop::create("valkey", &["--no-auto-failover"]).unwrap();
+    shop.crash(cut_log);
+    shop.m.cli(&["cluster", "stop", "shop", "--yes"]);
+    let start = shop.m.say(&["cluster", "start", "shop"]);
+    assert!(start.code != 0 && start.err.contains("held back"), "{start:?}");
     until("the replica is promoted", || saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code == 0);
     shop.serves_all_rows();
 }

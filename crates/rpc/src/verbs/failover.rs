@@ -47,7 +47,8 @@ verbs! {
     /// From the agent that chooses a successor: the node is cut off from `primary`, and then says what it has.
     Seal { node: NodeId, epoch: u64, primary: NodeId } -> Option<Sealed>;
     /// From the host of a primary that is about to start: what the cluster's replicas on this host have.
-    ReplicasData { cluster: ClusterId, primary: NodeId, with_stopped: bool } -> Vec<ReplicaData>;
+    /// Stopped ones count if `with_stopped` is set, or if the generation `stopped_by` stopped them.
+    ReplicasData { cluster: ClusterId, primary: NodeId, with_stopped: bool, stopped_by: Option<i64> } -> Vec<ReplicaData>;
     /// A capture for a new replica, as frames of the agent's `relay`. `password` is that of the cluster's replicas.
     /// With a barrier, it is the capture of a shard. With `lent`, the engine's files of that name are sent in its place.
     /// Older hosts ignore `compress`.
