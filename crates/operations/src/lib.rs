@@ -25,6 +25,7 @@ mod run;
 mod runner;
 mod schema;
 mod step;
+mod step_table;
 mod submit;
 mod view;
 mod watch;
@@ -33,7 +34,10 @@ pub use clock::{Clock, SystemClock};
 pub use faults::{Faults, NoFaults, Point, Verdict, When};
 pub use journal::{Database, Journal};
 pub use lock::{Lock, Subject};
-pub use operation::{Aside, Cx, End, Ended, Listener, Operation, Registry, Step, StepKind, Tx, Undo, unknown_step};
+pub use operation::{
+    Aside, Cx, DbOf, EffectOf, End, Ended, Listener, Operation, Registry, Step, StepKind, Tx, Undo, UndoDbOf, UndoEffectOf,
+};
 pub use runner::{Retry, Runner, RunnerOptions};
+pub use step_table::{Chain, StepEnum, StepTable};
 pub use submit::Submit;
 pub use view::{Filter, Page, Status, StepStatus, StepView, View};

@@ -1,6 +1,9 @@
 //! What an operation is: a kind, a table of steps, and one function for each way of running them.
 
-use crate::lock::Lock;
+use crate::{
+    lock::Lock,
+    step_table::{StepEnum, StepTable},
+};
 use async_trait::async_trait;
 use mainstay_model::{Error, OperationId, Result};
 use serde::{Serialize, de::DeserializeOwned};
@@ -20,7 +23,7 @@ pub enum StepKind {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Undo {
-    /// [`Operation::undo`] (or [`Operation::undo_db`] for a `db` step) is called with the step's name.
+    /// [`Operation::undo`] (or [`Operation::undo_db`] for a `db` step) is called with the step.
     With,
     /// Nothing is to be undone, and why.
     Nothing(&'static str),
@@ -54,39 +57,44 @@ impl Step {
 
 /// A durable operation over the services `W` (its world).
 ///
-/// The methods are called with the step's own `name`; a name that is not in `STEPS` cannot come in,
-/// and a `match` ends with [`unknown_step`].
-///
 /// Without `async_trait`, for whose every method the compiler proves again that all it calls is `Send`.
 pub trait Operation: Send + Sync + 'static {
     type World: Send + Sync + 'static;
     /// What was asked for and what the steps found out: the only thing carried between steps.
     /// It is stored after each step.
     type State: Serialize + DeserializeOwned + Send + Sync + 'static;
+    /// The enum that [`steps!`](crate::steps) defines, or a [`Chain`](crate::Chain) of two.
+    type Steps: StepTable;
 
     const KIND: &'static str;
     /// Bumped when steps change their meaning; a journal entry of another version is stuck, never
     /// guessed at.
     const VERSION: i64;
-    const STEPS: &'static [Step];
+    const STEPS: &'static [Step] = <Self::Steps as StepTable>::ALL;
     /// What it locks when a person asks for it.
     const LOCK: Lock = Lock::Exclusive;
 
-    fn effect(&self, step: &str, cx: &Cx<Self::World>, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send;
+    fn effect(&self, step: EffectOf<Self>, cx: &Cx<Self::World>, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send;
 
-    fn db(&self, step: &str, cx: &Cx<Self::World>, tx: &mut Tx, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send {
+    fn db(&self, step: DbOf<Self>, cx: &Cx<Self::World>, tx: &mut Tx, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send {
         let _ = (cx, tx, state);
-        std::future::ready(Err(unknown_step(Self::KIND, step)))
+        without_steps(step)
     }
 
-    fn undo(&self, step: &str, cx: &Cx<Self::World>, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send {
+    fn undo(&self, step: UndoEffectOf<Self>, cx: &Cx<Self::World>, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send {
         let _ = (cx, state);
-        std::future::ready(Err(unknown_step(Self::KIND, step)))
+        without_steps(step)
     }
 
-    fn undo_db(&self, step: &str, cx: &Cx<Self::World>, tx: &mut Tx, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send {
+    fn undo_db(
+        &self,
+        step: UndoDbOf<Self>,
+        cx: &Cx<Self::World>,
+        tx: &mut Tx,
+        state: &mut Self::State,
+    ) -> impl Future<Output = Result<()>> + Send {
         let _ = (cx, tx, state);
-        std::future::ready(Err(unknown_step(Self::KIND, step)))
+        without_steps(step)
     }
 
     /// Runs in the transaction that ends the operation, whatever the end: `succeeded`, `failed`
@@ -105,9 +113,15 @@ pub trait Operation: Send + Sync + 'static {
 
     /// Whether there is anything to do in this step for what was asked. One that is not needed is never shown as
     /// work: it is skipped from the beginning.
-    fn needs(&self, step: &str, state: &Self::State) -> bool {
+    fn needs(&self, step: Self::Steps, state: &Self::State) -> bool {
         let _ = (step, state);
         true
+    }
+
+    /// The names of the steps that are not needed.
+    fn idle_steps(&self, state: &Self::State) -> Vec<&'static str> {
+        let names = Self::STEPS.iter().map(|step| step.name);
+        names.filter(|name| <Self::Steps as StepEnum>::parse(name).is_some_and(|step| !self.needs(step, state))).collect()
     }
 
     /// Whether another operation that needs the lock may take this one's place once this one is stuck: it is
@@ -123,6 +137,17 @@ pub trait Operation: Send + Sync + 'static {
         let _ = state;
         serde_json::Value::Null
     }
+}
+
+pub type EffectOf<O> = <<O as Operation>::Steps as StepTable>::Effect;
+pub type DbOf<O> = <<O as Operation>::Steps as StepTable>::Db;
+pub type UndoEffectOf<O> = <<O as Operation>::Steps as StepTable>::UndoEffect;
+pub type UndoDbOf<O> = <<O as Operation>::Steps as StepTable>::UndoDb;
+
+/// Fails the build if an operation leaves out a method for which it has steps.
+fn without_steps<S: StepEnum>(_: S) -> std::future::Ready<Result<()>> {
+    const { assert!(S::COUNT == 0, "an operation has steps for a method that it does not implement") };
+    std::future::ready(Ok(()))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -172,28 +197,6 @@ pub trait Listener<W>: Send + Sync + 'static {
     /// end itself are committed together. An error is the end's error: only what must not be lost
     /// belongs here.
     async fn ended(&self, ended: &Ended<'_>, world: &W, tx: &mut Tx) -> Result<()>;
-}
-
-pub fn unknown_step(kind: &str, step: &str) -> Error {
-    Error::internal(format!("operation {kind} has no step {step}"))
-}
-
-/// The steps of an operation as an enum, so that a `match` on them is complete. The journal has their names.
-#[macro_export]
-macro_rules! steps {
-    (enum $name:ident { $($variant:ident = $step:expr,)+ }) => {
-        #[derive(Clone, Copy)]
-        enum $name { $($variant),+ }
-
-        impl $name {
-            const ALL: &[$crate::Step] = &[$($step),+];
-
-            fn named(step: &str) -> ::mainstay_model::Result<$name> {
-                let found = Self::ALL.iter().zip([$($name::$variant),+]).find(|(known, _)| known.name == step);
-                found.map(|(_, variant)| variant).ok_or_else(|| $crate::unknown_step(module_path!(), step))
-            }
-        }
-    };
 }
 
 /// What a step is given besides its state.
@@ -321,12 +324,17 @@ pub(crate) trait Erased<W>: Send + Sync {
     async fn effect(&self, step: &str, undo: bool, cx: &Cx<W>, state: &mut serde_json::Value) -> Result<()>;
     async fn db(&self, step: &str, undo: bool, cx: &Cx<W>, tx: &mut Tx, state: &mut serde_json::Value) -> Result<()>;
     async fn finished(&self, end: End<'_>, cx: &Cx<W>, tx: &mut Tx, state: &mut serde_json::Value) -> Result<()>;
-    fn needs(&self, step: &str, state: &serde_json::Value) -> Result<bool>;
+    fn idle_steps(&self, state: &serde_json::Value) -> Result<Vec<&'static str>>;
     fn gives_way(&self, past_return: bool) -> bool;
     fn output(&self, state: &serde_json::Value) -> Result<serde_json::Value>;
 }
 
 struct Typed<O>(O);
+
+/// The names in the journal were compared with the operation's table when it was adopted.
+fn parse<S: StepEnum>(step: &str) -> Result<S> {
+    S::parse(step).ok_or_else(|| Error::internal(format!("the operation has no code for its step {step}")))
+}
 
 fn read<S: DeserializeOwned>(state: &serde_json::Value) -> Result<S> {
     serde_json::from_value(state.clone()).map_err(|e| Error::internal(format!("operation state does not read: {e}")))
@@ -346,13 +354,14 @@ impl<O: Operation> Erased<O::World> for Typed<O> {
     }
     async fn effect(&self, step: &str, undo: bool, cx: &Cx<O::World>, state: &mut serde_json::Value) -> Result<()> {
         let mut typed = read::<O::State>(state)?;
-        let result = if undo { self.0.undo(step, cx, &mut typed).await } else { self.0.effect(step, cx, &mut typed).await };
+        let result = if undo { self.0.undo(parse(step)?, cx, &mut typed).await } else { self.0.effect(parse(step)?, cx, &mut typed).await };
         *state = write(&typed)?;
         result
     }
     async fn db(&self, step: &str, undo: bool, cx: &Cx<O::World>, tx: &mut Tx, state: &mut serde_json::Value) -> Result<()> {
         let mut typed = read::<O::State>(state)?;
-        let result = if undo { self.0.undo_db(step, cx, tx, &mut typed).await } else { self.0.db(step, cx, tx, &mut typed).await };
+        let result =
+            if undo { self.0.undo_db(parse(step)?, cx, tx, &mut typed).await } else { self.0.db(parse(step)?, cx, tx, &mut typed).await };
         *state = write(&typed)?;
         result
     }
@@ -362,8 +371,8 @@ impl<O: Operation> Erased<O::World> for Typed<O> {
         *state = write(&typed)?;
         Ok(())
     }
-    fn needs(&self, step: &str, state: &serde_json::Value) -> Result<bool> {
-        Ok(self.0.needs(step, &read::<O::State>(state)?))
+    fn idle_steps(&self, state: &serde_json::Value) -> Result<Vec<&'static str>> {
+        Ok(self.0.idle_steps(&read::<O::State>(state)?))
     }
     fn gives_way(&self, past_return: bool) -> bool {
         self.0.gives_way(past_return)

@@ -118,9 +118,10 @@ impl<W: Send + Sync + 'static> Runner<W> {
         }
         // Refused now rather than stuck later.
         entry.output(&state)?;
+        let idle = entry.idle_steps(&state)?;
         let mut steps = pending(entry.steps());
         for step in &mut steps {
-            if !entry.needs(&step.name, &state)? {
+            if idle.contains(&step.name.as_str()) {
                 step.status = StepStatus::Skipped;
             }
         }

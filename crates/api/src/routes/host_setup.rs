@@ -87,7 +87,7 @@ async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query,
 }
 
 fn would<'a>(state: &add_host::State, summary: &[String]) -> Would<'a> {
-    let idle: Vec<&str> = AddHost::STEPS.iter().map(|step| step.name).filter(|step| !AddHost.needs(step, state)).collect();
+    let idle = AddHost.idle_steps(state);
     summary[1..].iter().fold(Would::of::<AddHost>(&summary[0]), Would::also).without(&idle)
 }
 

@@ -12,7 +12,7 @@ use mainstay_drivers::{
     ssh::{Joining, Remote},
 };
 use mainstay_model::{Error, ErrorCode, HostId, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin, provider::Machine};
-use mainstay_operations::{Cx, End, Lock, Operation, Step, Tx, Undo, steps};
+use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::{InstallBuild, InstallEtcd};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -48,18 +48,16 @@ impl State {
 }
 
 steps! {
-    enum Steps {
-        FirstEtcd = Step::effect("first_etcd", "Install etcd on the first host, if it has none", Undo::Nothing("it does not run")),
-        Record = Step::db("record", "Record the machine", Undo::With),
-        Firewall = Step::effect("firewall", "Set up the provider's firewall", Undo::Nothing("it costs nothing")),
-        Create = Step::effect("create", "Create the machine", Undo::With),
-        Boot = Step::effect("boot", "Wait until the machine has booted", Undo::Nothing("only looks")),
-        HostKey = Step::effect("host_key", "Replace the machine's SSH host key", Undo::Nothing("destroyed with the machine")),
-        Install = Step::effect("install", "Check the machine, and install Mainstay", Undo::Nothing("it does not run")),
-        Join = Step::effect("join", "Join the machine, and wait until it answers", Undo::With),
-        Etcd = Step::effect("etcd", "Install etcd on the new host", Undo::Nothing("it does not run")),
-        Open = Step::effect("open", "Allow nodes on the host", Undo::Nothing("removed with the host")),
-    }
+    FirstEtcd = effect("first_etcd", "Install etcd on the first host, if it has none", no_undo("it does not run")),
+    Record = db("record", "Record the machine", undo),
+    Firewall = effect("firewall", "Set up the provider's firewall", no_undo("it costs nothing")),
+    Create = effect("create", "Create the machine", undo),
+    Boot = effect("boot", "Wait until the machine has booted", no_undo("only looks")),
+    HostKey = effect("host_key", "Replace the machine's SSH host key", no_undo("destroyed with the machine")),
+    Install = effect("install", "Check the machine, and install Mainstay", no_undo("it does not run")),
+    Join = effect("join", "Join the machine, and wait until it answers", undo),
+    Etcd = effect("etcd", "Install etcd on the new host", no_undo("it does not run")),
+    Open = effect("open", "Allow nodes on the host", no_undo("removed with the host")),
 }
 
 pub struct AddHost;
@@ -67,51 +65,44 @@ pub struct AddHost;
 impl Operation for AddHost {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "add_host";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = Steps::ALL;
     const LOCK: Lock = Lock::None;
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let app = &*cx.world;
-        match Steps::named(step)? {
-            Steps::FirstEtcd => install_etcd(cx, None).await,
-            Steps::Firewall => {
+        match step {
+            Effect::FirstEtcd => install_etcd(cx, None).await,
+            Effect::Firewall => {
                 firewalls::update(app, &s.machine()?.provider, &s.machine()?.region, firewalls::Send::Always).await.map(drop)
             }
-            Steps::Create => machine::create(cx, s.machine_id()?).await,
-            Steps::Boot => machine::boot(cx, s.machine_id()?).await,
-            Steps::HostKey => {
+            Effect::Create => machine::create(cx, s.machine_id()?).await,
+            Effect::Boot => machine::boot(cx, s.machine_id()?).await,
+            Effect::HostKey => {
                 let login = machine::replace_host_key(cx, s.machine_id()?).await?;
                 (s.address, s.ssh) = (login.host.parse().ok(), Some(login));
                 Ok(())
             }
-            Steps::Install => install(cx, &*s.connect(app).await?, &s.name).await,
-            Steps::Join => join(cx, s).await,
-            Steps::Etcd => install_etcd(cx, Some(&s.host)).await,
-            Steps::Open => hosts::change(app, &s.host, |host| (host.drained, host.ssh) = (false, s.ssh.clone())).await,
-            Steps::Record => Err(mainstay_operations::unknown_step(Self::KIND, step)),
+            Effect::Install => install(cx, &*s.connect(app).await?, &s.name).await,
+            Effect::Join => join(cx, s).await,
+            Effect::Etcd => install_etcd(cx, Some(&s.host)).await,
+            Effect::Open => hosts::change(app, &s.host, |host| (host.drained, host.ssh) = (false, s.ssh.clone())).await,
         }
     }
 
-    async fn db(&self, _: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         machine::record(&cx.world, tx, s.machine()?).await
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        if matches!(Steps::named(step)?, Steps::Create) {
-            return machine::destroy(cx, s.machine_id()?).await;
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::Create => machine::destroy(cx, s.machine_id()?).await,
+            UndoEffect::Join => leave(cx, s).await,
         }
-        remove_host(&cx.world, &s.host).await?;
-        if s.machine.is_none()
-            && let Err(e) = async { s.connect(&cx.world).await?.leave(&s.host).await }.await
-        {
-            tracing::warn!(inside = e.inside, "Mainstay may still run on {}, which is no host: {e}", s.name);
-        }
-        Ok(())
     }
 
-    async fn undo_db(&self, _: &str, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         store::machines::delete(tx, s.machine_id()?).await
     }
 
@@ -124,10 +115,10 @@ impl Operation for AddHost {
         store::secrets::delete_owner(tx, id.as_str()).await
     }
 
-    fn needs(&self, step: &str, s: &State) -> bool {
-        match Steps::named(step) {
-            Ok(Steps::FirstEtcd | Steps::Etcd) => s.installs_etcd,
-            Ok(Steps::Record | Steps::Firewall | Steps::Create | Steps::Boot | Steps::HostKey) => s.machine.is_some(),
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        match step {
+            Steps::FirstEtcd | Steps::Etcd => s.installs_etcd,
+            Steps::Record | Steps::Firewall | Steps::Create | Steps::Boot | Steps::HostKey => s.machine.is_some(),
             _ => true,
         }
     }
@@ -175,6 +166,16 @@ async fn join(cx: &Cx<App>, s: &State) -> Result<()> {
     remote.restart().await?;
     wait_until_ready(cx, &*remote, &s.host).await?;
     tunnels::update(app).await?.into_iter().find(|trouble| trouble.host.id == s.host).map_or(Ok(()), |trouble| Err(trouble.error))
+}
+
+async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {
+    remove_host(&cx.world, &s.host).await?;
+    if s.machine.is_none()
+        && let Err(e) = async { s.connect(&cx.world).await?.leave(&s.host).await }.await
+    {
+        tracing::warn!(inside = e.inside, "Mainstay may still run on {}, which is no host: {e}", s.name);
+    }
+    Ok(())
 }
 
 async fn update_firewalls(app: &App) -> Result<()> {

@@ -14,7 +14,7 @@ use mainstay_model::{
     cluster::{Mode, NodeSize, SocketAddress},
     node::{Node, NodeStatus},
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{PrepareNode, RemoveNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -39,57 +39,52 @@ pub struct State {
     pub shard: Option<u32>,
 }
 
+steps! {
+    Reserve = db("reserve", "Reserve a number and address for the node", no_undo("given back when the operation ends")),
+    FindPorts = effect("find_ports", "Find free ports", no_undo("only looks")),
+    RecordAddresses = db("record_addresses", "Record the addresses", no_undo("removed when the operation ends")),
+    PrepareNode = effect("prepare_node", "Create the node's directory", undo),
+    Seed = effect("seed", "Copy the data and wait until the node has caught up", undo),
+    Ready = db("ready", "Mark the node as running", undo),
+    OpenEndpoint = effect("open_endpoint", "Send clients to the node", undo),
+}
+
 pub struct AddNode;
 
 impl Operation for AddNode {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "add_node";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("reserve", "Reserve a number and address for the node", Undo::Nothing("given back when the operation ends")),
-        Step::effect("find_ports", "Find free ports", Undo::Nothing("only looks")),
-        Step::db("record_addresses", "Record the addresses", Undo::Nothing("removed when the operation ends")),
-        Step::effect("prepare_node", "Create the node's directory", Undo::With),
-        Step::effect("seed", "Copy the data and wait until the node has caught up", Undo::With),
-        Step::db("ready", "Mark the node as running", Undo::With),
-        Step::effect("open_endpoint", "Send clients to the node", Undo::With),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "find_ports" => s.placing.find_ports(cx).await,
-            "prepare_node" => prepare(cx, s).await,
-            "seed" => seed(cx, s).await,
-            "open_endpoint" => open(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::FindPorts => s.placing.find_ports(cx).await,
+            Effect::PrepareNode => prepare(cx, s).await,
+            Effect::Seed => seed(cx, s).await,
+            Effect::OpenEndpoint => open(cx, s).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "reserve" => reserve(cx, tx, s).await,
-            "record_addresses" => record(tx, s).await,
-            "ready" => set_node_phase(tx, s, None).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Db::Reserve => reserve(cx, tx, s).await,
+            Db::RecordAddresses => record(tx, s).await,
+            Db::Ready => set_node_phase(tx, s, None).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "prepare_node" => unprepare(cx, s).await,
-            "seed" => leave(cx, s).await,
-            "open_endpoint" => close(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::PrepareNode => unprepare(cx, s).await,
+            UndoEffect::Seed => leave(cx, s).await,
+            UndoEffect::OpenEndpoint => close(cx, s).await,
         }
     }
 
-    async fn undo_db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        let _ = cx;
-        match step {
-            "ready" => set_node_phase(tx, s, Some(NodeStatus::Seeding)).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Ready: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        set_node_phase(tx, s, Some(NodeStatus::Seeding)).await
     }
 
     async fn finished(&self, end: End<'_>, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

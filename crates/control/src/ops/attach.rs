@@ -7,7 +7,7 @@ use crate::{
     state::{probe, topology::Topology},
 };
 use mainstay_model::{ClusterId, NodeId, Result};
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{BootstrapNode, RemoveNode};
 use serde::{Deserialize, Serialize};
 
@@ -24,42 +24,32 @@ impl State {
     }
 }
 
+steps! {
+    Register = effect("register", "Register the cluster with this host", undo),
+    Ready = db("ready", "Mark the cluster as attached", no_undo("removed when the operation ends")),
+}
+
 pub struct AttachCluster;
 
 impl Operation for AttachCluster {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "attach_cluster";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("register", "Register the cluster with this host", Undo::With),
-        Step::db("ready", "Mark the cluster as attached", Undo::Nothing("removed when the operation ends")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, Effect::Register: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
-        match step {
-            "register" => {
-                act(cx, BootstrapNode { plan: topology.primary_plan()? }).await?;
-                probe::look(&cx.world, &topology).await.map(drop)
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+        act(cx, BootstrapNode { plan: topology.primary_plan()? }).await?;
+        probe::look(&cx.world, &topology).await.map(drop)
     }
 
-    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "ready" => create_cluster::ready(tx, &s.as_created()).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Ready: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        create_cluster::ready(tx, &s.as_created()).await
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "register" if s.is_new => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
-            "register" => Ok(()),
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Register: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        if s.is_new { act(cx, RemoveNode { node: s.node.clone() }).await.map(drop) } else { Ok(()) }
     }
 
     async fn finished(&self, end: End<'_>, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

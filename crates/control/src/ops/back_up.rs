@@ -24,7 +24,7 @@ use mainstay_model::{
     backup::{Backup, BackupKind, BackupStatus, Copy, Proof, ReadFrom},
     node::{EngineState, Position},
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{BuildOn, Cancel, Capture, CopySnapshot, GroupBarrier, LagLimits, WaitFor};
 use mainstay_store as store;
 use mainstay_store::{Paging, restores::RestoreFilter};
@@ -83,42 +83,37 @@ impl State {
     }
 }
 
+steps! {
+    ChooseSource = effect("choose_source", "Choose an up-to-date node to read from", no_undo("only looks")),
+    Capture = effect("capture", "Read the data once, write it to every storage, and verify it", undo),
+    Record = db("record", "Record the backup", no_undo("its row says how it ended")),
+}
+
 pub struct BackUp;
 
 impl Operation for BackUp {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "back_up";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("choose_source", "Choose an up-to-date node to read from", Undo::Nothing("only looks")),
-        Step::effect("capture", "Read the data once, write it to every storage, and verify it", Undo::With),
-        Step::db("record", "Record the backup", Undo::Nothing("its row says how it ended")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "choose_source" => {
+            Effect::ChooseSource => {
                 preflight::clock_is_sane(cx.world.now(), last_good(cx, s).await?.as_ref())?;
                 choose_source(cx, s).await
             }
-            "capture" => capture(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::Capture => capture(cx, s).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => record(cx, tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(cx, tx, s).await
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "capture" => undo_capture(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Capture: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        undo_capture(cx, s).await
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

@@ -19,7 +19,7 @@ use mainstay_model::{
     cluster::Cluster,
     group::{GroupBackup, GroupBackupStatus, Part},
 };
-use mainstay_operations::{Cx, End, Operation, Status, Step, Tx, Undo, View, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Status, Tx, View, steps};
 use mainstay_rpc::verbs::GroupBarrier;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -62,6 +62,11 @@ pub struct State {
     pub backup: GroupBackupId,
 }
 
+steps! {
+    Parts = effect("parts", "Back up all members at the same point in time", undo),
+    Record = db("record", "Record the group backup", no_undo("its row says how it ended")),
+}
+
 pub struct BackUpGroup;
 
 /// How often the members are started.
@@ -72,32 +77,20 @@ const MISSED: [ErrorCode; 3] = [ErrorCode::GroupIncomplete, ErrorCode::GroupBrok
 impl Operation for BackUpGroup {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "back_up_group";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("parts", "Back up all members at the same point in time", Undo::With),
-        Step::db("record", "Record the group backup", Undo::Nothing("its row says how it ended")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "parts" => parts(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn effect(&self, Effect::Parts: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        parts(cx, s).await
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => record(cx, tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(cx, tx, s).await
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "parts" => end_all(cx, &load(cx, s).await?).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Parts: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        end_all(cx, &load(cx, s).await?).await
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

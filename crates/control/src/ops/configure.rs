@@ -12,7 +12,7 @@ use mainstay_model::{
     cluster::{Cluster, Setup},
     engine::RefusedTuning,
 };
-use mainstay_operations::{Cx, End, Lock, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::ConfigureNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -54,46 +54,36 @@ impl State {
     }
 }
 
+steps! {
+    Record = db("record", "Save the settings", undo),
+    Apply = effect("apply", "Apply them to every node", undo),
+}
+
 pub struct Configure;
 
 impl Operation for Configure {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "configure";
     const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
-    const STEPS: &'static [Step] =
-        &[Step::db("record", "Save the settings", Undo::With), Step::effect("apply", "Apply them to every node", Undo::With)];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "apply" => {
-                s.restart_needed = apply(cx, s).await?;
-                Ok(())
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        s.restart_needed = apply(cx, s).await?;
+        Ok(())
     }
 
-    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => record(tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(tx, s).await
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "apply" => restore_settings(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        restore_settings(cx, s).await
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => forget(tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        forget(tx, s).await
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

@@ -18,7 +18,7 @@ use mainstay_model::{
     BackupId, Error, ErrorCode, Kind, Result, StorageId,
     backup::{Backup, BackupStatus, Copy},
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{Cancel, CopySnapshot, DeleteSnapshots, Deleted, VerifySnapshot};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -35,39 +35,34 @@ pub struct State {
     pub siblings: Vec<damage::Found>,
 }
 
+steps! {
+    Reserve = db("reserve", "Record that the copy was started", no_undo("its row says how it ended")),
+    Copy = effect("copy", "Copy the backup from a good copy and verify it", undo),
+    Record = db("record", "Record the result", no_undo("its row says how it ended")),
+}
+
 pub struct CopyBackup;
 
 impl Operation for CopyBackup {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "copy_backup";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("reserve", "Record that the copy was started", Undo::Nothing("its row says how it ended")),
-        Step::effect("copy", "Copy the backup from a good copy and verify it", Undo::With),
-        Step::db("record", "Record the result", Undo::Nothing("its row says how it ended")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, Effect::Copy: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        copy(cx, s).await
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "copy" => copy(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Db::Reserve => reserve(cx, tx, s).await,
+            Db::Record => record(tx, s).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "reserve" => reserve(cx, tx, s).await,
-            "record" => record(tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
-    }
-
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "copy" => undo_copy(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Copy: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        undo_copy(cx, s).await
     }
 
     /// If the operation does not succeed, the copies stay as they were.

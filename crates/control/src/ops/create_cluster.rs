@@ -15,7 +15,7 @@ use crate::{
     state::{hosts, probe, routes, topology::Topology, tunnels},
 };
 use mainstay_model::{ClusterId, NodeId, Result};
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{BootstrapNode, PrepareNode, RemoveNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -28,49 +28,48 @@ pub struct State {
     pub with_read_only: bool,
 }
 
+steps! {
+    TakeAddresses = db("take_addresses", "Assign addresses to the nodes and endpoints", no_undo("given back when the operation ends")),
+    FindPorts = effect("find_ports", "Find free ports", no_undo("only looks")),
+    RecordAddresses = db("record_addresses", "Record the addresses", no_undo("removed when the operation ends")),
+    PrepareNodes = effect("prepare_nodes", "Create the nodes' directories", undo),
+    StartPrimary = effect("start_primary", "Create the database and start the primary", no_undo("removed with the node")),
+    SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo("removed with the node")),
+    OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
+    Ready = db("ready", "Mark the cluster as running", no_undo("removed when the operation ends")),
+}
+
 pub struct CreateCluster;
 
 impl Operation for CreateCluster {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "create_cluster";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("take_addresses", "Assign addresses to the nodes and endpoints", Undo::Nothing("given back when the operation ends")),
-        Step::effect("find_ports", "Find free ports", Undo::Nothing("only looks")),
-        Step::db("record_addresses", "Record the addresses", Undo::Nothing("removed when the operation ends")),
-        Step::effect("prepare_nodes", "Create the nodes' directories", Undo::With),
-        Step::effect("start_primary", "Create the database and start the primary", Undo::Nothing("removed with the node")),
-        Step::effect("seed_replicas", "Copy the data from the primary to the replicas", Undo::Nothing("removed with the node")),
-        Step::effect("open_endpoint", "Open the endpoint", Undo::With),
-        Step::db("ready", "Mark the cluster as running", Undo::Nothing("removed when the operation ends")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "find_ports" => s.placing.find_ports(cx).await,
-            "prepare_nodes" => prepare(cx, &s.cluster).await,
-            "start_primary" => start_primary(cx, s).await,
-            "seed_replicas" => seed_replicas(cx, &s.cluster).await,
-            "open_endpoint" => open_endpoint(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::FindPorts => s.placing.find_ports(cx).await,
+            Effect::PrepareNodes => prepare(cx, &s.cluster).await,
+            Effect::StartPrimary => start_primary(cx, s).await,
+            Effect::SeedReplicas => seed_replicas(cx, &s.cluster).await,
+            Effect::OpenEndpoint => open_endpoint(cx, s).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "take_addresses" => take(cx, tx, s).await,
-            "record_addresses" => record(tx, s).await,
-            "ready" => ready(tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Db::TakeAddresses => take(cx, tx, s).await,
+            Db::RecordAddresses => record(tx, s).await,
+            Db::Ready => ready(tx, s).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "prepare_nodes" => remove_nodes(cx, s).await,
-            "open_endpoint" => routes::close(cx, &s.cluster).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::PrepareNodes => remove_nodes(cx, s).await,
+            UndoEffect::OpenEndpoint => routes::close(cx, &s.cluster).await,
         }
     }
 

@@ -2,7 +2,7 @@
 
 use crate::{App, ops::machine};
 use mainstay_model::{MachineId, Result};
-use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -10,24 +10,26 @@ pub struct State {
     pub machine: MachineId,
 }
 
+steps! {
+    Destroy = effect("destroy", "Destroy the machine, and wait until it is gone", no_undo("its disk is gone")).no_return(),
+    Forget = db("forget", "Remove the record of the machine", no_undo("the machine is gone")),
+}
+
 pub struct DestroyMachine;
 
 impl Operation for DestroyMachine {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "destroy_machine";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("destroy", "Destroy the machine, and wait until it is gone", Undo::Nothing("its disk is gone")).no_return(),
-        Step::db("forget", "Remove the record of the machine", Undo::Nothing("the machine is gone")),
-    ];
     const LOCK: Lock = Lock::None;
 
-    async fn effect(&self, _: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, Effect::Destroy: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         machine::destroy(cx, &s.machine).await
     }
 
-    async fn db(&self, _: &str, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, Db::Forget: Db, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         mainstay_store::machines::delete(tx, &s.machine).await
     }
 }

@@ -19,7 +19,7 @@ use mainstay_model::{
     drill::{DrillRecord, DrillResult},
     shard::ShardFacts,
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{Drill as Asked, DropBeside, PrepareNode, RemoveNode, RestoreBeside};
 use mainstay_store as store;
 use mainstay_store::Paging;
@@ -41,39 +41,34 @@ pub struct State {
     pub storage: Option<(StorageId, String)>,
 }
 
+steps! {
+    Restore = effect("restore", "Restore into a temporary instance and check the data", undo),
+    Remove = effect("remove", "Delete the temporary instance", no_undo("there is nothing to bring back")),
+    Record = db("record", "Record the result", no_undo("what was found stays found")),
+}
+
 pub struct Drill;
 
 impl Operation for Drill {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "drill";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("restore", "Restore into a temporary instance and check the data", Undo::With),
-        Step::effect("remove", "Delete the temporary instance", Undo::Nothing("there is nothing to bring back")),
-        Step::db("record", "Record the result", Undo::Nothing("what was found stays found")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "restore" => restore(cx, s).await,
-            "remove" => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::Restore => restore(cx, s).await,
+            Effect::Remove => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => record(cx, tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(cx, tx, s).await
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "restore" => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Restore: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        act(cx, RemoveNode { node: s.node.clone() }).await.map(drop)
     }
 
     /// If the data was damaged, the backup fails: [`crate::tasks::drill`] then makes a new one, and retention deletes

@@ -12,7 +12,7 @@ use mainstay_drivers::{
     extract::{Copied, Part, Placing},
 };
 use mainstay_model::{BackupId, ClusterId, HostId, NodeId, Result, StorageId, Time};
-use mainstay_operations::{Cx, Lock, Operation, Step, Undo, unknown_step};
+use mainstay_operations::{Cx, Lock, Operation, steps};
 use mainstay_rpc::verbs::{CopyPart, PlacePart, PrepareNode, RemoveNode, RestoreBeside};
 use serde::{Deserialize, Serialize};
 
@@ -36,39 +36,39 @@ pub struct State {
     pub copied: Option<Copied>,
 }
 
+steps! {
+    Restore = effect("restore", "Restore the backup into a temporary instance", undo),
+    Copy = effect("copy", "Copy the data to the cluster under a temporary name and compare the number of rows", undo),
+    Remove = effect("remove", "Delete the temporary instance", no_undo("there is nothing to bring back")),
+    Publish = effect("publish", "Give the copy its final name", no_undo("undoing the copy does that too")),
+    Finish = effect("finish", "Delete what was replaced", no_undo("past the point of no return")).no_return(),
+}
+
 pub struct Extract;
 
 impl Operation for Extract {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "extract";
     const VERSION: i64 = 1;
     /// As for a backup: a failover does not wait for it.
     const LOCK: Lock = Lock::Shared;
-    const STEPS: &'static [Step] = &[
-        Step::effect("restore", "Restore the backup into a temporary instance", Undo::With),
-        Step::effect("copy", "Copy the data to the cluster under a temporary name and compare the number of rows", Undo::With),
-        Step::effect("remove", "Delete the temporary instance", Undo::Nothing("there is nothing to bring back")),
-        Step::effect("publish", "Give the copy its final name", Undo::Nothing("undoing the copy does that too")),
-        Step::effect("finish", "Delete what was replaced", Undo::Nothing("past the point of no return")).no_return(),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "restore" => restore(cx, s).await,
-            "copy" => copy(cx, s).await,
-            "remove" => remove(cx, s).await,
-            "publish" => place(cx, s, Placing::Publish).await,
-            "finish" => place(cx, s, Placing::Finish).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::Restore => restore(cx, s).await,
+            Effect::Copy => copy(cx, s).await,
+            Effect::Remove => remove(cx, s).await,
+            Effect::Publish => place(cx, s, Placing::Publish).await,
+            Effect::Finish => place(cx, s, Placing::Finish).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "restore" => remove(cx, s).await,
-            "copy" => place(cx, s, Placing::Withdraw).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::Restore => remove(cx, s).await,
+            UndoEffect::Copy => place(cx, s, Placing::Withdraw).await,
         }
     }
 

@@ -2,7 +2,7 @@
 
 use crate::{App, app::act_on};
 use mainstay_model::{HostId, Result};
-use mainstay_operations::{Cx, Lock, Operation, Step, Undo, steps};
+use mainstay_operations::{Cx, Lock, Operation, steps};
 use mainstay_rpc::verbs::InstallBuild;
 use serde::{Deserialize, Serialize};
 
@@ -18,10 +18,8 @@ pub struct State {
 }
 
 steps! {
-    enum Steps {
-        Install = Step::effect("install", "Download, unpack and check the engine", Undo::Nothing("a build is complete or absent")),
-        Copy = Step::effect("copy", "Install the engine on the other hosts", Undo::Nothing("a build is complete or absent")),
-    }
+    Install = effect("install", "Download, unpack and check the engine", no_undo("a build is complete or absent")),
+    Copy = effect("copy", "Install the engine on the other hosts", no_undo("a build is complete or absent")),
 }
 
 pub struct InstallEngine;
@@ -29,20 +27,20 @@ pub struct InstallEngine;
 impl Operation for InstallEngine {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "install_engine";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = Steps::ALL;
     const LOCK: Lock = Lock::None;
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match Steps::named(step)? {
-            Steps::Install => {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Install => {
                 let installed = install(cx, None, &s.builds).await;
                 cx.world.forget_description();
                 s.repaired += installed?;
                 Ok(())
             }
-            Steps::Copy => {
+            Effect::Copy => {
                 for (host, name) in &s.hosts {
                     s.repaired += install(cx, Some(host), &s.builds)
                         .await
@@ -53,8 +51,8 @@ impl Operation for InstallEngine {
         }
     }
 
-    fn needs(&self, step: &str, s: &State) -> bool {
-        !matches!(Steps::named(step), Ok(Steps::Copy)) || !s.hosts.is_empty()
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        step != Steps::Copy || !s.hosts.is_empty()
     }
 
     fn output(&self, s: &State) -> serde_json::Value {

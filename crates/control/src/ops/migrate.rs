@@ -23,7 +23,7 @@ use mainstay_model::{
     cluster::ClusterStatus,
     migration::{Cutover, cutover_failed},
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{
     AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase, DropDump, EmptyDatabase, FollowSource,
     LeaveSource, SourceLag, StopSourceWrites, TakeOverSource, VerifySource,
@@ -105,60 +105,62 @@ impl State {
     }
 }
 
-pub struct Migrate;
+const FORWARD: &str = "past the point of no return; clients may have written to the cluster";
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return; clients may have written to the cluster");
+steps! {
+    Mark = db("mark", "Mark the cluster as updating", undo),
+    CloseEndpoint = effect("close_endpoint", "Block connections", undo),
+    Check = effect("check", "Check the source and the cluster", no_undo("only looks")),
+    Follow = effect("follow", "Copy the data and follow the source", undo),
+    WaitForCutover = effect(WAIT, "Wait for the cutover", no_undo("only waits")),
+    StopWrites = effect(STOP, "Make the source read-only and end its sessions", undo),
+    Copy = effect("copy", "Copy the data", undo),
+    Compare = effect("compare", "Compare the data on both sides", no_undo("only looks")),
+    OpenEndpoint = effect("open_endpoint", "Allow client connections to the cluster", no_undo(FORWARD)).no_return(),
+    CleanSource = effect("clean_source", "Remove what the migration created at the source", no_undo(FORWARD)),
+    DropDump = effect("drop_dump", "Delete the uploaded dump", no_undo(FORWARD)),
+    Finish = db("finish", "Mark the cluster as running", no_undo(FORWARD)),
+    BackUp = effect("back_up", "Back up the migrated data", no_undo(FORWARD)),
+}
+
+pub struct Migrate;
 
 impl Operation for Migrate {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "migrate";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("mark", "Mark the cluster as updating", Undo::With),
-        Step::effect("close_endpoint", "Block connections", Undo::With),
-        Step::effect("check", "Check the source and the cluster", Undo::Nothing("only looks")),
-        Step::effect("follow", "Copy the data and follow the source", Undo::With),
-        Step::effect(WAIT, "Wait for the cutover", Undo::Nothing("only waits")),
-        Step::effect(STOP, "Make the source read-only and end its sessions", Undo::With),
-        Step::effect("copy", "Copy the data", Undo::With),
-        Step::effect("compare", "Compare the data on both sides", Undo::Nothing("only looks")),
-        Step::effect("open_endpoint", "Allow client connections to the cluster", FORWARD).no_return(),
-        Step::effect("clean_source", "Remove what the migration created at the source", FORWARD),
-        Step::effect("drop_dump", "Delete the uploaded dump", FORWARD),
-        Step::db("finish", "Mark the cluster as running", FORWARD),
-        Step::effect("back_up", "Back up the migrated data", FORWARD),
-    ];
 
-    fn needs(&self, step: &str, s: &State) -> bool {
+    fn needs(&self, step: Steps, s: &State) -> bool {
         match step {
-            "follow" | WAIT | "clean_source" => s.is_live,
-            "copy" => !s.is_live,
-            STOP | "compare" => s.source.is_some(),
-            "drop_dump" => s.source.is_none(),
+            Steps::Follow | Steps::WaitForCutover | Steps::CleanSource => s.is_live,
+            Steps::Copy => !s.is_live,
+            Steps::StopWrites | Steps::Compare => s.source.is_some(),
+            Steps::DropDump => s.source.is_none(),
             _ => true,
         }
     }
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         let plan = topology.primary_plan()?;
         match step {
-            "close_endpoint" => routes::lead(cx, &topology, &Lead::Closed).await,
-            "check" => check(cx, s).await,
-            "follow" => {
+            Effect::CloseEndpoint => routes::lead(cx, &topology, &Lead::Closed).await,
+            Effect::Check => check(cx, s).await,
+            Effect::Follow => {
                 let verb = FollowSource { plan, source: source(cx, s).await?, name: name(&cx.operation), before: s.before.clone() };
                 s.notes = act(cx, verb).await?;
                 Ok(())
             }
-            WAIT => wait(cx, s, &topology, None).await,
-            STOP if s.is_live => take_over(cx, s, &topology).await,
-            STOP => {
+            Effect::WaitForCutover => wait(cx, s, &topology, None).await,
+            Effect::StopWrites if s.is_live => take_over(cx, s, &topology).await,
+            Effect::StopWrites => {
                 s.read_only_since.get_or_insert(cx.world.now());
                 s.mark = act(cx, StopSourceWrites { plan, source: source(cx, s).await? }).await?;
                 Ok(())
             }
-            "copy" => {
+            Effect::Copy => {
                 let source = if s.source.is_some() { Some(source(cx, s).await?) } else { None };
                 s.notes = act(cx, CopySource { plan: plan.clone(), source }).await?;
                 if s.source.is_none() {
@@ -167,9 +169,9 @@ impl Operation for Migrate {
                 Ok(())
             }
             // A cutover has done it already.
-            "compare" if s.is_live => Ok(()),
-            "compare" => compare(cx, s, plan).await.map(|arrived| s.record(arrived)),
-            "open_endpoint" => {
+            Effect::Compare if s.is_live => Ok(()),
+            Effect::Compare => compare(cx, s, plan).await.map(|arrived| s.record(arrived)),
+            Effect::OpenEndpoint => {
                 if s.is_live {
                     act(cx, LeaveSource { plan, name: name(&cx.operation) }).await?;
                 }
@@ -177,52 +179,48 @@ impl Operation for Migrate {
                 s.open_since.get_or_insert(cx.world.now());
                 Ok(())
             }
-            "clean_source" => clean(cx, s, &topology).await,
-            "drop_dump" => drop_dump(cx, s).await,
-            "back_up" => {
+            Effect::CleanSource => clean(cx, s, &topology).await,
+            Effect::DropDump => drop_dump(cx, s).await,
+            Effect::BackUp => {
                 child_backup::of_new_data(cx, &s.cluster, "after the migration".into(), &mut s.notes).await;
                 Ok(())
             }
-            _ => Err(unknown_step(Self::KIND, step)),
         }
     }
 
-    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "mark" => {
+            Db::Mark => {
                 let sentence = "data is being migrated into this cluster; clients cannot connect yet";
                 serving::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence))).await
             }
-            "finish" => serving::set_phase(tx, &s.cluster, None).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Db::Finish => serving::set_phase(tx, &s.cluster, None).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
         match step {
-            "close_endpoint" => {
+            UndoEffect::CloseEndpoint => {
                 drop_dump(cx, s).await?;
                 routes::lead_by_role(cx, &s.cluster).await
             }
-            "follow" => {
+            UndoEffect::Follow => {
                 let name = name(&cx.operation);
                 act(cx, LeaveSource { plan: plan.clone(), name: name.clone() }).await?;
                 act(cx, EmptyDatabase { plan: plan.clone() }).await?;
                 // Last, as it needs the source.
                 act(cx, CleanSource { plan, source: source(cx, s).await?, name, before: s.before.clone() }).await.map(drop)
             }
-            STOP => act(cx, AllowSourceWrites { plan, source: source(cx, s).await?, before: s.before.clone() }).await.map(drop),
-            "copy" => act(cx, EmptyDatabase { plan }).await.map(drop),
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::StopWrites => {
+                act(cx, AllowSourceWrites { plan, source: source(cx, s).await?, before: s.before.clone() }).await.map(drop)
+            }
+            UndoEffect::Copy => act(cx, EmptyDatabase { plan }).await.map(drop),
         }
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "mark" => serving::set_phase(tx, &s.cluster, None).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Mark: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        serving::set_phase(tx, &s.cluster, None).await
     }
 
     /// While it is stuck, the password is still needed to allow writes at the source again.

@@ -6,8 +6,11 @@ use crate::{
     ops::placing::{self, Placing},
     state::{routes, topology::Topology},
 };
-use mainstay_model::{ClusterId, Error, Result, cluster::SocketAddress};
-use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_model::{
+    ClusterId, Error, Result,
+    cluster::{Cluster, SocketAddress},
+};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -22,76 +25,70 @@ pub struct State {
     pub nodes_before: BTreeMap<String, SocketAddress>,
 }
 
+impl State {
+    fn put_back(&self, cluster: &mut Cluster) -> Result<()> {
+        let before = self.before.clone().ok_or_else(|| Error::internal("the previous addresses were not recorded"))?;
+        (cluster.read_write, cluster.read_only) = before;
+        cluster.setup.node_endpoints = self.nodes_before.clone();
+        Ok(())
+    }
+}
+
+steps! {
+    TakeAddresses = db("take_addresses", "Choose the new addresses",
+        no_undo("the numbers of its endpoints are the cluster's for its life")),
+    FindPorts = effect("find_ports", "Find free ports", no_undo("nothing listens there yet")),
+    Record = db("record", "Record the new addresses", undo),
+    Apply = effect("apply", "Open the new endpoint and close the old one", undo),
+}
+
 pub struct MoveEndpoint;
 
 impl Operation for MoveEndpoint {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "move_endpoint";
     const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
-    const STEPS: &'static [Step] = &[
-        Step::db(
-            "take_addresses",
-            "Choose the new addresses",
-            Undo::Nothing("the numbers of its endpoints are the cluster's for its life"),
-        ),
-        Step::effect("find_ports", "Find free ports", Undo::Nothing("nothing listens there yet")),
-        Step::db("record", "Record the new addresses", Undo::With),
-        Step::effect("apply", "Open the new endpoint and close the old one", Undo::With),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "find_ports" => s.placing.find_ports(cx).await,
-            "apply" => {
+            Effect::FindPorts => s.placing.find_ports(cx).await,
+            Effect::Apply => {
                 placing::node_endpoints(cx, &s.cluster).await?;
                 routes::lead_as_wanted(cx, &Topology::load(&cx.world, &s.cluster).await?).await
             }
-            _ => Err(unknown_step(Self::KIND, step)),
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         let mut cluster = store::clusters::get(tx, &s.cluster).await?;
         match step {
-            "take_addresses" => {
+            Db::TakeAddresses => {
                 let endpoints: &[&str] = if cluster.read_only.is_some() { &["rw", "ro"] } else { &["rw"] };
                 s.placing.take(cx, tx, &s.cluster, cluster.read_write.port, endpoints).await
             }
-            "record" => {
+            Db::Record => {
                 s.nodes_before = cluster.setup.node_endpoints.clone();
                 let new = s.placing.read_write.clone().ok_or_else(|| Error::internal("no address was assigned"))?;
                 let (read_write, read_only) = (&mut cluster.read_write, &mut cluster.read_only);
                 s.before = Some((std::mem::replace(read_write, new), std::mem::replace(read_only, s.placing.read_only.clone())));
                 store::clusters::update(tx, &cluster).await
             }
-            _ => Err(unknown_step(Self::KIND, step)),
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let mut topology = Topology::load(&cx.world, &s.cluster).await?;
-        match (step, s.before.clone()) {
-            ("apply", Some((read_write, read_only))) => {
-                (topology.cluster.read_write, topology.cluster.read_only) = (read_write, read_only);
-                topology.cluster.setup.node_endpoints = s.nodes_before.clone();
-                routes::lead_as_wanted(cx, &topology).await
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+        s.put_back(&mut topology.cluster)?;
+        routes::lead_as_wanted(cx, &topology).await
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-        match (step, s.before.clone()) {
-            ("record", Some((read_write, read_only))) => {
-                (cluster.read_write, cluster.read_only) = (read_write, read_only);
-                cluster.setup.node_endpoints = s.nodes_before.clone();
-                store::clusters::update(tx, &cluster).await
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+        s.put_back(&mut cluster)?;
+        store::clusters::update(tx, &cluster).await
     }
 
     fn output(&self, s: &State) -> serde_json::Value {

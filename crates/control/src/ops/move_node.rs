@@ -15,7 +15,7 @@ use crate::{
 };
 use mainstay_drivers::engine::Upstream;
 use mainstay_model::{ClusterId, HostId, NodeId, Result, cluster::Mode};
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -44,51 +44,51 @@ impl State {
     }
 }
 
-pub struct MoveNode;
+const FORWARD: &str = "past the point of no return";
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return");
+steps! {
+    Add = effect("add", "Add a replica on the other host", undo),
+    Check = effect("check", "Check that it can be promoted, if the primary moves", no_undo("only looks")),
+    Promote = effect("promote", "Promote it, if the primary moves", no_undo(FORWARD)).no_return(),
+    Remove = effect("remove", "Remove the old node", no_undo(FORWARD)),
+}
+
+pub struct MoveNode;
 
 impl Operation for MoveNode {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "move_node";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("add", "Add a replica on the other host", Undo::With),
-        Step::effect("check", "Check that it can be promoted, if the primary moves", Undo::Nothing("only looks")),
-        Step::effect("promote", "Promote it, if the primary moves", FORWARD).no_return(),
-        Step::effect("remove", "Remove the old node", FORWARD),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = shards::load(&cx.world, &s.cluster).await?;
         match (step, s.successor()) {
-            ("add", _) => add(cx, s).await,
-            ("check", _) if topology.cluster.has_own_failover() => check_own(cx, s, &topology).await,
-            ("promote", _) if topology.cluster.is_sharded() => {
+            (Effect::Add, _) => add(cx, s).await,
+            (Effect::Check, _) if topology.cluster.has_own_failover() => check_own(cx, s, &topology).await,
+            (Effect::Promote, _) if topology.cluster.is_sharded() => {
                 for one in s.moves.iter().filter(|one| [&one.old, &one.new].map(Some).contains(&topology.cluster.primary_of(&one.new))) {
                     in_shard::as_child(cx, &s.cluster, &one.new).await?;
                 }
                 Ok(())
             }
-            ("promote", Some(new)) if topology.cluster.is_multi_primary() => {
+            (Effect::Promote, Some(new)) if topology.cluster.is_multi_primary() => {
                 let mut tx = cx.world.store.begin_write().await?;
                 members::send_to(&mut tx, &s.cluster, new).await?;
                 store::commit(tx).await
             }
-            ("check", Some(new)) => promote::is_ready_for(&cx.world, &topology, new).await,
-            ("promote", Some(new)) => child::<Promote>(cx, "promote", &promote::State::new(&s.cluster, new, &s.primary)).await.map(drop),
-            ("check" | "promote", None) => Ok(()),
-            ("remove", _) => remove(cx, s, |m| &m.old).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            (Effect::Check, Some(new)) => promote::is_ready_for(&cx.world, &topology, new).await,
+            (Effect::Promote, Some(new)) => {
+                child::<Promote>(cx, "promote", &promote::State::new(&s.cluster, new, &s.primary)).await.map(drop)
+            }
+            (Effect::Check | Effect::Promote, None) => Ok(()),
+            (Effect::Remove, _) => remove(cx, s, |m| &m.old).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "add" => remove(cx, s, |m| &m.new).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Add: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        remove(cx, s, |m| &m.new).await
     }
 
     /// A single node is one again.

@@ -14,12 +14,9 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{ErrorCode, NodeId, Result, node::Node};
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo};
+use mainstay_operations::{Chain, Cx, DbOf, EffectOf, End, Operation, Tx, UndoDbOf, UndoEffectOf, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
-
-const MACHINES: Step = Step::effect("machines", "Create the machines, and add them as hosts", Undo::With);
-const PLACE: Step = Step::db("place", "Place the nodes on the machines", Undo::Nothing("the machines stay as hosts"));
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State<S> {
@@ -30,67 +27,72 @@ pub struct State<S> {
     pub then: S,
 }
 
+steps! {
+    Machines = effect("machines", "Create the machines, and add them as hosts", undo),
+    Place = db("place", "Place the nodes on the machines", no_undo("the machines stay as hosts")),
+}
+
 pub struct OnMachines<O>(pub O);
 
 pub trait Placed: Operation<World = App> {
     const KIND_ON_MACHINES: &'static str;
-    const STEPS_ON_MACHINES: &'static [Step];
 }
 
 impl Placed for CreateCluster {
     const KIND_ON_MACHINES: &'static str = "create_cluster_on_machines";
-    const STEPS_ON_MACHINES: &'static [Step] = &steps::<{ CreateCluster::STEPS.len() + 2 }>(CreateCluster::STEPS);
 }
 
 impl Placed for AddNode {
     const KIND_ON_MACHINES: &'static str = "add_node_on_machine";
-    const STEPS_ON_MACHINES: &'static [Step] = &steps::<{ AddNode::STEPS.len() + 2 }>(AddNode::STEPS);
-}
-
-const fn steps<const N: usize>(then: &[Step]) -> [Step; N] {
-    let mut all = [PLACE; N];
-    all[0] = MACHINES;
-    all.split_at_mut(2).1.copy_from_slice(then);
-    all
 }
 
 impl<O: Placed> Operation for OnMachines<O> {
     type World = App;
     type State = State<O::State>;
+    type Steps = Chain<Steps, O::Steps>;
     const KIND: &'static str = O::KIND_ON_MACHINES;
     const VERSION: i64 = O::VERSION;
-    const STEPS: &'static [Step] = O::STEPS_ON_MACHINES;
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
-        if step == MACHINES.name {
-            let added = join_all(s.hosts.iter().map(|host| submit::child::<AddHost>(cx, host.host.as_str(), host))).await;
-            return added.into_iter().try_for_each(|added| added.map(drop));
+    async fn effect(&self, step: Chain<Effect, EffectOf<O>>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+        match step {
+            Chain::Own(Effect::Machines) => {
+                let added = join_all(s.hosts.iter().map(|host| submit::child::<AddHost>(cx, host.host.as_str(), host))).await;
+                added.into_iter().try_for_each(|added| added.map(drop))
+            }
+            Chain::Then(step) => {
+                let names = s.hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
+                let hint =
+                    format!("the new hosts ({names}) stay and are paid for; use them with --host, or see `mainstay provider machines`");
+                self.0.effect(step, cx, &mut s.then).await.map_err(|e| e.with_hint(hint))
+            }
         }
-        let names = s.hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
-        let hint = format!("the new hosts ({names}) stay and are paid for; use them with --host, or see `mainstay provider machines`");
-        self.0.effect(step, cx, &mut s.then).await.map_err(|e| e.with_hint(hint))
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
-        if step != PLACE.name {
-            return self.0.db(step, cx, tx, &mut s.then).await;
+    async fn db(&self, step: Chain<Db, DbOf<O>>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+        match step {
+            Chain::Own(Db::Place) => {
+                for (node, host) in s.nodes.iter().zip(&s.hosts) {
+                    let node = Node { host: store::hosts::get(tx, &host.host).await?.key(), ..store::nodes::get(tx, node).await? };
+                    store::nodes::update(tx, &node).await?;
+                }
+                s.is_placed = true;
+                Ok(())
+            }
+            Chain::Then(step) => self.0.db(step, cx, tx, &mut s.then).await,
         }
-        for (node, host) in s.nodes.iter().zip(&s.hosts) {
-            let node = Node { host: store::hosts::get(tx, &host.host).await?.key(), ..store::nodes::get(tx, node).await? };
-            store::nodes::update(tx, &node).await?;
-        }
-        s.is_placed = true;
-        Ok(())
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
-        if step != MACHINES.name {
-            return self.0.undo(step, cx, &mut s.then).await;
+    async fn undo(&self, step: Chain<UndoEffect, UndoEffectOf<O>>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+        match step {
+            Chain::Own(UndoEffect::Machines) => {
+                join_all(s.hosts.iter().filter(|_| !s.is_placed).map(|host| give_back(cx, host))).await.into_iter().collect()
+            }
+            Chain::Then(step) => self.0.undo(step, cx, &mut s.then).await,
         }
-        join_all(s.hosts.iter().filter(|_| !s.is_placed).map(|host| give_back(cx, host))).await.into_iter().collect()
     }
 
-    async fn undo_db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+    async fn undo_db(&self, step: Chain<UndoDb, UndoDbOf<O>>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+        let Chain::Then(step) = step;
         self.0.undo_db(step, cx, tx, &mut s.then).await
     }
 

@@ -9,7 +9,7 @@ use crate::{
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{BackupId, ClusterId, Error, NodeId, OperationId, Result, StorageId, Time};
-use mainstay_operations::{Cx, Lock, Operation, Step, Undo, unknown_step};
+use mainstay_operations::{Cx, Lock, Operation, steps};
 use mainstay_rpc::verbs::{KeepOpen, PrepareNode, RemoveNode, RestoreBeside};
 use serde::{Deserialize, Serialize};
 
@@ -30,34 +30,32 @@ pub struct State {
     pub closes_at: Option<Time>,
 }
 
+steps! {
+    Restore = effect("restore", "Restore the backup into a temporary instance", undo),
+    Open = effect("open", "Keep the temporary instance open", no_undo("it ends with the step")),
+    Remove = effect("remove", "Delete the temporary instance", no_undo("there is nothing to bring back")),
+}
+
 pub struct OpenBackup;
 
 impl Operation for OpenBackup {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "open_backup";
     const VERSION: i64 = 1;
     const LOCK: Lock = Lock::None;
-    const STEPS: &'static [Step] = &[
-        Step::effect("restore", "Restore the backup into a temporary instance", Undo::With),
-        Step::effect("open", "Keep the temporary instance open", Undo::Nothing("it ends with the step")),
-        Step::effect("remove", "Delete the temporary instance", Undo::Nothing("there is nothing to bring back")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "restore" => restore(cx, s).await,
-            "open" => open(cx, s).await,
-            "remove" => remove(cx).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::Restore => restore(cx, s).await,
+            Effect::Open => open(cx, s).await,
+            Effect::Remove => remove(cx).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, _: &mut State) -> Result<()> {
-        match step {
-            "restore" => remove(cx).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Restore: UndoEffect, cx: &Cx<App>, _: &mut State) -> Result<()> {
+        remove(cx).await
     }
 
     fn output(&self, s: &State) -> serde_json::Value {

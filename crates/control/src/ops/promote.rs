@@ -26,7 +26,7 @@ use mainstay_model::{
     node::{EngineState, Node, Position},
     route::MovedSessions,
 };
-use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::{Promote as PromoteVerb, ResumeWrites, StopWrites, WaitFor};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -76,65 +76,60 @@ impl State {
     }
 }
 
-pub struct Promote;
+const FORWARD: &str = "past the point of no return; promote the old primary to go back";
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return; promote the old primary to go back");
+steps! {
+    Check = effect("check", "Check that the node is healthy, connected and up to date", no_undo("only looks")),
+    Hold = effect("hold", "Pause client connections", undo),
+    StopWrites = effect("stop_writes", "Stop writes on the old primary and record its position", undo),
+    WaitForPosition = effect("wait_for_position", "Wait until the node has reached that position", no_undo("only waits")),
+    Promote = effect("promote", "Promote the node", no_undo(FORWARD)).no_return(),
+    Record = db("record", "Record the new primary", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Send clients to the new primary", no_undo(FORWARD)),
+    Follow = effect("follow", "Connect the other nodes to the new primary", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
+    BackUp = effect("back_up", "Back up the new primary", no_undo(FORWARD)),
+}
+
+pub struct Promote;
 
 impl Operation for Promote {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "promote";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("check", "Check that the node is healthy, connected and up to date", Undo::Nothing("only looks")),
-        Step::effect("hold", "Pause client connections", Undo::With),
-        Step::effect("stop_writes", "Stop writes on the old primary and record its position", Undo::With),
-        Step::effect("wait_for_position", "Wait until the node has reached that position", Undo::Nothing("only waits")),
-        Step::effect("promote", "Promote the node", FORWARD).no_return(),
-        Step::db("record", "Record the new primary", FORWARD),
-        Step::effect("open_endpoint", "Send clients to the new primary", FORWARD),
-        Step::effect("follow", "Connect the other nodes to the new primary", FORWARD),
-        Step::effect("wait_running", "Wait until all nodes are running", FORWARD),
-        Step::effect("back_up", "Back up the new primary", FORWARD),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "check" => check(cx, s).await,
-            "hold" => hold(cx, s).await,
-            "stop_writes" => stop_writes(cx, s).await,
-            "wait_for_position" => wait_for_position(cx, s).await,
-            "promote" => promote(cx, s).await,
-            "open_endpoint" => open(cx, s).await,
-            "follow" => new_primary::follow(cx, &s.cluster).await,
-            "wait_running" => serving::wait_running(cx, &s.cluster).await,
-            "back_up" => {
+            Effect::Check => check(cx, s).await,
+            Effect::Hold => hold(cx, s).await,
+            Effect::StopWrites => stop_writes(cx, s).await,
+            Effect::WaitForPosition => wait_for_position(cx, s).await,
+            Effect::Promote => promote(cx, s).await,
+            Effect::OpenEndpoint => open(cx, s).await,
+            Effect::Follow => new_primary::follow(cx, &s.cluster).await,
+            Effect::WaitRunning => serving::wait_running(cx, &s.cluster).await,
+            Effect::BackUp => {
                 s.backup = new_primary::back_up(cx, &s.cluster, "after the promotion", &mut s.backup_refused).await?;
                 Ok(())
             }
-            _ => Err(unknown_step(Self::KIND, step)),
         }
     }
 
-    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => {
-                let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-                cluster.primary = Some(s.node.clone());
-                store::clusters::update(tx, &cluster).await
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+        cluster.primary = Some(s.node.clone());
+        store::clusters::update(tx, &cluster).await
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "hold" => routes::lead_by_role(cx, &s.cluster).await,
-            "stop_writes" => {
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::StopWrites => {
                 let plan = Topology::load(&cx.world, &s.cluster).await?.plan_of(&s.old)?;
                 act(cx, ResumeWrites { plan }).await.map(drop)
             }
-            _ => Err(unknown_step(Self::KIND, step)),
         }
     }
 

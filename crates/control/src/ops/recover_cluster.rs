@@ -24,7 +24,7 @@ use mainstay_model::{
     backup::{BackupKind, Check, Proof},
     cluster::Cluster,
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Chain, Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::AdoptRepository;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -41,54 +41,37 @@ pub struct State {
     pub found: Option<FoundRepository>,
 }
 
-pub struct RecoverCluster;
+steps! {
+    Adopt = effect("adopt", "Open the repository with the recovery key and read its backups", no_undo("an additional key does no harm")),
+    Catalogue = db("catalogue", "Add the backups to the list", no_undo("what was found stays listed")),
+}
 
-const FIRST: [Step; 2] = [
-    Step::effect(
-        "adopt",
-        "Open the repository with the recovery key and read its backups",
-        Undo::Nothing("an additional key does no harm"),
-    ),
-    Step::db("catalogue", "Add the backups to the list", Undo::Nothing("what was found stays listed")),
-];
-const THEN: &[Step] = RestoreNew::STEPS;
-const ALL: [Step; FIRST.len() + THEN.len()] = {
-    let mut all = [FIRST[0]; FIRST.len() + THEN.len()];
-    all[1] = FIRST[1];
-    let mut i = 0;
-    while i < THEN.len() {
-        all[FIRST.len() + i] = THEN[i];
-        i += 1;
-    }
-    all
-};
+pub struct RecoverCluster;
 
 impl Operation for RecoverCluster {
     type World = App;
     type State = State;
+    type Steps = Chain<Steps, restore_new::Steps>;
     const KIND: &'static str = "recover_cluster";
     const VERSION: i64 = 2;
-    const STEPS: &'static [Step] = &ALL;
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Chain<Effect, restore_new::Effect>, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "adopt" => adopt(cx, s).await,
-            _ => RestoreNew.effect(step, cx, &mut s.new).await,
+            Chain::Own(Effect::Adopt) => adopt(cx, s).await,
+            Chain::Then(step) => RestoreNew.effect(step, cx, &mut s.new).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Chain<Db, restore_new::Db>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "catalogue" => catalogue(cx, tx, s).await,
-            _ => RestoreNew.db(step, cx, tx, &mut s.new).await,
+            Chain::Own(Db::Catalogue) => catalogue(cx, tx, s).await,
+            Chain::Then(step) => RestoreNew.db(step, cx, tx, &mut s.new).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "adopt" | "catalogue" => Err(unknown_step(Self::KIND, step)),
-            _ => RestoreNew.undo(step, cx, &mut s.new).await,
-        }
+    async fn undo(&self, step: Chain<UndoEffect, restore_new::UndoEffect>, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let Chain::Then(step) = step;
+        RestoreNew.undo(step, cx, &mut s.new).await
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

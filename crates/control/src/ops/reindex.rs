@@ -6,7 +6,7 @@ use crate::{
     state::{probe, topology::Topology},
 };
 use mainstay_model::{ClusterId, Result};
-use mainstay_operations::{Cx, Operation, Step, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, steps};
 use mainstay_rpc::verbs;
 use serde::{Deserialize, Serialize};
 
@@ -17,20 +17,20 @@ pub struct State {
     pub indexes: u64,
 }
 
+steps! {
+    Reindex = effect("reindex", "Rebuild the indexes whose sort order has changed", no_undo("a rebuilt index does no harm")),
+}
+
 pub struct Reindex;
 
 impl Operation for Reindex {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "reindex";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] =
-        &[Step::effect("reindex", "Rebuild the indexes whose sort order has changed", Undo::Nothing("a rebuilt index does no harm"))];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        if step != "reindex" {
-            return Err(unknown_step(Self::KIND, step));
-        }
+    async fn effect(&self, Effect::Reindex: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         s.indexes = act(cx, verbs::Reindex { plan: topology.primary_plan()? }).await?;
         probe::look(&cx.world, &topology).await.map(drop)

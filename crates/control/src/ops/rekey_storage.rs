@@ -9,7 +9,7 @@ use crate::{
     state::storages::{self, EDITION, SECRET},
 };
 use mainstay_model::{Error, ErrorCode, Name, Result, StorageId, backup::Check, schedule::Owner};
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::CheckStorage;
 use mainstay_store as store;
 use mainstay_store::{Paging, backups::BackupFilter, storages::StorageRow};
@@ -24,33 +24,27 @@ pub struct State {
     pub clusters: u64,
 }
 
+steps! {
+    Look = effect("look", "Check that the storage is writable", no_undo("only looks")),
+    Switch = db("switch", "Use new repositories for new backups, and keep the old ones", no_undo("it is the last step")),
+}
+
 pub struct RekeyStorage;
 
 impl Operation for RekeyStorage {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "rekey_storage";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("look", "Check that the storage is writable", Undo::Nothing("only looks")),
-        Step::db("switch", "Use new repositories for new backups, and keep the old ones", Undo::Nothing("it is the last step")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "look" => check_storage(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn effect(&self, Effect::Look: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        check_storage(cx, s).await
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "switch" => {
-                s.clusters = switch(&cx.world, tx, &s.old, &s.new).await?;
-                Ok(())
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Switch: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        s.clusters = switch(&cx.world, tx, &s.old, &s.new).await?;
+        Ok(())
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

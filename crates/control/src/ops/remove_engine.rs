@@ -2,7 +2,7 @@
 
 use crate::{App, app::act_on};
 use mainstay_model::{HostId, Result};
-use mainstay_operations::{Cx, Lock, Operation, Step, Undo, steps};
+use mainstay_operations::{Cx, Lock, Operation, steps};
 use mainstay_rpc::verbs::RemoveBuild;
 use serde::{Deserialize, Serialize};
 
@@ -14,9 +14,7 @@ pub struct State {
 }
 
 steps! {
-    enum Steps {
-        Remove = Step::effect("remove", "Delete the engine's files", Undo::Nothing("hosts install a build again when a node needs it")),
-    }
+    Remove = effect("remove", "Delete the engine's files", no_undo("hosts install a build again when a node needs it")),
 }
 
 pub struct RemoveEngine;
@@ -24,13 +22,12 @@ pub struct RemoveEngine;
 impl Operation for RemoveEngine {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "remove_engine";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = Steps::ALL;
     const LOCK: Lock = Lock::None;
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        let Steps::Remove = Steps::named(step)?;
+    async fn effect(&self, Effect::Remove: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let verb = || RemoveBuild { id: s.build.clone() };
         for (host, name) in &s.hosts {
             act_on(cx, Some(host), verb()).await.map_err(|e| e.context(format!("host {name}")))?;

@@ -11,7 +11,7 @@ use mainstay_model::{
     ClusterId, NodeId, Result,
     cluster::{Cluster, Wanted},
 };
-use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::RemoveNode as RemoveVerb;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -26,55 +26,48 @@ pub struct State {
     pub ends_read_only: bool,
 }
 
+steps! {
+    Drain = effect("drain", "Stop sending clients to the node", undo),
+    Remove = effect("remove", "Stop the node and delete its data", no_undo("past the point of no return")).no_return(),
+    CleanUp = effect("clean_up", "Remove the node's replication state from the primary", no_undo("past the point of no return")),
+    Forget = db("forget", "Remove the node from the cluster", no_undo("past the point of no return")),
+    OpenEndpoint = effect("open_endpoint", "Update client routing", no_undo("past the point of no return")),
+}
+
 pub struct RemoveNode;
 
 impl Operation for RemoveNode {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "remove_node";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("drain", "Stop sending clients to the node", Undo::With),
-        Step::effect("remove", "Stop the node and delete its data", Undo::Nothing("past the point of no return")).no_return(),
-        Step::effect("clean_up", "Remove the node's replication state from the primary", Undo::Nothing("past the point of no return")),
-        Step::db("forget", "Remove the node from the cluster", Undo::Nothing("past the point of no return")),
-        Step::effect("open_endpoint", "Update client routing", Undo::Nothing("past the point of no return")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "drain" => drain(cx, s).await,
-            "remove" => {
+            Effect::Drain => drain(cx, s).await,
+            Effect::Remove => {
                 members::leave_early(cx, &s.cluster, &s.node).await?;
                 act(cx, RemoveVerb { node: s.node.clone() }).await.map(drop)
             }
-            "clean_up" => clean_up(cx, s).await,
-            "open_endpoint" => open_endpoint(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::CleanUp => clean_up(cx, s).await,
+            Effect::OpenEndpoint => open_endpoint(cx, s).await,
         }
     }
 
-    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "forget" => {
-                let endpoints: &[&str] = if s.ends_read_only { &["ro"] } else { &[] };
-                placing::release(tx, &s.cluster, &[], endpoints).await?;
-                if s.ends_read_only {
-                    let cluster = store::clusters::get(tx, &s.cluster).await?;
-                    store::clusters::update(tx, &Cluster { read_only: None, ..cluster }).await?;
-                }
-                store::restores::forget_aside(tx, &s.node).await?;
-                placing::forget_node(tx, &s.cluster, &s.node).await
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
+    async fn db(&self, Db::Forget: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let endpoints: &[&str] = if s.ends_read_only { &["ro"] } else { &[] };
+        placing::release(tx, &s.cluster, &[], endpoints).await?;
+        if s.ends_read_only {
+            let cluster = store::clusters::get(tx, &s.cluster).await?;
+            store::clusters::update(tx, &Cluster { read_only: None, ..cluster }).await?;
         }
+        store::restores::forget_aside(tx, &s.node).await?;
+        placing::forget_node(tx, &s.cluster, &s.node).await
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "drain" => open_endpoint(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Drain: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        open_endpoint(cx, s).await
     }
 
     fn gives_way(&self, _: bool) -> bool {

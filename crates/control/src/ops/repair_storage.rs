@@ -24,7 +24,7 @@ use mainstay_model::{
     log::Part,
     text::count,
 };
-use mainstay_operations::{Cx, Filter, Operation, Status, Step, Undo, View, unknown_step};
+use mainstay_operations::{Cx, Filter, Operation, Status, View, steps};
 use mainstay_rpc::verbs::{CopyLog, DeleteSnapshots, RepairRepository};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -68,27 +68,25 @@ impl State {
     }
 }
 
+steps! {
+    Repair = effect("repair", "Read all data, rebuild the index, and copy damaged data from other storages",
+        no_undo("what was repaired stays repaired")),
+    Conclude = effect("conclude", "List what stays damaged", no_undo("changes nothing")),
+}
+
 pub struct RepairStorage;
 
 impl Operation for RepairStorage {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "repair_storage";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect(
-            "repair",
-            "Read all data, rebuild the index, and copy damaged data from other storages",
-            Undo::Nothing("what was repaired stays repaired"),
-        ),
-        Step::effect("conclude", "List what stays damaged", Undo::Nothing("changes nothing")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "repair" => repair_all(cx, s).await,
-            "conclude" => conclude(s),
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::Repair => repair_all(cx, s).await,
+            Effect::Conclude => conclude(s),
         }
     }
 

@@ -15,7 +15,7 @@ use mainstay_model::{
     cluster::{Maintenance, NodeSize, Setup},
     size_plan::SizePlan,
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, steps};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::LimitNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -38,13 +38,11 @@ pub struct State {
 }
 
 steps! {
-    enum Steps {
-        Record = Step::db("record", "Save the new size", Undo::With),
-        Raise = Step::effect("raise_limits", "Raise the limits that grow", Undo::With),
-        Configure = Step::effect("configure", "Apply the settings for the new size", Undo::With),
-        Restart = Step::effect("restart", "Restart the nodes one by one, if a setting needs it", Undo::With),
-        Lower = Step::effect("lower_limits", "Lower the limits that shrink", Undo::Nothing("last step")).no_return(),
-    }
+    Record = db("record", "Save the new size", undo),
+    Raise = effect("raise_limits", "Raise the limits that grow", undo),
+    Configure = effect("configure", "Apply the settings for the new size", undo),
+    Restart = effect("restart", "Restart the nodes one by one, if a setting needs it", undo),
+    Lower = effect("lower_limits", "Lower the limits that shrink", no_undo("last step")).no_return(),
 }
 
 pub struct Resize;
@@ -52,26 +50,26 @@ pub struct Resize;
 impl Operation for Resize {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "resize";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = Steps::ALL;
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match Steps::named(step)? {
-            Steps::Raise => limit(cx, s, larger).await,
-            Steps::Configure => {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Raise => limit(cx, s, larger).await,
+            Effect::Configure => {
                 s.restart_needed = configure(cx, "configure", &s.configure).await?;
                 Ok(())
             }
-            Steps::Restart if s.restart_needed => {
+            Effect::Restart if s.restart_needed => {
                 child::<restart::RestartCluster>(cx, "restart", &restart::State::new(&s.cluster)).await.map(drop)
             }
-            Steps::Lower => limit(cx, s, |_, new| new).await,
-            Steps::Record | Steps::Restart => Ok(()),
+            Effect::Lower => limit(cx, s, |_, new| new).await,
+            Effect::Restart => Ok(()),
         }
     }
 
-    async fn db(&self, _step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         s.primary_before = store::clusters::get(tx, &s.cluster).await?.primary;
         change(tx, &s.cluster, |setup| {
             s.size_before = std::mem::replace(&mut setup.plan, s.size.clone());
@@ -86,10 +84,10 @@ impl Operation for Resize {
         .await
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match Steps::named(step)? {
-            Steps::Raise => limit(cx, s, |old, _| old).await,
-            Steps::Configure => {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::Raise => limit(cx, s, |old, _| old).await,
+            UndoEffect::Configure => {
                 // The nodes get their own settings back with the others.
                 let mut tx = cx.world.store.begin_write().await?;
                 change(&mut tx, &s.cluster, |setup| setup.node_sizes.clone_from(&s.node_sizes_before)).await?;
@@ -97,14 +95,13 @@ impl Operation for Resize {
                 configure(cx, "configure-back", &s.configured_before).await?;
                 if s.restart_needed { restart_back(cx, &s.cluster).await } else { Ok(()) }
             }
-            Steps::Restart => {
+            UndoEffect::Restart => {
                 restart::hand_back(cx, &restart::State { primary: s.primary_before.clone(), ..restart::State::new(&s.cluster) }).await
             }
-            Steps::Record | Steps::Lower => Ok(()),
         }
     }
 
-    async fn undo_db(&self, _step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         change(tx, &s.cluster, |setup| {
             (setup.plan, setup.node_sizes) = (s.size_before.clone(), s.node_sizes_before.clone());
             setup.maintenance = setup.maintenance.take().or_else(|| s.maintenance_before.clone());

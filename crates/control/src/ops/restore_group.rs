@@ -10,7 +10,7 @@ use crate::{
 };
 use futures::future::try_join_all;
 use mainstay_model::{Error, ErrorCode, GroupBackupId, OperationId, RestoreId, Result};
-use mainstay_operations::{Cx, End, Operation, Status, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Status, Tx, steps};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -29,47 +29,46 @@ pub struct State {
     pub restores: Vec<One>,
 }
 
-pub struct RestoreGroup;
+const DECIDED: &str = "members turn back with the step before";
 
-const DECIDED: Undo = Undo::Nothing("members turn back with the step before");
+steps! {
+    Beside = effect("beside", "Restore every member next to its current data", undo),
+    MaySwap = db("may_swap", "Allow all members to switch to the restored data, with client connections paused", no_undo(DECIDED)),
+    Swapped = effect("swapped", "Wait until every member has switched", undo),
+    GoOn = db("go_on", "Resume client connections of all members", no_undo(DECIDED)).no_return(),
+    Members = effect("members", "Wait until every member is running", no_undo("past the point of no return")),
+}
+
+pub struct RestoreGroup;
 
 impl Operation for RestoreGroup {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "restore_group";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("beside", "Restore every member next to its current data", Undo::With),
-        Step::db("may_swap", "Allow all members to switch to the restored data, with client connections paused", DECIDED),
-        Step::effect("swapped", "Wait until every member has switched", Undo::With),
-        Step::db("go_on", "Resume client connections of all members", DECIDED).no_return(),
-        Step::effect("members", "Wait until every member is running", Undo::Nothing("past the point of no return")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "beside" => together::all_at(cx, &operations(s), GATHER).await,
-            "swapped" => together::all_at(cx, &operations(s), MEET).await,
-            "members" => {
+            Effect::Beside => together::all_at(cx, &operations(s), GATHER).await,
+            Effect::Swapped => together::all_at(cx, &operations(s), MEET).await,
+            Effect::Members => {
                 let all = try_join_all(s.restores.iter().map(|one| outcome(cx, one)));
                 together::waiting(cx, &operations(s), all).await.map(drop)
             }
-            _ => Err(unknown_step(Self::KIND, step)),
         }
     }
 
-    async fn db(&self, step: &str, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "may_swap" => together::may_swap(tx, &s.group).await,
-            "go_on" => together::must_go_on(tx, &s.group).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Db::MaySwap => together::may_swap(tx, &s.group).await,
+            Db::GoOn => together::must_go_on(tx, &s.group).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "beside" | "swapped" => try_join_all(s.restores.iter().map(|one| turn_back(cx, one))).await.map(drop),
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::Beside | UndoEffect::Swapped => try_join_all(s.restores.iter().map(|one| turn_back(cx, one))).await.map(drop),
         }
     }
 

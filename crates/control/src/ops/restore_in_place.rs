@@ -32,7 +32,7 @@ use mainstay_model::{
     restore::Restore,
     shard::{HashSlots, Shard},
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{DropBeside, ReclaimNode, RestoreBeside, StopNode, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -92,89 +92,90 @@ impl State {
     }
 }
 
-pub struct RestoreInPlace;
+const FORWARD: &str = "past the point of no return; `restore undo` brings the old data back";
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return; `restore undo` brings the old data back");
+steps! {
+    SafetyBackup = effect("safety_backup", "Back up the current data", no_undo("a good backup stays")),
+    Restore = effect("restore", "Restore next to the current data and check it", undo),
+    Gather = effect(GATHER, "Wait for the other members of the group", no_undo("only waits")),
+    Mark = db("mark", "Mark the cluster as restoring", undo),
+    Hold = effect("hold", "Pause client connections", undo),
+    Stop = effect("stop", "Stop the nodes", undo),
+    Swap = effect("swap", "Switch to the restored data", undo),
+    Start = effect("start", "Start the primary with the current credentials", undo),
+    Meet = effect(MEET, "Wait for the other members of a group", undo),
+    Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
+    Finish = db("finish", "Keep the replaced data for a while", no_undo(FORWARD)),
+}
+
+pub struct RestoreInPlace;
 
 impl Operation for RestoreInPlace {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "restore_in_place";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("safety_backup", "Back up the current data", Undo::Nothing("a good backup stays")),
-        Step::effect("restore", "Restore next to the current data and check it", Undo::With),
-        Step::effect(GATHER, "Wait for the other members of the group", Undo::Nothing("only waits")),
-        Step::db("mark", "Mark the cluster as restoring", Undo::With),
-        Step::effect("hold", "Pause client connections", Undo::With),
-        Step::effect("stop", "Stop the nodes", Undo::With),
-        Step::effect("swap", "Switch to the restored data", Undo::With),
-        Step::effect("start", "Start the primary with the current credentials", Undo::With),
-        Step::effect(MEET, "Wait for the other members of a group", Undo::With),
-        Step::effect("serve", "Resume client connections", FORWARD).no_return(),
-        Step::effect("reseed", "Rebuild the replicas", FORWARD),
-        Step::effect("wait_running", "Wait until all nodes are running", FORWARD),
-        Step::effect("open_endpoint", "Resume read-only traffic", FORWARD),
-        Step::db("finish", "Keep the replaced data for a while", FORWARD),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match step {
-            "safety_backup" => safety_backup(cx, s, &topology).await,
-            "restore" => {
+            Effect::SafetyBackup => safety_backup(cx, s, &topology).await,
+            Effect::Restore => {
                 crate::state::placement::place_anew(&cx.world, &topology, |_| true).await?;
                 restore(cx, s, &Topology::load(&cx.world, &s.cluster).await?).await
             }
-            GATHER | MEET => together::wait(cx, s.group.as_deref(), step).await,
-            "hold" => {
+            Effect::Gather => together::wait(cx, s.group.as_deref(), GATHER).await,
+            Effect::Meet => together::wait(cx, s.group.as_deref(), MEET).await,
+            Effect::Hold => {
                 s.away_from.get_or_insert(cx.world.now());
                 routes::lead(cx, &topology, &Lead::HoldAndCut).await?;
                 routes::check_address(cx, &s.cluster).await
             }
-            "stop" => last_wal::archive_and_stop(cx, &topology).await,
-            "swap" => swap(cx, s, &topology).await,
-            "start" if !s.shards.is_empty() => sharded::form(cx, &topology, &s.shards).await,
-            "start" => serving::start_restored(cx, topology.plan_of(&s.node)?).await,
-            "serve" => {
+            Effect::Stop => last_wal::archive_and_stop(cx, &topology).await,
+            Effect::Swap => swap(cx, s, &topology).await,
+            Effect::Start if !s.shards.is_empty() => sharded::form(cx, &topology, &s.shards).await,
+            Effect::Start => serving::start_restored(cx, topology.plan_of(&s.node)?).await,
+            Effect::Serve => {
                 routes::lead(cx, &topology, &Lead::PrimaryOnly).await?;
                 s.away_until.get_or_insert(cx.world.now());
                 Ok(())
             }
-            "reseed" => {
+            Effect::Reseed => {
                 s.voters = voters(cx, &topology, std::slice::from_ref(&s.node)).await?;
                 if s.voters.is_empty() { reseed(cx, &topology).await } else { create_cluster::seed_replicas(cx, &s.cluster).await }
             }
-            "wait_running" => serving::wait_running(cx, &s.cluster).await,
-            "open_endpoint" => routes::lead_by_role(cx, &s.cluster).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::WaitRunning => serving::wait_running(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "mark" => {
+            Db::Mark => {
                 let sentence = "a backup is being restored; client connections are paused";
                 s.was_stopped = serving::set_wanted(tx, &s.cluster, Wanted::Running).await? == Wanted::Stopped;
                 db_users::add(&cx.world, tx, &s.cluster, &mut s.returning).await?;
                 make_primaries(tx, s).await?;
                 serving::set_phase(tx, &s.cluster, Some((ClusterStatus::Restoring, sentence))).await
             }
-            "finish" => finish(cx, tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Db::Finish => finish(cx, tx, s).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        if step == "swap" {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        if step == UndoEffect::Swap {
             set_release(cx, &s.cluster, s.upgrade.as_ref().map(|(from, _)| from)).await?;
         }
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         let plan = topology.plan_of(&s.node)?;
         let (new, old) = (label("restored", &cx.operation), label("previous", &cx.operation));
         match step {
-            MEET => together::may_turn_back(cx, s.group.as_deref()).await,
-            "restore" => {
+            UndoEffect::Meet => together::may_turn_back(cx, s.group.as_deref()).await,
+            UndoEffect::Restore => {
                 if s.upgrade.is_some() {
                     // The agent has recorded the new version for the node.
                     act(cx, ReclaimNode { plan }).await?;
@@ -184,33 +185,27 @@ impl Operation for RestoreInPlace {
                 }
                 Ok(())
             }
-            "hold" if s.was_stopped => routes::lead(cx, &topology, &Lead::Closed).await,
-            "hold" => routes::lead_by_role(cx, &s.cluster).await,
-            "stop" if s.was_stopped => Ok(()),
-            "stop" => members::start_all(cx, &topology).await,
-            "swap" => {
+            UndoEffect::Hold if s.was_stopped => routes::lead(cx, &topology, &Lead::Closed).await,
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Stop if s.was_stopped => Ok(()),
+            UndoEffect::Stop => members::start_all(cx, &topology).await,
+            UndoEffect::Swap => {
                 let others = voters(cx, &topology, &s.receivers()).await?.into_iter().map(|voter| (voter, String::new()));
                 for (node, label) in others.chain(s.receivers().into_iter().map(|node| (node, new.clone()))) {
                     act(cx, SwapBack { plan: topology.plan_of(&node)?, label, aside: old.clone() }).await?;
                 }
                 Ok(())
             }
-            "start" => serving::stop_nodes(cx, topology.nodes.iter().filter(|node| s.receivers().contains(&node.id))).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::Start => serving::stop_nodes(cx, topology.nodes.iter().filter(|node| s.receivers().contains(&node.id))).await,
         }
     }
 
-    async fn undo_db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "mark" => {
-                db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
-                if s.was_stopped {
-                    serving::set_wanted(tx, &s.cluster, Wanted::Stopped).await?;
-                }
-                serving::set_phase(tx, &s.cluster, None).await
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
+    async fn undo_db(&self, UndoDb::Mark: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
+        if s.was_stopped {
+            serving::set_wanted(tx, &s.cluster, Wanted::Stopped).await?;
         }
+        serving::set_phase(tx, &s.cluster, None).await
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
@@ -222,10 +217,10 @@ impl Operation for RestoreInPlace {
         restore_new::end_restore(end, cx, tx, &s.restore, &s.storage, s.refused.as_ref(), s.accepted.clone()).await
     }
 
-    fn needs(&self, step: &str, s: &State) -> bool {
+    fn needs(&self, step: Steps, s: &State) -> bool {
         match step {
-            "safety_backup" => !s.refresh,
-            GATHER | MEET => s.group.is_some(),
+            Steps::SafetyBackup => !s.refresh,
+            Steps::Gather | Steps::Meet => s.group.is_some(),
             _ => true,
         }
     }

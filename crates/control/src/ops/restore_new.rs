@@ -20,7 +20,7 @@ use mainstay_model::{
     restore::RestoreStatus,
     shard::HashSlots,
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{DropBeside, MaskBeside, RestoreBeside, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -55,59 +55,58 @@ pub struct State {
     pub shards: Vec<(NodeId, HashSlots)>,
 }
 
-pub struct RestoreNew;
+const GOES: &str = "removed with the node";
 
-const GOES: Undo = Undo::Nothing("removed with the node");
+steps! {
+    TakeAddresses = db("take_addresses", "Assign addresses to the node and the endpoint", no_undo("given back when the operation ends")),
+    FindPorts = effect("find_ports", "Find free ports", no_undo("only looks")),
+    RecordAddresses = db("record_addresses", "Record the addresses", no_undo("removed when the operation ends")),
+    PrepareNode = effect("prepare_node", "Create the node's directory", undo),
+    Restore = effect("restore", "Restore the data and check it", no_undo(GOES)),
+    SwapIn = effect("swap_in", "Switch to the restored data", no_undo(GOES)),
+    Start = effect("start", "Start the node with the new cluster's credentials", no_undo(GOES)),
+    Meet = effect(MEET, "Wait for the other members of a group", undo),
+    OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
+    Ready = db("ready", "Mark the cluster as running", no_undo("removed when the operation ends")),
+}
+
+pub struct RestoreNew;
 
 impl Operation for RestoreNew {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "restore_new";
     const VERSION: i64 = 2;
-    const STEPS: &'static [Step] = &[
-        Step::db("take_addresses", "Assign addresses to the node and the endpoint", Undo::Nothing("given back when the operation ends")),
-        Step::effect("find_ports", "Find free ports", Undo::Nothing("only looks")),
-        Step::db("record_addresses", "Record the addresses", Undo::Nothing("removed when the operation ends")),
-        Step::effect("prepare_node", "Create the node's directory", Undo::With),
-        Step::effect("restore", "Restore the data and check it", GOES),
-        Step::effect("swap_in", "Switch to the restored data", GOES),
-        Step::effect("start", "Start the node with the new cluster's credentials", GOES),
-        Step::effect(MEET, "Wait for the other members of a group", Undo::With),
-        Step::effect("open_endpoint", "Open the endpoint", Undo::With),
-        Step::db("ready", "Mark the cluster as running", Undo::Nothing("removed when the operation ends")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "find_ports" => s.create.placing.find_ports(cx).await,
-            "prepare_node" => create_cluster::prepare(cx, &s.create.cluster).await,
-            "restore" => restore(cx, s).await,
-            "swap_in" => swap_in(cx, s).await,
-            "start" => start(cx, s).await,
-            MEET => together::wait(cx, s.group.as_deref(), step).await,
-            "open_endpoint" => create_cluster::open_endpoint(cx, &s.create).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::FindPorts => s.create.placing.find_ports(cx).await,
+            Effect::PrepareNode => create_cluster::prepare(cx, &s.create.cluster).await,
+            Effect::Restore => restore(cx, s).await,
+            Effect::SwapIn => swap_in(cx, s).await,
+            Effect::Start => start(cx, s).await,
+            Effect::Meet => together::wait(cx, s.group.as_deref(), MEET).await,
+            Effect::OpenEndpoint => create_cluster::open_endpoint(cx, &s.create).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "take_addresses" => create_cluster::take(cx, tx, &mut s.create).await,
-            "record_addresses" => {
+            Db::TakeAddresses => create_cluster::take(cx, tx, &mut s.create).await,
+            Db::RecordAddresses => {
                 inherit_users(&cx.world, tx, s).await?;
                 create_cluster::record(tx, &s.create).await
             }
-            "ready" => create_cluster::ready(tx, &s.create).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Db::Ready => create_cluster::ready(tx, &s.create).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "prepare_node" => create_cluster::remove_nodes(cx, &s.create).await,
-            MEET => together::may_turn_back(cx, s.group.as_deref()).await,
-            "open_endpoint" => routes::close(cx, &s.create.cluster).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::PrepareNode => create_cluster::remove_nodes(cx, &s.create).await,
+            UndoEffect::Meet => together::may_turn_back(cx, s.group.as_deref()).await,
+            UndoEffect::OpenEndpoint => routes::close(cx, &s.create.cluster).await,
         }
     }
 
@@ -119,8 +118,8 @@ impl Operation for RestoreNew {
         }
     }
 
-    fn needs(&self, step: &str, s: &State) -> bool {
-        step != MEET || s.group.is_some()
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        step != Steps::Meet || s.group.is_some()
     }
 
     fn output(&self, s: &State) -> serde_json::Value {

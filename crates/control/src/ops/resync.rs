@@ -5,7 +5,7 @@ use crate::{
     ops::{resync_node, submit::child},
 };
 use mainstay_model::{ClusterId, NodeId, Result};
-use mainstay_operations::{Cx, Operation, Step, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, steps};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -14,21 +14,21 @@ pub struct State {
     pub nodes: Vec<NodeId>,
 }
 
+steps! {
+    Replicas = effect("replicas", "Rebuild the selected replicas one by one", no_undo("each one is whole, old or new")),
+}
+
 pub struct Resync;
 
 impl Operation for Resync {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "resync";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] =
-        &[Step::effect("replicas", "Rebuild the selected replicas one by one", Undo::Nothing("each one is whole, old or new"))];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "replicas" => replicas(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn effect(&self, Effect::Replicas: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        replicas(cx, s).await
     }
 
     fn gives_way(&self, _: bool) -> bool {

@@ -6,7 +6,7 @@ use crate::{
     state::topology::Topology,
 };
 use mainstay_model::{ClusterId, Error, Result, Secret, credentials::Accounts};
-use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::EnsureAccounts;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,12 @@ pub struct State {
     pub cluster: ClusterId,
 }
 
+steps! {
+    Draw = db("draw", "Generate a new password", undo),
+    Apply = effect("apply", "Set it on every node", undo),
+    ForgetOld = db("forget_old", "Delete the old password", no_undo("last step")),
+}
+
 pub struct Rotate;
 
 const BEFORE: &str = "user_password_before";
@@ -24,62 +30,42 @@ const BEFORE: &str = "user_password_before";
 impl Operation for Rotate {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "rotate_credentials";
     const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
-    const STEPS: &'static [Step] = &[
-        Step::db("draw", "Generate a new password", Undo::With),
-        Step::effect("apply", "Set it on every node", Undo::With),
-        Step::db("forget_old", "Delete the old password", Undo::Nothing("last step")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "apply" => {
-                let topology = Topology::load(&cx.world, &s.cluster).await?;
-                apply(cx, s, topology.accounts.clone()).await?;
-                // A pooler that does not take it now is shown with the cluster, and gets it later.
-                let _ = crate::state::pooling::keep(&cx.world, &topology).await;
-                Ok(())
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let topology = Topology::load(&cx.world, &s.cluster).await?;
+        apply(cx, s, topology.accounts.clone()).await?;
+        // A pooler that does not take it now is shown with the cluster, and gets it later.
+        let _ = crate::state::pooling::keep(&cx.world, &topology).await;
+        Ok(())
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         let sealer = cx.world.store.sealer();
         match step {
-            "draw" => {
+            Db::Draw => {
                 let mut accounts = store::accounts::get(tx, sealer, &s.cluster).await?;
                 store::secrets::put(tx, sealer, s.cluster.as_str(), BEFORE, &accounts.user.password).await?;
                 accounts.user.password = app::new_password();
                 store::accounts::put(tx, sealer, &s.cluster, &accounts).await
             }
-            "forget_old" => store::secrets::put(tx, sealer, s.cluster.as_str(), BEFORE, &Secret::new("")).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Db::ForgetOld => store::secrets::put(tx, sealer, s.cluster.as_str(), BEFORE, &Secret::new("")).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "apply" => {
-                let mut conn = cx.world.store.read().await?;
-                let accounts = before(cx, &mut conn, s).await?;
-                drop(conn);
-                apply(cx, s, accounts).await
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let mut conn = cx.world.store.read().await?;
+        let accounts = before(cx, &mut conn, s).await?;
+        drop(conn);
+        apply(cx, s, accounts).await
     }
 
-    async fn undo_db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "draw" => {
-                let accounts = before(cx, tx, s).await?;
-                store::accounts::put(tx, cx.world.store.sealer(), &s.cluster, &accounts).await
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Draw: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let accounts = before(cx, tx, s).await?;
+        store::accounts::put(tx, cx.world.store.sealer(), &s.cluster, &accounts).await
     }
 
     fn gives_way(&self, _: bool) -> bool {

@@ -5,7 +5,7 @@ use crate::{
     state::{routes, topology},
 };
 use mainstay_model::{AllowEntry, ClusterId, Result};
-use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -16,47 +16,37 @@ pub struct State {
     pub before: Vec<AllowEntry>,
 }
 
+steps! {
+    Record = db("record", "Save the list", undo),
+    Apply = effect("apply", "Apply it to the endpoint", undo),
+}
+
 pub struct SetAllowList;
 
 impl Operation for SetAllowList {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "set_allow_list";
     const VERSION: i64 = 1;
     /// Nobody who is to be locked out stays in until a backup has ended.
     const LOCK: Lock = Lock::Joining;
-    const STEPS: &'static [Step] =
-        &[Step::db("record", "Save the list", Undo::With), Step::effect("apply", "Apply it to the endpoint", Undo::With)];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "apply" => apply(cx, s, s.allow_list.clone()).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        apply(cx, s, s.allow_list.clone()).await
     }
 
-    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => {
-                s.before = record(tx, s, s.allow_list.clone()).await?;
-                Ok(())
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        s.before = record(tx, s, s.allow_list.clone()).await?;
+        Ok(())
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "apply" => apply(cx, s, s.before.clone()).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        apply(cx, s, s.before.clone()).await
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => record(tx, s, s.before.clone()).await.map(drop),
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(tx, s, s.before.clone()).await.map(drop)
     }
 
     fn gives_way(&self, _: bool) -> bool {

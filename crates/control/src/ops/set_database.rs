@@ -6,7 +6,7 @@ use mainstay_model::{
     backup::{BackupKind, ReadFrom},
     error::shown,
 };
-use mainstay_operations::{Cx, Operation, Step, Undo, steps};
+use mainstay_operations::{Cx, Operation, steps};
 use mainstay_rpc::verbs;
 use serde::{Deserialize, Serialize};
 
@@ -21,11 +21,9 @@ pub struct State {
 }
 
 steps! {
-    enum Steps {
-        Create = Step::effect("create", "Create the database", Undo::Nothing("clients may have written to it already")).no_return(),
-        BackUp = Step::effect("back_up", "Back up the cluster", Undo::Nothing("a good backup stays")),
-        Delete = Step::effect("delete", "Delete the database", Undo::Nothing("only a backup has it")).no_return(),
-    }
+    Create = effect("create", "Create the database", no_undo("clients may have written to it already")).no_return(),
+    BackUp = effect("back_up", "Back up the cluster", no_undo("a good backup stays")),
+    Delete = effect("delete", "Delete the database", no_undo("only a backup has it")).no_return(),
 }
 
 pub struct SetDatabase;
@@ -33,30 +31,30 @@ pub struct SetDatabase;
 impl Operation for SetDatabase {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "set_database";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = Steps::ALL;
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match Steps::named(step)? {
-            Steps::BackUp => {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::BackUp => {
                 let (why, days) = (format!("before database {} was deleted", shown(&s.name)), Some(cx.world.options.final_backup_days));
                 let made = child_backup::child(cx, &s.cluster, "safety", BackupKind::PreRestore, why, days, ReadFrom::Primary).await;
                 s.backup = Some(made.map_err(|e| e.with_hint("to delete the database without a backup, add --skip-backup"))?);
                 Ok(())
             }
-            Steps::Create | Steps::Delete => {
+            Effect::Create | Effect::Delete => {
                 let plan = Topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
                 act(cx, verbs::SetDatabase { plan, name: s.name.clone(), wanted: s.wanted }).await.map(drop)
             }
         }
     }
 
-    fn needs(&self, step: &str, s: &State) -> bool {
-        match Steps::named(step) {
-            Ok(Steps::Create) => s.wanted,
-            Ok(Steps::BackUp) => !s.wanted && !s.skips_backup,
-            _ => !s.wanted,
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        match step {
+            Steps::Create => s.wanted,
+            Steps::BackUp => !s.wanted && !s.skips_backup,
+            Steps::Delete => !s.wanted,
         }
     }
 

@@ -10,7 +10,7 @@ use mainstay_model::{
     ClusterId, Error, Result, Secret,
     db_user::{Account, DbUser},
 };
-use mainstay_operations::{Cx, End, Lock, Operation, Step, Tx, Undo, steps};
+use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::{ApplyUser, EnforceUser};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -38,14 +38,12 @@ pub struct State {
 }
 
 steps! {
-    enum Steps {
-        Record = Step::db("record", "Save the user", Undo::With),
-        Apply = Step::effect("apply", "Apply it to every node", Undo::With),
-        RecordSettings = Step::db("record_settings", "Save the settings that replication needs", Undo::With),
-        Configure = Step::effect("configure", "Apply them to every node", Undo::With),
-        Remove = Step::effect("remove", "Remove the user from every node", Undo::Nothing("the undo of `apply` creates it again")),
-        Forget = Step::db("forget", "Delete the user from the list", Undo::Nothing("last step")),
-    }
+    Record = db("record", "Save the user", undo),
+    Apply = effect("apply", "Apply it to every node", undo),
+    RecordSettings = db("record_settings", "Save the settings that replication needs", undo),
+    Configure = effect("configure", "Apply them to every node", undo),
+    Remove = effect("remove", "Remove the user from every node", no_undo("the undo of `apply` creates it again")),
+    Forget = db("forget", "Delete the user from the list", no_undo("last step")),
 }
 
 pub struct SetDbUser;
@@ -56,52 +54,52 @@ const BEFORE: &str = "db_user_before";
 impl Operation for SetDbUser {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "set_db_user";
     const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
-    const STEPS: &'static [Step] = Steps::ALL;
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
-        match (Steps::named(step)?, &mut s.configure) {
-            (Steps::Apply, _) => apply(cx, &topology, &s.user.name).await,
-            (Steps::Configure, Some(state)) => configure::Configure.effect("apply", cx, state).await,
-            (Steps::Remove, _) => apply_as(cx, topology, &s.user.name, None).await,
-            _ => Ok(()),
+        match (step, &mut s.configure) {
+            (Effect::Apply, _) => apply(cx, &topology, &s.user.name).await,
+            (Effect::Configure, Some(state)) => configure::Configure.effect(configure::Effect::Apply, cx, state).await,
+            (Effect::Remove, _) => apply_as(cx, topology, &s.user.name, None).await,
+            (Effect::Configure, None) => Ok(()),
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match (Steps::named(step)?, &mut s.configure) {
-            (Steps::Record, _) => record(&cx.world, tx, s).await,
-            (Steps::RecordSettings, Some(state)) => configure::Configure.db("record", cx, tx, state).await,
-            (Steps::Forget, _) => {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match (step, &mut s.configure) {
+            (Db::Record, _) => record(&cx.world, tx, s).await,
+            (Db::RecordSettings, Some(state)) => configure::Configure.db(configure::Db::Record, cx, tx, state).await,
+            (Db::Forget, _) => {
                 db_users::change(&cx.world, tx, &s.cluster, |accounts| accounts.set(&s.user.name, None)).await?;
                 db_users::note_deleted(&cx.world, tx, &s.cluster, s.user.clone()).await
             }
-            _ => Ok(()),
+            (Db::RecordSettings, None) => Ok(()),
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match (Steps::named(step)?, &mut s.configure) {
-            (Steps::Apply, _) => {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match (step, &mut s.configure) {
+            (UndoEffect::Apply, _) => {
                 let account = before(&cx.world, &mut *cx.world.store.read().await?, &s.cluster).await?;
                 apply_as(cx, Topology::load(&cx.world, &s.cluster).await?, &s.user.name, account).await
             }
-            (Steps::Configure, Some(state)) => configure::Configure.undo("apply", cx, state).await,
-            _ => Ok(()),
+            (UndoEffect::Configure, Some(state)) => configure::Configure.undo(configure::UndoEffect::Apply, cx, state).await,
+            (UndoEffect::Configure, None) => Ok(()),
         }
     }
 
-    async fn undo_db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match (Steps::named(step)?, &mut s.configure) {
-            (Steps::Record, _) => {
+    async fn undo_db(&self, step: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match (step, &mut s.configure) {
+            (UndoDb::Record, _) => {
                 let account = before(&cx.world, tx, &s.cluster).await?;
                 db_users::change(&cx.world, tx, &s.cluster, |accounts| accounts.set(&s.user.name, account)).await
             }
-            (Steps::RecordSettings, Some(state)) => configure::Configure.undo_db("record", cx, tx, state).await,
-            _ => Ok(()),
+            (UndoDb::RecordSettings, Some(state)) => configure::Configure.undo_db(configure::UndoDb::Record, cx, tx, state).await,
+            (UndoDb::RecordSettings, None) => Ok(()),
         }
     }
 
@@ -109,10 +107,10 @@ impl Operation for SetDbUser {
         if matches!(end, End::Stuck(_)) { Ok(()) } else { store::secrets::delete(tx, s.cluster.as_str(), BEFORE).await }
     }
 
-    fn needs(&self, step: &str, s: &State) -> bool {
-        match Steps::named(step) {
-            Ok(Steps::RecordSettings | Steps::Configure) => s.configure.is_some(),
-            Ok(Steps::Remove | Steps::Forget) => s.change == Change::Delete,
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        match step {
+            Steps::RecordSettings | Steps::Configure => s.configure.is_some(),
+            Steps::Remove | Steps::Forget => s.change == Change::Delete,
             _ => true,
         }
     }
@@ -130,7 +128,7 @@ impl Operation for SetDbUser {
 impl State {
     /// For a plan: the steps that have nothing to do.
     pub fn idle_steps(&self) -> Vec<&'static str> {
-        Steps::ALL.iter().map(|step| step.name).filter(|step| !SetDbUser.needs(step, self)).collect()
+        SetDbUser.idle_steps(self)
     }
 
     /// With these settings among those of the cluster, as if a user had chosen them.

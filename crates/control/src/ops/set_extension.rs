@@ -3,7 +3,7 @@
 
 use crate::{App, app::act, ops::configure, state::topology::Topology};
 use mainstay_model::{ClusterId, Error, Result, engine::PRELOAD};
-use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::{ListExtensions, SetExtension as Set};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -22,48 +22,45 @@ pub struct State {
     pub before: Option<BTreeMap<String, String>>,
 }
 
+steps! {
+    Look = effect("look", "Check what the database has installed", no_undo("reads only")),
+    Record = db("record", "Save the libraries that the server loads at start", undo),
+    TellNodes = effect("tell_nodes", "Update every node", undo),
+    Apply = effect("apply", "Change the database", undo),
+}
+
 pub struct SetExtension;
 
 impl Operation for SetExtension {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "set_extension";
     const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
-    const STEPS: &'static [Step] = &[
-        Step::effect("look", "Check what the database has installed", Undo::Nothing("reads only")),
-        Step::db("record", "Save the libraries that the server loads at start", Undo::With),
-        Step::effect("tell_nodes", "Update every node", Undo::With),
-        Step::effect("apply", "Change the database", Undo::With),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "look" => read_state(cx, s).await,
-            "tell_nodes" => tell_nodes(cx, s, None).await,
-            "apply" => set(cx, s, s.wanted).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::Look => read_state(cx, s).await,
+            Effect::TellNodes => tell_nodes(cx, s, None).await,
+            Effect::Apply => set(cx, s, s.wanted).await,
         }
     }
 
-    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => record(tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(tx, s).await
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             // The settings in the store are restored in the next step of the undo.
-            "tell_nodes" => tell_nodes(cx, s, s.before.as_ref()).await,
-            "apply" => set(cx, s, s.was).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::TellNodes => tell_nodes(cx, s, s.before.as_ref()).await,
+            UndoEffect::Apply => set(cx, s, s.was).await,
         }
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        let Some(before) = s.before.clone().filter(|_| step == "record") else { return Ok(()) };
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let Some(before) = s.before.clone() else { return Ok(()) };
         let mut cluster = store::clusters::get(tx, &s.cluster).await?;
         cluster.settings = before;
         store::clusters::update(tx, &cluster).await

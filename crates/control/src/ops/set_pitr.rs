@@ -11,7 +11,7 @@ use mainstay_model::{
     backup::{BackupKind, ReadFrom},
     log::{Archive, Keeping},
 };
-use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -26,51 +26,41 @@ pub struct State {
     pub base: Option<BackupId>,
 }
 
+steps! {
+    Record = db("record", "Save the settings", undo),
+    Apply = effect("apply", "Start or stop WAL archiving", undo),
+    Base = effect("base", "Make the base backup", no_undo("a good backup stays")),
+}
+
 pub struct SetLog;
 
 impl Operation for SetLog {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "set_log";
     const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
-    const STEPS: &'static [Step] = &[
-        Step::db("record", "Save the settings", Undo::With),
-        Step::effect("apply", "Start or stop WAL archiving", Undo::With),
-        Step::effect("base", "Make the base backup", Undo::Nothing("a good backup stays")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "apply" => apply(cx, s, s.keeping.is_some()).await,
-            "base" => base(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::Apply => apply(cx, s, s.keeping.is_some()).await,
+            Effect::Base => base(cx, s).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => {
-                s.before = record(cx, tx, s, s.keeping.clone()).await?;
-                s.began = s.before.is_none() && s.keeping.is_some();
-                Ok(())
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        s.before = record(cx, tx, s, s.keeping.clone()).await?;
+        s.began = s.before.is_none() && s.keeping.is_some();
+        Ok(())
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "apply" => apply(cx, s, s.before.is_some()).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        apply(cx, s, s.before.is_some()).await
     }
 
-    async fn undo_db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => record(cx, tx, s, s.before.clone()).await.map(drop),
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Record: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(cx, tx, s, s.before.clone()).await.map(drop)
     }
 
     fn gives_way(&self, _: bool) -> bool {

@@ -9,7 +9,7 @@ use mainstay_model::{
     ClusterId, Result,
     pooling::{PoolMode, Pooling},
 };
-use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -22,48 +22,40 @@ pub struct State {
     pub after: Option<Pooling>,
 }
 
+steps! {
+    FindPorts = effect("find_ports", "Find free ports", no_undo("nothing listens there yet")),
+    Record = db("record", "Save the setting", undo),
+    Apply = effect("apply", "Apply it to the endpoint and the pooler", undo),
+}
+
 pub struct SetPooling;
 
 impl Operation for SetPooling {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "set_pooling";
     const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
-    const STEPS: &'static [Step] = &[
-        Step::effect("find_ports", "Find free ports", Undo::Nothing("nothing listens there yet")),
-        Step::db("record", "Save the setting", Undo::With),
-        Step::effect("apply", "Apply it to the endpoint and the pooler", Undo::With),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "find_ports" => choose(cx, s).await,
-            "apply" => pooling::keep(&cx.world, &lead(cx, &s.cluster, &s.after).await?).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::FindPorts => choose(cx, s).await,
+            Effect::Apply => pooling::keep(&cx.world, &lead(cx, &s.cluster, &s.after).await?).await,
         }
     }
 
-    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => record(tx, &s.cluster, &s.after).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(tx, &s.cluster, &s.after).await
     }
 
     /// The task `pooling` brings the poolers in line.
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "apply" => lead(cx, &s.cluster, &s.before).await.map(drop),
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Apply: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        lead(cx, &s.cluster, &s.before).await.map(drop)
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => record(tx, &s.cluster, &s.before).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(tx, &s.cluster, &s.before).await
     }
 
     fn gives_way(&self, _: bool) -> bool {

@@ -10,7 +10,7 @@ use crate::{
 };
 use mainstay_drivers::storage::{RepositoryKeys, RepositoryRef};
 use mainstay_model::{Error, Kind, ProjectId, Result, backup::Backup};
-use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::EnsureKeys;
 use mainstay_store::{self as store, Paging, backups::BackupFilter};
 use serde::{Deserialize, Serialize};
@@ -24,30 +24,26 @@ pub struct State {
     pub repositories: u64,
 }
 
+steps! {
+    Bring = effect("bring", "Add the keys to every repository", no_undo("what is wanted stays wanted")),
+    Record = db("record", "Record that the keys are in use", no_undo("they are")),
+}
+
 pub struct SetRecoveryKeys;
 
 impl Operation for SetRecoveryKeys {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "set_recovery_keys";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("bring", "Add the keys to every repository", Undo::Nothing("what is wanted stays wanted")),
-        Step::db("record", "Record that the keys are in use", Undo::Nothing("they are")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "bring" => bring(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn effect(&self, Effect::Bring: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        bring(cx, s).await
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => recovery_keys::note_applied(tx, &s.project, &s.mark, cx.world.now()).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        recovery_keys::note_applied(tx, &s.project, &s.mark, cx.world.now()).await
     }
 
     fn output(&self, s: &State) -> serde_json::Value {

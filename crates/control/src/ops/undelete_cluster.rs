@@ -10,7 +10,7 @@ use crate::{
     state::routes,
 };
 use mainstay_model::{ClusterId, NodeId, Result, Time, cluster::Cluster};
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -21,60 +21,59 @@ pub struct State {
     pub was: Box<Cluster>,
 }
 
-pub struct UndeleteCluster;
+const GOES: &str = "removed with the node";
 
-const GOES: Undo = Undo::Nothing("removed with the node");
+steps! {
+    TakeAddresses = db("take_addresses", "Assign addresses to the nodes and endpoints", no_undo("given back when the operation ends")),
+    FindPorts = effect("find_ports", "Find free ports", no_undo("only looks")),
+    RecordAddresses = db("record_addresses", "Record the addresses", no_undo("removed when the operation ends")),
+    PrepareNodes = effect("prepare_nodes", "Create the nodes' directories", undo),
+    Restore = effect("restore", "Restore the latest good backup and check the data", no_undo(GOES)),
+    SwapIn = effect("swap_in", "Switch to the restored data", no_undo(GOES)),
+    Start = effect("start", "Start the primary with the cluster's credentials", no_undo(GOES)),
+    SeedReplicas = effect("seed_replicas", "Copy the data from the primary to the replicas", no_undo(GOES)),
+    OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
+    Ready = db("ready", "Mark the cluster as running and resume its schedules", no_undo("put back when the operation ends")),
+}
+
+pub struct UndeleteCluster;
 
 impl Operation for UndeleteCluster {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "undelete_cluster";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("take_addresses", "Assign addresses to the nodes and endpoints", Undo::Nothing("given back when the operation ends")),
-        Step::effect("find_ports", "Find free ports", Undo::Nothing("only looks")),
-        Step::db("record_addresses", "Record the addresses", Undo::Nothing("removed when the operation ends")),
-        Step::effect("prepare_nodes", "Create the nodes' directories", Undo::With),
-        Step::effect("restore", "Restore the latest good backup and check the data", GOES),
-        Step::effect("swap_in", "Switch to the restored data", GOES),
-        Step::effect("start", "Start the primary with the cluster's credentials", GOES),
-        Step::effect("seed_replicas", "Copy the data from the primary to the replicas", GOES),
-        Step::effect("open_endpoint", "Open the endpoint", Undo::With),
-        Step::db("ready", "Mark the cluster as running and resume its schedules", Undo::Nothing("put back when the operation ends")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let create = &mut s.restore.create;
         match step {
-            "find_ports" => create.placing.find_ports(cx).await,
-            "prepare_nodes" => create_cluster::prepare(cx, &create.cluster).await,
-            "restore" => restore_new::restore(cx, &mut s.restore).await,
-            "swap_in" => restore_new::swap_in(cx, &s.restore).await,
-            "start" => restore_new::start(cx, &s.restore).await,
-            "seed_replicas" => create_cluster::seed_replicas(cx, &create.cluster).await,
-            "open_endpoint" => create_cluster::open_endpoint(cx, create).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::FindPorts => create.placing.find_ports(cx).await,
+            Effect::PrepareNodes => create_cluster::prepare(cx, &create.cluster).await,
+            Effect::Restore => restore_new::restore(cx, &mut s.restore).await,
+            Effect::SwapIn => restore_new::swap_in(cx, &s.restore).await,
+            Effect::Start => restore_new::start(cx, &s.restore).await,
+            Effect::SeedReplicas => create_cluster::seed_replicas(cx, &create.cluster).await,
+            Effect::OpenEndpoint => create_cluster::open_endpoint(cx, create).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "take_addresses" => {
+            Db::TakeAddresses => {
                 let create = &mut s.restore.create;
                 create.placing.nodes = store::nodes::of_cluster(tx, &s.was.id).await?.into_iter().map(|n| (n.id, None)).collect();
                 create.placing.take_again(cx, tx, &s.was, create.default_port).await
             }
-            "record_addresses" => create_cluster::record(tx, &s.restore.create).await,
-            "ready" => ready(cx, tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Db::RecordAddresses => create_cluster::record(tx, &s.restore.create).await,
+            Db::Ready => ready(cx, tx, s).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "prepare_nodes" => create_cluster::remove_nodes(cx, &s.restore.create).await,
-            "open_endpoint" => routes::close(cx, &s.restore.create.cluster).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::PrepareNodes => create_cluster::remove_nodes(cx, &s.restore.create).await,
+            UndoEffect::OpenEndpoint => routes::close(cx, &s.restore.create.cluster).await,
         }
     }
 

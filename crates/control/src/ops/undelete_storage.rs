@@ -4,7 +4,7 @@
 use crate::{App, app::act, plan::storage, state::storages};
 use mainstay_drivers::versions::Undeleted;
 use mainstay_model::{Error, ErrorCode, Result, StorageId, Time};
-use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::UndeleteObjects;
 use mainstay_store::{self as store, storages::StorageRow};
 use serde::{Deserialize, Serialize};
@@ -16,30 +16,26 @@ pub struct State {
     pub done: Undeleted,
 }
 
+steps! {
+    Undelete = effect("undelete", "Make the old versions current again", no_undo("what came back stays")),
+    Reopen = db("reopen", "Use the bucket as it is now", no_undo("it is the last step")),
+}
+
 pub struct UndeleteStorage;
 
 impl Operation for UndeleteStorage {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "undelete_storage";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("undelete", "Make the old versions current again", Undo::Nothing("what came back stays")),
-        Step::db("reopen", "Use the bucket as it is now", Undo::Nothing("it is the last step")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "undelete" => undelete(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn effect(&self, Effect::Undelete: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        undelete(cx, s).await
     }
 
-    async fn db(&self, step: &str, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "reopen" => reopen(tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Reopen: Db, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        reopen(tx, s).await
     }
 
     fn output(&self, s: &State) -> serde_json::Value {

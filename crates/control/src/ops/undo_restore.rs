@@ -14,7 +14,7 @@ use crate::{
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, db_user::DbUser, restore::RestoreStatus};
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{EnsureAccounts, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -40,68 +40,69 @@ impl State {
     }
 }
 
-pub struct UndoRestore;
+const FORWARD: &str = "past the point of no return";
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return");
+steps! {
+    Mark = db("mark", "Mark the cluster as restoring", undo),
+    Hold = effect("hold", "Pause client connections", undo),
+    Stop = effect("stop", "Stop the nodes", undo),
+    Swap = effect("swap", "Switch back to the old data", undo),
+    Start = effect("start", "Start the primary with the current credentials", undo),
+    Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
+    Finish = db("finish", "Record that the restore was undone", no_undo(FORWARD)),
+}
+
+pub struct UndoRestore;
 
 impl Operation for UndoRestore {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "undo_restore";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("mark", "Mark the cluster as restoring", Undo::With),
-        Step::effect("hold", "Pause client connections", Undo::With),
-        Step::effect("stop", "Stop the nodes", Undo::With),
-        Step::effect("swap", "Switch back to the old data", Undo::With),
-        Step::effect("start", "Start the primary with the current credentials", Undo::With),
-        Step::effect("serve", "Resume client connections", FORWARD).no_return(),
-        Step::effect("reseed", "Rebuild the replicas", FORWARD),
-        Step::effect("wait_running", "Wait until all nodes are running", FORWARD),
-        Step::effect("open_endpoint", "Resume read-only traffic", FORWARD),
-        Step::db("finish", "Record that the restore was undone", FORWARD),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         let plan = topology.plan_of(&s.node)?;
         match step {
-            "hold" => routes::lead(cx, &topology, &Lead::HoldAndCut).await,
-            "stop" => last_wal::archive_and_stop(cx, &topology).await,
-            "swap" => {
+            Effect::Hold => routes::lead(cx, &topology, &Lead::HoldAndCut).await,
+            Effect::Stop => last_wal::archive_and_stop(cx, &topology).await,
+            Effect::Swap => {
                 for plan in s.plans(&topology)? {
                     act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside: s.aside.clone() }).await?;
                 }
                 Ok(())
             }
-            "start" if topology.cluster.is_sharded() => members::start_all(cx, &topology).await,
-            "start" if s.voters.is_empty() => serving::start_restored(cx, plan).await,
-            "start" => {
+            Effect::Start if topology.cluster.is_sharded() => members::start_all(cx, &topology).await,
+            Effect::Start if s.voters.is_empty() => serving::start_restored(cx, plan).await,
+            Effect::Start => {
                 members::start(cx, &topology, topology.node(&s.node)?).await?;
                 act(cx, EnsureAccounts { plan }).await.map(drop)
             }
-            "serve" => {
+            Effect::Serve => {
                 if topology.cluster.is_sharded() {
                     sharded::settled(cx, &s.cluster).await?;
                 }
                 routes::lead(cx, &topology, &Lead::PrimaryOnly).await
             }
-            "reseed" if s.voters.is_empty() => restore_in_place::reseed(cx, &topology).await,
-            "reseed" => members::start_all(cx, &topology).await,
-            "wait_running" => serving::wait_running(cx, &s.cluster).await,
-            "open_endpoint" => routes::lead_by_role(cx, &s.cluster).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::Reseed if s.voters.is_empty() => restore_in_place::reseed(cx, &topology).await,
+            Effect::Reseed => members::start_all(cx, &topology).await,
+            Effect::WaitRunning => serving::wait_running(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "mark" => {
+            Db::Mark => {
                 db_users::add(&cx.world, tx, &s.cluster, &mut s.returning).await?;
                 let sentence = "a restore is being undone; client connections are paused";
                 serving::set_phase(tx, &s.cluster, Some((ClusterStatus::Restoring, sentence))).await
             }
-            "finish" => {
+            Db::Finish => {
                 let mut row = store::restores::get(tx, &s.restore).await?;
                 row.status = match row.status {
                     RestoreStatus::Undone => RestoreStatus::Completed,
@@ -113,34 +114,27 @@ impl Operation for UndoRestore {
                 wal_archive::end_line(tx, &s.cluster, cx.world.now(), "a restore was undone").await?;
                 serving::set_phase(tx, &s.cluster, None).await
             }
-            _ => Err(unknown_step(Self::KIND, step)),
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match step {
-            "hold" => routes::lead_by_role(cx, &s.cluster).await,
-            "stop" => members::start_all(cx, &topology).await,
-            "swap" => {
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Stop => members::start_all(cx, &topology).await,
+            UndoEffect::Swap => {
                 for plan in s.plans(&topology)? {
                     act(cx, SwapData { plan, label: label("undone", &cx.operation), aside: s.aside.clone() }).await?;
                 }
                 Ok(())
             }
-            "start" => serving::stop_nodes(cx, topology.replicas_first()).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::Start => serving::stop_nodes(cx, topology.replicas_first()).await,
         }
     }
 
-    async fn undo_db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "mark" => {
-                db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
-                serving::set_phase(tx, &s.cluster, None).await
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Mark: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
+        serving::set_phase(tx, &s.cluster, None).await
     }
 
     async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

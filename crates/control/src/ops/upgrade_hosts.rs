@@ -7,7 +7,7 @@ use crate::{
 };
 use mainstay_drivers::ssh::{MachineFacts, Remote};
 use mainstay_model::{Error, ErrorCode, HostId, Result, fleet::Host};
-use mainstay_operations::{Cx, Lock, Operation, Step, Undo};
+use mainstay_operations::{Cx, Lock, Operation, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -16,21 +16,21 @@ pub struct State {
     pub hosts: Vec<HostId>,
 }
 
+steps! {
+    Upgrade = effect("upgrade", "Install Mainstay on each host, and restart it there", no_undo("hosts of two versions work together")),
+}
+
 pub struct UpgradeHosts;
 
 impl Operation for UpgradeHosts {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "upgrade_hosts";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[Step::effect(
-        "upgrade",
-        "Install Mainstay on each host, and restart it there",
-        Undo::Nothing("hosts of two versions work together"),
-    )];
     const LOCK: Lock = Lock::Exclusive;
 
-    async fn effect(&self, _: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, Effect::Upgrade: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         for id in &s.hosts {
             let host = store::hosts::get(&mut *cx.world.store.read().await?, id).await?;
             upgrade(cx, &host).await.map_err(|e| e.context(format!("host {} and those after it were not upgraded", host.name)))?;

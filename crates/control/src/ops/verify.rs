@@ -18,7 +18,7 @@ use mainstay_model::{
     backup::{Backup, BackupStatus, Check, Copy, Proof},
     reading::Reading,
 };
-use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::VerifySnapshot;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -52,32 +52,30 @@ impl State {
 /// How often a storage that does not respond is tried before the other results are recorded.
 const TRIES: u32 = 3;
 
+steps! {
+    ReadBack = effect("read_back", "Read and check all data of every copy", no_undo("only reads")),
+    Record = db("record", "Record the results", no_undo("what was found stays found")),
+    Conclude = effect("conclude", "Update the status of the backup", no_undo("changes nothing")),
+}
+
 pub struct Verify;
 
 impl Operation for Verify {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "verify";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("read_back", "Read and check all data of every copy", Undo::Nothing("only reads")),
-        Step::db("record", "Record the results", Undo::Nothing("what was found stays found")),
-        Step::effect("conclude", "Update the status of the backup", Undo::Nothing("changes nothing")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "read_back" => read_back(cx, s).await,
-            "conclude" => conclude(s),
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::ReadBack => read_back(cx, s).await,
+            Effect::Conclude => conclude(s),
         }
     }
 
-    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => record(tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(tx, s).await
     }
 
     fn output(&self, s: &State) -> serde_json::Value {

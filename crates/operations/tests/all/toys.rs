@@ -1,7 +1,7 @@
 //! Toy operations over a toy world, which can be told what goes wrong.
 
 use mainstay_model::{Error, ErrorCode, Result};
-use mainstay_operations::{Cx, End, Operation, Registry, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Registry, Step, StepTable, Tx, Undo};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, HashMap},
@@ -101,6 +101,25 @@ pub const FORGETFUL_UNDO: u8 = 1;
 pub const COUNTING_EFFECT: u8 = 2;
 pub const FRAGILE_UNDO: u8 = 3;
 
+fn name(step: impl std::fmt::Debug) -> String {
+    format!("{step:?}").to_lowercase()
+}
+
+pub mod build {
+    mainstay_operations::steps! {
+        Choose = db("choose", "Chooses a name", undo),
+        Make = effect("make", "Makes the thing", undo),
+        Tune = effect("tune", "Tunes the thing", undo),
+        Switch = effect("switch", "Switches to the thing", undo),
+        Record = db("record", "Records the thing", undo),
+    }
+}
+
+const BUILD_WITHOUT_RETURN: &[Step] = &{
+    let all = build::Steps::ALL;
+    [all[0], all[1], all[2], Step { undo: Undo::Nothing("no way back"), point_of_no_return: true, ..all[3] }, all[4]]
+};
+
 /// Chooses a name, makes a thing, tunes it, switches over to it, records it. With `RETURN` there
 /// is no point of no return.
 pub struct Build<const RETURN: bool, const FAULT: u8>;
@@ -111,64 +130,53 @@ const KINDS: [[&str; 4]; 2] =
 impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
     type World = World;
     type State = State;
+    type Steps = build::Steps;
     const KIND: &'static str = KINDS[RETURN as usize][FAULT as usize];
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("choose", "Chooses a name", Undo::With),
-        Step::effect("make", "Makes the thing", Undo::With),
-        Step::effect("tune", "Tunes the thing", Undo::With),
-        if RETURN {
-            Step::effect("switch", "Switches to the thing", Undo::With)
-        } else {
-            Step::effect("switch", "Switches to the thing", Undo::Nothing("no way back")).no_return()
-        },
-        Step::db("record", "Records the thing", Undo::With),
-    ];
+    const STEPS: &'static [Step] = if RETURN { build::Steps::ALL } else { BUILD_WITHOUT_RETURN };
 
-    async fn effect(&self, step: &str, cx: &Cx<World>, state: &mut State) -> Result<()> {
-        let acted = cx.world.act(step, false, cx).await;
+    async fn effect(&self, step: build::Effect, cx: &Cx<World>, state: &mut State) -> Result<()> {
+        let acted = cx.world.act(&name(step), false, cx).await;
         let mut things = cx.world.things.lock().unwrap();
         match step {
-            "make" if FAULT == COUNTING_EFFECT => *things.entry(state.name.clone()).or_default() += 1,
-            "make" => drop(things.insert(state.name.clone(), 1)),
-            "tune" => {
+            build::Effect::Make if FAULT == COUNTING_EFFECT => *things.entry(state.name.clone()).or_default() += 1,
+            build::Effect::Make => drop(things.insert(state.name.clone(), 1)),
+            build::Effect::Tune => {
                 state.tuned = true;
                 things.insert(format!("{} tuned", state.name), 1);
             }
-            "switch" => drop(things.insert("current".into(), 1)),
-            _ => return Err(unknown_step(Self::KIND, step)),
+            build::Effect::Switch => drop(things.insert("current".into(), 1)),
         }
         acted
     }
 
-    async fn db(&self, step: &str, cx: &Cx<World>, tx: &mut Tx, state: &mut State) -> Result<()> {
-        let acted = cx.world.act(step, false, cx).await;
+    async fn db(&self, step: build::Db, cx: &Cx<World>, tx: &mut Tx, state: &mut State) -> Result<()> {
+        let acted = cx.world.act(&name(step), false, cx).await;
         match step {
-            "choose" => toy(tx, &state.name, "chosen").await?,
-            "record" => toy(tx, &state.name, "recorded").await?,
-            _ => return Err(unknown_step(Self::KIND, step)),
+            build::Db::Choose => toy(tx, &state.name, "chosen").await?,
+            build::Db::Record => toy(tx, &state.name, "recorded").await?,
         }
         acted
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<World>, state: &mut State) -> Result<()> {
-        cx.world.act(step, true, cx).await?;
+    async fn undo(&self, step: build::UndoEffect, cx: &Cx<World>, state: &mut State) -> Result<()> {
+        cx.world.act(&name(step), true, cx).await?;
         let mut things = cx.world.things.lock().unwrap();
-        let name = match step {
-            "make" => state.name.clone(),
-            "tune" => format!("{} tuned", state.name),
-            _ => "current".into(),
+        let thing = match step {
+            build::UndoEffect::Make => state.name.clone(),
+            build::UndoEffect::Tune => format!("{} tuned", state.name),
+            build::UndoEffect::Switch => "current".into(),
         };
-        let gone = if step == "make" && FAULT == FORGETFUL_UNDO { Some(1) } else { things.remove(&name) };
-        if step == "tune" && FAULT == FRAGILE_UNDO && gone.is_none() {
+        let gone = if step == build::UndoEffect::Make && FAULT == FORGETFUL_UNDO { Some(1) } else { things.remove(&thing) };
+        if step == build::UndoEffect::Tune && FAULT == FRAGILE_UNDO && gone.is_none() {
             return Err(Error::failed("gone".into(), "nothing to remove"));
         }
         Ok(())
     }
 
-    async fn undo_db(&self, step: &str, cx: &Cx<World>, tx: &mut Tx, state: &mut State) -> Result<()> {
-        cx.world.act(step, true, cx).await?;
-        let note = if step == "choose" { "chosen" } else { "recorded" };
+    async fn undo_db(&self, step: build::UndoDb, cx: &Cx<World>, tx: &mut Tx, state: &mut State) -> Result<()> {
+        cx.world.act(&name(step), true, cx).await?;
+        let note = if step == build::UndoDb::Choose { "chosen" } else { "recorded" };
         let query = sqlx::query("DELETE FROM toys WHERE name = $1 AND note = $2").bind(&state.name).bind(note);
         query.execute(tx).await.map_err(busy)?;
         Ok(())
@@ -206,22 +214,35 @@ fn busy(e: sqlx::Error) -> Error {
     Error::unavailable(ErrorCode::StoreBusy, e.to_string())
 }
 
+pub mod late {
+    mainstay_operations::steps! {
+        Late = db("late", "Writes what the commit refuses", no_undo("never there")),
+    }
+}
+
 /// Its `db` step writes what only the commit refuses.
 pub struct Late;
 
 impl Operation for Late {
     type World = World;
     type State = State;
+    type Steps = late::Steps;
     const KIND: &'static str = "late";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[Step::db("late", "Writes what the commit refuses", Undo::Nothing("never there"))];
 
-    async fn effect(&self, step: &str, _: &Cx<World>, _: &mut State) -> Result<()> {
-        Err(unknown_step(Self::KIND, step))
+    async fn effect(&self, step: late::Effect, _: &Cx<World>, _: &mut State) -> Result<()> {
+        match step {}
     }
-    async fn db(&self, _: &str, _: &Cx<World>, tx: &mut Tx, _: &mut State) -> Result<()> {
+    async fn db(&self, _: late::Db, _: &Cx<World>, tx: &mut Tx, _: &mut State) -> Result<()> {
         sqlx::query("INSERT INTO late (note) VALUES ('nowhere')").execute(tx).await.map_err(busy)?;
         Ok(())
+    }
+}
+
+pub mod family {
+    mainstay_operations::steps! {
+        Children = effect("children", "Builds two things", undo),
+        After = effect("after", "Looks at them", no_undo("only looks")),
     }
 }
 
@@ -231,14 +252,13 @@ pub struct Family;
 impl Operation for Family {
     type World = World;
     type State = State;
+    type Steps = family::Steps;
     const KIND: &'static str = "family";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] =
-        &[Step::effect("children", "Builds two things", Undo::With), Step::effect("after", "Looks at them", Undo::Nothing("only looks"))];
 
-    async fn effect(&self, step: &str, cx: &Cx<World>, _: &mut State) -> Result<()> {
-        let acted = cx.world.act(step, false, cx).await;
-        if step == "children" {
+    async fn effect(&self, step: family::Effect, cx: &Cx<World>, _: &mut State) -> Result<()> {
+        let acted = cx.world.act(&name(step), false, cx).await;
+        if step == family::Effect::Children {
             let (one, two) = futures::join!(cx.child("one", "draft", state("one")), cx.child("two", "draft", state("two")));
             cx.world.act("heard of them", false, cx).await?;
             cx.world.note(format!("got {}", one?["thing"]));
@@ -246,13 +266,17 @@ impl Operation for Family {
         }
         acted
     }
-    async fn db(&self, step: &str, _: &Cx<World>, _: &mut Tx, _: &mut State) -> Result<()> {
-        Err(unknown_step(Self::KIND, step))
-    }
-    async fn undo(&self, step: &str, cx: &Cx<World>, _: &mut State) -> Result<()> {
-        cx.world.act(step, true, cx).await?;
+    async fn undo(&self, step: family::UndoEffect, cx: &Cx<World>, _: &mut State) -> Result<()> {
+        cx.world.act(&name(step), true, cx).await?;
         cx.child("undo", "raze", state("")).await?;
         Ok(())
+    }
+}
+
+pub mod raze {
+    mainstay_operations::steps! {
+        Raze = effect("raze", "Takes everything down", no_undo("gone is gone")).no_return(),
+        Forget = db("forget", "Forgets everything", no_undo("gone is gone")),
     }
 }
 
@@ -262,20 +286,17 @@ pub struct Raze;
 impl Operation for Raze {
     type World = World;
     type State = State;
+    type Steps = raze::Steps;
     const KIND: &'static str = "raze";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("raze", "Takes everything down", Undo::Nothing("gone is gone")).no_return(),
-        Step::db("forget", "Forgets everything", Undo::Nothing("gone is gone")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<World>, _: &mut State) -> Result<()> {
-        cx.world.act(step, false, cx).await?;
+    async fn effect(&self, step: raze::Effect, cx: &Cx<World>, _: &mut State) -> Result<()> {
+        cx.world.act(&name(step), false, cx).await?;
         cx.world.things.lock().unwrap().clear();
         Ok(())
     }
-    async fn db(&self, step: &str, cx: &Cx<World>, tx: &mut Tx, _: &mut State) -> Result<()> {
-        cx.world.act(step, false, cx).await?;
+    async fn db(&self, step: raze::Db, cx: &Cx<World>, tx: &mut Tx, _: &mut State) -> Result<()> {
+        cx.world.act(&name(step), false, cx).await?;
         sqlx::query("DELETE FROM toys").execute(tx).await.map_err(busy)?;
         Ok(())
     }

@@ -12,7 +12,7 @@ use mainstay_model::{
     BackupId, OptionalExtension, Result,
     backup::{BackupStatus, Deleting},
 };
-use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -28,49 +28,44 @@ pub struct State {
     pub stays: Refusals,
 }
 
-pub struct DeleteBackup;
+const FORWARD: &str = "past the point of no return";
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return");
+steps! {
+    Mark = db("mark", "Mark the backup as being deleted", undo),
+    Remove = effect("remove", "Delete the backup from every storage and free the space", no_undo(FORWARD)).no_return(),
+    Forget = db("forget", "Remove the backup from the list", no_undo(FORWARD)),
+}
+
+pub struct DeleteBackup;
 
 impl Operation for DeleteBackup {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "delete_backup";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("mark", "Mark the backup as being deleted", Undo::With),
-        Step::effect("remove", "Delete the backup from every storage and free the space", FORWARD).no_return(),
-        Step::db("forget", "Remove the backup from the list", FORWARD),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "remove" => remove(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn effect(&self, Effect::Remove: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        remove(cx, s).await
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "mark" => {
+            Db::Mark => {
                 backups::unread(tx, &s.backup).await?;
                 let before = store::backups::get(tx, &s.backup).await?;
                 (s.status_before, s.deleting_before) = (before.status, before.deleting);
                 set_status(tx, s, BackupStatus::Deleting, None).await
             }
-            "forget" => {
+            Db::Forget => {
                 let Some(backup) = store::backups::get(tx, &s.backup).await.optional()? else { return Ok(()) };
                 undeletable::forget(tx, &backup, &s.stays, cx.world.now()).await
             }
-            _ => Err(unknown_step(Self::KIND, step)),
         }
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "mark" => set_status(tx, s, s.status_before, s.deleting_before.clone()).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Mark: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        set_status(tx, s, s.status_before, s.deleting_before.clone()).await
     }
 
     fn output(&self, s: &State) -> serde_json::Value {

@@ -24,7 +24,7 @@ use mainstay_model::{
     cluster::{Bin, ClusterStatus, Wanted},
     log::Archive,
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::RemoveNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -47,40 +47,41 @@ pub struct State {
     pub stays: Refusals,
 }
 
-pub struct DeleteCluster;
+const FORWARD: &str = "past the point of no return; the backups that are kept hold the data";
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return; the backups that are kept hold the data");
+steps! {
+    FinalBackup = effect("final_backup", "Disconnect all clients, then make the final backup and verify it", undo),
+    Mark = db("mark", "Mark the cluster as being deleted", undo),
+    CloseEndpoint = effect("close_endpoint", "Remove the endpoint", undo),
+    RemoveNodes = effect("remove_nodes", "Stop the nodes and delete their data", no_undo(FORWARD)).no_return(),
+    RemoveBackups = effect("remove_backups", "Delete the earlier backups", no_undo(FORWARD)),
+    Forget = db("forget", "Remove the nodes and addresses", no_undo(FORWARD)),
+}
+
+pub struct DeleteCluster;
 
 impl Operation for DeleteCluster {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "delete_cluster";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("final_backup", "Disconnect all clients, then make the final backup and verify it", Undo::With),
-        Step::db("mark", "Mark the cluster as being deleted", Undo::With),
-        Step::effect("close_endpoint", "Remove the endpoint", Undo::With),
-        Step::effect("remove_nodes", "Stop the nodes and delete their data", FORWARD).no_return(),
-        Step::effect("remove_backups", "Delete the earlier backups", FORWARD),
-        Step::db("forget", "Remove the nodes and addresses", FORWARD),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "final_backup" => {
+            Effect::FinalBackup => {
                 s.backup = Some(final_backup::make(cx, &s.cluster).await?);
                 Ok(())
             }
-            "close_endpoint" => routes::close(cx, &s.cluster).await,
-            "remove_nodes" => remove_nodes(cx, s).await,
-            "remove_backups" => remove_backups(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::CloseEndpoint => routes::close(cx, &s.cluster).await,
+            Effect::RemoveNodes => remove_nodes(cx, s).await,
+            Effect::RemoveBackups => remove_backups(cx, s).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "mark" => {
+            Db::Mark => {
                 if !s.keep_backups {
                     backups::all_unread(tx, &s.cluster).await?;
                 }
@@ -88,29 +89,22 @@ impl Operation for DeleteCluster {
                 s.wanted_before = Some(serving::set_wanted(tx, &s.cluster, Wanted::Deleted).await?);
                 serving::set_phase(tx, &s.cluster, Some((ClusterStatus::Deleting, "being deleted"))).await
             }
-            "forget" => forget(cx, tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Db::Forget => forget(cx, tx, s).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             // Where clients were disconnected for the final backup, its undo lets them in again.
-            "close_endpoint" if s.final_backup => Ok(()),
-            "close_endpoint" => reopen(cx, s).await,
-            "final_backup" => final_backup::open(cx, &s.cluster).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::CloseEndpoint if s.final_backup => Ok(()),
+            UndoEffect::CloseEndpoint => reopen(cx, s).await,
+            UndoEffect::FinalBackup => final_backup::open(cx, &s.cluster).await,
         }
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "mark" => {
-                serving::set_wanted(tx, &s.cluster, s.wanted_before.unwrap_or(Wanted::Running)).await?;
-                if s.final_backup { Ok(()) } else { serving::set_phase(tx, &s.cluster, None).await }
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Mark: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        serving::set_wanted(tx, &s.cluster, s.wanted_before.unwrap_or(Wanted::Running)).await?;
+        if s.final_backup { Ok(()) } else { serving::set_phase(tx, &s.cluster, None).await }
     }
 
     async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
@@ -121,10 +115,10 @@ impl Operation for DeleteCluster {
         Ok(())
     }
 
-    fn needs(&self, step: &str, s: &State) -> bool {
+    fn needs(&self, step: Steps, s: &State) -> bool {
         match step {
-            "final_backup" => s.final_backup,
-            "remove_backups" => !s.keep_backups,
+            Steps::FinalBackup => s.final_backup,
+            Steps::RemoveBackups => !s.keep_backups,
             _ => true,
         }
     }

@@ -16,7 +16,7 @@ use mainstay_model::{
     BackupId, ClusterId, OptionalExtension, Result, StorageId, Time,
     backup::{BackupStatus, Copy, Deleting},
 };
-use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -43,41 +43,36 @@ impl State {
     }
 }
 
-pub struct ExpireBackups;
+const FORWARD: &str = "past the point of no return";
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return");
+steps! {
+    Take = db("take", "Select the backups to delete permanently", undo),
+    Remove = effect("remove", "Delete them from every storage and free the space", no_undo(FORWARD)).no_return(),
+    Forget = db("forget", "Remove the backups from the list", no_undo(FORWARD)),
+}
+
+pub struct ExpireBackups;
 
 impl Operation for ExpireBackups {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "expire_backups";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("take", "Select the backups to delete permanently", Undo::With),
-        Step::effect("remove", "Delete them from every storage and free the space", FORWARD).no_return(),
-        Step::db("forget", "Remove the backups from the list", FORWARD),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, Effect::Remove: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        remove(cx, s).await
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "remove" => remove(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Db::Take => take(cx, tx, s).await,
+            Db::Forget => forget(cx, tx, s).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "take" => take(cx, tx, s).await,
-            "forget" => forget(cx, tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
-    }
-
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "take" => undo_take(tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Take: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        undo_take(tx, s).await
     }
 
     fn output(&self, s: &State) -> serde_json::Value {

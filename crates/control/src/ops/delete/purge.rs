@@ -16,7 +16,7 @@ use mainstay_model::{
     ClusterId, Error, ErrorCode, Result,
     cluster::{Bin, Cluster},
 };
-use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -33,45 +33,38 @@ pub struct State {
     pub stays: Refusals,
 }
 
-pub struct PurgeCluster;
+const FORWARD: &str = "past the point of no return";
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return");
+steps! {
+    Take = db("take", "Remove the cluster from the recycle bin", undo),
+    RemoveBackups = effect("remove_backups", "Delete its backups from every storage", no_undo(FORWARD)).no_return(),
+    Forget = db("forget", "Remove its backups, schedules and keys from Mainstay", no_undo(FORWARD)),
+}
+
+pub struct PurgeCluster;
 
 impl Operation for PurgeCluster {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "purge_cluster";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("take", "Remove the cluster from the recycle bin", Undo::With),
-        Step::effect("remove_backups", "Delete its backups from every storage", FORWARD).no_return(),
-        Step::db("forget", "Remove its backups, schedules and keys from Mainstay", FORWARD),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, Effect::RemoveBackups: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        snapshots::delete_repositories(cx, &s.cluster, &mut s.stays).await
+    }
+
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "remove_backups" => snapshots::delete_repositories(cx, &s.cluster, &mut s.stays).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Db::Take => take(cx, tx, s).await,
+            Db::Forget => forget(cx, tx, s).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "take" => take(cx, tx, s).await,
-            "forget" => forget(cx, tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
-    }
-
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "take" => {
-                let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-                cluster.bin.clone_from(&s.bin);
-                store::clusters::update(tx, &cluster).await
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Take: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let mut cluster = store::clusters::get(tx, &s.cluster).await?;
+        cluster.bin.clone_from(&s.bin);
+        store::clusters::update(tx, &cluster).await
     }
 
     fn output(&self, s: &State) -> serde_json::Value {

@@ -28,7 +28,7 @@ use mainstay_model::{
     cluster::{Cluster, Failover},
     node::{EngineState, Node, NodeStatus},
 };
-use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::{FenceNode, Promote as PromoteVerb, ReleaseFence, StartNode, TakeLog};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -84,62 +84,56 @@ impl State {
     }
 }
 
-pub struct ForcePromote;
+const FORWARD: &str = "past the point of no return; the old primary is let back by a resync";
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return; the old primary is let back by a resync");
+steps! {
+    Check = effect("check", "Check that the node can be promoted", no_undo("only looks")),
+    Hold = effect("hold", "Pause client connections and close open ones", undo),
+    Fence = effect("fence", "Stop the old primary and fence it", undo),
+    Measure = effect("measure", "Copy the remaining changes from the old primary and record any data loss",
+        no_undo("the old primary has it too")),
+    Promote = effect("promote", "Promote the node", no_undo(FORWARD)).no_return(),
+    Record = db("record", "Record the new primary and the fenced node", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Send clients to the new primary", no_undo(FORWARD)),
+    Follow = effect("follow", "Connect the other nodes to the new primary", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running, except fenced ones", no_undo(FORWARD)),
+    BackUp = effect("back_up", "Back up the new primary", no_undo(FORWARD)),
+}
+
+pub struct ForcePromote;
 
 impl Operation for ForcePromote {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "force_promote";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("check", "Check that the node can be promoted", Undo::Nothing("only looks")),
-        Step::effect("hold", "Pause client connections and close open ones", Undo::With),
-        Step::effect("fence", "Stop the old primary and fence it", Undo::With),
-        Step::effect(
-            "measure",
-            "Copy the remaining changes from the old primary and record any data loss",
-            Undo::Nothing("the old primary has it too"),
-        ),
-        Step::effect("promote", "Promote the node", FORWARD).no_return(),
-        Step::db("record", "Record the new primary and the fenced node", FORWARD),
-        Step::effect("open_endpoint", "Send clients to the new primary", FORWARD),
-        Step::effect("follow", "Connect the other nodes to the new primary", FORWARD),
-        Step::effect("wait_running", "Wait until all nodes are running, except fenced ones", FORWARD),
-        Step::effect("back_up", "Back up the new primary", FORWARD),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "check" => check(cx, s).await,
-            "hold" => hold(cx, s).await,
-            "fence" => fence(cx, s).await,
-            "measure" => measure(cx, s).await,
-            "promote" => promote(cx, s).await,
-            "open_endpoint" => open(cx, s).await,
-            "follow" => follow(cx, s).await,
-            "wait_running" => serving::wait_running(cx, &s.cluster).await,
-            "back_up" => {
+            Effect::Check => check(cx, s).await,
+            Effect::Hold => hold(cx, s).await,
+            Effect::Fence => fence(cx, s).await,
+            Effect::Measure => measure(cx, s).await,
+            Effect::Promote => promote(cx, s).await,
+            Effect::OpenEndpoint => open(cx, s).await,
+            Effect::Follow => follow(cx, s).await,
+            Effect::WaitRunning => serving::wait_running(cx, &s.cluster).await,
+            Effect::BackUp => {
                 s.backup = new_primary::back_up(cx, &s.cluster, "after a promotion with possible data loss", &mut s.backup_refused).await?;
                 Ok(())
             }
-            _ => Err(unknown_step(Self::KIND, step)),
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => record(cx, tx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(cx, tx, s).await
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "hold" => routes::lead_by_role(cx, &s.cluster).await,
-            "fence" => unfence(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Fence => unfence(cx, s).await,
         }
     }
 

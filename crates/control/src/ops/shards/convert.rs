@@ -20,7 +20,7 @@ use mainstay_model::{
     node::Node,
     shard::{HashSlots, Shard},
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, steps};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{CheckConversion, EnsureAccounts, PrepareConversion, StopNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -41,23 +41,21 @@ pub struct Before {
     nodes: Vec<Node>,
 }
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return; restore the backup to a new cluster to go back");
+const FORWARD: &str = "past the point of no return; restore the backup to a new cluster to go back";
 
 steps! {
-    enum Steps {
-        Check = Step::effect("check", "Check that the data can be sharded", Undo::Nothing("only looks")),
-        SafetyBackup = Step::effect("safety_backup", "Back up the cluster", Undo::Nothing("a good backup stays")),
-        Mark = Step::db("mark", "Mark the cluster as updating", Undo::With),
-        Hold = Step::effect("hold", "Pause client connections", Undo::With),
-        Prepare = Step::effect("prepare", "Prepare the data of the primary", Undo::With),
-        Stop = Step::effect("stop", "Stop the nodes", Undo::With),
-        Record = Step::db("record", "Record the first shard", Undo::With),
-        Start = Step::effect("start", "Start the primary as the first shard", Undo::With),
-        Serve = Step::effect("serve", "Resume client connections", FORWARD).no_return(),
-        Reseed = Step::effect("reseed", "Rebuild the replicas", FORWARD),
-        Finish = Step::db("finish", "Mark the cluster as running", FORWARD),
-        Reshard = Step::effect("reshard", "Add the other shards and move slots to them", FORWARD),
-    }
+    Check = effect("check", "Check that the data can be sharded", no_undo("only looks")),
+    SafetyBackup = effect("safety_backup", "Back up the cluster", no_undo("a good backup stays")),
+    Mark = db("mark", "Mark the cluster as updating", undo),
+    Hold = effect("hold", "Pause client connections", undo),
+    Prepare = effect("prepare", "Prepare the data of the primary", undo),
+    Stop = effect("stop", "Stop the nodes", undo),
+    Record = db("record", "Record the first shard", undo),
+    Start = effect("start", "Start the primary as the first shard", undo),
+    Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    Finish = db("finish", "Mark the cluster as running", no_undo(FORWARD)),
+    Reshard = effect("reshard", "Add the other shards and move slots to them", no_undo(FORWARD)),
 }
 
 pub struct ConvertToShards;
@@ -65,44 +63,43 @@ pub struct ConvertToShards;
 impl Operation for ConvertToShards {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "convert_to_shards";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = Steps::ALL;
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let id = s.reshard.cluster.clone();
         let topology = Topology::load(&cx.world, &id).await?;
-        match Steps::named(step)? {
-            Steps::Check => act(cx, CheckConversion { plan: topology.primary_plan()? }).await.map(drop),
-            Steps::SafetyBackup => reshard::safety_backup(cx, &id).await.map(|backup| s.reshard.safety = Some(backup)),
-            Steps::Hold => routes::lead(cx, &topology, &Lead::HoldAndCut).await,
-            Steps::Prepare => act(cx, PrepareConversion { plan: topology.primary_plan()? }).await.map(drop),
-            Steps::Stop => serving::stop_nodes(cx, topology.replicas_first()).await,
-            Steps::Start => {
+        match step {
+            Effect::Check => act(cx, CheckConversion { plan: topology.primary_plan()? }).await.map(drop),
+            Effect::SafetyBackup => reshard::safety_backup(cx, &id).await.map(|backup| s.reshard.safety = Some(backup)),
+            Effect::Hold => routes::lead(cx, &topology, &Lead::HoldAndCut).await,
+            Effect::Prepare => act(cx, PrepareConversion { plan: topology.primary_plan()? }).await.map(drop),
+            Effect::Stop => serving::stop_nodes(cx, topology.replicas_first()).await,
+            Effect::Start => {
                 placing::node_endpoints(cx, &id).await?;
                 tunnels::connect(&cx.world, &id).await?;
                 let topology = Topology::load(&cx.world, &id).await?;
                 sharded::form(cx, &topology, &[(topology.primary()?.id.clone(), HashSlots::all())]).await
             }
-            Steps::Serve => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
-            Steps::Reseed => {
+            Effect::Serve => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
+            Effect::Reseed => {
                 restore_in_place::reseed(cx, &topology).await?;
                 serving::wait_running(cx, &id).await?;
                 routes::lead_by_role(cx, &id).await
             }
-            Steps::Reshard => {
+            Effect::Reshard => {
                 child::<reshard::Reshard>(cx, "reshard", &s.reshard).await?;
                 lower_sizes(cx, s).await
             }
-            Steps::Mark | Steps::Record | Steps::Finish => Ok(()),
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         let id = s.reshard.cluster.clone();
-        match Steps::named(step)? {
-            Steps::Mark => serving::set_phase(tx, &id, Some((ClusterStatus::Updating, "being converted to shards"))).await,
-            Steps::Record => {
+        match step {
+            Db::Mark => serving::set_phase(tx, &id, Some((ClusterStatus::Updating, "being converted to shards"))).await,
+            Db::Record => {
                 let (mut cluster, nodes) = (store::clusters::get(tx, &id).await?, store::nodes::of_cluster(tx, &id).await?);
                 let primary = cluster.primary.clone().ok_or_else(|| Error::internal("the cluster has no primary"))?;
                 cluster.set_shards(vec![Shard { number: 1, primary, nodes: nodes.iter().map(|node| node.id.clone()).collect() }]);
@@ -111,29 +108,30 @@ impl Operation for ConvertToShards {
                     Some(Before { mode: std::mem::replace(&mut cluster.mode, Mode::Sharded), read_only: cluster.read_only.take(), nodes });
                 store::clusters::update(tx, &cluster).await
             }
-            _ => {
+            Db::Finish => {
                 placing::release(tx, &id, &[], &["ro"]).await?;
                 serving::set_phase(tx, &id, None).await
             }
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.reshard.cluster).await?;
-        match Steps::named(step)? {
-            Steps::Hold => routes::lead_by_role(cx, &s.reshard.cluster).await,
-            Steps::Prepare => act(cx, EnsureAccounts { plan: topology.primary_plan()? }).await.map(drop),
-            Steps::Stop => {
+        match step {
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.reshard.cluster).await,
+            UndoEffect::Prepare => act(cx, EnsureAccounts { plan: topology.primary_plan()? }).await.map(drop),
+            UndoEffect::Stop => {
                 tunnels::connect(&cx.world, &s.reshard.cluster).await?;
                 members::start_all(cx, &topology).await
             }
-            _ => act(cx, StopNode { node: topology.primary()?.id.clone() }).await.map(drop),
+            UndoEffect::Start => act(cx, StopNode { node: topology.primary()?.id.clone() }).await.map(drop),
         }
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        let (Steps::Record, Some(Before { mode, read_only, nodes })) = (Steps::named(step)?, s.before.clone()) else {
-            return serving::set_phase(tx, &s.reshard.cluster, None).await;
+    async fn undo_db(&self, step: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let Before { mode, read_only, nodes } = match (step, s.before.clone()) {
+            (UndoDb::Record, Some(before)) => before,
+            (UndoDb::Record, None) | (UndoDb::Mark, _) => return serving::set_phase(tx, &s.reshard.cluster, None).await,
         };
         for node in &nodes {
             store::nodes::update(tx, node).await?;

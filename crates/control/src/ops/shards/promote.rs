@@ -8,7 +8,7 @@ use crate::{
     state::{self, topology::Topology},
 };
 use mainstay_model::{ClusterId, NodeId, Result};
-use mainstay_operations::{Cx, Operation, Step, Undo, steps};
+use mainstay_operations::{Cx, Operation, steps};
 use mainstay_rpc::verbs::TakeOverShard;
 use serde::{Deserialize, Serialize};
 
@@ -20,14 +20,12 @@ pub struct State {
     pub force: bool,
 }
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return; promote the old primary to go back");
+const FORWARD: &str = "past the point of no return; promote the old primary to go back";
 
 steps! {
-    enum Steps {
-        Check = Step::effect("check", "Check that the node is healthy, connected and up to date", Undo::Nothing("only looks")),
-        Promote = Step::effect("promote", "Promote the node", FORWARD).no_return(),
-        Record = Step::effect("record", "Wait until the other nodes know it", FORWARD),
-    }
+    Check = effect("check", "Check that the node is healthy, connected and up to date", no_undo("only looks")),
+    Promote = effect("promote", "Promote the node", no_undo(FORWARD)).no_return(),
+    Record = effect("record", "Wait until the other nodes know it", no_undo(FORWARD)),
 }
 
 pub struct PromoteInShard;
@@ -35,24 +33,24 @@ pub struct PromoteInShard;
 impl Operation for PromoteInShard {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "promote_in_shard";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = Steps::ALL;
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = state::shards::load(&cx.world, &s.cluster).await?;
         let is_done = topology.is_primary(topology.node(&s.node)?);
-        match Steps::named(step)? {
-            Steps::Check | Steps::Promote if is_done => Ok(()),
-            Steps::Check => check(&cx.world, &topology, &s.node, s.force).map(drop),
-            Steps::Promote => {
+        match step {
+            Effect::Check | Effect::Promote if is_done => Ok(()),
+            Effect::Check => check(&cx.world, &topology, &s.node, s.force).map(drop),
+            Effect::Promote => {
                 if s.force {
                     // This step may run long after the check.
                     check(&cx.world, &topology, &s.node, true)?;
                 }
                 act(cx, TakeOverShard { plan: topology.plan_of(&s.node)?, force: s.force }).await.map(drop)
             }
-            Steps::Record => {
+            Effect::Record => {
                 // After a forced promotion, other shards may still be down.
                 if !s.force {
                     sharded::settled(cx, &s.cluster).await?;

@@ -26,7 +26,7 @@ use mainstay_model::{
     node::{Node, NodeStatus},
     shard::Shard,
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, steps};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{BootstrapNode, CloseSlots, EndMove, IncomingSlots, MeetNodes, MoveSlots, PrepareNode, RemoveNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -56,22 +56,20 @@ impl State {
 /// An alert that is this long gets no further reports.
 const MAX_ALERT_BYTES: usize = 2000;
 
-const LOOKS: Undo = Undo::Nothing("only looks");
-const FORWARD: Undo = Undo::Nothing("past the point of no return");
+const LOOKS: &str = "only looks";
+const FORWARD: &str = "past the point of no return";
 
 steps! {
-    enum Steps {
-        FinishMoves = Step::effect("finish_moves", "Finish moves of slots that were interrupted", Undo::Nothing("every key is in one place")),
-        Plan = Step::effect("plan", "Choose the slots to move, and check the memory of the shards", LOOKS),
-        SafetyBackup = Step::effect("safety_backup", "Back up the cluster", Undo::Nothing("a good backup stays")),
-        Reserve = Step::db("reserve", "Reserve numbers and addresses for the new nodes", Undo::Nothing("given back when the operation ends")),
-        AddNodes = Step::effect("add_nodes", "Start the new shards", Undo::With),
-        Ready = Step::db("ready", "Mark the new nodes as running", Undo::With),
-        Move = Step::effect("move", "Move slots with their keys", Undo::With),
-        Retire = Step::effect("retire", "Stop and delete the nodes of emptied shards", FORWARD).no_return(),
-        Forget = Step::db("forget", "Remove them from the cluster", FORWARD),
-        OpenEndpoint = Step::effect("open_endpoint", "Update client routing", FORWARD),
-    }
+    FinishMoves = effect("finish_moves", "Finish moves of slots that were interrupted", no_undo("every key is in one place")),
+    Plan = effect("plan", "Choose the slots to move, and check the memory of the shards", no_undo(LOOKS)),
+    SafetyBackup = effect("safety_backup", "Back up the cluster", no_undo("a good backup stays")),
+    Reserve = db("reserve", "Reserve numbers and addresses for the new nodes", no_undo("given back when the operation ends")),
+    AddNodes = effect("add_nodes", "Start the new shards", undo),
+    Ready = db("ready", "Mark the new nodes as running", undo),
+    Move = effect("move", "Move slots with their keys", undo),
+    Retire = effect("retire", "Stop and delete the nodes of emptied shards", no_undo(FORWARD)).no_return(),
+    Forget = db("forget", "Remove them from the cluster", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Update client routing", no_undo(FORWARD)),
 }
 
 pub struct Reshard;
@@ -79,39 +77,39 @@ pub struct Reshard;
 impl Operation for Reshard {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "reshard";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = Steps::ALL;
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match Steps::named(step)? {
-            Steps::FinishMoves => finish_moves(cx, &s.cluster).await,
-            Steps::Plan => {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::FinishMoves => finish_moves(cx, &s.cluster).await,
+            Effect::Plan => {
                 let states = state::shards::states(&cx.world, &sharded::settled(cx, &s.cluster).await?)?;
                 s.before = slot_map::of(&states);
                 s.wanted = slot_map::balanced(&s.before, &s.numbers);
                 slot_map::refuse_without_memory(&states, &slot_map::moves(&s.before, &s.wanted))
             }
-            Steps::SafetyBackup if s.safety.is_none() && s.before != s.wanted => {
+            Effect::SafetyBackup if s.safety.is_none() && s.before != s.wanted => {
                 s.safety = Some(safety_backup(cx, &s.cluster).await?);
                 Ok(())
             }
-            Steps::AddNodes => add_nodes(cx, s).await,
-            Steps::Move => move_to(cx, &s.cluster, &s.wanted).await,
-            Steps::Retire => remove(cx, &s.cluster, |shard| !s.numbers.contains(&shard.number)).await,
-            Steps::OpenEndpoint => {
+            Effect::AddNodes => add_nodes(cx, s).await,
+            Effect::Move => move_to(cx, &s.cluster, &s.wanted).await,
+            Effect::Retire => remove(cx, &s.cluster, |shard| !s.numbers.contains(&shard.number)).await,
+            Effect::OpenEndpoint => {
                 routes::lead_by_role(cx, &s.cluster).await?;
                 serving::wait_running(cx, &s.cluster).await
             }
-            Steps::SafetyBackup | Steps::Reserve | Steps::Ready | Steps::Forget => Ok(()),
+            Effect::SafetyBackup => Ok(()),
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match Steps::named(step)? {
-            Steps::Reserve => reserve(cx, tx, s).await,
-            Steps::Ready => set_phase(tx, s, None).await,
-            _ => {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        match step {
+            Db::Reserve => reserve(cx, tx, s).await,
+            Db::Ready => set_phase(tx, s, None).await,
+            Db::Forget => {
                 let shards = store::clusters::get(tx, &s.cluster).await?.setup.shards;
                 let emptied = shards.into_iter().filter(|shard| !s.numbers.contains(&shard.number));
                 forget(tx, &s.cluster, emptied.flat_map(|shard| shard.nodes).collect()).await
@@ -119,17 +117,19 @@ impl Operation for Reshard {
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        if matches!(Steps::named(step)?, Steps::Move) {
-            return move_to(cx, &s.cluster, &s.before).await;
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::Move => move_to(cx, &s.cluster, &s.before).await,
+            UndoEffect::AddNodes => {
+                remove(cx, &s.cluster, |shard| s.new.contains_key(&shard.number)).await?;
+                let mut topology = Topology::load(&cx.world, &s.cluster).await?;
+                topology.nodes.retain(|node| !s.is_new(&node.id));
+                routes::lead_as_wanted(cx, &topology).await
+            }
         }
-        remove(cx, &s.cluster, |shard| s.new.contains_key(&shard.number)).await?;
-        let mut topology = Topology::load(&cx.world, &s.cluster).await?;
-        topology.nodes.retain(|node| !s.is_new(&node.id));
-        routes::lead_as_wanted(cx, &topology).await
     }
 
-    async fn undo_db(&self, _step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(&self, UndoDb::Ready: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         set_phase(tx, s, Some(NodeStatus::Seeding)).await
     }
 
@@ -142,9 +142,9 @@ impl Operation for Reshard {
         forget(tx, &s.cluster, unborn.map(|node| node.id).collect()).await
     }
 
-    fn needs(&self, step: &str, s: &State) -> bool {
-        match Steps::named(step) {
-            Ok(Steps::Reserve | Steps::AddNodes | Steps::Ready) => !s.new.is_empty(),
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        match step {
+            Steps::Reserve | Steps::AddNodes | Steps::Ready => !s.new.is_empty(),
             _ => true,
         }
     }

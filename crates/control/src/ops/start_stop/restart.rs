@@ -10,7 +10,7 @@ use crate::{
     state::{probe, slots, topology::Topology, unlogged},
 };
 use mainstay_model::{ClusterId, NodeId, Result};
-use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::WaitFor;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -36,56 +36,49 @@ impl State {
     }
 }
 
-pub struct RestartCluster;
+const DONE: &str = "what was restarted runs";
 
-const DONE: Undo = Undo::Nothing("what was restarted runs");
+steps! {
+    NotePrimary = db("note_primary", "Record the primary and its successor", no_undo("only notes")),
+    Replicas = effect("replicas", "Restart the replicas one by one", no_undo(DONE)),
+    HandOver = effect("hand_over", "Promote a replica, if there is one", undo),
+    Primary = effect("primary", "Restart the old primary", no_undo(DONE)),
+}
+
+pub struct RestartCluster;
 
 impl Operation for RestartCluster {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "restart_cluster";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("note_primary", "Record the primary and its successor", Undo::Nothing("only notes")),
-        Step::effect("replicas", "Restart the replicas one by one", DONE),
-        Step::effect("hand_over", "Promote a replica, if there is one", Undo::With),
-        Step::effect("primary", "Restart the old primary", DONE),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "replicas" => replicas(cx, s).await,
-            "hand_over" => hand_over(cx, s).await,
-            "primary" => primary(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::Replicas => replicas(cx, s).await,
+            Effect::HandOver => hand_over(cx, s).await,
+            Effect::Primary => primary(cx, s).await,
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "note_primary" => {
-                let cluster = store::clusters::get(tx, &s.cluster).await?;
-                if cluster.is_sharded() {
-                    let shards = crate::state::shards::as_seen(&cx.world, cluster).setup.shards.into_iter();
-                    s.shards = shards.map(|shard| (shard.primary.clone(), shard.nodes.into_iter().find(|n| *n != shard.primary))).collect();
-                    return Ok(());
-                }
-                let nodes = store::nodes::of_cluster(tx, &s.cluster).await?;
-                let next = nodes.into_iter().filter(|n| !n.is_fenced()).map(|n| n.id).find(|n| Some(n) != cluster.primary.as_ref());
-                // Where all nodes are primaries, the others serve meanwhile as they are.
-                s.next = next.filter(|_| !cluster.is_multi_primary());
-                s.primary = cluster.primary;
-                Ok(())
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
+    async fn db(&self, Db::NotePrimary: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        let cluster = store::clusters::get(tx, &s.cluster).await?;
+        if cluster.is_sharded() {
+            let shards = crate::state::shards::as_seen(&cx.world, cluster).setup.shards.into_iter();
+            s.shards = shards.map(|shard| (shard.primary.clone(), shard.nodes.into_iter().find(|n| *n != shard.primary))).collect();
+            return Ok(());
         }
+        let nodes = store::nodes::of_cluster(tx, &s.cluster).await?;
+        let next = nodes.into_iter().filter(|n| !n.is_fenced()).map(|n| n.id).find(|n| Some(n) != cluster.primary.as_ref());
+        // Where all nodes are primaries, the others serve meanwhile as they are.
+        s.next = next.filter(|_| !cluster.is_multi_primary());
+        s.primary = cluster.primary;
+        Ok(())
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "hand_over" => hand_back(cx, s).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::HandOver: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        hand_back(cx, s).await
     }
 
     fn gives_way(&self, _: bool) -> bool {

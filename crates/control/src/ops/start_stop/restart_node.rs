@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_drivers::multi_primary::StopFor;
 use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result};
-use mainstay_operations::{Cx, Operation, Step, Undo, steps};
+use mainstay_operations::{Cx, Operation, steps};
 use mainstay_rpc::{
     Verb,
     verbs::{StopNode, TakeOwnUser, since},
@@ -25,13 +25,11 @@ pub struct State {
 }
 
 steps! {
-    enum Steps {
-        Drain = Step::effect("drain", "Stop sending clients to the node", Undo::With),
-        Stop = Step::effect("stop", "Stop the node", Undo::With),
-        Start = Step::effect("start", "Start the node", Undo::Nothing("a started node is what an undo wants")),
-        WaitRunning = Step::effect("wait_running", "Wait until all nodes are running", Undo::Nothing("only waits")),
-        OpenEndpoint = Step::effect("open_endpoint", "Send clients to the node again", Undo::Nothing("the drain's undo does it")),
-    }
+    Drain = effect("drain", "Stop sending clients to the node", undo),
+    Stop = effect("stop", "Stop the node", undo),
+    Start = effect("start", "Start the node", no_undo("a started node is what an undo wants")),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo("only waits")),
+    OpenEndpoint = effect("open_endpoint", "Send clients to the node again", no_undo("the drain's undo does it")),
 }
 
 pub struct RestartNode;
@@ -39,32 +37,31 @@ pub struct RestartNode;
 impl Operation for RestartNode {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "restart_node";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = Steps::ALL;
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match Steps::named(step)? {
-            Steps::Drain => {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            Effect::Drain => {
                 members::may_stop(cx, &s.cluster, &s.node, StopFor::Restart).await?;
                 serving::lead_past(cx, &s.cluster, &s.node).await
             }
-            Steps::Stop => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
-            Steps::Start => {
+            Effect::Stop => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
+            Effect::Start => {
                 take_own_user(cx, s).await?;
                 start(cx, s).await?;
                 check_settings(cx, s).await
             }
-            Steps::WaitRunning => serving::wait_running(cx, &s.cluster).await,
-            Steps::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::WaitRunning => serving::wait_running(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match Steps::named(step)? {
-            Steps::Drain => routes::lead_by_role(cx, &s.cluster).await,
-            Steps::Stop => start(cx, s).await,
-            Steps::Start | Steps::WaitRunning | Steps::OpenEndpoint => Ok(()),
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        match step {
+            UndoEffect::Drain => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Stop => start(cx, s).await,
         }
     }
 

@@ -15,64 +15,58 @@ use crate::{
     },
 };
 use mainstay_model::{ErrorCode, Result, cluster::Wanted};
-use mainstay_operations::{Cx, Lock, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::StartNode;
 
-pub struct StartCluster;
+const FORWARD: &str = "past the point of no return; the primary serves";
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return; the primary serves");
+steps! {
+    Want = db("want", "Record that the cluster should run", undo),
+    StartPrimary = effect("start_primary", "Start the primary", undo),
+    OpenEndpoint = effect("open_endpoint", "Open the endpoint", undo),
+    StartReplicas = effect("start_replicas", "Start the replicas", no_undo(FORWARD)).no_return(),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
+}
+
+pub struct StartCluster;
 
 impl Operation for StartCluster {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "start_cluster";
     const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
-    const STEPS: &'static [Step] = &[
-        Step::db("want", "Record that the cluster should run", Undo::With),
-        Step::effect("start_primary", "Start the primary", Undo::With),
-        Step::effect("open_endpoint", "Open the endpoint", Undo::With),
-        Step::effect("start_replicas", "Start the replicas", FORWARD).no_return(),
-        Step::effect("wait_running", "Wait until all nodes are running", FORWARD),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match step {
-            "start_primary" => start_primary(cx, &topology, s).await,
-            "open_endpoint" => routes::lead_by_role(cx, &s.cluster).await,
-            "start_replicas" => start_replicas(cx, &topology).await,
-            "wait_running" => serving::wait_running(cx, &s.cluster).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::StartPrimary => start_primary(cx, &topology, s).await,
+            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::StartReplicas => start_replicas(cx, &topology).await,
+            Effect::WaitRunning => serving::wait_running(cx, &s.cluster).await,
         }
     }
 
-    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "want" => s.set_wanted(tx, Wanted::Running).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Want: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        s.set_wanted(tx, Wanted::Running).await
     }
 
     /// A cluster that was already meant to run keeps serving with the nodes that run.
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         if s.wanted_before == Some(Wanted::Running) {
             return Ok(());
         }
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match step {
-            "start_primary" if topology.cluster.is_sharded() => serving::stop_nodes(cx, topology.replicas_first()).await,
-            "start_primary" => serving::stop_nodes(cx, topology.writable()).await,
-            "open_endpoint" => routes::lead(cx, &topology, &Lead::Closed).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::StartPrimary if topology.cluster.is_sharded() => serving::stop_nodes(cx, topology.replicas_first()).await,
+            UndoEffect::StartPrimary => serving::stop_nodes(cx, topology.writable()).await,
+            UndoEffect::OpenEndpoint => routes::lead(cx, &topology, &Lead::Closed).await,
         }
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "want" => s.reset_wanted(tx).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Want: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        s.reset_wanted(tx).await
     }
 
     fn gives_way(&self, _: bool) -> bool {

@@ -10,58 +10,52 @@ use crate::{
     },
 };
 use mainstay_model::{Result, cluster::Wanted};
-use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, Tx, steps};
+
+steps! {
+    Want = db("want", "Record that the cluster should be stopped", undo),
+    CloseEndpoint = effect("close_endpoint", "Close the endpoint", undo),
+    StopReplicas = effect("stop_replicas", "Stop the replicas", undo),
+    StopPrimary = effect("stop_primary", "Stop the primary", undo),
+}
 
 pub struct StopCluster;
 
 impl Operation for StopCluster {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "stop_cluster";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("want", "Record that the cluster should be stopped", Undo::With),
-        Step::effect("close_endpoint", "Close the endpoint", Undo::With),
-        Step::effect("stop_replicas", "Stop the replicas", Undo::With),
-        Step::effect("stop_primary", "Stop the primary", Undo::With),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match step {
-            "close_endpoint" => routes::lead(cx, &topology, &Lead::Closed).await,
-            "stop_replicas" => serving::stop_nodes(cx, topology.replicas()).await,
-            "stop_primary" => serving::stop_nodes(cx, topology.primaries()).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::CloseEndpoint => routes::lead(cx, &topology, &Lead::Closed).await,
+            Effect::StopReplicas => serving::stop_nodes(cx, topology.replicas()).await,
+            Effect::StopPrimary => serving::stop_nodes(cx, topology.primaries()).await,
         }
     }
 
-    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "want" => s.set_wanted(tx, Wanted::Stopped).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn db(&self, Db::Want: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        s.set_wanted(tx, Wanted::Stopped).await
     }
 
     /// A cluster that was stopped before stays stopped.
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         if s.wanted_before == Some(Wanted::Stopped) {
             return Ok(());
         }
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match step {
-            "close_endpoint" => routes::lead_by_role(cx, &s.cluster).await,
-            "stop_replicas" => serving::start_nodes(cx, &topology, topology.replicas()).await,
-            "stop_primary" => members::start_primary(cx, &topology).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::CloseEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::StopReplicas => serving::start_nodes(cx, &topology, topology.replicas()).await,
+            UndoEffect::StopPrimary => members::start_primary(cx, &topology).await,
         }
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "want" => s.reset_wanted(tx).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Want: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        s.reset_wanted(tx).await
     }
 
     fn gives_way(&self, _: bool) -> bool {

@@ -22,7 +22,7 @@ use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, OptionalExtension, Result, Time,
     cluster::{ClusterStatus, Release},
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{DropBeside, PlanUpgrade, StopNode, SwapBack, SwapData, UpgradeBeside};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -46,103 +46,101 @@ pub struct State {
     pub backup: Option<BackupId>,
 }
 
-pub struct UpgradeCluster;
+const FORWARD: &str = "past the point of no return; `cluster upgrade --undo` brings the old version back";
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return; `cluster upgrade --undo` brings the old version back");
+steps! {
+    Rehearse = effect("rehearse", "Rehearse the upgrade with the newest backup", no_undo("only a copy was changed")),
+    Lock = effect("lock", "Wait for other work on the cluster", no_undo("the lock ends with the operation")),
+    Check = effect("check", "Check the disk space for a copy of the data", no_undo("only looks")),
+    Mark = db("mark", "Mark the cluster as updating", undo),
+    Hold = effect("hold", "Pause client connections", undo),
+    Stop = effect("stop", "Stop the nodes", undo),
+    Upgrade = effect("upgrade", "Upgrade a copy of the data and gather statistics", undo),
+    Swap = effect("swap", "Switch to the upgraded data", undo),
+    Record = db("record", "Record the new version", undo),
+    Start = effect("start", "Start the primary with the new version", undo),
+    Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
+    DropOlder = effect("drop_older", "Delete the data that an earlier upgrade replaced", no_undo(FORWARD)),
+    Finish = db("finish", "Keep the old version's data for a while", no_undo(FORWARD)),
+    BackUp = effect("back_up", "Back up the upgraded data", no_undo(FORWARD)),
+}
+
+pub struct UpgradeCluster;
 
 impl Operation for UpgradeCluster {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "upgrade_cluster";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::effect("rehearse", "Rehearse the upgrade with the newest backup", Undo::Nothing("only a copy was changed")),
-        Step::effect("lock", "Wait for other work on the cluster", Undo::Nothing("the lock ends with the operation")),
-        Step::effect("check", "Check the disk space for a copy of the data", Undo::Nothing("only looks")),
-        Step::db("mark", "Mark the cluster as updating", Undo::With),
-        Step::effect("hold", "Pause client connections", Undo::With),
-        Step::effect("stop", "Stop the nodes", Undo::With),
-        Step::effect("upgrade", "Upgrade a copy of the data and gather statistics", Undo::With),
-        Step::effect("swap", "Switch to the upgraded data", Undo::With),
-        Step::db("record", "Record the new version", Undo::With),
-        Step::effect("start", "Start the primary with the new version", Undo::With),
-        Step::effect("serve", "Resume client connections", FORWARD).no_return(),
-        Step::effect("reseed", "Rebuild the replicas", FORWARD),
-        Step::effect("wait_running", "Wait until all nodes are running", FORWARD),
-        Step::effect("open_endpoint", "Resume read-only traffic", FORWARD),
-        Step::effect("drop_older", "Delete the data that an earlier upgrade replaced", FORWARD),
-        Step::db("finish", "Keep the old version's data for a while", FORWARD),
-        Step::effect("back_up", "Back up the upgraded data", FORWARD),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match step {
-            "rehearse" => rehearse(cx, s).await,
-            "lock" => {
+            Effect::Rehearse => rehearse(cx, s).await,
+            Effect::Lock => {
                 let _aside = cx.aside();
                 cx.lock_alone().await
             }
-            "check" => check(cx, s, &topology).await,
-            "hold" => {
+            Effect::Check => check(cx, s, &topology).await,
+            Effect::Hold => {
                 s.away_from.get_or_insert(cx.world.now());
                 routes::lead(cx, &topology, &Lead::HoldAndCut).await
             }
-            "stop" => last_wal::archive_and_stop(cx, &topology).await,
-            "upgrade" => upgrade(cx, s, &topology).await,
-            "swap" => {
+            Effect::Stop => last_wal::archive_and_stop(cx, &topology).await,
+            Effect::Upgrade => upgrade(cx, s, &topology).await,
+            Effect::Swap => {
                 let plan = plan_with(topology.plan_of(&s.node)?, &s.to);
                 act(cx, SwapData { plan, label: label("upgraded", &cx.operation), aside: label("previous", &cx.operation) }).await.map(drop)
             }
-            "start" => serving::start_restored(cx, topology.plan_of(&s.node)?).await,
-            "serve" => {
+            Effect::Start => serving::start_restored(cx, topology.plan_of(&s.node)?).await,
+            Effect::Serve => {
                 routes::lead(cx, &topology, &Lead::PrimaryOnly).await?;
                 s.away_until.get_or_insert(cx.world.now());
                 Ok(())
             }
-            "reseed" => restore_in_place::reseed(cx, &topology).await,
-            "wait_running" => serving::wait_running(cx, &s.cluster).await,
-            "open_endpoint" => routes::lead_by_role(cx, &s.cluster).await,
-            "drop_older" => drop_older(cx, &topology).await,
-            "back_up" => {
+            Effect::Reseed => restore_in_place::reseed(cx, &topology).await,
+            Effect::WaitRunning => serving::wait_running(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::DropOlder => drop_older(cx, &topology).await,
+            Effect::BackUp => {
                 let why = format!("after the upgrade to version {}", s.to.version);
                 s.backup = child_backup::of_new_data(cx, &s.cluster, why, &mut s.warnings).await;
                 Ok(())
             }
-            _ => Err(unknown_step(Self::KIND, step)),
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "mark" => serving::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence(s).as_str()))).await,
-            "record" => record(tx, &s.cluster, &s.to).await,
-            "finish" => keep(cx, tx, &s.cluster, replaced(cx, s)).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            Db::Mark => serving::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence(s).as_str()))).await,
+            Db::Record => record(tx, &s.cluster, &s.to).await,
+            Db::Finish => keep(cx, tx, &s.cluster, replaced(cx, s)).await,
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         let upgraded = label("upgraded", &cx.operation);
         match step {
-            "hold" => routes::lead_by_role(cx, &s.cluster).await,
-            "stop" => members::start_all(cx, &topology).await,
-            "upgrade" => act(cx, DropBeside { node: s.node.clone(), label: upgraded }).await.map(drop),
-            "swap" => {
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Stop => members::start_all(cx, &topology).await,
+            UndoEffect::Upgrade => act(cx, DropBeside { node: s.node.clone(), label: upgraded }).await.map(drop),
+            UndoEffect::Swap => {
                 let plan = plan_with(topology.plan_of(&s.node)?, &s.from);
                 act(cx, SwapBack { plan, label: upgraded, aside: label("previous", &cx.operation) }).await.map(drop)
             }
-            "start" => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::Start => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
         }
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(&self, step: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "mark" => serving::set_phase(tx, &s.cluster, None).await,
-            "record" => record(tx, &s.cluster, &s.from).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoDb::Mark => serving::set_phase(tx, &s.cluster, None).await,
+            UndoDb::Record => record(tx, &s.cluster, &s.from).await,
         }
     }
 
@@ -162,8 +160,8 @@ impl Operation for UpgradeCluster {
         store::clusters::update(tx, &row).await
     }
 
-    fn needs(&self, step: &str, s: &State) -> bool {
-        step != "rehearse" || s.rehearsal.is_some()
+    fn needs(&self, step: Steps, s: &State) -> bool {
+        step != Steps::Rehearse || s.rehearsal.is_some()
     }
 
     /// During an undo the old data may be in another directory, and only this operation knows which.

@@ -6,7 +6,7 @@ use crate::{
     ops::{start_stop::restart, submit::child},
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, Result, cluster::Release};
-use mainstay_operations::{Cx, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -17,45 +17,34 @@ pub struct State {
     pub to: Release,
 }
 
+steps! {
+    Record = db("record", "Record the new version", undo),
+    Restart = effect("restart", "Restart the nodes one by one", no_undo("both versions serve the same data")),
+}
+
 pub struct UpdateCluster;
 
 impl Operation for UpdateCluster {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "update_cluster";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("record", "Record the new version", Undo::With),
-        Step::effect("restart", "Restart the nodes one by one", Undo::Nothing("both versions serve the same data")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "restart" => {
-                let state = restart::State::new(&s.cluster);
-                child::<restart::RestartCluster>(cx, "restart", &state).await.map(drop)
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn effect(&self, Effect::Restart: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        let state = restart::State::new(&s.cluster);
+        child::<restart::RestartCluster>(cx, "restart", &state).await.map(drop)
     }
 
-    async fn db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => {
-                if release_of(&store::clusters::get(tx, &s.cluster).await?) != s.from {
-                    return Err(Error::conflict(ErrorCode::ClusterChanged, "the cluster was changed by another request; reload and retry"));
-                }
-                record(tx, &s.cluster, &s.to).await
-            }
-            _ => Err(unknown_step(Self::KIND, step)),
+    async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        if release_of(&store::clusters::get(tx, &s.cluster).await?) != s.from {
+            return Err(Error::conflict(ErrorCode::ClusterChanged, "the cluster was changed by another request; reload and retry"));
         }
+        record(tx, &s.cluster, &s.to).await
     }
 
-    async fn undo_db(&self, step: &str, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        match step {
-            "record" => record(tx, &s.cluster, &s.from).await,
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+        record(tx, &s.cluster, &s.from).await
     }
 
     fn gives_way(&self, _: bool) -> bool {

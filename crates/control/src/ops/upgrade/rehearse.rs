@@ -15,7 +15,7 @@ use mainstay_model::{
     cluster::{PlannedUpgrade, Release},
     schedule::Window,
 };
-use mainstay_operations::{Cx, End, Lock, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::{Drill, PrepareNode, RemoveNode, RestoreBeside, UpgradeBeside};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -47,33 +47,31 @@ impl State {
     }
 }
 
+steps! {
+    Upgrade = effect("upgrade", "Restore a backup into a temporary instance, upgrade it and check the data", undo),
+    Remove = effect("remove", "Delete the temporary instance", no_undo("there is nothing to bring back")),
+}
+
 pub struct RehearseUpgrade;
 
 impl Operation for RehearseUpgrade {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "rehearse_upgrade";
     const VERSION: i64 = 1;
     /// Nothing of the cluster is touched, so backups and promotions go on.
     const LOCK: Lock = Lock::None;
-    const STEPS: &'static [Step] = &[
-        Step::effect("upgrade", "Restore a backup into a temporary instance, upgrade it and check the data", Undo::With),
-        Step::effect("remove", "Delete the temporary instance", Undo::Nothing("there is nothing to bring back")),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            "upgrade" => upgrade(cx, s).await,
-            "remove" => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
-            _ => Err(unknown_step(Self::KIND, step)),
+            Effect::Upgrade => upgrade(cx, s).await,
+            Effect::Remove => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        match step {
-            "upgrade" => act(cx, RemoveNode { node: s.node.clone() }).await.map(drop),
-            _ => Err(unknown_step(Self::KIND, step)),
-        }
+    async fn undo(&self, UndoEffect::Upgrade: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+        act(cx, RemoveNode { node: s.node.clone() }).await.map(drop)
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {

@@ -17,7 +17,7 @@ use mainstay_model::{
     cluster::{ClusterStatus, PreviousVersion, Release},
     db_user::DbUser,
 };
-use mainstay_operations::{Cx, End, Operation, Step, Tx, Undo, unknown_step};
+use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{StopNode, SwapBack, SwapData};
 use serde::{Deserialize, Serialize};
 
@@ -37,95 +37,93 @@ pub struct State {
     pub returning: Vec<DbUser>,
 }
 
-pub struct UndoUpgrade;
+const FORWARD: &str = "past the point of no return";
 
-const FORWARD: Undo = Undo::Nothing("past the point of no return");
+steps! {
+    Mark = db("mark", "Mark the cluster as updating", undo),
+    Hold = effect("hold", "Pause client connections", undo),
+    Stop = effect("stop", "Stop the nodes", undo),
+    Swap = effect("swap", "Switch back to the old data", undo),
+    Record = db("record", "Record the old version", undo),
+    Start = effect("start", "Start the primary with the old version", undo),
+    Serve = effect("serve", "Resume client connections", no_undo(FORWARD)).no_return(),
+    Reseed = effect("reseed", "Rebuild the replicas", no_undo(FORWARD)),
+    WaitRunning = effect("wait_running", "Wait until all nodes are running", no_undo(FORWARD)),
+    OpenEndpoint = effect("open_endpoint", "Resume read-only traffic", no_undo(FORWARD)),
+    Finish = db("finish", "Keep the replaced data for a while", no_undo(FORWARD)),
+    BackUp = effect("back_up", "Back up the old version's data", no_undo(FORWARD)),
+}
+
+pub struct UndoUpgrade;
 
 impl Operation for UndoUpgrade {
     type World = App;
     type State = State;
+    type Steps = Steps;
     const KIND: &'static str = "undo_upgrade";
     const VERSION: i64 = 1;
-    const STEPS: &'static [Step] = &[
-        Step::db("mark", "Mark the cluster as updating", Undo::With),
-        Step::effect("hold", "Pause client connections", Undo::With),
-        Step::effect("stop", "Stop the nodes", Undo::With),
-        Step::effect("swap", "Switch back to the old data", Undo::With),
-        Step::db("record", "Record the old version", Undo::With),
-        Step::effect("start", "Start the primary with the old version", Undo::With),
-        Step::effect("serve", "Resume client connections", FORWARD).no_return(),
-        Step::effect("reseed", "Rebuild the replicas", FORWARD),
-        Step::effect("wait_running", "Wait until all nodes are running", FORWARD),
-        Step::effect("open_endpoint", "Resume read-only traffic", FORWARD),
-        Step::db("finish", "Keep the replaced data for a while", FORWARD),
-        Step::effect("back_up", "Back up the old version's data", FORWARD),
-    ];
 
-    async fn effect(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         let plan = topology.plan_of(&s.old.node)?;
         match step {
-            "hold" => {
+            Effect::Hold => {
                 s.away_from.get_or_insert(cx.world.now());
                 routes::lead(cx, &topology, &Lead::HoldAndCut).await
             }
-            "stop" => last_wal::archive_and_stop(cx, &topology).await,
-            "swap" => {
+            Effect::Stop => last_wal::archive_and_stop(cx, &topology).await,
+            Effect::Swap => {
                 let (plan, aside) = (plan_with(plan, &s.old.release), s.old.label.clone());
                 act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside }).await.map(drop)
             }
-            "start" => serving::start_restored(cx, plan).await,
-            "serve" => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
-            "reseed" => restore_in_place::reseed(cx, &topology).await,
-            "wait_running" => serving::wait_running(cx, &s.cluster).await,
-            "open_endpoint" => routes::lead_by_role(cx, &s.cluster).await,
-            "back_up" => {
+            Effect::Start => serving::start_restored(cx, plan).await,
+            Effect::Serve => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
+            Effect::Reseed => restore_in_place::reseed(cx, &topology).await,
+            Effect::WaitRunning => serving::wait_running(cx, &s.cluster).await,
+            Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
+            Effect::BackUp => {
                 let why = format!("after the return to version {}", s.old.release.version);
                 s.backup = child_backup::of_new_data(cx, &s.cluster, why, &mut s.warnings).await;
                 Ok(())
             }
-            _ => Err(unknown_step(Self::KIND, step)),
         }
     }
 
-    async fn db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "mark" => {
+            Db::Mark => {
                 db_users::add(&cx.world, tx, &s.cluster, &mut s.returning).await?;
                 let sentence = format!("returning to version {}; client connections are paused", s.old.release.version);
                 serving::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence.as_str()))).await
             }
-            "record" => record(tx, &s.cluster, &s.old.release).await,
-            "finish" => {
+            Db::Record => record(tx, &s.cluster, &s.old.release).await,
+            Db::Finish => {
                 let replaced = Replaced { release: &s.new, node: &s.old.node, label: label("undone", &cx.operation), since: s.away_from };
                 keep(cx, tx, &s.cluster, replaced).await
             }
-            _ => Err(unknown_step(Self::KIND, step)),
         }
     }
 
-    async fn undo(&self, step: &str, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
         match step {
-            "hold" => routes::lead_by_role(cx, &s.cluster).await,
-            "stop" => members::start_all(cx, &topology).await,
-            "swap" => {
+            UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
+            UndoEffect::Stop => members::start_all(cx, &topology).await,
+            UndoEffect::Swap => {
                 let (plan, aside) = (plan_with(topology.plan_of(&s.old.node)?, &s.new), s.old.label.clone());
                 act(cx, SwapData { plan, label: label("undone", &cx.operation), aside }).await.map(drop)
             }
-            "start" => act(cx, StopNode { node: s.old.node.clone() }).await.map(drop),
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoEffect::Start => act(cx, StopNode { node: s.old.node.clone() }).await.map(drop),
         }
     }
 
-    async fn undo_db(&self, step: &str, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(&self, step: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            "mark" => {
+            UndoDb::Mark => {
                 db_users::take_back(&cx.world, tx, &s.cluster, &s.returning).await?;
                 serving::set_phase(tx, &s.cluster, None).await
             }
-            "record" => record(tx, &s.cluster, &s.new).await,
-            _ => Err(unknown_step(Self::KIND, step)),
+            UndoDb::Record => record(tx, &s.cluster, &s.new).await,
         }
     }
 

@@ -1,0 +1,124 @@
+//! The steps of an operation as enums, so that the compiler checks that each step and each undo has its code.
+
+use crate::operation::Step;
+
+/// An enum of steps. The journal stores their names.
+pub trait StepEnum: Copy + Send + Sync + 'static {
+    const COUNT: usize;
+
+    fn parse(name: &str) -> Option<Self>;
+}
+
+/// The enum of all steps of an operation, with the subsets that the methods of [`Operation`](crate::Operation) get.
+pub trait StepTable: StepEnum {
+    const ALL: &'static [Step];
+
+    type Effect: StepEnum;
+    type Db: StepEnum;
+    type UndoEffect: StepEnum;
+    type UndoDb: StepEnum;
+}
+
+/// Declares the steps of an operation, in their order:
+///
+/// ```text
+/// steps! {
+///     Record = db("record", "Save the setting", undo),
+///     Apply = effect("apply", "Apply it to every node", no_undo("the reason")).no_return(),
+/// }
+/// ```
+///
+/// It defines the enum `Steps` with all of them, `Effect` and `Db` with those of each kind, and `UndoEffect` and `UndoDb` with
+/// those that have an undo.
+#[macro_export]
+macro_rules! steps {
+    ($($variant:ident = $kind:ident($name:tt, $title:literal, $undo:ident $(($why:expr))?) $(.$flag:ident())?,)+) => {
+        $crate::steps!(@define Steps $($variant $name)+);
+        $crate::steps!(@sort [] [] [] [] $($kind $undo $variant $name)+);
+
+        impl $crate::StepTable for Steps {
+            const ALL: &'static [$crate::Step] =
+                &[$($crate::Step::$kind($name, $title, $crate::steps!(@undo $undo $($why)?)) $(.$flag())?),+];
+
+            type Effect = Effect;
+            type Db = Db;
+            type UndoEffect = UndoEffect;
+            type UndoDb = UndoDb;
+        }
+    };
+    (@undo undo) => { $crate::Undo::With };
+    (@undo no_undo $why:expr) => { $crate::Undo::Nothing($why) };
+    // The four lists collect the variants of `Effect`, `UndoEffect`, `Db` and `UndoDb`.
+    (@sort [$($all:tt)*] [$($undone:tt)*] $db:tt $undo_db:tt effect undo $variant:ident $name:tt $($rest:tt)*) => {
+        $crate::steps!(@sort [$($all)* $variant $name] [$($undone)* $variant $name] $db $undo_db $($rest)*);
+    };
+    (@sort [$($all:tt)*] $undone:tt $db:tt $undo_db:tt effect no_undo $variant:ident $name:tt $($rest:tt)*) => {
+        $crate::steps!(@sort [$($all)* $variant $name] $undone $db $undo_db $($rest)*);
+    };
+    (@sort $effect:tt $undo_effect:tt [$($all:tt)*] [$($undone:tt)*] db undo $variant:ident $name:tt $($rest:tt)*) => {
+        $crate::steps!(@sort $effect $undo_effect [$($all)* $variant $name] [$($undone)* $variant $name] $($rest)*);
+    };
+    (@sort $effect:tt $undo_effect:tt [$($all:tt)*] $undone:tt db no_undo $variant:ident $name:tt $($rest:tt)*) => {
+        $crate::steps!(@sort $effect $undo_effect [$($all)* $variant $name] $undone $($rest)*);
+    };
+    (@sort [$($effect:tt)*] [$($undo_effect:tt)*] [$($db:tt)*] [$($undo_db:tt)*]) => {
+        $crate::steps!(@define Effect $($effect)*);
+        $crate::steps!(@define UndoEffect $($undo_effect)*);
+        $crate::steps!(@define Db $($db)*);
+        $crate::steps!(@define UndoDb $($undo_db)*);
+    };
+    (@define $subset:ident $($variant:ident $name:tt)*) => {
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum $subset { $($variant),* }
+
+        impl $crate::StepEnum for $subset {
+            const COUNT: usize = <[&str]>::len(&[$($name),*]);
+
+            fn parse(name: &str) -> Option<Self> {
+                match name {
+                    $($name => Some(Self::$variant),)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+/// The steps of an operation that runs some of its own, and then those of another operation.
+#[derive(Debug, Clone, Copy)]
+pub enum Chain<A, B> {
+    Own(A),
+    Then(B),
+}
+
+impl<A: StepEnum, B: StepEnum> StepEnum for Chain<A, B> {
+    const COUNT: usize = A::COUNT + B::COUNT;
+
+    fn parse(name: &str) -> Option<Self> {
+        A::parse(name).map(Chain::Own).or_else(|| B::parse(name).map(Chain::Then))
+    }
+}
+
+impl<A: StepTable, B: StepTable> Chain<A, B> {
+    /// The length of an array cannot depend on `A` and `B`, so the steps are followed by padding.
+    const PADDED: &'static [Step] = &concat(A::ALL, B::ALL);
+}
+
+impl<A: StepTable, B: StepTable> StepTable for Chain<A, B> {
+    const ALL: &'static [Step] = Self::PADDED.split_at(A::COUNT + B::COUNT).0;
+
+    type Effect = Chain<A::Effect, B::Effect>;
+    type Db = Chain<A::Db, B::Db>;
+    type UndoEffect = Chain<A::UndoEffect, B::UndoEffect>;
+    type UndoDb = Chain<A::UndoDb, B::UndoDb>;
+}
+
+const MAX_CHAINED: usize = 32;
+
+const fn concat(own: &[Step], then: &[Step]) -> [Step; MAX_CHAINED] {
+    let mut all = [own[0]; MAX_CHAINED];
+    let (head, tail) = all.split_at_mut(own.len());
+    head.copy_from_slice(own);
+    tail.split_at_mut(then.len()).0.copy_from_slice(then);
+    all
+}
