@@ -305,6 +305,9 @@ impl<W: Send + Sync + 'static> Registry<W> {
     pub fn kinds(&self) -> impl Iterator<Item = &'static str> + '_ {
         self.entries.keys().copied()
     }
+    pub fn version(&self, kind: &str) -> Option<i64> {
+        self.entries.get(kind).map(|o| o.version())
+    }
     pub fn steps(&self, kind: &str) -> Option<&'static [Step]> {
         self.entries.get(kind).map(|o| o.steps())
     }

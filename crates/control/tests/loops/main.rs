@@ -26,6 +26,7 @@ mod nodes;
 mod peers;
 mod proofs;
 mod rekey;
+mod released;
 mod repair;
 mod resize;
 mod restores;
