@@ -52,6 +52,7 @@ pub use host::*;
 pub use log::*;
 pub use mainstay_model::console::*;
 pub use mainstay_model::engine::EngineEntry as Engine;
+pub use mainstay_model::output;
 pub use mainstay_model::size_plan::SizePlan;
 pub use migration::*;
 pub use node::*;

@@ -38,6 +38,7 @@ pub mod name;
 pub mod node;
 pub mod node_limit;
 pub mod notice;
+pub mod output;
 pub mod pooling;
 pub mod project;
 pub mod provider;

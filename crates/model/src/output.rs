@@ -1,0 +1,158 @@
+//! The results of operations: the JSON in an operation's `output`.
+//!
+//! Results are stored, and scripts read them. A new field needs a default, because earlier releases stored results without it.
+
+use crate::{
+    BackupId, ClusterId, GroupBackupId, HostId, NodeId, ProjectId, RestoreId, StorageId, Time, node::PositionUnit, route::MovedSessions,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Declares a struct for each row. The fields after the semicolon have a default.
+macro_rules! results {
+    ($($(#[$doc:meta])* $name:ident {
+        $($(#[$attribute:meta])* $field:ident: $type:ty),*
+        $(; $($(#[$optional_attribute:meta])* $optional:ident: $optional_type:ty),*)?
+    })*) => {$(
+        $(#[$doc])*
+        #[derive(Serialize, Deserialize)]
+        pub struct $name {
+            $($(#[$attribute])* pub $field: $type,)*
+            $($(#[serde(default)] $(#[$optional_attribute])* pub $optional: $optional_type,)*)?
+        }
+    )*};
+}
+
+results! {
+    OfCluster { cluster: ClusterId }
+    OfNode { cluster: ClusterId, node: NodeId }
+    OfBackup { backup: BackupId }
+    OfGroupBackup { group_backup: GroupBackupId }
+    OfHost { host: HostId }
+    Configured { cluster: ClusterId; restart_needed: bool }
+    Resized { cluster: ClusterId; restarted: bool }
+    Reindexed { cluster: ClusterId; indexes: u64 }
+    Resynced { cluster: ClusterId; nodes: Vec<NodeId> }
+    NodeMoved { cluster: ClusterId; node: Option<NodeId> }
+    PitrSet { cluster: ClusterId; backup: Option<BackupId> }
+    ExtensionSet { cluster: ClusterId, extension: String; restart_needed: bool }
+    DatabaseSet { cluster: ClusterId, database: String; created: bool, backup: Option<BackupId> }
+    DbUserSet { cluster: ClusterId, user: String, change: DbUserChange; restart_needed: bool }
+    /// What only a planned promotion reports. `connections` is a sentence about `sessions`.
+    PlannedPromotion { ; lost_slots: Option<String>, sessions: Option<MovedSessions>, connections: Option<String> }
+    /// What only a forced promotion reports.
+    ForcedPromotion { lost: Loss; fenced: Vec<NodeId> }
+    /// `slots_moved` is absent if the cluster was converted to shards.
+    Resharded {
+        cluster: ClusterId;
+        shards: usize,
+        #[serde(skip_serializing_if = "Option::is_none")] slots_moved: Option<usize>,
+        safety_backup: Option<BackupId>
+    }
+    MinorUpgrade { cluster: ClusterId, version: String }
+    MajorUpgrade { cluster: ClusterId, version: String; away_seconds: Option<f64>, warnings: Vec<String>, backup: Option<BackupId> }
+    UpgradeRehearsal { cluster: ClusterId, version: String; pause_seconds: Option<f64>, warnings: Vec<String>, broken: Vec<String> }
+    UpgradeUndone { cluster: ClusterId, version: String; warnings: Vec<String>, backup: Option<BackupId> }
+    Migrated { cluster: ClusterId, #[serde(flatten)] summary: MigrationSummary }
+    MigrationSummary {
+        ;
+        tables: Option<u64>,
+        rows: Option<u64>,
+        paused_seconds: Option<f64>,
+        notes: Vec<String>,
+        to_allow_writes: Option<String>
+    }
+    /// `stays` lists the storages that refused a deletion, and why.
+    ClusterDeleted { cluster: ClusterId; backup: Option<BackupId>, stays: BTreeMap<StorageId, String> }
+    ClusterPurged { cluster: ClusterId; stays: BTreeMap<StorageId, String> }
+    ClusterUndeleted { restore: RestoreId, cluster: ClusterId; address: Option<String>, address_before: String }
+    BackupDeleted { backup: BackupId; stays: BTreeMap<StorageId, String> }
+    BackupsExpired { ; backups: Vec<BackupId>, copies: Vec<(BackupId, StorageId)>, stays: BTreeMap<StorageId, String> }
+    RestoreTested { backup: BackupId; seconds: Option<f64> }
+    Extracted { backup: BackupId; copied: Option<Copied> }
+    /// `emptied` is a sentence about the tables that are empty now.
+    RestoredInPlace {
+        restore: RestoreId, cluster: ClusterId;
+        away_seconds: Option<f64>,
+        safety_backup: Option<BackupId>,
+        emptied: Option<String>,
+        notes: Vec<String>
+    }
+    /// `passed_over` lists the newer, damaged backups that a recovery skipped.
+    RestoredToNew {
+        restore: RestoreId, cluster: ClusterId;
+        emptied: Option<String>,
+        notes: Vec<String>,
+        #[serde(skip_serializing_if = "Vec::is_empty")] passed_over: Vec<SkippedBackup>
+    }
+    SkippedBackup { backup: BackupId, doubt: String }
+    RestoreUndone { restore: RestoreId, cluster: ClusterId }
+    GroupRestored { group_backup: GroupBackupId; restores: Vec<RestoreId> }
+    StorageRepaired { storage: StorageId, #[serde(flatten)] summary: StorageRepair; lost: Vec<BackupId> }
+    /// `damaged_files` includes missing packs. `repaired` lists the backups whose copies are good again.
+    StorageRepair { ; damaged_files: Vec<String>, repaired: Vec<BackupId>, repaired_wal_parts: usize }
+    StorageRekeyed { storage: StorageId, before: StorageId; clusters: u64 }
+    StorageUndeleted { storage: StorageId, as_of: Time; objects: u64 }
+    RecoveryKeysSet { project: ProjectId; repositories: u64 }
+    EngineInstalled { ; builds: Vec<String>, repaired: u64 }
+    EngineRemoved { build: String }
+}
+
+/// The result of a planned or forced promotion.
+#[derive(Serialize, Deserialize)]
+pub struct Promoted {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    pub gap_seconds: Option<f64>,
+    pub backup: Option<BackupId>,
+    /// A sentence about the tables that are empty now.
+    pub emptied: Option<String>,
+    pub backup_refused: Option<String>,
+    #[serde(flatten)]
+    pub planned: Option<PlannedPromotion>,
+    #[serde(flatten)]
+    pub forced: Option<ForcedPromotion>,
+}
+
+/// A table or key that was copied out of a backup. Its rows were counted on both sides.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Copied {
+    /// Its full name in the backup.
+    pub name: String,
+    #[serde(default)]
+    pub rows: u64,
+    /// What does not fit into the cluster, such as a reference to a table that it lacks; a sentence each.
+    #[serde(default)]
+    pub left_out: Vec<String>,
+}
+
+/// What a forced promotion may lose.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Loss {
+    /// How many bytes the primary had, when it was last seen, that the node does not have now.
+    pub bytes: Option<u64>,
+    /// How long ago that was. Later writes are unknown.
+    pub seconds: Option<f64>,
+    /// The primary's position then.
+    pub primary: Option<String>,
+    /// The node's position now.
+    pub node: Option<String>,
+    /// Whether the node got the primary's remaining log. Then `bytes` is the exact loss.
+    #[serde(default)]
+    pub log_taken: bool,
+    /// Why the node had stopped applying changes. Then `bytes` is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub apply_error: Option<String>,
+    #[serde(default, skip_serializing_if = "PositionUnit::is_bytes")]
+    pub unit: PositionUnit,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DbUserChange {
+    Create,
+    Rotate,
+    Disable,
+    Enable,
+    Delete,
+}
