@@ -3,6 +3,8 @@
 //! The copy arrives under a name of its own and gets its final name in one step, so that nobody sees half of it. What
 //! it replaces is kept until the whole is certain.
 
+pub use mainstay_model::output::Copied;
+
 use crate::{Result, node::Node, progress::Progress};
 use async_trait::async_trait;
 use mainstay_model::{
@@ -25,16 +27,6 @@ pub struct Part {
     pub replace: bool,
     /// What the copy is called until it is complete: lower-case letters, digits and underscores, and known to nobody else.
     pub stage: String,
-}
-
-/// What came of a copy. Its rows were counted on both sides.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Copied {
-    /// Its full name in the backup.
-    pub name: String,
-    pub rows: u64,
-    /// What does not fit into the cluster, such as a reference to a table that it lacks; a sentence each.
-    pub left_out: Vec<String>,
 }
 
 /// What becomes of a finished copy.

@@ -147,6 +147,53 @@ pub struct Loss {
     pub unit: PositionUnit,
 }
 
+impl Loss {
+    /// After the primary's remaining log was copied, except the last `unreadable` bytes.
+    pub fn with_log(self, unreadable: u64) -> Loss {
+        Loss { bytes: Some(self.bytes.unwrap_or(0).max(unreadable)), log_taken: true, ..self }
+    }
+
+    /// The sentence after the promotion.
+    pub fn outcome(&self) -> String {
+        let last = self.seconds.map_or("after Mainstay last saw it".into(), |s| format!("in its last {:.0} seconds", s.max(1.0)));
+        match (self.bytes, self.log_taken) {
+            (Some(0), true) => "No committed data was lost".into(),
+            (Some(bytes), true) => format!("{bytes} bytes of its log could not be read and are lost"),
+            (Some(0), false) => format!("No data loss is known, but writes {last} may be missing"),
+            (Some(bytes), false) => format!("{} are lost, and more writes {last} may be missing", self.unit.amount(bytes)),
+            (None, _) => "It is unknown how much data was lost".into(),
+        }
+    }
+
+    /// The warning before the promotion.
+    pub fn sentence(&self, node: &str) -> String {
+        let position = |p: &Option<String>| p.as_deref().unwrap_or("unknown").to_string();
+        let (there, here) = (position(&self.primary), position(&self.node));
+        let since = |s: f64| format!("when it was last seen, {s:.0} seconds ago; later writes may be lost");
+        if let Some(error) = &self.apply_error {
+            return format!("the data loss is unknown: {node} is at {here}, the primary was at {there}; {}", stopped_applying(error));
+        }
+        match (self.bytes, self.seconds) {
+            (Some(0), Some(s)) => format!("the data loss is unknown: {node} has everything that the primary had ({here}) {}", since(s)),
+            (Some(bytes), Some(s)) => {
+                let amount = self.unit.amount(bytes);
+                format!("{amount} will be lost: {node} is at {here}, the primary was at {there} {}", since(s))
+            }
+            (None, Some(s)) => format!(
+                "the data loss is unknown: {node} is at {here}, the primary was at {there} {}; these positions cannot be compared",
+                since(s)
+            ),
+            (_, None) => {
+                format!("the data loss is unknown: the primary has not answered since Mainstay started; {node} is at {here}")
+            }
+        }
+    }
+}
+
+pub fn stopped_applying(error: &str) -> String {
+    format!("it has stopped applying changes ({error}), so its data may differ from the primary's")
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DbUserChange {

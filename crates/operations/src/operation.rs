@@ -133,7 +133,7 @@ pub trait Operation: Send + Sync + 'static {
     }
 
     /// What a waiting caller gets: the id of the finished object, say.
-    fn output(&self, state: &Self::State) -> serde_json::Value {
+    fn output(&self, state: &Self::State) -> impl Serialize {
         let _ = state;
         serde_json::Value::Null
     }
@@ -381,6 +381,7 @@ impl<O: Operation> Erased<O::World> for Typed<O> {
         self.0.gives_way(past_return)
     }
     fn output(&self, state: &serde_json::Value) -> Result<serde_json::Value> {
-        Ok(self.0.output(&read::<O::State>(state)?))
+        let typed = read::<O::State>(state)?;
+        write(&self.0.output(&typed))
     }
 }

@@ -11,7 +11,7 @@ use mainstay_drivers::{
     progress::Progress,
     ssh::{Joining, Remote},
 };
-use mainstay_model::{Error, ErrorCode, HostId, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin, provider::Machine};
+use mainstay_model::{Error, ErrorCode, HostId, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin, output, provider::Machine};
 use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::{InstallBuild, InstallEtcd};
 use mainstay_store as store;
@@ -123,8 +123,8 @@ impl Operation for AddHost {
         }
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "host": s.host })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfHost { host: s.host.clone() }
     }
 }
 

@@ -13,6 +13,7 @@ use mainstay_model::{
     ClusterId, Error, ErrorCode, HostId, NodeId, Result,
     cluster::{Mode, NodeSize, SocketAddress},
     node::{Node, NodeStatus},
+    output,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{PrepareNode, RemoveNode};
@@ -94,8 +95,8 @@ impl Operation for AddNode {
         }
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "node": s.node })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfNode { cluster: s.cluster.clone(), node: s.node.clone() }
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
     ops::create_cluster,
     state::{probe, topology::Topology},
 };
-use mainstay_model::{ClusterId, NodeId, Result};
+use mainstay_model::{ClusterId, NodeId, Result, output};
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{BootstrapNode, RemoveNode};
 use serde::{Deserialize, Serialize};
@@ -59,7 +59,7 @@ impl Operation for AttachCluster {
         }
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
     }
 }

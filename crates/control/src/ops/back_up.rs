@@ -23,6 +23,7 @@ use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, Result, StorageId,
     backup::{Backup, BackupKind, BackupStatus, Copy, Proof, ReadFrom},
     node::{EngineState, Position},
+    output,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{BuildOn, Cancel, Capture, CopySnapshot, GroupBarrier, LagLimits, WaitFor};
@@ -129,8 +130,8 @@ impl Operation for BackUp {
         release_schedule(cx, tx, &backup).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "backup": s.backup })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfBackup { backup: s.backup.clone() }
     }
 }
 

@@ -18,6 +18,7 @@ use mainstay_model::{
     backup::{Backup, BackupKind},
     cluster::Cluster,
     group::{GroupBackup, GroupBackupStatus, Part},
+    output,
 };
 use mainstay_operations::{Cx, End, Operation, Status, Tx, View, steps};
 use mainstay_rpc::verbs::GroupBarrier;
@@ -100,8 +101,8 @@ impl Operation for BackUpGroup {
         }
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "group_backup": s.backup })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfGroupBackup { group_backup: s.backup.clone() }
     }
 }
 

@@ -11,6 +11,7 @@ use mainstay_model::{
     alert::{AlertKind, Condition},
     cluster::{Cluster, Setup},
     engine::RefusedTuning,
+    output,
 };
 use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::ConfigureNode;
@@ -94,8 +95,8 @@ impl Operation for Configure {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "restart_needed": s.restart_needed })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::Configured { cluster: s.cluster.clone(), restart_needed: s.restart_needed }
     }
 }
 

@@ -17,6 +17,7 @@ use mainstay_drivers::storage::{RepositoryRef, Stored};
 use mainstay_model::{
     BackupId, Error, ErrorCode, Kind, Result, StorageId,
     backup::{Backup, BackupStatus, Copy},
+    output,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{Cancel, CopySnapshot, DeleteSnapshots, Deleted, VerifySnapshot};
@@ -80,8 +81,8 @@ impl Operation for CopyBackup {
         backups::update(tx, &backup).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "backup": s.backup })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfBackup { backup: s.backup.clone() }
     }
 }
 

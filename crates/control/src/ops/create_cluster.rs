@@ -14,7 +14,7 @@ use crate::{
     plan::slot_map,
     state::{hosts, probe, routes, topology::Topology, tunnels},
 };
-use mainstay_model::{ClusterId, NodeId, Result};
+use mainstay_model::{ClusterId, NodeId, Result, output};
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{BootstrapNode, PrepareNode, RemoveNode};
 use mainstay_store as store;
@@ -80,8 +80,8 @@ impl Operation for CreateCluster {
         }
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
     }
 }
 

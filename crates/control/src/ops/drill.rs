@@ -17,6 +17,7 @@ use mainstay_model::{
     assertion::{self, Assertion},
     backup::{Backup, BackupStatus, Check, Drill as Outcome, PLAUSIBLE, Proof},
     drill::{DrillRecord, DrillResult},
+    output,
     shard::ShardFacts,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
@@ -88,8 +89,8 @@ impl Operation for Drill {
         blame_damaged_copy(tx, backup).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "backup": s.backup, "seconds": s.seconds })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::RestoreTested { backup: s.backup.clone(), seconds: s.seconds }
     }
 }
 

@@ -11,7 +11,7 @@ use mainstay_drivers::{
     engine::NodePlan,
     extract::{Copied, Part, Placing},
 };
-use mainstay_model::{BackupId, ClusterId, HostId, NodeId, Result, StorageId, Time};
+use mainstay_model::{BackupId, ClusterId, HostId, NodeId, Result, StorageId, Time, output};
 use mainstay_operations::{Cx, Lock, Operation, steps};
 use mainstay_rpc::verbs::{CopyPart, PlacePart, PrepareNode, RemoveNode, RestoreBeside};
 use serde::{Deserialize, Serialize};
@@ -72,8 +72,8 @@ impl Operation for Extract {
         }
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "backup": s.backup, "copied": s.copied })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::Extracted { backup: s.backup.clone(), copied: s.copied.clone() }
     }
 }
 

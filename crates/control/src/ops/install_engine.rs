@@ -1,7 +1,7 @@
 //! Install builds of engines: on the first host, which downloads them, and then on other hosts.
 
 use crate::{App, app::act_on};
-use mainstay_model::{HostId, Result};
+use mainstay_model::{HostId, Result, output};
 use mainstay_operations::{Cx, Lock, Operation, steps};
 use mainstay_rpc::verbs::InstallBuild;
 use serde::{Deserialize, Serialize};
@@ -55,8 +55,8 @@ impl Operation for InstallEngine {
         step != Steps::Copy || !s.hosts.is_empty()
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "builds": s.builds, "repaired": s.repaired })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::EngineInstalled { builds: s.builds.clone(), repaired: s.repaired }
     }
 }
 

@@ -22,6 +22,7 @@ use mainstay_model::{
     ClusterId, Error, ErrorCode, Kind, OperationId, Result, Secret, Time,
     cluster::ClusterStatus,
     migration::{Cutover, cutover_failed},
+    output,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{
@@ -234,16 +235,16 @@ impl Operation for Migrate {
         store::secrets::delete(tx, s.cluster.as_str(), PASSWORD).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        let paused = s.open_since.zip(s.read_only_since).map(|(until, from)| until.seconds_since(from));
-        serde_json::json!({
-            "cluster": s.cluster,
-            "tables": s.tables,
-            "rows": s.rows,
-            "paused_seconds": paused,
-            "notes": s.notes,
-            "to_allow_writes": s.to_allow_writes,
-        })
+    fn output(&self, s: &State) -> impl Serialize {
+        let paused_seconds = s.open_since.zip(s.read_only_since).map(|(until, from)| until.seconds_since(from));
+        let summary = output::MigrationSummary {
+            tables: s.tables,
+            rows: s.rows,
+            paused_seconds,
+            notes: s.notes.clone(),
+            to_allow_writes: s.to_allow_writes.clone(),
+        };
+        output::Migrated { cluster: s.cluster.clone(), summary }
     }
 }
 

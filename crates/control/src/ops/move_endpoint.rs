@@ -9,6 +9,7 @@ use crate::{
 use mainstay_model::{
     ClusterId, Error, Result,
     cluster::{Cluster, SocketAddress},
+    output,
 };
 use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_store as store;
@@ -91,7 +92,7 @@ impl Operation for MoveEndpoint {
         store::clusters::update(tx, &cluster).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
     }
 }

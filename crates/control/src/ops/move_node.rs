@@ -14,7 +14,7 @@ use crate::{
     state::{members, shards, topology::Topology},
 };
 use mainstay_drivers::engine::Upstream;
-use mainstay_model::{ClusterId, HostId, NodeId, Result, cluster::Mode};
+use mainstay_model::{ClusterId, HostId, NodeId, Result, cluster::Mode, output};
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -105,8 +105,8 @@ impl Operation for MoveNode {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "node": s.moves.first().map(|m| &m.new) })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::NodeMoved { cluster: s.cluster.clone(), node: s.moves.first().map(|m| m.new.clone()) }
     }
 }
 

@@ -100,7 +100,7 @@ impl<O: Placed> Operation for OnMachines<O> {
         self.0.finished(end, cx, tx, &mut s.then).await
     }
 
-    fn output(&self, s: &Self::State) -> serde_json::Value {
+    fn output(&self, s: &Self::State) -> impl Serialize {
         self.0.output(&s.then)
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     state::{backups, topology::Topology, wal_archive},
 };
 use mainstay_drivers::engine::NodePlan;
-use mainstay_model::{BackupId, ClusterId, Error, NodeId, OperationId, Result, StorageId, Time};
+use mainstay_model::{BackupId, ClusterId, Error, NodeId, OperationId, Result, StorageId, Time, output};
 use mainstay_operations::{Cx, Lock, Operation, steps};
 use mainstay_rpc::verbs::{KeepOpen, PrepareNode, RemoveNode, RestoreBeside};
 use serde::{Deserialize, Serialize};
@@ -58,8 +58,8 @@ impl Operation for OpenBackup {
         remove(cx).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "backup": s.backup })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfBackup { backup: s.backup.clone() }
     }
 }
 

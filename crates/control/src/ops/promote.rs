@@ -24,6 +24,7 @@ use crate::{
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, HostId, NodeId, Result, Time,
     node::{EngineState, Node, Position},
+    output,
     route::MovedSessions,
 };
 use mainstay_operations::{Cx, Operation, Tx, steps};
@@ -137,13 +138,18 @@ impl Operation for Promote {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        let gap = new_primary::gap_seconds(s.held_at, s.opened_at);
-        serde_json::json!({
-            "cluster": s.cluster, "node": s.node, "gap_seconds": gap, "backup": s.backup, "emptied": s.emptied,
-            "backup_refused": s.backup_refused,
-            "lost_slots": s.lost_slots, "sessions": s.sessions, "connections": s.sessions.as_ref().map(MovedSessions::sentence),
-        })
+    fn output(&self, s: &State) -> impl Serialize {
+        let connections = s.sessions.as_ref().map(MovedSessions::sentence);
+        output::Promoted {
+            cluster: s.cluster.clone(),
+            node: s.node.clone(),
+            gap_seconds: new_primary::gap_seconds(s.held_at, s.opened_at),
+            backup: s.backup.clone(),
+            emptied: s.emptied.clone(),
+            backup_refused: s.backup_refused.clone(),
+            planned: Some(output::PlannedPromotion { lost_slots: s.lost_slots.clone(), sessions: s.sessions.clone(), connections }),
+            forced: None,
+        }
     }
 }
 

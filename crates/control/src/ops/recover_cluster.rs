@@ -23,6 +23,7 @@ use mainstay_model::{
     ClusterId, ClusterName, Error, OptionalExtension, ProjectId, Result, StorageId,
     backup::{BackupKind, Check, Proof},
     cluster::Cluster,
+    output,
 };
 use mainstay_operations::{Chain, Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::AdoptRepository;
@@ -81,15 +82,11 @@ impl Operation for RecoverCluster {
         RestoreNew.finished(end, cx, tx, &mut s.new).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        let mut output = RestoreNew.output(&s.new);
+    fn output(&self, s: &State) -> impl Serialize {
         let newest_first = s.found.iter().filter(|_| !s.exactly).flat_map(|f| f.backups.iter().rev());
         let newer = newest_first.take_while(|b| b.backup != s.new.backup);
-        let told: Vec<_> = newer.filter_map(|b| Some(serde_json::json!({ "backup": b.backup, "doubt": b.error.as_ref()? }))).collect();
-        if !told.is_empty() {
-            output["passed_over"] = told.into();
-        }
-        output
+        let skipped = newer.filter_map(|b| Some(output::SkippedBackup { backup: b.backup.clone(), doubt: b.error.clone()? }));
+        output::RestoredToNew { passed_over: skipped.collect(), ..s.new.output() }
     }
 }
 

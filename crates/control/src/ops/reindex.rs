@@ -5,7 +5,7 @@ use crate::{
     app::act,
     state::{probe, topology::Topology},
 };
-use mainstay_model::{ClusterId, Result};
+use mainstay_model::{ClusterId, Result, output};
 use mainstay_operations::{Cx, Operation, steps};
 use mainstay_rpc::verbs;
 use serde::{Deserialize, Serialize};
@@ -36,7 +36,7 @@ impl Operation for Reindex {
         probe::look(&cx.world, &topology).await.map(drop)
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "indexes": s.indexes })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::Reindexed { cluster: s.cluster.clone(), indexes: s.indexes }
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     app::act,
     state::storages::{self, EDITION, SECRET},
 };
-use mainstay_model::{Error, ErrorCode, Name, Result, StorageId, backup::Check, schedule::Owner};
+use mainstay_model::{Error, ErrorCode, Name, Result, StorageId, backup::Check, output, schedule::Owner};
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::CheckStorage;
 use mainstay_store as store;
@@ -56,8 +56,8 @@ impl Operation for RekeyStorage {
         Ok(())
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "storage": s.new, "before": s.old, "clusters": s.clusters })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::StorageRekeyed { storage: s.new.clone(), before: s.old.clone(), clusters: s.clusters }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Remove a build of an engine from hosts. The first host comes last, as the others could get the build back from it.
 
 use crate::{App, app::act_on};
-use mainstay_model::{HostId, Result};
+use mainstay_model::{HostId, Result, output};
 use mainstay_operations::{Cx, Lock, Operation, steps};
 use mainstay_rpc::verbs::RemoveBuild;
 use serde::{Deserialize, Serialize};
@@ -37,7 +37,7 @@ impl Operation for RemoveEngine {
         Ok(())
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "build": s.build })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::EngineRemoved { build: s.build.clone() }
     }
 }

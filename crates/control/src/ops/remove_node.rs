@@ -10,6 +10,7 @@ use mainstay_drivers::{engine::Upstream, multi_primary::StopFor};
 use mainstay_model::{
     ClusterId, NodeId, Result,
     cluster::{Cluster, Wanted},
+    output,
 };
 use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::RemoveNode as RemoveVerb;
@@ -74,8 +75,8 @@ impl Operation for RemoveNode {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "node": s.node })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfNode { cluster: s.cluster.clone(), node: s.node.clone() }
     }
 }
 

@@ -22,6 +22,7 @@ use mainstay_model::{
     backup::{BackupStatus, Copy},
     cluster::Cluster,
     log::Part,
+    output,
     text::count,
 };
 use mainstay_operations::{Cx, Filter, Operation, Status, View, steps};
@@ -90,10 +91,12 @@ impl Operation for RepairStorage {
         }
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        let lost: Vec<&BackupId> = s.lost.iter().map(|(id, _)| id).collect();
-        let (parts, repaired): (Vec<_>, Vec<_>) = s.damaged.iter().filter(|id| !lost.contains(id)).partition(|id| s.parts.contains(*id));
-        serde_json::json!({ "storage": s.storage, "damaged_files": s.files, "repaired": repaired, "repaired_wal_parts": parts.len(), "lost": lost })
+    fn output(&self, s: &State) -> impl Serialize {
+        let lost: Vec<BackupId> = s.lost.iter().map(|(id, _)| id.clone()).collect();
+        let (parts, repaired): (Vec<_>, Vec<_>) =
+            s.damaged.iter().filter(|id| !lost.contains(id)).cloned().partition(|id| s.parts.contains(id));
+        let summary = output::StorageRepair { damaged_files: s.files.iter().cloned().collect(), repaired, repaired_wal_parts: parts.len() };
+        output::StorageRepaired { storage: s.storage.clone(), summary, lost }
     }
 }
 

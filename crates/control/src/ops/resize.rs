@@ -11,8 +11,9 @@ use crate::{
 };
 use mainstay_drivers::runtime::Limits;
 use mainstay_model::{
-    ClusterId, NodeId, Result,
+    ClusterId, Error, NodeId, Result,
     cluster::{Maintenance, NodeSize, Setup},
+    output,
     size_plan::SizePlan,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
@@ -117,8 +118,8 @@ impl Operation for Resize {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "restarted": s.restart_needed })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::Resized { cluster: s.cluster.clone(), restarted: s.restart_needed }
     }
 }
 
@@ -130,7 +131,8 @@ pub(crate) async fn change(tx: &mut Tx, cluster: &ClusterId, change: impl FnOnce
 
 /// Returns whether a node needs a restart.
 async fn configure(cx: &Cx<App>, key: &str, state: &configure::State) -> Result<bool> {
-    Ok(child::<configure::Configure>(cx, key, state).await?["restart_needed"] == true)
+    let done = child::<configure::Configure>(cx, key, state).await?;
+    Ok(serde_json::from_value::<output::Configured>(done).map_err(Error::internal)?.restart_needed)
 }
 
 /// Without a promotion, and only the nodes that run with the new settings.

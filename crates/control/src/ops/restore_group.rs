@@ -9,7 +9,7 @@ use crate::{
     ops::together::{self, GATHER, MEET},
 };
 use futures::future::try_join_all;
-use mainstay_model::{Error, ErrorCode, GroupBackupId, OperationId, RestoreId, Result};
+use mainstay_model::{Error, ErrorCode, GroupBackupId, OperationId, RestoreId, Result, output};
 use mainstay_operations::{Cx, End, Operation, Status, Tx, steps};
 use serde::{Deserialize, Serialize};
 
@@ -80,8 +80,8 @@ impl Operation for RestoreGroup {
         }
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "group_backup": s.backup, "restores": s.restores.iter().map(|r| &r.restore).collect::<Vec<_>>() })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::GroupRestored { group_backup: s.backup.clone(), restores: s.restores.iter().map(|r| r.restore.clone()).collect() }
     }
 }
 

@@ -29,6 +29,7 @@ use mainstay_model::{
     cluster::{Cluster, ClusterStatus, Release, Wanted},
     db_user::DbUser,
     node::Node,
+    output,
     restore::Restore,
     shard::{HashSlots, Shard},
 };
@@ -230,12 +231,16 @@ impl Operation for RestoreInPlace {
         past_return
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        let away = s.away_until.zip(s.away_from).map(|(u, f)| u.seconds_since(f));
-        serde_json::json!({
-            "restore": s.restore, "cluster": s.cluster, "away_seconds": away, "safety_backup": s.safety, "emptied": s.emptied,
-            "notes": s.notes,
-        })
+    fn output(&self, s: &State) -> impl Serialize {
+        let away_seconds = s.away_until.zip(s.away_from).map(|(u, f)| u.seconds_since(f));
+        output::RestoredInPlace {
+            restore: s.restore.clone(),
+            cluster: s.cluster.clone(),
+            away_seconds,
+            safety_backup: s.safety.clone(),
+            emptied: s.emptied.clone(),
+            notes: s.notes.clone(),
+        }
     }
 }
 

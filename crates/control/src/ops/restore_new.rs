@@ -17,6 +17,7 @@ use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     BackupId, ClusterId, NodeId, RestoreId, Result, StorageId, Time,
     backup::{Backup, COLLATIONS, Check},
+    output,
     restore::RestoreStatus,
     shard::HashSlots,
 };
@@ -122,8 +123,8 @@ impl Operation for RestoreNew {
         step != Steps::Meet || s.group.is_some()
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "restore": s.restore, "cluster": s.create.cluster, "emptied": s.emptied, "notes": s.notes })
+    fn output(&self, s: &State) -> impl Serialize {
+        s.output()
     }
 }
 
@@ -166,6 +167,16 @@ impl State {
             accepted: None,
             notes: vec![],
             shards: vec![],
+        }
+    }
+
+    pub(crate) fn output(&self) -> output::RestoredToNew {
+        output::RestoredToNew {
+            restore: self.restore.clone(),
+            cluster: self.create.cluster.clone(),
+            emptied: self.emptied.clone(),
+            notes: self.notes.clone(),
+            passed_over: vec![],
         }
     }
 

@@ -4,7 +4,7 @@ use crate::{
     App,
     ops::{resync_node, submit::child},
 };
-use mainstay_model::{ClusterId, NodeId, Result};
+use mainstay_model::{ClusterId, NodeId, Result, output};
 use mainstay_operations::{Cx, Operation, steps};
 use serde::{Deserialize, Serialize};
 
@@ -35,8 +35,8 @@ impl Operation for Resync {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "nodes": s.nodes })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::Resynced { cluster: s.cluster.clone(), nodes: s.nodes.clone() }
     }
 }
 

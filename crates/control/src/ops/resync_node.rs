@@ -15,6 +15,7 @@ use mainstay_drivers::multi_primary::StopFor;
 use mainstay_model::{
     ClusterId, NodeId, Result,
     node::{Node, NodeStatus},
+    output,
 };
 use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::{DropBeside, ReclaimNode, StartNode, StopNode, SwapBack, SwapData};
@@ -107,8 +108,8 @@ impl Operation for ResyncNode {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "node": s.node })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfNode { cluster: s.cluster.clone(), node: s.node.clone() }
     }
 }
 

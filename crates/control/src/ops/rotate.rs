@@ -5,7 +5,7 @@ use crate::{
     app::{self, act},
     state::topology::Topology,
 };
-use mainstay_model::{ClusterId, Error, Result, Secret, credentials::Accounts};
+use mainstay_model::{ClusterId, Error, Result, Secret, credentials::Accounts, output};
 use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::EnsureAccounts;
 use mainstay_store as store;
@@ -72,8 +72,8 @@ impl Operation for Rotate {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
     }
 }
 

@@ -4,7 +4,7 @@ use crate::{
     App,
     state::{routes, topology},
 };
-use mainstay_model::{AllowEntry, ClusterId, Result};
+use mainstay_model::{AllowEntry, ClusterId, Result, output};
 use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -53,8 +53,8 @@ impl Operation for SetAllowList {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
     }
 }
 

@@ -5,6 +5,7 @@ use mainstay_model::{
     BackupId, ClusterId, Result,
     backup::{BackupKind, ReadFrom},
     error::shown,
+    output,
 };
 use mainstay_operations::{Cx, Operation, steps};
 use mainstay_rpc::verbs;
@@ -62,7 +63,7 @@ impl Operation for SetDatabase {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "database": s.name, "created": s.wanted, "backup": s.backup })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::DatabaseSet { cluster: s.cluster.clone(), database: s.name.clone(), created: s.wanted, backup: s.backup.clone() }
     }
 }

@@ -1,5 +1,7 @@
 //! Create, change or delete a database user. A user is disabled before it is deleted.
 
+pub use mainstay_model::output::DbUserChange as Change;
+
 use crate::{
     App,
     app::{self, act},
@@ -9,22 +11,13 @@ use crate::{
 use mainstay_model::{
     ClusterId, Error, Result, Secret,
     db_user::{Account, DbUser},
+    output,
 };
 use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::{ApplyUser, EnforceUser};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Change {
-    Create,
-    Rotate,
-    Disable,
-    Enable,
-    Delete,
-}
 
 /// Without passwords, as the journal must not contain secrets.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -119,9 +112,9 @@ impl Operation for SetDbUser {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
+    fn output(&self, s: &State) -> impl Serialize {
         let restart_needed = s.configure.as_ref().is_some_and(|state| state.restart_needed);
-        serde_json::json!({ "cluster": s.cluster, "user": s.user.name, "change": s.change, "restart_needed": restart_needed })
+        output::DbUserSet { cluster: s.cluster.clone(), user: s.user.name.clone(), change: s.change, restart_needed }
     }
 }
 

@@ -2,7 +2,7 @@
 //! a restart.
 
 use crate::{App, app::act, ops::configure, state::topology::Topology};
-use mainstay_model::{ClusterId, Error, Result, engine::PRELOAD};
+use mainstay_model::{ClusterId, Error, Result, engine::PRELOAD, output};
 use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::{ListExtensions, SetExtension as Set};
 use mainstay_store as store;
@@ -66,8 +66,8 @@ impl Operation for SetExtension {
         store::clusters::update(tx, &cluster).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "extension": s.name, "restart_needed": s.before.is_some() })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::ExtensionSet { cluster: s.cluster.clone(), extension: s.name.clone(), restart_needed: s.before.is_some() }
     }
 }
 

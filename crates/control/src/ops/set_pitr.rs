@@ -10,6 +10,7 @@ use mainstay_model::{
     BackupId, ClusterId, Result,
     backup::{BackupKind, ReadFrom},
     log::{Archive, Keeping},
+    output,
 };
 use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_store as store;
@@ -67,8 +68,8 @@ impl Operation for SetLog {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "backup": s.base })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::PitrSet { cluster: s.cluster.clone(), backup: s.base.clone() }
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
     state::{pooling, routes, topology::Topology},
 };
 use mainstay_model::{
-    ClusterId, Result,
+    ClusterId, Result, output,
     pooling::{PoolMode, Pooling},
 };
 use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
@@ -62,8 +62,8 @@ impl Operation for SetPooling {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
     }
 }
 

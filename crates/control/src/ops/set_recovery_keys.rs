@@ -9,7 +9,7 @@ use crate::{
     state::{recovery_keys, repositories, self_backup},
 };
 use mainstay_drivers::storage::{RepositoryKeys, RepositoryRef};
-use mainstay_model::{Error, Kind, ProjectId, Result, backup::Backup};
+use mainstay_model::{Error, Kind, ProjectId, Result, backup::Backup, output};
 use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::EnsureKeys;
 use mainstay_store::{self as store, Paging, backups::BackupFilter};
@@ -46,8 +46,8 @@ impl Operation for SetRecoveryKeys {
         recovery_keys::note_applied(tx, &s.project, &s.mark, cx.world.now()).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "project": s.project, "repositories": s.repositories })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::RecoveryKeysSet { project: s.project.clone(), repositories: s.repositories }
     }
 }
 

@@ -9,7 +9,7 @@ use crate::{
     ops::{create_cluster, placing, restore_new},
     state::routes,
 };
-use mainstay_model::{ClusterId, NodeId, Result, Time, cluster::Cluster};
+use mainstay_model::{ClusterId, NodeId, Result, Time, cluster::Cluster, output};
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -89,12 +89,11 @@ impl Operation for UndeleteCluster {
         }
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        let address = s.restore.create.placing.read_write.as_ref().map(ToString::to_string);
-        serde_json::json!({
-            "restore": s.restore.restore, "cluster": s.restore.create.cluster,
-            "address": address, "address_before": s.was.read_write.to_string(),
-        })
+    fn output(&self, s: &State) -> impl Serialize {
+        let restore_new::State { restore, create, .. } = &s.restore;
+        let address = create.placing.read_write.as_ref().map(ToString::to_string);
+        let address_before = s.was.read_write.to_string();
+        output::ClusterUndeleted { restore: restore.clone(), cluster: create.cluster.clone(), address, address_before }
     }
 }
 

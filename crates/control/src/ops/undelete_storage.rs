@@ -3,7 +3,7 @@
 
 use crate::{App, app::act, plan::storage, state::storages};
 use mainstay_drivers::versions::Undeleted;
-use mainstay_model::{Error, ErrorCode, Result, StorageId, Time};
+use mainstay_model::{Error, ErrorCode, Result, StorageId, Time, output};
 use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::UndeleteObjects;
 use mainstay_store::{self as store, storages::StorageRow};
@@ -38,8 +38,8 @@ impl Operation for UndeleteStorage {
         reopen(tx, s).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "storage": s.storage, "as_of": s.as_of, "objects": s.done.objects })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::StorageUndeleted { storage: s.storage.clone(), as_of: s.as_of, objects: s.done.objects }
     }
 }
 

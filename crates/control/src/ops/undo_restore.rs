@@ -13,7 +13,7 @@ use crate::{
     },
 };
 use mainstay_drivers::engine::NodePlan;
-use mainstay_model::{ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, db_user::DbUser, restore::RestoreStatus};
+use mainstay_model::{ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, db_user::DbUser, output, restore::RestoreStatus};
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{EnsureAccounts, SwapBack, SwapData};
 use mainstay_store as store;
@@ -149,7 +149,7 @@ impl Operation for UndoRestore {
         past_return
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "restore": s.restore, "cluster": s.cluster })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::RestoreUndone { restore: s.restore.clone(), cluster: s.cluster.clone() }
     }
 }

@@ -16,6 +16,7 @@ use crate::{
 use mainstay_model::{
     BackupId, Error, ErrorCode, Kind, Result, StorageId, Time,
     backup::{Backup, BackupStatus, Check, Copy, Proof},
+    output,
     reading::Reading,
 };
 use mainstay_operations::{Cx, Operation, Tx, steps};
@@ -78,8 +79,8 @@ impl Operation for Verify {
         record(tx, s).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "backup": s.backup })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfBackup { backup: s.backup.clone() }
     }
 }
 

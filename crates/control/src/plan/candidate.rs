@@ -1,11 +1,12 @@
 //! Decides whether a node can be promoted, and whether a backup can read from it.
 
+pub use mainstay_model::output::{Loss, stopped_applying};
+
 use crate::plan::status::STALE_SECONDS;
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result, Time,
-    node::{EngineState, Node, NodeRole, Observed, Position, PositionUnit},
+    node::{EngineState, Node, NodeRole, Observed, Position},
 };
-use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
 /// What to do if data may be lost.
@@ -65,27 +66,6 @@ pub fn may_promote(name: &str, candidate: &Observed, primary: &Observed, max_lag
     }
 }
 
-/// What a forced promotion may lose.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Loss {
-    /// How many bytes the primary had, when it was last seen, that the node does not have now.
-    pub bytes: Option<u64>,
-    /// How long ago that was. Later writes are unknown.
-    pub seconds: Option<f64>,
-    /// The primary's position then.
-    pub primary: Option<String>,
-    /// The node's position now.
-    pub node: Option<String>,
-    /// Whether the node got the primary's remaining log. Then `bytes` is the exact loss.
-    #[serde(default)]
-    pub log_taken: bool,
-    /// Why the node had stopped applying changes. Then `bytes` is unknown.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub apply_error: Option<String>,
-    #[serde(default, skip_serializing_if = "PositionUnit::is_bytes")]
-    pub unit: PositionUnit,
-}
-
 /// The primary's position when it was last known, and when that was.
 pub type LastKnown = (Position, Time);
 
@@ -117,10 +97,6 @@ pub fn may_force(node: &Node, candidate: &Observed, primary: Option<&LastKnown>,
         unit: here.map(|here| here.unit).unwrap_or_default(),
         apply_error: candidate.apply_error.clone(),
     })
-}
-
-pub fn stopped_applying(error: &str) -> String {
-    format!("it has stopped applying changes ({error}), so its data may differ from the primary's")
 }
 
 /// Of the replicas that answer, the one with the most of the primary's data. One that has stopped applying comes last.
@@ -157,49 +133,6 @@ fn behind(node: &Observed, other: &Observed) -> Option<u64> {
     node.position.as_ref()?.behind(other.position.as_ref()?)
 }
 
-impl Loss {
-    /// After the primary's remaining log was copied, except the last `unreadable` bytes.
-    pub fn with_log(self, unreadable: u64) -> Loss {
-        Loss { bytes: Some(self.bytes.unwrap_or(0).max(unreadable)), log_taken: true, ..self }
-    }
-
-    /// The sentence after the promotion.
-    pub fn outcome(&self) -> String {
-        let last = self.seconds.map_or("after Mainstay last saw it".into(), |s| format!("in its last {:.0} seconds", s.max(1.0)));
-        match (self.bytes, self.log_taken) {
-            (Some(0), true) => "No committed data was lost".into(),
-            (Some(bytes), true) => format!("{bytes} bytes of its log could not be read and are lost"),
-            (Some(0), false) => format!("No data loss is known, but writes {last} may be missing"),
-            (Some(bytes), false) => format!("{} are lost, and more writes {last} may be missing", self.unit.amount(bytes)),
-            (None, _) => "It is unknown how much data was lost".into(),
-        }
-    }
-
-    /// The warning before the promotion.
-    pub fn sentence(&self, node: &str) -> String {
-        let position = |p: &Option<String>| p.as_deref().unwrap_or("unknown").to_string();
-        let (there, here) = (position(&self.primary), position(&self.node));
-        let since = |s: f64| format!("when it was last seen, {s:.0} seconds ago; later writes may be lost");
-        if let Some(error) = &self.apply_error {
-            return format!("the data loss is unknown: {node} is at {here}, the primary was at {there}; {}", stopped_applying(error));
-        }
-        match (self.bytes, self.seconds) {
-            (Some(0), Some(s)) => format!("the data loss is unknown: {node} has everything that the primary had ({here}) {}", since(s)),
-            (Some(bytes), Some(s)) => {
-                let amount = self.unit.amount(bytes);
-                format!("{amount} will be lost: {node} is at {here}, the primary was at {there} {}", since(s))
-            }
-            (None, Some(s)) => format!(
-                "the data loss is unknown: {node} is at {here}, the primary was at {there} {}; these positions cannot be compared",
-                since(s)
-            ),
-            (_, None) => {
-                format!("the data loss is unknown: the primary has not answered since Mainstay started; {node} is at {here}")
-            }
-        }
-    }
-}
-
 fn detail(o: &Observed) -> String {
     o.detail.as_ref().map(|d| format!(" ({d})")).unwrap_or_default()
 }
@@ -222,6 +155,7 @@ pub fn may_capture(replica: &Observed, primary: &Observed) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use mainstay_model::node::PositionUnit;
 
     fn look(state: EngineState, role: NodeRole, link: bool, history: &str, bytes: u64) -> Observed {
         let position = Some(Position::in_bytes(history, bytes.to_string(), bytes));

@@ -199,7 +199,7 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
         RETURN
     }
 
-    fn output(&self, state: &State) -> serde_json::Value {
+    fn output(&self, state: &State) -> impl Serialize {
         serde_json::json!({ "thing": state.name })
     }
 }

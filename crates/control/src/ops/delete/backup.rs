@@ -11,6 +11,7 @@ use crate::{
 use mainstay_model::{
     BackupId, OptionalExtension, Result,
     backup::{BackupStatus, Deleting},
+    output,
 };
 use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_store as store;
@@ -68,8 +69,8 @@ impl Operation for DeleteBackup {
         set_status(tx, s, s.status_before, s.deleting_before.clone()).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "backup": s.backup, "stays": s.stays })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::BackupDeleted { backup: s.backup.clone(), stays: s.stays.clone() }
     }
 }
 

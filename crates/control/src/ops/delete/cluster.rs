@@ -23,6 +23,7 @@ use mainstay_model::{
     ClusterId, NodeId, Result,
     cluster::{Bin, ClusterStatus, Wanted},
     log::Archive,
+    output,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::RemoveNode;
@@ -123,8 +124,8 @@ impl Operation for DeleteCluster {
         }
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "backup": s.backup, "stays": s.stays })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::ClusterDeleted { cluster: s.cluster.clone(), backup: s.backup.clone(), stays: s.stays.clone() }
     }
 }
 

@@ -15,6 +15,7 @@ use mainstay_drivers::storage::SNAPSHOT;
 use mainstay_model::{
     BackupId, ClusterId, OptionalExtension, Result, StorageId, Time,
     backup::{BackupStatus, Copy, Deleting},
+    output,
 };
 use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_store as store;
@@ -75,9 +76,10 @@ impl Operation for ExpireBackups {
         undo_take(tx, s).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        let copies: Vec<_> = s.copies_taken.iter().map(|(id, storage, _)| (id, storage)).collect();
-        serde_json::json!({ "backups": s.taken.iter().map(|(id, _)| id).collect::<Vec<_>>(), "copies": copies, "stays": s.stays })
+    fn output(&self, s: &State) -> impl Serialize {
+        let backups = s.taken.iter().map(|(id, _)| id.clone()).collect();
+        let copies = s.copies_taken.iter().map(|(id, storage, _)| (id.clone(), storage.clone())).collect();
+        output::BackupsExpired { backups, copies, stays: s.stays.clone() }
     }
 }
 

@@ -15,6 +15,7 @@ use crate::{
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Result,
     cluster::{Bin, Cluster},
+    output,
 };
 use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_store as store;
@@ -67,8 +68,8 @@ impl Operation for PurgeCluster {
         store::clusters::update(tx, &cluster).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "stays": s.stays })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::ClusterPurged { cluster: s.cluster.clone(), stays: s.stays.clone() }
     }
 }
 

@@ -27,6 +27,7 @@ use mainstay_model::{
     audit::AuditEntry,
     cluster::{Cluster, Failover},
     node::{EngineState, Node, NodeStatus},
+    output,
 };
 use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::{FenceNode, Promote as PromoteVerb, ReleaseFence, StartNode, TakeLog};
@@ -141,14 +142,18 @@ impl Operation for ForcePromote {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        let gap = new_primary::gap_seconds(s.held_at, s.opened_at);
-        serde_json::json!({
-            "cluster": s.cluster, "node": s.node, "gap_seconds": gap, "backup": s.backup, "emptied": s.emptied,
-            "backup_refused": s.backup_refused,
-            "fenced": std::iter::once(&s.old).chain(&s.ahead).collect::<Vec<_>>(),
-            "lost": s.lost.as_ref().unwrap_or(&s.expected),
-        })
+    fn output(&self, s: &State) -> impl Serialize {
+        let fenced = std::iter::once(&s.old).chain(&s.ahead).cloned().collect();
+        output::Promoted {
+            cluster: s.cluster.clone(),
+            node: s.node.clone(),
+            gap_seconds: new_primary::gap_seconds(s.held_at, s.opened_at),
+            backup: s.backup.clone(),
+            emptied: s.emptied.clone(),
+            backup_refused: s.backup_refused.clone(),
+            planned: None,
+            forced: Some(output::ForcedPromotion { lost: s.lost.as_ref().unwrap_or(&s.expected).clone(), fenced }),
+        }
     }
 }
 

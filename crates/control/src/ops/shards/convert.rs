@@ -18,6 +18,7 @@ use mainstay_model::{
     cluster::{ClusterStatus, Mode, SocketAddress},
     engine::RecommendedSetting,
     node::Node,
+    output,
     shard::{HashSlots, Shard},
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
@@ -151,8 +152,9 @@ impl Operation for ConvertToShards {
         past_return
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.reshard.cluster, "shards": s.reshard.numbers.len(), "safety_backup": s.reshard.safety })
+    fn output(&self, s: &State) -> impl Serialize {
+        let reshard::State { cluster, numbers, safety, .. } = &s.reshard;
+        output::Resharded { cluster: cluster.clone(), shards: numbers.len(), slots_moved: None, safety_backup: safety.clone() }
     }
 }
 

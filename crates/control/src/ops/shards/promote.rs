@@ -7,7 +7,7 @@ use crate::{
     plan::{candidate, shards},
     state::{self, topology::Topology},
 };
-use mainstay_model::{ClusterId, NodeId, Result};
+use mainstay_model::{ClusterId, NodeId, Result, output};
 use mainstay_operations::{Cx, Operation, steps};
 use mainstay_rpc::verbs::TakeOverShard;
 use serde::{Deserialize, Serialize};
@@ -64,8 +64,8 @@ impl Operation for PromoteInShard {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "node": s.node })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfNode { cluster: s.cluster.clone(), node: s.node.clone() }
     }
 }
 

@@ -24,6 +24,7 @@ use mainstay_model::{
     backup::{BackupKind, ReadFrom},
     cluster::Cluster,
     node::{Node, NodeStatus},
+    output,
     shard::Shard,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
@@ -153,9 +154,9 @@ impl Operation for Reshard {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
+    fn output(&self, s: &State) -> impl Serialize {
         let moved: usize = slot_map::moves(&s.before, &s.wanted).iter().map(|one| one.slots.len()).sum();
-        serde_json::json!({ "cluster": s.cluster, "shards": s.numbers.len(), "slots_moved": moved, "safety_backup": s.safety })
+        output::Resharded { cluster: s.cluster.clone(), shards: s.numbers.len(), slots_moved: Some(moved), safety_backup: s.safety.clone() }
     }
 }
 

@@ -9,7 +9,7 @@ use crate::{
     ops::{promote, shards::promote as in_shard, start_stop::restart_node, submit::child},
     state::{probe, slots, topology::Topology, unlogged},
 };
-use mainstay_model::{ClusterId, NodeId, Result};
+use mainstay_model::{ClusterId, NodeId, Result, output};
 use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_rpc::verbs::WaitFor;
 use mainstay_store as store;
@@ -85,8 +85,8 @@ impl Operation for RestartCluster {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
     }
 }
 

@@ -7,7 +7,7 @@ use crate::{
     state::{probe, routes, settings, topology::Topology},
 };
 use mainstay_drivers::multi_primary::StopFor;
-use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result};
+use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, output};
 use mainstay_operations::{Cx, Operation, steps};
 use mainstay_rpc::{
     Verb,
@@ -69,8 +69,8 @@ impl Operation for RestartNode {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "node": s.node })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfNode { cluster: s.cluster.clone(), node: s.node.clone() }
     }
 }
 

@@ -14,9 +14,10 @@ use crate::{
         topology::Topology,
     },
 };
-use mainstay_model::{ErrorCode, Result, cluster::Wanted};
+use mainstay_model::{ErrorCode, Result, cluster::Wanted, output};
 use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::StartNode;
+use serde::Serialize;
 
 const FORWARD: &str = "past the point of no return; the primary serves";
 
@@ -73,8 +74,8 @@ impl Operation for StartCluster {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
     }
 }
 

@@ -9,8 +9,9 @@ use crate::{
         topology::Topology,
     },
 };
-use mainstay_model::{Result, cluster::Wanted};
+use mainstay_model::{Result, cluster::Wanted, output};
 use mainstay_operations::{Cx, Operation, Tx, steps};
+use serde::Serialize;
 
 steps! {
     Want = db("want", "Record that the cluster should be stopped", undo),
@@ -62,7 +63,7 @@ impl Operation for StopCluster {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::OfCluster { cluster: s.cluster.clone() }
     }
 }

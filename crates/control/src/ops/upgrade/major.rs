@@ -21,6 +21,7 @@ use crate::{
 use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, OptionalExtension, Result, Time,
     cluster::{ClusterStatus, Release},
+    output,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{DropBeside, PlanUpgrade, StopNode, SwapBack, SwapData, UpgradeBeside};
@@ -169,11 +170,10 @@ impl Operation for UpgradeCluster {
         past_return
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        let away = s.away_until.zip(s.away_from).map(|(u, f)| u.seconds_since(f));
-        serde_json::json!({
-            "cluster": s.cluster, "version": s.to.version, "away_seconds": away, "warnings": s.warnings, "backup": s.backup,
-        })
+    fn output(&self, s: &State) -> impl Serialize {
+        let away_seconds = s.away_until.zip(s.away_from).map(|(u, f)| u.seconds_since(f));
+        let version = s.to.version.clone();
+        output::MajorUpgrade { cluster: s.cluster.clone(), version, away_seconds, warnings: s.warnings.clone(), backup: s.backup.clone() }
     }
 }
 
@@ -187,9 +187,9 @@ fn sentence(s: &State) -> String {
 
 async fn rehearse(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let Some(rehearsal) = &s.rehearsal else { return Ok(()) };
-    let output = child::<rehearse::RehearseUpgrade>(cx, "rehearsal", rehearsal).await?;
+    let done = child::<rehearse::RehearseUpgrade>(cx, "rehearsal", rehearsal).await?;
     // Its other warnings are about the temporary instance, or come again.
-    s.broken = serde_json::from_value(output["broken"].clone()).unwrap_or_default();
+    s.broken = serde_json::from_value::<output::UpgradeRehearsal>(done).map_err(Error::internal)?.broken;
     Ok(())
 }
 

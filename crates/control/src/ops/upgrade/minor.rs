@@ -5,7 +5,7 @@ use crate::{
     App,
     ops::{start_stop::restart, submit::child},
 };
-use mainstay_model::{ClusterId, Error, ErrorCode, Result, cluster::Release};
+use mainstay_model::{ClusterId, Error, ErrorCode, Result, cluster::Release, output};
 use mainstay_operations::{Cx, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -51,7 +51,7 @@ impl Operation for UpdateCluster {
         true
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "version": s.to.version })
+    fn output(&self, s: &State) -> impl Serialize {
+        output::MinorUpgrade { cluster: s.cluster.clone(), version: s.to.version.clone() }
     }
 }

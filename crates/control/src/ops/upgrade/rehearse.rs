@@ -13,6 +13,7 @@ use mainstay_model::{
     BackupId, ClusterId, Error, ErrorCode, NodeId, OptionalExtension, Result,
     backup::Check,
     cluster::{PlannedUpgrade, Release},
+    output,
     schedule::Window,
 };
 use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
@@ -82,12 +83,10 @@ impl Operation for RehearseUpgrade {
         store::clusters::update(tx, &row).await
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        let warnings = warnings(&s.checks);
-        let broken: Vec<&str> = s.checks.iter().filter(|c| c.name == BROKEN).map(|c| c.detail.as_str()).collect();
-        serde_json::json!({
-            "cluster": s.cluster, "version": s.to.version, "pause_seconds": s.seconds, "warnings": warnings, "broken": broken,
-        })
+    fn output(&self, s: &State) -> impl Serialize {
+        let warnings = warnings(&s.checks).into_iter().map(String::from).collect();
+        let broken = s.checks.iter().filter(|c| c.name == BROKEN).map(|c| c.detail.clone()).collect();
+        output::UpgradeRehearsal { cluster: s.cluster.clone(), version: s.to.version.clone(), pause_seconds: s.seconds, warnings, broken }
     }
 }
 

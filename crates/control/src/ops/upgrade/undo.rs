@@ -16,6 +16,7 @@ use mainstay_model::{
     BackupId, ClusterId, Result, Time,
     cluster::{ClusterStatus, PreviousVersion, Release},
     db_user::DbUser,
+    output,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{StopNode, SwapBack, SwapData};
@@ -139,7 +140,8 @@ impl Operation for UndoUpgrade {
         past_return
     }
 
-    fn output(&self, s: &State) -> serde_json::Value {
-        serde_json::json!({ "cluster": s.cluster, "version": s.old.release.version, "warnings": s.warnings, "backup": s.backup })
+    fn output(&self, s: &State) -> impl Serialize {
+        let version = s.old.release.version.clone();
+        output::UpgradeUndone { cluster: s.cluster.clone(), version, warnings: s.warnings.clone(), backup: s.backup.clone() }
     }
 }
