@@ -35,7 +35,7 @@ pub use faults::{Faults, NoFaults, Point, Verdict, When};
 pub use journal::{Database, Journal};
 pub use lock::{Lock, Subject};
 pub use operation::{
-    Aside, Cx, DbOf, EffectOf, End, Ended, Listener, Operation, Registry, Step, StepKind, Tx, Undo, UndoDbOf, UndoEffectOf,
+    Aside, Cx, DbOf, EffectOf, End, Ended, GivesWay, Listener, Operation, Registry, Step, StepKind, Tx, Undo, UndoDbOf, UndoEffectOf,
 };
 pub use runner::{Retry, Runner, RunnerOptions};
 pub use step_table::{Chain, StepEnum, StepTable};

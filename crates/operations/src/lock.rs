@@ -7,7 +7,7 @@
 //! preparations takes its lock when they are over ([`crate::Cx::lock_alone`]).
 //!
 //! What is stuck does nothing, so it keeps out only what would work against a later retry: other
-//! exclusive ones. Backups go on beside it, and one that gives way ([`crate::Operation::gives_way`])
+//! exclusive ones. Backups go on beside it, and one that gives way ([`crate::Operation::GIVES_WAY`])
 //! is abandoned for the next operation that wants its lock, such as the one that mends the trouble.
 
 use crate::{record::Record, run::ways_out, view::Status};

@@ -55,6 +55,16 @@ impl Step {
     }
 }
 
+/// Whether another operation that needs the lock may take the place of a stuck one, which is then abandoned. Only where
+/// what the stuck one leaves is whole, and any later operation can begin with it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GivesWay {
+    Never,
+    /// Only if it was going forward and had no way back.
+    PastReturn,
+    Always,
+}
+
 /// A durable operation over the services `W` (its world).
 ///
 /// Without `async_trait`, for whose every method the compiler proves again that all it calls is `Send`.
@@ -69,10 +79,11 @@ pub trait Operation: Send + Sync + 'static {
     const KIND: &'static str;
     /// Bumped when steps change their meaning; a journal entry of another version is stuck, never
     /// guessed at.
-    const VERSION: i64;
+    const VERSION: i64 = 1;
     const STEPS: &'static [Step] = <Self::Steps as StepTable>::ALL;
     /// What it locks when a person asks for it.
     const LOCK: Lock = Lock::Exclusive;
+    const GIVES_WAY: GivesWay = GivesWay::Never;
 
     fn effect(&self, step: EffectOf<Self>, cx: &Cx<Self::World>, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send;
 
@@ -122,14 +133,6 @@ pub trait Operation: Send + Sync + 'static {
     fn idle_steps(&self, state: &Self::State) -> Vec<&'static str> {
         let names = Self::STEPS.iter().map(|step| step.name);
         names.filter(|name| <Self::Steps as StepEnum>::parse(name).is_some_and(|step| !self.needs(step, state))).collect()
-    }
-
-    /// Whether another operation that needs the lock may take this one's place once this one is stuck: it is
-    /// then abandoned. Only where what it leaves is whole, and any later operation can begin with it.
-    /// `past_return`: it was going forward and had no way back.
-    fn gives_way(&self, past_return: bool) -> bool {
-        let _ = past_return;
-        false
     }
 
     /// What a waiting caller gets: the id of the finished object, say.
@@ -378,7 +381,7 @@ impl<O: Operation> Erased<O::World> for Typed<O> {
         Ok(self.0.idle_steps(&read::<O::State>(state)?))
     }
     fn gives_way(&self, past_return: bool) -> bool {
-        self.0.gives_way(past_return)
+        O::GIVES_WAY == GivesWay::Always || O::GIVES_WAY == GivesWay::PastReturn && past_return
     }
     fn output(&self, state: &serde_json::Value) -> Result<serde_json::Value> {
         let typed = read::<O::State>(state)?;

@@ -67,7 +67,6 @@ impl Operation for AddHost {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "add_host";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::None;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {

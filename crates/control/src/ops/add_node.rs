@@ -57,7 +57,6 @@ impl Operation for AddNode {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "add_node";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {

@@ -36,7 +36,6 @@ impl Operation for AttachCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "attach_cluster";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, Effect::Register: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;

@@ -97,7 +97,6 @@ impl Operation for BackUp {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "back_up";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {

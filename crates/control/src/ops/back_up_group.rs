@@ -80,7 +80,6 @@ impl Operation for BackUpGroup {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "back_up_group";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, Effect::Parts: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         parts(cx, s).await

@@ -13,7 +13,7 @@ use mainstay_model::{
     engine::RefusedTuning,
     output,
 };
-use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, GivesWay, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::ConfigureNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -67,8 +67,8 @@ impl Operation for Configure {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "configure";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         s.restart_needed = apply(cx, s).await?;
@@ -89,10 +89,6 @@ impl Operation for Configure {
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         if end == End::Succeeded { update_alert(cx, tx, s).await } else { Ok(()) }
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

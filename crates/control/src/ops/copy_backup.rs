@@ -49,7 +49,6 @@ impl Operation for CopyBackup {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "copy_backup";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, Effect::Copy: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         copy(cx, s).await

@@ -46,7 +46,6 @@ impl Operation for CreateCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "create_cluster";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {

@@ -22,7 +22,6 @@ impl Operation for DestroyMachine {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "destroy_machine";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::None;
 
     async fn effect(&self, Effect::Destroy: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {

@@ -55,7 +55,6 @@ impl Operation for Drill {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "drill";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {

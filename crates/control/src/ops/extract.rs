@@ -51,7 +51,6 @@ impl Operation for Extract {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "extract";
-    const VERSION: i64 = 1;
     /// As for a backup: a failover does not wait for it.
     const LOCK: Lock = Lock::Shared;
 

@@ -29,7 +29,6 @@ impl Operation for InstallEngine {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "install_engine";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::None;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {

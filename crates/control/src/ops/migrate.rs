@@ -131,7 +131,6 @@ impl Operation for Migrate {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "migrate";
-    const VERSION: i64 = 1;
 
     fn needs(&self, step: Steps, s: &State) -> bool {
         match step {

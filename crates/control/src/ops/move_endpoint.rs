@@ -50,7 +50,6 @@ impl Operation for MoveEndpoint {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "move_endpoint";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {

@@ -15,7 +15,7 @@ use crate::{
 };
 use mainstay_drivers::engine::Upstream;
 use mainstay_model::{ClusterId, HostId, NodeId, Result, cluster::Mode, output};
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -60,7 +60,7 @@ impl Operation for MoveNode {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "move_node";
-    const VERSION: i64 = 1;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = shards::load(&cx.world, &s.cluster).await?;
@@ -99,10 +99,6 @@ impl Operation for MoveNode {
         let mut cluster = store::clusters::get(tx, &s.cluster).await?;
         cluster.mode = s.mode;
         store::clusters::update(tx, &cluster).await
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -43,7 +43,6 @@ impl Operation for OpenBackup {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "open_backup";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::None;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {

@@ -27,7 +27,7 @@ use mainstay_model::{
     output,
     route::MovedSessions,
 };
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::{Promote as PromoteVerb, ResumeWrites, StopWrites, WaitFor};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -99,7 +99,7 @@ impl Operation for Promote {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "promote";
-    const VERSION: i64 = 1;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -132,10 +132,6 @@ impl Operation for Promote {
                 act(cx, ResumeWrites { plan }).await.map(drop)
             }
         }
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -28,7 +28,6 @@ impl Operation for Reindex {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "reindex";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, Effect::Reindex: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;

@@ -36,7 +36,6 @@ impl Operation for RekeyStorage {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "rekey_storage";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, Effect::Look: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         check_storage(cx, s).await

@@ -24,7 +24,6 @@ impl Operation for RemoveEngine {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "remove_engine";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::None;
 
     async fn effect(&self, Effect::Remove: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {

@@ -12,7 +12,7 @@ use mainstay_model::{
     cluster::{Cluster, Wanted},
     output,
 };
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::RemoveNode as RemoveVerb;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -42,7 +42,7 @@ impl Operation for RemoveNode {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "remove_node";
-    const VERSION: i64 = 1;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -69,10 +69,6 @@ impl Operation for RemoveNode {
 
     async fn undo(&self, UndoEffect::Drain: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         open_endpoint(cx, s).await
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -82,7 +82,6 @@ impl Operation for RepairStorage {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "repair_storage";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {

@@ -16,7 +16,7 @@ use mainstay_model::{
     output,
     size_plan::SizePlan,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::LimitNode;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ impl Operation for Resize {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "resize";
-    const VERSION: i64 = 1;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -112,10 +112,6 @@ impl Operation for Resize {
 
     async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         if matches!(end, End::Stuck(_)) { Ok(()) } else { change(tx, &s.cluster, |setup| setup.is_resizing = false).await }
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -33,7 +33,7 @@ use mainstay_model::{
     restore::Restore,
     shard::{HashSlots, Shard},
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::{DropBeside, ReclaimNode, RestoreBeside, StopNode, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -119,7 +119,8 @@ impl Operation for RestoreInPlace {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restore_in_place";
-    const VERSION: i64 = 1;
+    /// During an undo the previous data may be in another directory, and only this operation knows which.
+    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
@@ -224,11 +225,6 @@ impl Operation for RestoreInPlace {
             Steps::Gather | Steps::Meet => s.group.is_some(),
             _ => true,
         }
-    }
-
-    /// During an undo the previous data may be in another directory, and only this operation knows which.
-    fn gives_way(&self, past_return: bool) -> bool {
-        past_return
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -5,7 +5,7 @@ use crate::{
     ops::{resync_node, submit::child},
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
-use mainstay_operations::{Cx, Operation, steps};
+use mainstay_operations::{Cx, GivesWay, Operation, steps};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -25,14 +25,10 @@ impl Operation for Resync {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "resync";
-    const VERSION: i64 = 1;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, Effect::Replicas: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         replicas(cx, s).await
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -17,7 +17,7 @@ use mainstay_model::{
     node::{Node, NodeStatus},
     output,
 };
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::{DropBeside, ReclaimNode, StartNode, StopNode, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -54,6 +54,7 @@ impl Operation for ResyncNode {
     type Steps = Steps;
     const KIND: &'static str = "resync_node";
     const VERSION: i64 = 2;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -102,10 +103,6 @@ impl Operation for ResyncNode {
             UndoEffect::PutAside => act(cx, SwapBack { plan, label: String::new(), aside: label("old", &cx.operation) }).await.map(drop),
             UndoEffect::Seed => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
         }
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -6,7 +6,7 @@ use crate::{
     state::topology::Topology,
 };
 use mainstay_model::{ClusterId, Error, Result, Secret, credentials::Accounts, output};
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::EnsureAccounts;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -32,8 +32,8 @@ impl Operation for Rotate {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "rotate_credentials";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
@@ -66,10 +66,6 @@ impl Operation for Rotate {
     async fn undo_db(&self, UndoDb::Draw: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         let accounts = before(cx, tx, s).await?;
         store::accounts::put(tx, cx.world.store.sealer(), &s.cluster, &accounts).await
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -5,7 +5,7 @@ use crate::{
     state::{routes, topology},
 };
 use mainstay_model::{AllowEntry, ClusterId, Result, output};
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -28,9 +28,9 @@ impl Operation for SetAllowList {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_allow_list";
-    const VERSION: i64 = 1;
     /// Nobody who is to be locked out stays in until a backup has ended.
     const LOCK: Lock = Lock::Joining;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         apply(cx, s, s.allow_list.clone()).await
@@ -47,10 +47,6 @@ impl Operation for SetAllowList {
 
     async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         record(tx, s, s.before.clone()).await.map(drop)
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -7,7 +7,7 @@ use mainstay_model::{
     error::shown,
     output,
 };
-use mainstay_operations::{Cx, Operation, steps};
+use mainstay_operations::{Cx, GivesWay, Operation, steps};
 use mainstay_rpc::verbs;
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +34,7 @@ impl Operation for SetDatabase {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_database";
-    const VERSION: i64 = 1;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -57,10 +57,6 @@ impl Operation for SetDatabase {
             Steps::BackUp => !s.wanted && !s.skips_backup,
             Steps::Delete => !s.wanted,
         }
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

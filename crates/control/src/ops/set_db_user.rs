@@ -13,7 +13,7 @@ use mainstay_model::{
     db_user::{Account, DbUser},
     output,
 };
-use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, GivesWay, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::{ApplyUser, EnforceUser};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -49,8 +49,8 @@ impl Operation for SetDbUser {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_db_user";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
@@ -106,10 +106,6 @@ impl Operation for SetDbUser {
             Steps::Remove | Steps::Forget => s.change == Change::Delete,
             _ => true,
         }
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -36,7 +36,6 @@ impl Operation for SetExtension {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_extension";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {

@@ -12,7 +12,7 @@ use mainstay_model::{
     log::{Archive, Keeping},
     output,
 };
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -40,8 +40,8 @@ impl Operation for SetLog {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_log";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -62,10 +62,6 @@ impl Operation for SetLog {
 
     async fn undo_db(&self, UndoDb::Record: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         record(cx, tx, s, s.before.clone()).await.map(drop)
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -9,7 +9,7 @@ use mainstay_model::{
     ClusterId, Result, output,
     pooling::{PoolMode, Pooling},
 };
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -35,8 +35,8 @@ impl Operation for SetPooling {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_pooling";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -56,10 +56,6 @@ impl Operation for SetPooling {
 
     async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         record(tx, &s.cluster, &s.before).await
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -36,7 +36,6 @@ impl Operation for SetRecoveryKeys {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "set_recovery_keys";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, Effect::Bring: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         bring(cx, s).await

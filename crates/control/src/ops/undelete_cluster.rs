@@ -43,7 +43,6 @@ impl Operation for UndeleteCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undelete_cluster";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let create = &mut s.restore.create;

@@ -28,7 +28,6 @@ impl Operation for UndeleteStorage {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undelete_storage";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, Effect::Undelete: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         undelete(cx, s).await

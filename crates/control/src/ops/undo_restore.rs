@@ -14,7 +14,7 @@ use crate::{
 };
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, db_user::DbUser, output, restore::RestoreStatus};
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::{EnsureAccounts, SwapBack, SwapData};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -62,7 +62,8 @@ impl Operation for UndoRestore {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undo_restore";
-    const VERSION: i64 = 1;
+    /// During an undo the previous data may be in another directory, and only this operation knows which.
+    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
@@ -142,11 +143,6 @@ impl Operation for UndoRestore {
             serving::set_phase(tx, &s.cluster, None).await?;
         }
         Ok(())
-    }
-
-    /// During an undo the previous data may be in another directory, and only this operation knows which.
-    fn gives_way(&self, past_return: bool) -> bool {
-        past_return
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -27,7 +27,6 @@ impl Operation for UpgradeHosts {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "upgrade_hosts";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Exclusive;
 
     async fn effect(&self, Effect::Upgrade: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {

@@ -66,7 +66,6 @@ impl Operation for Verify {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "verify";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {

@@ -1,7 +1,7 @@
 //! Toy operations over a toy world, which can be told what goes wrong.
 
 use mainstay_model::{Error, ErrorCode, Result};
-use mainstay_operations::{Cx, End, Operation, Registry, Step, StepTable, Tx, Undo};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Registry, Step, StepTable, Tx, Undo};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, HashMap},
@@ -132,8 +132,8 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
     type State = State;
     type Steps = build::Steps;
     const KIND: &'static str = KINDS[RETURN as usize][FAULT as usize];
-    const VERSION: i64 = 1;
     const STEPS: &'static [Step] = if RETURN { build::Steps::ALL } else { BUILD_WITHOUT_RETURN };
+    const GIVES_WAY: GivesWay = if RETURN { GivesWay::Always } else { GivesWay::Never };
 
     async fn effect(&self, step: build::Effect, cx: &Cx<World>, state: &mut State) -> Result<()> {
         let acted = cx.world.act(&name(step), false, cx).await;
@@ -195,10 +195,6 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
         Ok(())
     }
 
-    fn gives_way(&self, _: bool) -> bool {
-        RETURN
-    }
-
     fn output(&self, state: &State) -> impl Serialize {
         serde_json::json!({ "thing": state.name })
     }
@@ -228,7 +224,6 @@ impl Operation for Late {
     type State = State;
     type Steps = late::Steps;
     const KIND: &'static str = "late";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, step: late::Effect, _: &Cx<World>, _: &mut State) -> Result<()> {
         match step {}
@@ -254,7 +249,6 @@ impl Operation for Family {
     type State = State;
     type Steps = family::Steps;
     const KIND: &'static str = "family";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, step: family::Effect, cx: &Cx<World>, _: &mut State) -> Result<()> {
         let acted = cx.world.act(&name(step), false, cx).await;
@@ -288,7 +282,6 @@ impl Operation for Raze {
     type State = State;
     type Steps = raze::Steps;
     const KIND: &'static str = "raze";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, step: raze::Effect, cx: &Cx<World>, _: &mut State) -> Result<()> {
         cx.world.act(&name(step), false, cx).await?;

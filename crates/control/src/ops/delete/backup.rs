@@ -44,7 +44,6 @@ impl Operation for DeleteBackup {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "delete_backup";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, Effect::Remove: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         remove(cx, s).await

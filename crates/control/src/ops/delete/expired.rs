@@ -59,7 +59,6 @@ impl Operation for ExpireBackups {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "expire_backups";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, Effect::Remove: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         remove(cx, s).await

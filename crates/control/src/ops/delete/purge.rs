@@ -49,7 +49,6 @@ impl Operation for PurgeCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "purge_cluster";
-    const VERSION: i64 = 1;
 
     async fn effect(&self, Effect::RemoveBackups: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         snapshots::delete_repositories(cx, &s.cluster, &mut s.stays).await

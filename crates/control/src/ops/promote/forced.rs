@@ -29,7 +29,7 @@ use mainstay_model::{
     node::{EngineState, Node, NodeStatus},
     output,
 };
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::{FenceNode, Promote as PromoteVerb, ReleaseFence, StartNode, TakeLog};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -108,7 +108,7 @@ impl Operation for ForcePromote {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "force_promote";
-    const VERSION: i64 = 1;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -136,10 +136,6 @@ impl Operation for ForcePromote {
             UndoEffect::Hold => routes::lead_by_role(cx, &s.cluster).await,
             UndoEffect::Fence => unfence(cx, s).await,
         }
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -21,7 +21,7 @@ use mainstay_model::{
     output,
     shard::{HashSlots, Shard},
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::{CheckConversion, EnsureAccounts, PrepareConversion, StopNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -66,7 +66,8 @@ impl Operation for ConvertToShards {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "convert_to_shards";
-    const VERSION: i64 = 1;
+    /// During an undo, only this operation knows the former ports.
+    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let id = s.reshard.cluster.clone();
@@ -145,11 +146,6 @@ impl Operation for ConvertToShards {
 
     async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         if end == End::Abandoned { serving::set_phase(tx, &s.reshard.cluster, None).await } else { Ok(()) }
-    }
-
-    /// During an undo, only this operation knows the former ports.
-    fn gives_way(&self, past_return: bool) -> bool {
-        past_return
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -8,7 +8,7 @@ use crate::{
     state::{self, topology::Topology},
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
-use mainstay_operations::{Cx, Operation, steps};
+use mainstay_operations::{Cx, GivesWay, Operation, steps};
 use mainstay_rpc::verbs::TakeOverShard;
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,7 @@ impl Operation for PromoteInShard {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "promote_in_shard";
-    const VERSION: i64 = 1;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = state::shards::load(&cx.world, &s.cluster).await?;
@@ -58,10 +58,6 @@ impl Operation for PromoteInShard {
                 state::shards::record(&cx.world, &s.cluster, true).await
             }
         }
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -27,7 +27,7 @@ use mainstay_model::{
     output,
     shard::Shard,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::{BootstrapNode, CloseSlots, EndMove, IncomingSlots, MeetNodes, MoveSlots, PrepareNode, RemoveNode};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -80,7 +80,7 @@ impl Operation for Reshard {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "reshard";
-    const VERSION: i64 = 1;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -148,10 +148,6 @@ impl Operation for Reshard {
             Steps::Reserve | Steps::AddNodes | Steps::Ready => !s.new.is_empty(),
             _ => true,
         }
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

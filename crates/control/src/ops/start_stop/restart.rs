@@ -10,7 +10,7 @@ use crate::{
     state::{probe, slots, topology::Topology, unlogged},
 };
 use mainstay_model::{ClusterId, NodeId, Result, output};
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::WaitFor;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -52,7 +52,7 @@ impl Operation for RestartCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restart_cluster";
-    const VERSION: i64 = 1;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -79,10 +79,6 @@ impl Operation for RestartCluster {
 
     async fn undo(&self, UndoEffect::HandOver: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         hand_back(cx, s).await
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

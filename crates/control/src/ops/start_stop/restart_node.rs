@@ -8,7 +8,7 @@ use crate::{
 };
 use mainstay_drivers::multi_primary::StopFor;
 use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, output};
-use mainstay_operations::{Cx, Operation, steps};
+use mainstay_operations::{Cx, GivesWay, Operation, steps};
 use mainstay_rpc::{
     Verb,
     verbs::{StopNode, TakeOwnUser, since},
@@ -39,7 +39,7 @@ impl Operation for RestartNode {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "restart_node";
-    const VERSION: i64 = 1;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
@@ -63,10 +63,6 @@ impl Operation for RestartNode {
             UndoEffect::Drain => routes::lead_by_role(cx, &s.cluster).await,
             UndoEffect::Stop => start(cx, s).await,
         }
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

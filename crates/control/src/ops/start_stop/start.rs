@@ -15,7 +15,7 @@ use crate::{
     },
 };
 use mainstay_model::{ErrorCode, Result, cluster::Wanted, output};
-use mainstay_operations::{Cx, Lock, Operation, Tx, steps};
+use mainstay_operations::{Cx, GivesWay, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::StartNode;
 use serde::Serialize;
 
@@ -36,8 +36,8 @@ impl Operation for StartCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "start_cluster";
-    const VERSION: i64 = 1;
     const LOCK: Lock = Lock::Joining;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
@@ -68,10 +68,6 @@ impl Operation for StartCluster {
 
     async fn undo_db(&self, UndoDb::Want: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         s.reset_wanted(tx).await
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -10,7 +10,7 @@ use crate::{
     },
 };
 use mainstay_model::{Result, cluster::Wanted, output};
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
 use serde::Serialize;
 
 steps! {
@@ -27,7 +27,7 @@ impl Operation for StopCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "stop_cluster";
-    const VERSION: i64 = 1;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
@@ -57,10 +57,6 @@ impl Operation for StopCluster {
 
     async fn undo_db(&self, UndoDb::Want: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         s.reset_wanted(tx).await
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

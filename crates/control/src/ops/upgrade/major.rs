@@ -23,7 +23,7 @@ use mainstay_model::{
     cluster::{ClusterStatus, Release},
     output,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::{DropBeside, PlanUpgrade, StopNode, SwapBack, SwapData, UpgradeBeside};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,8 @@ impl Operation for UpgradeCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "upgrade_cluster";
-    const VERSION: i64 = 1;
+    /// During an undo the old data may be in another directory, and only this operation knows which.
+    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
@@ -163,11 +164,6 @@ impl Operation for UpgradeCluster {
 
     fn needs(&self, step: Steps, s: &State) -> bool {
         step != Steps::Rehearse || s.rehearsal.is_some()
-    }
-
-    /// During an undo the old data may be in another directory, and only this operation knows which.
-    fn gives_way(&self, past_return: bool) -> bool {
-        past_return
     }
 
     fn output(&self, s: &State) -> impl Serialize {

@@ -6,7 +6,7 @@ use crate::{
     ops::{start_stop::restart, submit::child},
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, Result, cluster::Release, output};
-use mainstay_operations::{Cx, Operation, Tx, steps};
+use mainstay_operations::{Cx, GivesWay, Operation, Tx, steps};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +29,7 @@ impl Operation for UpdateCluster {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "update_cluster";
-    const VERSION: i64 = 1;
+    const GIVES_WAY: GivesWay = GivesWay::Always;
 
     async fn effect(&self, Effect::Restart: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let state = restart::State::new(&s.cluster);
@@ -45,10 +45,6 @@ impl Operation for UpdateCluster {
 
     async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         record(tx, &s.cluster, &s.from).await
-    }
-
-    fn gives_way(&self, _: bool) -> bool {
-        true
     }
 
     fn output(&self, s: &State) -> impl Serialize {

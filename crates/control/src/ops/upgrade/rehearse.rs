@@ -60,7 +60,6 @@ impl Operation for RehearseUpgrade {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "rehearse_upgrade";
-    const VERSION: i64 = 1;
     /// Nothing of the cluster is touched, so backups and promotions go on.
     const LOCK: Lock = Lock::None;
 

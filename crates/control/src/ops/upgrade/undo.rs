@@ -18,7 +18,7 @@ use mainstay_model::{
     db_user::DbUser,
     output,
 };
-use mainstay_operations::{Cx, End, Operation, Tx, steps};
+use mainstay_operations::{Cx, End, GivesWay, Operation, Tx, steps};
 use mainstay_rpc::verbs::{StopNode, SwapBack, SwapData};
 use serde::{Deserialize, Serialize};
 
@@ -62,7 +62,8 @@ impl Operation for UndoUpgrade {
     type State = State;
     type Steps = Steps;
     const KIND: &'static str = "undo_upgrade";
-    const VERSION: i64 = 1;
+    /// During an undo the data may be in another directory, and only this operation knows which.
+    const GIVES_WAY: GivesWay = GivesWay::PastReturn;
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         let topology = Topology::load(&cx.world, &s.cluster).await?;
@@ -133,11 +134,6 @@ impl Operation for UndoUpgrade {
             serving::set_phase(tx, &s.cluster, None).await?;
         }
         Ok(())
-    }
-
-    /// During an undo the data may be in another directory, and only this operation knows which.
-    fn gives_way(&self, past_return: bool) -> bool {
-        past_return
     }
 
     fn output(&self, s: &State) -> impl Serialize {
