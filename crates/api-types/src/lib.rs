@@ -1,4 +1,4 @@
-//! Requests and responses of the REST API, shared by server, client and the OpenAPI document. Scripts rely on the field
+//! Routes, requests and responses of the REST API, shared by server, client and the OpenAPI document. Scripts rely on the field
 //! names: fields are added, never renamed or removed.
 //!
 //! The doc comments are the descriptions in the OpenAPI document. Each must be understandable on its own.
@@ -28,8 +28,10 @@ pub mod pooling;
 pub mod problem;
 pub mod provider;
 pub mod recovery;
+pub mod request;
 pub mod resize;
 pub mod restore;
+pub mod routes;
 pub mod schedule;
 pub mod shard;
 pub mod storage;
@@ -51,7 +53,8 @@ pub use group::*;
 pub use host::*;
 pub use log::*;
 pub use mainstay_model::console::*;
-pub use mainstay_model::engine::EngineEntry as Engine;
+pub use mainstay_model::contents::BackupContents;
+pub use mainstay_model::engine::{EngineEntry as Engine, Extension};
 pub use mainstay_model::output;
 pub use mainstay_model::size_plan::SizePlan;
 pub use migration::*;

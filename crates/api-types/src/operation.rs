@@ -1,7 +1,7 @@
 //! Operations: tasks that run in the background.
 
-use mainstay_model::Time;
-use serde::{Deserialize, Serialize};
+use mainstay_model::{Error, Time};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use utoipa::ToSchema;
 
 /// An operation: a task of one or more steps that runs in the background.
@@ -45,6 +45,13 @@ pub struct Operation {
     /// The object that the operation creates. Only in the response that starts the operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<ObjectRef>,
+}
+
+impl Operation {
+    /// The `output` of an operation that has succeeded, as one of the types in [`crate::output`].
+    pub fn result<T: DeserializeOwned>(&self) -> mainstay_model::Result<T> {
+        T::deserialize(&self.output).map_err(|e| Error::internal(format!("cannot read the result of operation {}: {e}", self.id)))
+    }
 }
 
 /// Reference to an object.

@@ -213,13 +213,3 @@ pub struct StorageCheck {
     /// Total space in bytes. `null` if unknown.
     pub total_bytes: Option<u64>,
 }
-
-/// The output of the operation `repair_storage`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct StorageRepair {
-    /// The files that were found damaged, and the packs that were missing.
-    pub damaged_files: Vec<String>,
-    /// The IDs of the backups whose copies were damaged or missing, and are good again.
-    pub repaired: Vec<String>,
-    pub repaired_wal_parts: u64,
-}

@@ -84,7 +84,7 @@ pub async fn write(app: &App, act: &Act<'_>, outcome: Outcome) -> Result<()> {
         id: AuditId::new(),
         at: app.now(),
         actor: act.actor.as_ref().map(|a| &a.name).or(act.became.get()).map_or("anonymous".into(), Clone::clone),
-        action: act.endpoint.id.into(),
+        action: act.endpoint.id.clone(),
         project: act.project.as_ref().map(|p| p.id.clone()),
         object_kind: kind,
         object_id: id,

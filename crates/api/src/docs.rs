@@ -77,14 +77,15 @@ const REPLACING: [&str; 2] = ["restoreGroup", "runRestore"];
 
 fn operation(noun: &str, e: &Endpoint) -> utoipa::openapi::path::Operation {
     let need = match e.need {
-        Need::Role(r) if REPLACING.contains(&e.id) => format!("Requires the role `{}`, or `admin` to replace data.", r.as_str()),
+        Need::Role(r) if REPLACING.contains(&e.id.as_str()) => format!("Requires the role `{}`, or `admin` to replace data.", r.as_str()),
         Need::Role(r) => format!("Requires the role `{}`.", r.as_str()),
         Need::Administrator => "Requires an administrator of the installation.".into(),
         Need::Known => "Requires a signed-in user or an API token.".into(),
         Need::Open => "Requires no authentication, but the header `x-mainstay-csrf`.".into(),
     };
-    let description = format!("{} {need}", descriptions::of(e.id)).trim_start().to_string();
-    let mut op = OperationBuilder::new().operation_id(Some(e.id)).tag(noun).summary(Some(e.summary)).description(Some(description));
+    let description = format!("{} {need}", descriptions::of(&e.id)).trim_start().to_string();
+    let mut op =
+        OperationBuilder::new().operation_id(Some(e.id.as_str())).tag(noun).summary(Some(e.summary)).description(Some(description));
     op = op.security(SecurityRequirement::new("token", Vec::<String>::new()));
     for name in e.path.split('/').filter_map(|s| s.strip_prefix('{')?.strip_suffix('}')) {
         op = op.parameter(parameter(name, ParameterIn::Path, "ID or name."));

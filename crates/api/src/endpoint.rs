@@ -1,4 +1,4 @@
-//! Definition of a route.
+//! A route as the router, the authorization and the OpenAPI document see it.
 
 use crate::shared::Shared;
 use axum::{
@@ -6,6 +6,7 @@ use axum::{
     handler::Handler,
     routing::{MethodFilter, on},
 };
+pub use mainstay_api_types::request::Method;
 use mainstay_model::role::Role;
 use utoipa::{
     ToSchema,
@@ -29,15 +30,9 @@ pub const VIEWER: Need = Need::Role(Role::Viewer);
 pub const OPERATOR: Need = Need::Role(Role::Operator);
 pub const ADMIN: Need = Need::Role(Role::Admin);
 pub const OWNER: Need = Need::Role(Role::Owner);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Method {
-    Get,
-    Post,
-    Put,
-    Patch,
-    Delete,
-}
+pub const ADMINISTRATOR: Need = Need::Administrator;
+pub const KNOWN: Need = Need::Known;
+pub const OPEN: Need = Need::Open;
 
 #[derive(Clone)]
 pub struct Endpoint {
@@ -45,7 +40,7 @@ pub struct Endpoint {
     /// Path below `/api/v1`, with placeholders such as `{id}`.
     pub path: &'static str,
     /// Operation ID in OpenAPI and action in the audit log.
-    pub id: &'static str,
+    pub id: String,
     pub summary: &'static str,
     pub need: Need,
     pub status: u16,
@@ -70,12 +65,18 @@ fn named<T: ToSchema>() -> RefOr<Schema> {
     RefOr::Ref(Ref::from_schema_name(T::name()))
 }
 
+fn camel_case(name: &str) -> String {
+    let mut words = name.split('_');
+    let first = words.next().unwrap_or_default().to_string();
+    words.fold(first, |id, word| format!("{id}{}{}", word[..1].to_uppercase(), &word[1..]))
+}
+
 impl Endpoint {
-    pub fn new(method: Method, path: &'static str, id: &'static str, summary: &'static str, need: Need) -> Self {
+    pub fn new(method: Method, path: &'static str, name: &str, summary: &'static str, need: Need) -> Self {
         let row = Endpoint {
             method,
             path,
-            id,
+            id: camel_case(name),
             summary,
             need,
             status: 200,
@@ -104,15 +105,18 @@ impl Endpoint {
         self.reply = Some(named::<T>());
         self.note::<T>()
     }
-    /// Adds another schema to the document.
-    pub fn speaks<T: ToSchema>(self) -> Self {
-        self.note::<T>()
+    /// The response opens a WebSocket to a console.
+    pub fn console(self) -> Self {
+        Endpoint { status: 101, ..self.reply::<mainstay_api_types::ConsoleSaid>().note::<mainstay_api_types::ConsoleAsked>() }
+    }
+    pub fn file(self) -> Self {
+        self.media("application/octet-stream")
     }
     pub fn created<T: ToSchema>(self) -> Self {
         Endpoint { status: 201, ..self.reply::<T>() }
     }
-    pub fn status(self, status: u16) -> Self {
-        Endpoint { status, ..self }
+    pub fn no_content(self) -> Self {
+        Endpoint { status: 204, ..self }
     }
     /// The response is 202 with the operation.
     pub fn operation(self) -> Self {
@@ -134,6 +138,10 @@ impl Endpoint {
         self.query.extend_from_slice(query);
         self
     }
+    /// As `query`, but the document lists these parameters first.
+    pub fn leading_query(self, query: &[(&'static str, &'static str)]) -> Self {
+        Endpoint { query: [query, self.query.as_slice()].concat(), ..self }
+    }
     /// Accepts `?dry_run=true`, for which the handler returns a plan.
     pub fn dry(self) -> Self {
         Endpoint { has_plan: true, ..self.checked() }
@@ -152,6 +160,15 @@ impl Endpoint {
     /// The response is not JSON.
     pub fn media(self, media: &'static str) -> Self {
         Endpoint { media, ..self }
+    }
+    pub fn http_method(&self) -> axum::http::Method {
+        match self.method {
+            Method::Get => axum::http::Method::GET,
+            Method::Post => axum::http::Method::POST,
+            Method::Put => axum::http::Method::PUT,
+            Method::Patch => axum::http::Method::PATCH,
+            Method::Delete => axum::http::Method::DELETE,
+        }
     }
     pub fn takes(&self, parameter: &str) -> bool {
         parameter == "project" || self.query.iter().any(|(name, _)| *name == parameter)
@@ -193,26 +210,5 @@ impl Noun {
         self.router = self.router.route(endpoint.path, on(filter, handler));
         self.endpoints.push(endpoint);
         self
-    }
-}
-
-impl Method {
-    pub fn of_http(self) -> axum::http::Method {
-        match self {
-            Method::Get => axum::http::Method::GET,
-            Method::Post => axum::http::Method::POST,
-            Method::Put => axum::http::Method::PUT,
-            Method::Patch => axum::http::Method::PATCH,
-            Method::Delete => axum::http::Method::DELETE,
-        }
-    }
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Method::Get => "GET",
-            Method::Post => "POST",
-            Method::Put => "PUT",
-            Method::Patch => "PATCH",
-            Method::Delete => "DELETE",
-        }
     }
 }

@@ -58,7 +58,7 @@ pub fn router(shared: Shared) -> Router {
     let mut table = Table::default();
     for noun in routes::all() {
         api = api.merge(noun.router);
-        table.0.extend(noun.endpoints.into_iter().map(|e| ((e.method.of_http(), format!("{BASE}{}", e.path)), e)));
+        table.0.extend(noun.endpoints.into_iter().map(|e| ((e.http_method(), format!("{BASE}{}", e.path)), e)));
     }
     let guarded = Guarded { shared: shared.clone(), table: Arc::new(table) };
     let api = api.route_layer(from_fn_with_state(guarded, guard));
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn what_has_no_row_is_nobodys() {
-        let table = Table(routes::all().into_iter().flat_map(|n| n.endpoints).map(|e| ((e.method.of_http(), e.path.into()), e)).collect());
+        let table = Table(routes::all().into_iter().flat_map(|n| n.endpoints).map(|e| ((e.http_method(), e.path.into()), e)).collect());
         assert!(table.row(&Method::GET, "/clusters").is_ok() && table.row(&Method::HEAD, "/clusters").is_ok());
         for (method, path) in [(Method::GET, "/nothing"), (Method::PUT, "/clusters"), (Method::GET, "/clusters/abc")] {
             assert_eq!(table.row(&method, path).err().map(|e| e.kind), Some(Kind::Forbidden));

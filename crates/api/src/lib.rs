@@ -1,8 +1,8 @@
 //! The REST API: parses and authorizes requests, calls `control` and formats the responses. No other crate handles HTTP
 //! requests.
 //!
-//! Every route is defined once, in the file of its object type, with its method, path, permissions, request and
-//! response. The router, the authorization and the OpenAPI document are built from the same definitions.
+//! Every route is defined once, in the table of `mainstay_api_types::routes`, with its method, path, permissions, request and
+//! response. The router, the authorization and the OpenAPI document are built from that table.
 
 mod audit;
 mod auth;

@@ -1,5 +1,4 @@
-//! A thin client of the REST API: one method a route is not needed where the path says it all, so
-//! there are a few typed verbs over paths, and streams for what streams.
+//! A thin client of the REST API. It sends the requests that `mainstay_api_types::routes` makes.
 //!
 //! Errors come back as the [`mainstay_model::Error`] they were on the server, so that the caller's
 //! exit code is decided in one place whichever side the error is from.
@@ -13,10 +12,14 @@ pub use terminal::Terminal;
 
 use bytes::Bytes;
 use futures::Stream;
-use mainstay_api_types::{List, Operation};
+use mainstay_api_types::{
+    List,
+    request::{self, RawRequest, Request},
+    routes,
+};
 use mainstay_model::{Error, ErrorCode, Result, error::shown};
 use reqwest::{Method, RequestBuilder, Response};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use std::{
     pin::Pin,
     sync::{Arc, Mutex, PoisonError},
@@ -39,20 +42,6 @@ pub struct Client {
     token: Option<String>,
     project: Option<String>,
     warnings: Arc<Mutex<Vec<String>>>,
-}
-
-/// What goes with a request besides its body.
-#[derive(Debug, Clone, Default)]
-pub struct With {
-    pub query: Vec<(String, String)>,
-    pub if_match: Option<String>,
-    pub idempotency_key: Option<String>,
-}
-
-impl With {
-    pub fn query(pairs: &[(&str, &str)]) -> Self {
-        With { query: pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect(), ..With::default() }
-    }
 }
 
 pub type Download = Pin<Box<dyn Stream<Item = Result<Bytes>> + Send>>;
@@ -110,31 +99,19 @@ impl Client {
         &self.server
     }
 
-    pub async fn get<T: DeserializeOwned>(&self, path: &str, with: &With) -> Result<T> {
-        self.call(Method::GET, path, None::<&()>, with).await
-    }
-    pub async fn post<B: Serialize + Sync, T: DeserializeOwned>(&self, path: &str, body: &B, with: &With) -> Result<T> {
-        self.call(Method::POST, path, Some(body), with).await
-    }
-    pub async fn put<B: Serialize + Sync, T: DeserializeOwned>(&self, path: &str, body: &B, with: &With) -> Result<T> {
-        self.call(Method::PUT, path, Some(body), with).await
-    }
-    pub async fn patch<B: Serialize + Sync, T: DeserializeOwned>(&self, path: &str, body: &B, with: &With) -> Result<T> {
-        self.call(Method::PATCH, path, Some(body), with).await
-    }
-    pub async fn delete<B: Serialize + Sync, T: DeserializeOwned>(&self, path: &str, body: &B, with: &With) -> Result<T> {
-        self.call(Method::DELETE, path, Some(body), with).await
+    pub async fn send<R: DeserializeOwned, O>(&self, request: &Request<R, O>) -> Result<R> {
+        self.call(request, None).await
     }
 
     /// Every item of a list, page by page.
-    pub async fn all<T: DeserializeOwned>(&self, path: &str, with: &With) -> Result<Vec<T>> {
+    pub async fn all<T: DeserializeOwned>(&self, request: &Request<List<T>>) -> Result<Vec<T>> {
         let mut items = Vec::new();
         let mut cursor: Option<String> = None;
         loop {
-            let mut page_with = with.clone();
-            page_with.query.push(("limit".into(), "500".into()));
-            page_with.query.extend(cursor.take().map(|c| ("cursor".into(), c)));
-            let page: List<T> = self.get(path, &page_with).await?;
+            let mut for_page = RawRequest::clone(request);
+            for_page.add_query(&[("limit", "500")]);
+            for_page.query.extend(cursor.take().map(|c| ("cursor".into(), c)));
+            let page: List<T> = self.call(&for_page, None).await?;
             items.extend(page.items);
             match page.next {
                 Some(next) => cursor = Some(next),
@@ -143,37 +120,38 @@ impl Client {
         }
     }
 
-    pub async fn operation(&self, id: &str) -> Result<Operation> {
-        self.get(&format!("/operations/{}", segment(id)), &With::default()).await
-    }
-
     /// The operation as it changes, the current state first; ends when it is over.
     pub async fn watch(&self, id: &str) -> Result<Events> {
-        let request = self.request(Method::GET, &format!("/operations/{}/events", segment(id)), &With::default());
+        let request = self.request(&routes::watch_operation(id));
         let response = problem::check(request.header("Accept", "text/event-stream").send().await.map_err(unreachable)?).await?;
         Ok(Events::new(response))
     }
 
     /// A file as it comes, and its size where the server knows it.
-    pub async fn download(&self, path: &str, with: &With) -> Result<(Download, Option<u64>, Option<String>)> {
+    pub async fn download(&self, request: &Request<request::Download>) -> Result<(Download, Option<u64>, Option<String>)> {
         use futures::TryStreamExt;
-        let response = problem::check(self.request(Method::GET, path, with).send().await.map_err(unreachable)?).await?;
+        let response = problem::check(self.request(request).send().await.map_err(unreachable)?).await?;
         let size = response.content_length();
         let name = response.headers().get("content-disposition").and_then(|v| v.to_str().ok()).map(String::from);
         let cut = |e| Error::unavailable(ErrorCode::DownloadCut, "the download was interrupted before its end").with_inside(e);
         Ok((Box::pin(response.bytes_stream().map_err(cut)), size, name))
     }
 
-    async fn call<B: Serialize + Sync, T: DeserializeOwned>(&self, method: Method, path: &str, body: Option<&B>, with: &With) -> Result<T> {
-        let changes = method != Method::GET && !with.query.iter().any(|(name, _)| name == "dry_run");
+    /// Sends a request whose reply the caller knows, such as the plan of a dry run.
+    pub async fn call<T: DeserializeOwned>(&self, request: &RawRequest, idempotency_key: Option<String>) -> Result<T> {
+        parse(&self.exchange(request, idempotency_key).await?)
+    }
+
+    async fn exchange(&self, raw: &RawRequest, idempotency_key: Option<String>) -> Result<Bytes> {
+        let changes = raw.method != request::Method::Get && !raw.query.iter().any(|(name, _)| name == "dry_run");
         let failed = |e: reqwest::Error| if changes && !e.is_connect() { self.outcome_unknown(e) } else { unreachable(e) };
-        let mut request = self.request(method, path, with);
-        if let Some(body) = body {
-            request = request.json(body);
+        let mut request = self.request(raw);
+        if let Some(key) = idempotency_key {
+            request = request.header("Idempotency-Key", key);
         }
         let response = problem::check(request.send().await.map_err(failed)?).await?;
         self.note_warnings(&response);
-        parse(&response.bytes().await.map_err(failed)?)
+        response.bytes().await.map_err(failed)
     }
 
     /// The server stores a change before it answers, so a missing answer does not mean that nothing happened.
@@ -186,19 +164,26 @@ impl Client {
         Error::unavailable(ErrorCode::ServerUnreachable, why).with_inside(e.without_url())
     }
 
-    fn request(&self, method: Method, path: &str, with: &With) -> RequestBuilder {
-        let mut request = self.http.request(method, format!("{}{BASE}{path}", self.server)).query(&with.query);
+    fn request(&self, raw: &RawRequest) -> RequestBuilder {
+        let method = match raw.method {
+            request::Method::Get => Method::GET,
+            request::Method::Post => Method::POST,
+            request::Method::Put => Method::PUT,
+            request::Method::Patch => Method::PATCH,
+            request::Method::Delete => Method::DELETE,
+        };
+        let mut request = self.http.request(method, format!("{}{BASE}{}", self.server, raw.path)).query(&raw.query);
+        if raw.method != request::Method::Get {
+            request = request.json(&raw.body);
+        }
         if let Some(project) = &self.project {
             request = request.query(&[("project", project)]);
         }
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
         }
-        if let Some(hash) = &with.if_match {
+        if let Some(hash) = &raw.if_match {
             request = request.header("If-Match", format!("\"{hash}\""));
-        }
-        if let Some(key) = &with.idempotency_key {
-            request = request.header("Idempotency-Key", key);
         }
         request
     }
@@ -224,30 +209,9 @@ fn unreachable(e: reqwest::Error) -> Error {
         .with_inside(e.without_url())
 }
 
-/// A path segment made of what a user typed: everything but unreserved characters is escaped.
-pub fn segment(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for b in text.bytes() {
-        match b {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'~' => out.push(b as char),
-            b'.' if text != "." && text != ".." => out.push('.'),
-            _ => out.push_str(&format!("%{b:02X}")),
-        }
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn typed_names_stay_one_segment() {
-        assert_eq!(segment("pg-one"), "pg-one");
-        assert_eq!(segment("../x"), "..%2Fx");
-        assert_eq!(segment(".."), "%2E%2E");
-        assert_eq!(segment("a b?c#d"), "a%20b%3Fc%23d");
-    }
 
     #[test]
     fn a_server_needs_a_scheme() {
@@ -261,7 +225,7 @@ mod tests {
     #[tokio::test]
     async fn nobody_there_is_unreachable() {
         let client = Client::new("http://127.0.0.1:9", None).unwrap();
-        let e = client.get::<serde_json::Value>("/engines", &With::default()).await.unwrap_err();
+        let e = client.send(&routes::list_engines()).await.unwrap_err();
         assert_eq!(e.code, "server_unreachable");
         assert!(e.message.contains("127.0.0.1:9"));
     }

@@ -1,10 +1,13 @@
 //! A terminal: the WebSocket of a node's console.
 
-use crate::{Client, With, problem, unreachable};
+use crate::{Client, problem, unreachable};
 use futures::{SinkExt, StreamExt};
-use mainstay_api_types::{ConsoleAsked, ConsoleSaid};
+use mainstay_api_types::{
+    ConsoleAsked, ConsoleSaid,
+    request::{ConsoleSocket, Request},
+};
 use mainstay_model::{Error, ErrorCode, Result};
-use reqwest::{Method, Upgraded, Version};
+use reqwest::{Upgraded, Version};
 use std::time::Duration;
 use tokio_tungstenite::{
     WebSocketStream,
@@ -24,10 +27,10 @@ pub struct Terminal {
 }
 
 impl Client {
-    /// `path` is that of the node. An error is what the server had against it.
-    pub async fn terminal(&self, path: &str, with: &With) -> Result<Terminal> {
+    /// An error is what the server had against it.
+    pub async fn terminal(&self, request: &Request<ConsoleSocket>) -> Result<Terminal> {
         let key = generate_key();
-        let request = self.request(Method::GET, &format!("{path}/terminal"), with).version(Version::HTTP_11);
+        let request = self.request(request).version(Version::HTTP_11);
         let request = request.header("Connection", "Upgrade").header("Upgrade", "websocket").header("Sec-WebSocket-Version", "13");
         let request = request.header("Sec-WebSocket-Key", &key).header("Sec-WebSocket-Protocol", PROTOCOL);
         let response = request.send().await.map_err(unreachable)?;

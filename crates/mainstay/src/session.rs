@@ -8,12 +8,15 @@ use crate::{
     follow,
     output::{self, Format, Show, note},
 };
-use mainstay_api_types::{InstallEngines, Operation, Plan};
-use mainstay_client::{Client, With};
+use mainstay_api_types::{
+    InstallEngines, List, Operation, Plan,
+    request::{Method, RawRequest, Request},
+    routes,
+};
+use mainstay_client::Client;
 use mainstay_model::{Error, Kind, Result, text};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use std::{
-    borrow::Cow,
     io::IsTerminal,
     path::Path,
     sync::{Arc, Mutex, PoisonError},
@@ -29,55 +32,6 @@ pub struct Session {
     has_token: bool,
 }
 
-#[derive(Debug, Clone, Copy)]
-enum Method {
-    Post,
-    Put,
-    Patch,
-    Delete,
-}
-
-/// A verb as it goes over the wire.
-#[derive(Debug, Clone)]
-pub struct Ask {
-    method: Method,
-    path: String,
-    body: serde_json::Value,
-    if_match: Option<String>,
-    key: String,
-}
-
-impl Ask {
-    fn new<B: Serialize>(method: Method, path: String, body: &B) -> Ask {
-        let body = serde_json::to_value(body).unwrap_or_default();
-        Ask { method, path, body, if_match: None, key: new_key() }
-    }
-    pub fn post<B: Serialize>(path: impl Into<String>, body: &B) -> Ask {
-        Ask::new(Method::Post, path.into(), body)
-    }
-    pub fn put<B: Serialize>(path: impl Into<String>, body: &B) -> Ask {
-        Ask::new(Method::Put, path.into(), body)
-    }
-    pub fn patch<B: Serialize>(path: impl Into<String>, body: &B) -> Ask {
-        Ask::new(Method::Patch, path.into(), body)
-    }
-    pub fn delete<B: Serialize>(path: impl Into<String>, body: &B) -> Ask {
-        Ask::new(Method::Delete, path.into(), body)
-    }
-    pub fn if_match(self, hash: &str) -> Ask {
-        Ask { if_match: Some(hash.into()), ..self }
-    }
-}
-
-fn new_key() -> String {
-    format!("{:032x}", rand::random::<u128>())
-}
-
-/// The body of verbs that take nothing.
-pub fn nothing() -> serde_json::Value {
-    serde_json::json!({})
-}
-
 impl Session {
     pub fn open(common: Common, begun: Begun) -> Result<Session> {
         let target = context::resolve(&common, &Environment::read())?;
@@ -89,16 +43,12 @@ impl Session {
         Ok(Session { client, common, begun, has_token: target.token.is_some() })
     }
 
-    pub async fn get<T: DeserializeOwned>(&self, path: impl AsRef<str>) -> Outcome<T> {
-        self.get_with(path, &[]).await
+    pub async fn get<T: DeserializeOwned>(&self, request: Request<T>) -> Outcome<T> {
+        self.heard(self.client.send(&request).await)
     }
 
-    pub async fn get_with<T: DeserializeOwned>(&self, path: impl AsRef<str>, query: &[(&str, &str)]) -> Outcome<T> {
-        self.heard(self.client.get(path.as_ref(), &With::query(query)).await)
-    }
-
-    pub async fn list<T: DeserializeOwned>(&self, path: impl AsRef<str>, query: &[(&str, &str)]) -> Outcome<Vec<T>> {
-        self.heard(self.client.all(path.as_ref(), &With::query(query)).await)
+    pub async fn list<T: DeserializeOwned>(&self, request: Request<List<T>>) -> Outcome<Vec<T>> {
+        self.heard(self.client.all(&request).await)
     }
 
     pub fn show<T: Show>(&self, value: &T) -> Outcome<()> {
@@ -110,16 +60,16 @@ impl Session {
     }
 
     /// A verb that is over when it is answered. With `--dry-run` the server only checks it.
-    pub async fn at_once<T: DeserializeOwned>(&self, ask: Ask, would: &str) -> Outcome<Option<T>> {
+    pub async fn at_once<T: DeserializeOwned, O>(&self, ask: Request<T, O>, would: &str) -> Outcome<Option<T>> {
         if self.common.dry_run {
-            self.show(&Plan { summary: vec![format!("would {would}")], ..self.send(&ask, true).await? })?;
+            self.show(&Plan { summary: vec![format!("would {would}")], ..self.plan(&ask).await? })?;
             return Ok(None);
         }
-        self.send(&ask, false).await.map(Some)
+        self.send(&ask).await.map(Some)
     }
 
     /// The same for a verb that the server cannot check without doing it. With `--dry-run` it is only put in words.
-    pub async fn unchecked<T: DeserializeOwned>(&self, ask: Ask, would: &str) -> Outcome<Option<T>> {
+    pub async fn unchecked<T: DeserializeOwned, O>(&self, ask: Request<T, O>, would: &str) -> Outcome<Option<T>> {
         if self.common.dry_run {
             let plan = Plan {
                 kind: "immediate".into(),
@@ -131,17 +81,26 @@ impl Session {
             self.show(&plan)?;
             return Ok(None);
         }
-        self.send(&ask, false).await.map(Some)
+        self.send(&ask).await.map(Some)
     }
 
     /// A verb that is an operation, followed to its good end unless the flags say otherwise. `None`
     /// says that what there is to show was shown: the plan, or the operation itself.
-    pub async fn perform(&self, ask: Ask) -> Outcome<Option<Operation>> {
+    pub async fn perform<O>(&self, ask: Request<Operation, O>) -> Outcome<Option<Operation>> {
+        self.start_and_finish(&ask).await
+    }
+
+    /// As [`perform`](Self::perform), but returns the operation's result.
+    pub async fn result<O: DeserializeOwned>(&self, ask: Request<Operation, O>) -> Outcome<Option<O>> {
+        Ok(self.start_and_finish(&ask).await?.map(|operation| operation.result::<O>()).transpose()?)
+    }
+
+    async fn start_and_finish(&self, ask: &RawRequest) -> Outcome<Option<Operation>> {
         if self.common.dry_run {
-            self.show(&self.send::<Plan>(&ask, true).await?)?;
+            self.show(&self.plan(ask).await?)?;
             return Ok(None);
         }
-        let operation: Operation = self.send(&ask, false).await?;
+        let operation: Operation = self.send_raw(ask, false).await?;
         self.finish(operation).await
     }
 
@@ -165,15 +124,23 @@ impl Session {
         *self.begun.lock().unwrap_or_else(PoisonError::into_inner) = Some(operation.into());
     }
 
+    pub async fn send<T: DeserializeOwned, O>(&self, ask: &Request<T, O>) -> Outcome<T> {
+        self.send_raw(ask, false).await
+    }
+
+    /// Sends the request as a dry run.
+    pub async fn plan(&self, ask: &RawRequest) -> Outcome<Plan> {
+        self.send_raw(ask, true).await
+    }
+
     /// If the server lacks an engine for the request, that is installed with the user's consent, and the request is repeated.
-    pub async fn send<T: DeserializeOwned>(&self, ask: &Ask, dry_run: bool) -> Outcome<T> {
-        let (mut ask, mut offers) = (Cow::Borrowed(ask), vec![]);
+    async fn send_raw<T: DeserializeOwned>(&self, ask: &RawRequest, dry_run: bool) -> Outcome<T> {
+        let mut offers = vec![];
         loop {
-            match self.answer(&ask, dry_run).await {
+            match self.answer(ask, dry_run).await {
                 Err(e) if e.install.is_some() && !offers.contains(&e.install) => {
                     offers.push(e.install.clone());
                     Box::pin(self.install(e)).await?;
-                    ask.to_mut().key = new_key();
                 }
                 answer => return self.heard(answer),
             }
@@ -184,9 +151,9 @@ impl Session {
     pub async fn install(&self, refusal: Error) -> Outcome<()> {
         let Some(offer) = refusal.install.clone().filter(|_| !self.common.no_install) else { return Err(refusal.into()) };
         let engines = offer.builds.iter().map(|build| build.id.clone()).collect();
-        let ask = Ask::post("/engine-builds", &InstallEngines { engines, hosts: offer.hosts.clone() });
+        let ask = routes::install_engine(&InstallEngines { engines, hosts: offer.hosts.clone() });
         if self.common.dry_run {
-            let mut plan: Plan = self.heard(self.answer(&ask, true).await)?;
+            let mut plan = self.heard(self.try_plan(&ask).await)?;
             plan.warnings.push("the command needs this install first; its own plan can be shown only afterwards".into());
             self.show(&plan)?;
             return Err(Failure::new(Exit::Done, ""));
@@ -202,7 +169,7 @@ impl Session {
                 }
             }
         }
-        let operation: Operation = self.heard(self.answer(&ask, false).await)?;
+        let operation = self.heard(self.try_send(&ask).await)?;
         self.remember(&operation.id);
         let ended = follow::to_the_end(&self.client, operation).await?;
         *self.begun.lock().unwrap_or_else(PoisonError::into_inner) = None;
@@ -210,17 +177,22 @@ impl Session {
     }
 
     /// Returns the server's error unchanged, for callers that handle some errors themselves.
-    pub async fn answer<T: DeserializeOwned>(&self, ask: &Ask, dry_run: bool) -> Result<T> {
-        let mut with = With::query(if dry_run { &[("dry_run", "true")] } else { &[] });
-        with.if_match = ask.if_match.clone();
-        with.idempotency_key = matches!(ask.method, Method::Post).then(|| format!("{}{}", ask.key, if dry_run { "d" } else { "" }));
-        let c = &self.client;
-        match ask.method {
-            Method::Post => c.post(&ask.path, &ask.body, &with).await,
-            Method::Put => c.put(&ask.path, &ask.body, &with).await,
-            Method::Patch => c.patch(&ask.path, &ask.body, &with).await,
-            Method::Delete => c.delete(&ask.path, &ask.body, &with).await,
+    pub async fn try_send<T: DeserializeOwned, O>(&self, ask: &Request<T, O>) -> Result<T> {
+        self.answer(ask, false).await
+    }
+
+    /// The same for a dry run.
+    pub async fn try_plan(&self, ask: &RawRequest) -> Result<Plan> {
+        self.answer(ask, true).await
+    }
+
+    async fn answer<T: DeserializeOwned>(&self, ask: &RawRequest, dry_run: bool) -> Result<T> {
+        let mut ask = ask.clone();
+        if dry_run {
+            ask.add_query(&[("dry_run", "true")]);
         }
+        let idempotency_key = (ask.method == Method::Post).then(|| format!("{:032x}", rand::random::<u128>()));
+        self.client.call(&ask, idempotency_key).await
     }
 
     /// Passes on what was warned of. A refusal for want of a token is the caller's usage.
@@ -238,37 +210,37 @@ impl Session {
 
     /// Before something is lost: the name has to be typed, or `--yes` said. `ask` carries the name as
     /// its confirmation already; its plan is shown to whoever has to type.
-    pub async fn confirm(&self, ask: &Ask, name: &str) -> Outcome<()> {
+    pub async fn confirm(&self, ask: &RawRequest, name: &str) -> Outcome<()> {
         if self.common.yes || self.common.dry_run {
             return Ok(());
         }
         if !can_ask() {
             // --yes would agree to a download too.
-            let offer = self.answer::<Plan>(ask, true).await.err().and_then(|e| e.install).filter(|offer| offer.download_bytes() > 0);
+            let offer = self.try_plan(ask).await.err().and_then(|e| e.install).filter(|offer| offer.download_bytes() > 0);
             let also = offer.map(|offer| format!(", which also downloads and installs {}", offer.label())).unwrap_or_default();
             return Err(Failure::usage(format!(
                 "confirmation needed, but there is no terminal; to confirm {name}, repeat the command with --yes{also}"
             )));
         }
-        let plan: Plan = self.send(ask, true).await?;
+        let plan = self.plan(ask).await?;
         note(plan.people());
         typed(name).await
     }
 
     /// For a request that is not asked about: prints what it changes besides what was asked for.
-    pub async fn warn(&self, ask: &Ask) -> Outcome<()> {
+    pub async fn warn(&self, ask: &RawRequest) -> Outcome<()> {
         if !self.common.dry_run {
-            self.send::<Plan>(ask, true).await?.warnings.iter().for_each(|warning| note(format!("warning: {}", output::clean(warning))));
+            self.plan(ask).await?.warnings.iter().for_each(|warning| note(format!("warning: {}", output::clean(warning))));
         }
         Ok(())
     }
 
     /// Says what a request does. If that costs money, a person at a terminal is asked; scripts meant it.
-    pub async fn announce(&self, ask: &Ask, costs_money: bool) -> Outcome<()> {
+    pub async fn announce(&self, ask: &RawRequest, costs_money: bool) -> Outcome<()> {
         if self.common.dry_run {
             return Ok(());
         }
-        let Plan { summary, warnings, .. } = self.send(ask, true).await?;
+        let Plan { summary, warnings, .. } = self.plan(ask).await?;
         let warnings = warnings.into_iter().map(|warning| format!("warning: {warning}"));
         summary.into_iter().take(if costs_money { 2 } else { usize::MAX }).chain(warnings).for_each(|line| note(output::clean(&line)));
         match costs_money && !self.common.yes && can_ask() && !is_agreed("Go on?").await? {
@@ -278,7 +250,7 @@ impl Session {
     }
 
     /// As [`confirm`](Self::confirm), and `--yes` still prints the warnings.
-    pub async fn confirm_warned(&self, ask: &Ask, name: &str) -> Outcome<()> {
+    pub async fn confirm_warned(&self, ask: &RawRequest, name: &str) -> Outcome<()> {
         if self.common.yes || !can_ask() {
             self.warn(ask).await?;
         }
@@ -295,11 +267,11 @@ impl Session {
     }
 
     /// The same for the warnings of a request whose plan has this number.
-    pub async fn agree_if_planned(&self, ask: &Ask, number: &str, name: &str) -> Outcome<()> {
+    pub async fn agree_if_planned(&self, ask: &RawRequest, number: &str, name: &str) -> Outcome<()> {
         if self.common.yes || self.common.dry_run || !can_ask() {
             return Ok(());
         }
-        let plan = self.answer::<Plan>(ask, true).await;
+        let plan = self.try_plan(ask).await;
         // The request itself returns the same error and the same warnings.
         self.client.take_warnings();
         match plan.ok().filter(|plan| plan.numbers.contains_key(number)) {

@@ -1,10 +1,8 @@
 //! Alerts.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun, OPERATOR, VIEWER},
     problem::Answer,
     routes::answers::page,
     shared::Shared,
@@ -23,42 +21,6 @@ use mainstay_control::requests::{
 use mainstay_model::{Error, Result, alert::Alert, cluster::Cluster, error::shown};
 use mainstay_store::alerts::AlertFilter;
 
-pub fn routes() -> Noun {
-    Noun::new("alerts")
-        .route(
-            Endpoint::new(Get, "/alerts", "listAlerts", "List alerts", VIEWER)
-                .query(&[
-                    ("state", "`open`, `cleared` or `all`. Default: `open`."),
-                    ("cluster", "Only alerts of this cluster (name or ID)."),
-                ])
-                .list::<dto::Alert>(),
-            list,
-        )
-        .route(
-            Endpoint::new(Get, "/alerts/thresholds", "showThresholds", "Show alert thresholds", VIEWER)
-                .query(&[OF_CLUSTER])
-                .reply::<dto::Thresholds>(),
-            show_thresholds,
-        )
-        .route(
-            Endpoint::new(Patch, "/alerts/thresholds", "patchThresholds", "Change alert thresholds", ADMIN)
-                .checked()
-                .query(&[OF_CLUSTER])
-                .body::<dto::PatchThresholds>()
-                .reply::<dto::Thresholds>(),
-            patch_thresholds,
-        )
-        .route(Endpoint::new(Get, "/alerts/{id}", "showAlert", "Show an alert", VIEWER).reply::<dto::Alert>(), show)
-        .route(
-            Endpoint::new(Post, "/alerts/{id}/acknowledge", "acknowledgeAlert", "Acknowledge an alert", OPERATOR)
-                .checked()
-                .reply::<dto::Alert>(),
-            acknowledge,
-        )
-}
-
-const OF_CLUSTER: (&str, &str) = ("cluster", "Name or ID of a cluster. The cluster's thresholds override the project's thresholds.");
-
 fn open(q: &Query) -> Result<Option<bool>> {
     match q.get("state") {
         None | Some("open") => Ok(Some(true)),
@@ -75,7 +37,7 @@ async fn cluster(s: &Shared, c: &Caller, q: &Query) -> Result<Option<Cluster>> {
     }
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let cluster = cluster(&s, &c, &q).await?.map(|c| c.id);
     let filter = AlertFilter { project: Some(c.project.id.clone()), cluster, open: open(&q)? };
     Ok(page(alerts::list(&s.app, &filter, &q.paging()?).await?, views::alert).into_response())
@@ -87,11 +49,11 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Alert> {
     Ok(alert)
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     Ok(Json(views::alert(get(&s, &c, &id).await?)).into_response())
 }
 
-async fn acknowledge(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn acknowledge(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let alert = get(&s, &c, &id).await?;
     Ok(Json(views::alert(alerts::acknowledge(&s.app, &c.actor, &alert).await?)).into_response())
 }
@@ -109,11 +71,11 @@ async fn view_thresholds(s: &Shared, c: &Caller, cluster: Option<&Cluster>) -> A
     Ok(Json(dto::Thresholds { thresholds: all.into_iter().map(threshold).collect() }).into_response())
 }
 
-async fn show_thresholds(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn show_thresholds(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     view_thresholds(&s, &c, cluster(&s, &c, &q).await?.as_ref()).await
 }
 
-async fn patch_thresholds(
+pub async fn patch_thresholds(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     q: Query,

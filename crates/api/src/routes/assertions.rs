@@ -1,10 +1,8 @@
 //! Assertions: queries that restore tests run on the restored data.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun, VIEWER},
     problem::Answer,
     routes::{
         answers::{etag, still, with_etag},
@@ -21,28 +19,6 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::requests::assertions::{self, Wish};
 use mainstay_model::{assertion::Assertion, backup::Check, cluster::Cluster};
-
-pub fn routes() -> Noun {
-    Noun::new("assertions")
-        .route(
-            Endpoint::new(Get, "/clusters/{id}/assertions", "listAssertions", "List assertions", VIEWER).reply::<dto::Assertions>(),
-            list,
-        )
-        .route(
-            Endpoint::new(Put, "/clusters/{id}/assertions", "setAssertions", "Set assertions", ADMIN)
-                .body::<dto::SetAssertions>()
-                .reply::<dto::Assertions>()
-                .dry()
-                .guarded(),
-            set,
-        )
-        .route(
-            Endpoint::new(Post, "/clusters/{id}/assertions/try", "tryAssertions", "Run assertions on the live data", ADMIN)
-                .body::<dto::TryAssertions>()
-                .reply::<dto::TriedAssertions>(),
-            try_now,
-        )
-}
 
 fn seen(a: Assertion) -> dto::Assertion {
     dto::Assertion { name: a.name.to_string(), query: a.query, expect: a.expect.to_string() }
@@ -62,13 +38,13 @@ async fn answer(s: &Shared, cluster: &Cluster, all: Vec<Assertion>) -> Answer {
     Ok(with_etag(&tag, Json(dto::Assertions { cluster: cluster.name.to_string(), form, assertions })))
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let all = assertions::list(&s.app, &cluster).await?;
     answer(&s, &cluster, all).await
 }
 
-async fn set(
+pub async fn set(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -97,7 +73,7 @@ fn planned(cluster: &Cluster, today: &[Assertion], all: &[Assertion]) -> Answer 
     Ok(Json(dto::Plan { kind: "assertions".into(), summary, steps: vec![], warnings: vec![], numbers: Default::default() }).into_response())
 }
 
-async fn try_now(
+pub async fn try_now(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

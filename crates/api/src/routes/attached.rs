@@ -1,10 +1,8 @@
 //! Clusters that run without Mainstay, which only backs them up.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Need, Noun, VIEWER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, warned},
@@ -28,17 +26,7 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, Secret};
 
-pub fn routes() -> Noun {
-    // It makes Mainstay read directories of its host, which belong to no project.
-    let attaching =
-        Endpoint::new(Post, "/attachments", "attachCluster", "Attach a cluster that runs without Mainstay", Need::Administrator);
-    let steps = Endpoint::new(Get, "/backups/{id}/steps", "showRestoreSteps", "Show the steps to restore an attached cluster", VIEWER);
-    Noun::new("clusters")
-        .route(attaching.body::<dto::AttachCluster>().operation().dry(), attach)
-        .route(steps.reply::<dto::RestoreSteps>(), restore_steps)
-}
-
-async fn attach(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::AttachCluster>) -> Answer {
+pub async fn attach(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::AttachCluster>) -> Answer {
     if b.user.is_some() != b.password.is_some() {
         return Err(Error::invalid("user", "give both user and password, or neither").into());
     }
@@ -56,7 +44,7 @@ async fn attach(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Que
     Ok(warned(accepted(&s, &operation, Some(("cluster", attached.cluster.id.as_str()))).await?, warnings))
 }
 
-async fn restore_steps(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn restore_steps(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let backup = backups::resolve(&s.app, &c.project.id, &id).await?;
     Ok(Json(dto::RestoreSteps { backup: backup.id.to_string(), steps: backups::restore_steps(&s.app, &backup).await? }).into_response())
 }

@@ -3,7 +3,6 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Method::*, Noun, OPERATOR, VIEWER},
     kit,
     problem::Answer,
     routes::{
@@ -28,66 +27,6 @@ use mainstay_control::{
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, Result, backup::Backup, text};
 use mainstay_store::backups::BackupFilter;
-
-const FILTERS: &[(&str, &str)] = &[("status", "Only backups with this status."), ("kind", "Only backups of this kind, such as `manual`.")];
-
-pub fn routes() -> Noun {
-    let verb = |path, id, summary, need| Endpoint::new(Post, path, id, summary, need).operation().dry().guarded();
-    let pin = |path, id, summary| Endpoint::new(Post, path, id, summary, OPERATOR).reply::<dto::Backup>();
-    Noun::new("backups")
-        .route(
-            Endpoint::new(Get, "/backups", "listBackups", "List backups", VIEWER)
-                .list::<dto::Backup>()
-                .query(FILTERS)
-                .query(&[("cluster", "Only backups of this cluster (name or ID).")]),
-            list,
-        )
-        .route(
-            Endpoint::new(Get, "/clusters/{id}/backups", "listClusterBackups", "List backups of a cluster", VIEWER)
-                .list::<dto::Backup>()
-                .query(FILTERS),
-            of_cluster,
-        )
-        .route(
-            Endpoint::new(Post, "/clusters/{id}/backups", "createBackup", "Create a backup", OPERATOR)
-                .body::<dto::CreateBackup>()
-                .operation()
-                .dry(),
-            create,
-        )
-        .route(Endpoint::new(Get, "/backups/{id}", "showBackup", "Show a backup", VIEWER).reply::<dto::Backup>(), show)
-        .route(
-            Endpoint::new(Delete, "/backups/{id}", "deleteBackup", "Delete a backup", ADMIN)
-                .body::<dto::Confirm>()
-                .operation()
-                .dry()
-                .guarded(),
-            delete,
-        )
-        .route(
-            Endpoint::new(Post, "/backups/{id}/copies", "copyBackup", "Copy a backup to another storage", OPERATOR)
-                .body::<dto::CopyBackup>()
-                .operation()
-                .dry(),
-            copy,
-        )
-        .route(verb("/backups/{id}/verify", "verifyBackup", "Verify a backup", OPERATOR), verify)
-        .route(verb("/backups/{id}/drill", "drillBackup", "Run a restore test", OPERATOR), drill)
-        .route(pin("/backups/{id}/undelete", "undeleteBackup", "Undo the deletion of a backup").checked(), undelete)
-        .route(pin("/backups/{id}/pin", "pinBackup", "Pin a backup").checked(), pin_it)
-        .route(pin("/backups/{id}/unpin", "unpinBackup", "Unpin a backup").checked(), unpin)
-        .route(
-            Endpoint::new(Get, "/backups/{id}/download", "downloadBackup", "Download a backup", ADMIN)
-                .media("application/octet-stream")
-                .audited(),
-            download,
-        )
-        .route(
-            Endpoint::new(Get, "/backups/{id}/commands", "showCommands", "Show commands to restore a backup without Mainstay", VIEWER)
-                .reply::<dto::Commands>(),
-            commands,
-        )
-}
 
 async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Backup> {
     let backup = backups::resolve(&s.app, &c.project.id, id).await?;
@@ -115,7 +54,7 @@ async fn filtered(s: &Shared, c: &Caller, q: &Query, cluster: Option<ClusterId>)
     Ok(Json(dto::List { items, next: found.next }).into_response())
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let cluster = match q.get("cluster") {
         Some(name) => Some(find(&s, &c, name).await?.id),
         None => None,
@@ -123,7 +62,7 @@ async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query
     filtered(&s, &c, &q, cluster).await
 }
 
-async fn of_cluster(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn of_cluster(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     filtered(&s, &c, &q, Some(cluster.id)).await
 }
@@ -138,7 +77,7 @@ pub(crate) fn new_backup(b: dto::CreateBackup) -> Result<NewBackup> {
     Ok(NewBackup { description, retention_days, by_policy, storages, dual_region, copy_retention })
 }
 
-async fn create(
+pub async fn create(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -162,7 +101,7 @@ async fn create(
     Ok(super::answers::warned(accepted(&s, &operation, Some(("backup", backup.id.as_str()))).await?, note))
 }
 
-async fn copy(
+pub async fn copy(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -183,12 +122,12 @@ async fn shown(s: &Shared, backup: Backup) -> Answer {
     Ok(with_etag(&tag(&backup), Json(views::backup(backup, why))))
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let backup = get(&s, &c, &id).await?;
     shown(&s, backup).await
 }
 
-async fn delete(
+pub async fn delete(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -221,7 +160,13 @@ pub(crate) fn confirmed(typed: Option<&str>, what: &str, name: &str) -> Result<(
     Err(Error::invalid("confirm", format!("type the {what} \"{name}\" to confirm")).with_code(ErrorCode::ConfirmationMismatch))
 }
 
-async fn verify(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query, headers: HeaderMap) -> Answer {
+pub async fn verify(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+    headers: HeaderMap,
+) -> Answer {
     let backup = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
@@ -231,7 +176,13 @@ async fn verify(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(i
     accepted(&s, &backups::verify(&s.app, &c.actor, &backup).await?, None).await
 }
 
-async fn drill(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query, headers: HeaderMap) -> Answer {
+pub async fn drill(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+    headers: HeaderMap,
+) -> Answer {
     let backup = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
@@ -241,16 +192,16 @@ async fn drill(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id
     accepted(&s, &backups::drill(&s.app, &c.actor, &backup).await?, None).await
 }
 
-async fn undelete(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn undelete(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let backup = retention::undelete(&s.app, &get(&s, &c, &id).await?).await?;
     shown(&s, backup).await
 }
 
-async fn pin_it(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn pin_it(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     pinned(&s, &c, &id, true).await
 }
 
-async fn unpin(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn unpin(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     pinned(&s, &c, &id, false).await
 }
 
@@ -260,7 +211,7 @@ async fn pinned(s: &Shared, c: &Caller, id: &str, pinned: bool) -> Answer {
 }
 
 /// The file name consists of the cluster name and an ID. Nothing in it needs escaping.
-async fn download(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn download(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let backup = get(&s, &c, &id).await?;
     let name = backups::file_name(&s.app, &backup).await?;
     let chunks = backups::download(&s.app, &backup).await?;
@@ -271,7 +222,7 @@ async fn download(State(s): State<Shared>, Extension(c): Extension<Caller>, Path
     Ok((headers, Stream::from_stream(chunks)).into_response())
 }
 
-async fn commands(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn commands(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let backup = get(&s, &c, &id).await?;
     let copies: Vec<_> = backups::commands(&s.app, &backup).await?.into_iter().map(kit::commands).collect();
     let commands = copies.iter().find(|c| c.error.is_none()).map(|c| c.commands.clone()).unwrap_or_default();

@@ -3,7 +3,6 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Method::*, Need, Noun, VIEWER},
     problem::Answer,
     routes::answers::{Would, accepted, part, warned},
     shared::Shared,
@@ -27,40 +26,7 @@ use mainstay_model::{
 
 const MAX_DETAILS: usize = 100;
 
-/// Whoever may create a cluster may install what the catalogue lists. An upload brings programs of its own to all hosts.
-pub fn routes() -> Noun {
-    let of_administrator = |method, path, id, summary| Endpoint::new(method, path, id, summary, Need::Administrator);
-    Noun::new("builds")
-        .route(Endpoint::new(Get, "/engine-builds", "listEngineBuilds", "List builds of engines", VIEWER).list::<dto::BuildOnHosts>(), list)
-        .route(
-            Endpoint::new(Post, "/engine-builds", "installEngine", "Install builds of engines", ADMIN)
-                .body::<dto::InstallEngines>()
-                .operation()
-                .dry(),
-            install,
-        )
-        .route(
-            Endpoint::new(Post, "/engine-builds/{id}/verify", "verifyEngine", "Verify the files of an installed build", ADMIN)
-                .reply::<dto::BuildChecks>(),
-            verify,
-        )
-        .route(of_administrator(Delete, "/engine-builds/{id}", "removeEngine", "Remove a build from all hosts").operation().dry(), remove)
-        .route(
-            of_administrator(Put, "/engine-uploads/{id}", "uploadEngine", "Upload part of a bundle or archive, under an ID of your choice")
-                .body::<dto::DumpPart>()
-                .status(204)
-                .discreet()
-                .silent(),
-            upload,
-        )
-        .route(
-            of_administrator(Post, "/engine-uploads/{id}/import", "importEngine", "Add the builds of an uploaded file")
-                .reply::<dto::ImportedBuilds>(),
-            import,
-        )
-}
-
-async fn list(State(s): State<Shared>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, q: Query) -> Answer {
     let view = |Placed { build, hosts, unknown }| {
         dto::BuildOnHosts::new(
             build,
@@ -71,7 +37,7 @@ async fn list(State(s): State<Shared>, q: Query) -> Answer {
     Ok(part(&q, builds::list(&s.app).await?.into_iter().map(view).collect(), |build| &build.id)?.into_response())
 }
 
-async fn install(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::InstallEngines>) -> Answer {
+pub async fn install(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::InstallEngines>) -> Answer {
     let planned = builds::plan_install(&s.app, &b.engines, &b.hosts).await?;
     let specs: Vec<String> = planned.builds.iter().map(EngineBuild::spec).collect();
     c.on("build", &specs.join(" "), &specs.join(" "));
@@ -99,7 +65,7 @@ async fn find(s: &Shared, c: &Caller, id: &str) -> Answer<Placed> {
     Ok(placed)
 }
 
-async fn verify(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn verify(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let (placed, mut items) = (find(&s, &c, &id).await?, vec![]);
     if placed.hosts.is_empty() && placed.unknown.is_empty() {
         let sentence = format!(
@@ -120,7 +86,7 @@ async fn verify(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(i
     Ok(Json(dto::BuildChecks { items }).into_response())
 }
 
-async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let placed = find(&s, &c, &id).await?;
     let warnings: Vec<String> =
         placed.unknown.iter().map(|(host, why)| format!("host {} keeps the build if it has it: {why}", host.name)).collect();
@@ -137,12 +103,12 @@ async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(i
     Ok(warned(accepted(&s, &builds::remove(&s.app, &c.actor, &c.project.id, placed).await?, None).await?, warnings))
 }
 
-async fn upload(State(s): State<Shared>, Path(id): Path<String>, Body(b): Body<dto::DumpPart>) -> Answer {
+pub async fn upload(State(s): State<Shared>, Path(id): Path<String>, Body(b): Body<dto::DumpPart>) -> Answer {
     builds::store_upload(&s.app, &id, b.offset, b.data).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-async fn import(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn import(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let items = builds::import_upload(&s.app, &id).await?;
     let specs = items.iter().map(EngineBuild::spec).collect::<Vec<_>>().join(" ");
     c.on("build", &specs, &specs);

@@ -3,7 +3,6 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Method::*, Need, Noun, OPERATOR, OWNER, VIEWER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, page, still, warned, with_etag},
@@ -46,67 +45,12 @@ use mainstay_control::{
 };
 use mainstay_model::{AllowEntry, Error, ErrorCode, Kind, Result, build::plain, cluster::Cluster, text::count};
 
-pub fn routes() -> Noun {
-    let verb = |path, id, summary, need| Endpoint::new(Post, path, id, summary, need).operation().dry().guarded();
-    Noun::new("clusters")
-        .route(
-            Endpoint::new(Get, "/clusters", "listClusters", "List clusters", VIEWER)
-                .list::<dto::Cluster>()
-                .query(&[("deleted", "`true` includes deleted clusters.")]),
-            list,
-        )
-        .route(
-            Endpoint::new(Post, "/clusters", "createCluster", "Create a cluster", ADMIN).body::<dto::CreateCluster>().operation().dry(),
-            create,
-        )
-        .route(Endpoint::new(Get, "/clusters/{id}", "showCluster", "Show a cluster", VIEWER).reply::<dto::Cluster>(), show)
-        .route(
-            Endpoint::new(Get, "/clusters/{id}/activity", "showActivity", "List recent events of a cluster", VIEWER)
-                .reply::<dto::ClusterEvents>(),
-            show_activity,
-        )
-        .route(
-            Endpoint::new(Patch, "/clusters/{id}", "patchCluster", "Change options of a cluster", ADMIN)
-                .checked()
-                .body::<dto::PatchCluster>()
-                .reply::<dto::Cluster>()
-                .guarded(),
-            patch,
-        )
-        .route(
-            Endpoint::new(Delete, "/clusters/{id}", "deleteCluster", "Delete a cluster", OWNER)
-                .body::<dto::DeleteCluster>()
-                .operation()
-                .dry()
-                .guarded(),
-            delete,
-        )
-        .route(verb("/clusters/{id}/stop", "stopCluster", "Stop a cluster", ADMIN), stop)
-        .route(verb("/clusters/{id}/start", "startCluster", "Start a cluster", OPERATOR), start)
-        .route(verb("/clusters/{id}/restart", "restartCluster", "Restart a cluster", OPERATOR), restart)
-        .route(verb("/clusters/{id}/reindex", "reindexCluster", "Rebuild indexes after a collation change", ADMIN), reindex)
-        .route(verb("/clusters/{id}/rotate", "rotateCredentials", "Change the password of a cluster", ADMIN), rotate)
-        .route(verb("/clusters/{id}/move-endpoint", "moveEndpoint", "Move the endpoint to the default address", ADMIN), move_endpoint)
-        .route(verb("/clusters/{id}/resync", "resyncCluster", "Rebuild replicas from the primary", ADMIN).body::<dto::Resync>(), resync)
-        .route(
-            Endpoint::new(Get, "/clusters/{id}/credentials", "showCredentials", "Show credentials of a cluster", ADMIN)
-                .reply::<dto::Credentials>()
-                .audited(),
-            credentials,
-        )
-        .route(
-            Endpoint::new(Get, "/ca-certificate", "showCaCertificate", "Show the CA certificate for verifying endpoints", Need::Known)
-                .media("application/x-pem-file"),
-            ca_certificate,
-        )
-}
-
 async fn shown(s: &Shared, cluster: &Cluster) -> Answer {
     let view = clusters::show(&s.app, cluster).await?;
     Ok(with_etag(&on_cluster::tag(cluster), Json(views::cluster(view, &on_cluster::host(s).await))))
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let found = clusters::list(&s.app, &c.project.id, q.is_true("deleted"), &q.paging()?).await?;
     let host = on_cluster::host(&s).await;
     Ok(page(found, |v| views::cluster(v, &host)).into_response())
@@ -116,7 +60,7 @@ pub(crate) fn entries(list: Vec<dto::AllowListEntry>) -> Result<Vec<AllowEntry>>
     list.iter().enumerate().map(|(i, e)| AllowEntry::parse(&e.cidr, &e.note, i)).collect()
 }
 
-async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::CreateCluster>) -> Answer {
+pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::CreateCluster>) -> Answer {
     let new = NewCluster {
         name: b.name,
         engine: b.engine,
@@ -164,12 +108,12 @@ async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Que
     Ok(warned(answer, settings::assumed_units(&s.app, &cluster.engine, &typed).await.unwrap_or_default().into_iter().chain(experimental)))
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
     shown(&s, &cluster).await
 }
 
-async fn show_activity(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show_activity(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
     let event = |e: Event| dto::ClusterEvent {
         at: e.at,
@@ -183,7 +127,7 @@ async fn show_activity(State(s): State<Shared>, Extension(c): Extension<Caller>,
     Ok(Json(dto::ClusterEvents { events }).into_response())
 }
 
-async fn patch(
+pub async fn patch(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -207,7 +151,7 @@ async fn patch(
     shown(&s, &changed.await?).await
 }
 
-async fn delete(
+pub async fn delete(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -295,7 +239,7 @@ fn backups(n: u64, one: &str, many: &str) -> String {
     if n == 1 { format!("1 backup {one}") } else { format!("{n} backups {many}") }
 }
 
-async fn stop(on: OnCluster) -> Answer {
+pub async fn stop(on: OnCluster) -> Answer {
     let check = async |cluster: &Cluster| alive(cluster).and(managed(cluster)).and_then(|()| unprotected(cluster, "stopped"));
     on.run::<stop::StopCluster, _, _>("all nodes stop and client connections are closed", check, async |cluster| {
         clusters::stop(&on.shared.app, &on.caller.actor, cluster).await
@@ -303,34 +247,34 @@ async fn stop(on: OnCluster) -> Answer {
     .await
 }
 
-async fn start(on: OnCluster) -> Answer {
+pub async fn start(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::start(&on.shared.app, &on.caller.actor, cluster).await;
     on.run::<start::StartCluster, _, _>("all nodes start", async |cluster| alive(cluster).and(managed(cluster)), act).await
 }
 
-async fn restart(on: OnCluster) -> Answer {
+pub async fn restart(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::restart(&on.shared.app, &on.caller.actor, cluster).await;
     on.run::<restart::RestartCluster, _, _>("all nodes restart, one after the other", async |cluster| running(cluster), act).await
 }
 
-async fn reindex(on: OnCluster) -> Answer {
+pub async fn reindex(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::reindex(&on.shared.app, &on.caller.actor, cluster).await;
     let summary = "indexes whose sort order has changed are rebuilt; queries of a table wait while one of its indexes is rebuilt";
     on.run::<reindex::Reindex, _, _>(summary, async |cluster| running(cluster), act).await
 }
 
-async fn rotate(on: OnCluster) -> Answer {
+pub async fn rotate(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::rotate(&on.shared.app, &on.caller.actor, cluster).await;
     on.run::<rotate::Rotate, _, _>("the password is changed; the old one no longer works", async |cluster| running(cluster), act).await
 }
 
-async fn move_endpoint(on: OnCluster) -> Answer {
+pub async fn move_endpoint(on: OnCluster) -> Answer {
     let act = async |cluster: &Cluster| clusters::move_endpoint(&on.shared.app, &on.caller.actor, cluster).await;
     let may = async |cluster: &Cluster| clusters::may_move_endpoint(&on.shared.app, cluster);
     on.run::<move_endpoint::MoveEndpoint, _, _>("the address of the endpoint changes and open connections are closed", may, act).await
 }
 
-async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
+pub async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
     let act = async |cluster: &Cluster| nodes::resync(&on.shared.app, &on.caller.actor, cluster, &b.nodes, b.confirm.as_deref()).await;
     let check = async |cluster: &Cluster| {
         running(cluster)?;
@@ -349,7 +293,7 @@ async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
     on.counted::<resync::Resync, _, _>("the data of the selected replicas is deleted and copied again from the primary", check, act).await
 }
 
-async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
     Ok(Json(shown_credentials(clusters::credentials(&s.app, &cluster).await?)).into_response())
 }
@@ -371,7 +315,7 @@ pub(crate) fn shown_credentials(login: clusters::Login) -> dto::Credentials {
     }
 }
 
-async fn ca_certificate(State(s): State<Shared>) -> Answer {
+pub async fn ca_certificate(State(s): State<Shared>) -> Answer {
     let missing =
         || Error::new(Kind::NotFound, ErrorCode::NoCa, "this installation has no CA certificate; the log of `mainstay up` says why");
     let pem = s.app.options.ca_certificate.clone().ok_or_else(missing)?;

@@ -3,7 +3,6 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Method::*, Noun, VIEWER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, part},
@@ -21,30 +20,13 @@ use mainstay_api_types as dto;
 use mainstay_control::{ops::set_database::SetDatabase, requests::db_users, state::slots};
 use mainstay_model::{amount::about, error::shown};
 
-pub fn routes() -> Noun {
-    let verb = |method, path, id, summary| Endpoint::new(method, path, id, summary, ADMIN).operation().dry().guarded();
-    let delete_slot_route = Endpoint::new(Delete, "/clusters/{id}/slots/{slot}", "deleteSlot", "Delete a replication slot", ADMIN);
-    Noun::new("databases")
-        .route(Endpoint::new(Get, "/clusters/{id}/databases", "listDatabases", "List databases", VIEWER).list::<dto::Database>(), list)
-        .route(verb(Post, "/clusters/{id}/databases", "createDatabase", "Create a database").body::<dto::CreateDatabase>(), create)
-        .route(
-            verb(Delete, "/clusters/{id}/databases/{database}", "deleteDatabase", "Delete a database").body::<dto::DeleteDatabase>(),
-            delete,
-        )
-        .route(
-            Endpoint::new(Get, "/clusters/{id}/slots", "listSlots", "List replication slots", VIEWER).list::<dto::ReplicationSlot>(),
-            slots,
-        )
-        .route(delete_slot_route.body::<dto::Confirm>().status(204).checked(), delete_slot)
-}
-
 type Named = Path<(String, String)>;
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     Ok(part(&q, db_users::databases(&s.app, &find(&s, &c, &id).await?).await?, |database| &database.name)?.into_response())
 }
 
-async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) -> Answer {
+pub async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) -> Answer {
     let (s, cluster) = (&on.shared, on.cluster().await?);
     db_users::check_new_database(&s.app, &cluster, &b.name).await?;
     if on.is_dry_run() {
@@ -54,7 +36,7 @@ async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) -> Answer {
     accepted(s, &db_users::create_database(&s.app, &on.caller.actor, &cluster, &b.name).await?, None).await
 }
 
-async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::DeleteDatabase>) -> Answer {
+pub async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::DeleteDatabase>) -> Answer {
     let (s, cluster) = (&on.shared, on.cluster().await?);
     let (database, users) = db_users::removable_database(&s.app, &cluster, &name).await?;
     if on.is_dry_run() {
@@ -75,11 +57,11 @@ async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::Delete
     accepted(s, &operation, None).await
 }
 
-async fn slots(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn slots(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     Ok(part(&q, db_users::slots(&s.app, &find(&s, &c, &id).await?).await?, |slot| &slot.name)?.into_response())
 }
 
-async fn delete_slot(
+pub async fn delete_slot(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path((id, name)): Named,

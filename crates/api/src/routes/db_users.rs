@@ -3,7 +3,6 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Method::*, Noun, VIEWER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, part},
@@ -23,37 +22,18 @@ use mainstay_control::{
 };
 use mainstay_model::{cluster::Cluster, error::shown};
 
-pub fn routes() -> Noun {
-    let verb = |method, path, id, summary| Endpoint::new(method, path, id, summary, ADMIN).operation().dry().guarded();
-    let credentials = Endpoint::new(
-        Get,
-        "/clusters/{id}/users/{user}/credentials",
-        "showDbUserCredentials",
-        "Show credentials of a database user",
-        ADMIN,
-    );
-    Noun::new("database users")
-        .route(Endpoint::new(Get, "/clusters/{id}/users", "listDbUsers", "List database users", VIEWER).list::<dto::DbUser>(), list)
-        .route(verb(Post, "/clusters/{id}/users", "createDbUser", "Create a database user").body::<dto::CreateDbUser>(), create)
-        .route(credentials.reply::<dto::Credentials>().audited(), show_credentials)
-        .route(verb(Post, "/clusters/{id}/users/{user}/rotate", "rotateDbUser", "Change the password of a database user"), rotate)
-        .route(verb(Post, "/clusters/{id}/users/{user}/disable", "disableDbUser", "Disable a database user"), disable)
-        .route(verb(Post, "/clusters/{id}/users/{user}/enable", "enableDbUser", "Enable a database user"), enable)
-        .route(verb(Delete, "/clusters/{id}/users/{user}", "deleteDbUser", "Delete a database user").body::<dto::Confirm>(), delete)
-}
-
 type Named = Path<(String, String)>;
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     Ok(part(&q, db_users::list(&s.app, &find(&s, &c, &id).await?).await?, |user| &user.name)?.into_response())
 }
 
-async fn show_credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, name)): Named) -> Answer {
+pub async fn show_credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, name)): Named) -> Answer {
     let login = clusters::credentials_of(&s.app, &find(&s, &c, &id).await?, Some(&name)).await?;
     Ok(Json(super::clusters::shown_credentials(login)).into_response())
 }
 
-async fn create(on: OnCluster, Body(dto::CreateDbUser { name, access, databases, keys }): Body<dto::CreateDbUser>) -> Answer {
+pub async fn create(on: OnCluster, Body(dto::CreateDbUser { name, access, databases, keys }): Body<dto::CreateDbUser>) -> Answer {
     let cluster = on.cluster().await?;
     let user = dto::DbUser { name, access, databases, keys, disabled: false, created_at: on.shared.app.now() };
     let state = db_users::plan_create(&on.shared.app, &cluster, user).await?;
@@ -62,19 +42,19 @@ async fn create(on: OnCluster, Body(dto::CreateDbUser { name, access, databases,
     answer(&on, &cluster, (state, notes.into_iter().collect()), None).await
 }
 
-async fn rotate(on: OnCluster, Path((_, name)): Named) -> Answer {
+pub async fn rotate(on: OnCluster, Path((_, name)): Named) -> Answer {
     change(&on, &name, Change::Rotate, None).await
 }
 
-async fn disable(on: OnCluster, Path((_, name)): Named) -> Answer {
+pub async fn disable(on: OnCluster, Path((_, name)): Named) -> Answer {
     change(&on, &name, Change::Disable, None).await
 }
 
-async fn enable(on: OnCluster, Path((_, name)): Named) -> Answer {
+pub async fn enable(on: OnCluster, Path((_, name)): Named) -> Answer {
     change(&on, &name, Change::Enable, None).await
 }
 
-async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::Confirm>) -> Answer {
+pub async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::Confirm>) -> Answer {
     change(&on, &name, Change::Delete, b.confirm.as_deref()).await
 }
 

@@ -1,10 +1,8 @@
 //! Disks that hold clusters or backup storages of the project.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun, OPERATOR, VIEWER},
     problem::Answer,
     routes::{answers::part, on_cluster::find},
     shared::Shared,
@@ -26,16 +24,6 @@ use mainstay_control::{
     },
 };
 
-pub fn routes() -> Noun {
-    // Not POST requests: they would first be recorded in the store, for which there may be no space.
-    let release_route = Endpoint::new(Delete, "/disks/reserve", "releaseReserve", "Release the reserved disk space", OPERATOR);
-    let free_route = Endpoint::new(Delete, "/clusters/{id}/disk-use", "freeDiskSpace", "Free disk space of a cluster", ADMIN);
-    Noun::new("disks")
-        .route(Endpoint::new(Get, "/disks", "listDisks", "List disks", VIEWER).list::<dto::Disk>(), list)
-        .route(release_route.reply::<dto::ReleasedReserve>(), release)
-        .route(free_route.body::<dto::FreeDiskSpace>().reply::<dto::FreedDiskSpace>().checked(), free)
-}
-
 fn use_view(found: DiskUse) -> dto::DiskUse {
     let command = command(found.kind, &found.cluster);
     dto::DiskUse { cluster: found.cluster, node: found.node, kind: found.kind, bytes: found.bytes, command }
@@ -55,7 +43,7 @@ fn view(usage: DiskUsage, tenant: Tenant, uses: Option<Vec<DiskUse>>) -> dto::Di
     }
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let mut items: Vec<dto::Disk> = vec![];
     for (usage, tenant) in disks::of_project(&s.app, &c.project.id).await? {
         let uses = disk_use::on_disk(&s.app, &usage.disk, &tenant).await?;
@@ -64,12 +52,12 @@ async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query
     Ok(part(&q, items, |d| &d.path)?.into_response())
 }
 
-async fn release(State(s): State<Shared>, Extension(c): Extension<Caller>) -> Answer {
+pub async fn release(State(s): State<Shared>, Extension(c): Extension<Caller>) -> Answer {
     c.on("disk", "reserve", "reserve");
     Ok(Json(dto::ReleasedReserve { bytes: disks::release(&s.app, None).await? }).into_response())
 }
 
-async fn free(
+pub async fn free(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

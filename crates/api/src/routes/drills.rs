@@ -1,10 +1,8 @@
 //! Restore tests of a cluster. They are started with a backup: [`super::backups`].
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::Query,
-    endpoint::{Endpoint, Noun, VIEWER},
     problem::Answer,
     routes::{answers::page, on_cluster::find},
     shared::Shared,
@@ -17,13 +15,6 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::requests::drills;
 use mainstay_model::drill::DrillRecord;
-
-pub fn routes() -> Noun {
-    Noun::new("drills").route(
-        Endpoint::new(Get, "/clusters/{id}/drills", "listDrills", "List restore tests of a cluster", VIEWER).list::<dto::DrillRun>(),
-        list,
-    )
-}
 
 fn view(d: DrillRecord) -> dto::DrillRun {
     dto::DrillRun {
@@ -39,7 +30,7 @@ fn view(d: DrillRecord) -> dto::DrillRun {
     }
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     Ok(page(drills::list(&s.app, &cluster, &q.paging()?).await?, view).into_response())
 }

@@ -1,12 +1,6 @@
 //! The event stream.
 
-use crate::{
-    auth::Caller,
-    endpoint::{Endpoint, Method::*, Noun, VIEWER},
-    feed::Told,
-    problem::Answer,
-    shared::Shared,
-};
+use crate::{auth::Caller, feed::Told, problem::Answer, shared::Shared};
 use axum::{
     Extension,
     extract::State,
@@ -17,7 +11,6 @@ use axum::{
     },
 };
 use futures::StreamExt;
-use mainstay_api_types as dto;
 use mainstay_model::{Error, ErrorCode, Kind};
 use serde_json::json;
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
@@ -30,13 +23,6 @@ const HEARTBEAT: Duration = Duration::from_secs(15);
 /// Maximum number of clients. A browser needs one, however many tabs are open.
 const LISTENERS: usize = 1_000;
 
-pub fn routes() -> Noun {
-    Noun::new("events").route(
-        Endpoint::new(Get, "/events", "followChanges", "Stream changes", VIEWER).reply::<dto::Change>().media("text/event-stream"),
-        follow,
-    )
-}
-
 struct Listener {
     s: Shared,
     ready: VecDeque<Event>,
@@ -44,7 +30,7 @@ struct Listener {
     heart: Interval,
 }
 
-async fn follow(State(s): State<Shared>, Extension(c): Extension<Caller>, headers: HeaderMap) -> Answer {
+pub async fn follow(State(s): State<Shared>, Extension(c): Extension<Caller>, headers: HeaderMap) -> Answer {
     if s.feed.listeners() >= LISTENERS {
         return Err(Error::new(
             Kind::Unavailable,

@@ -1,10 +1,8 @@
 //! Database extensions.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun, VIEWER},
     problem::Answer,
     routes::{
         answers::part,
@@ -19,38 +17,18 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{ops::set_extension::SetExtension, requests::extensions};
-use mainstay_model::{cluster::Cluster, engine::Extension as Listed};
+use mainstay_model::cluster::Cluster;
 
-pub fn routes() -> Noun {
-    Noun::new("extensions")
-        .route(Endpoint::new(Get, "/clusters/{id}/extensions", "listExtensions", "List database extensions", VIEWER).list::<Listed>(), list)
-        .route(
-            Endpoint::new(Post, "/clusters/{id}/extensions", "createExtension", "Create a database extension", ADMIN)
-                .body::<dto::CreateExtension>()
-                .operation()
-                .dry()
-                .guarded(),
-            create,
-        )
-        .route(
-            Endpoint::new(Delete, "/clusters/{id}/extensions/{name}", "removeExtension", "Remove a database extension", ADMIN)
-                .operation()
-                .dry()
-                .guarded(),
-            remove,
-        )
-}
-
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     Ok(part(&q, extensions::list(&s.app, &cluster).await?, |e| &e.name)?.into_response())
 }
 
-async fn create(on: OnCluster, Body(b): Body<dto::CreateExtension>) -> Answer {
+pub async fn create(on: OnCluster, Body(b): Body<dto::CreateExtension>) -> Answer {
     set(on, &b.name, true).await
 }
 
-async fn remove(on: OnCluster, Path((_, name)): Path<(String, String)>) -> Answer {
+pub async fn remove(on: OnCluster, Path((_, name)): Path<(String, String)>) -> Answer {
     set(on, &name, false).await
 }
 

@@ -1,10 +1,8 @@
 //! Groups and their backups.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun, OPERATOR, VIEWER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, etag, page, part, still, with_etag},
@@ -27,59 +25,12 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, Result, group::Group, role::Role};
 
-pub fn routes() -> Noun {
-    let pin = |path, id, summary| Endpoint::new(Post, path, id, summary, OPERATOR).reply::<dto::GroupBackup>();
-    Noun::new("groups")
-        .route(Endpoint::new(Get, "/groups", "listGroups", "List groups", VIEWER).list::<dto::Group>(), list)
-        .route(
-            Endpoint::new(Post, "/groups", "createGroup", "Create a group", ADMIN)
-                .checked()
-                .body::<dto::CreateGroup>()
-                .created::<dto::Group>(),
-            create,
-        )
-        .route(Endpoint::new(Get, "/groups/{id}", "showGroup", "Show a group", VIEWER).reply::<dto::Group>(), show)
-        .route(
-            Endpoint::new(Patch, "/groups/{id}", "setGroup", "Change the members of a group", ADMIN)
-                .checked()
-                .body::<dto::PatchGroup>()
-                .reply::<dto::Group>()
-                .guarded(),
-            set,
-        )
-        .route(Endpoint::new(Delete, "/groups/{id}", "deleteGroup", "Delete a group", ADMIN).checked().status(204).guarded(), delete)
-        .route(
-            Endpoint::new(Get, "/groups/{id}/backups", "listGroupBackups", "List backups of a group", VIEWER).list::<dto::GroupBackup>(),
-            backups,
-        )
-        .route(
-            Endpoint::new(Post, "/groups/{id}/backups", "backUpGroup", "Create a group backup", OPERATOR)
-                .body::<dto::CreateBackup>()
-                .operation()
-                .dry(),
-            back_up,
-        )
-        .route(
-            Endpoint::new(Get, "/group-backups/{id}", "showGroupBackup", "Show a group backup", VIEWER).reply::<dto::GroupBackup>(),
-            show_backup,
-        )
-        .route(pin("/group-backups/{id}/pin", "pinGroupBackup", "Pin a group backup").checked(), pin_it)
-        .route(pin("/group-backups/{id}/unpin", "unpinGroupBackup", "Unpin a group backup").checked(), unpin)
-        .route(
-            Endpoint::new(Post, "/group-backups/{id}/restore", "restoreGroup", "Restore a group backup", OPERATOR)
-                .body::<dto::RestoreGroup>()
-                .operation()
-                .dry(),
-            restore,
-        )
-}
-
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let shown = groups::list(&s.app, &c.project.id).await?.into_iter().map(views::group).collect();
     Ok(part(&q, shown, |g: &dto::Group| &g.id)?.into_response())
 }
 
-async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateGroup>) -> Answer {
+pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateGroup>) -> Answer {
     let group = groups::create(&s.app, &c.project.id, &b.name, &b.members).await?;
     c.on("group", group.group.id.as_str(), group.group.name.as_str());
     let tag = etag(&group.group);
@@ -92,13 +43,13 @@ pub(crate) async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Group> {
     Ok(group)
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let group = groups::show(&s.app, &c.project.id, &id).await?;
     let tag = etag(&group.group);
     Ok(with_etag(&tag, Json(views::group(group))))
 }
 
-async fn set(
+pub async fn set(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -115,30 +66,30 @@ async fn set(
     Ok(with_etag(&tag, Json(views::group(view))))
 }
 
-async fn pin_it(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn pin_it(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let found = find(&s, &c, &id).await?;
     Ok(Json(views::group_backup(groups::set_pinned(&s.app, &found, true).await?)).into_response())
 }
 
-async fn unpin(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn unpin(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let found = find(&s, &c, &id).await?;
     Ok(Json(views::group_backup(groups::set_pinned(&s.app, &found, false).await?)).into_response())
 }
 
-async fn delete(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub async fn delete(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let group = get(&s, &c, &id).await?;
     still(&headers, &[&etag(&group)])?;
     groups::delete(&s.app, &group).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-async fn backups(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn backups(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let group = get(&s, &c, &id).await?;
     let found = groups::backups(&s.app, &c.project.id, Some(&group.id), &q.paging()?).await?;
     Ok(page(found, views::group_backup).into_response())
 }
 
-async fn back_up(
+pub async fn back_up(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -163,11 +114,11 @@ async fn find(s: &Shared, c: &Caller, id: &str) -> Result<GroupBackupView> {
     Ok(found)
 }
 
-async fn show_backup(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show_backup(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     Ok(Json(views::group_backup(find(&s, &c, &id).await?)).into_response())
 }
 
-async fn restore(
+pub async fn restore(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

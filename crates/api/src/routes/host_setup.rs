@@ -3,7 +3,6 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Method::*, Need, Noun},
     problem::Answer,
     routes::{
         answers::{Would, accepted, warned},
@@ -34,20 +33,6 @@ use mainstay_model::{
 };
 use mainstay_operations::Operation;
 
-pub fn routes() -> Noun {
-    let route = |method, path, id, summary| Endpoint::new(method, path, id, summary, Need::Administrator);
-    Noun::new("hosts")
-        .route(route(Post, "/hosts", "addHost", "Set up a machine as a host").body::<dto::AddHost>().operation().dry(), add)
-        .route(
-            route(Post, "/host-upgrades", "upgradeHosts", "Give hosts the first host's version")
-                .body::<dto::UpgradeHosts>()
-                .operation()
-                .dry(),
-            upgrade,
-        )
-        .route(route(Get, "/ssh-key", "showSshKey", "Show the public SSH key of Mainstay").reply::<dto::SshKey>(), key)
-}
-
 pub(super) fn access(dto::SshAccess { login, fingerprint, ssh_key, password }: dto::SshAccess) -> Result<Access> {
     if ssh_key.is_some() && password.is_some() {
         return Err(Error::invalid("password", "give a key or a password, not both"));
@@ -59,7 +44,7 @@ pub(super) fn access(dto::SshAccess { login, fingerprint, ssh_key, password }: d
     })
 }
 
-async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::AddHost>) -> Answer {
+pub async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::AddHost>) -> Answer {
     let dto::AddHost { name, ssh, machine, address, region, labels, no_etcd } = b;
     let (host, operation) = match (ssh, machine) {
         (Some(ssh), None) => {
@@ -91,7 +76,7 @@ fn would<'a>(state: &add_host::State, summary: &[String]) -> Would<'a> {
     summary[1..].iter().fold(Would::of::<AddHost>(&summary[0]), Would::also).without(&idle)
 }
 
-async fn upgrade(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::UpgradeHosts>) -> Answer {
+pub async fn upgrade(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::UpgradeHosts>) -> Answer {
     let planned = upgrade::plan(&s.app, &b.hosts).await?;
     let names = planned.hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
     c.on("host", &names, &names);
@@ -107,6 +92,6 @@ async fn upgrade(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Qu
     Ok(warned(accepted(&s, &upgrade::upgrade(&s.app, &c.actor, &c.project.id, &planned).await?, None).await?, planned.warnings))
 }
 
-async fn key(State(s): State<Shared>) -> Answer {
+pub async fn key(State(s): State<Shared>) -> Answer {
     Ok(Json(dto::SshKey { public_key: ssh::public_key(&s.app).await?.line }).into_response())
 }

@@ -1,10 +1,8 @@
 //! Hosts.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Need, Noun, VIEWER},
     problem::Answer,
     routes::answers::{part, warned},
     shared::Shared,
@@ -26,33 +24,6 @@ use mainstay_control::{
     state::providers,
 };
 use mainstay_model::{Error, OperationId, Result, cluster::Cluster, fleet::Host, node::Node, provider::Machine};
-
-pub fn routes() -> Noun {
-    let change = |method, path, id, summary| Endpoint::new(method, path, id, summary, Need::Administrator);
-    Noun::new("hosts")
-        .route(Endpoint::new(Get, "/hosts", "listHosts", "List hosts", VIEWER).list::<dto::Host>(), list)
-        .route(
-            change(Post, "/hosts/tokens", "createHostToken", "Create a token to add a host")
-                .checked()
-                .body::<dto::CreateHostToken>()
-                .created::<dto::HostToken>(),
-            token,
-        )
-        .route(Endpoint::new(Get, "/hosts/{id}", "showHost", "Show a host", VIEWER).reply::<dto::Host>(), show)
-        .route(change(Patch, "/hosts/{id}", "changeHost", "Change a host").checked().body::<dto::ChangeHost>().reply::<dto::Host>(), update)
-        .route(change(Post, "/hosts/{id}/drain", "drainHost", "Move all nodes off a host").checked().reply::<dto::HostDrain>(), drain)
-        .route(
-            change(Post, "/hosts/{id}/replace", "replaceHost", "Replace a host by another one")
-                .body::<dto::ReplaceHost>()
-                .reply::<dto::HostReplacement>()
-                .dry(),
-            replace,
-        )
-        .route(
-            change(Delete, "/hosts/{id}", "removeHost", "Remove a host").body::<dto::RemoveHost>().reply::<dto::HostRemoved>().dry(),
-            remove,
-        )
-}
 
 fn view(HostView { host, status, status_reason, seen, nodes, machine }: HostView, actor: &Actor) -> dto::Host {
     let capacity = seen.facts.map(|facts| dto::HostCapacity {
@@ -120,16 +91,16 @@ async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Host> {
     Ok(host)
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let items: Vec<dto::Host> = hosts::list(&s.app).await?.into_iter().map(|host| view(host, &c.actor)).collect();
     Ok(part(&q, items, |host| &host.id)?.into_response())
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     Ok(Json(view(hosts::show(&s.app, find(&s, &c, &id).await?).await?, &c.actor)).into_response())
 }
 
-async fn token(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateHostToken>) -> Answer {
+pub async fn token(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateHostToken>) -> Answer {
     c.on("host", "token", "token");
     let made = join::invite(&s.app, &c.actor.name, b.region.as_deref(), b.labels).await?;
     let (token, server) = (made.token.reveal(), made.address.to_string());
@@ -137,7 +108,7 @@ async fn token(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b)
     Ok((StatusCode::CREATED, Json(dto::HostToken { token, server, command, expires_at: made.until })).into_response())
 }
 
-async fn update(
+pub async fn update(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -152,11 +123,11 @@ async fn update(
     Ok(Json(view(hosts::show(&s.app, host).await?, &c.actor)).into_response())
 }
 
-async fn drain(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn drain(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     Ok(Json(moves(&s, hosts::drain(&s.app, &c.actor, &find(&s, &c, &id).await?).await?).await?).into_response())
 }
 
-async fn replace(
+pub async fn replace(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -197,7 +168,7 @@ async fn moves(s: &Shared, all: Vec<(Cluster, Result<OperationId>)>) -> Result<d
     Ok(answer)
 }
 
-async fn remove(
+pub async fn remove(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

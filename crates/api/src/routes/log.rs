@@ -1,10 +1,8 @@
 //! Point-in-time recovery (PITR).
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::Json as Body,
-    endpoint::{ADMIN, Endpoint, Noun, VIEWER},
     problem::Answer,
     routes::{
         answers::with_etag,
@@ -21,33 +19,16 @@ use mainstay_api_types as dto;
 use mainstay_control::{ops::set_pitr, requests::pitr};
 use mainstay_model::cluster::Cluster;
 
-pub fn routes() -> Noun {
-    Noun::new("point-in-time")
-        .route(
-            Endpoint::new(Get, "/clusters/{id}/point-in-time", "showPointInTime", "Show point-in-time recovery (PITR)", VIEWER)
-                .reply::<dto::PointInTime>(),
-            show,
-        )
-        .route(
-            Endpoint::new(Put, "/clusters/{id}/point-in-time", "setPointInTime", "Enable or disable point-in-time recovery (PITR)", ADMIN)
-                .body::<dto::SetPointInTime>()
-                .operation()
-                .dry()
-                .guarded(),
-            set,
-        )
-}
-
 pub(crate) fn wish(b: dto::SetPointInTime) -> pitr::Wanted {
     pitr::Wanted { on: b.on, storages: b.storages, keep_days: b.keep_days }
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     Ok(with_etag(&tag(&cluster), Json(views::point_in_time(pitr::view(&s.app, &cluster).await?))))
 }
 
-async fn set(on: OnCluster, Body(b): Body<dto::SetPointInTime>) -> Answer {
+pub async fn set(on: OnCluster, Body(b): Body<dto::SetPointInTime>) -> Answer {
     let summary = match b.on {
         true => "point-in-time recovery (PITR) is enabled; the recovery window starts with the next backup",
         false => "point-in-time recovery (PITR) is disabled; from now on, only backups can be restored",

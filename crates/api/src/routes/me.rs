@@ -3,7 +3,6 @@
 use crate::{
     auth::{self, Visitor},
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Method::*, Need, Noun},
     problem::Answer,
     rate::counted,
     routes::answers::part,
@@ -26,26 +25,6 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, ErrorCode, Kind, Result, SessionId, user::Session};
 use std::net::IpAddr;
-
-pub fn routes() -> Noun {
-    let row = |method, path, id, summary| Endpoint::new(method, path, id, summary, Need::Known);
-    Noun::new("me")
-        .route(row(Get, "/me", "showMe", "Show the current user").reply::<dto::Me>(), show)
-        .route(row(Patch, "/me", "patchMe", "Change the current user's profile").body::<dto::PatchMe>().reply::<dto::Me>(), patch)
-        .route(
-            row(Post, "/me/password", "changePassword", "Change the current user's password")
-                .body::<dto::ChangePassword>()
-                .reply::<dto::SessionsEnded>()
-                .discreet(),
-            password,
-        )
-        .route(row(Get, "/me/sessions", "listSessions", "List the current user's sessions").list::<dto::Session>(), sessions)
-        .route(
-            row(Delete, "/me/sessions", "endOtherSessions", "End all other sessions of the current user").reply::<dto::SessionsEnded>(),
-            end_others,
-        )
-        .route(row(Delete, "/me/sessions/{id}", "endSession", "End a session of the current user").status(204), end)
-}
 
 pub async fn view(s: &Shared, actor: &Actor, peer: IpAddr) -> Result<dto::Me> {
     let mut roles = Vec::new();
@@ -84,7 +63,7 @@ fn session(of: &Session, person: &Person) -> dto::Session {
     }
 }
 
-async fn show(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
     Ok(Json(view(&s, v.known()?, v.peer).await?).into_response())
 }
 
@@ -106,7 +85,7 @@ async fn counting<T>(s: &Shared, v: &Visitor, work: impl Future<Output = Result<
     Ok(done.map_err(|e| if e.code == ErrorCode::WrongPassword { Error::invalid("password", "wrong password") } else { e })?)
 }
 
-async fn patch(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::PatchMe>) -> Answer {
+pub async fn patch(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::PatchMe>) -> Answer {
     let person = v.person()?;
     on(&v, person);
     let new = Profile { name: b.name, email: b.email, password: b.password, preferences: b.preferences };
@@ -118,7 +97,7 @@ async fn patch(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b
     Ok(Json(view(&s, &actor, v.peer).await?).into_response())
 }
 
-async fn password(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ChangePassword>) -> Answer {
+pub async fn password(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ChangePassword>) -> Answer {
     let person = v.person()?;
     on(&v, person);
     let set = people::set_password(&s.app, person.user_id(), person.session_id(), &b.current, &b.new);
@@ -129,21 +108,21 @@ async fn password(State(s): State<Shared>, Extension(v): Extension<Visitor>, Bod
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
-async fn sessions(State(s): State<Shared>, Extension(v): Extension<Visitor>, q: Query) -> Answer {
+pub async fn sessions(State(s): State<Shared>, Extension(v): Extension<Visitor>, q: Query) -> Answer {
     let person = v.person()?;
     let all = people::sessions(&s.app, person.user_id()).await?;
     let items = all.iter().map(|of| session(of, person)).collect();
     Ok(part(&q, items, |s: &dto::Session| &s.id)?.into_response())
 }
 
-async fn end_others(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
+pub async fn end_others(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
     let person = v.person()?;
     on(&v, person);
     let ended = people::end_others(&s.app, person.user_id(), Some(person.session_id())).await?;
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
-async fn end(State(s): State<Shared>, Extension(v): Extension<Visitor>, Path(id): Path<String>) -> Answer {
+pub async fn end(State(s): State<Shared>, Extension(v): Extension<Visitor>, Path(id): Path<String>) -> Answer {
     let person = v.person()?;
     on(&v, person);
     let id = SessionId::parse(&id).ok_or_else(|| Error::not_found("session", &id))?;

@@ -1,10 +1,8 @@
 //! Members and invitations of a project.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Need, Noun, OWNER, VIEWER},
     problem::Answer,
     routes::{answers::part, projects::seen, users::made},
     shared::Shared,
@@ -20,48 +18,6 @@ use mainstay_control::requests::people;
 use mainstay_model::{Project, user::Link};
 use mainstay_store::members::Member;
 
-pub fn routes() -> Noun {
-    Noun::new("members")
-        .route(Endpoint::new(Get, "/projects/{id}/members", "listMembers", "List members of a project", VIEWER).list::<dto::Member>(), list)
-        .route(
-            Endpoint::new(Post, "/projects/{id}/members", "addMember", "Add a user to a project", Need::Administrator)
-                .checked()
-                .body::<dto::AddMember>()
-                .created::<dto::Member>(),
-            add,
-        )
-        .route(
-            Endpoint::new(Patch, "/projects/{id}/members/{user}", "setMemberRole", "Change the role of a member", OWNER)
-                .checked()
-                .body::<dto::SetRole>()
-                .reply::<dto::Member>(),
-            set_role,
-        )
-        .route(
-            Endpoint::new(Delete, "/projects/{id}/members/{user}", "removeMember", "Remove a member from a project", OWNER)
-                .checked()
-                .status(204),
-            remove,
-        )
-        .route(
-            Endpoint::new(Get, "/projects/{id}/invitations", "listInvitations", "List open invitations", OWNER).list::<dto::Invitation>(),
-            invitations,
-        )
-        .route(
-            Endpoint::new(Post, "/projects/{id}/invitations", "inviteMember", "Invite a user to a project", OWNER)
-                .checked()
-                .body::<dto::Invite>()
-                .created::<dto::LinkMade>(),
-            invite,
-        )
-        .route(
-            Endpoint::new(Delete, "/projects/{id}/invitations/{invitation}", "withdrawInvitation", "Revoke an invitation", OWNER)
-                .checked()
-                .status(204),
-            withdraw,
-        )
-}
-
 pub(crate) fn view(m: Member) -> dto::Member {
     dto::Member {
         id: m.user.id.to_string(),
@@ -75,20 +31,25 @@ pub(crate) fn view(m: Member) -> dto::Member {
     }
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let project = seen(&s, &c, &id).await?;
     let items = people::members(&s.app, &project.id).await?.into_iter().map(view).collect();
     Ok(part(&q, items, |m: &dto::Member| &m.id)?.into_response())
 }
 
-async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, Body(b): Body<dto::AddMember>) -> Answer {
+pub async fn add(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    Body(b): Body<dto::AddMember>,
+) -> Answer {
     let project = seen(&s, &c, &id).await?;
     let user = people::find(&s.app, &b.user).await.map_err(|e| e.with_field("user"))?;
     let member = people::add(&s.app, &project, &user, b.role).await?;
     Ok((StatusCode::CREATED, Json(view(member))).into_response())
 }
 
-async fn set_role(
+pub async fn set_role(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path((id, user)): Path<(String, String)>,
@@ -98,7 +59,7 @@ async fn set_role(
     Ok(Json(view(people::set_role(&s.app, &project, &user, b.role).await?)).into_response())
 }
 
-async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, user)): Path<(String, String)>) -> Answer {
+pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, user)): Path<(String, String)>) -> Answer {
     let project = seen(&s, &c, &id).await?;
     people::remove(&s.app, &project, &user).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
@@ -109,13 +70,13 @@ fn invitation(l: Link) -> Option<dto::Invitation> {
     Some(dto::Invitation { id: l.id.to_string(), email, role, made_by: l.made_by, created_at: l.created_at, expires_at: l.expires_at })
 }
 
-async fn invitations(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn invitations(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let project = seen(&s, &c, &id).await?;
     let items = people::invitations(&s.app, &project).await?.into_iter().filter_map(invitation).collect();
     Ok(part(&q, items, |i: &dto::Invitation| &i.id)?.into_response())
 }
 
-async fn invite(
+pub async fn invite(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     headers: HeaderMap,
@@ -127,7 +88,7 @@ async fn invite(
     Ok((StatusCode::CREATED, Json(made(&s, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at)))).into_response())
 }
 
-async fn withdraw(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, invitation)): Path<(String, String)>) -> Answer {
+pub async fn withdraw(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, invitation)): Path<(String, String)>) -> Answer {
     let project = seen(&s, &c, &id).await?;
     people::withdraw(&s.app, &project, &invitation).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

@@ -1,14 +1,6 @@
 //! Resource usage over time.
 
-use crate::endpoint::Method::*;
-use crate::{
-    auth::Caller,
-    body::Query,
-    endpoint::{Endpoint, Noun, VIEWER},
-    problem::Answer,
-    routes::on_cluster::find,
-    shared::Shared,
-};
+use crate::{auth::Caller, body::Query, problem::Answer, routes::on_cluster::find, shared::Shared};
 use axum::{
     Extension, Json,
     extract::{Path, State},
@@ -19,23 +11,7 @@ use mainstay_control::{app::measures::NodeCurves, plan::metrics::Range, requests
 use mainstay_model::{Error, Time, node::NodeRole};
 use std::collections::BTreeMap;
 
-pub fn routes() -> Noun {
-    Noun::new("metrics").route(
-        Endpoint::new(Get, "/clusters/{id}/metrics", "showCurves", "Show resource usage of a cluster", VIEWER)
-            .reply::<dto::Curves>()
-            .query(&[
-                (
-                    "range",
-                    "`15m` (one value every 5 s), `1h` (every 15 s), `24h` (every 5 min), `7d` or `30d` (every hour). Default: `1h`.",
-                ),
-                ("since", "Start of any period in the last 31 days, instead of `range`."),
-                ("until", "End of that period. Default: now."),
-            ]),
-        show,
-    )
-}
-
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let (now, seconds) = (s.app.now(), |at: Time| at.micros().div_euclid(1_000_000));
     let until = q.time("until", now)?.unwrap_or(now);

@@ -3,7 +3,6 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Method::*, Noun, OWNER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, if_match},
@@ -26,42 +25,6 @@ use mainstay_model::{
     Error, ErrorCode, Kind, Secret,
     migration::{CheckResult, MigrationMethod, obstacles},
 };
-
-/// Like storages and notification channels, a source decides where Mainstay connects to.
-pub fn routes() -> Noun {
-    Noun::new("migrations")
-        .route(
-            Endpoint::new(Post, "/migrations/check", "checkMigration", "Check whether a migration can start", OWNER)
-                .body::<dto::MigrationRequest>()
-                .reply::<dto::MigrationPlan>(),
-            check,
-        )
-        .route(
-            Endpoint::new(Post, "/migrations", "startMigration", "Migrate a database into a cluster", OWNER)
-                .body::<dto::MigrationRequest>()
-                .operation()
-                .dry()
-                .precondition(
-                    "Hash from `POST /migrations/check`. Required without `dry_run`. The request fails with 428 if the hash is missing, \
-                     and with 412 if the check results have changed.",
-                ),
-            start,
-        )
-        .route(
-            Endpoint::new(Post, "/clusters/{id}/cutover", "cutOverMigration", "Cut over a live migration to the cluster", OWNER)
-                .checked()
-                .operation(),
-            cut_over,
-        )
-        .route(
-            Endpoint::new(Put, "/clusters/{id}/dump", "uploadDump", "Upload part of a dump for a migration", OWNER)
-                .body::<dto::DumpPart>()
-                .status(204)
-                .discreet()
-                .silent(),
-            upload,
-        )
-}
 
 fn request(b: dto::MigrationRequest) -> MigrationRequest {
     let source = |s: dto::MigrationSource| {
@@ -90,13 +53,13 @@ fn view(checked: Checked) -> dto::MigrationPlan {
     }
 }
 
-async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::MigrationRequest>) -> Answer {
+pub async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::MigrationRequest>) -> Answer {
     let checked = migrations::check(&s.app, &c.project.id, &request(b)).await?;
     c.on("cluster", checked.cluster.id.as_str(), checked.cluster.name.as_str());
     Ok(Json(view(checked)).into_response())
 }
 
-async fn start(
+pub async fn start(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     q: Query,
@@ -126,12 +89,17 @@ async fn start(
     accepted(&s, &operation, None).await
 }
 
-async fn cut_over(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn cut_over(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     accepted(&s, &migrations::cut_over(&s.app, &cluster).await?, None).await
 }
 
-async fn upload(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, Body(b): Body<dto::DumpPart>) -> Answer {
+pub async fn upload(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    Body(b): Body<dto::DumpPart>,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     migrations::store_dump(&s.app, &cluster, b.offset, b.data).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

@@ -1,4 +1,4 @@
-//! The routes, with one file per object type. [`all`] lists them.
+//! The handlers of the routes, with one file per object type. [`all`] binds them to the rows of the table in `api-types`.
 
 pub mod alerts;
 pub mod answers;
@@ -56,56 +56,27 @@ pub(crate) use on_cluster::host;
 pub(crate) use schedules::view as schedule;
 pub use storages::new_storage;
 
-use crate::endpoint::Noun;
+use crate::endpoint::{self, Endpoint, Method, Noun};
+use mainstay_api_types::{self as dto, routes::parameters::*};
+
+macro_rules! nouns {
+    ($($tag:literal in $module:ident {$(
+        $name:ident($($parameter:ident),*) $(with $body:ident)? -> $kind:ident $(<$reply:ident>)? $(($result:ident))?:
+            $method:ident $path:literal, $summary:literal, $need:ident $($option:ident $(($argument:expr))?)* => $handler:ident;
+    )*})*) => {
+        /// Each noun has its own function, as a single one would need more than a megabyte of stack in a debug build.
+        const NOUNS: &[fn() -> Noun] = &[$(|| Noun::new($tag)$(.route(
+            Endpoint::new(Method::$method, $path, stringify!($name), $summary, endpoint::$need)
+                $(.body::<dto::$body>())?
+                .$kind$(::<dto::$reply>)?()
+                $(.$option($($argument)?))*,
+            $module::$handler,
+        ))*),*];
+    };
+}
+
+mainstay_api_types::with_routes!(nouns);
 
 pub fn all() -> Vec<Noun> {
-    vec![
-        session::routes(),
-        me::routes(),
-        projects::routes(),
-        members::routes(),
-        users::routes(),
-        engines::routes(),
-        builds::routes(),
-        plans::routes(),
-        clusters::routes(),
-        attached::routes(),
-        settings::routes(),
-        extensions::routes(),
-        databases::routes(),
-        db_users::routes(),
-        workload::routes(),
-        resize::routes(),
-        shards::routes(),
-        upgrades::routes(),
-        staging::routes(),
-        log::routes(),
-        nodes::routes(),
-        node_logs::routes(),
-        hosts::routes(),
-        host_setup::routes(),
-        providers::routes(),
-        coordination::routes(),
-        metrics::routes(),
-        disks::routes(),
-        terminal::routes(),
-        backups::routes(),
-        drills::routes(),
-        assertions::routes(),
-        restores::routes(),
-        opened_backups::routes(),
-        migrations::routes(),
-        retention::routes(),
-        groups::routes(),
-        recovery::routes(),
-        recovery::system(),
-        schedules::routes(),
-        storages::routes(),
-        operations::routes(),
-        events::routes(),
-        tokens::routes(),
-        notifiers::routes(),
-        alerts::routes(),
-        audit::routes(),
-    ]
+    NOUNS.iter().map(|noun| noun()).collect()
 }

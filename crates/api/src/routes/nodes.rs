@@ -3,7 +3,6 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Method::*, Noun, OPERATOR, VIEWER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, etag, part, still, warned, with_etag},
@@ -38,33 +37,6 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, ErrorCode, Result, cluster::Cluster, leader::Replication, node::Node};
 
-pub fn routes() -> Noun {
-    let verb = |path, id, summary, need| Endpoint::new(Post, path, id, summary, need).operation().dry().guarded();
-    Noun::new("nodes")
-        .route(Endpoint::new(Get, "/clusters/{id}/nodes", "listNodes", "List nodes", VIEWER).list::<dto::Node>(), list)
-        .route(verb("/clusters/{id}/nodes", "addNode", "Add a node", ADMIN).body::<dto::AddNode>(), add)
-        .route(Endpoint::new(Get, "/clusters/{id}/nodes/{node}", "showNode", "Show a node", VIEWER).reply::<dto::Node>(), show)
-        .route(
-            Endpoint::new(Delete, "/clusters/{id}/nodes/{node}", "removeNode", "Remove a node", ADMIN)
-                .body::<dto::Confirm>()
-                .operation()
-                .dry()
-                .guarded(),
-            remove,
-        )
-        .route(
-            verb("/clusters/{id}/nodes/{node}/promote", "promoteNode", "Promote a replica to primary", ADMIN).body::<dto::PromoteNode>(),
-            promote,
-        )
-        .route(verb("/clusters/{id}/nodes/{node}/move", "moveNode", "Move a node to another host", ADMIN).body::<dto::PlaceNode>(), move_to)
-        .route(verb("/clusters/{id}/nodes/{node}/reboot", "rebootNode", "Restart a node", OPERATOR).body::<dto::Confirm>(), reboot)
-        .route(
-            Endpoint::new(Get, "/clusters/{id}/nodes/{node}/metrics", "showMetrics", "Show current resource usage of a node", VIEWER)
-                .reply::<dto::NodeMetrics>(),
-            metrics,
-        )
-}
-
 pub(crate) async fn topology(s: &Shared, cluster: &Cluster) -> Result<Topology> {
     mainstay_control::state::shards::load(&s.app, &cluster.id).await
 }
@@ -83,7 +55,7 @@ fn node_tag(topology: &Topology, node: &Node) -> String {
     etag(&(&node.id, topology.is_primary(node), tag(&topology.cluster)))
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let host = host(&s).await;
     let found = nodes::list(&s.app, &cluster).await?;
@@ -93,7 +65,7 @@ async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id)
 
 type Named = Path<(String, String)>;
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, node)): Named) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, node)): Named) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let topology = topology(&s, &cluster).await?;
     let tag = node_tag(&topology, nodes::find(&topology, &node)?);
@@ -101,7 +73,7 @@ async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id
     Ok(with_etag(&tag, Json(views::node(view, &host(&s).await))))
 }
 
-async fn add(
+pub async fn add(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -140,7 +112,7 @@ async fn add(
     accepted(&s, &operation, Some(("node", node.as_str()))).await
 }
 
-async fn move_to(
+pub async fn move_to(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
@@ -180,7 +152,7 @@ async fn seen(s: &Shared, c: &Caller, id: &str, node: &str, headers: &HeaderMap)
     Ok((cluster, topology))
 }
 
-async fn remove(
+pub async fn remove(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
@@ -209,7 +181,7 @@ async fn remove(
     Ok(warned(accepted(&s, &nodes::remove(&s.app, &c.actor, &cluster, &node, b.confirm.as_deref()).await?, None).await?, idle))
 }
 
-async fn promote(
+pub async fn promote(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
@@ -292,7 +264,7 @@ fn forced(topology: &Topology, node: &Node, loss: &Loss) -> Result<Would<'static
         .number("seconds_unseen", unseen))
 }
 
-async fn reboot(
+pub async fn reboot(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path((id, node)): Named,
@@ -309,7 +281,7 @@ async fn reboot(
     accepted(&s, &nodes::reboot(&s.app, &c.actor, &cluster, &node).await?, None).await
 }
 
-async fn metrics(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, node)): Named) -> Answer {
+pub async fn metrics(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, node)): Named) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let seen = nodes::show(&s.app, &cluster, &node).await?;
     let u = nodes::usage(&s.app, &cluster, &node).await?;

@@ -1,10 +1,8 @@
 //! Notification channels.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Noun, OPERATOR, OWNER, VIEWER},
     problem::Answer,
     routes::answers::{etag, part, still, with_etag},
     shared::Shared,
@@ -23,38 +21,6 @@ use mainstay_store::{
     notifiers::NotifierRow,
     outbox::{Delivery, DeliveryStatus},
 };
-
-pub fn routes() -> Noun {
-    Noun::new("notifiers")
-        .route(Endpoint::new(Get, "/notifiers", "listNotifiers", "List notification channels", VIEWER).list::<dto::Notifier>(), list)
-        .route(
-            Endpoint::new(Post, "/notifiers", "addNotifier", "Add a notification channel", OWNER)
-                .checked()
-                .body::<dto::AddNotifier>()
-                .created::<dto::Notifier>(),
-            add,
-        )
-        .route(Endpoint::new(Get, "/notifiers/{id}", "showNotifier", "Show a notification channel", VIEWER).reply::<dto::Notifier>(), show)
-        .route(
-            Endpoint::new(Patch, "/notifiers/{id}", "setNotifier", "Change a notification channel", OWNER)
-                .checked()
-                .body::<dto::PatchNotifier>()
-                .reply::<dto::Notifier>()
-                .guarded(),
-            set,
-        )
-        .route(
-            Endpoint::new(Delete, "/notifiers/{id}", "removeNotifier", "Remove a notification channel", OWNER)
-                .checked()
-                .status(204)
-                .guarded(),
-            remove,
-        )
-        .route(
-            Endpoint::new(Post, "/notifiers/{id}/test", "testNotifier", "Send a test notification", OPERATOR).reply::<dto::NotifierTest>(),
-            test,
-        )
-}
 
 pub(crate) fn view(v: NotifierView) -> dto::Notifier {
     let (failing_since, error) = v.row.failing.map_or((None, None), |f| (Some(f.since), Some(f.error)));
@@ -92,7 +58,7 @@ fn tag(row: &NotifierRow) -> String {
     etag(&(&row.id, &row.events, row.enabled))
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let all = notifiers::list(&s.app, &c.project.id).await?;
     Ok(part(&q, all.into_iter().map(view).collect(), |n: &dto::Notifier| &n.id)?.into_response())
 }
@@ -136,7 +102,7 @@ fn channel(b: &dto::AddNotifier) -> Result<Channel> {
     }
 }
 
-async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddNotifier>) -> Answer {
+pub async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddNotifier>) -> Answer {
     let events = b.events.as_deref().map(Events::parse).transpose()?.unwrap_or_default();
     let new = NewNotifier { channel: channel(&b)?, name: b.name, secret: b.secret.or(b.password).map(Secret::new), events };
     let row = notifiers::add(&s.app, &c.project.id, new).await?;
@@ -152,12 +118,12 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<NotifierRow> {
     Ok(row)
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let row = get(&s, &c, &id).await?;
     Ok(with_etag(&tag(&row), Json(view(notifiers::view(&s.app, row).await?))))
 }
 
-async fn set(
+pub async fn set(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -176,7 +142,7 @@ async fn set(
     Ok(with_etag(&tag(&row), Json(view(notifiers::view(&s.app, row).await?))))
 }
 
-async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let row = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&row)])?;
     notifiers::remove(&s.app, &row).await?;
@@ -184,7 +150,7 @@ async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(i
 }
 
 /// A refused notification is a result of the test, not an error.
-async fn test(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn test(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let row = get(&s, &c, &id).await?;
     let (ok, said) = match notifiers::test(&s.app, &row).await {
         Ok(said) => (true, said),

@@ -1,10 +1,8 @@
 //! Opened backups: what they have, queries, and tables as files.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun},
     problem::Answer,
     routes::answers::accepted,
     shared::Shared,
@@ -21,42 +19,9 @@ use mainstay_control::requests::restores::{
     RestoreRequest,
     open::{self, OPEN_SECONDS},
 };
-use mainstay_model::{
-    Error,
-    contents::{BackupContents, ExportFormat},
-};
+use mainstay_model::{Error, contents::ExportFormat};
 
-const DATABASE: (&str, &str) = ("database", "Name of the database. Default: the cluster's database.");
-
-pub fn routes() -> Noun {
-    Noun::new("opened-backups")
-        .route(
-            Endpoint::new(Post, "/opened-backups", "openBackup", "Open a backup to browse it", ADMIN).body::<dto::OpenBackup>().operation(),
-            open,
-        )
-        .route(
-            Endpoint::new(Get, "/opened-backups/{id}/contents", "showBackupContents", "List the tables of an opened backup", ADMIN)
-                .query(&[DATABASE])
-                .reply::<BackupContents>(),
-            contents,
-        )
-        .route(
-            Endpoint::new(Post, "/opened-backups/{id}/query", "queryBackup", "Query an opened backup", ADMIN)
-                .body::<dto::QueryBackup>()
-                .reply::<dto::QueryResult>()
-                .discreet(),
-            query,
-        )
-        .route(
-            Endpoint::new(Get, "/opened-backups/{id}/file", "exportTable", "Download a table of an opened backup", ADMIN)
-                .query(&[DATABASE, ("name", "Name of the table, with or without its schema."), ("as", "`csv` or `sql`. Default: `csv`.")])
-                .media("application/octet-stream")
-                .audited(),
-            file,
-        )
-}
-
-async fn open(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::OpenBackup>) -> Answer {
+pub async fn open(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::OpenBackup>) -> Answer {
     let dto::OpenBackup { backup, until, from_cluster, storage } = b;
     let request = RestoreRequest { backup, until, from_cluster, storage, ..RestoreRequest::default() };
     let (cluster, operation) = open::open(&s.app, &c.actor, &c.project.id, &request, OPEN_SECONDS).await?;
@@ -64,12 +29,12 @@ async fn open(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b):
     accepted(&s, &operation, None).await
 }
 
-async fn contents(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn contents(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let opened = open::opened(&s.app, &c.project.id, &id, q.get("database")).await?;
     Ok(Json(opened.contents(&s.app).await?).into_response())
 }
 
-async fn query(
+pub async fn query(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -80,7 +45,7 @@ async fn query(
     Ok(Json(dto::QueryResult { text: opened.query(&s.app, b.query).await? }).into_response())
 }
 
-async fn file(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn file(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let name = q.get("name").ok_or_else(|| Error::invalid("name", "choose a table"))?;
     let format = q.word("as")?.unwrap_or(ExportFormat::Csv);
     let opened = open::opened(&s.app, &c.project.id, &id, q.get("database")).await?;

@@ -1,10 +1,8 @@
 //! Operations.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::Query,
-    endpoint::{ADMIN, Endpoint, Noun, OPERATOR, VIEWER},
     problem::Answer,
     routes::{
         answers::{etag, still, with_etag},
@@ -27,31 +25,6 @@ use mainstay_api_types as dto;
 use mainstay_model::{Error, OperationId, Result};
 use mainstay_operations::{Filter, Status, View};
 use std::{convert::Infallible, time::Duration};
-
-pub fn routes() -> Noun {
-    let choice = |path, id, summary, need| Endpoint::new(Post, path, id, summary, need).reply::<dto::Operation>().guarded();
-    Noun::new("operations")
-        .route(
-            Endpoint::new(Get, "/operations", "listOperations", "List operations", VIEWER).list::<dto::Operation>().query(&[
-                ("cluster", "Only operations of this cluster (name or ID)."),
-                ("status", "Only operations with this status."),
-                ("kind", "Only operations of this kind, such as `create_cluster`."),
-                ("active", "`true`: only operations that have not ended."),
-            ]),
-            list,
-        )
-        .route(Endpoint::new(Get, "/operations/{id}", "showOperation", "Show an operation", VIEWER).reply::<dto::Operation>(), show)
-        .route(
-            Endpoint::new(Get, "/operations/{id}/events", "watchOperation", "Follow an operation", VIEWER)
-                .reply::<dto::Operation>()
-                .media("text/event-stream"),
-            events,
-        )
-        .route(choice("/operations/{id}/cancel", "cancelOperation", "Cancel an operation", OPERATOR), cancel)
-        .route(choice("/operations/{id}/retry", "retryOperation", "Retry the failed step of an operation", OPERATOR), retry)
-        .route(choice("/operations/{id}/skip", "skipOperation", "Skip the failed step of an operation", ADMIN), skip)
-        .route(choice("/operations/{id}/abandon", "abandonOperation", "Abandon an operation", ADMIN), abandon)
-}
 
 async fn get(s: &Shared, c: &Caller, id: &str) -> Result<View> {
     let missing = || Error::no_such_id("operation", id, "operation list");
@@ -76,7 +49,7 @@ fn shown(view: View) -> Answer {
     Ok(with_etag(&tag(&view), Json(views::operation(view))))
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let cluster_key = match q.get("cluster") {
         Some(name) => Some(find(&s, &c, name).await?.id.to_string()),
         None => None,
@@ -93,11 +66,11 @@ async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query
     Ok(Json(dto::List { items: found.items.into_iter().map(views::operation).collect(), next: found.next }).into_response())
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     shown(get(&s, &c, &id).await?)
 }
 
-async fn events(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn events(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let view = get(&s, &c, &id).await?;
     let stream = until_over(s.app.runner.watch(&view.id)).take_until(s.shutdown.clone().cancelled_owned());
     let events = stream.map(|v| Ok::<_, Infallible>(Event::default().json_data(views::operation(v)).unwrap_or_default()));
@@ -122,22 +95,22 @@ async fn chosen(s: &Shared, c: &Caller, id: &str, headers: &HeaderMap) -> Answer
     Ok(view.id)
 }
 
-async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
     shown(s.app.runner.cancel(&id, &c.actor.name).await?)
 }
 
-async fn retry(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub async fn retry(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
     shown(s.app.runner.retry(&id, &c.actor.name).await?)
 }
 
-async fn skip(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub async fn skip(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
     shown(s.app.runner.skip(&id, &c.actor.name).await?)
 }
 
-async fn abandon(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub async fn abandon(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
     shown(s.app.runner.abandon(&id, &c.actor.name).await?)
 }

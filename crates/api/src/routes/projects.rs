@@ -1,10 +1,8 @@
 //! Projects and their recovery keys.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::{self, Caller, Visitor},
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Need, Noun, OWNER, VIEWER},
     kit,
     problem::Answer,
     routes::answers::{accepted, etag, part, with_etag},
@@ -25,53 +23,6 @@ use mainstay_control::{
 use mainstay_model::{OperationId, ProjectId, Result, Secret, project::Project};
 use mainstay_store as store;
 
-pub fn routes() -> Noun {
-    Noun::new("projects")
-        .route(Endpoint::new(Get, "/projects", "listProjects", "List projects", Need::Known).list::<dto::Project>(), list)
-        .route(
-            Endpoint::new(Post, "/projects", "createProject", "Create a project", Need::Administrator)
-                .checked()
-                .body::<dto::CreateProject>()
-                .created::<dto::Project>(),
-            create,
-        )
-        .route(Endpoint::new(Get, "/projects/{id}", "showProject", "Show a project", VIEWER).reply::<dto::Project>(), show)
-        .route(
-            Endpoint::new(Post, "/projects/{id}/recovery-key", "exportRecoveryKey", "Export the recovery key", OWNER)
-                .reply::<dto::RecoveryKey>(),
-            recovery_key,
-        )
-        .route(
-            Endpoint::new(Post, "/projects/{id}/recovery-kit", "exportRecoveryKit", "Export the recovery kit", OWNER)
-                .reply::<dto::RecoveryKit>(),
-            export_kit,
-        )
-        .route(
-            Endpoint::new(Get, "/projects/{id}/recovery-keys", "listRecoveryKeys", "List recovery keys", ADMIN)
-                .reply::<dto::RecoveryKeys>(),
-            keys,
-        )
-        .route(
-            Endpoint::new(Post, "/projects/{id}/recovery-keys", "addRecoveryKey", "Add a recovery key", OWNER)
-                .checked()
-                .body::<dto::AddRecoveryKey>()
-                .reply::<dto::RecoveryKeyMade>(),
-            add_key,
-        )
-        .route(
-            Endpoint::new(Post, "/projects/{id}/recovery-keys/rotate", "rotateRecoveryKey", "Replace the first recovery key", OWNER)
-                .checked()
-                .reply::<dto::RecoveryKeyMade>(),
-            rotate_key,
-        )
-        .route(
-            Endpoint::new(Delete, "/projects/{id}/recovery-keys/{name}", "removeRecoveryKey", "Remove a recovery key", OWNER)
-                .checked()
-                .operation(),
-            remove_key,
-        )
-}
-
 fn exported_mark(project: &ProjectId) -> String {
     format!("recovery_key_exported/{project}")
 }
@@ -87,13 +38,13 @@ async fn view(s: &Shared, project: Project) -> Result<dto::Project> {
     Ok(views::project(project, mark.is_some()))
 }
 
-async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateProject>) -> Answer {
+pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateProject>) -> Answer {
     let project = projects::create(&s.app, &c.actor, &b.name).await?;
     c.on("project", project.id.as_str(), project.name.as_str());
     Ok((StatusCode::CREATED, Json(view(&s, project).await?)).into_response())
 }
 
-async fn list(State(s): State<Shared>, Extension(v): Extension<Visitor>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(v): Extension<Visitor>, q: Query) -> Answer {
     let actor = v.known()?;
     let mut items = Vec::new();
     for project in projects::list(&s.app).await? {
@@ -110,26 +61,26 @@ pub(crate) async fn seen(s: &Shared, c: &Caller, id: &str) -> Result<Project> {
     Ok(project)
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let project = seen(&s, &c, &id).await?;
     Ok(with_etag(&etag(&project), Json(view(&s, project).await?)))
 }
 
-async fn recovery_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer<Response> {
+pub async fn recovery_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer<Response> {
     let project = seen(&s, &c, &id).await?;
     let key = projects::recovery_key(&s.app, &project.id).await?;
     mark_exported(&s, &project.id).await?;
     Ok(Json(dto::RecoveryKey { project: project.name.to_string(), key: key.reveal().into() }).into_response())
 }
 
-async fn export_kit(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer<Response> {
+pub async fn export_kit(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer<Response> {
     let project = seen(&s, &c, &id).await?;
     let made = recovery_kit::make(&s.app, &project).await?;
     mark_exported(&s, &project.id).await?;
     Ok(Json(kit::of(&project, made)).into_response())
 }
 
-async fn keys(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn keys(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let project = seen(&s, &c, &id).await?;
     let view = requests::recovery_keys::view(&s.app, &project.id).await?;
     let shown = dto::RecoveryKeys {
@@ -146,7 +97,7 @@ fn made(project: &Project, name: &str, (key, operation): (Secret, OperationId)) 
         .into_response()
 }
 
-async fn add_key(
+pub async fn add_key(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -156,14 +107,14 @@ async fn add_key(
     Ok(made(&project, &b.name, requests::recovery_keys::add(&s.app, &c.actor, &project, &b.name).await?))
 }
 
-async fn rotate_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn rotate_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let project = seen(&s, &c, &id).await?;
     let rotated = requests::recovery_keys::rotate(&s.app, &c.actor, &project).await?;
     mark_exported(&s, &project.id).await?;
     Ok(made(&project, state::recovery_keys::FIRST, rotated))
 }
 
-async fn remove_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, name)): Path<(String, String)>) -> Answer {
+pub async fn remove_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, name)): Path<(String, String)>) -> Answer {
     let project = seen(&s, &c, &id).await?;
     accepted(&s, &requests::recovery_keys::remove(&s.app, &c.actor, &project, &name).await?, None).await
 }

@@ -3,7 +3,6 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Method::*, Need, Noun},
     problem::Answer,
     routes::answers::{Would, accepted, part, warned},
     shared::Shared,
@@ -24,54 +23,6 @@ use mainstay_control::{
     state::providers as accounts,
 };
 use mainstay_model::{Error, Result, provider::Account};
-
-pub fn routes() -> Noun {
-    let route = |method, path, id, summary| Endpoint::new(method, path, id, summary, Need::Administrator);
-    Noun::new("providers")
-        .route(route(Get, "/providers", "listProviders", "List providers").list::<dto::Provider>(), list)
-        .route(
-            route(Post, "/providers", "addProvider", "Add a provider").checked().body::<dto::AddProvider>().created::<dto::Provider>(),
-            add,
-        )
-        .route(
-            route(Patch, "/providers/{id}", "changeProvider", "Change a provider")
-                .checked()
-                .body::<dto::ChangeProvider>()
-                .reply::<dto::Provider>(),
-            change,
-        )
-        .route(
-            route(Delete, "/providers/{id}", "removeProvider", "Remove a provider").checked().body::<dto::RemoveProvider>().status(204),
-            remove,
-        )
-        .route(
-            route(Post, "/providers/{id}/check", "checkProvider", "Try the read-only calls of a provider").reply::<dto::ProviderCheck>(),
-            check,
-        )
-        .route(
-            route(Get, "/providers/{id}/regions", "listProviderRegions", "List the regions of a provider").list::<dto::ProviderRegion>(),
-            regions,
-        )
-        .route(
-            route(Get, "/providers/{id}/plans", "listMachinePlans", "List the plans of a provider, the cheapest first")
-                .list::<dto::MachinePlan>()
-                .query(&[("region", "Name of the region. Required.")]),
-            plans,
-        )
-        .route(
-            route(Get, "/machines", "listMachines", "List the machines at providers")
-                .list::<dto::Machine>()
-                .query(&[("provider", "Name or ID of a provider. Default: all providers.")]),
-            list_machines,
-        )
-        .route(
-            route(Delete, "/machines/{id}", "destroyMachine", "Destroy a machine that is not a host")
-                .body::<dto::Confirm>()
-                .operation()
-                .dry(),
-            destroy,
-        )
-}
 
 /// Machines cost money, whichever route orders them.
 pub(super) fn order(
@@ -109,7 +60,7 @@ async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Account> {
     Ok(account)
 }
 
-async fn list(State(s): State<Shared>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, q: Query) -> Answer {
     let mut items = vec![];
     for account in accounts::all(&s.app).await? {
         items.push(view(&s, account).await?);
@@ -117,7 +68,7 @@ async fn list(State(s): State<Shared>, q: Query) -> Answer {
     Ok(part(&q, items, |provider| &provider.id)?.into_response())
 }
 
-async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddProvider>) -> Answer {
+pub async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddProvider>) -> Answer {
     let dto::AddProvider { name, kind, token, access_key, secret_key, endpoint, image, ssh_public_keys, max_machines } = b;
     let wish = Wish { token, access_key, secret_key, image, ssh_keys: Some(ssh_public_keys), max_machines };
     let account = providers::add(&s.app, &name, &kind, endpoint.as_deref(), wish).await?;
@@ -126,7 +77,7 @@ async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): 
     Ok(warned((StatusCode::CREATED, Json(view(&s, account).await?)).into_response(), [warning]))
 }
 
-async fn change(
+pub async fn change(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -137,7 +88,7 @@ async fn change(
     Ok(Json(view(&s, providers::change(&s.app, find(&s, &c, &id).await?, wish).await?).await?).into_response())
 }
 
-async fn remove(
+pub async fn remove(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -147,7 +98,7 @@ async fn remove(
     Ok(warned(StatusCode::NO_CONTENT.into_response(), left))
 }
 
-async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let call = |(name, found): (&str, Result<String>)| dto::ProviderCall {
         name: name.into(),
         ok: found.is_ok(),
@@ -157,13 +108,13 @@ async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id
     Ok(Json(dto::ProviderCheck { ok: calls.iter().all(|call| call.ok), calls }).into_response())
 }
 
-async fn regions(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn regions(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let mut all = accounts::open(&s.app, &find(&s, &c, &id).await?.id).await?.regions().await?;
     all.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(part(&q, all, |region| &region.name)?.into_response())
 }
 
-async fn plans(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn plans(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let (_, all) = providers::plans(&s.app, &find(&s, &c, &id).await?.id, q.get("region").unwrap_or_default()).await?;
     Ok(part(&q, all, |plan| &plan.name)?.into_response())
 }
@@ -178,7 +129,7 @@ fn machine(MachineView { row, found, provider, host, status, reason }: MachineVi
     Some(dto::Machine { id, name, provider, region, plan, price, status, status_reason: reason, remote_id, address, host })
 }
 
-async fn list_machines(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn list_machines(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let accounts = match q.get("provider") {
         Some(id) => vec![find(&s, &c, id).await?],
         None => accounts::all(&s.app).await?,
@@ -188,7 +139,7 @@ async fn list_machines(State(s): State<Shared>, Extension(c): Extension<Caller>,
     Ok(warned(answer, failures.iter().map(|e| format!("the list may be incomplete: {e}"))))
 }
 
-async fn destroy(
+pub async fn destroy(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

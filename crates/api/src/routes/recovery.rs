@@ -1,10 +1,8 @@
 //! Recovery with a recovery key, and backups of Mainstay's own data.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Need, Noun, OWNER},
     problem::Answer,
     routes::{
         answers::{Would, accepted},
@@ -26,43 +24,6 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, Result, amount::about, cluster::Mode, secret::recovery_key};
 
-pub fn routes() -> Noun {
-    Noun::new("recoveries")
-        .route(
-            Endpoint::new(Post, "/recoveries/look", "lookForBackups", "Search a storage for backups with a recovery key", OWNER)
-                .body::<dto::LookForBackups>()
-                .reply::<dto::WhatIsThere>(),
-            look,
-        )
-        .route(
-            Endpoint::new(Post, "/recoveries/deletions", "lookForDeletions", "Search a bucket for deleted or overwritten backups", OWNER)
-                .body::<dto::LookForDeletions>()
-                .reply::<dto::StorageDeletions>(),
-            deletions,
-        )
-        .route(
-            Endpoint::new(Post, "/recoveries", "recoverCluster", "Recover a cluster with a recovery key", OWNER)
-                .body::<dto::Recover>()
-                .operation()
-                .dry(),
-            recover,
-        )
-}
-
-pub fn system() -> Noun {
-    Noun::new("system")
-        .route(
-            Endpoint::new(Get, "/system/backups", "listControlPlaneBackups", "List backups of Mainstay's own data", Need::Administrator)
-                .reply::<dto::ControlPlaneBackups>(),
-            copies,
-        )
-        .route(
-            Endpoint::new(Post, "/system/backups", "backUpControlPlane", "Back up Mainstay's own data", Need::Administrator)
-                .reply::<dto::ControlPlaneBackups>(),
-            copy_now,
-        )
-}
-
 async fn from(s: &Shared, c: &Caller, storage: Option<String>, place: Option<dto::AddStorage>) -> Result<From> {
     match (storage, place) {
         (Some(name), None) => {
@@ -81,19 +42,19 @@ async fn as_of(s: &Shared, from: From, time: Option<String>) -> Result<From> {
     }
 }
 
-async fn deletions(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::LookForDeletions>) -> Answer {
+pub async fn deletions(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::LookForDeletions>) -> Answer {
     let found = recovery::incidents(&s.app, &from(&s, &c, b.storage, b.place).await?).await?;
     let items = found.into_iter().map(|incident| dto::StorageDeletion { as_of: incident.as_of, detail: incident.detail }).collect();
     Ok(Json(dto::StorageDeletions { items }).into_response())
 }
 
-async fn look(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::LookForBackups>) -> Answer {
+pub async fn look(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::LookForBackups>) -> Answer {
     let from = as_of(&s, from(&s, &c, b.storage, b.place).await?, b.as_of).await?;
     let found = recovery::list(&s.app, &from, &recovery_key(&b.key)?).await?;
     Ok(Json(dto::WhatIsThere { items: found.into_iter().map(views::found).collect() }).into_response())
 }
 
-async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::Recover>) -> Answer {
+pub async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::Recover>) -> Answer {
     let request = Request {
         use_installed: b.use_installed,
         from: as_of(&s, from(&s, &c, b.storage, b.place).await?, b.as_of).await?,
@@ -124,11 +85,11 @@ async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Qu
     accepted(&s, &operation, Some(("restore", restore.id.as_str()))).await
 }
 
-async fn copies(State(s): State<Shared>) -> Answer {
+pub async fn copies(State(s): State<Shared>) -> Answer {
     Ok(Json(dto::ControlPlaneBackups { items: self_backup::list(&s.app).await?.into_iter().map(copy).collect() }).into_response())
 }
 
-async fn copy_now(State(s): State<Shared>) -> Answer {
+pub async fn copy_now(State(s): State<Shared>) -> Answer {
     s.app.control_plane_changed.notify_one();
     copies(State(s)).await
 }

@@ -3,7 +3,6 @@
 use crate::{
     auth::Caller,
     body::Json as Body,
-    endpoint::{ADMIN, Endpoint, Method::*, Noun, OPERATOR},
     problem::Answer,
     routes::{
         answers::{Would, accepted},
@@ -26,15 +25,6 @@ use mainstay_control::{
 };
 use mainstay_model::{Result, Role, cluster::Cluster};
 
-pub fn routes() -> Noun {
-    let resize_route = Endpoint::new(Post, "/clusters/{id}/resize", "resizeCluster", "Change the size of a cluster's nodes", ADMIN);
-    let maintenance = |method, id, summary| Endpoint::new(method, "/clusters/{id}/maintenance", id, summary, OPERATOR).status(204);
-    Noun::new("maintenance")
-        .route(resize_route.body::<dto::NodeSize>().operation().dry().guarded(), resize_now)
-        .route(maintenance(Put, "planMaintenance", "Plan a restart or resize").body::<dto::PlanMaintenance>().dry().guarded(), plan)
-        .route(maintenance(Delete, "cancelMaintenance", "Cancel a planned restart or resize").checked(), cancel)
-}
-
 pub(crate) fn wish(dto::NodeSize { plan, cpus, memory_bytes, storage_bytes }: dto::NodeSize) -> SizeWish {
     SizeWish { plan, cpus, memory_bytes, storage_bytes }
 }
@@ -53,7 +43,7 @@ fn would_resize(cluster: &Cluster, planned: Planned) -> Would<'static> {
     }
 }
 
-async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -> Answer {
+pub async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -> Answer {
     let (s, cluster) = (&on.shared, on.cluster().await?);
     let planned = planned(s, &cluster, size).await?;
     if on.is_dry_run() {
@@ -70,7 +60,7 @@ fn may_change(c: &Caller, cluster: &Cluster, is_resize: bool) -> Answer<()> {
     if is_resize || has_resize { c.require(Role::Admin) } else { Ok(()) }
 }
 
-async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> Answer {
+pub async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> Answer {
     let (s, cluster) = (&on.shared, on.cluster().await?);
     may_change(&on.caller, &cluster, b.size.is_some())?;
     let window = read_window(&b.window, b.time_zone.as_deref())?;
@@ -92,7 +82,7 @@ async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> Answer {
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     may_change(&c, &cluster, false)?;
     resize::cancel_maintenance(&s.app, &cluster).await?;

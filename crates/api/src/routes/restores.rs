@@ -3,7 +3,6 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Method::*, Noun, OPERATOR, VIEWER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, etag, if_match, page, still, with_etag},
@@ -35,50 +34,6 @@ use mainstay_model::{
 };
 use mainstay_store::restores::RestoreFilter;
 
-pub fn routes() -> Noun {
-    Noun::new("restores")
-        .route(
-            Endpoint::new(Post, "/restores/plan", "planRestore", "Plan a restore", VIEWER)
-                .body::<dto::RestoreRequest>()
-                .reply::<dto::RestorePlan>()
-                .silent(),
-            plan,
-        )
-        .route(
-            Endpoint::new(Get, "/restores", "listRestores", "List restores", VIEWER)
-                .list::<dto::Restore>()
-                .query(&[("cluster", "Only restores to this cluster (name or ID).")]),
-            list,
-        )
-        .route(
-            Endpoint::new(Post, "/restores", "runRestore", "Restore a backup", OPERATOR)
-                .body::<dto::RestoreRequest>()
-                .operation()
-                .dry()
-                .precondition(
-                    "Hash of the plan. Required without `dry_run`. The request fails with 428 if the hash is missing, and with 412 if \
-                     the plan has changed.",
-                ),
-            run,
-        )
-        .route(
-            Endpoint::new(Post, "/restores/extract", "extractTable", "Restore one table or some keys", ADMIN)
-                .body::<dto::ExtractRequest>()
-                .operation()
-                .dry(),
-            extract,
-        )
-        .route(Endpoint::new(Get, "/restores/{id}", "showRestore", "Show a restore", VIEWER).reply::<dto::Restore>(), show)
-        .route(
-            Endpoint::new(Post, "/restores/{id}/undo", "undoRestore", "Undo a restore", ADMIN)
-                .body::<dto::Confirm>()
-                .operation()
-                .dry()
-                .guarded(),
-            undo,
-        )
-}
-
 fn request(b: dto::RestoreRequest) -> RestoreRequest {
     let dto::RestoreRequest { backup, until, from_cluster, to, new, storage, confirm, accept_differences, use_installed, shards } = b;
     RestoreRequest {
@@ -96,12 +51,12 @@ fn request(b: dto::RestoreRequest) -> RestoreRequest {
     }
 }
 
-async fn plan(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::RestoreRequest>) -> Answer {
+pub async fn plan(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::RestoreRequest>) -> Answer {
     let planned = restores::plan(&s.app, &c.project.id, &request(b)).await?;
     Ok(Json(views::plan(planned)).into_response())
 }
 
-async fn run(
+pub async fn run(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     q: Query,
@@ -133,7 +88,7 @@ async fn run(
     accepted(&s, &operation, Some(("restore", restore.id.as_str()))).await
 }
 
-async fn extract(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::ExtractRequest>) -> Answer {
+pub async fn extract(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::ExtractRequest>) -> Answer {
     let dto::ExtractRequest { backup, until, from_cluster, storage, name, database, to, rename, replace, confirm } = b;
     let source = RestoreRequest { backup, until, from_cluster, to: Some(to), storage, confirm, ..RestoreRequest::default() };
     let request = ExtractRequest { source, database, name, rename, replace };
@@ -163,7 +118,7 @@ async fn would_extract(s: &Shared, planned: Extraction) -> Answer {
         .await
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let target = match q.get("cluster") {
         Some(name) => Some(find(&s, &c, name).await?.id),
         None => None,
@@ -182,12 +137,12 @@ fn tag(r: &Restore) -> String {
     etag(&(&r.id, r.status, &r.previous_label))
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let restore = get(&s, &c, &id).await?;
     Ok(with_etag(&tag(&restore), Json(views::restore(restore))))
 }
 
-async fn undo(
+pub async fn undo(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

@@ -1,10 +1,8 @@
 //! Backup policy and recycle bin.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun, OWNER, VIEWER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, etag, still, with_etag},
@@ -29,37 +27,6 @@ use mainstay_control::{
 };
 use mainstay_model::{Result, cluster::Cluster, retention::BackupPolicy, text::count};
 
-pub fn routes() -> Noun {
-    Noun::new("retention")
-        .route(
-            Endpoint::new(Get, "/clusters/{id}/backup-policy", "showBackupPolicy", "Show the backup policy", VIEWER)
-                .reply::<dto::BackupPolicy>(),
-            show,
-        )
-        .route(
-            Endpoint::new(Put, "/clusters/{id}/backup-policy", "setBackupPolicy", "Set the backup policy", ADMIN)
-                .body::<dto::SetBackupPolicy>()
-                .reply::<dto::BackupPolicy>()
-                .dry()
-                .guarded(),
-            set,
-        )
-        .route(
-            Endpoint::new(Post, "/clusters/{id}/backup-policy/apply", "applyBackupPolicy", "Apply the backup policy now", ADMIN)
-                .body::<dto::Confirm>()
-                .reply::<dto::Announced>()
-                .dry(),
-            apply,
-        )
-        .route(
-            Endpoint::new(Post, "/clusters/{id}/undelete", "undeleteCluster", "Restore a deleted cluster", OWNER)
-                .body::<dto::UndeleteCluster>()
-                .operation()
-                .dry(),
-            undelete,
-        )
-}
-
 fn seen(cluster: &Cluster, p: &BackupPolicy) -> dto::BackupPolicy {
     dto::BackupPolicy {
         cluster: cluster.name.to_string(),
@@ -74,7 +41,7 @@ fn policy_tag(p: &BackupPolicy) -> String {
     etag(&(p.manual_keep_last, p.manual_limit, p.min_keep, p.from))
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let policy = retention::policy(&s.app, &cluster.id).await?;
     Ok(with_etag(&policy_tag(&policy), Json(seen(&cluster, &policy))))
@@ -101,7 +68,7 @@ fn how_many(preview: &Preview) -> String {
     format!("deletes {}, including {good} of {} good ones{copies}", count(preview.deletes.len(), "backup"), preview.of)
 }
 
-async fn set(
+pub async fn set(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -127,7 +94,7 @@ async fn set(
     Ok(with_etag(&policy_tag(&policy), Json(seen(&cluster, &policy))))
 }
 
-async fn apply(
+pub async fn apply(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -151,7 +118,7 @@ async fn deleted(s: &Shared, c: &Caller, id: &str) -> Result<Cluster> {
     Ok(cluster)
 }
 
-async fn undelete(
+pub async fn undelete(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

@@ -1,10 +1,8 @@
 //! Schedules.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun, VIEWER},
     problem::Answer,
     routes::{
         answers::{etag, page, still, with_etag},
@@ -31,66 +29,6 @@ use mainstay_model::{
 
 /// Default number of runs in a preview.
 const PREVIEW: u64 = 5;
-
-pub fn routes() -> Noun {
-    let switch = |path, id, summary| Endpoint::new(Post, path, id, summary, ADMIN).reply::<dto::Schedule>().guarded();
-    of_groups(Noun::new("schedules"))
-        .route(
-            Endpoint::new(Get, "/schedules", "listSchedules", "List schedules", VIEWER).list::<dto::Schedule>().query(&[
-                ("cluster", "Only schedules of this cluster (name or ID)."),
-                ("group", "Only schedules of this group (name or ID)."),
-            ]),
-            list,
-        )
-        .route(
-            Endpoint::new(Get, "/clusters/{id}/schedules", "listClusterSchedules", "List schedules of a cluster", VIEWER)
-                .list::<dto::Schedule>(),
-            of_cluster,
-        )
-        .route(
-            Endpoint::new(Post, "/clusters/{id}/schedules", "setSchedule", "Create or change a schedule of a cluster", ADMIN)
-                .body::<dto::SetSchedule>()
-                .reply::<dto::Schedule>(),
-            set,
-        )
-        .route(
-            Endpoint::new(Post, "/clusters/{id}/schedules/preview", "previewSchedule", "Preview a schedule of a cluster", VIEWER)
-                .body::<dto::SetSchedule>()
-                .reply::<dto::SchedulePreview>()
-                .silent()
-                .query(&[("count", "Number of runs to show, 1 to 100. Default: 5.")]),
-            preview,
-        )
-        .route(Endpoint::new(Get, "/schedules/{id}", "showSchedule", "Show a schedule", VIEWER).reply::<dto::Schedule>(), show)
-        .route(
-            Endpoint::new(Delete, "/schedules/{id}", "removeSchedule", "Delete a schedule", ADMIN).checked().status(204).guarded(),
-            remove,
-        )
-        .route(switch("/schedules/{id}/pause", "pauseSchedule", "Pause a schedule").checked(), pause)
-        .route(switch("/schedules/{id}/resume", "resumeSchedule", "Resume a schedule").checked(), resume)
-}
-
-/// Schedules of groups. Each run backs up all members.
-fn of_groups(noun: Noun) -> Noun {
-    noun.route(
-        Endpoint::new(Get, "/groups/{id}/schedules", "listGroupSchedules", "List schedules of a group", VIEWER).list::<dto::Schedule>(),
-        of_group,
-    )
-    .route(
-        Endpoint::new(Post, "/groups/{id}/schedules", "setGroupSchedule", "Create or change a schedule of a group", ADMIN)
-            .body::<dto::SetSchedule>()
-            .reply::<dto::Schedule>(),
-        set_of_group,
-    )
-    .route(
-        Endpoint::new(Post, "/groups/{id}/schedules/preview", "previewGroupSchedule", "Preview a schedule of a group", VIEWER)
-            .body::<dto::SetSchedule>()
-            .reply::<dto::SchedulePreview>()
-            .silent()
-            .query(&[("count", "Number of runs to show, 1 to 100. Default: 5.")]),
-        preview_of_group,
-    )
-}
 
 pub(crate) fn view(v: ScheduleView) -> dto::Schedule {
     let run = |(run, status): (mainstay_model::schedule::ScheduleRun, _)| dto::ScheduleRun {
@@ -151,7 +89,7 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Schedule> {
     Ok(schedule)
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let owner = match (q.get("cluster"), q.get("group")) {
         (Some(_), Some(_)) => return Err(Error::invalid("group", "cluster and group cannot be combined").into()),
         (Some(name), None) => Some(Owner::from(&find(&s, &c, name).await?)),
@@ -161,12 +99,12 @@ async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query
     Ok(page(schedules::list(&s.app, &c.project.id, owner.as_ref(), &q.paging()?).await?, view).into_response())
 }
 
-async fn of_cluster(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn of_cluster(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let owner = Owner::from(&find(&s, &c, &id).await?);
     Ok(page(schedules::list(&s.app, &c.project.id, Some(&owner), &q.paging()?).await?, view).into_response())
 }
 
-async fn of_group(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn of_group(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let owner = Owner::from(&groups::get(&s, &c, &id).await?);
     Ok(page(schedules::list(&s.app, &c.project.id, Some(&owner), &q.paging()?).await?, view).into_response())
 }
@@ -195,12 +133,17 @@ pub(crate) fn wish(b: dto::SetSchedule) -> Result<SetSchedule> {
     Ok(SetSchedule { name, days, times, time_zone, retention, retention_days, keep_last, storages, copy_retention, overlap })
 }
 
-async fn set(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, Body(b): Body<dto::SetSchedule>) -> Answer {
+pub async fn set(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    Body(b): Body<dto::SetSchedule>,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     Ok(shown(schedules::set(&s.app, &cluster, wish(b)?).await?))
 }
 
-async fn set_of_group(
+pub async fn set_of_group(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -210,7 +153,7 @@ async fn set_of_group(
     Ok(shown(schedules::set(&s.app, &group, wish(b)?).await?))
 }
 
-async fn preview(
+pub async fn preview(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -220,7 +163,7 @@ async fn preview(
     previewed(&s, Owner::from(&find(&s, &c, &id).await?), &q, b).await
 }
 
-async fn preview_of_group(
+pub async fn preview_of_group(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -249,23 +192,23 @@ async fn previewed(s: &Shared, owner: Owner, q: &Query, b: dto::SetSchedule) -> 
     Ok(Json(preview).into_response())
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let schedule = get(&s, &c, &id).await?;
     Ok(shown(schedules::view(&s.app, schedule).await?))
 }
 
-async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let schedule = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&schedule)])?;
     schedules::remove(&s.app, &schedule).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-async fn pause(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub async fn pause(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     switched(&s, &c, &id, &headers, false).await
 }
 
-async fn resume(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub async fn resume(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     switched(&s, &c, &id, &headers, true).await
 }
 

@@ -1,11 +1,9 @@
 //! Signing in and out, and links.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::{self, Visitor},
     body::Json as Body,
     cookies,
-    endpoint::{Endpoint, Need, Noun},
     problem::Answer,
     rate::{Rate, counted},
     routes::me,
@@ -24,24 +22,6 @@ use mainstay_model::{
     user::{Session, User, key},
 };
 use std::net::IpAddr;
-
-pub fn routes() -> Noun {
-    let open = |path, id, summary| Endpoint::new(Post, path, id, summary, Need::Open).discreet();
-    Noun::new("session")
-        .route(open("/session", "signIn", "Sign in").body::<dto::SignIn>().reply::<dto::Me>(), sign_in)
-        .route(Endpoint::new(Delete, "/session", "signOut", "Sign out", Need::Known).status(204), sign_out)
-        .route(
-            open("/welcome/look", "lookAtLink", "Show the purpose of an invitation, setup or password link")
-                .body::<dto::LookAtLink>()
-                .reply::<dto::LinkShown>()
-                .silent(),
-            look,
-        )
-        .route(
-            open("/welcome", "acceptLink", "Accept an invitation, setup or password link").body::<dto::AcceptLink>().created::<dto::Me>(),
-            accept,
-        )
-}
 
 /// Counted before the password is checked, so that concurrent attempts are limited like sequential ones.
 async fn counting<T>(s: &Shared, v: &Visitor, name: &str, work: impl Future<Output = Result<T>>) -> Answer<T> {
@@ -69,7 +49,7 @@ fn agent(headers: &HeaderMap) -> &str {
     headers.get(header::USER_AGENT).and_then(|v| v.to_str().ok()).unwrap_or_default()
 }
 
-async fn sign_in(State(s): State<Shared>, Extension(v): Extension<Visitor>, headers: HeaderMap, Body(b): Body<dto::SignIn>) -> Answer {
+pub async fn sign_in(State(s): State<Shared>, Extension(v): Extension<Visitor>, headers: HeaderMap, Body(b): Body<dto::SignIn>) -> Answer {
     if let Ok(user) = people::find(&s.app, &b.user).await {
         v.on("user", user.id.as_str(), &user.name);
     }
@@ -87,21 +67,26 @@ async fn entered(s: &Shared, v: &Visitor, status: StatusCode, (user, session, se
     Ok((status, [(header::SET_COOKIE, cookie)], Json(me::view(s, &actor, v.peer).await?)).into_response())
 }
 
-async fn sign_out(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
+pub async fn sign_out(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
     let person = v.person()?;
     v.on("user", person.user_id().as_str(), &person.user.name);
     people::end(&s.app, person.user_id(), person.session_id()).await?;
     Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookies::ended(s.secure))]).into_response())
 }
 
-async fn look(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::LookAtLink>) -> Answer {
+pub async fn look(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::LookAtLink>) -> Answer {
     let looked = counting(&s, &v, &v.peer.to_string(), people::link_info(&s.app, &b.token)).await?;
     let host = s.app.description().await.map_or_else(|_| "this machine".into(), |d| d.host_name);
     let (kind, project, role, email, known) = (looked.kind, looked.project, looked.role, looked.email, looked.known);
     Ok(Json(dto::LinkShown { kind, host, project, role, email, known }).into_response())
 }
 
-async fn accept(State(s): State<Shared>, Extension(v): Extension<Visitor>, headers: HeaderMap, Body(b): Body<dto::AcceptLink>) -> Answer {
+pub async fn accept(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    headers: HeaderMap,
+    Body(b): Body<dto::AcceptLink>,
+) -> Answer {
     let answer = Accept { name: b.name.as_deref(), email: b.email.as_deref(), password: &b.password, from: v.peer, agent: agent(&headers) };
     let begun = counting(&s, &v, &v.peer.to_string(), people::accept(&s.app, &b.token, answer)).await?;
     entered(&s, &v, StatusCode::CREATED, begun).await

@@ -1,10 +1,8 @@
 //! Engine parameters, the allow list and connection pooling of a cluster.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::Json as Body,
-    endpoint::{ADMIN, Endpoint, Noun, VIEWER},
     problem::Answer,
     routes::{
         answers::{Would, accepted, warned, with_etag},
@@ -30,43 +28,7 @@ use mainstay_model::{
 };
 use std::net::IpAddr;
 
-pub fn routes() -> Noun {
-    Noun::new("settings")
-        .route(
-            Endpoint::new(Get, "/clusters/{id}/settings", "showSettings", "Show engine parameters", VIEWER).reply::<dto::Settings>(),
-            show_settings,
-        )
-        .route(
-            Endpoint::new(Patch, "/clusters/{id}/settings", "patchSettings", "Change engine parameters", ADMIN)
-                .body::<dto::PatchSettings>()
-                .operation()
-                .dry()
-                .guarded(),
-            patch_settings,
-        )
-        .route(
-            Endpoint::new(Get, "/clusters/{id}/allow-list", "showAllowList", "Show the allow list", VIEWER).reply::<dto::AllowList>(),
-            show_allow_list,
-        )
-        .route(
-            Endpoint::new(Put, "/clusters/{id}/allow-list", "setAllowList", "Set the allow list", ADMIN)
-                .body::<dto::SetAllowList>()
-                .operation()
-                .dry()
-                .guarded(),
-            set_allow_list,
-        )
-        .route(
-            Endpoint::new(Put, "/clusters/{id}/pooling", "setPooling", "Set connection pooling", ADMIN)
-                .body::<dto::SetPooling>()
-                .operation()
-                .dry()
-                .guarded(),
-            set_pooling,
-        )
-}
-
-async fn set_pooling(on: OnCluster, Body(b): Body<dto::SetPooling>) -> Answer {
+pub async fn set_pooling(on: OnCluster, Body(b): Body<dto::SetPooling>) -> Answer {
     let check = async |cluster: &Cluster| pooling::check(&on.shared.app, cluster, b.mode, b.size).await.map(drop);
     let act = async |cluster: &Cluster| pooling::set(&on.shared.app, &on.caller.actor, cluster, b.mode, b.size).await;
     let summary = match b.mode {
@@ -76,7 +38,7 @@ async fn set_pooling(on: OnCluster, Body(b): Body<dto::SetPooling>) -> Answer {
     on.run::<set_pooling::SetPooling, _, _>(summary, check, act).await
 }
 
-async fn show_settings(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show_settings(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let view = settings::view(&s.app, &cluster).await?;
     let shown = dto::Settings {
@@ -91,7 +53,7 @@ async fn show_settings(State(s): State<Shared>, Extension(c): Extension<Caller>,
     Ok(with_etag(&tag(&cluster), Json(shown)))
 }
 
-async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettings>) -> Answer {
+pub async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettings>) -> Answer {
     let change = settings::Change { settings: b.settings, recommended: b.recommended };
     let set = change.settings.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
     let (s, cluster) = (&on.shared, on.cluster().await?);
@@ -112,7 +74,7 @@ async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettings>) -> Ans
     Ok(warned(answer, assumed.into_iter().chain(warnings)))
 }
 
-async fn show_allow_list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show_allow_list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let open = allow_list::is_open(&cluster.allow_list);
     Ok(with_etag(&tag(&cluster), Json(dto::AllowList { allow_list: cluster.allow_list, open })))
@@ -120,7 +82,7 @@ async fn show_allow_list(State(s): State<Shared>, Extension(c): Extension<Caller
 
 const LOCKED_OUT: &str = "your own IP address is not on this list: you can no longer connect to the cluster from here";
 
-async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowList>) -> Answer {
+pub async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowList>) -> Answer {
     if b.allow_list.len() > MAX_ENTRIES {
         return Err(Error::invalid("allow_list", format!("at most {MAX_ENTRIES} entries are allowed, not {}", b.allow_list.len())).into());
     }

@@ -2,7 +2,6 @@
 
 use crate::{
     body::Json as Body,
-    endpoint::{ADMIN, Endpoint, Method::*, Noun},
     problem::Answer,
     routes::{
         answers::{Would, accepted},
@@ -16,12 +15,7 @@ use mainstay_control::{
 };
 use mainstay_model::{cluster::Cluster, text::count};
 
-pub fn routes() -> Noun {
-    let set_route = Endpoint::new(Put, "/clusters/{id}/shards", "setShards", "Change the number of a cluster's shards", ADMIN);
-    Noun::new("shards").route(set_route.body::<dto::SetShards>().operation().dry().guarded(), set)
-}
-
-async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer {
+pub async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer {
     let (s, cluster) = (&on.shared, on.cluster().await?);
     let planned = shards::plan(&s.app, &cluster, b.shards).await?;
     if on.is_dry_run() {

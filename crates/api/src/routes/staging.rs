@@ -1,10 +1,8 @@
 //! Copies of clusters for tests.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun},
     problem::Answer,
     routes::{
         answers::{Would, accepted},
@@ -23,15 +21,7 @@ use mainstay_control::{
 };
 use mainstay_model::cluster::Cluster;
 
-pub fn routes() -> Noun {
-    let verb = |path, id, summary| Endpoint::new(Post, path, id, summary, ADMIN).operation().dry();
-    Noun::new("copies")
-        // A script may contain secrets.
-        .route(verb("/clusters/{id}/copy", "copyCluster", "Copy a cluster for tests").body::<dto::CopyCluster>().discreet(), copy)
-        .route(verb("/clusters/{id}/refresh", "refreshCopy", "Refresh the data of a cluster copy").guarded(), refresh)
-}
-
-async fn copy(
+pub async fn copy(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -57,7 +47,7 @@ async fn copy(
     accepted(&s, &operation, Some(("cluster", target.as_str()))).await
 }
 
-async fn refresh(on: OnCluster) -> Answer {
+pub async fn refresh(on: OnCluster) -> Answer {
     let app = &on.shared.app;
     let check = async |cluster: &Cluster| staging::source(app, cluster).await.map(drop);
     let act = async |cluster: &Cluster| staging::refresh(app, &on.caller.actor, cluster).await;

@@ -1,10 +1,8 @@
 //! Backup storages.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun, OPERATOR, OWNER, VIEWER},
     problem::Answer,
     routes::answers::{Would, accepted, etag, part, still, with_etag},
     shared::Shared,
@@ -29,50 +27,7 @@ use mainstay_drivers::storage::{BorgPlace, PASSWORD, PathStyle, Place, S3Place, 
 use mainstay_model::{Error, Result, Secret, backup::Check, error::shown, host, limits::Limits};
 use mainstay_store::storages::StorageRow;
 
-pub fn routes() -> Noun {
-    Noun::new("storages")
-        .route(Endpoint::new(Get, "/storages", "listStorages", "List backup storages", VIEWER).list::<dto::Storage>(), list)
-        .route(
-            Endpoint::new(Post, "/storages", "addStorage", "Add a backup storage", OWNER)
-                .checked()
-                .body::<dto::AddStorage>()
-                .created::<dto::Storage>(),
-            add,
-        )
-        .route(Endpoint::new(Get, "/storages/{id}", "showStorage", "Show a backup storage", VIEWER).reply::<dto::Storage>(), show)
-        .route(
-            Endpoint::new(Patch, "/storages/{id}", "setStorage", "Change a backup storage", OWNER)
-                .checked()
-                .body::<dto::PatchStorage>()
-                .reply::<dto::Storage>(),
-            set,
-        )
-        .route(
-            Endpoint::new(Post, "/storages/{id}/rekey", "rekeyStorage", "Change the encryption key of a backup storage", OWNER)
-                .operation()
-                .dry()
-                .guarded(),
-            rekey,
-        )
-        .route(Endpoint::new(Post, "/storages/{id}/repair", "repairStorage", "Repair a backup storage", ADMIN).operation().dry(), repair)
-        .route(
-            Endpoint::new(Post, "/storages/{id}/undelete", "undeleteStorage", "Get deleted backups back from old versions", OWNER)
-                .body::<dto::UndeleteStorage>()
-                .operation()
-                .dry(),
-            undelete,
-        )
-        .route(
-            Endpoint::new(Delete, "/storages/{id}", "removeStorage", "Remove a backup storage", OWNER).checked().status(204).guarded(),
-            remove,
-        )
-        .route(
-            Endpoint::new(Post, "/storages/{id}/check", "checkStorage", "Check a backup storage", OPERATOR).reply::<dto::StorageCheck>(),
-            check,
-        )
-}
-
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let rows = state::storages::list(&s.app, &c.project.id).await?;
     Ok(part(&q, rows.iter().map(views::storage).collect(), |r: &dto::Storage| &r.id)?.into_response())
 }
@@ -183,7 +138,7 @@ pub(crate) async fn chosen(s: &Shared, c: &Caller, b: dto::AddStorage) -> Result
     Ok(new)
 }
 
-async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddStorage>) -> Answer {
+pub async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddStorage>) -> Answer {
     let (row, _) = requests::storages::add(&s.app, &c.project.id, chosen(&s, &c, b).await?).await?;
     c.on("storage", row.id.as_str(), row.name.as_str());
     Ok((StatusCode::CREATED, with_etag(&tag(&row), Json(views::storage(&row)))).into_response())
@@ -195,7 +150,7 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<StorageRow> {
     Ok(row)
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let row = get(&s, &c, &id).await?;
     let requests = |count| (row.kind == "s3").then_some(count);
     let traffic = state::traffic::last_day(&s.app, &row.id).await?.map(|(since, sum)| dto::StorageTraffic {
@@ -209,7 +164,7 @@ async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id)
     Ok(with_etag(&tag(&row), Json(dto::Storage { traffic, ..views::storage(&row) })))
 }
 
-async fn set(
+pub async fn set(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -238,7 +193,13 @@ async fn set(
     Ok(with_etag(&tag(&row), Json(views::storage(&row))))
 }
 
-async fn rekey(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query, headers: HeaderMap) -> Answer {
+pub async fn rekey(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+    headers: HeaderMap,
+) -> Answer {
     let row = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&row)])?;
     if q.is_true("dry_run") {
@@ -248,7 +209,7 @@ async fn rekey(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id
     accepted(&s, &requests::storages::rekey(&s.app, &c.actor, &row).await?, None).await
 }
 
-async fn repair(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub async fn repair(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
     let row = get(&s, &c, &id).await?;
     if q.is_true("dry_run") {
         let does = format!("all backups and WAL archives in storage {} are read, and damaged ones are repaired where possible", row.name);
@@ -262,7 +223,7 @@ async fn repair(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(i
     accepted(&s, &requests::storages::repair(&s.app, &c.actor, &row).await?, None).await
 }
 
-async fn undelete(
+pub async fn undelete(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -279,14 +240,14 @@ async fn undelete(
     accepted(&s, &deleted::undelete(&s.app, &c.actor, &row, b.as_of.as_deref()).await?, None).await
 }
 
-async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
     let row = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&row)])?;
     requests::storages::remove(&s.app, &row).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let row = get(&s, &c, &id).await?;
     let report = requests::storages::check(&s.app, &row).await?;
     let shown = dto::StorageCheck {

@@ -3,7 +3,6 @@
 use crate::{
     auth::{Caller, Visitor, too_many_openings},
     body::Query,
-    endpoint::{ADMIN, Endpoint, Method::*, Noun},
     problem::Answer,
     routes::{nodes::topology, on_cluster::find},
     shared::Shared,
@@ -17,36 +16,15 @@ use axum::{
     },
     response::Response,
 };
-use mainstay_api_types as dto;
 use mainstay_control::requests::{nodes, terminals};
 use mainstay_model::{Error, ErrorCode, console::STATEMENT_BYTES};
 
 /// Maximum size of a message. Larger ones close the connection.
 const MESSAGE: usize = 4 * STATEMENT_BYTES;
 
-pub fn routes() -> Noun {
-    Noun::new("terminal").route(
-        Endpoint::new(Get, "/clusters/{id}/nodes/{node}/terminal", "openTerminal", "Open a console on a node", ADMIN)
-            .query(&[
-                (
-                    "confirm",
-                    "`true`: ask for confirmation before a statement that deletes a whole table, schema or database, such as \
-                     `DROP TABLE`, `TRUNCATE`, `DELETE` without `WHERE`, or `FLUSHALL`.",
-                ),
-                ("database", "Database to connect to. Default: the one in the cluster's connection URL."),
-                ("full", "`true`: send results in full, and the output of `COPY … TO STDOUT` as `data`."),
-            ])
-            .status(101)
-            .reply::<dto::ConsoleSaid>()
-            .speaks::<dto::ConsoleAsked>()
-            .audited(),
-        open,
-    )
-}
-
 type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
 
-async fn open(
+pub async fn open(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Extension(v): Extension<Visitor>,

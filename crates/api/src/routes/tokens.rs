@@ -3,7 +3,6 @@
 use crate::{
     auth::{self, Caller},
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Method::*, Noun, OWNER},
     problem::Answer,
     routes::answers::part,
     shared::Shared,
@@ -20,31 +19,18 @@ use mainstay_control::requests::tokens::{self, NewToken};
 use mainstay_model::{Error, ErrorCode, Kind, Role, TokenId};
 use mainstay_store::tokens::TokenRow;
 
-pub fn routes() -> Noun {
-    Noun::new("tokens")
-        .route(Endpoint::new(Get, "/tokens", "listTokens", "List API tokens", OWNER).list::<dto::Token>(), list)
-        .route(
-            Endpoint::new(Post, "/tokens", "createToken", "Create an API token", OWNER)
-                .checked()
-                .body::<dto::CreateToken>()
-                .created::<dto::TokenCreated>(),
-            create,
-        )
-        .route(Endpoint::new(Delete, "/tokens/{id}", "revokeToken", "Revoke an API token", OWNER).checked().status(204), revoke)
-}
-
 /// An owner sees and revokes the tokens of the own project, an administrator all tokens.
 fn sees(c: &Caller, row: &TokenRow) -> bool {
     c.actor.administrator || (!row.is_administrator && row.project.as_ref() == Some(&c.project.id))
 }
 
-async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
     let rows = tokens::list(&s.app).await?;
     let items = rows.into_iter().filter(|r| sees(&c, r)).map(views::token).collect();
     Ok(part(&q, items, |t: &dto::Token| &t.id)?.into_response())
 }
 
-async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateToken>) -> Answer {
+pub async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateToken>) -> Answer {
     let project = match &b.project {
         Some(name) => auth::seen(&s.app, &c.actor, name).await.map_err(|e| e.with_field("project"))?,
         None => c.project.clone(),
@@ -60,7 +46,7 @@ async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b
     Ok((StatusCode::CREATED, Json(dto::TokenCreated { id: row.id.to_string(), token: secret.reveal().into() })).into_response())
 }
 
-async fn revoke(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn revoke(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     // The text is not repeated: it may be a token instead of an ID.
     let missing = || Error::new(Kind::NotFound, ErrorCode::NotFound, "there is no API token with this ID; `token list` shows all tokens");
     let id = TokenId::parse(&id).ok_or_else(missing)?;

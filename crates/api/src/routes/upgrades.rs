@@ -1,10 +1,8 @@
 //! Upgrades of clusters to another version of their engine.
 
-use crate::endpoint::Method::*;
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{ADMIN, Endpoint, Noun},
     problem::Answer,
     routes::{
         answers::{Would, accepted, still},
@@ -31,18 +29,7 @@ use mainstay_control::{
 };
 use mainstay_model::{Result, cluster::Cluster, schedule::Window};
 
-pub fn routes() -> Noun {
-    let verb = |path, id, summary| Endpoint::new(Post, path, id, summary, ADMIN).operation().dry().guarded();
-    Noun::new("upgrades")
-        .route(verb("/clusters/{id}/upgrade", "upgradeCluster", "Upgrade a cluster").body::<dto::UpgradeCluster>(), upgrade)
-        .route(
-            Endpoint::new(Delete, "/clusters/{id}/upgrade", "cancelUpgrade", "Cancel a planned upgrade", ADMIN).checked().status(204),
-            cancel,
-        )
-        .route(verb("/clusters/{id}/undo-upgrade", "undoUpgrade", "Undo the upgrade of a cluster").body::<dto::Confirm>(), undo)
-}
-
-async fn upgrade(
+pub async fn upgrade(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,
@@ -97,12 +84,12 @@ async fn would_upgrade(s: &Shared, cluster: &Cluster, planned: Planned, rehearse
     would.warning(planned.warnings).planned(s).await
 }
 
-async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     upgrades::cancel(&s.app, &find(&s, &c, &id).await?).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-async fn undo(
+pub async fn undo(
     State(s): State<Shared>,
     Extension(c): Extension<Caller>,
     Path(id): Path<String>,

@@ -3,7 +3,6 @@
 use crate::{
     auth::Caller,
     body::{Json as Body, Query},
-    endpoint::{Endpoint, Method::*, Need, Noun},
     problem::{Answer, Fault},
     routes::answers::part,
     shared::Shared,
@@ -17,33 +16,6 @@ use axum::{
 use mainstay_api_types as dto;
 use mainstay_control::requests::people::{self, Change};
 use mainstay_model::{Error, ErrorCode, Result, Secret, Time, user::User};
-
-pub fn routes() -> Noun {
-    let row = |method, path, id, summary| Endpoint::new(method, path, id, summary, Need::Administrator);
-    Noun::new("users")
-        .route(row(Get, "/users", "listUsers", "List users").list::<dto::User>(), list)
-        .route(row(Get, "/users/{id}", "showUser", "Show a user").reply::<dto::User>(), show)
-        .route(
-            row(Patch, "/users/{id}", "patchUser", "Disable a user or change administrator rights")
-                .checked()
-                .body::<dto::PatchUser>()
-                .reply::<dto::User>(),
-            patch,
-        )
-        .route(row(Delete, "/users/{id}", "deleteUser", "Delete a user").checked().body::<dto::Confirm>().status(204), delete)
-        .route(
-            row(Post, "/users/{id}/password-link", "createPasswordLink", "Create a link to set a new password")
-                .checked()
-                .created::<dto::LinkMade>(),
-            password_link,
-        )
-        .route(
-            row(Post, "/users/first-link", "createFirstLink", "Create a link for the first administrator")
-                .checked()
-                .created::<dto::LinkMade>(),
-            first_link,
-        )
-}
 
 async fn view(s: &Shared, user: User) -> Result<dto::User> {
     let roles = people::roles(&s.app, &user.id).await?;
@@ -64,7 +36,7 @@ async fn view(s: &Shared, user: User) -> Result<dto::User> {
     })
 }
 
-async fn list(State(s): State<Shared>, q: Query) -> Answer {
+pub async fn list(State(s): State<Shared>, q: Query) -> Answer {
     let mut items = Vec::new();
     for user in people::list(&s.app).await? {
         items.push(view(&s, user).await?);
@@ -78,19 +50,29 @@ async fn found(s: &Shared, c: &Caller, id: &str) -> Result<User> {
     Ok(user)
 }
 
-async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
     let user = found(&s, &c, &id).await?;
     Ok(Json(view(&s, user).await?).into_response())
 }
 
-async fn patch(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, Body(b): Body<dto::PatchUser>) -> Answer {
+pub async fn patch(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    Body(b): Body<dto::PatchUser>,
+) -> Answer {
     let user = found(&s, &c, &id).await?;
     let change = Change { administrator: b.administrator, disabled: b.disabled };
     let user = people::change(&s.app, &user.id, change).await?;
     Ok(Json(view(&s, user).await?).into_response())
 }
 
-async fn delete(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, Body(b): Body<dto::Confirm>) -> Answer {
+pub async fn delete(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    Body(b): Body<dto::Confirm>,
+) -> Answer {
     let user = found(&s, &c, &id).await?;
     if b.confirm.as_deref() != Some(&user.name) {
         let why = format!("type the name \"{}\" to confirm", user.name);
@@ -107,13 +89,13 @@ pub(crate) fn made(s: &Shared, headers: &HeaderMap, id: Option<&str>, secret: &S
     dto::LinkMade { id: id.map(Into::into), path, url, expires_at }
 }
 
-async fn password_link(State(s): State<Shared>, Extension(c): Extension<Caller>, headers: HeaderMap, Path(id): Path<String>) -> Answer {
+pub async fn password_link(State(s): State<Shared>, Extension(c): Extension<Caller>, headers: HeaderMap, Path(id): Path<String>) -> Answer {
     let user = found(&s, &c, &id).await?;
     let (link, secret) = people::password_link(&s.app, &c.actor, &user).await?;
     Ok((StatusCode::CREATED, Json(made(&s, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at)))).into_response())
 }
 
-async fn first_link(State(s): State<Shared>, headers: HeaderMap) -> Answer {
+pub async fn first_link(State(s): State<Shared>, headers: HeaderMap) -> Answer {
     let taken = || {
         Error::conflict(
             ErrorCode::UsersExist,

@@ -23,7 +23,7 @@ fn concrete(endpoint: &Endpoint) -> String {
 
 /// A body that reads, for routes that refuse an empty one before they look further.
 pub fn body(endpoint: &Endpoint) -> serde_json::Value {
-    match endpoint.id {
+    match endpoint.id.as_str() {
         "createCluster" | "attachCluster" => json!({ "name": "x", "engine": "nothing" }),
         "planRestore" | "runRestore" => json!({ "backup": "nobody", "new": "abc" }),
         "addRecoveryKey" => json!({ "name": "laptop" }),

@@ -16,7 +16,7 @@ fn the_committed_document_is_current() {
 
 #[test]
 fn every_operation_has_its_own_id_and_an_answer() {
-    let mut ids: Vec<&str> = mainstay_api::endpoints().iter().map(|e| e.id).collect();
+    let mut ids: Vec<String> = mainstay_api::endpoints().into_iter().map(|e| e.id).collect();
     let count = ids.len();
     ids.sort_unstable();
     ids.dedup();

@@ -47,7 +47,7 @@ async fn hostile_names() {
             assert!(detail.len() < 700 && !detail.chars().any(|c| c.is_control() || c == '\u{202e}'), "{detail:?}");
         }
         // As a path segment it is nobody, and answered as such.
-        let escaped = mainstay_client::segment(name);
+        let escaped = mainstay_api_types::request::segment(name);
         if !escaped.is_empty() {
             let answer = s.send("GET", &format!("/clusters/{escaped}"), Some(&s.admin), None, &[]).await;
             assert_eq!(answer.status(), 404, "{name:?}");

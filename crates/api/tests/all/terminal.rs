@@ -5,8 +5,8 @@ use crate::{
     support::{Served, serve_world},
 };
 use futures::{SinkExt, StreamExt};
-use mainstay_api_types::{ConsoleAsked, ConsoleEnded, ConsoleError, ConsoleSaid};
-use mainstay_client::{Client, Terminal, With};
+use mainstay_api_types::{ConsoleAsked, ConsoleEnded, ConsoleError, ConsoleSaid, routes::open_terminal};
+use mainstay_client::{Client, Terminal};
 use mainstay_model::{Kind, NodeId, console::SHOWN_ROWS, role::Role};
 use reqwest::{Method, Upgraded};
 use serde_json::{Value, json};
@@ -16,7 +16,6 @@ use tokio_tungstenite::{
     tungstenite::{Message, handshake::client::generate_key, protocol::Role as Side},
 };
 
-const NODE: &str = "/clusters/shop/nodes/shop-1";
 const PATH: &str = "/clusters/shop/nodes/shop-1/terminal";
 
 async fn shop() -> Served {
@@ -30,7 +29,7 @@ fn client(s: &Served, token: &str) -> Client {
 }
 
 async fn open(s: &Served, token: &str) -> mainstay_model::Result<Terminal> {
-    let mut terminal = client(s, token).terminal(NODE, &With::default()).await?;
+    let mut terminal = client(s, token).terminal(&open_terminal("shop", "shop-1")).await?;
     assert!(matches!(terminal.next().await.unwrap(), Some(ConsoleSaid::Opened(_))));
     assert!(matches!(terminal.next().await.unwrap(), Some(ConsoleSaid::Prompt(_))));
     Ok(terminal)
@@ -127,7 +126,7 @@ async fn statements_go_through_and_are_counted_and_not_kept() {
     let many = ask(&mut terminal, "many 5000;").await;
     let Some(ConsoleSaid::Done(done)) = many.last() else { panic!("{many:?}") };
     assert!(values(&many).len() == SHOWN_ROWS && done.rows == Some(5000) && done.cut.is_some(), "{done:?}");
-    let mut script = client(&s, &token).terminal(NODE, &With::query(&[("full", "true")])).await.unwrap();
+    let mut script = client(&s, &token).terminal(&open_terminal("shop", "shop-1").with_query(&[("full", "true")])).await.unwrap();
     script.next().await.unwrap();
     script.next().await.unwrap();
     let all = ask(&mut script, "many 5000;").await;
@@ -167,9 +166,9 @@ async fn only_those_who_may_get_one() {
     }
     assert_eq!(open(&s, "mst_nobody").await.err().unwrap().kind, Kind::Unauthenticated);
     let admin = s.token("adm", Role::Admin, &s.project).await;
-    for nowhere in ["/clusters/nobody/nodes/shop-1", "/clusters/shop/nodes/shop-9"] {
-        let e = client(&s, &admin).terminal(nowhere, &With::default()).await.err().unwrap();
-        assert_eq!(e.kind, Kind::NotFound, "{nowhere}");
+    for (cluster, node) in [("nobody", "shop-1"), ("shop", "shop-9")] {
+        let e = client(&s, &admin).terminal(&open_terminal(cluster, node)).await.err().unwrap();
+        assert_eq!(e.kind, Kind::NotFound, "{cluster} {node}");
     }
     assert_eq!(s.problem("GET", PATH, Value::Null).await.1, "not_a_websocket");
     assert_eq!(s.problem("GET", &format!("{PATH}?shell=true"), Value::Null).await.0, 422);
@@ -352,7 +351,7 @@ async fn what_is_no_line_is_refused_and_what_is_too_large_ends_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_says_that_it_is_one() {
     let s = shop().await;
-    let mut terminal = client(&s, &s.admin).terminal("/clusters/shop/nodes/shop-2", &With::default()).await.unwrap();
+    let mut terminal = client(&s, &s.admin).terminal(&open_terminal("shop", "shop-2")).await.unwrap();
     let Some(ConsoleSaid::Opened(opened)) = terminal.next().await.unwrap() else { panic!("not opened") };
     assert!(!opened.writable && opened.node == "shop-2" && opened.user == "default", "{opened:?}");
     terminal.next().await.unwrap();

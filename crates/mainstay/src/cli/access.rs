@@ -1,21 +1,19 @@
 //! Who may reach a cluster and how: credentials, allow-list.
 
-use super::cluster;
 use crate::{
     args::cluster::Allow,
     exit::{Exit, Failure, Outcome},
     input,
     output::{Format, Show, card, grid, note, write},
-    session::{Ask, Session},
+    session::Session,
 };
 use futures::StreamExt;
-use mainstay_api_types::{AllowList, AllowListEntry, Credentials, Me, SetAllowList};
-use mainstay_client::With;
+use mainstay_api_types::{AllowList, AllowListEntry, Credentials, SetAllowList, routes};
 use mainstay_model::{AllowEntry, allow_list};
 use std::net::IpAddr;
 
 pub async fn credentials(s: &Session, name: &str) -> Outcome {
-    let found = s.get::<Credentials>(format!("{}/credentials", cluster::path(name))).await?;
+    let found = s.get(routes::show_credentials(name)).await?;
     s.show(&found)?;
     if found.tls_url.is_some() && s.format() == Format::Table {
         note("to use the URL with TLS, save the CA certificate: mainstay cluster ca-certificate > ca.pem");
@@ -25,7 +23,7 @@ pub async fn credentials(s: &Session, name: &str) -> Outcome {
 
 /// As it is, whatever the output form: it goes into a file.
 pub async fn ca_certificate(s: &Session) -> Outcome {
-    let (mut stream, ..) = s.heard(s.client.download("/ca-certificate", &With::default()).await)?;
+    let (mut stream, ..) = s.heard(s.client.download(&routes::show_ca_certificate()).await)?;
     let mut pem = Vec::new();
     while let Some(chunk) = stream.next().await {
         pem.extend_from_slice(&chunk?);
@@ -35,14 +33,13 @@ pub async fn ca_certificate(s: &Session) -> Outcome {
 }
 
 pub async fn allow(s: &Session, a: Allow) -> Outcome {
-    let path = format!("{}/allow-list", cluster::path(&a.name));
-    let Some(list) = changed(s, &path, &a).await? else {
-        s.show(&s.get::<AllowList>(&path).await?)?;
+    let Some(list) = changed(s, &a).await? else {
+        s.show(&s.get(routes::show_allow_list(&a.name)).await?)?;
         return Ok(Exit::Done);
     };
     let locked_out = ask_before_lockout(s, &a.name, &list).await?;
-    if s.perform(Ask::put(&path, &SetAllowList { allow_list: list })).await?.is_some() {
-        s.show(&s.get::<AllowList>(&path).await?)?;
+    if s.perform(routes::set_allow_list(&a.name, &SetAllowList { allow_list: list })).await?.is_some() {
+        s.show(&s.get(routes::show_allow_list(&a.name)).await?)?;
         if let Some(own) = locked_out {
             note(format!("to allow your own address again: mainstay cluster allow {} --add {own}", a.name));
         }
@@ -54,7 +51,7 @@ pub async fn allow(s: &Session, a: Allow) -> Outcome {
 /// Mainstay and allow the addresses of others. What is no list is for the server to refuse.
 async fn ask_before_lockout(s: &Session, name: &str, list: &[AllowListEntry]) -> Outcome<Option<IpAddr>> {
     let Ok(entries) = list.iter().map(|e| AllowEntry::parse(&e.cidr, "", 0)).collect::<Result<Vec<_>, _>>() else { return Ok(None) };
-    let Ok(own) = s.get::<Me>("/me").await?.address.parse() else { return Ok(None) };
+    let Ok(own) = s.get(routes::show_me()).await?.address.parse() else { return Ok(None) };
     if allow_list::allows(&entries, own) {
         return Ok(None);
     }
@@ -63,7 +60,7 @@ async fn ask_before_lockout(s: &Session, name: &str, list: &[AllowListEntry]) ->
 }
 
 /// The whole list as it should be; `None` where nothing was asked for.
-async fn changed(s: &Session, path: &str, a: &Allow) -> Outcome<Option<Vec<AllowListEntry>>> {
+async fn changed(s: &Session, a: &Allow) -> Outcome<Option<Vec<AllowListEntry>>> {
     let noted = |cidrs: Vec<String>| cidrs.into_iter().map(|cidr| AllowListEntry { cidr, note: a.note.clone() }).collect::<Vec<_>>();
     if a.clear {
         return Ok(Some(vec![]));
@@ -78,7 +75,7 @@ async fn changed(s: &Session, path: &str, a: &Allow) -> Outcome<Option<Vec<Allow
     if a.add.is_none() && a.remove.is_none() {
         return Ok(None);
     }
-    let now: AllowList = s.get(path).await?;
+    let now = s.get(routes::show_allow_list(&a.name)).await?;
     let mut list: Vec<AllowListEntry> =
         now.allow_list.into_iter().map(|e| AllowListEntry { cidr: e.cidr.to_string(), note: e.note }).collect();
     for cidr in input::list(a.remove.as_deref().unwrap_or_default()) {

@@ -6,10 +6,9 @@ use crate::{
     exit::{Exit, Failure, Outcome},
     input,
     output::{Show, bytes, cell, grid, local, note, or_dash, seconds, word},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{DbSession, DbSessionState, DbSessions, LargeItem, Largest, PreparedTransaction, QueryStats, TopQueries};
-use mainstay_client::segment;
+use mainstay_api_types::{DbSession, DbSessionState, LargeItem, Largest, PreparedTransaction, QueryStats, TopQueries, routes};
 use mainstay_model::{browse::cut, text::count};
 use serde::Serialize;
 
@@ -28,13 +27,13 @@ struct Report {
 }
 
 pub async fn run(s: &Session, a: Activity) -> Outcome {
-    let path = cluster::path(&a.cluster);
     let period = input::period(a.period)?;
-    let found: DbSessions = s.get(format!("{path}/sessions")).await?;
+    let found = s.get(routes::list_db_sessions(&a.cluster)).await?;
     if let Some((id, verb)) = a.cancel.map(|id| (id, "cancel")).or(a.terminate.map(|id| (id, "terminate"))) {
         let node = a.node.map_or_else(|| node_of(&found.sessions, id), Ok)?;
-        let ask = Ask::post(format!("{path}/nodes/{}/sessions/{id}/{verb}", segment(&node)), &nothing());
-        if s.at_once::<serde_json::Value>(ask, &format!("{verb} session {id} on {node}")).await?.is_some() {
+        let route = if a.cancel.is_some() { routes::cancel_query } else { routes::terminate_session };
+        let ask = route(&a.cluster, &node, &id.to_string());
+        if s.at_once(ask, &format!("{verb} session {id} on {node}")).await?.is_some() {
             note(if a.cancel.is_some() {
                 format!("session {id} was asked to cancel its query")
             } else {
@@ -43,10 +42,10 @@ pub async fn run(s: &Session, a: Activity) -> Outcome {
         }
         return Ok(Exit::Done);
     }
-    let top_queries = s.get_with::<TopQueries>(format!("{path}/top-queries"), &input::pairs(&period)).await;
+    let top_queries = s.get(routes::show_top_queries(&a.cluster).with_query(&input::pairs(&period))).await;
     // The keys of shards are not listed.
     let has_shards = !cluster::get(s, &a.cluster).await?.shards.is_empty();
-    let largest = if has_shards { Ok(None) } else { s.get::<Largest>(format!("{path}/largest")).await.map(Some) };
+    let largest = if has_shards { Ok(None) } else { s.get(routes::show_largest(&a.cluster)).await.map(Some) };
     s.show(&Report {
         sessions: found.sessions,
         prepared_transactions: found.prepared_transactions,

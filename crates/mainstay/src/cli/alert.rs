@@ -4,23 +4,18 @@ use crate::{
     args::notifier::{self, AlertVerb, State},
     exit::{Exit, Outcome},
     output::{Row, Show, card, local, or_dash, word},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{Alert, PatchThresholds, Threshold, Thresholds};
-use mainstay_client::segment;
+use mainstay_api_types::{Alert, PatchThresholds, Threshold, routes};
 
 pub async fn run(s: &Session, verb: AlertVerb) -> Outcome {
     match verb {
         AlertVerb::List { of, state } => list(s, of.name().as_deref(), state).await?,
-        AlertVerb::Show(a) => s.show(&s.get::<Alert>(path(&a.alert)).await?)?,
+        AlertVerb::Show(a) => s.show(&s.get(routes::show_alert(&a.alert)).await?)?,
         AlertVerb::Acknowledge(a) => acknowledge(s, &a.alert).await?,
         AlertVerb::Thresholds(a) => thresholds(s, a).await?,
     }
     Ok(Exit::Done)
-}
-
-fn path(id: &str) -> String {
-    format!("/alerts/{}", segment(id))
 }
 
 async fn list(s: &Session, cluster: Option<&str>, state: State) -> Outcome<()> {
@@ -30,27 +25,24 @@ async fn list(s: &Session, cluster: Option<&str>, state: State) -> Outcome<()> {
         State::All => "all",
     };
     let query: Vec<_> = std::iter::once(("state", state)).chain(cluster.map(|c| ("cluster", c))).collect();
-    s.show(&s.list::<Alert>("/alerts", &query).await?)
+    s.show(&s.list(routes::list_alerts().with_query(&query)).await?)
 }
 
 async fn acknowledge(s: &Session, id: &str) -> Outcome<()> {
-    let ask = Ask::post(format!("{}/acknowledge", path(id)), &nothing());
-    if let Some(alert) = s.at_once::<Alert>(ask, &format!("acknowledge alert {id}")).await? {
+    let ask = routes::acknowledge_alert(id);
+    if let Some(alert) = s.at_once(ask, &format!("acknowledge alert {id}")).await? {
         s.show(&alert)?;
     }
     Ok(())
 }
 
 async fn thresholds(s: &Session, a: notifier::Thresholds) -> Outcome<()> {
-    let path = match &a.cluster {
-        Some(name) => format!("/alerts/thresholds?cluster={}", segment(name)),
-        None => "/alerts/thresholds".into(),
-    };
+    let query = Vec::from_iter(a.cluster.as_deref().map(|name| ("cluster", name)));
     let set = a.set.into_iter().map(|(name, value)| (name, Some(value)));
     let changes = PatchThresholds { thresholds: set.chain(a.reset.concat().into_iter().map(|name| (name, None))).collect() };
     let now = match changes.thresholds.is_empty() {
-        true => Some(s.get::<Thresholds>(path).await?),
-        false => s.at_once(Ask::patch(path, &changes), "change the alert thresholds").await?,
+        true => Some(s.get(routes::show_thresholds().with_query(&query)).await?),
+        false => s.at_once(routes::patch_thresholds(&changes).with_query(&query), "change the alert thresholds").await?,
     };
     now.map_or(Ok(()), |now| s.show(&now.thresholds))
 }

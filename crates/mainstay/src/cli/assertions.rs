@@ -1,42 +1,40 @@
 //! The assertions of a cluster's restore tests.
 
-use super::cluster::path;
 use crate::{
     args::assertions::Assertions as Wanted,
     exit::{Exit, Failure, Outcome},
     output::{Show, grid, note, passed},
-    session::{Ask, Session},
+    session::Session,
 };
-use mainstay_api_types::{Assertion, Assertions, Plan, SetAssertions, TriedAssertions, TryAssertions};
+use mainstay_api_types::{Assertion, Assertions, SetAssertions, TriedAssertions, TryAssertions, routes};
 use mainstay_model::assertion::CHECK;
 
 pub async fn run(s: &Session, a: Wanted) -> Outcome {
-    let at = format!("{}/assertions", path(&a.name));
     if a.try_now {
-        return try_now(s, &at, &a).await;
+        return try_now(s, &a).await;
     }
     let named = named(&a)?;
     if named.is_none() && a.remove.is_none() {
-        s.show(&s.get::<Assertions>(&at).await?)?;
+        s.show(&s.get(routes::list_assertions(&a.name)).await?)?;
         return Ok(Exit::Done);
     }
-    let assertions = changed(s.get::<Assertions>(&at).await?.assertions, &a, named.clone())?;
-    let ask = Ask::put(&at, &SetAssertions { assertions });
+    let assertions = changed(s.get(routes::list_assertions(&a.name)).await?.assertions, &a, named.clone())?;
+    let ask = routes::set_assertions(&a.name, &SetAssertions { assertions });
     if s.is_dry_run() {
-        s.show(&s.send::<Plan>(&ask, true).await?)?;
+        s.show(&s.plan(&ask).await?)?;
         return Ok(Exit::Done);
     }
-    s.show(&s.send::<Assertions>(&ask, false).await?)?;
+    s.show(&s.send(&ask).await?)?;
     if let Some(saved) = named {
-        note(on_live_data(s, &at, &a.name, saved).await);
+        note(on_live_data(s, &a.name, saved).await);
     }
     Ok(Exit::Done)
 }
 
 /// A mistake in an assertion would otherwise show only when it fails the restore test of a good backup.
-async fn on_live_data(s: &Session, at: &str, cluster: &str, saved: Assertion) -> String {
-    let ask = Ask::post(format!("{at}/try"), &TryAssertions { assertions: Some(vec![saved]) });
-    let Ok(tried) = s.send::<TriedAssertions>(&ask, false).await else {
+async fn on_live_data(s: &Session, cluster: &str, saved: Assertion) -> String {
+    let ask = routes::try_assertions(cluster, &TryAssertions { assertions: Some(vec![saved]) });
+    let Ok(tried) = s.send(&ask).await else {
         return format!("saved, but not tried on the live data; to do that: mainstay cluster assertions {cluster} --try");
     };
     match tried.checks.iter().find(|check| !check.ok) {
@@ -73,10 +71,9 @@ fn changed(mut list: Vec<Assertion>, a: &Wanted, named: Option<Assertion>) -> Ou
     Ok(list)
 }
 
-async fn try_now(s: &Session, at: &str, a: &Wanted) -> Outcome {
+async fn try_now(s: &Session, a: &Wanted) -> Outcome {
     let body = TryAssertions { assertions: named(a)?.map(|one| vec![one]) };
-    let Some(tried) = s.unchecked::<TriedAssertions>(Ask::post(format!("{at}/try"), &body), "run the assertions on the live data").await?
-    else {
+    let Some(tried) = s.unchecked(routes::try_assertions(&a.name, &body), "run the assertions on the live data").await? else {
         return Ok(Exit::Done);
     };
     s.show(&tried)?;

@@ -1,15 +1,14 @@
 //! `mainstay cluster attach` and `mainstay restore steps`
 
-use super::cluster::{first_schedule, id_in};
+use super::cluster::first_schedule;
 use crate::{
     args::attach::Attach,
     exit::{Exit, Outcome},
     input,
     output::{Format, Show, clean, note, write},
-    session::{Ask, Session},
+    session::Session,
 };
-use mainstay_api_types::{AttachCluster, Cluster, RestoreSteps};
-use mainstay_client::segment;
+use mainstay_api_types::{AttachCluster, RestoreSteps, routes};
 use mainstay_model::backup::RestoreStep;
 use std::io::IsTerminal;
 
@@ -22,15 +21,15 @@ pub async fn attach(s: &Session, a: Attach) -> Outcome {
         password: input::secret(a.password_file.as_deref())?.map(|password| password.reveal().into()),
         schedule: first_schedule(a.schedule),
     };
-    let Some(o) = s.perform(Ask::post("/attachments", &body)).await? else { return Ok(Exit::Done) };
-    s.show(&s.get::<Cluster>(format!("/clusters/{}", segment(id_in(&o, "cluster", &a.name)))).await?)?;
+    let Some(done) = s.result(routes::attach_cluster(&body)).await? else { return Ok(Exit::Done) };
+    s.show(&s.get(routes::show_cluster(done.cluster.as_str())).await?)?;
     note(format!("next: mainstay backup create {0}; to see the schedule: mainstay schedule show {0}", a.name));
     Ok(Exit::Done)
 }
 
 /// A person at a terminal gets one step at a time.
 pub async fn steps(s: &Session, backup: &str) -> Outcome<()> {
-    let all: RestoreSteps = s.get(format!("/backups/{}/steps", segment(backup))).await?;
+    let all = s.get(routes::show_restore_steps(backup)).await?;
     if s.format() == Format::Json || !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
         return s.show(&all);
     }

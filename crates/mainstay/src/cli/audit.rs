@@ -5,19 +5,18 @@ use crate::{
     exit::{Exit, Failure, Outcome},
     input,
     output::{Row, Show, local, note},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
 use futures::StreamExt;
-use mainstay_api_types::{AuditEntry, AuditVerified};
-use mainstay_client::With;
+use mainstay_api_types::{AuditEntry, AuditVerified, routes};
 use std::path::Path;
 
 pub async fn run(s: &Session, verb: AuditVerb) -> Outcome {
     match verb {
-        AuditVerb::List(filters) => s.show(&s.list::<AuditEntry>("/audit", &query(&timed(filters)?)).await?)?,
+        AuditVerb::List(filters) => s.show(&s.list(routes::list_audit().with_query(&query(&timed(filters)?))).await?)?,
         AuditVerb::Export { file, format, filters } => export(s, &file, &format, &timed(filters)?).await?,
         AuditVerb::Verify => {
-            if let Some(verified) = s.unchecked::<AuditVerified>(Ask::post("/audit/verify", &nothing()), "verify the audit log").await? {
+            if let Some(verified) = s.unchecked(routes::verify_audit(), "verify the audit log").await? {
                 s.show(&verified)?;
             }
         }
@@ -51,7 +50,7 @@ async fn export(s: &Session, file: &Path, format: &str, filters: &AuditFilters) 
         return Ok(());
     }
     let query = [query(filters), vec![("format", format)]].concat();
-    let (mut stream, ..) = s.heard(s.client.download("/audit/export", &With::query(&query)).await)?;
+    let (mut stream, ..) = s.heard(s.client.download(&routes::export_audit().with_query(&query)).await)?;
     let mut bytes = Vec::new();
     while let Some(chunk) = stream.next().await {
         bytes.extend_from_slice(&chunk?);

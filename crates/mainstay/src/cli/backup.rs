@@ -1,49 +1,45 @@
 //! `mainstay backup …`
 
-use super::{
-    cluster::{self, id_in},
-    control_plane, download,
-};
+use super::{control_plane, download};
 use crate::{
-    args::backup::{Copy, Create, Verb},
+    args::backup::{Create, Verb},
     exit::{Exit, Failure, Outcome},
     output::{Format, Row, Show, bytes, card, clean, grid, local, note, or_dash, passed, seconds, word, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{Backup, Commands, Confirm, CopyBackup, CopyCommands, CreateBackup};
-use mainstay_client::segment;
-use mainstay_model::backup::{BackupStatus, Proof};
+use mainstay_api_types::{Backup, Commands, Confirm, CopyBackup, CopyCommands, CreateBackup, Operation, request::Request, routes};
+use mainstay_model::{
+    BackupId,
+    backup::{BackupStatus, Proof},
+};
+use serde::de::DeserializeOwned;
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Create(a) => create(s, a).await,
         Verb::List { of, status, kind } => list(s, of.name(), &[("status", status), ("kind", kind)]).await,
         Verb::Show(a) => show(s, &a.backup).await,
-        Verb::Verify(a) => prove(s, &a.backup, "verify").await,
-        Verb::Drill(a) => prove(s, &a.backup, "drill").await,
+        Verb::Verify(a) => show_after(s, routes::verify_backup(&a.backup), |done| done.backup).await,
+        Verb::Drill(a) => show_after(s, routes::drill_backup(&a.backup), |done| done.backup).await,
         Verb::Drills { cluster } => super::drill::list(s, &cluster).await,
         Verb::Download(a) => download::run(s, a).await,
         Verb::Delete(a) => delete(s, &a.backup).await,
-        Verb::Undelete(a) => pin(s, &a.backup, "undelete").await,
-        Verb::Pin(a) => pin(s, &a.backup, "pin").await,
-        Verb::Copy(a) => copy(s, a).await,
-        Verb::Unpin(a) => pin(s, &a.backup, "unpin").await,
+        Verb::Undelete(a) => change(s, routes::undelete_backup, &a.backup, "undelete").await,
+        Verb::Pin(a) => change(s, routes::pin_backup, &a.backup, "pin").await,
+        Verb::Copy(a) => show_after(s, routes::copy_backup(&a.backup, &CopyBackup { storage: a.storage }), |done| done.backup).await,
+        Verb::Unpin(a) => change(s, routes::unpin_backup, &a.backup, "unpin").await,
         Verb::ControlPlane { now } => control_plane::run(s, now).await,
     }
 }
 
-pub fn path(id: &str) -> String {
-    format!("/backups/{}", segment(id))
-}
-
 async fn get(s: &Session, id: &str) -> Outcome<Backup> {
-    s.get(path(id)).await
+    s.get(routes::show_backup(id)).await
 }
 
 async fn list(s: &Session, cluster: Option<String>, filters: &[(&str, Option<String>)]) -> Outcome {
-    let path = cluster.map_or("/backups".into(), |c| format!("{}/backups", cluster::path(&c)));
+    let request = cluster.as_deref().map_or_else(routes::list_backups, routes::list_cluster_backups);
     let filters: Vec<(&str, &str)> = filters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
-    s.show(&s.list::<Backup>(path, &filters).await?)?;
+    s.show(&s.list(request.with_query(&filters)).await?)?;
     Ok(Exit::Done)
 }
 
@@ -51,7 +47,7 @@ async fn show(s: &Session, id: &str) -> Outcome {
     let backup = get(s, id).await?;
     s.show(&backup)?;
     if s.format() == Format::Table && backup.copies.iter().any(|c| c.snapshot.is_some()) {
-        let commands: Commands = s.get(format!("{}/commands", path(id))).await?;
+        let commands = s.get(routes::show_commands(id)).await?;
         crate::output::write(&format!("\n{}", commands.people()))?;
     }
     Ok(Exit::Done)
@@ -66,9 +62,9 @@ async fn create(s: &Session, a: Create) -> Outcome {
         dual_region: a.dual_region,
         copy_retention: a.copy_retention.into_iter().flatten().collect(),
     };
-    let ask = Ask::post(format!("{}/backups", cluster::path(&a.cluster)), &body);
-    let Some(o) = s.perform(ask).await? else { return Ok(Exit::Done) };
-    let backup = get(s, id_in(&o, "backup", "")).await?;
+    let ask = routes::create_backup(&a.cluster, &body);
+    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
+    let backup = get(s, done.backup.as_str()).await?;
     s.show(&backup)?;
     if backup.status != BackupStatus::Completed {
         let why = backup.error.clone().unwrap_or_else(|| copies_at_fault(&backup));
@@ -78,28 +74,21 @@ async fn create(s: &Session, a: Create) -> Outcome {
     Ok(Exit::Done)
 }
 
-async fn copy(s: &Session, a: Copy) -> Outcome {
-    let ask = Ask::post(format!("{}/copies", path(&a.backup)), &CopyBackup { storage: a.storage });
-    let Some(o) = s.perform(ask).await? else { return Ok(Exit::Done) };
-    s.show(&get(s, id_in(&o, "backup", &a.backup)).await?)?;
-    Ok(Exit::Done)
-}
-
 fn copies_at_fault(b: &Backup) -> String {
     let bad = b.copies.iter().filter(|c| !matches!(c.status, BackupStatus::Completed | BackupStatus::Deleting | BackupStatus::Expired));
     bad.map(|c| format!("storage {}: {}", c.storage, c.error.as_deref().unwrap_or("not completed"))).collect::<Vec<_>>().join("; ")
 }
 
-async fn prove(s: &Session, id: &str, verb: &str) -> Outcome {
-    let ask = Ask::post(format!("{}/{verb}", path(id)), &nothing());
-    let Some(o) = s.perform(ask).await? else { return Ok(Exit::Done) };
-    s.show(&get(s, id_in(&o, "backup", id)).await?)?;
+/// Runs an operation, and shows the backup that its result names.
+async fn show_after<O: DeserializeOwned>(s: &Session, ask: Request<Operation, O>, backup: fn(O) -> BackupId) -> Outcome {
+    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
+    s.show(&get(s, backup(done).as_str()).await?)?;
     Ok(Exit::Done)
 }
 
 async fn delete(s: &Session, id: &str) -> Outcome {
     let backup = get(s, id).await?;
-    let ask = Ask::delete(path(id), &Confirm { confirm: Some(backup.id.clone()) });
+    let ask = routes::delete_backup(id, &Confirm { confirm: Some(backup.id.clone()) });
     s.confirm(&ask, &backup.id).await?;
     if s.perform(ask).await?.is_some() {
         s.show(&backup)?;
@@ -108,9 +97,8 @@ async fn delete(s: &Session, id: &str) -> Outcome {
     Ok(Exit::Done)
 }
 
-async fn pin(s: &Session, id: &str, verb: &str) -> Outcome {
-    let ask = Ask::post(format!("{}/{verb}", path(id)), &nothing());
-    if let Some(backup) = s.at_once::<Backup>(ask, &format!("{verb} backup {id}")).await? {
+async fn change(s: &Session, route: fn(&str) -> Request<Backup>, id: &str, verb: &str) -> Outcome {
+    if let Some(backup) = s.at_once(route(id), &format!("{verb} backup {id}")).await? {
         s.show(&backup)?;
     }
     Ok(Exit::Done)

@@ -1,13 +1,13 @@
 //! The recycle bin, and how long backups are kept.
 
-use super::cluster::{get, id_in, path};
+use super::cluster::get;
 use crate::{
     args::cluster::{BackupPolicy, Switch, Undelete},
     exit::{Exit, Outcome},
     output::{Row, Show, card, local, note, or_dash, yes_no},
-    session::{Ask, Session},
+    session::Session,
 };
-use mainstay_api_types::{Announced, BackupPolicy as Policy, Cluster, Confirm, DeleteCluster, Plan, SetBackupPolicy, UndeleteCluster};
+use mainstay_api_types::{Announced, BackupPolicy as Policy, Cluster, Confirm, DeleteCluster, SetBackupPolicy, UndeleteCluster, routes};
 use mainstay_model::text::count;
 use serde::Serialize;
 
@@ -35,16 +35,15 @@ impl Row for Deleted {
 }
 
 pub async fn undelete(s: &Session, a: Undelete) -> Outcome {
-    let ask = Ask::post(format!("{}/undelete", path(&a.name)), &UndeleteCluster { r#as: a.as_name.clone() });
-    let Some(o) = s.perform(ask).await? else { return Ok(Exit::Done) };
-    let cluster = get(s, id_in(&o, "cluster", &a.name)).await?;
+    let ask = routes::undelete_cluster(&a.name, &UndeleteCluster { r#as: a.as_name.clone() });
+    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
+    let cluster = get(s, done.cluster.as_str()).await?;
     s.show(&cluster)?;
-    let said = |key: &str| o.output.get(key).and_then(|v| v.as_str()).unwrap_or_default();
-    if said("address") != said("address_before") {
+    let address = done.address.unwrap_or_default();
+    if address != done.address_before {
         note(format!(
-            "the old address {} is in use, so the cluster has the new address {}; clients need the new connection string",
-            said("address_before"),
-            said("address")
+            "the old address {} is in use, so the cluster has the new address {address}; clients need the new connection string",
+            done.address_before
         ));
     }
     note(format!("next: mainstay cluster credentials {}", cluster.name));
@@ -53,23 +52,22 @@ pub async fn undelete(s: &Session, a: Undelete) -> Outcome {
 
 /// Names are the living's: a deleted one is shown by its id.
 pub async fn purge(s: &Session, name: &str) -> Outcome {
-    let all = s.list::<Cluster>("/clusters", &[("deleted", "true")]).await?;
+    let all = s.list(routes::list_clusters().with_query(&[("deleted", "true")])).await?;
     let mut named = all.into_iter().filter(|c| c.deleted_at.is_some() && (c.id == name || c.name == name));
     let typed = named.next().map_or_else(|| name.to_string(), |c| c.name);
     let body = DeleteCluster { now: true, confirm: Some(typed.clone()), ..DeleteCluster::default() };
-    let ask = Ask::delete(path(name), &body);
+    let ask = routes::delete_cluster(name, &body);
     s.confirm(&ask, &typed).await?;
-    let Some(o) = s.perform(ask).await? else { return Ok(Exit::Done) };
-    s.show(&get(s, id_in(&o, "cluster", name)).await?)?;
+    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
+    s.show(&get(s, done.cluster.as_str()).await?)?;
     note(format!("cluster {typed} and its backups were permanently deleted"));
     Ok(Exit::Done)
 }
 
 pub async fn policy(s: &Session, a: BackupPolicy) -> Outcome {
-    let at = format!("{}/backup-policy", path(&a.name));
-    let today: Policy = s.get(&at).await?;
+    let today = s.get(routes::show_backup_policy(&a.name)).await?;
     if a.apply {
-        return apply(s, &at, &today.cluster).await;
+        return apply(s, &a.name, &today.cluster).await;
     }
     if a.is_a_look() {
         s.show(&today)?;
@@ -82,8 +80,8 @@ pub async fn policy(s: &Session, a: BackupPolicy) -> Outcome {
         from: a.from.unwrap_or(today.from),
         confirm: Some(today.cluster.clone()),
     };
-    let ask = Ask::put(&at, &wanted);
-    let plan: Plan = s.send(&ask, true).await?;
+    let ask = routes::set_backup_policy(&a.name, &wanted);
+    let plan = s.plan(&ask).await?;
     if s.is_dry_run() {
         s.show(&plan)?;
         return Ok(Exit::Done);
@@ -92,20 +90,20 @@ pub async fn policy(s: &Session, a: BackupPolicy) -> Outcome {
         note(plan.people());
         s.confirm_shown(&today.cluster).await?;
     }
-    s.show(&s.send::<Policy>(&ask, false).await?)?;
+    s.show(&s.send(&ask).await?)?;
     Ok(Exit::Done)
 }
 
-async fn apply(s: &Session, at: &str, cluster: &str) -> Outcome {
-    let ask = Ask::post(format!("{at}/apply"), &Confirm { confirm: Some(cluster.into()) });
-    let plan: Plan = s.send(&ask, true).await?;
+async fn apply(s: &Session, id: &str, cluster: &str) -> Outcome {
+    let ask = routes::apply_backup_policy(id, &Confirm { confirm: Some(cluster.into()) });
+    let plan = s.plan(&ask).await?;
     if s.is_dry_run() {
         s.show(&plan)?;
         return Ok(Exit::Done);
     }
     note(plan.people());
     s.confirm_shown(cluster).await?;
-    s.show(&s.send::<Announced>(&ask, false).await?)?;
+    s.show(&s.send(&ask).await?)?;
     Ok(Exit::Done)
 }
 

@@ -1,6 +1,5 @@
 //! `mainstay cluster browse`
 
-use super::cluster;
 use crate::{
     args::inspect::Browse,
     exit::{Exit, Outcome},
@@ -8,19 +7,18 @@ use crate::{
     output::{Show, bytes, clean, grid, note, or_dash},
     session::Session,
 };
-use mainstay_api_types::{DataItem, DataItems, DataRows};
+use mainstay_api_types::{DataItem, DataItems, DataRows, routes};
 use mainstay_model::browse::cut;
 
 pub async fn run(s: &Session, a: Browse) -> Outcome {
-    let path = format!("{}/data", cluster::path(&a.cluster));
     let query = [("name", a.name.clone()), ("database", a.database), ("pattern", a.pattern), ("cursor", a.cursor)];
     let next = match a.name {
         Some(_) => {
-            let page: DataRows = s.get_with(format!("{path}/rows"), &input::pairs(&query)).await?;
+            let page = s.get(routes::browse_rows(&a.cluster).with_query(&input::pairs(&query))).await?;
             s.show(&page).map(|()| page.next_cursor)?
         }
         None => {
-            let page: DataItems = s.get_with(path, &input::pairs(&query)).await?;
+            let page = s.get(routes::browse_data(&a.cluster).with_query(&input::pairs(&query))).await?;
             s.show(&page).map(|()| page.next_cursor)?
         }
     };

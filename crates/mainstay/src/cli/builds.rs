@@ -5,21 +5,19 @@ use crate::{
     exit::{Exit, Failure, Outcome},
     output::{Format, Row, clean, note, word},
     progress::byte_bar,
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{BuildCheck, BuildChecks, BuildOnHosts, BuildState, DumpPart, EngineBuild, ImportedBuilds, InstallEngines, Plan};
-use mainstay_client::segment;
+use mainstay_api_types::{BuildCheck, BuildOnHosts, BuildState, DumpPart, EngineBuild, InstallEngines, routes};
 use mainstay_model::{amount::about, build, text::count};
 use std::path::Path;
 use tokio::io::AsyncReadExt;
 
-const BUILDS: &str = "/engine-builds";
 const PART: u64 = 512 << 10;
 /// How many differences a row shows.
 const SHOWN: usize = 3;
 
 pub async fn list(s: &Session) -> Outcome<()> {
-    s.show(&s.list::<BuildOnHosts>(BUILDS, &[]).await?)?;
+    s.show(&s.list(routes::list_engine_builds()).await?)?;
     if s.format() != Format::Json {
         note("to install one: mainstay engine install NAME@VERSION [--with EXTENSION]; for other engines: mainstay engine list");
     }
@@ -46,7 +44,7 @@ pub fn specs(engines: &[Vec<String>], with: &With, known: &[EngineBuild]) -> Vec
 
 pub async fn install(s: &Session, a: Install) -> Outcome<()> {
     let engines = match &a.from {
-        None => specs(&a.engines, &a.with, &Vec::from_iter(s.list::<BuildOnHosts>(BUILDS, &[]).await?.iter().map(BuildOnHosts::build))),
+        None => specs(&a.engines, &a.with, &Vec::from_iter(s.list(routes::list_engine_builds()).await?.iter().map(BuildOnHosts::build))),
         Some(file) => {
             let Some(found) = upload(s, file).await? else { return Ok(()) };
             let named = specs(&a.engines, &a.with, &found).iter().map(|spec| build::choose(spec, &found)).collect::<Result<Vec<_>, _>>();
@@ -55,16 +53,16 @@ pub async fn install(s: &Session, a: Install) -> Outcome<()> {
             (if named.is_empty() { found } else { named }).into_iter().map(|build| build.id).collect()
         }
     };
-    let ask = Ask::post(BUILDS, &InstallEngines { engines, hosts: a.hosts.concat() });
+    let ask = routes::install_engine(&InstallEngines { engines, hosts: a.hosts.concat() });
     if !s.is_dry_run() {
-        s.send::<Plan>(&ask, true).await?.summary.iter().skip(1).for_each(|line| note(clean(line)));
+        s.plan(&ask).await?.summary.iter().skip(1).for_each(|line| note(clean(line)));
     }
-    let Some(done) = s.perform(ask).await? else { return Ok(()) };
-    if let Some(repaired @ 1..) = done.output["repaired"].as_u64() {
-        note(format!("repaired {}; restart the clusters that run on the build", count(repaired, "file")));
+    let Some(done) = s.result(ask).await? else { return Ok(()) };
+    if done.repaired > 0 {
+        note(format!("repaired {}; restart the clusters that run on the build", count(done.repaired, "file")));
     }
-    let mut installed = s.list::<BuildOnHosts>(BUILDS, &[]).await?;
-    installed.retain(|build| done.output["builds"].as_array().is_some_and(|ids| ids.iter().any(|id| id.as_str() == Some(&build.id))));
+    let mut installed = s.list(routes::list_engine_builds()).await?;
+    installed.retain(|build| done.builds.contains(&build.id));
     s.show(&installed)
 }
 
@@ -76,28 +74,30 @@ async fn upload(s: &Session, file: &Path) -> Outcome<Option<Vec<EngineBuild>>> {
     if found.is_dir() {
         return Err(Failure::usage(format!("{} is a directory; name the bundle or the .tar.gz itself", file.display())));
     }
-    let (path, mut offset) = (format!("/engine-uploads/{:032x}", rand::random::<u128>()), 0);
-    let import = Ask::post(format!("{path}/import"), &nothing());
+    let id = format!("{:032x}", rand::random::<u128>());
+    let import = routes::import_engine(&id);
     if s.is_dry_run() {
-        return s.unchecked(import, &format!("upload {} ({}) and install its builds", file.display(), about(found.len()))).await;
+        s.unchecked(import, &format!("upload {} ({}) and install its builds", file.display(), about(found.len()))).await?;
+        return Ok(None);
     }
+    let mut offset = 0;
     let bar = byte_bar(found.is_file().then_some(found.len()));
     loop {
         let mut data = vec![];
         let length = (&mut from).take(PART).read_to_end(&mut data).await.map_err(unreadable)? as u64;
-        s.send::<serde_json::Value>(&Ask::put(&path, &DumpPart { offset, data }), false).await?;
+        s.send(&routes::upload_engine(&id, &DumpPart { offset, data })).await?;
         offset += length;
         bar.iter().for_each(|bar| bar.set_position(offset));
         if length < PART {
             drop(bar);
             note(format!("{} uploaded", about(offset)));
-            return Ok(Some(s.send::<ImportedBuilds>(&import, false).await?.items));
+            return Ok(Some(s.send(&import).await?.items));
         }
     }
 }
 
 pub async fn verify(s: &Session, engines: Vec<String>) -> Outcome {
-    let all = s.list::<BuildOnHosts>(BUILDS, &[]).await?;
+    let all = s.list(routes::list_engine_builds()).await?;
     let installed: Vec<EngineBuild> = all.iter().filter(|build| !build.hosts.is_empty()).map(BuildOnHosts::build).collect();
     let mut ids: Vec<String> = if engines.is_empty() { installed.iter().map(|build| build.id.clone()).collect() } else { vec![] };
     for spec in specs(&[engines], &With::default(), &[]) {
@@ -107,7 +107,7 @@ pub async fn verify(s: &Session, engines: Vec<String>) -> Outcome {
     }
     let mut checks = vec![];
     for id in ids {
-        checks.extend(s.send::<BuildChecks>(&Ask::post(format!("{BUILDS}/{}/verify", segment(&id)), &nothing()), false).await?.items);
+        checks.extend(s.send(&routes::verify_engine(&id)).await?.items);
     }
     s.show(&checks)?;
     match [BuildState::Changed, BuildState::Unknown].iter().find_map(|state| checks.iter().find(|check| check.state == *state)) {
@@ -124,7 +124,7 @@ pub async fn verify(s: &Session, engines: Vec<String>) -> Outcome {
 }
 
 pub async fn remove(s: &Session, engine: &str) -> Outcome<()> {
-    match s.perform(Ask::delete(format!("{BUILDS}/{}", segment(engine)), &nothing())).await? {
+    match s.perform(routes::remove_engine(engine)).await? {
         Some(done) if s.format() == Format::Json => s.show(&done),
         Some(_) => crate::output::write(&format!("{} is removed", clean(engine))),
         None => Ok(()),

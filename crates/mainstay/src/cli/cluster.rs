@@ -6,12 +6,12 @@ use crate::{
     exit::{Exit, Outcome},
     input,
     output::{Row, Show, card, cell, in_local_time, local, note, or_dash, seconds, word, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
 use mainstay_api_types::{
     AllowListEntry, Cluster, ClusterEvents, CreateCluster, DeleteCluster, Operation, PatchCluster, Resync, SetPointInTime, SetSchedule,
+    output::OfCluster, request::Request, routes,
 };
-use mainstay_client::segment;
 use mainstay_model::cluster::Mode;
 use serde::Serialize;
 
@@ -25,7 +25,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Replication { named, mode } => {
             let body = PatchCluster { replication: serde_json::from_value(mode.into()).ok(), ..PatchCluster::default() };
             let changed =
-                s.at_once::<Cluster>(Ask::patch(path(&named.name), &body), &format!("change the replication of {}", named.name)).await?;
+                s.at_once(routes::patch_cluster(&named.name, &body), &format!("change the replication of {}", named.name)).await?;
             changed.map_or(Ok(Exit::Done), |c| shown(s, &c))
         }
         Verb::Delete(a) => delete(s, a).await,
@@ -33,7 +33,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::BackupPolicy(a) => bin::policy(s, a).await,
         Verb::Assertions(a) => assertions::run(s, a).await,
         Verb::Stop(a) => stop(s, &a.name).await,
-        Verb::Start(a) => simple(s, &a.name, "start").await,
+        Verb::Start(a) => show_after(s, routes::start_cluster(&a.name)).await,
         Verb::Restart(a) => super::resize::run(s, &a.cluster, None, a.when).await,
         Verb::Resize(a) => super::resize::resize(s, a).await,
         Verb::Shards(a) => shards::run(s, a).await,
@@ -42,7 +42,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Slots(a) => super::db_user::slots(s, a).await,
         Verb::Reindex(a) => reindex(s, &a.name).await,
         Verb::Rotate(a) => rotate(s, &a.name).await,
-        Verb::MoveEndpoint(a) => simple(s, &a.name, "move-endpoint").await,
+        Verb::MoveEndpoint(a) => show_after(s, routes::move_endpoint(&a.name)).await,
         Verb::Pooling(a) => pooling(s, a).await,
         Verb::Connect(a) => connect::run(s, a).await,
         Verb::Resync { name, nodes } => resync(s, &name, nodes.concat()).await,
@@ -66,17 +66,8 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
     }
 }
 
-pub fn path(name: &str) -> String {
-    format!("/clusters/{}", segment(name))
-}
-
 pub async fn get(s: &Session, name: &str) -> Outcome<Cluster> {
-    s.get(path(name)).await
-}
-
-/// The id in an operation's output, or what the caller called it.
-pub fn id_in<'a>(o: &'a Operation, key: &str, else_name: &'a str) -> &'a str {
-    o.output.get(key).and_then(|v| v.as_str()).unwrap_or(else_name)
+    s.get(routes::show_cluster(name)).await
 }
 
 /// A cluster and what happened to it lately.
@@ -90,7 +81,7 @@ struct Overview {
 
 async fn show(s: &Session, name: &str) -> Outcome {
     let cluster = get(s, name).await?;
-    let latest = s.get(format!("{}/activity", path(&cluster.id))).await?;
+    let latest = s.get(routes::show_activity(&cluster.id)).await?;
     s.show(&Overview { cluster, latest })?;
     Ok(Exit::Done)
 }
@@ -110,7 +101,7 @@ fn shown(s: &Session, cluster: &Cluster) -> Outcome {
 
 async fn list(s: &Session, deleted: bool) -> Outcome {
     let query: &[(&str, &str)] = if deleted { &[("deleted", "true")] } else { &[] };
-    let mut found = s.list::<Cluster>("/clusters", query).await?;
+    let mut found = s.list(routes::list_clusters().with_query(query)).await?;
     found.retain(|c| c.deleted_at.is_some() == deleted);
     if deleted {
         s.show(&found.into_iter().map(bin::Deleted).collect::<Vec<_>>())?;
@@ -140,12 +131,12 @@ async fn create(s: &Session, mut a: Create) -> Outcome {
         schedule: first_schedule(a.schedule),
         point_in_time: a.pitr.then(|| SetPointInTime { on: true, ..SetPointInTime::default() }),
     };
-    let ask = Ask::post("/clusters", &body);
+    let ask = routes::create_cluster(&body);
     if body.machines.is_some() {
         s.announce(&ask, true).await?;
     }
-    let Some(o) = s.perform(ask).await? else { return Ok(Exit::Done) };
-    shown(s, &get(s, id_in(&o, "cluster", &a.name)).await?)?;
+    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
+    shown(s, &get(s, done.cluster.as_str()).await?)?;
     note(format!("automatic backups are enabled; to see the schedule: mainstay schedule show {}", a.name));
     note(format!("next: mainstay cluster credentials {}", a.name));
     Ok(Exit::Done)
@@ -160,28 +151,25 @@ pub(super) fn first_schedule(a: FirstSchedule) -> Option<SetSchedule> {
     is_said.then(|| SetSchedule { times, time_zone, storages, ..SetSchedule::default() })
 }
 
-/// The verbs that take nothing and lose nothing.
-async fn simple(s: &Session, name: &str, verb: &str) -> Outcome {
-    let ask = Ask::post(format!("{}/{verb}", path(name)), &nothing());
-    let Some(o) = s.perform(ask).await? else { return Ok(Exit::Done) };
-    shown(s, &get(s, id_in(&o, "cluster", name)).await?)
+/// Runs an operation, and shows its cluster.
+async fn show_after(s: &Session, ask: Request<Operation, OfCluster>) -> Outcome {
+    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
+    shown(s, &get(s, done.cluster.as_str()).await?)
 }
 
 async fn pooling(s: &Session, a: crate::args::pooling::Pooling) -> Outcome {
     let mode = serde_json::from_value(if a.mode == "on" { "transaction" } else { &a.mode }.into()).ok();
-    let ask = Ask::put(format!("{}/pooling", path(&a.named.name)), &mainstay_api_types::SetPooling { mode, size: a.size });
-    let Some(o) = s.perform(ask).await? else { return Ok(Exit::Done) };
-    shown(s, &get(s, id_in(&o, "cluster", &a.named.name)).await?)
+    show_after(s, routes::set_pooling(&a.named.name, &mainstay_api_types::SetPooling { mode, size: a.size })).await
 }
 
 async fn reindex(s: &Session, name: &str) -> Outcome {
-    let Some(o) = s.perform(Ask::post(format!("{}/reindex", path(name)), &nothing())).await? else { return Ok(Exit::Done) };
-    note(format!("indexes rebuilt: {}", o.output["indexes"]));
+    let Some(done) = s.result(routes::reindex_cluster(name)).await? else { return Ok(Exit::Done) };
+    note(format!("indexes rebuilt: {}", done.indexes));
     shown(s, &get(s, name).await?)
 }
 
 async fn rotate(s: &Session, name: &str) -> Outcome {
-    let exit = simple(s, name, "rotate").await?;
+    let exit = show_after(s, routes::rotate_credentials(name)).await?;
     if !s.is_dry_run() && !s.common.no_wait {
         note(format!("the old password no longer works; to see the new one: mainstay cluster credentials {name}"));
     }
@@ -190,7 +178,7 @@ async fn rotate(s: &Session, name: &str) -> Outcome {
 
 async fn stop(s: &Session, name: &str) -> Outcome {
     let cluster = get(s, name).await?;
-    let ask = Ask::post(format!("{}/stop", path(name)), &nothing());
+    let ask = routes::stop_cluster(name);
     s.confirm(&ask, &cluster.name).await?;
     if s.perform(ask).await?.is_some() {
         shown(s, &get(s, &cluster.id).await?)?;
@@ -211,7 +199,7 @@ async fn delete(s: &Session, a: Delete) -> Outcome {
         now: false,
         confirm: Some(cluster.name.clone()),
     };
-    let ask = Ask::delete(path(&a.name), &body);
+    let ask = routes::delete_cluster(&a.name, &body);
     s.confirm(&ask, &cluster.name).await?;
     if s.perform(ask).await?.is_none() {
         return Ok(Exit::Done);
@@ -226,7 +214,7 @@ async fn delete(s: &Session, a: Delete) -> Outcome {
 
 async fn resync(s: &Session, name: &str, nodes: Vec<String>) -> Outcome {
     let cluster = get(s, name).await?;
-    let ask = Ask::post(format!("{}/resync", path(name)), &Resync { nodes, confirm: Some(cluster.name.clone()) });
+    let ask = routes::resync_cluster(name, &Resync { nodes, confirm: Some(cluster.name.clone()) });
     s.confirm(&ask, &cluster.name).await?;
     if s.perform(ask).await?.is_some() {
         shown(s, &get(s, &cluster.id).await?)?;
@@ -236,7 +224,7 @@ async fn resync(s: &Session, name: &str, nodes: Vec<String>) -> Outcome {
 
 async fn switch(s: &Session, a: Switched, body: PatchCluster, what: &str) -> Outcome {
     let act = if a.state == Switch::On { "enable" } else { "disable" };
-    let changed = s.at_once::<Cluster>(Ask::patch(path(&a.name), &body), &format!("{act} {what} of {}", a.name)).await?;
+    let changed = s.at_once(routes::patch_cluster(&a.name, &body), &format!("{act} {what} of {}", a.name)).await?;
     changed.map_or(Ok(Exit::Done), |c| shown(s, &c))
 }
 

@@ -15,8 +15,8 @@ use crate::{
     output::{self, Format, note},
     session::Session,
 };
-use mainstay_api_types::{ConsoleAsked, ConsoleEnded, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid};
-use mainstay_client::{Terminal, With, segment};
+use mainstay_api_types::{ConsoleAsked, ConsoleEnded, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, routes};
+use mainstay_client::Terminal;
 use mainstay_model::{Error, ErrorCode, Kind, node::NodeRole};
 use std::io::IsTerminal;
 use tokio::{
@@ -35,11 +35,10 @@ pub async fn run(s: &Session, a: Connect) -> Outcome {
     let primary = || found.nodes.iter().find(|n| n.role == NodeRole::Primary).map(|n| n.name.clone());
     let none = || Failure::new(Exit::Conflict, format!("cluster {} has no primary at the moment; choose a node with --node", a.name));
     let node = a.node.clone().or_else(primary).ok_or_else(none)?;
-    let path = format!("{}/nodes/{}", cluster::path(&a.name), segment(&node));
     let is_typed = s.format() == Format::Table && std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
     let mode = if is_typed { (!s.common.yes).then_some(("confirm", "true")) } else { Some(("full", "true")) };
-    let with = With::query(&Vec::from_iter(mode.into_iter().chain(a.database.as_deref().map(|name| ("database", name)))));
-    let mut terminal = s.client.terminal(&path, &with).await?;
+    let query = Vec::from_iter(mode.into_iter().chain(a.database.as_deref().map(|name| ("database", name))));
+    let mut terminal = s.client.terminal(&routes::open_terminal(&a.name, &node).with_query(&query)).await?;
     let ConsoleSaid::Opened(opened) = terminal.next().await?.ok_or_else(cut)? else { return Err(cut().into()) };
     let interrupts = signal(SignalKind::interrupt()).map_err(Error::from)?;
     if is_typed { by_hand(terminal, &opened, interrupts).await } else { script(terminal, s.format(), interrupts).await }

@@ -3,17 +3,16 @@
 use crate::{
     exit::{Exit, Failure, Outcome},
     output::{Row, bytes, clean, local, or_dash, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{ControlPlaneBackup, ControlPlaneBackups};
+use mainstay_api_types::{ControlPlaneBackup, ControlPlaneBackups, routes};
 use std::time::Duration;
 
-const PATH: &str = "/system/backups";
 /// Between two looks whether it was made.
 const TICK: Duration = Duration::from_millis(300);
 
 pub async fn run(s: &Session, now: bool) -> Outcome {
-    let found = if now { made(s).await? } else { Some(s.get::<ControlPlaneBackups>(PATH).await?) };
+    let found = if now { made(s).await? } else { Some(s.get(routes::list_control_plane_backups()).await?) };
     let Some(ControlPlaneBackups { items }) = found else { return Ok(Exit::Done) };
     s.show(&items)?;
     match items.iter().find_map(|b| Some((b, b.error.as_ref()?))) {
@@ -26,12 +25,12 @@ pub async fn run(s: &Session, now: bool) -> Outcome {
 
 /// Tried in each storage since it was asked for.
 async fn made(s: &Session) -> Outcome<Option<ControlPlaneBackups>> {
-    let Some(before) = s.unchecked::<ControlPlaneBackups>(Ask::post(PATH, &nothing()), "back up Mainstay itself").await? else {
+    let Some(before) = s.unchecked(routes::back_up_control_plane(), "back up Mainstay itself").await? else {
         return Ok(None);
     };
     let tried = |b: &ControlPlaneBackup| before.items.iter().find(|o| o.storage == b.storage).is_none_or(|o| o.tried_at != b.tried_at);
     loop {
-        let found = s.get::<ControlPlaneBackups>(PATH).await?;
+        let found = s.get(routes::list_control_plane_backups()).await?;
         if found.items.iter().all(tried) {
             return Ok(Some(found));
         }

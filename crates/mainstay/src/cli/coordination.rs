@@ -4,18 +4,18 @@ use crate::{
     args::host::CoordinationVerb,
     exit::{Exit, Failure, Outcome},
     output::{Show, grid, or_dash, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{ChangeCoordination, Cluster, Coordination, FailoverTimeline, HostFailover};
+use mainstay_api_types::{ChangeCoordination, Cluster, Coordination, FailoverTimeline, HostFailover, routes};
 
 pub async fn run(s: &Session, verb: CoordinationVerb) -> Outcome {
     let shown: Option<Coordination> = match verb {
-        CoordinationVerb::Show => Some(s.get("/coordination").await?),
+        CoordinationVerb::Show => Some(s.get(routes::show_coordination()).await?),
         CoordinationVerb::Set { lease } => {
-            s.at_once(Ask::patch("/coordination", &ChangeCoordination { lease_seconds: lease }), &format!("set the lease to {lease} s"))
+            s.at_once(routes::change_coordination(&ChangeCoordination { lease_seconds: lease }), &format!("set the lease to {lease} s"))
                 .await?
         }
-        CoordinationVerb::Rebuild => s.unchecked(Ask::post("/coordination/rebuild", &nothing()), "start etcd anew").await?,
+        CoordinationVerb::Rebuild => s.unchecked(routes::rebuild_coordination(), "start etcd anew").await?,
     };
     shown.map_or(Ok(()), |shown| s.show(&shown)).map(|()| Exit::Done)
 }

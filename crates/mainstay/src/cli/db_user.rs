@@ -1,58 +1,54 @@
 //! `mainstay database …`, `mainstay db-user …` and `mainstay cluster slots`
 
-use super::cluster;
 use crate::{
     args::db_user::{Create, DatabaseVerb, DeleteDatabase, OneDatabase, OneUser, Slots, UserVerb},
     exit::{Exit, Outcome},
     output::{Row, bytes, local, note, or_dash, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{Confirm, CreateDatabase, CreateDbUser, Credentials, Database, DbUser, ReplicationSlot};
-use mainstay_client::segment;
+use mainstay_api_types::{Confirm, CreateDatabase, CreateDbUser, Database, DbUser, ReplicationSlot, routes};
 
 pub async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
-    let path = |cluster: &str| format!("{}/databases", cluster::path(cluster));
     let shown = match verb {
         DatabaseVerb::List(of) => of.cluster,
         DatabaseVerb::Create(OneDatabase { cluster, database }) => {
-            let Some(_) = s.perform(Ask::post(path(&cluster), &CreateDatabase { name: database })).await? else { return Ok(Exit::Done) };
+            let Some(_) = s.perform(routes::create_database(&cluster, &CreateDatabase { name: database })).await? else {
+                return Ok(Exit::Done);
+            };
             cluster
         }
         DatabaseVerb::Delete(DeleteDatabase { one: OneDatabase { cluster, database }, skip_backup }) => {
             let body = mainstay_api_types::DeleteDatabase { confirm: Some(database.clone()), skip_backup };
-            let ask = Ask::delete(format!("{}/{}", path(&cluster), segment(&database)), &body);
+            let ask = routes::delete_database(&cluster, &database, &body);
             s.confirm_warned(&ask, &database).await?;
-            let Some(done) = s.perform(ask).await? else { return Ok(Exit::Done) };
-            note(match done.output["backup"].as_str() {
+            let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
+            note(match done.backup {
                 Some(backup) => format!("database {database} deleted; backup {backup} still has it: see `mainstay restore extract --help`"),
                 None => format!("database {database} deleted without a backup"),
             });
             cluster
         }
     };
-    s.show(&s.list::<Database>(path(&shown), &[]).await?).map(|()| Exit::Done)
-}
-
-fn users_path(cluster: &str) -> String {
-    format!("{}/users", cluster::path(cluster))
-}
-
-fn path(one: &OneUser) -> String {
-    format!("{}/{}", users_path(&one.cluster), segment(&one.user))
+    s.show(&s.list(routes::list_databases(&shown)).await?).map(|()| Exit::Done)
 }
 
 pub async fn user(s: &Session, verb: UserVerb) -> Outcome {
-    let post = async |one: &OneUser, verb: &str| s.perform(Ask::post(format!("{}/{verb}", path(one)), &nothing())).await;
     match verb {
         UserVerb::Create(a) => create(s, a).await?,
         UserVerb::List(of) => list(s, &of.cluster).await?,
         UserVerb::Credentials(one) => credentials(s, &one).await?,
-        UserVerb::Rotate(one) if post(&one, "rotate").await?.is_some() => credentials(s, &one).await?,
-        UserVerb::Disable(one) if post(&one, "disable").await?.is_some() => list(s, &one.cluster).await?,
-        UserVerb::Enable(one) if post(&one, "enable").await?.is_some() => list(s, &one.cluster).await?,
+        UserVerb::Rotate(one) if s.perform(routes::rotate_db_user(&one.cluster, &one.user)).await?.is_some() => {
+            credentials(s, &one).await?
+        }
+        UserVerb::Disable(one) if s.perform(routes::disable_db_user(&one.cluster, &one.user)).await?.is_some() => {
+            list(s, &one.cluster).await?
+        }
+        UserVerb::Enable(one) if s.perform(routes::enable_db_user(&one.cluster, &one.user)).await?.is_some() => {
+            list(s, &one.cluster).await?
+        }
         UserVerb::Rotate(_) | UserVerb::Disable(_) | UserVerb::Enable(_) => {}
         UserVerb::Delete(one) => {
-            let ask = Ask::delete(path(&one), &Confirm { confirm: Some(one.user.clone()) });
+            let ask = routes::delete_db_user(&one.cluster, &one.user, &Confirm { confirm: Some(one.user.clone()) });
             s.confirm_warned(&ask, &one.user).await?;
             if s.perform(ask).await?.is_some() {
                 note(format!("user {} deleted", one.user));
@@ -64,19 +60,19 @@ pub async fn user(s: &Session, verb: UserVerb) -> Outcome {
 }
 
 async fn list(s: &Session, cluster: &str) -> Outcome<()> {
-    s.show(&s.list::<DbUser>(users_path(cluster), &[]).await?)
+    s.show(&s.list(routes::list_db_users(cluster)).await?)
 }
 
 async fn credentials(s: &Session, one: &OneUser) -> Outcome<()> {
-    s.show(&s.get::<Credentials>(format!("{}/credentials", path(one))).await?)
+    s.show(&s.get(routes::show_db_user_credentials(&one.cluster, &one.user)).await?)
 }
 
 async fn create(s: &Session, Create { one, access, databases, keys, restart }: Create) -> Outcome<()> {
     let body = CreateDbUser { name: one.user.clone(), access, databases, keys };
-    let Some(done) = s.perform(Ask::post(users_path(&one.cluster), &body)).await? else { return Ok(()) };
-    let needs_restart = done.output["restart_needed"] == true;
+    let Some(done) = s.result(routes::create_db_user(&one.cluster, &body)).await? else { return Ok(()) };
+    let needs_restart = done.restart_needed;
     if needs_restart && restart {
-        s.perform(Ask::post(format!("{}/restart", cluster::path(&one.cluster)), &nothing())).await?;
+        s.perform(routes::restart_cluster(&one.cluster)).await?;
     }
     credentials(s, &one).await?;
     if needs_restart && !restart {
@@ -86,15 +82,14 @@ async fn create(s: &Session, Create { one, access, databases, keys, restart }: C
 }
 
 pub async fn slots(s: &Session, a: Slots) -> Outcome {
-    let path = format!("{}/slots", cluster::path(&a.cluster));
     if let Some(slot) = a.delete {
-        let ask = Ask::delete(format!("{path}/{}", segment(&slot)), &Confirm { confirm: Some(slot.clone()) });
+        let ask = routes::delete_slot(&a.cluster, &slot, &Confirm { confirm: Some(slot.clone()) });
         s.confirm(&ask, &slot).await?;
-        let Some(_) = s.at_once::<serde_json::Value>(ask, &format!("delete the replication slot {slot}")).await? else {
+        let Some(_) = s.at_once(ask, &format!("delete the replication slot {slot}")).await? else {
             return Ok(Exit::Done);
         };
     }
-    s.show(&s.list::<ReplicationSlot>(path, &[]).await?).map(|()| Exit::Done)
+    s.show(&s.list(routes::list_slots(&a.cluster)).await?).map(|()| Exit::Done)
 }
 
 impl Row for Database {

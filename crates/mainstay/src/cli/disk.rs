@@ -1,13 +1,12 @@
 //! `mainstay disk …`
 
-use super::cluster;
 use crate::{
     args::disk::{Free, Verb},
     exit::{Exit, Outcome},
     output::{Format, Row, Show, bytes, grid, note, or_dash, write},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{Cluster, Disk, DiskUse, DiskUseKind, FreeDiskSpace, FreedDiskSpace, ReleasedReserve};
+use mainstay_api_types::{Disk, DiskUse, DiskUseKind, FreeDiskSpace, FreedDiskSpace, ReleasedReserve, routes};
 use mainstay_model::text::count;
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
@@ -20,7 +19,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
 }
 
 async fn list(s: &Session) -> Outcome<()> {
-    let disks = s.list::<Disk>("/disks", &[]).await?;
+    let disks = s.list(routes::list_disks()).await?;
     s.show(&disks)?;
     if !matches!(s.format(), Format::Table) {
         return Ok(());
@@ -49,16 +48,15 @@ fn use_cells(disk: &Disk, found: &DiskUse) -> Vec<String> {
 }
 
 async fn free(s: &Session, a: Free) -> Outcome<()> {
-    let path = cluster::path(&a.cluster);
-    let name = s.get::<Cluster>(&path).await?.name;
-    let ask = Ask::delete(format!("{path}/disk-use"), &FreeDiskSpace { replaced_data: a.replaced_data, confirm: Some(name.clone()) });
+    let name = s.get(routes::show_cluster(&a.cluster)).await?.name;
+    let ask = routes::free_disk_space(&a.cluster, &FreeDiskSpace { replaced_data: a.replaced_data, confirm: Some(name.clone()) });
     let mut would = format!("delete the logs of {name} that nothing needs");
     if a.replaced_data {
         note("replaced data may be the only copy of some writes; without it, restores and upgrades cannot be undone");
         s.confirm(&ask, &name).await?;
         would.push_str(", and its replaced data");
     }
-    let freed = s.at_once::<FreedDiskSpace>(ask, &would).await?;
+    let freed = s.at_once(ask, &would).await?;
     freed.map_or(Ok(()), |freed| s.show(&freed))
 }
 
@@ -73,8 +71,8 @@ impl Show for FreedDiskSpace {
 }
 
 async fn release(s: &Session) -> Outcome<()> {
-    let ask = Ask::delete("/disks/reserve", &nothing());
-    let given = s.unchecked::<ReleasedReserve>(ask, "free the reserved disk space").await?;
+    let ask = routes::release_reserve();
+    let given = s.unchecked(ask, "free the reserved disk space").await?;
     given.map_or(Ok(()), |given| s.show(&given))
 }
 

@@ -1,6 +1,5 @@
 //! `mainstay backup download`: whole under its name, or not at all.
 
-use super::backup;
 use crate::{
     args::backup::Download,
     exit::{Exit, Failure, Outcome},
@@ -9,7 +8,10 @@ use crate::{
     session::Session,
 };
 use futures::StreamExt;
-use mainstay_client::With;
+use mainstay_api_types::{
+    request::{self, Request},
+    routes,
+};
 use mainstay_model::Error;
 use serde::Serialize;
 use std::{
@@ -32,7 +34,7 @@ pub async fn run(s: &Session, a: Download) -> Outcome {
         note(format!("would write backup {} to {} (not encrypted)", a.backup, a.file.display()));
         return Ok(Exit::Done);
     }
-    let written = save(s, &format!("{}/download", backup::path(&a.backup)), &[], &a.file).await?;
+    let written = save(s, &routes::download_backup(&a.backup), &a.file).await?;
     s.show(&Downloaded { backup: a.backup, file: a.file, bytes: written, encrypted: false })?;
     Ok(Exit::Done)
 }
@@ -45,10 +47,10 @@ pub(super) fn refuse_existing(s: &Session, file: &Path) -> Outcome<()> {
 }
 
 /// Saves what a route sends, and returns its size.
-pub(super) async fn save(s: &Session, path: &str, query: &[(&str, &str)], target: &Path) -> Outcome<u64> {
+pub(super) async fn save(s: &Session, request: &Request<request::Download>, target: &Path) -> Outcome<u64> {
     note(format!("warning: {} is not encrypted; everyone who can read the file can read the data", target.display()));
     let mut file = beside(target)?;
-    let written = fetch(s, path, query, &mut file).await?;
+    let written = fetch(s, request, &mut file).await?;
     file.as_file().sync_all().map_err(Error::from)?;
     let kept = if s.common.yes { file.persist(target) } else { file.persist_noclobber(target) };
     kept.map_err(|e| Error::from(e.error).context(target.display()))?;
@@ -62,8 +64,8 @@ fn beside(file: &Path) -> Outcome<NamedTempFile> {
     made.map_err(|e| Failure::usage(format!("cannot write to directory {}: {e}", dir.display())))
 }
 
-async fn fetch(s: &Session, path: &str, query: &[(&str, &str)], file: &mut NamedTempFile) -> Outcome<u64> {
-    let (mut stream, size, _) = s.heard(s.client.download(path, &With::query(query)).await)?;
+async fn fetch(s: &Session, request: &Request<request::Download>, file: &mut NamedTempFile) -> Outcome<u64> {
+    let (mut stream, size, _) = s.heard(s.client.download(request).await)?;
     let bar = byte_bar(size);
     let mut written = 0u64;
     while let Some(chunk) = stream.next().await {

@@ -1,16 +1,15 @@
 //! `mainstay backup tests`
 
-use super::cluster;
 use crate::{
     exit::{Exit, Outcome},
     output::{Row, local, or_dash, seconds, word},
     session::Session,
 };
-use mainstay_api_types::DrillRun;
+use mainstay_api_types::{DrillRun, routes};
 use mainstay_model::{assertion::CHECK, backup::Check, drill::DrillResult};
 
 pub async fn list(s: &Session, name: &str) -> Outcome {
-    s.show(&s.list::<DrillRun>(format!("{}/drills", cluster::path(name)), &[]).await?)?;
+    s.show(&s.list(routes::list_drills(name)).await?)?;
     Ok(Exit::Done)
 }
 

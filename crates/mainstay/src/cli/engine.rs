@@ -7,8 +7,7 @@ use crate::{
     output::{Format, Row, Show, card, grid, note, yes_no},
     session::Session,
 };
-use mainstay_api_types::Engine;
-use mainstay_client::segment;
+use mainstay_api_types::{Engine, routes};
 use mainstay_model::{
     amount::{write_duration, write_size},
     engine::{Parameter, ParameterKind},
@@ -22,15 +21,13 @@ pub async fn run(s: &Session, verb: EngineVerb) -> Outcome {
         EngineVerb::Bundle(a) => return super::bundle::bundle(&s.common, a).await,
         EngineVerb::List { available: true } => builds::list(s).await?,
         EngineVerb::List { available: false } => {
-            let all = s.list::<Engine>("/engines", &[]).await?;
+            let all = s.list(routes::list_engines()).await?;
             s.show(&all)?;
             if s.format() == Format::Table {
                 note("`mainstay engine show NAME` says how to install an engine, and what is experimental about it");
             }
         }
-        EngineVerb::Show { engine } => {
-            s.show(&s.get::<Engine>(format!("/engines/{}", segment(mainstay_model::build::read_spec(&engine).0))).await?)?
-        }
+        EngineVerb::Show { engine } => s.show(&s.get(routes::show_engine(mainstay_model::build::read_spec(&engine).0)).await?)?,
     }
     Ok(Exit::Done)
 }

@@ -1,36 +1,33 @@
 //! `mainstay cluster extensions`
 
-use super::cluster;
 use crate::{
     args::extensions::Extensions,
     exit::{Exit, Outcome},
     output::{Row, note, or_dash},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::CreateExtension;
-use mainstay_client::segment;
+use mainstay_api_types::{CreateExtension, routes};
 use mainstay_model::engine::Extension;
 
 pub async fn run(s: &Session, a: Extensions) -> Outcome {
-    let path = format!("{}/extensions", cluster::path(&a.name));
     let ask = match (&a.create, &a.remove) {
-        (Some(name), _) => Some(Ask::post(&path, &CreateExtension { name: name.clone() })),
-        (None, Some(name)) => Some(Ask::delete(format!("{path}/{}", segment(name)), &nothing())),
+        (Some(name), _) => Some(routes::create_extension(&a.name, &CreateExtension { name: name.clone() })),
+        (None, Some(name)) => Some(routes::remove_extension(&a.name, name)),
         (None, None) => None,
     };
     let Some(ask) = ask else {
-        s.show(&s.list::<Extension>(&path, &[]).await?)?;
+        s.show(&s.list(routes::list_extensions(&a.name)).await?)?;
         return Ok(Exit::Done);
     };
     if let Some(name) = &a.remove {
         s.confirm(&ask, name).await?;
     }
-    let Some(done) = s.perform(ask).await? else { return Ok(Exit::Done) };
+    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
     let changed = a.create.or(a.remove);
-    let mut all = s.list::<Extension>(&path, &[]).await?;
+    let mut all = s.list(routes::list_extensions(&a.name)).await?;
     all.retain(|e| Some(&e.name) == changed.as_ref());
     s.show(&all)?;
-    if done.output.get("restart_needed").is_some_and(|v| v == true) {
+    if done.restart_needed {
         note(format!("the change takes effect after a restart: mainstay cluster restart {}", a.name));
     }
     Ok(Exit::Done)

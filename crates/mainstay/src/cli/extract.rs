@@ -6,12 +6,11 @@ use crate::{
     exit::{Failure, Outcome},
     input,
     output::{Show, bytes, card, clean, note},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{ExtractRequest, OpenBackup, Operation};
-use mainstay_client::{With, segment};
-use mainstay_model::{Error, ErrorCode, Kind, contents::BackupContents};
-use serde::{Deserialize, Serialize};
+use mainstay_api_types::{ExtractRequest, OpenBackup, output::Copied, routes};
+use mainstay_model::{Error, ErrorCode, Kind};
+use serde::Serialize;
 use std::{
     path::{Path, PathBuf},
     time::Duration,
@@ -28,13 +27,12 @@ pub async fn run(s: &Session, a: Extract) -> Outcome<()> {
     let to = to.unwrap_or_default();
     let confirm = replace.then(|| to.clone());
     let request = ExtractRequest { backup, until, from_cluster, storage, name, database, to, rename, replace, confirm };
-    let ask = Ask::post("/restores/extract", &request);
+    let ask = routes::extract_table(&request);
     if replace {
         s.confirm(&ask, &request.to).await?;
     }
-    let Some(o) = s.perform(ask).await? else { return Ok(()) };
-    let copied: Extracted = serde_json::from_value(o.output["copied"].clone()).map_err(Error::internal)?;
-    s.show(&copied)
+    let Some(done) = s.result(ask).await? else { return Ok(()) };
+    s.show(&done.copied.ok_or_else(|| Error::internal("the operation names nothing that it copied"))?)
 }
 
 /// The backup is open only as long as the file is written.
@@ -48,32 +46,31 @@ async fn to_file(s: &Session, source: OpenBackup, name: &str, database: Option<&
         note(format!("would write table {name} to {} (not encrypted)", file.display()));
         return Ok(());
     }
-    let opening: Operation = s.send(&Ask::post("/opened-backups", &source), false).await?;
+    let opening = s.send(&routes::open_backup(&source)).await?;
     s.remember(&opening.id);
-    let path = format!("/opened-backups/{}", segment(&opening.id));
     let mut query = vec![("name", name), ("as", format)];
     query.extend(database.map(|d| ("database", d)));
-    let written = match opened(s, &opening.id, &path).await {
-        Ok(()) => save(s, &format!("{path}/file"), &query, file).await,
+    let written = match opened(s, &opening.id).await {
+        Ok(()) => save(s, &routes::export_table(&opening.id).with_query(&query), file).await,
         Err(e) => Err(e),
     };
-    let close = Ask::post(format!("/operations/{}/cancel", segment(&opening.id)), &nothing());
+    let close = routes::cancel_operation(&opening.id);
     // One that failed is closed already.
-    let closed = s.send::<Operation>(&close, false).await;
+    let closed = s.send(&close).await;
     let bytes = written?;
     closed?;
     s.show(&Written { table: name.into(), file: file.into(), bytes })
 }
 
-async fn opened(s: &Session, operation: &str, path: &str) -> Outcome<()> {
+async fn opened(s: &Session, operation: &str) -> Outcome<()> {
     note("restoring the backup into a temporary instance");
     loop {
-        match s.client.get::<BackupContents>(&format!("{path}/contents"), &With::default()).await {
+        match s.client.send(&routes::show_backup_contents(operation)).await {
             Ok(_) => return Ok(()),
             Err(e) if e.code == ErrorCode::NotOpen || e.kind == Kind::Unavailable => {}
             Err(e) => return Err(e.into()),
         }
-        let now: Operation = s.get(format!("/operations/{}", segment(operation))).await?;
+        let now = s.get(routes::show_operation(operation)).await?;
         if now.status.is_over() {
             return Err(Failure::of_operation(&now));
         }
@@ -81,14 +78,7 @@ async fn opened(s: &Session, operation: &str, path: &str) -> Outcome<()> {
     }
 }
 
-#[derive(Serialize, Deserialize)]
-struct Extracted {
-    name: String,
-    rows: u64,
-    left_out: Vec<String>,
-}
-
-impl Show for Extracted {
+impl Show for Copied {
     fn people(&self) -> String {
         let mut lines = vec![card(&[("copied", self.name.clone()), ("rows", self.rows.to_string())])];
         lines.extend(self.left_out.iter().map(|l| format!("left out: {}", clean(l))));

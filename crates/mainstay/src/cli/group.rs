@@ -1,14 +1,13 @@
 //! `mainstay group …`
 
-use super::{backup::verification, cluster::id_in};
+use super::backup::verification;
 use crate::{
     args::group::{self as args, Verb},
     exit::{Exit, Failure, Outcome},
     output::{Row, Show, bytes, card, clean, grid, local, note, or_dash, word, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{CreateBackup, CreateGroup, Group, GroupBackup, PatchGroup, RestoreGroup};
-use mainstay_client::segment;
+use mainstay_api_types::{CreateBackup, CreateGroup, Group, GroupBackup, PatchGroup, RestoreGroup, request::Request, routes};
 use mainstay_model::{Error, group::GroupBackupStatus};
 
 /// What a group backup's id begins with; no name of a group looks like one.
@@ -18,12 +17,12 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Create { name, members } => create(s, CreateGroup { name, members: members.concat() }).await?,
         Verb::Set(a) => set(s, a).await?,
-        Verb::Pin { backup } => pin(s, &backup, "pin").await?,
-        Verb::Unpin { backup } => pin(s, &backup, "unpin").await?,
-        Verb::List => s.show(&s.list::<Group>("/groups", &[]).await?)?,
+        Verb::Pin { backup } => pin(s, routes::pin_group_backup, &backup, "pin").await?,
+        Verb::Unpin { backup } => pin(s, routes::unpin_group_backup, &backup, "unpin").await?,
+        Verb::List => s.show(&s.list(routes::list_groups()).await?)?,
         Verb::Show { group } if group.starts_with(BACKUP) => s.show(&whole(s, &group).await?)?,
-        Verb::Show { group } => s.show(&s.get::<Group>(path(&group)).await?)?,
-        Verb::Backups { group } => s.show(&s.list::<GroupBackup>(format!("{}/backups", path(&group)), &[]).await?)?,
+        Verb::Show { group } => s.show(&s.get(routes::show_group(&group)).await?)?,
+        Verb::Backups { group } => s.show(&s.list(routes::list_group_backups(&group)).await?)?,
         Verb::Backup(a) => return back_up(s, a).await,
         Verb::Restore(a) => restore(s, a).await?,
         Verb::Delete { group } => delete(s, &group).await?,
@@ -31,17 +30,13 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
     Ok(Exit::Done)
 }
 
-fn path(name: &str) -> String {
-    format!("/groups/{}", segment(name))
-}
-
 async fn whole(s: &Session, id: &str) -> Outcome<GroupBackup> {
-    s.get(format!("/group-backups/{}", segment(id))).await
+    s.get(routes::show_group_backup(id)).await
 }
 
 async fn create(s: &Session, body: CreateGroup) -> Outcome<()> {
     let would = format!("create group {} with the members {}", body.name, body.members.join(", "));
-    if let Some(group) = s.at_once::<Group>(Ask::post("/groups", &body), &would).await? {
+    if let Some(group) = s.at_once(routes::create_group(&body), &would).await? {
         s.show(&group)?;
         note(format!("next: mainstay group backup {}", group.name));
     }
@@ -50,7 +45,7 @@ async fn create(s: &Session, body: CreateGroup) -> Outcome<()> {
 
 /// Of the members as they are now; those that were deleted are no members of the next backup.
 async fn set(s: &Session, a: args::Set) -> Outcome<()> {
-    let group: Group = s.get(path(&a.name)).await?;
+    let group = s.get(routes::show_group(&a.name)).await?;
     let (add, remove) = (a.add.concat(), a.remove.concat());
     for name in &remove {
         if !group.members.contains(name) {
@@ -60,17 +55,16 @@ async fn set(s: &Session, a: args::Set) -> Outcome<()> {
     let kept = group.members.into_iter().filter(|m| !remove.contains(m));
     let members: Vec<String> = kept.chain(add).collect();
     let would = format!("change the members of group {} to {}", group.name, members.join(", "));
-    let ask = Ask::patch(path(&a.name), &PatchGroup { members: Some(members) });
-    if let Some(group) = s.at_once::<Group>(ask, &would).await? {
+    let ask = routes::set_group(&a.name, &PatchGroup { members: Some(members) });
+    if let Some(group) = s.at_once(ask, &would).await? {
         s.show(&group)?;
         note(format!("next: mainstay group backup {}", group.name));
     }
     Ok(())
 }
 
-async fn pin(s: &Session, id: &str, verb: &str) -> Outcome<()> {
-    let ask = Ask::post(format!("/group-backups/{}/{verb}", segment(id)), &nothing());
-    if let Some(whole) = s.at_once::<GroupBackup>(ask, &format!("{verb} group backup {id}")).await? {
+async fn pin(s: &Session, route: fn(&str) -> Request<GroupBackup>, id: &str, verb: &str) -> Outcome<()> {
+    if let Some(whole) = s.at_once(route(id), &format!("{verb} group backup {id}")).await? {
         s.show(&whole)?;
     }
     Ok(())
@@ -85,8 +79,8 @@ async fn back_up(s: &Session, a: args::Backup) -> Outcome {
         copy_retention: a.copy_retention.into_iter().flatten().collect(),
         ..Default::default()
     };
-    let Some(o) = s.perform(Ask::post(format!("{}/backups", path(&a.group)), &body)).await? else { return Ok(Exit::Done) };
-    let made = whole(s, id_in(&o, "group_backup", "")).await?;
+    let Some(done) = s.result(routes::back_up_group(&a.group, &body)).await? else { return Ok(Exit::Done) };
+    let made = whole(s, done.group_backup.as_str()).await?;
     s.show(&made)?;
     if made.status != GroupBackupStatus::Completed {
         let why = made.error.clone().unwrap_or_else(|| "the backup of at least one member is not completed".into());
@@ -100,7 +94,7 @@ async fn restore(s: &Session, a: args::Restore) -> Outcome<()> {
     let made = whole(s, &a.backup).await?;
     let confirm = a.in_place.then(|| made.group.clone());
     let body = RestoreGroup { in_place: a.in_place, new_suffix: a.new_suffix, confirm };
-    let ask = Ask::post(format!("/group-backups/{}/restore", segment(&a.backup)), &body);
+    let ask = routes::restore_group(&a.backup, &body);
     if a.in_place {
         s.confirm(&ask, &made.group).await?;
     }
@@ -112,9 +106,9 @@ async fn restore(s: &Session, a: args::Restore) -> Outcome<()> {
 }
 
 async fn delete(s: &Session, name: &str) -> Outcome<()> {
-    let group: Group = s.get(path(name)).await?;
+    let group = s.get(routes::show_group(name)).await?;
     let would = format!("delete group {name}");
-    if s.at_once::<serde_json::Value>(Ask::delete(path(name), &nothing()), &would).await?.is_some() {
+    if s.at_once(routes::delete_group(name), &would).await?.is_some() {
         s.show(&group)?;
         note(format!("group {} deleted; its clusters and their backups are kept", group.name));
     }

@@ -6,36 +6,35 @@ use crate::{
     exit::{Exit, Failure, Outcome},
     follow,
     output::{Row, Show, bytes, card, local, note, or_dash, word},
-    session::{self, Ask, Session, nothing},
+    session::{self, Session},
 };
 use mainstay_api_types::{
-    ChangeHost, CreateHostToken, Host, HostDrain, HostMove, HostRemoved, HostReplacement, HostToken, OperationStatus, Plan, Price,
-    RemoveHost, ReplaceHost, SshKey,
+    ChangeHost, CreateHostToken, Host, HostDrain, HostMove, HostRemoved, HostReplacement, HostToken, OperationStatus, Price, RemoveHost,
+    ReplaceHost, request::Request, routes,
 };
-use mainstay_client::segment;
 use mainstay_model::text::count;
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::List => s.show(&s.list::<Host>("/hosts", &[]).await?)?,
-        Verb::Show(one) => s.show(&s.get::<Host>(path(&one.host)).await?)?,
+        Verb::List => s.show(&s.list(routes::list_hosts()).await?)?,
+        Verb::Show(one) => s.show(&s.get(routes::show_host(&one.host)).await?)?,
         Verb::Add(a) => host_setup::add(s, *a).await?,
         Verb::Upgrade { hosts } => host_setup::upgrade(s, &hosts).await?,
-        Verb::SshKey => s.show(&s.get::<SshKey>("/ssh-key").await?)?,
+        Verb::SshKey => s.show(&s.get(routes::show_ssh_key()).await?)?,
         Verb::Token { region, labels } => {
-            let ask = Ask::post("/hosts/tokens", &CreateHostToken { region, labels: labels.into_iter().collect() });
-            if let Some(token) = s.at_once::<HostToken>(ask, "create a token for a new host").await? {
+            let ask = routes::create_host_token(&CreateHostToken { region, labels: labels.into_iter().collect() });
+            if let Some(token) = s.at_once(ask, "create a token for a new host").await? {
                 note(format!("run this as root on the new machine before {}:", local(token.expires_at)));
                 s.show(&token)?;
             }
         }
         Verb::Set { one, name, region, labels, standby, ssh, sign_in } => {
-            let request = |ssh| Ask::patch(path(&one.host), &ChangeHost { ssh: Some(ssh), ..ChangeHost::default() });
+            let request = |ssh| routes::change_host(&one.host, &ChangeHost { ssh: Some(ssh), ..ChangeHost::default() });
             let ssh = match ssh {
                 Some(login) => Some(host_setup::access(s, login, sign_in, request).await?),
                 None => None,
             };
-            let mut all = s.get::<Host>(path(&one.host)).await?.labels;
+            let mut all = s.get(routes::show_host(&one.host)).await?.labels;
             all.extend(labels.into_iter().map(|(name, value)| (name.to_lowercase(), value)));
             all.retain(|_, value| !value.is_empty());
             change(
@@ -52,7 +51,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Undrain(one) => change(s, &one.host, ChangeHost { drained: Some(false), ..ChangeHost::default() }).await?,
         Verb::Replace { old, new, gone } => replace(s, &old, new, gone).await?,
         Verb::Remove { one, gone, destroy, keep_machine } => {
-            let host: Host = s.get(path(&one.host)).await?;
+            let host = s.get(routes::show_host(&one.host)).await?;
             let destroy = destroy || !keep_machine && (host.node_count == 0 || gone) && offer_to_destroy(s, &host).await?;
             remove(s, &host, gone, destroy).await?;
         }
@@ -60,30 +59,26 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
     Ok(Exit::Done)
 }
 
-fn path(host: &str) -> String {
-    format!("/hosts/{}", segment(host))
-}
-
 async fn change(s: &Session, host: &str, change: ChangeHost) -> Outcome<()> {
-    s.at_once::<Host>(Ask::patch(path(host), &change), &format!("change host {host}")).await?.map_or(Ok(()), |host| s.show(&host))
+    s.at_once(routes::change_host(host, &change), &format!("change host {host}")).await?.map_or(Ok(()), |host| s.show(&host))
 }
 
 async fn drain(s: &Session, host: &str) -> Outcome<()> {
-    let host: Host = s.get(path(host)).await?;
+    let host = s.get(routes::show_host(host)).await?;
     let names: Vec<&str> = host.nodes.iter().map(|node| node.name.as_str()).collect();
     let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
     let would = format!("move {}{names} from host {} to other hosts", count(host.node_count, "node"), host.name);
     if host.node_count > 0 && !s.is_dry_run() {
         s.agree(&format!("{would}; connections to primaries among them wait, and are closed if they cannot move"), &host.name).await?;
     }
-    let Some(mut begun) = s.at_once::<HostDrain>(Ask::post(format!("{}/drain", path(&host.id)), &nothing()), &would).await? else {
+    let Some(mut begun) = s.at_once(routes::drain_host(&host.id), &would).await? else {
         return Ok(());
     };
     if s.common.no_wait {
         s.show(&begun)?;
     } else {
         begun.refused.extend(failures(s, begun.moves).await?);
-        s.show(&s.get::<Host>(path(&host.id)).await?)?;
+        s.show(&s.get(routes::show_host(&host.id)).await?)?;
     }
     match begun.refused.is_empty() {
         true => Ok(()),
@@ -103,27 +98,26 @@ async fn failures(s: &Session, moves: Vec<HostMove>) -> Outcome<Vec<String>> {
 }
 
 async fn replace(s: &Session, old: &str, new: String, gone: bool) -> Outcome<()> {
-    let Host { id, name, .. } = s.get(path(old)).await?;
+    let Host { id, name, .. } = s.get(routes::show_host(old)).await?;
     // A mistake is told before the question.
-    if s.get::<Host>(path(&new)).await?.id == id {
+    if s.get(routes::show_host(&new)).await?.id == id {
         return Err(Failure::new(Exit::Usage, "a host cannot replace itself; name another one as the new host"));
     }
-    let ask = Ask::post(format!("{}/replace", path(&id)), &ReplaceHost { with: new.clone(), confirm: Some(name.clone()), gone });
+    let ask = routes::replace_host(&id, &ReplaceHost { with: new.clone(), confirm: Some(name.clone()), gone });
     if s.is_dry_run() {
-        return s.show(&s.send::<Plan>(&ask, true).await?);
+        return s.show(&s.plan(&ask).await?);
     }
     s.confirm(&ask, &name).await?;
-    let HostReplacement { moves, mut refused, mut removed } = s.send(&ask, false).await?;
+    let HostReplacement { moves, mut refused, mut removed } = s.send(&ask).await?;
     if s.common.no_wait {
         s.show(&HostDrain { moves, refused: refused.clone() })?;
     } else {
         refused.extend(failures(s, moves).await?);
         if !removed && refused.is_empty() {
-            s.send::<HostRemoved>(&Ask::delete(path(&id), &RemoveHost { confirm: Some(name.clone()), ..RemoveHost::default() }), false)
-                .await?;
+            s.send(&routes::remove_host(&id, &RemoveHost { confirm: Some(name.clone()), ..RemoveHost::default() })).await?;
             removed = true;
         }
-        s.show(&s.get::<Host>(path(&new)).await?)?;
+        s.show(&s.get(routes::show_host(&new)).await?)?;
     }
     note(match removed {
         true => format!("host {name} removed; if that machine still runs, stop Mainstay there with `mainstay down --engines`"),
@@ -142,17 +136,17 @@ pub(super) async fn offer_to_destroy(s: &Session, host: &Host) -> Outcome<bool> 
         .await
 }
 
-pub(super) fn removal(host: &Host, gone: bool, destroy: bool) -> Ask {
-    Ask::delete(path(&host.id), &RemoveHost { confirm: Some(host.name.clone()), gone, destroy })
+pub(super) fn removal(host: &Host, gone: bool, destroy: bool) -> Request<HostRemoved> {
+    routes::remove_host(&host.id, &RemoveHost { confirm: Some(host.name.clone()), gone, destroy })
 }
 
 async fn remove(s: &Session, host: &Host, gone: bool, destroy: bool) -> Outcome<()> {
     let ask = removal(host, gone, destroy);
     if s.is_dry_run() {
-        return s.show(&s.send::<Plan>(&ask, true).await?);
+        return s.show(&s.plan(&ask).await?);
     }
     s.confirm(&ask, &host.name).await?;
-    let removed: HostRemoved = s.send(&ask, false).await?;
+    let removed = s.send(&ask).await?;
     s.show(&removed)?;
     finish_removal(s, host, removed).await
 }

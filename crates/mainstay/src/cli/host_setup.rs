@@ -9,9 +9,9 @@ use crate::{
     exit::{Failure, Outcome},
     input,
     output::{Show, clean, note},
-    session::{self, Ask, Session},
+    session::{self, Session},
 };
-use mainstay_api_types::{AddHost, Coordination, Host, Plan, SshAccess, SshKey, UpgradeHosts};
+use mainstay_api_types::{AddHost, SshAccess, SshKey, UpgradeHosts, request::Request, routes};
 use mainstay_model::{ErrorCode, Secret, fleet::SshLogin, host};
 use std::path::PathBuf;
 
@@ -22,30 +22,35 @@ pub(super) async fn add(s: &Session, a: Add) -> Outcome<()> {
     let mut body = AddHost { name: a.name, address, labels, no_etcd: a.no_etcd, ..AddHost::default() };
     if let Some(login) = a.ssh {
         body.region = a.region;
-        body.ssh = Some(access(s, login, a.sign_in, |ssh| Ask::post("/hosts", &AddHost { ssh: Some(ssh), ..body.clone() })).await?);
+        body.ssh = Some(access(s, login, a.sign_in, |ssh| routes::add_host(&AddHost { ssh: Some(ssh), ..body.clone() })).await?);
     } else {
         body.machine =
             provider::order(s, NewMachines { provider: a.provider, region: a.region, no_etcd: false }, &mut a.plan.clone()).await?;
     }
-    let ask = Ask::post("/hosts", &body);
+    let ask = routes::add_host(&body);
     s.announce(&ask, body.machine.is_some()).await?;
-    let Some(operation) = s.perform(ask).await? else { return Ok(()) };
-    s.show(&s.get::<Host>(format!("/hosts/{}", super::cluster::id_in(&operation, "host", &body.name))).await?)?;
-    if s.list::<Host>("/hosts", &[]).await?.len() < 3 && !s.get::<Coordination>("/coordination").await?.available {
+    let Some(done) = s.result(ask).await? else { return Ok(()) };
+    s.show(&s.get(routes::show_host(done.host.as_str())).await?)?;
+    if s.list(routes::list_hosts()).await?.len() < 3 && !s.get(routes::show_coordination()).await?.available {
         note("failover between hosts needs three hosts; add one more");
     }
     Ok(())
 }
 
 /// Finds a host key that the user trusts, and a way to sign in, by dry runs of the request.
-pub(super) async fn access(s: &Session, login: String, a: SignIn, request: impl Fn(SshAccess) -> Ask) -> Outcome<SshAccess> {
+pub(super) async fn access<R, O>(
+    s: &Session,
+    login: String,
+    a: SignIn,
+    request: impl Fn(SshAccess) -> Request<R, O>,
+) -> Outcome<SshAccess> {
     let known = mainstay_providers::known_fingerprint(&SshLogin::parse(&login, None)?);
     let (ssh_key, password) = (input::optional(a.key_file)?.map(Secret::new), input::secret(a.password_file.as_deref())?);
     let is_given = ssh_key.is_some() || password.is_some();
     let (mut keys, mut refusal) = (if is_given { vec![] } else { usual_keys(s) }.into_iter(), None);
     let mut access = SshAccess { login, fingerprint: a.fingerprint.or(known), ssh_key, password };
     loop {
-        let Err(e) = s.answer::<Plan>(&request(access.clone()), true).await else { return Ok(access) };
+        let Err(e) = s.try_plan(&request(access.clone())).await else { return Ok(access) };
         match (&e.code, e.choices.first()) {
             (ErrorCode::HostKeyUnknown, Some(shown)) if access.fingerprint.is_none() => {
                 if !session::is_agreed(&format!("{}. Is it the same?", clean(&e.message))).await? {
@@ -75,14 +80,14 @@ fn usual_keys(s: &Session) -> Vec<PathBuf> {
 }
 
 pub(super) async fn upgrade(s: &Session, hosts: &[String]) -> Outcome<()> {
-    let ask = Ask::post("/host-upgrades", &UpgradeHosts { hosts: input::list(hosts) });
-    let plan: Plan = s.send(&ask, true).await?;
+    let ask = routes::upgrade_hosts(&UpgradeHosts { hosts: input::list(hosts) });
+    let plan = s.plan(&ask).await?;
     if s.is_dry_run() || plan.steps.is_empty() {
         return s.show(&plan);
     }
     note(clean(&plan.summary.join("\n")));
     match s.perform(ask).await? {
-        Some(_) => s.show(&s.list::<Host>("/hosts", &[]).await?),
+        Some(_) => s.show(&s.list(routes::list_hosts()).await?),
         None => Ok(()),
     }
 }

@@ -1,34 +1,32 @@
 //! `mainstay cluster pitr …`
 
-use super::cluster;
 use crate::{
     args::cluster::{Pitr, PitrState},
     exit::{Exit, Failure, Outcome},
     output::{Show, card, clean, local, note, or_dash, yes_no},
-    session::{Ask, Session},
+    session::Session,
 };
-use mainstay_api_types::{PointInTime, SetPointInTime};
+use mainstay_api_types::{PointInTime, SetPointInTime, routes};
 use mainstay_model::text::count;
 
 pub async fn set(s: &Session, a: Pitr) -> Outcome {
     let (state, name) = a.wanted().map_err(Failure::usage)?;
-    let path = format!("{}/point-in-time", cluster::path(name));
     if state == PitrState::Show {
-        return show(s, &path).await;
+        return show(s, name).await;
     }
     let body = SetPointInTime { on: state == PitrState::On, storages: a.storages.concat(), keep_days: a.keep_days };
-    if s.perform(Ask::put(&path, &body)).await?.is_none() {
+    if s.perform(routes::set_point_in_time(name, &body)).await?.is_none() {
         return Ok(Exit::Done);
     }
-    show(s, &path).await?;
+    show(s, name).await?;
     if state == PitrState::On {
         note(format!("next: mainstay restore plan --until TIME --to {name}, or --from-cluster {name} --new NAME"));
     }
     Ok(Exit::Done)
 }
 
-async fn show(s: &Session, path: &str) -> Outcome {
-    s.show(&s.get::<PointInTime>(path).await?)?;
+async fn show(s: &Session, name: &str) -> Outcome {
+    s.show(&s.get(routes::show_point_in_time(name)).await?)?;
     Ok(Exit::Done)
 }
 

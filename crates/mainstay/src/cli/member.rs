@@ -4,17 +4,16 @@ use crate::{
     args::people::MemberVerb,
     exit::{Exit, Failure, Outcome},
     output::{Row, Show, card, local, note, or_dash, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{AddMember, Invitation, Invite, LinkMade, Member, SetRole};
-use mainstay_client::segment;
+use mainstay_api_types::{AddMember, Invitation, Invite, LinkMade, Member, SetRole, routes};
 use mainstay_model::role::Role;
 
 pub async fn run(s: &Session, verb: MemberVerb) -> Outcome {
     match verb {
-        MemberVerb::List => s.show(&s.list::<Member>(path(s, ""), &[]).await?)?,
+        MemberVerb::List => s.show(&s.list(routes::list_members(project(s))).await?)?,
         MemberVerb::Invite { email, role, expires } => invite(s, email, &role, expires).await?,
-        MemberVerb::Invitations => s.show(&s.list::<Invitation>(project(s, "/invitations"), &[]).await?)?,
+        MemberVerb::Invitations => s.show(&s.list(routes::list_invitations(project(s))).await?)?,
         MemberVerb::Withdraw { invitation } => withdraw(s, &invitation).await?,
         MemberVerb::Add { user, role } => add(s, user, &role).await?,
         MemberVerb::Role { user, role } => set_role(s, &user, &role).await?,
@@ -23,13 +22,8 @@ pub async fn run(s: &Session, verb: MemberVerb) -> Outcome {
     Ok(Exit::Done)
 }
 
-fn project(s: &Session, rest: &str) -> String {
-    format!("/projects/{}{rest}", segment(s.common.project.as_deref().unwrap_or(mainstay_model::project::DEFAULT)))
-}
-
-fn path(s: &Session, user: &str) -> String {
-    let rest = if user.is_empty() { String::new() } else { format!("/{}", segment(user)) };
-    project(s, &format!("/members{rest}"))
+fn project(s: &Session) -> &str {
+    s.common.project.as_deref().unwrap_or(mainstay_model::project::DEFAULT)
 }
 
 fn parsed(role: &str) -> Outcome<Role> {
@@ -38,8 +32,8 @@ fn parsed(role: &str) -> Outcome<Role> {
 
 async fn invite(s: &Session, email: String, role: &str, expires: Option<i64>) -> Outcome<()> {
     let would = format!("invite {email} with the role {role}");
-    let ask = Ask::post(project(s, "/invitations"), &Invite { email, role: parsed(role)?, expires });
-    if let Some(made) = s.at_once::<LinkMade>(ask, &would).await? {
+    let ask = routes::invite_member(project(s), &Invite { email, role: parsed(role)?, expires });
+    if let Some(made) = s.at_once(ask, &would).await? {
         s.show(&made)?;
         note("the link is shown only once; send it only to the invited user");
     }
@@ -47,8 +41,8 @@ async fn invite(s: &Session, email: String, role: &str, expires: Option<i64>) ->
 }
 
 async fn withdraw(s: &Session, invitation: &str) -> Outcome<()> {
-    let ask = Ask::delete(project(s, &format!("/invitations/{}", segment(invitation))), &nothing());
-    if s.at_once::<serde_json::Value>(ask, &format!("revoke invitation {invitation}")).await?.is_some() {
+    let ask = routes::withdraw_invitation(project(s), invitation);
+    if s.at_once(ask, &format!("revoke invitation {invitation}")).await?.is_some() {
         note(format!("invitation {invitation} revoked"));
     }
     Ok(())
@@ -56,24 +50,24 @@ async fn withdraw(s: &Session, invitation: &str) -> Outcome<()> {
 
 async fn add(s: &Session, user: String, role: &str) -> Outcome<()> {
     let would = format!("add {user} to the project with the role {role}");
-    let ask = Ask::post(path(s, ""), &AddMember { user, role: parsed(role)? });
-    if let Some(member) = s.at_once::<Member>(ask, &would).await? {
+    let ask = routes::add_member(project(s), &AddMember { user, role: parsed(role)? });
+    if let Some(member) = s.at_once(ask, &would).await? {
         s.show(&member)?;
     }
     Ok(())
 }
 
 async fn set_role(s: &Session, user: &str, role: &str) -> Outcome<()> {
-    let ask = Ask::patch(path(s, user), &SetRole { role: parsed(role)? });
-    if let Some(member) = s.at_once::<Member>(ask, &format!("change the role of {user} to {role}")).await? {
+    let ask = routes::set_member_role(project(s), user, &SetRole { role: parsed(role)? });
+    if let Some(member) = s.at_once(ask, &format!("change the role of {user} to {role}")).await? {
         s.show(&member)?;
     }
     Ok(())
 }
 
 async fn remove(s: &Session, user: &str) -> Outcome<()> {
-    let ask = Ask::delete(path(s, user), &nothing());
-    if s.at_once::<serde_json::Value>(ask, &format!("remove {user} from the project")).await?.is_some() {
+    let ask = routes::remove_member(project(s), user);
+    if s.at_once(ask, &format!("remove {user} from the project")).await?.is_some() {
         note(format!("{user} removed from the project"));
     }
     Ok(())

@@ -1,13 +1,12 @@
 //! `mainstay node metrics --range`: what a node used over time.
 
-use super::cluster;
 use crate::{
     args::node::One,
     exit::Outcome,
     output::{Show, bytes, grid, local, or_dash, seconds},
     session::Session,
 };
-use mainstay_api_types::{Curves, NodeCurves};
+use mainstay_api_types::{Curves, NodeCurves, routes};
 use mainstay_model::{Error, Time};
 use serde::Serialize;
 
@@ -21,7 +20,7 @@ pub struct History {
 }
 
 pub async fn of(s: &Session, a: &One, query: &[(&str, &str)]) -> Outcome<History> {
-    let Curves { step_seconds, times, nodes, .. } = s.get_with::<Curves>(format!("{}/metrics", cluster::path(&a.cluster)), query).await?;
+    let Curves { step_seconds, times, nodes, .. } = s.get(routes::show_curves(&a.cluster).with_query(query)).await?;
     let node = nodes.into_iter().find(|n| n.name == a.node || n.id == a.node).ok_or_else(|| Error::not_found("node", &a.node))?;
     Ok(History { step_seconds, times, node })
 }

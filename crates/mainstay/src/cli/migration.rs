@@ -1,19 +1,22 @@
 //! `mainstay migration …`
 
-use super::{cluster, operation};
+use super::operation;
 use crate::{
     args::migration::{Access, Check, Method, Start, Tls, Verb},
     exit::{Exit, Failure, Outcome},
     follow, input,
     output::{Show, bytes, card, grid, note, or_dash, seconds, word},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{DumpPart, MigrationPlan, MigrationRequest, MigrationSource, Operation, OperationStatus};
+use mainstay_api_types::{
+    DumpPart, MigrationPlan, MigrationRequest, MigrationSource, Operation, OperationStatus,
+    output::{Migrated, MigrationSummary},
+    routes,
+};
 use mainstay_model::{
-    Error, host,
+    host,
     migration::{CheckResult, MigrationMethod, SourceTls},
 };
-use serde::{Deserialize, Serialize};
 use std::path::Path;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -31,10 +34,10 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
 }
 
 async fn latest(s: &Session, cluster: &str) -> Outcome<Operation> {
-    let all = s.list::<Operation>("/operations", &[("cluster", cluster), ("kind", "migrate")]).await?;
+    let all = s.list(routes::list_operations().with_query(&[("cluster", cluster), ("kind", "migrate")])).await?;
     let none =
         || Failure::new(Exit::NotFound, format!("nothing was migrated into cluster {cluster}; to begin: mainstay migration start --help"));
-    s.get(operation::path(&all.first().ok_or_else(none)?.id)).await
+    s.get(routes::show_operation(&all.first().ok_or_else(none)?.id)).await
 }
 
 async fn show(s: &Session, cluster: &str, follows: bool) -> Outcome {
@@ -42,13 +45,13 @@ async fn show(s: &Session, cluster: &str, follows: bool) -> Outcome {
     let found = if follows { follow::to_the_end(&s.client, found).await? } else { found };
     s.show(&found)?;
     if found.status == OperationStatus::Succeeded {
-        note(serde_json::from_value::<Migrated>(found.output).map_err(Error::internal)?.people());
+        note(found.result::<Migrated>()?.summary.people());
     }
     Ok(Exit::Done)
 }
 
 async fn checked(s: &Session, request: &MigrationRequest) -> Outcome<MigrationPlan> {
-    s.send(&Ask::post("/migrations/check", request), false).await
+    s.send(&routes::check_migration(request)).await
 }
 
 fn impossible() -> Failure {
@@ -99,19 +102,19 @@ async fn start(s: &Session, a: Start) -> Outcome {
         None => {}
     }
     s.confirm_shown(&plan.cluster).await?;
-    ended(s, s.perform(Ask::post("/migrations", &request).if_match(&plan.hash)).await?, &plan.cluster)
+    ended(s, s.perform(routes::start_migration(&request).with_if_match(&plan.hash)).await?, &plan.cluster)
 }
 
 async fn cut_over(s: &Session, cluster: &str) -> Outcome {
-    let ask = Ask::post(format!("{}/cutover", cluster::path(cluster)), &nothing());
+    let ask = routes::cut_over_migration(cluster);
     if s.is_dry_run() {
-        s.at_once::<Operation>(ask, &format!("cut over to cluster {cluster}")).await?;
+        s.at_once(ask, &format!("cut over to cluster {cluster}")).await?;
         return Ok(Exit::Done);
     }
     s.confirm_shown(cluster).await?;
     let failed_at = |operation: &Operation| operation.cutover?.failed_at;
     let before = failed_at(&latest(s, cluster).await?);
-    let begun: Operation = s.send(&ask, false).await?;
+    let begun = s.send(&ask).await?;
     let has_failed = |o: &Operation| failed_at(o).is_some_and(|at| Some(at) != before);
     s.remember(&begun.id);
     let last = if s.common.no_wait { begun } else { follow::until(&s.client, begun, &has_failed).await? };
@@ -127,7 +130,7 @@ async fn cut_over(s: &Session, cluster: &str) -> Outcome {
 /// Nothing is to be shown where the end was not waited for.
 fn ended(s: &Session, done: Option<Operation>, cluster: &str) -> Outcome {
     let Some(done) = done else { return Ok(Exit::Done) };
-    s.show(&serde_json::from_value::<Migrated>(done.output).map_err(Error::internal)?)?;
+    s.show(&done.result::<Migrated>()?.summary)?;
     note(format!("next: mainstay cluster credentials {cluster}"));
     Ok(Exit::Done)
 }
@@ -153,7 +156,6 @@ async fn open(file: &Path) -> Outcome<Box<dyn AsyncRead + Unpin + Send>> {
 /// Sends the file in parts, so that it is never held as a whole.
 async fn upload(s: &Session, cluster: &str, file: &Path) -> Outcome<()> {
     let mut from = open(file).await?;
-    let path = format!("{}/dump", cluster::path(cluster));
     let mut offset = 0;
     loop {
         let mut data = vec![];
@@ -161,7 +163,7 @@ async fn upload(s: &Session, cluster: &str, file: &Path) -> Outcome<()> {
         let length = data.len() as u64;
         // An empty file is uploaded too, in place of an earlier one.
         if length > 0 || offset == 0 {
-            s.send::<serde_json::Value>(&Ask::put(&path, &DumpPart { offset, data }), false).await?;
+            s.send(&routes::upload_dump(cluster, &DumpPart { offset, data })).await?;
         }
         offset += length;
         if length < PART {
@@ -215,17 +217,7 @@ fn decoded(text: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// What an operation says of a migration that succeeded.
-#[derive(Debug, Serialize, Deserialize)]
-struct Migrated {
-    tables: Option<u64>,
-    rows: Option<u64>,
-    paused_seconds: Option<f64>,
-    notes: Vec<String>,
-    to_allow_writes: Option<String>,
-}
-
-impl Show for Migrated {
+impl Show for MigrationSummary {
     fn people(&self) -> String {
         let has_tables = self.tables.is_some_and(|n| n > 0);
         let mut fields = Vec::from_iter(self.tables.filter(|_| has_tables).map(|n| ("tables", n.to_string())));

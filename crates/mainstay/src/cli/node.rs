@@ -1,21 +1,22 @@
 //! `mainstay node …`
 
-use super::{
-    cluster::{self, id_in},
-    host, metrics, provider,
-};
+use super::{cluster, host, metrics, provider};
 use crate::{
     args::node::{One, Verb},
     exit::{Exit, Failure, Outcome},
     output::{Row, Show, bytes, card, grid, local, note, or_dash, seconds, word, yes_no},
-    session::{Ask, Session},
+    session::Session,
 };
-use mainstay_api_types::{AddNode, Confirm, Host, Node, NodeMetrics, Operation, PlaceNode, PromoteNode};
-use mainstay_client::segment;
+use mainstay_api_types::{
+    AddNode, Confirm, Node, NodeMetrics, PlaceNode, PromoteNode,
+    output::{ForcedPromotion, NodeMoved},
+    routes,
+};
+use mainstay_model::{ClusterId, NodeId};
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::List(a) => s.show(&s.list::<Node>(format!("{}/nodes", cluster::path(&a.cluster)), &[]).await?)?,
+        Verb::List(a) => s.show(&s.list(routes::list_nodes(&a.cluster)).await?)?,
         Verb::Add { of, host, shard, mut size, machines } => {
             let machine = provider::order(s, machines, &mut size.plan).await?;
             add(s, &of.cluster, AddNode { host, shard, size: size.given(), machine }).await?;
@@ -28,7 +29,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Metrics { one, range, period } => {
             let query = [&[("range", range)][..], &crate::input::period(period)?].concat();
             match &crate::input::pairs(&query)[..] {
-                [] => s.show(&s.get::<NodeMetrics>(format!("{}/metrics", path(&one))).await?)?,
+                [] => s.show(&s.get(routes::show_metrics(&one.cluster, &one.node)).await?)?,
                 query => s.show(&metrics::of(s, &one, query).await?)?,
             }
         }
@@ -36,51 +37,46 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
     Ok(Exit::Done)
 }
 
-pub(super) fn path(a: &One) -> String {
-    format!("{}/nodes/{}", cluster::path(&a.cluster), segment(&a.node))
-}
-
 fn confirmation(node: &Node) -> Confirm {
     Confirm { confirm: Some(node.name.clone()) }
 }
 
 /// The node that an operation was about, as it is now.
-async fn show_node(s: &Session, cluster: &str, o: &Operation, node: &str) -> Outcome<()> {
-    let one = One { cluster: id_in(o, "cluster", cluster).into(), node: id_in(o, "node", node).into() };
-    s.show(&s.get::<Node>(path(&one)).await?)
+async fn show_node(s: &Session, cluster: &ClusterId, node: &NodeId) -> Outcome<()> {
+    s.show(&s.get(routes::show_node(cluster.as_str(), node.as_str())).await?)
 }
 
 async fn add(s: &Session, cluster: &str, place: AddNode) -> Outcome<()> {
-    let ask = Ask::post(format!("{}/nodes", cluster::path(cluster)), &place);
+    let ask = routes::add_node(cluster, &place);
     if place.machine.is_some() {
         s.announce(&ask, true).await?;
     }
-    if let Some(o) = s.perform(ask).await? {
-        show_node(s, cluster, &o, "").await?;
+    if let Some(done) = s.result(ask).await? {
+        show_node(s, &done.cluster, &done.node).await?;
         note(format!("next: mainstay node list {cluster}"));
     }
     Ok(())
 }
 
 async fn move_to(s: &Session, a: &One, place: PlaceNode) -> Outcome<()> {
-    let node: Node = s.get(path(a)).await?;
-    let ask = Ask::post(format!("{}/move", path(a)), &place);
+    let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
+    let ask = routes::move_node(&a.cluster, &a.node, &place);
     s.confirm(&ask, &node.name).await?;
-    if let Some(o) = s.perform(ask).await? {
-        show_node(s, &a.cluster, &o, "").await?;
+    if let Some(NodeMoved { cluster, node: Some(node) }) = s.result(ask).await? {
+        show_node(s, &cluster, &node).await?;
     }
     Ok(())
 }
 
 async fn remove(s: &Session, a: &One, destroy: bool, keep_machine: bool) -> Outcome<()> {
-    let node: Node = s.get(path(a)).await?;
-    let hosts = s.list::<Host>("/hosts", &[]).await?;
+    let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
+    let hosts = s.list(routes::list_hosts()).await?;
     let rented = hosts.into_iter().find(|host| host.name == node.host && host.machine.is_some() && host.node_count == 1 && !host.first);
     if destroy && (rented.is_none() || s.common.no_wait) {
         let why = if rented.is_none() { "the last node on a rented machine" } else { "a command that waits; leave --no-wait out" };
         return Err(Failure::usage(format!("--destroy is only for {why}; nothing was changed")));
     }
-    let ask = Ask::delete(path(a), &confirmation(&node));
+    let ask = routes::remove_node(&a.cluster, &a.node, &confirmation(&node));
     s.confirm(&ask, &node.name).await?;
     if s.perform(ask).await?.is_some() {
         s.show(&cluster::get(s, &a.cluster).await?)?;
@@ -90,48 +86,41 @@ async fn remove(s: &Session, a: &One, destroy: bool, keep_machine: bool) -> Outc
         {
             let ask = host::removal(&rented, false, true);
             s.warn(&ask).await?;
-            host::finish_removal(s, &rented, s.send(&ask, false).await?).await?;
+            host::finish_removal(s, &rented, s.send(&ask).await?).await?;
         }
     }
     Ok(())
 }
 
 async fn promote(s: &Session, a: &One, allow_data_loss: bool) -> Outcome<()> {
-    let node: Node = s.get(path(a)).await?;
+    let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
     let body = PromoteNode { confirm: Some(node.name.clone()), allow_data_loss };
-    let ask = Ask::post(format!("{}/promote", path(a)), &body);
+    let ask = routes::promote_node(&a.cluster, &a.node, &body);
     s.confirm(&ask, &node.name).await?;
-    let Some(o) = s.perform(ask).await? else { return Ok(()) };
-    show_node(s, &a.cluster, &o, &a.node).await?;
-    if let Some(gap) = o.output.get("gap_seconds").and_then(|v| v.as_f64()) {
+    let Some(done) = s.result(ask).await? else { return Ok(()) };
+    show_node(s, &done.cluster, &done.node).await?;
+    if let Some(gap) = done.gap_seconds {
         note(format!("clients had to wait for {}", seconds(gap)));
     }
-    ["connections", "lost_slots", "backup_refused"].iter().filter_map(|sentence| o.output.get(sentence)?.as_str()).for_each(note);
-    tell_emptied(&o);
-    if let Some(lost) = o.output.get("lost") {
-        let known = lost.get("bytes").and_then(|v| v.as_u64()).map_or("an unknown amount".into(), bytes);
-        let unseen = if lost["log_taken"] == true { "" } else { ", and all writes after the last contact with the old primary" };
+    let of_planned = done.planned.into_iter().flat_map(|planned| [planned.connections, planned.lost_slots]);
+    of_planned.chain([done.backup_refused, done.emptied]).flatten().for_each(note);
+    if let Some(ForcedPromotion { lost, .. }) = done.forced {
+        let known = lost.bytes.map_or("an unknown amount".into(), bytes);
+        let unseen = if lost.log_taken { "" } else { ", and all writes after the last contact with the old primary" };
         note(format!("lost: {known}{unseen}; the old primary is fenced"));
         note(format!("next: mainstay cluster resync {} (deletes the data of the old primary and makes it a replica)", a.cluster));
     }
-    if let Some(backup) = o.output.get("backup").and_then(|v| v.as_str()) {
+    if let Some(backup) = done.backup {
         note(format!("backup of the new primary: {backup}"));
     }
     Ok(())
 }
 
-/// Tables that are empty now, as the plan said.
-pub(super) fn tell_emptied(o: &Operation) {
-    if let Some(emptied) = o.output.get("emptied").and_then(|v| v.as_str()) {
-        note(emptied);
-    }
-}
-
 async fn reboot(s: &Session, a: &One) -> Outcome<()> {
-    let node: Node = s.get(path(a)).await?;
-    let ask = Ask::post(format!("{}/reboot", path(a)), &confirmation(&node));
-    match s.perform(ask).await? {
-        Some(o) => show_node(s, &a.cluster, &o, &a.node).await,
+    let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
+    let ask = routes::reboot_node(&a.cluster, &a.node, &confirmation(&node));
+    match s.result(ask).await? {
+        Some(done) => show_node(s, &done.cluster, &done.node).await,
         None => Ok(()),
     }
 }

@@ -1,37 +1,35 @@
 //! `mainstay node logs`
 
-use super::node;
 use crate::{
-    args::inspect::Logs as Args,
+    args::{inspect::Logs as Args, node::One},
     exit::{Exit, Outcome},
     input,
     output::{Format, Show, clean, note, write, write_raw},
     session::Session,
 };
 use futures::StreamExt;
-use mainstay_api_types::Logs;
-use mainstay_client::With;
+use mainstay_api_types::{Logs, routes};
 use mainstay_model::Error;
 use std::time::Duration;
 
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn run(s: &Session, a: Args) -> Outcome {
-    let path = format!("{}/logs", node::path(&a.one));
+    let one = &a.one;
     let filter = [("grep", a.grep), ("severity", a.severity), ("slow", a.slow.then(|| "true".into()))];
     let filter = [&filter[..], &input::period(a.period)?].concat();
     let filter = input::pairs(&filter);
     if a.all {
-        let (mut chunks, ..) = s.heard(s.client.download(&format!("{path}/download"), &With::query(&filter)).await)?;
+        let (mut chunks, ..) = s.heard(s.client.download(&routes::download_logs(&one.cluster, &one.node).with_query(&filter)).await)?;
         while let Some(chunk) = chunks.next().await {
             write_raw(chunk?)?;
         }
         return Ok(Exit::Done);
     }
     let lines = a.lines.to_string();
-    let found: Logs = s.get_with(&path, &[&filter[..], &[("lines", &lines)]].concat()).await?;
+    let found = s.get(routes::show_logs(&one.cluster, &one.node).with_query(&filter).with_query(&[("lines", &lines)])).await?;
     if a.follow {
-        return follow(s, &path, &filter, found).await;
+        return follow(s, one, &filter, found).await;
     }
     s.show(&found)?;
     match (found.entries.len() as u64, found.matches) {
@@ -45,14 +43,15 @@ pub async fn run(s: &Session, a: Args) -> Outcome {
 }
 
 /// For scripts, one line of JSON for each entry.
-async fn follow(s: &Session, path: &str, filter: &[(&str, &str)], mut found: Logs) -> Outcome {
+async fn follow(s: &Session, one: &One, filter: &[(&str, &str)], mut found: Logs) -> Outcome {
     loop {
         match s.format() {
             Format::Table => s.show(&found)?,
             _ => found.entries.iter().try_for_each(|entry| write(&serde_json::to_string(entry).map_err(Error::internal)?))?,
         }
         tokio::time::sleep(FOLLOW_INTERVAL).await;
-        found = s.get_with(path, &[filter, &[("lines", "5000"), ("cursor", &found.cursor)]].concat()).await?;
+        let request = routes::show_logs(&one.cluster, &one.node).with_query(filter);
+        found = s.get(request.with_query(&[("lines", "5000"), ("cursor", &found.cursor)])).await?;
         if let Some(skipped) = found.matches.checked_sub(found.entries.len() as u64).filter(|skipped| *skipped > 0) {
             note(format!("{skipped} entries were skipped, as the log grows too fast; narrow it with --grep"));
         }

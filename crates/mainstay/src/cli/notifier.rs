@@ -5,10 +5,9 @@ use crate::{
     exit::{Exit, Failure, Outcome},
     input,
     output::{Row, Show, card, grid, local, note, or_dash, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{AddNotifier, Notifier, NotifierTest, PatchNotifier, Undelivered};
-use mainstay_client::segment;
+use mainstay_api_types::{AddNotifier, Notifier, NotifierTest, PatchNotifier, Undelivered, routes};
 use mainstay_model::Secret;
 use serde::Serialize;
 use std::path::PathBuf;
@@ -16,17 +15,13 @@ use std::path::PathBuf;
 pub async fn run(s: &Session, verb: NotifierVerb) -> Outcome {
     match verb {
         NotifierVerb::Add(a) => add(s, a).await?,
-        NotifierVerb::List => s.show(&s.list::<Notifier>("/notifiers", &[]).await?)?,
-        NotifierVerb::Show(a) => s.show(&s.get::<Notifier>(path(&a.notifier)).await?)?,
+        NotifierVerb::List => s.show(&s.list(routes::list_notifiers()).await?)?,
+        NotifierVerb::Show(a) => s.show(&s.get(routes::show_notifier(&a.notifier)).await?)?,
         NotifierVerb::Test(a) => return test(s, &a.notifier).await,
         NotifierVerb::Set(a) => set(s, a).await?,
         NotifierVerb::Remove(a) => remove(s, &a.notifier).await?,
     }
     Ok(Exit::Done)
-}
-
-fn path(name: &str) -> String {
-    format!("/notifiers/{}", segment(name))
 }
 
 fn secret(file: &Option<PathBuf>) -> Outcome<Option<String>> {
@@ -61,7 +56,7 @@ async fn add(s: &Session, a: Add) -> Outcome<()> {
         events: a.events.map(|events| input::list(&events)),
     };
     let would = format!("add notification channel {}", body.name);
-    let Some(notifier) = s.at_once::<Notifier>(Ask::post("/notifiers", &body), &would).await? else { return Ok(()) };
+    let Some(notifier) = s.at_once(routes::add_notifier(&body), &would).await? else { return Ok(()) };
     let added = Added { notifier, secret: drawn };
     s.show(&added)?;
     if added.secret.is_some() {
@@ -72,8 +67,8 @@ async fn add(s: &Session, a: Add) -> Outcome<()> {
 }
 
 async fn test(s: &Session, name: &str) -> Outcome {
-    let ask = Ask::post(format!("{}/test", path(name)), &nothing());
-    let Some(report) = s.unchecked::<NotifierTest>(ask, &format!("send a test message to notification channel {name}")).await? else {
+    let ask = routes::test_notifier(name);
+    let Some(report) = s.unchecked(ask, &format!("send a test message to notification channel {name}")).await? else {
         return Ok(Exit::Done);
     };
     s.show(&report)?;
@@ -91,16 +86,15 @@ async fn set(s: &Session, a: Set) -> Outcome<()> {
         password: secret(&a.password_file)?,
     };
     let would = format!("change notification channel {}", a.notifier);
-    if let Some(notifier) = s.at_once::<Notifier>(Ask::patch(path(&a.notifier), &body), &would).await? {
+    if let Some(notifier) = s.at_once(routes::set_notifier(&a.notifier, &body), &would).await? {
         s.show(&notifier)?;
     }
     Ok(())
 }
 
 async fn remove(s: &Session, name: &str) -> Outcome<()> {
-    let notifier: Notifier = s.get(path(name)).await?;
-    let removed =
-        s.at_once::<serde_json::Value>(Ask::delete(path(name), &nothing()), &format!("remove notification channel {name}")).await?;
+    let notifier = s.get(routes::show_notifier(name)).await?;
+    let removed = s.at_once(routes::remove_notifier(name), &format!("remove notification channel {name}")).await?;
     if removed.is_some() {
         s.show(&notifier)?;
         note(format!("notification channel {} removed", notifier.name));

@@ -5,35 +5,32 @@ use crate::{
     exit::{Exit, Failure, Outcome},
     follow,
     output::{Row, Show, card, grid, local, note, or_dash, seconds, word},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{Operation, OperationStatus};
-use mainstay_client::segment;
+use mainstay_api_types::{Operation, OperationStatus, request::Request, routes};
 use mainstay_model::text::operation_title;
 
 pub async fn run(s: &Session, verb: OperationVerb) -> Outcome {
     match verb {
-        OperationVerb::List => s.show(&s.list::<Operation>("/operations", &[]).await?)?,
-        OperationVerb::Show(a) => s.show(&s.get::<Operation>(path(&a.operation)).await?)?,
+        OperationVerb::List => s.show(&s.list(routes::list_operations()).await?)?,
+        OperationVerb::Show(a) => s.show(&s.get(routes::show_operation(&a.operation)).await?)?,
         OperationVerb::Watch(a) => watch(s, &a.operation).await?,
         OperationVerb::Cancel(a) => cancel(s, &a.operation).await?,
-        OperationVerb::Retry(a) => choose(s, &a.operation, "retry", &[OperationStatus::Succeeded]).await?,
-        OperationVerb::Skip(a) => choose(s, &a.operation, "skip", &[OperationStatus::Succeeded]).await?,
-        OperationVerb::Abandon(a) => choose(s, &a.operation, "abandon", &[OperationStatus::Failed, OperationStatus::Cancelled]).await?,
+        OperationVerb::Retry(a) => choose(s, routes::retry_operation, &a.operation, "retry", &[OperationStatus::Succeeded]).await?,
+        OperationVerb::Skip(a) => choose(s, routes::skip_operation, &a.operation, "skip", &[OperationStatus::Succeeded]).await?,
+        OperationVerb::Abandon(a) => {
+            choose(s, routes::abandon_operation, &a.operation, "abandon", &[OperationStatus::Failed, OperationStatus::Cancelled]).await?
+        }
     }
     Ok(Exit::Done)
 }
 
 pub(super) async fn cancel(s: &Session, id: &str) -> Outcome<()> {
-    choose(s, id, "cancel", &[OperationStatus::Cancelled]).await
-}
-
-pub(super) fn path(id: &str) -> String {
-    format!("/operations/{}", segment(id))
+    choose(s, routes::cancel_operation, id, "cancel", &[OperationStatus::Cancelled]).await
 }
 
 async fn watch(s: &Session, id: &str) -> Outcome<()> {
-    let operation: Operation = s.get(path(id)).await?;
+    let operation = s.get(routes::show_operation(id)).await?;
     if s.common.no_wait {
         return s.show(&operation);
     }
@@ -42,9 +39,8 @@ async fn watch(s: &Session, id: &str) -> Outcome<()> {
 }
 
 /// A person's word on an operation; `wanted` is how it then should end.
-async fn choose(s: &Session, id: &str, verb: &str, wanted: &[OperationStatus]) -> Outcome<()> {
-    let ask = Ask::post(format!("{}/{verb}", path(id)), &nothing());
-    let Some(operation) = s.unchecked::<Operation>(ask, &format!("{verb} operation {id}")).await? else { return Ok(()) };
+async fn choose(s: &Session, route: fn(&str) -> Request<Operation>, id: &str, verb: &str, wanted: &[OperationStatus]) -> Outcome<()> {
+    let Some(operation) = s.unchecked(route(id), &format!("{verb} operation {id}")).await? else { return Ok(()) };
     s.remember(&operation.id);
     if s.common.no_wait {
         s.show(&operation)?;

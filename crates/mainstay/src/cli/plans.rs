@@ -6,12 +6,12 @@ use crate::{
     output::{Row, or_dash},
     session::Session,
 };
-use mainstay_api_types::SizePlan;
+use mainstay_api_types::{SizePlan, routes};
 use mainstay_model::amount::about;
 
 pub async fn run(s: &Session, verb: PlanVerb) -> Outcome {
     match verb {
-        PlanVerb::List => s.show(&s.list::<SizePlan>("/plans", &[]).await?)?,
+        PlanVerb::List => s.show(&s.list(routes::list_plans()).await?)?,
     }
     Ok(Exit::Done)
 }

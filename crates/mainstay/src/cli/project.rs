@@ -4,15 +4,14 @@ use crate::{
     args::nouns::ProjectVerb,
     exit::{Exit, Outcome},
     output::{Row, Show, card, local, note, yes_no},
-    session::{Ask, Session},
+    session::Session,
 };
-use mainstay_api_types::{CreateProject, Project};
-use mainstay_client::segment;
+use mainstay_api_types::{CreateProject, Project, routes};
 
 pub async fn run(s: &Session, verb: ProjectVerb) -> Outcome {
     match verb {
-        ProjectVerb::List => s.show(&s.list::<Project>("/projects", &[]).await?)?,
-        ProjectVerb::Show { name } => s.show(&s.get::<Project>(path(&name)).await?)?,
+        ProjectVerb::List => s.show(&s.list(routes::list_projects()).await?)?,
+        ProjectVerb::Show { name } => s.show(&s.get(routes::show_project(&name)).await?)?,
         ProjectVerb::Create { name } => create(s, name).await?,
         ProjectVerb::RecoveryKey(a) => return super::recovery_key::run(s, a).await,
     }
@@ -21,7 +20,7 @@ pub async fn run(s: &Session, verb: ProjectVerb) -> Outcome {
 
 async fn create(s: &Session, name: String) -> Outcome<()> {
     let would = format!("create project {name}");
-    if let Some(project) = s.at_once::<Project>(Ask::post("/projects", &CreateProject { name }), &would).await? {
+    if let Some(project) = s.at_once(routes::create_project(&CreateProject { name }), &would).await? {
         s.show(&project)?;
         note(format!(
             "next, save a recovery key and keep it on another machine: mainstay project recovery-key {} --file FILE",
@@ -29,10 +28,6 @@ async fn create(s: &Session, name: String) -> Outcome<()> {
         ));
     }
     Ok(())
-}
-
-fn path(name: &str) -> String {
-    format!("/projects/{}", segment(name))
 }
 
 impl Row for Project {

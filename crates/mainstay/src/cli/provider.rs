@@ -5,38 +5,37 @@ use crate::{
     exit::{Exit, Failure, Outcome},
     input,
     output::{Row, Show, bytes, card, grid, note, or_dash, word, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
 use mainstay_api_types::{
     AddProvider, ChangeProvider, Confirm, Machine, MachineOrder, MachinePlan, Price, Provider, ProviderCheck, ProviderRegion,
-    RemoveProvider,
+    RemoveProvider, routes,
 };
-use mainstay_client::segment;
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Add { name, kind, endpoint, settings } => add(s, name, kind, endpoint, settings).await?,
-        Verb::List => s.show(&s.list::<Provider>("/providers", &[]).await?)?,
+        Verb::List => s.show(&s.list(routes::list_providers()).await?)?,
         Verb::Set { one, settings } => {
-            let ask = Ask::patch(path(&one.provider), &read(settings)?);
-            s.at_once::<Provider>(ask, &format!("change provider {}", one.provider)).await?.map_or(Ok(()), |changed| s.show(&changed))?;
+            let ask = routes::change_provider(&one.provider, &read(settings)?);
+            s.at_once(ask, &format!("change provider {}", one.provider)).await?.map_or(Ok(()), |changed| s.show(&changed))?;
         }
         Verb::Check(one) => {
-            let check: ProviderCheck = s.send(&Ask::post(format!("{}/check", path(&one.provider)), &nothing()), false).await?;
+            let check = s.send(&routes::check_provider(&one.provider)).await?;
             s.show(&check)?;
             return if check.ok { Ok(Exit::Done) } else { Err(Failure::new(Exit::Failed, "not all calls succeeded")) };
         }
-        Verb::Regions(which) => s.show(&s.list::<ProviderRegion>(format!("{}/regions", path(&meant(s, which).await?)), &[]).await?)?,
+        Verb::Regions(which) => s.show(&s.list(routes::list_provider_regions(&meant(s, which).await?)).await?)?,
         Verb::Plans { which, region } => s.show(&plans(s, &meant(s, which).await?, &region).await?)?,
         Verb::Machines { provider } => {
-            s.show(&s.list::<Machine>("/machines", &input::pairs(&[("provider", provider)])).await?)?;
+            s.show(&s.list(routes::list_machines().with_query(&input::pairs(&[("provider", provider)]))).await?)?;
         }
         Verb::DestroyMachine { machine } => destroy(s, &machine).await?,
         Verb::Remove { one, keep_machines } => {
             let Provider { name, .. } = find(s, &one.provider).await?;
-            let ask = Ask::delete(path(&name), &RemoveProvider { confirm: Some(name.clone()), keep_machines });
+            let ask = routes::remove_provider(&name, &RemoveProvider { confirm: Some(name.clone()), keep_machines });
             s.confirm(&ask, &name).await?;
-            if s.at_once::<()>(ask, &format!("remove provider {name}")).await?.is_some() {
+            if s.at_once(ask, &format!("remove provider {name}")).await?.is_some() {
                 note(format!("provider {name} removed; Mainstay's firewall costs nothing, and stays until you delete it there"));
             }
         }
@@ -44,13 +43,8 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
     Ok(Exit::Done)
 }
 
-fn path(provider: &str) -> String {
-    format!("/providers/{}", segment(provider))
-}
-
 async fn find(s: &Session, id_or_name: &str) -> Outcome<Provider> {
-    let found =
-        s.list::<Provider>("/providers", &[]).await?.into_iter().find(|p| p.id == id_or_name || p.name.eq_ignore_ascii_case(id_or_name));
+    let found = s.list(routes::list_providers()).await?.into_iter().find(|p| p.id == id_or_name || p.name.eq_ignore_ascii_case(id_or_name));
     Ok(found.ok_or_else(|| mainstay_model::Error::not_found("provider", id_or_name).with_hint("see `mainstay provider list`"))?)
 }
 
@@ -58,7 +52,7 @@ async fn meant(s: &Session, which: Which) -> Outcome<String> {
     if let Some(named) = which.provider {
         return Ok(named);
     }
-    match &s.list::<Provider>("/providers", &[]).await?.into_iter().map(|provider| provider.name).collect::<Vec<_>>()[..] {
+    match &s.list(routes::list_providers()).await?.into_iter().map(|provider| provider.name).collect::<Vec<_>>()[..] {
         [] => Err(Failure::usage(Provider::NONE)),
         [only] => Ok(only.clone()),
         several => Err(Failure::usage(format!("name one of the providers {}", several.join(", ")))),
@@ -88,20 +82,20 @@ async fn add(s: &Session, name: String, kind: String, endpoint: Option<String>, 
     }
     let (would, ssh_public_keys) = (format!("add provider {name}"), ssh_public_keys.unwrap_or_default());
     let body = AddProvider { name, kind, token, access_key, secret_key, endpoint, image, ssh_public_keys, max_machines };
-    let Some(provider) = s.at_once::<Provider>(Ask::post("/providers", &body), &would).await? else { return Ok(()) };
+    let Some(provider) = s.at_once(routes::add_provider(&body), &would).await? else { return Ok(()) };
     s.show(&provider)?;
     note(format!("next: mainstay provider check {0}, and mainstay provider regions {0}", provider.name));
     Ok(())
 }
 
 async fn plans(s: &Session, provider: &str, region: &str) -> Outcome<Vec<MachinePlan>> {
-    s.list(format!("{}/plans", path(provider)), &[("region", region)]).await
+    s.list(routes::list_machine_plans(provider).with_query(&[("region", region)])).await
 }
 
 async fn destroy(s: &Session, machine: &str) -> Outcome<()> {
-    let all = s.list::<Machine>("/machines", &[]).await?;
+    let all = s.list(routes::list_machines()).await?;
     let name = all.into_iter().find(|found| found.id == machine).map_or(machine.to_lowercase(), |found| found.name);
-    let ask = Ask::delete(format!("/machines/{}", segment(machine)), &Confirm { confirm: Some(name.clone()) });
+    let ask = routes::destroy_machine(machine, &Confirm { confirm: Some(name.clone()) });
     s.confirm(&ask, &name).await?;
     if s.perform(ask).await?.is_some() {
         note(format!("machine {name} destroyed"));

@@ -10,9 +10,13 @@ use crate::{
         recover::{self, Rebuilt, Server},
         up,
     },
-    session::{Ask, Begun, Session, choose},
+    session::{Begun, Session, choose},
 };
-use mainstay_api_types::{AddStorage, Found, LookForBackups, LookForDeletions, Operation, Plan, StorageDeletions, WhatIsThere};
+use mainstay_api_types::{
+    AddStorage, Found, LookForBackups, LookForDeletions, Operation, Plan,
+    output::{RestoredToNew, SkippedBackup},
+    routes,
+};
 use mainstay_control::{
     plan::deletions::{self, Incident},
     requests::storages::{self, deleted},
@@ -67,7 +71,7 @@ impl Looking<'_> {
     async fn incidents(&self, from: Source) -> Outcome<Vec<Incident>> {
         let Some(s) = self.server else { return Ok(recover::incidents(&spec(from, None)?).await?) };
         let (storage, place) = from.parts();
-        let found: StorageDeletions = s.send(&Ask::post("/recoveries/deletions", &LookForDeletions { storage, place }), false).await?;
+        let found = s.send(&routes::look_for_deletions(&LookForDeletions { storage, place })).await?;
         Ok(found.items.into_iter().map(|item| Incident { as_of: item.as_of, detail: item.detail }).collect())
     }
 
@@ -94,7 +98,7 @@ impl Looking<'_> {
         };
         let (storage, place) = from.parts();
         let body = LookForBackups { storage, place, key: self.key.reveal().to_string(), as_of: self.as_of.map(|time| time.to_string()) };
-        Ok(s.send::<WhatIsThere>(&Ask::post("/recoveries/look", &body), false).await?.items)
+        Ok(s.send(&routes::look_for_backups(&body)).await?.items)
     }
 
     /// Of several, those that can be looked into; with none of them the last one's trouble.
@@ -247,11 +251,11 @@ async fn at_server(s: &Session, from: Source, wanted: &Wanted, key: &Secret) -> 
         use_installed: s.common.no_install,
     };
     let Some(operation) = begin(s, body).await? else { return Ok(Exit::Done) };
-    for over in operation.output["passed_over"].as_array().into_iter().flatten() {
-        let (id, why) = (over["backup"].as_str().unwrap_or_default(), over["doubt"].as_str().unwrap_or_default());
-        note(format!("the newer backup {id} is damaged and was skipped: {why}"));
+    let done: RestoredToNew = operation.result()?;
+    for SkippedBackup { backup, doubt } in &done.passed_over {
+        note(format!("the newer backup {backup} is damaged and was skipped: {doubt}"));
     }
-    let back = cluster::get(s, cluster::id_in(&operation, "cluster", cluster)).await?;
+    let back = cluster::get(s, done.cluster.as_str()).await?;
     s.show(&back)?;
     if wanted.as_of.is_some() {
         note(READ_ONLY);
@@ -264,11 +268,11 @@ async fn at_server(s: &Session, from: Source, wanted: &Wanted, key: &Secret) -> 
 async fn begin(s: &Session, mut body: mainstay_api_types::Recover) -> Outcome<Option<Operation>> {
     let mut installed = None;
     loop {
-        let ask = Ask::post("/recoveries", &body);
+        let ask = routes::recover_cluster(&body);
         if s.is_dry_run() {
             return s.perform(ask).await;
         }
-        match s.answer::<Operation>(&ask, false).await {
+        match s.try_send(&ask).await {
             Err(e) if e.code == ErrorCode::ChooseBackup && body.backup.is_none() => body.backup = Some(choose(e).await?),
             Err(e) if e.install.is_some() && installed != e.install => {
                 installed.clone_from(&e.install);

@@ -4,10 +4,9 @@ use crate::{
     args::nouns::RecoveryKey as Wanted,
     exit::{Exit, Failure, Outcome},
     output::{Show, card, clean, grid, local, note, or_dash, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{AddRecoveryKey, Operation, RecoveryKey, RecoveryKeyMade, RecoveryKeys, RecoveryKit};
-use mainstay_client::segment;
+use mainstay_api_types::{AddRecoveryKey, RecoveryKeyMade, RecoveryKeys, request::Request, routes};
 use mainstay_model::Error;
 use serde::Serialize;
 use std::{
@@ -22,32 +21,31 @@ struct KeyWritten {
 }
 
 pub async fn run(s: &Session, a: Wanted) -> Outcome {
-    let path = format!("/projects/{}", segment(&a.name));
     if a.list {
-        s.show(&s.get::<RecoveryKeys>(format!("{path}/recovery-keys")).await?)?;
+        s.show(&s.get(routes::list_recovery_keys(&a.name)).await?)?;
         return Ok(Exit::Done);
     }
     if let Some(name) = &a.remove {
-        let ask = Ask::delete(format!("{path}/recovery-keys/{}", segment(name)), &nothing());
-        let Some(done) = s.at_once::<Operation>(ask, &format!("remove recovery key {name} of project {}", a.name)).await? else {
+        let ask = routes::remove_recovery_key(&a.name, name);
+        let Some(done) = s.at_once(ask, &format!("remove recovery key {name} of project {}", a.name)).await? else {
             return Ok(Exit::Done);
         };
         if s.finish(done).await?.is_some() {
-            s.show(&s.get::<RecoveryKeys>(format!("{path}/recovery-keys")).await?)?;
+            s.show(&s.get(routes::list_recovery_keys(&a.name)).await?)?;
         }
         return Ok(Exit::Done);
     }
     let file = a.file.clone().ok_or_else(|| Failure::usage("--file is missing: it names the file to write the key to"))?;
     refuse_existing(&file)?;
     match (&a.add, a.rotate) {
-        (None, false) if a.with_storages => kit(s, &path, &a.name, file).await,
-        (None, false) => export(s, &path, &a.name, file).await,
+        (None, false) if a.with_storages => kit(s, &a.name, file).await,
+        (None, false) => export(s, &a.name, file).await,
         (Some(name), _) => {
-            let ask = Ask::post(format!("{path}/recovery-keys"), &AddRecoveryKey { name: name.clone() });
+            let ask = routes::add_recovery_key(&a.name, &AddRecoveryKey { name: name.clone() });
             make(s, ask, &format!("add recovery key {name} to project {}", a.name), file).await
         }
         (None, true) => {
-            let ask = Ask::post(format!("{path}/recovery-keys/rotate"), &nothing());
+            let ask = routes::rotate_recovery_key(&a.name);
             make(s, ask, &format!("replace the first recovery key of project {}", a.name), file).await
         }
     }
@@ -61,18 +59,18 @@ fn refuse_existing(file: &Path) -> Outcome<()> {
     Ok(())
 }
 
-async fn export(s: &Session, path: &str, name: &str, file: PathBuf) -> Outcome {
-    let ask = Ask::post(format!("{path}/recovery-key"), &nothing());
+async fn export(s: &Session, name: &str, file: PathBuf) -> Outcome {
+    let ask = routes::export_recovery_key(name);
     let would = format!("write the recovery key of project {name} to {}", file.display());
-    let Some(key) = s.unchecked::<RecoveryKey>(ask, &would).await? else { return Ok(Exit::Done) };
+    let Some(key) = s.unchecked(ask, &would).await? else { return Ok(Exit::Done) };
     write_key(&file, &key.key)?;
     written(s, KeyWritten { project: key.project, file })
 }
 
-async fn kit(s: &Session, path: &str, name: &str, file: PathBuf) -> Outcome {
-    let ask = Ask::post(format!("{path}/recovery-kit"), &nothing());
+async fn kit(s: &Session, name: &str, file: PathBuf) -> Outcome {
+    let ask = routes::export_recovery_kit(name);
     let would = format!("write a recovery kit of project {name}, with the credentials of its storages, to {}", file.display());
-    let Some(kit) = s.unchecked::<RecoveryKit>(ask, &would).await? else { return Ok(Exit::Done) };
+    let Some(kit) = s.unchecked(ask, &would).await? else { return Ok(Exit::Done) };
     write_key(&file, &serde_json::to_string_pretty(&kit).map_err(Error::internal)?)?;
     for key in kit.borg.iter().filter(|k| k.key_export.is_none()) {
         let why = key.error.as_deref().unwrap_or("unknown reason");
@@ -88,10 +86,10 @@ async fn kit(s: &Session, path: &str, name: &str, file: PathBuf) -> Outcome {
 }
 
 /// Written before it is waited for: it is shown this once.
-async fn make(s: &Session, ask: Ask, would: &str, file: PathBuf) -> Outcome {
-    let Some(made) = s.at_once::<RecoveryKeyMade>(ask, would).await? else { return Ok(Exit::Done) };
+async fn make(s: &Session, ask: Request<RecoveryKeyMade>, would: &str, file: PathBuf) -> Outcome {
+    let Some(made) = s.at_once(ask, would).await? else { return Ok(Exit::Done) };
     write_key(&file, &made.key)?;
-    let operation: Operation = s.get(format!("/operations/{}", segment(&made.operation))).await?;
+    let operation = s.get(routes::show_operation(&made.operation)).await?;
     match s.finish(operation).await? {
         Some(_) => written(s, KeyWritten { project: made.project, file }),
         None => Ok(Exit::Done),

@@ -5,9 +5,9 @@ use crate::{
     args::resize::{Resize, When},
     exit::{Exit, Failure, Outcome},
     output::note,
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{NodeSize, PlanMaintenance, SizePlan};
+use mainstay_api_types::{NodeSize, PlanMaintenance, SizePlan, routes};
 
 pub async fn resize(s: &Session, a: Resize) -> Outcome {
     match (a.size.given(), a.when.cancel) {
@@ -19,28 +19,27 @@ pub async fn resize(s: &Session, a: Resize) -> Outcome {
 
 /// Without a size it is a restart.
 pub async fn run(s: &Session, name: &str, size: Option<NodeSize>, when: When) -> Outcome {
-    let path = cluster::path(name);
     let is_done = match (when.window, size) {
         _ if when.cancel => {
-            let ask = Ask::delete(format!("{path}/maintenance"), &nothing());
-            s.at_once::<serde_json::Value>(ask, &format!("cancel the planned restart or resize of {name}")).await?.is_some()
+            let ask = routes::cancel_maintenance(name);
+            s.at_once(ask, &format!("cancel the planned restart or resize of {name}")).await?.is_some()
         }
         (Some(window), size) => {
-            let ask = Ask::put(format!("{path}/maintenance"), &PlanMaintenance { window, time_zone: when.time_zone, size });
+            let ask = routes::plan_maintenance(name, &PlanMaintenance { window, time_zone: when.time_zone, size });
             s.warn(&ask).await?;
             match s.is_dry_run() {
-                true => s.perform(ask).await?.is_some(),
-                false => s.send::<serde_json::Value>(&ask, false).await.map(|_| true)?,
+                true => s.show(&s.plan(&ask).await?).map(|()| false)?,
+                false => s.send(&ask).await.map(|_| true)?,
             }
         }
         (None, Some(size)) => {
-            let ask = Ask::post(format!("{path}/resize"), &size);
+            let ask = routes::resize_cluster(name, &size);
             s.warn(&ask).await?;
-            let done = s.perform(ask).await?;
-            done.iter().filter(|done| done.output["restarted"] == false).for_each(|_| note("no node had to restart"));
+            let done = s.result(ask).await?;
+            done.iter().filter(|done| !done.restarted).for_each(|_| note("no node had to restart"));
             done.is_some()
         }
-        (None, None) => s.perform(Ask::post(format!("{path}/restart"), &nothing())).await?.is_some(),
+        (None, None) => s.perform(routes::restart_cluster(name)).await?.is_some(),
     };
     if is_done {
         s.show(&cluster::get(s, name).await?)?;

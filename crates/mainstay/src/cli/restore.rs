@@ -1,15 +1,14 @@
 //! `mainstay restore …`
 
-use super::{cluster::id_in, extract, node::tell_emptied};
+use super::extract;
 use crate::{
     args::restore::{Verb, Wanted},
     exit::{Exit, Outcome},
     input,
     output::{Row, Show, bytes, card, clean, in_local_time, local, note, or_dash, seconds, word},
-    session::{Ask, Session},
+    session::Session,
 };
-use mainstay_api_types::{Confirm, Operation, Restore, RestorePlan, RestoreRequest};
-use mainstay_client::segment;
+use mainstay_api_types::{Confirm, Restore, RestorePlan, RestoreRequest, routes};
 
 pub async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
@@ -20,7 +19,7 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::List { of } => {
             let cluster = of.name();
             let query: Vec<(&str, &str)> = cluster.iter().map(|c| ("cluster", c.as_str())).collect();
-            s.show(&s.list::<Restore>("/restores", &query).await?)?;
+            s.show(&s.list(routes::list_restores().with_query(&query)).await?)?;
         }
         Verb::Show(a) => s.show(&get(s, &a.restore).await?)?,
         Verb::Undo(a) => undo(s, &a.restore).await?,
@@ -28,12 +27,8 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
     Ok(Exit::Done)
 }
 
-fn path(id: &str) -> String {
-    format!("/restores/{}", segment(id))
-}
-
 async fn get(s: &Session, id: &str) -> Outcome<Restore> {
-    s.get(path(id)).await
+    s.get(routes::show_restore(id)).await
 }
 
 fn request(s: &Session, a: Wanted) -> Outcome<RestoreRequest> {
@@ -54,7 +49,7 @@ fn request(s: &Session, a: Wanted) -> Outcome<RestoreRequest> {
 }
 
 async fn plan(s: &Session, request: &RestoreRequest) -> Outcome<RestorePlan> {
-    s.send(&Ask::post("/restores/plan", request), false).await
+    s.send(&routes::plan_restore(request)).await
 }
 
 /// The plan that was looked at is the one that runs: its hash goes back with the request.
@@ -68,11 +63,16 @@ async fn restore(s: &Session, mut request: RestoreRequest) -> Outcome<()> {
         s.confirm_shown(&plan.target).await?;
         request.confirm = Some(plan.target.clone());
     }
-    let Some(o) = s.perform(Ask::post("/restores", &request).if_match(&plan.hash)).await? else { return Ok(()) };
-    show_restore(s, &o, "").await?;
+    let Some(done) = s.result(routes::run_restore(&request).with_if_match(&plan.hash)).await? else { return Ok(()) };
+    s.show(&get(s, done.restore.as_str()).await?)?;
+    if let Some(away) = done.away_seconds {
+        note(format!("the cluster was unavailable for {}", seconds(away)));
+    }
+    done.emptied.iter().for_each(note);
+    tell_notes(&done.notes);
     match request.to {
         Some(_) => {
-            let undo = format!("mainstay restore undo {}", id_in(&o, "restore", "RESTORE"));
+            let undo = format!("mainstay restore undo {}", done.restore);
             note(format!("the replaced data is kept for 3 days; to return to it: {undo}"));
         }
         None => note(format!("next: mainstay cluster credentials {}", plan.target)),
@@ -80,29 +80,19 @@ async fn restore(s: &Session, mut request: RestoreRequest) -> Outcome<()> {
     Ok(())
 }
 
-async fn show_restore(s: &Session, o: &Operation, id: &str) -> Outcome<()> {
-    s.show(&get(s, id_in(o, "restore", id)).await?)?;
-    if let Some(away) = o.output.get("away_seconds").and_then(|v| v.as_f64()) {
-        note(format!("the cluster was unavailable for {}", seconds(away)));
-    }
-    tell_emptied(o);
-    tell_notes(o);
-    Ok(())
-}
-
 /// What a restore has left out, or found.
-pub(super) fn tell_notes(o: &Operation) {
-    for text in o.output["notes"].as_array().into_iter().flatten().filter_map(|text| text.as_str()) {
+pub(super) fn tell_notes(notes: &[String]) {
+    for text in notes {
         note(format!("note: {}", clean(&in_local_time(text))));
     }
 }
 
 async fn undo(s: &Session, id: &str) -> Outcome<()> {
     let restore = get(s, id).await?;
-    let ask = Ask::post(format!("{}/undo", path(id)), &Confirm { confirm: Some(restore.target_cluster.clone()) });
+    let ask = routes::undo_restore(id, &Confirm { confirm: Some(restore.target_cluster.clone()) });
     s.confirm(&ask, &restore.target_cluster).await?;
-    match s.perform(ask).await? {
-        Some(o) => show_restore(s, &o, id).await,
+    match s.result(ask).await? {
+        Some(done) => s.show(&get(s, done.restore.as_str()).await?),
         None => Ok(()),
     }
 }

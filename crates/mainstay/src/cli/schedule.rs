@@ -1,14 +1,12 @@
 //! `mainstay schedule …`
 
-use super::cluster;
 use crate::{
     args::schedule::{One, Rule, Set, Verb},
     exit::{Exit, Outcome},
     output::{Row, Show, card, grid, in_zone, local, note, or_dash, word, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{Schedule, SchedulePreview, ScheduleRun, SetSchedule};
-use mainstay_client::{With, segment};
+use mainstay_api_types::{List, Schedule, SchedulePreview, ScheduleRun, SetSchedule, request::Request, routes};
 use mainstay_model::{
     Error, ScheduleId,
     retention::Retention,
@@ -28,22 +26,22 @@ pub async fn run(s: &Session, verb: Verb) -> Outcome {
         }
         Verb::List { of: cluster, group } => {
             let cluster = cluster.name();
-            let path = if cluster.is_none() && group.is_none() { "/schedules".into() } else { of(&cluster, &group) };
-            s.show(&s.list::<Schedule>(path, &[]).await?)?;
+            let request = if cluster.is_none() && group.is_none() { routes::list_schedules() } else { list_request(&cluster, &group) };
+            s.show(&s.list(request).await?)?;
         }
-        Verb::Pause(a) => switch(s, &a, "pause").await?,
-        Verb::Resume(a) => switch(s, &a, "resume").await?,
+        Verb::Pause(a) => switch(s, routes::pause_schedule, &a, "pause").await?,
+        Verb::Resume(a) => switch(s, routes::resume_schedule, &a, "resume").await?,
         Verb::Preview { set, count } => preview(s, set, count).await?,
         Verb::Remove(a) => remove(s, &a).await?,
     }
     Ok(Exit::Done)
 }
 
-/// Where the schedules of a cluster or a group are. The arguments are one of the two.
-fn of(cluster: &Option<String>, group: &Option<String>) -> String {
+/// The arguments name either a cluster or a group.
+fn list_request(cluster: &Option<String>, group: &Option<String>) -> Request<List<Schedule>> {
     match group {
-        Some(group) => format!("/groups/{}/schedules", segment(group)),
-        None => format!("{}/schedules", cluster::path(cluster.as_deref().unwrap_or_default())),
+        Some(group) => routes::list_group_schedules(group),
+        None => routes::list_cluster_schedules(cluster.as_deref().unwrap_or_default()),
     }
 }
 
@@ -55,16 +53,12 @@ fn owner(s: &Schedule) -> String {
     }
 }
 
-fn path(id: &str) -> String {
-    format!("/schedules/{}", segment(id))
-}
-
 /// By its own id, or by what it backs up and its name.
 async fn find(s: &Session, a: &One) -> Outcome<Schedule> {
     if let Some(id) = a.cluster.as_deref().filter(|id| ScheduleId::parse(id).is_some()) {
-        return s.get(path(id)).await;
+        return s.get(routes::show_schedule(id)).await;
     }
-    let all = s.list::<Schedule>(of(&a.cluster, &a.group), &[]).await?;
+    let all = s.list(list_request(&a.cluster, &a.group)).await?;
     Ok(choose(all, a.name.as_deref())?)
 }
 
@@ -73,7 +67,7 @@ async fn name_others(s: &Session, a: &One, chosen: &Schedule) -> Outcome<()> {
     if a.name.is_some() || a.cluster.as_deref().is_some_and(|id| ScheduleId::parse(id).is_some()) {
         return Ok(());
     }
-    let all = s.list::<Schedule>(of(&a.cluster, &a.group), &[]).await?;
+    let all = s.list(list_request(&a.cluster, &a.group)).await?;
     let others: Vec<String> = all.into_iter().filter(|other| other.id != chosen.id).map(|other| other.name).collect();
     if !others.is_empty() {
         note(format!("{} has other schedules too, which --name selects: {}", owner(chosen), others.join(", ")));
@@ -103,7 +97,7 @@ async fn body(s: &Session, a: &Set) -> Outcome<SetSchedule> {
         (body.retention_days, body.keep_last) = (k.retention_days.and_then(|r| r.0), k.keep_last.and_then(|r| r.0));
         return Ok(body);
     }
-    let there = s.list::<Schedule>(of(&a.cluster, &a.group), &[]).await?;
+    let there = s.list(list_request(&a.cluster, &a.group)).await?;
     let name = a.name.as_deref().unwrap_or(DEFAULT);
     let mut r = there.into_iter().find(|x| x.name == name).map_or_else(|| Retention::days(7), |x| x.retention);
     r.days = k.retention_days.map_or(r.days, |rule| rule.0);
@@ -130,24 +124,30 @@ async fn set(s: &Session, a: Set) -> Outcome<()> {
     if s.common.dry_run {
         return preview(s, a, 5).await;
     }
-    let made: Schedule = s.send(&Ask::post(of(&a.cluster, &a.group), &body(s, &a).await?), false).await?;
+    let body = body(s, &a).await?;
+    let ask = match &a.group {
+        Some(group) => routes::set_group_schedule(group, &body),
+        None => routes::set_schedule(a.cluster.as_deref().unwrap_or_default(), &body),
+    };
+    let made = s.send(&ask).await?;
     s.show(&made)?;
     note(format!("next: mainstay schedule show {}", made.id));
     Ok(())
 }
 
 async fn preview(s: &Session, a: Set, count: u32) -> Outcome<()> {
-    let with = With::query(&[("count", &count.to_string())]);
-    let answer = s.client.post(&format!("{}/preview", of(&a.cluster, &a.group)), &body(s, &a).await?, &with).await;
-    let preview: SchedulePreview = s.heard(answer)?;
-    s.show(&preview)
+    let body = body(s, &a).await?;
+    let ask = match &a.group {
+        Some(group) => routes::preview_group_schedule(group, &body),
+        None => routes::preview_schedule(a.cluster.as_deref().unwrap_or_default(), &body),
+    };
+    s.show(&s.get(ask.with_query(&[("count", &count.to_string())])).await?)
 }
 
-async fn switch(s: &Session, a: &One, verb: &str) -> Outcome<()> {
+async fn switch(s: &Session, route: fn(&str) -> Request<Schedule>, a: &One, verb: &str) -> Outcome<()> {
     let schedule = find(s, a).await?;
-    let ask = Ask::post(format!("{}/{verb}", path(&schedule.id)), &nothing());
     let would = format!("{verb} schedule {} of {}", schedule.name, owner(&schedule));
-    if let Some(now) = s.at_once::<Schedule>(ask, &would).await? {
+    if let Some(now) = s.at_once(route(&schedule.id), &would).await? {
         s.show(&now)?;
         name_others(s, a, &now).await?;
     }
@@ -157,7 +157,7 @@ async fn switch(s: &Session, a: &One, verb: &str) -> Outcome<()> {
 async fn remove(s: &Session, a: &One) -> Outcome<()> {
     let schedule = find(s, a).await?;
     let would = format!("remove schedule {} of {}", schedule.name, owner(&schedule));
-    if s.at_once::<serde_json::Value>(Ask::delete(path(&schedule.id), &nothing()), &would).await?.is_some() {
+    if s.at_once(routes::remove_schedule(&schedule.id), &would).await?.is_some() {
         s.show(&schedule)?;
         note(format!("schedule {} of {} removed; its backups are kept", schedule.name, owner(&schedule)));
     }

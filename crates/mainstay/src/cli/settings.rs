@@ -1,19 +1,18 @@
 //! `mainstay cluster settings`: what is set, what is in force, and what waits for a restart.
 
-use super::{cluster, engine};
+use super::engine;
 use crate::{
     args::cluster::Settings as Wanted,
     exit::{Exit, Failure, Outcome},
     output::{Show, grid, note},
-    session::{Ask, Session},
+    session::Session,
 };
-use mainstay_api_types::{PatchSettings, Settings};
+use mainstay_api_types::{PatchSettings, Settings, routes};
 use mainstay_model::engine::{Parameter, RecommendedSetting};
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 
 pub async fn run(s: &Session, a: Wanted) -> Outcome {
-    let path = format!("{}/settings", cluster::path(&a.name));
     let mut changes: BTreeMap<_, _> = a.set.into_iter().map(|(k, v)| (k, Some(v))).collect();
     for name in a.reset.concat() {
         if changes.insert(name.clone(), None).is_some() {
@@ -22,19 +21,19 @@ pub async fn run(s: &Session, a: Wanted) -> Outcome {
     }
     let applies = a.recommended && (s.common.yes || s.is_dry_run());
     if a.recommended && !applies {
-        return recommended(s, &path, &a.name, changes.is_empty()).await;
+        return recommended(s, &a.name, changes.is_empty()).await;
     }
     if changes.is_empty() && !applies {
-        s.show(&s.get::<Settings>(path).await?)?;
+        s.show(&s.get(routes::show_settings(&a.name)).await?)?;
         return Ok(Exit::Done);
     }
-    let before: Settings = s.get(&path).await?;
-    let ask = Ask::patch(&path, &PatchSettings { settings: changes.clone(), recommended: applies });
+    let before = s.get(routes::show_settings(&a.name)).await?;
+    let ask = routes::patch_settings(&a.name, &PatchSettings { settings: changes.clone(), recommended: applies });
     s.agree_if_planned(&ask, "primaries_without_room", &a.name).await?;
     if s.perform(ask).await?.is_none() {
         return Ok(Exit::Done);
     }
-    let now: Settings = s.get(&path).await?;
+    let now = s.get(routes::show_settings(&a.name)).await?;
     let asked = |p: &Parameter| changes.contains_key(&p.name) || before.settings.get(&p.name) != now.settings.get(&p.name);
     let names = now.parameters.iter().filter(|p| asked(p)).map(|p| p.name.clone()).collect();
     s.show(&Changed { now, names })?;
@@ -42,11 +41,11 @@ pub async fn run(s: &Session, a: Wanted) -> Outcome {
 }
 
 /// What suits the machine, and how to have it.
-async fn recommended(s: &Session, path: &str, name: &str, alone: bool) -> Outcome {
+async fn recommended(s: &Session, name: &str, alone: bool) -> Outcome {
     if !alone {
         return Err(Failure::usage("--recommended needs --yes if there are other changes"));
     }
-    let now: Settings = s.get(path).await?;
+    let now = s.get(routes::show_settings(name)).await?;
     let any = !now.recommended.is_empty();
     s.show(&Recommended(now))?;
     if any {

@@ -5,16 +5,16 @@ use crate::{
     args::shards::Shards,
     exit::{Exit, Outcome},
     output::{Row, bytes, grid, or_dash},
-    session::{Ask, Session},
+    session::Session,
 };
-use mainstay_api_types::{SetShards, Shard};
+use mainstay_api_types::{SetShards, Shard, routes};
 
 pub async fn run(s: &Session, a: Shards) -> Outcome {
     let mut cluster = cluster::get(s, &a.name).await?;
     if let Some(shards) = a.set {
         let converts = cluster.shards.is_empty();
         let body = SetShards { shards, confirm: converts.then(|| cluster.name.clone()) };
-        let ask = Ask::put(format!("{}/shards", cluster::path(&cluster.id)), &body);
+        let ask = routes::set_shards(&cluster.id, &body);
         if converts {
             s.confirm_warned(&ask, &cluster.name).await?;
         } else {

@@ -1,24 +1,21 @@
 //! `mainstay cluster copy` and `mainstay cluster refresh`
 
-use super::{
-    cluster::{self, id_in},
-    restore::tell_notes,
-};
+use super::{cluster, restore::tell_notes};
 use crate::{
     args::copy::{Copy, Refresh},
     exit::{Exit, Outcome},
     input,
     output::note,
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{Cluster, CopyCluster, PatchCluster};
+use mainstay_api_types::{CopyCluster, PatchCluster, routes};
 
 pub async fn copy(s: &Session, a: Copy) -> Outcome {
     let body =
         CopyCluster { name: a.new.clone(), script: input::optional(a.script)?, keep_databases: a.keep_databases, refresh: a.refresh };
-    let Some(done) = s.perform(Ask::post(format!("{}/copy", cluster::path(&a.name)), &body)).await? else { return Ok(Exit::Done) };
-    s.show(&cluster::get(s, id_in(&done, "cluster", &a.new)).await?)?;
-    tell_notes(&done);
+    let Some(done) = s.result(routes::copy_cluster(&a.name, &body)).await? else { return Ok(Exit::Done) };
+    s.show(&cluster::get(s, done.cluster.as_str()).await?)?;
+    tell_notes(&done.notes);
     note(format!("next: mainstay cluster credentials {}", a.new));
     Ok(Exit::Done)
 }
@@ -28,16 +25,16 @@ pub async fn refresh(s: &Session, a: Refresh) -> Outcome {
     if let Some(every) = a.every {
         let body = PatchCluster { refresh: Some(every), ..PatchCluster::default() };
         let would = format!("change when {} is refreshed", found.name);
-        if let Some(changed) = s.at_once::<Cluster>(Ask::patch(cluster::path(&found.id), &body), &would).await? {
+        if let Some(changed) = s.at_once(routes::patch_cluster(&found.id, &body), &would).await? {
             s.show(&changed)?;
         }
         return Ok(Exit::Done);
     }
-    let ask = Ask::post(format!("{}/refresh", cluster::path(&found.id)), &nothing());
+    let ask = routes::refresh_copy(&found.id);
     s.confirm(&ask, &found.name).await?;
-    if let Some(done) = s.perform(ask).await? {
+    if let Some(done) = s.result(ask).await? {
         s.show(&cluster::get(s, &found.id).await?)?;
-        tell_notes(&done);
+        tell_notes(&done.notes);
     }
     Ok(Exit::Done)
 }

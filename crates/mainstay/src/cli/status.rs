@@ -5,7 +5,7 @@ use crate::{
     output::{Row, Show, grid},
     session::Session,
 };
-use mainstay_api_types::{Alert, Cluster, Operation};
+use mainstay_api_types::{Alert, Cluster, Operation, routes};
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -17,10 +17,11 @@ struct Overview {
 }
 
 pub async fn run(s: &Session) -> Outcome {
-    let (clusters, alerts) = (s.list("/clusters", &[]).await?, s.list("/alerts", &[("state", "open")]).await?);
+    let (clusters, alerts) =
+        (s.list(routes::list_clusters()).await?, s.list(routes::list_alerts().with_query(&[("state", "open")])).await?);
     let mut operations = vec![];
     for status in ["stuck", "unwinding", "running", "queued"] {
-        operations.extend(s.list::<Operation>("/operations", &[("status", status)]).await?);
+        operations.extend(s.list(routes::list_operations().with_query(&[("status", status)])).await?);
     }
     s.show(&Overview { clusters, alerts, operations })?;
     Ok(Exit::Done)

@@ -5,10 +5,9 @@ use crate::{
     exit::{Exit, Failure, Outcome},
     input,
     output::{Row, Show, bytes, card, grid, local, note, or_dash, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{AddStorage, PatchStorage, Storage, StorageCheck, StorageRepair, StorageTraffic, UndeleteStorage};
-use mainstay_client::segment;
+use mainstay_api_types::{AddStorage, PatchStorage, Storage, StorageCheck, StorageTraffic, UndeleteStorage, output::StorageRepair, routes};
 use mainstay_model::{
     Secret, amount,
     backup::{Check, LastCheck},
@@ -19,8 +18,8 @@ use std::path::PathBuf;
 pub async fn run(s: &Session, verb: StorageVerb) -> Outcome {
     match verb {
         StorageVerb::Add(a) => add(s, body(a.name, a.place)?).await?,
-        StorageVerb::List => s.show(&s.list::<Storage>("/storages", &[]).await?)?,
-        StorageVerb::Show(a) => s.show(&s.get::<Storage>(path(&a.storage)).await?)?,
+        StorageVerb::List => s.show(&s.list(routes::list_storages()).await?)?,
+        StorageVerb::Show(a) => s.show(&s.get(routes::show_storage(&a.storage)).await?)?,
         StorageVerb::Check(a) => return check(s, &a.storage).await,
         StorageVerb::Set(a) => set(s, *a).await?,
         StorageVerb::Rekey(a) => rekey(s, &a.storage).await?,
@@ -29,10 +28,6 @@ pub async fn run(s: &Session, verb: StorageVerb) -> Outcome {
         StorageVerb::Remove(a) => remove(s, &a.storage).await?,
     }
     Ok(Exit::Done)
-}
-
-fn path(name: &str) -> String {
-    format!("/storages/{}", segment(name))
 }
 
 /// What the server is asked to add; files are read here, where the person is.
@@ -96,7 +91,7 @@ async fn set(s: &Session, a: SetStorage) -> Outcome<()> {
     }
     let logs_in_otherwise = [&body.access_key, &body.ca, &body.host_key].iter().any(|v| v.is_some());
     let logs_in_otherwise = logs_in_otherwise || body.secret_key.is_some() || body.ssh_key.is_some();
-    if let Some(storage) = s.at_once::<Storage>(Ask::patch(path(&a.storage), &body), &format!("change storage {}", a.storage)).await? {
+    if let Some(storage) = s.at_once(routes::set_storage(&a.storage, &body), &format!("change storage {}", a.storage)).await? {
         s.show(&storage)?;
         if logs_in_otherwise {
             let project = s.common.project.as_deref().unwrap_or("default");
@@ -145,7 +140,7 @@ fn looked(last: Option<&LastCheck>) -> String {
 
 async fn add(s: &Session, body: AddStorage) -> Outcome<()> {
     let would = format!("add storage {}", body.name);
-    if let Some(storage) = s.at_once::<Storage>(Ask::post("/storages", &body), &would).await? {
+    if let Some(storage) = s.at_once(routes::add_storage(&body), &would).await? {
         s.show(&storage)?;
         // A typing error, or a disk that is not mounted, looks just like this.
         let made = |r: &Check| r.name == "directory_created";
@@ -160,8 +155,8 @@ async fn add(s: &Session, body: AddStorage) -> Outcome<()> {
 }
 
 async fn check(s: &Session, name: &str) -> Outcome {
-    let ask = Ask::post(format!("{}/check", path(name)), &nothing());
-    let Some(report) = s.unchecked::<StorageCheck>(ask, &format!("check storage {name}")).await? else { return Ok(Exit::Done) };
+    let ask = routes::check_storage(name);
+    let Some(report) = s.unchecked(ask, &format!("check storage {name}")).await? else { return Ok(Exit::Done) };
     s.show(&report)?;
     match report.rows.iter().find(|r| r.failed()) {
         None if report.ok => Ok(Exit::Done),
@@ -173,9 +168,9 @@ async fn check(s: &Session, name: &str) -> Outcome {
 }
 
 async fn rekey(s: &Session, name: &str) -> Outcome<()> {
-    let before: Storage = s.get(path(name)).await?;
-    if s.perform(Ask::post(format!("{}/rekey", path(name)), &nothing())).await?.is_some() {
-        s.show(&s.get::<Storage>(path(before.name.as_str())).await?)?;
+    let before = s.get(routes::show_storage(name)).await?;
+    if s.perform(routes::rekey_storage(name)).await?.is_some() {
+        s.show(&s.get(routes::show_storage(before.name.as_str())).await?)?;
         note(format!("existing backups are in storage {}-edition-{} until they expire", before.name, before.edition));
         note(format!("next: mainstay backup create CLUSTER --storage {}", before.name));
     }
@@ -183,15 +178,15 @@ async fn rekey(s: &Session, name: &str) -> Outcome<()> {
 }
 
 async fn repair(s: &Session, name: &str) -> Outcome<()> {
-    let Some(done) = s.perform(Ask::post(format!("{}/repair", path(name)), &nothing())).await? else { return Ok(()) };
-    s.show(&serde_json::from_value::<StorageRepair>(done.output).map_err(|e| Failure::new(Exit::Failed, e.to_string()))?)
+    let Some(done) = s.result(routes::repair_storage(name)).await? else { return Ok(()) };
+    s.show(&done.summary)
 }
 
 async fn undelete(s: &Session, name: &str, as_of: Option<String>) -> Outcome {
-    let Some(done) = s.perform(Ask::post(format!("{}/undelete", path(name)), &UndeleteStorage { as_of })).await? else {
+    let Some(done) = s.result(routes::undelete_storage(name, &UndeleteStorage { as_of })).await? else {
         return Ok(Exit::Done);
     };
-    match done.output["objects"].as_u64().unwrap_or_default() {
+    match done.objects {
         0 => note("no object of that time was missing or changed; if backups are still missing, use an earlier time"),
         objects => note(format!("{} came back; next: mainstay backup verify BACKUP", text::count(objects as usize, "object"))),
     }
@@ -199,8 +194,8 @@ async fn undelete(s: &Session, name: &str, as_of: Option<String>) -> Outcome {
 }
 
 async fn remove(s: &Session, name: &str) -> Outcome<()> {
-    let storage: Storage = s.get(path(name)).await?;
-    let removed = s.at_once::<serde_json::Value>(Ask::delete(path(name), &nothing()), &format!("remove storage {name}")).await?;
+    let storage = s.get(routes::show_storage(name)).await?;
+    let removed = s.at_once(routes::remove_storage(name), &format!("remove storage {name}")).await?;
     if removed.is_some() {
         s.show(&storage)?;
         note(format!("storage {} removed; the files in {} were not deleted", storage.name, storage.location));
@@ -266,8 +261,8 @@ impl Show for StorageRepair {
         }
         let list = |all: &[String]| if all.is_empty() { "none".into() } else { all.join(", ") };
         let files = (!self.damaged_files.is_empty()).then(|| ("damaged files", list(&self.damaged_files)));
-        let repaired =
-            [("repaired backups", list(&self.repaired)), ("repaired parts of WAL archives", self.repaired_wal_parts.to_string())];
+        let backups: Vec<String> = self.repaired.iter().map(ToString::to_string).collect();
+        let repaired = [("repaired backups", list(&backups)), ("repaired parts of WAL archives", self.repaired_wal_parts.to_string())];
         let found = card(&files.into_iter().chain(repaired).collect::<Vec<_>>());
         format!("{found}\n\nAll backups and WAL archives in the storage are good now.")
     }

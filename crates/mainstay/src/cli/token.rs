@@ -4,16 +4,15 @@ use crate::{
     args::nouns::TokenVerb,
     exit::{Exit, Failure, Outcome},
     output::{Row, Show, card, local, note, or_dash, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{CreateToken, Token, TokenCreated};
-use mainstay_client::segment;
+use mainstay_api_types::{CreateToken, Token, TokenCreated, routes};
 use mainstay_model::role::Role;
 
 pub async fn run(s: &Session, verb: TokenVerb) -> Outcome {
     match verb {
         TokenVerb::Create { name, role, expires } => create(s, name, &role, expires).await?,
-        TokenVerb::List => s.show(&s.list::<Token>("/tokens", &[]).await?)?,
+        TokenVerb::List => s.show(&s.list(routes::list_tokens()).await?)?,
         TokenVerb::Revoke { id } => revoke(s, &id).await?,
     }
     Ok(Exit::Done)
@@ -23,7 +22,7 @@ async fn create(s: &Session, name: String, role: &str, expires: Option<i64>) -> 
     let role = Role::parse(role).ok_or_else(|| Failure::usage(format!("unknown role {role}")))?;
     let would = format!("create token {name} with the role {}", role.as_str());
     let body = CreateToken { name, role, project: s.common.project.clone(), expires };
-    if let Some(created) = s.at_once::<TokenCreated>(Ask::post("/tokens", &body), &would).await? {
+    if let Some(created) = s.at_once(routes::create_token(&body), &would).await? {
         s.show(&created)?;
         note("the token is shown only once; use it with MAINSTAY_TOKEN or --token");
     }
@@ -31,11 +30,11 @@ async fn create(s: &Session, name: String, role: &str, expires: Option<i64>) -> 
 }
 
 async fn revoke(s: &Session, id: &str) -> Outcome<()> {
-    let ask = Ask::delete(format!("/tokens/{}", segment(id)), &nothing());
-    if s.at_once::<serde_json::Value>(ask, &format!("revoke token {id}")).await?.is_none() {
+    let ask = routes::revoke_token(id);
+    if s.at_once(ask, &format!("revoke token {id}")).await?.is_none() {
         return Ok(());
     }
-    if let Some(token) = s.list::<Token>("/tokens", &[]).await?.into_iter().find(|t| t.id == id) {
+    if let Some(token) = s.list(routes::list_tokens()).await?.into_iter().find(|t| t.id == id) {
         s.show(&token)?;
     }
     note(format!("token {id} revoked"));

@@ -5,29 +5,35 @@ use crate::{
     args::upgrade::Upgrade as UpgradeArgs,
     exit::{Exit, Outcome},
     output::{clean, in_local_time, note, seconds},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{Confirm, Operation, UpgradeCluster};
+use mainstay_api_types::{
+    Confirm, UpgradeCluster,
+    output::{MajorUpgrade, UpgradeRehearsal},
+    routes,
+};
 
 pub async fn run(s: &Session, a: UpgradeArgs) -> Outcome {
     let found = cluster::get(s, &a.name).await?;
-    let (path, confirm) = (cluster::path(&found.id), Some(found.name.clone()));
+    let confirm = Some(found.name.clone());
     if a.cancel {
-        let ask = Ask::delete(format!("{path}/upgrade"), &nothing());
-        s.at_once::<serde_json::Value>(ask, &format!("cancel the planned upgrade of {}", found.name)).await?;
+        let ask = routes::cancel_upgrade(&found.id);
+        s.at_once(ask, &format!("cancel the planned upgrade of {}", found.name)).await?;
         return Ok(Exit::Done);
     }
+    if a.undo {
+        let ask = routes::undo_upgrade(&found.id, &Confirm { confirm });
+        s.confirm(&ask, &found.name).await?;
+        let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
+        s.show(&cluster::get(s, &found.id).await?)?;
+        tell_warnings(&done.warnings);
+        return Ok(Exit::Done);
+    }
+    let UpgradeArgs { to, with, rehearse, window, time_zone, .. } = a.clone();
+    let ask =
+        routes::upgrade_cluster(&found.id, &UpgradeCluster { to: with.version(to), rehearse_only: rehearse, window, time_zone, confirm });
     // A minor version only restarts the nodes.
-    let interrupts = a.undo || (a.with.version(a.to.clone()).is_some() && !a.rehearse);
-    let ask = match a.undo {
-        true => Ask::post(format!("{path}/undo-upgrade"), &Confirm { confirm }),
-        false => {
-            let UpgradeArgs { to, with, rehearse, window, time_zone, .. } = a.clone();
-            let to = with.version(to);
-            Ask::post(format!("{path}/upgrade"), &UpgradeCluster { to, rehearse_only: rehearse, window, time_zone, confirm })
-        }
-    };
-    if interrupts {
+    if a.with.version(a.to.clone()).is_some() && !a.rehearse {
         s.confirm(&ask, &found.name).await?;
     }
     let Some(done) = s.perform(ask).await? else { return Ok(Exit::Done) };
@@ -35,7 +41,15 @@ pub async fn run(s: &Session, a: UpgradeArgs) -> Outcome {
         true => s.show(&done)?,
         false => s.show(&cluster::get(s, &found.id).await?)?,
     }
-    tell(&done);
+    // An upgrade that waits for its window starts with a rehearsal.
+    if let Some(pause) = done.result::<UpgradeRehearsal>()?.pause_seconds {
+        note(format!("the rehearsal succeeded; clients will wait for about {}", seconds(pause)));
+    }
+    let upgrade: MajorUpgrade = done.result()?;
+    if let Some(away) = upgrade.away_seconds {
+        note(format!("the cluster was unavailable for {}", seconds(away)));
+    }
+    tell_warnings(&upgrade.warnings);
     match (a.with.version(a.to.clone()), a.rehearse) {
         (Some(to), true) => note(format!("to upgrade: mainstay cluster upgrade {} --to {to}", found.name)),
         (Some(_), false) if a.window.is_some() || done.kind == "update_cluster" => {}
@@ -45,16 +59,8 @@ pub async fn run(s: &Session, a: UpgradeArgs) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// How long clients waited or will wait, and the warnings.
-fn tell(done: &Operation) {
-    let number = |name: &str| done.output.get(name).and_then(|v| v.as_f64());
-    if let Some(pause) = number("pause_seconds") {
-        note(format!("the rehearsal succeeded; clients will wait for about {}", seconds(pause)));
-    }
-    if let Some(away) = number("away_seconds") {
-        note(format!("the cluster was unavailable for {}", seconds(away)));
-    }
-    for warning in done.output.get("warnings").and_then(|v| v.as_array()).into_iter().flatten().filter_map(|w| w.as_str()) {
+fn tell_warnings(warnings: &[String]) {
+    for warning in warnings {
         note(format!("warning: {}", clean(&in_local_time(warning))));
     }
 }

@@ -4,16 +4,15 @@ use crate::{
     args::people::UserVerb,
     exit::{Exit, Outcome},
     output::{Row, Show, card, local, note, or_dash, yes_no},
-    session::{Ask, Session, nothing},
+    session::Session,
 };
-use mainstay_api_types::{Confirm, LinkMade, Me, PatchUser, ProjectRole, User};
-use mainstay_client::segment;
+use mainstay_api_types::{Confirm, LinkMade, Me, PatchUser, ProjectRole, User, request::Request, routes};
 
 pub async fn run(s: &Session, verb: UserVerb) -> Outcome {
     match verb {
-        UserVerb::List => s.show(&s.list::<User>("/users", &[]).await?)?,
-        UserVerb::Show(a) => s.show(&s.get::<User>(path(&a.user)).await?)?,
-        UserVerb::Me => s.show(&s.get::<Me>("/me").await?)?,
+        UserVerb::List => s.show(&s.list(routes::list_users()).await?)?,
+        UserVerb::Show(a) => s.show(&s.get(routes::show_user(&a.user)).await?)?,
+        UserVerb::Me => s.show(&s.get(routes::show_me()).await?)?,
         UserVerb::Administrator { user, switch } => {
             let on = switch == "on";
             let would = format!("{} {user}", if on { "grant administrator rights to" } else { "revoke the administrator rights of" });
@@ -30,42 +29,38 @@ pub async fn run(s: &Session, verb: UserVerb) -> Outcome {
         UserVerb::Remove(a) => remove(s, &a.user).await?,
         UserVerb::ResetPassword(a) => {
             let would = format!("create a link to set a new password for user {}", a.user);
-            link(s, Ask::post(format!("{}/password-link", path(&a.user)), &nothing()), &would).await?;
+            link(s, routes::create_password_link(&a.user), &would).await?;
         }
         UserVerb::FirstLink => {
-            link(s, Ask::post("/users/first-link", &nothing()), "create a new link for the first administrator").await?;
+            link(s, routes::create_first_link(), "create a new link for the first administrator").await?;
         }
     }
     Ok(Exit::Done)
 }
 
-fn path(user: &str) -> String {
-    format!("/users/{}", segment(user))
-}
-
 async fn patch(s: &Session, user: &str, body: PatchUser, would: &str) -> Outcome<()> {
-    if let Some(user) = s.at_once::<User>(Ask::patch(path(user), &body), would).await? {
+    if let Some(user) = s.at_once(routes::patch_user(user, &body), would).await? {
         s.show(&user)?;
     }
     Ok(())
 }
 
 async fn remove(s: &Session, user: &str) -> Outcome<()> {
-    let found: User = s.get(path(user)).await?;
+    let found = s.get(routes::show_user(user)).await?;
     let lost = format!("all sessions, memberships and tokens of user {} are deleted too", found.name);
     if !s.is_dry_run() {
         note(&lost);
     }
     s.confirm_shown(&found.name).await?;
-    let ask = Ask::delete(path(&found.id), &Confirm { confirm: Some(found.name.clone()) });
-    if s.at_once::<serde_json::Value>(ask, &format!("delete user {}; {lost}", found.name)).await?.is_some() {
+    let ask = routes::delete_user(&found.id, &Confirm { confirm: Some(found.name.clone()) });
+    if s.at_once(ask, &format!("delete user {}; {lost}", found.name)).await?.is_some() {
         note(format!("user {} deleted", found.name));
     }
     Ok(())
 }
 
-async fn link(s: &Session, ask: Ask, would: &str) -> Outcome<()> {
-    if let Some(made) = s.at_once::<LinkMade>(ask, would).await? {
+async fn link(s: &Session, ask: Request<LinkMade>, would: &str) -> Outcome<()> {
+    if let Some(made) = s.at_once(ask, would).await? {
         s.show(&made)?;
         note("the link is shown only once");
     }

@@ -8,15 +8,16 @@ use crate::{
     args::{Common, process::Demo},
     exit::{Exit, Failure, Outcome},
     output::{bytes, grid, note, seconds, write},
-    session::{Ask, Begun, Session},
+    session::{Begun, Session},
 };
 use data::{Data, Fingerprint};
 use mainstay_api_types::{
-    Backup, Cluster, CreateBackup, CreateCluster, Credentials, DeleteCluster, Engine, Operation, RestorePlan, RestoreRequest,
+    Backup, CreateBackup, CreateCluster, Credentials, DeleteCluster, Engine, Operation, RestoreRequest, output::RestoredInPlace,
+    request::Request, routes,
 };
-use mainstay_client::segment;
 use mainstay_model::Error;
 use place::Place;
+use serde::de::DeserializeOwned;
 use std::{io::IsTerminal, time::Instant};
 
 /// What is deployed: the first engine of each line that is installed.
@@ -63,7 +64,7 @@ async fn play(place: &Place, a: &Demo) -> Outcome<Session> {
     let server = place.serve(crate::args::named_dirs(&a.engine_dirs)).await?;
     let common = Common { server: Some(server.address.clone()), token: Some(server.token.clone()), yes: true, ..Common::default() };
     let session = Session::open(common, Begun::default())?;
-    let engines: Vec<Engine> = session.list("/engines", &[]).await?;
+    let engines = session.list(routes::list_engines()).await?;
     let mut all = Vec::new();
     for (name, wanted) in CLUSTERS {
         all.push(story(&session, name, installed(&engines, wanted)?, a.rows).await?);
@@ -88,9 +89,9 @@ async fn farewell(place: &Place, s: &Session) -> Outcome {
 
 /// As a person would: with them go the traces that are not in the demo's directory.
 async fn remove(s: &Session) -> Outcome<()> {
-    for cluster in s.list::<Cluster>("/clusters", &[]).await? {
+    for cluster in s.list(routes::list_clusters()).await? {
         let body = DeleteCluster { skip_final_backup: true, delete_backups: true, confirm: Some(cluster.name), ..DeleteCluster::default() };
-        s.perform(Ask::delete(format!("/clusters/{}", cluster.id), &body)).await?;
+        s.perform(routes::delete_cluster(&cluster.id, &body)).await?;
     }
     Ok(())
 }
@@ -129,7 +130,7 @@ async fn story(s: &Session, cluster: &str, engine: &Engine, rows: u32) -> Outcom
         engine.versions.first().map_or("", |v| v.as_str())
     ))?;
     let body = CreateCluster { name: cluster.into(), engine: engine.name.clone(), replicas: Some(1), ..CreateCluster::default() };
-    (m.deploy, _) = timed(s, Ask::post("/clusters", &body)).await?;
+    (m.deploy, _) = timed(s, routes::create_cluster(&body)).await?;
 
     let data = Data::of(&engine.name);
     data.write(&credentials(s, cluster).await?, rows).await?;
@@ -159,8 +160,8 @@ async fn story(s: &Session, cluster: &str, engine: &Engine, rows: u32) -> Outcom
 
 async fn back_up(s: &Session, cluster: &str, m: &mut Measured) -> Outcome<Backup> {
     let body = CreateBackup { description: "before the damage".into(), ..CreateBackup::default() };
-    let (took, o) = timed(s, Ask::post(format!("/clusters/{cluster}/backups"), &body)).await?;
-    let backup: Backup = s.get(format!("/backups/{}", segment(text(&o, "backup")?))).await?;
+    let (took, done) = timed(s, routes::create_backup(cluster, &body)).await?;
+    let backup = s.get(routes::show_backup(done.backup.as_str())).await?;
     m.backup = took;
     m.data_bytes = backup.data_bytes.unwrap_or(0);
     m.added_bytes = backup.copies.iter().filter_map(|c| c.added_bytes).sum();
@@ -175,15 +176,15 @@ async fn restore_in_place(s: &Session, cluster: &str, backup: &Backup, m: &mut M
         confirm: Some(cluster.into()),
         ..RestoreRequest::default()
     };
-    let (took, o) = restore(s, request).await?;
+    let (took, done) = restore(s, request).await?;
     m.restore = took;
-    m.away = o.output.get("away_seconds").and_then(|v| v.as_f64()).unwrap_or(f64::NAN);
+    m.away = done.away_seconds.unwrap_or(f64::NAN);
     Ok(())
 }
 
-async fn restore(s: &Session, request: RestoreRequest) -> Outcome<(f64, Operation)> {
-    let plan: RestorePlan = s.send(&Ask::post("/restores/plan", &request), false).await?;
-    timed(s, Ask::post("/restores", &request).if_match(&plan.hash)).await
+async fn restore(s: &Session, request: RestoreRequest) -> Outcome<(f64, RestoredInPlace)> {
+    let plan = s.send(&routes::plan_restore(&request)).await?;
+    timed(s, routes::run_restore(&request).with_if_match(&plan.hash)).await
 }
 
 fn compare(faults: &mut Vec<String>, what: &str, before: &Fingerprint, after: Fingerprint) {
@@ -193,25 +194,20 @@ fn compare(faults: &mut Vec<String>, what: &str, before: &Fingerprint, after: Fi
 }
 
 async fn all_nodes_run(s: &Session, cluster: &str, faults: &mut Vec<String>) -> Outcome<()> {
-    let seen: Cluster = s.get(format!("/clusters/{cluster}")).await?;
+    let seen = s.get(routes::show_cluster(cluster)).await?;
     let unwell = seen.nodes.iter().filter(|n| n.status != mainstay_model::node::NodeStatus::Running);
     faults.extend(unwell.map(|n| format!("{} is not running after the restore", n.name)));
     Ok(())
 }
 
 async fn credentials(s: &Session, cluster: &str) -> Outcome<Credentials> {
-    s.get(format!("/clusters/{cluster}/credentials")).await
+    s.get(routes::show_credentials(cluster)).await
 }
 
-async fn timed(s: &Session, ask: Ask) -> Outcome<(f64, Operation)> {
+async fn timed<O: DeserializeOwned>(s: &Session, ask: Request<Operation, O>) -> Outcome<(f64, O)> {
     let began = Instant::now();
-    let operation = s.perform(ask).await?.ok_or_else(|| Error::internal("the demo waits for its operations"))?;
-    Ok((began.elapsed().as_secs_f64(), operation))
-}
-
-fn text<'a>(o: &'a Operation, key: &str) -> Outcome<&'a str> {
-    let found = o.output.get(key).and_then(|v| v.as_str());
-    found.ok_or_else(|| Error::internal(format!("operation {} names no {key}", o.id)).into())
+    let result = s.result(ask).await?.ok_or_else(|| Error::internal("the demo waits for its operations"))?;
+    Ok((began.elapsed().as_secs_f64(), result))
 }
 
 fn table(all: &[Measured]) -> String {

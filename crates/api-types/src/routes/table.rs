@@ -1,0 +1,461 @@
+//! All routes of the API, one row each:
+//!
+//! ```text
+//! "tag" in module_of_the_handlers {
+//!     name(path parameters) with Body -> reply: Method "path", "summary", PERMISSION options => handler;
+//! }
+//! ```
+//!
+//! The name in camel case is the operation ID in OpenAPI and the action in the audit log. The reply and the options are methods of the
+//! server's `Endpoint`. `operation(T)` names the type of the operation's result. A route that starts one of several operations names
+//! the type with the most fields, which also reads the results of the others.
+
+/// Calls a macro with all rows. This crate makes its request functions from them, and the server its router.
+#[macro_export]
+macro_rules! with_routes { ($callback:ident) => { $callback! {
+    "session" in session {
+        sign_in() with SignIn -> reply<Me>: Post "/session", "Sign in", OPEN discreet => sign_in;
+        sign_out() -> no_content: Delete "/session", "Sign out", KNOWN => sign_out;
+        look_at_link() with LookAtLink -> reply<LinkShown>: Post "/welcome/look",
+            "Show the purpose of an invitation, setup or password link", OPEN discreet silent => look;
+        accept_link() with AcceptLink -> created<Me>: Post "/welcome",
+            "Accept an invitation, setup or password link", OPEN discreet => accept;
+    }
+    "me" in me {
+        show_me() -> reply<Me>: Get "/me", "Show the current user", KNOWN => show;
+        patch_me() with PatchMe -> reply<Me>: Patch "/me", "Change the current user's profile", KNOWN => patch;
+        change_password() with ChangePassword -> reply<SessionsEnded>: Post "/me/password",
+            "Change the current user's password", KNOWN discreet => password;
+        list_sessions() -> list<Session>: Get "/me/sessions", "List the current user's sessions", KNOWN => sessions;
+        end_other_sessions() -> reply<SessionsEnded>: Delete "/me/sessions",
+            "End all other sessions of the current user", KNOWN => end_others;
+        end_session(id) -> no_content: Delete "/me/sessions/{id}", "End a session of the current user", KNOWN => end;
+    }
+    "projects" in projects {
+        list_projects() -> list<Project>: Get "/projects", "List projects", KNOWN => list;
+        create_project() with CreateProject -> created<Project>: Post "/projects", "Create a project", ADMINISTRATOR checked => create;
+        show_project(id) -> reply<Project>: Get "/projects/{id}", "Show a project", VIEWER => show;
+        export_recovery_key(id) -> reply<RecoveryKey>: Post "/projects/{id}/recovery-key", "Export the recovery key", OWNER => recovery_key;
+        export_recovery_kit(id) -> reply<RecoveryKit>: Post "/projects/{id}/recovery-kit", "Export the recovery kit", OWNER => export_kit;
+        list_recovery_keys(id) -> reply<RecoveryKeys>: Get "/projects/{id}/recovery-keys", "List recovery keys", ADMIN => keys;
+        add_recovery_key(id) with AddRecoveryKey -> reply<RecoveryKeyMade>: Post "/projects/{id}/recovery-keys",
+            "Add a recovery key", OWNER checked => add_key;
+        rotate_recovery_key(id) -> reply<RecoveryKeyMade>: Post "/projects/{id}/recovery-keys/rotate",
+            "Replace the first recovery key", OWNER checked => rotate_key;
+        remove_recovery_key(id, name) -> operation(RecoveryKeysSet): Delete "/projects/{id}/recovery-keys/{name}",
+            "Remove a recovery key", OWNER checked => remove_key;
+    }
+    "members" in members {
+        list_members(id) -> list<Member>: Get "/projects/{id}/members", "List members of a project", VIEWER => list;
+        add_member(id) with AddMember -> created<Member>: Post "/projects/{id}/members",
+            "Add a user to a project", ADMINISTRATOR checked => add;
+        set_member_role(id, user) with SetRole -> reply<Member>: Patch "/projects/{id}/members/{user}",
+            "Change the role of a member", OWNER checked => set_role;
+        remove_member(id, user) -> no_content: Delete "/projects/{id}/members/{user}",
+            "Remove a member from a project", OWNER checked => remove;
+        list_invitations(id) -> list<Invitation>: Get "/projects/{id}/invitations", "List open invitations", OWNER => invitations;
+        invite_member(id) with Invite -> created<LinkMade>: Post "/projects/{id}/invitations",
+            "Invite a user to a project", OWNER checked => invite;
+        withdraw_invitation(id, invitation) -> no_content: Delete "/projects/{id}/invitations/{invitation}",
+            "Revoke an invitation", OWNER checked => withdraw;
+    }
+    "users" in users {
+        list_users() -> list<User>: Get "/users", "List users", ADMINISTRATOR => list;
+        show_user(id) -> reply<User>: Get "/users/{id}", "Show a user", ADMINISTRATOR => show;
+        patch_user(id) with PatchUser -> reply<User>: Patch "/users/{id}",
+            "Disable a user or change administrator rights", ADMINISTRATOR checked => patch;
+        delete_user(id) with Confirm -> no_content: Delete "/users/{id}", "Delete a user", ADMINISTRATOR checked => delete;
+        create_password_link(id) -> created<LinkMade>: Post "/users/{id}/password-link",
+            "Create a link to set a new password", ADMINISTRATOR checked => password_link;
+        create_first_link() -> created<LinkMade>: Post "/users/first-link",
+            "Create a link for the first administrator", ADMINISTRATOR checked => first_link;
+    }
+    "engines" in engines {
+        list_engines() -> list<Engine>: Get "/engines", "List database engines", VIEWER => list;
+        show_engine(name) -> reply<Engine>: Get "/engines/{name}", "Show a database engine", VIEWER => show;
+    }
+    "builds" in builds {
+        list_engine_builds() -> list<BuildOnHosts>: Get "/engine-builds", "List builds of engines", VIEWER => list;
+        // Whoever may create a cluster may install what the catalogue lists. An upload brings programs of its own to all hosts.
+        install_engine() with InstallEngines -> operation(EngineInstalled): Post "/engine-builds",
+            "Install builds of engines", ADMIN dry => install;
+        verify_engine(id) -> reply<BuildChecks>: Post "/engine-builds/{id}/verify",
+            "Verify the files of an installed build", ADMIN => verify;
+        remove_engine(id) -> operation(EngineRemoved): Delete "/engine-builds/{id}",
+            "Remove a build from all hosts", ADMINISTRATOR dry => remove;
+        upload_engine(id) with DumpPart -> no_content: Put "/engine-uploads/{id}",
+            "Upload part of a bundle or archive, under an ID of your choice", ADMINISTRATOR discreet silent => upload;
+        import_engine(id) -> reply<ImportedBuilds>: Post "/engine-uploads/{id}/import",
+            "Add the builds of an uploaded file", ADMINISTRATOR => import;
+    }
+    "plans" in plans {
+        list_plans() -> list<SizePlan>: Get "/plans", "List plans for new clusters", VIEWER => list;
+    }
+    "clusters" in clusters {
+        list_clusters() -> list<Cluster>: Get "/clusters", "List clusters", VIEWER query(WITH_DELETED) => list;
+        create_cluster() with CreateCluster -> operation(OfCluster): Post "/clusters", "Create a cluster", ADMIN dry => create;
+        show_cluster(id) -> reply<Cluster>: Get "/clusters/{id}", "Show a cluster", VIEWER => show;
+        show_activity(id) -> reply<ClusterEvents>: Get "/clusters/{id}/activity",
+            "List recent events of a cluster", VIEWER => show_activity;
+        patch_cluster(id) with PatchCluster -> reply<Cluster>: Patch "/clusters/{id}",
+            "Change options of a cluster", ADMIN checked guarded => patch;
+        delete_cluster(id) with DeleteCluster -> operation(ClusterDeleted): Delete "/clusters/{id}",
+            "Delete a cluster", OWNER dry guarded => delete;
+        stop_cluster(id) -> operation(OfCluster): Post "/clusters/{id}/stop", "Stop a cluster", ADMIN dry guarded => stop;
+        start_cluster(id) -> operation(OfCluster): Post "/clusters/{id}/start", "Start a cluster", OPERATOR dry guarded => start;
+        restart_cluster(id) -> operation(OfCluster): Post "/clusters/{id}/restart", "Restart a cluster", OPERATOR dry guarded => restart;
+        reindex_cluster(id) -> operation(Reindexed): Post "/clusters/{id}/reindex",
+            "Rebuild indexes after a collation change", ADMIN dry guarded => reindex;
+        rotate_credentials(id) -> operation(OfCluster): Post "/clusters/{id}/rotate",
+            "Change the password of a cluster", ADMIN dry guarded => rotate;
+        move_endpoint(id) -> operation(OfCluster): Post "/clusters/{id}/move-endpoint",
+            "Move the endpoint to the default address", ADMIN dry guarded => move_endpoint;
+        resync_cluster(id) with Resync -> operation(Resynced): Post "/clusters/{id}/resync",
+            "Rebuild replicas from the primary", ADMIN dry guarded => resync;
+        show_credentials(id) -> reply<Credentials>: Get "/clusters/{id}/credentials",
+            "Show credentials of a cluster", ADMIN audited => credentials;
+        show_ca_certificate() -> file: Get "/ca-certificate",
+            "Show the CA certificate for verifying endpoints", KNOWN media("application/x-pem-file") => ca_certificate;
+    }
+    "clusters" in attached {
+        // Attaching makes Mainstay read directories of its host, which belong to no project.
+        attach_cluster() with AttachCluster -> operation(OfCluster): Post "/attachments",
+            "Attach a cluster that runs without Mainstay", ADMINISTRATOR dry => attach;
+        show_restore_steps(id) -> reply<RestoreSteps>: Get "/backups/{id}/steps",
+            "Show the steps to restore an attached cluster", VIEWER => restore_steps;
+    }
+    "settings" in settings {
+        show_settings(id) -> reply<Settings>: Get "/clusters/{id}/settings", "Show engine parameters", VIEWER => show_settings;
+        patch_settings(id) with PatchSettings -> operation(Configured): Patch "/clusters/{id}/settings",
+            "Change engine parameters", ADMIN dry guarded => patch_settings;
+        show_allow_list(id) -> reply<AllowList>: Get "/clusters/{id}/allow-list", "Show the allow list", VIEWER => show_allow_list;
+        set_allow_list(id) with SetAllowList -> operation(OfCluster): Put "/clusters/{id}/allow-list",
+            "Set the allow list", ADMIN dry guarded => set_allow_list;
+        set_pooling(id) with SetPooling -> operation(OfCluster): Put "/clusters/{id}/pooling",
+            "Set connection pooling", ADMIN dry guarded => set_pooling;
+    }
+    "extensions" in extensions {
+        list_extensions(id) -> list<Extension>: Get "/clusters/{id}/extensions", "List database extensions", VIEWER => list;
+        create_extension(id) with CreateExtension -> operation(ExtensionSet): Post "/clusters/{id}/extensions",
+            "Create a database extension", ADMIN dry guarded => create;
+        remove_extension(id, name) -> operation(ExtensionSet): Delete "/clusters/{id}/extensions/{name}",
+            "Remove a database extension", ADMIN dry guarded => remove;
+    }
+    "databases" in databases {
+        list_databases(id) -> list<Database>: Get "/clusters/{id}/databases", "List databases", VIEWER => list;
+        create_database(id) with CreateDatabase -> operation(DatabaseSet): Post "/clusters/{id}/databases",
+            "Create a database", ADMIN dry guarded => create;
+        delete_database(id, database) with DeleteDatabase -> operation(DatabaseSet): Delete "/clusters/{id}/databases/{database}",
+            "Delete a database", ADMIN dry guarded => delete;
+        list_slots(id) -> list<ReplicationSlot>: Get "/clusters/{id}/slots", "List replication slots", VIEWER => slots;
+        delete_slot(id, slot) with Confirm -> no_content: Delete "/clusters/{id}/slots/{slot}",
+            "Delete a replication slot", ADMIN checked => delete_slot;
+    }
+    "database users" in db_users {
+        list_db_users(id) -> list<DbUser>: Get "/clusters/{id}/users", "List database users", VIEWER => list;
+        create_db_user(id) with CreateDbUser -> operation(DbUserSet): Post "/clusters/{id}/users",
+            "Create a database user", ADMIN dry guarded => create;
+        show_db_user_credentials(id, user) -> reply<Credentials>: Get "/clusters/{id}/users/{user}/credentials",
+            "Show credentials of a database user", ADMIN audited => show_credentials;
+        rotate_db_user(id, user) -> operation(DbUserSet): Post "/clusters/{id}/users/{user}/rotate",
+            "Change the password of a database user", ADMIN dry guarded => rotate;
+        disable_db_user(id, user) -> operation(DbUserSet): Post "/clusters/{id}/users/{user}/disable",
+            "Disable a database user", ADMIN dry guarded => disable;
+        enable_db_user(id, user) -> operation(DbUserSet): Post "/clusters/{id}/users/{user}/enable",
+            "Enable a database user", ADMIN dry guarded => enable;
+        delete_db_user(id, user) with Confirm -> operation(DbUserSet): Delete "/clusters/{id}/users/{user}",
+            "Delete a database user", ADMIN dry guarded => delete;
+    }
+    "activity" in workload {
+        list_db_sessions(id) -> reply<DbSessions>: Get "/clusters/{id}/sessions", "List client sessions", VIEWER => sessions;
+        cancel_query(id, node, session) -> no_content: Post "/clusters/{id}/nodes/{node}/sessions/{session}/cancel",
+            "Cancel the query of a session", OPERATOR checked => cancel;
+        terminate_session(id, node, session) -> no_content: Post "/clusters/{id}/nodes/{node}/sessions/{session}/terminate",
+            "Terminate a session", OPERATOR checked => terminate;
+        show_top_queries(id) -> reply<TopQueries>: Get "/clusters/{id}/top-queries",
+            "Show top queries", VIEWER query(QUERY_PERIOD) => top_queries;
+        show_largest(id) -> reply<Largest>: Get "/clusters/{id}/largest", "Show the largest tables or keys", VIEWER => largest;
+        browse_data(id) -> reply<DataItems>: Get "/clusters/{id}/data", "List tables or keys", ADMIN query(DATA_PAGE) audited => items;
+        browse_rows(id) -> reply<DataRows>: Get "/clusters/{id}/data/rows", "Show rows or a value", ADMIN query(ROW_PAGE) audited => rows;
+    }
+    "maintenance" in resize {
+        resize_cluster(id) with NodeSize -> operation(Resized): Post "/clusters/{id}/resize",
+            "Change the size of a cluster's nodes", ADMIN dry guarded => resize_now;
+        plan_maintenance(id) with PlanMaintenance -> no_content: Put "/clusters/{id}/maintenance",
+            "Plan a restart or resize", OPERATOR dry guarded => plan;
+        cancel_maintenance(id) -> no_content: Delete "/clusters/{id}/maintenance",
+            "Cancel a planned restart or resize", OPERATOR checked => cancel;
+    }
+    "shards" in shards {
+        set_shards(id) with SetShards -> operation(Resharded): Put "/clusters/{id}/shards",
+            "Change the number of a cluster's shards", ADMIN dry guarded => set;
+    }
+    "upgrades" in upgrades {
+        upgrade_cluster(id) with UpgradeCluster -> operation(MajorUpgrade): Post "/clusters/{id}/upgrade",
+            "Upgrade a cluster", ADMIN dry guarded => upgrade;
+        cancel_upgrade(id) -> no_content: Delete "/clusters/{id}/upgrade", "Cancel a planned upgrade", ADMIN checked => cancel;
+        undo_upgrade(id) with Confirm -> operation(UpgradeUndone): Post "/clusters/{id}/undo-upgrade",
+            "Undo the upgrade of a cluster", ADMIN dry guarded => undo;
+    }
+    "copies" in staging {
+        // A script may contain secrets.
+        copy_cluster(id) with CopyCluster -> operation(RestoredToNew): Post "/clusters/{id}/copy",
+            "Copy a cluster for tests", ADMIN dry discreet => copy;
+        refresh_copy(id) -> operation(RestoredInPlace): Post "/clusters/{id}/refresh",
+            "Refresh the data of a cluster copy", ADMIN dry guarded => refresh;
+    }
+    "point-in-time" in log {
+        show_point_in_time(id) -> reply<PointInTime>: Get "/clusters/{id}/point-in-time",
+            "Show point-in-time recovery (PITR)", VIEWER => show;
+        set_point_in_time(id) with SetPointInTime -> operation(PitrSet): Put "/clusters/{id}/point-in-time",
+            "Enable or disable point-in-time recovery (PITR)", ADMIN dry guarded => set;
+    }
+    "nodes" in nodes {
+        list_nodes(id) -> list<Node>: Get "/clusters/{id}/nodes", "List nodes", VIEWER => list;
+        add_node(id) with AddNode -> operation(OfNode): Post "/clusters/{id}/nodes", "Add a node", ADMIN dry guarded => add;
+        show_node(id, node) -> reply<Node>: Get "/clusters/{id}/nodes/{node}", "Show a node", VIEWER => show;
+        remove_node(id, node) with Confirm -> operation(OfNode): Delete "/clusters/{id}/nodes/{node}",
+            "Remove a node", ADMIN dry guarded => remove;
+        promote_node(id, node) with PromoteNode -> operation(Promoted): Post "/clusters/{id}/nodes/{node}/promote",
+            "Promote a replica to primary", ADMIN dry guarded => promote;
+        move_node(id, node) with PlaceNode -> operation(NodeMoved): Post "/clusters/{id}/nodes/{node}/move",
+            "Move a node to another host", ADMIN dry guarded => move_to;
+        reboot_node(id, node) with Confirm -> operation(OfNode): Post "/clusters/{id}/nodes/{node}/reboot",
+            "Restart a node", OPERATOR dry guarded => reboot;
+        show_metrics(id, node) -> reply<NodeMetrics>: Get "/clusters/{id}/nodes/{node}/metrics",
+            "Show current resource usage of a node", VIEWER => metrics;
+    }
+    "logs" in node_logs {
+        show_logs(id, node) -> reply<Logs>: Get "/clusters/{id}/nodes/{node}/logs",
+            "Search the logs of a node", VIEWER query(LOG_PAGE) query(LOG_FILTERS) => show;
+        download_logs(id, node) -> file: Get "/clusters/{id}/nodes/{node}/logs/download",
+            "Download the logs of a node", VIEWER query(LOG_FILTERS) audited => download;
+    }
+    "hosts" in hosts {
+        list_hosts() -> list<Host>: Get "/hosts", "List hosts", VIEWER => list;
+        create_host_token() with CreateHostToken -> created<HostToken>: Post "/hosts/tokens",
+            "Create a token to add a host", ADMINISTRATOR checked => token;
+        show_host(id) -> reply<Host>: Get "/hosts/{id}", "Show a host", VIEWER => show;
+        change_host(id) with ChangeHost -> reply<Host>: Patch "/hosts/{id}", "Change a host", ADMINISTRATOR checked => update;
+        drain_host(id) -> reply<HostDrain>: Post "/hosts/{id}/drain", "Move all nodes off a host", ADMINISTRATOR checked => drain;
+        replace_host(id) with ReplaceHost -> reply<HostReplacement>: Post "/hosts/{id}/replace",
+            "Replace a host by another one", ADMINISTRATOR dry => replace;
+        remove_host(id) with RemoveHost -> reply<HostRemoved>: Delete "/hosts/{id}", "Remove a host", ADMINISTRATOR dry => remove;
+    }
+    "hosts" in host_setup {
+        add_host() with AddHost -> operation(OfHost): Post "/hosts", "Set up a machine as a host", ADMINISTRATOR dry => add;
+        upgrade_hosts() with UpgradeHosts -> operation: Post "/host-upgrades",
+            "Give hosts the first host's version", ADMINISTRATOR dry => upgrade;
+        show_ssh_key() -> reply<SshKey>: Get "/ssh-key", "Show the public SSH key of Mainstay", ADMINISTRATOR => key;
+    }
+    "providers" in providers {
+        list_providers() -> list<Provider>: Get "/providers", "List providers", ADMINISTRATOR => list;
+        add_provider() with AddProvider -> created<Provider>: Post "/providers", "Add a provider", ADMINISTRATOR checked => add;
+        change_provider(id) with ChangeProvider -> reply<Provider>: Patch "/providers/{id}",
+            "Change a provider", ADMINISTRATOR checked => change;
+        remove_provider(id) with RemoveProvider -> no_content: Delete "/providers/{id}",
+            "Remove a provider", ADMINISTRATOR checked => remove;
+        check_provider(id) -> reply<ProviderCheck>: Post "/providers/{id}/check",
+            "Try the read-only calls of a provider", ADMINISTRATOR => check;
+        list_provider_regions(id) -> list<ProviderRegion>: Get "/providers/{id}/regions",
+            "List the regions of a provider", ADMINISTRATOR => regions;
+        list_machine_plans(id) -> list<MachinePlan>: Get "/providers/{id}/plans",
+            "List the plans of a provider, the cheapest first", ADMINISTRATOR query(REGION) => plans;
+        list_machines() -> list<Machine>: Get "/machines", "List the machines at providers", ADMINISTRATOR query(PROVIDER) => list_machines;
+        destroy_machine(id) with Confirm -> operation: Delete "/machines/{id}",
+            "Destroy a machine that is not a host", ADMINISTRATOR dry => destroy;
+    }
+    "coordination" in coordination {
+        show_coordination() -> reply<Coordination>: Get "/coordination", "Show the state of etcd", VIEWER => show;
+        change_coordination() with ChangeCoordination -> reply<Coordination>: Patch "/coordination",
+            "Change the lease of primaries", ADMINISTRATOR checked => change;
+        rebuild_coordination() -> reply<Coordination>: Post "/coordination/rebuild", "Start etcd anew", ADMINISTRATOR => rebuild;
+    }
+    "metrics" in metrics {
+        show_curves(id) -> reply<Curves>: Get "/clusters/{id}/metrics",
+            "Show resource usage of a cluster", VIEWER query(METRICS_PERIOD) => show;
+    }
+    "disks" in disks {
+        list_disks() -> list<Disk>: Get "/disks", "List disks", VIEWER => list;
+        // These two are not POST requests, which would first be recorded in the store, for which there may be no space.
+        release_reserve() -> reply<ReleasedReserve>: Delete "/disks/reserve", "Release the reserved disk space", OPERATOR => release;
+        free_disk_space(id) with FreeDiskSpace -> reply<FreedDiskSpace>: Delete "/clusters/{id}/disk-use",
+            "Free disk space of a cluster", ADMIN checked => free;
+    }
+    "terminal" in terminal {
+        open_terminal(id, node) -> console: Get "/clusters/{id}/nodes/{node}/terminal",
+            "Open a console on a node", ADMIN query(CONSOLE_OPTIONS) audited => open;
+    }
+    "backups" in backups {
+        list_backups() -> list<Backup>: Get "/backups", "List backups", VIEWER query(BACKUP_FILTERS) query(BACKUPS_OF_CLUSTER) => list;
+        list_cluster_backups(id) -> list<Backup>: Get "/clusters/{id}/backups",
+            "List backups of a cluster", VIEWER query(BACKUP_FILTERS) => of_cluster;
+        create_backup(id) with CreateBackup -> operation(OfBackup): Post "/clusters/{id}/backups",
+            "Create a backup", OPERATOR dry => create;
+        show_backup(id) -> reply<Backup>: Get "/backups/{id}", "Show a backup", VIEWER => show;
+        delete_backup(id) with Confirm -> operation(BackupDeleted): Delete "/backups/{id}", "Delete a backup", ADMIN dry guarded => delete;
+        copy_backup(id) with CopyBackup -> operation(OfBackup): Post "/backups/{id}/copies",
+            "Copy a backup to another storage", OPERATOR dry => copy;
+        verify_backup(id) -> operation(OfBackup): Post "/backups/{id}/verify", "Verify a backup", OPERATOR dry guarded => verify;
+        drill_backup(id) -> operation(RestoreTested): Post "/backups/{id}/drill", "Run a restore test", OPERATOR dry guarded => drill;
+        undelete_backup(id) -> reply<Backup>: Post "/backups/{id}/undelete", "Undo the deletion of a backup", OPERATOR checked => undelete;
+        pin_backup(id) -> reply<Backup>: Post "/backups/{id}/pin", "Pin a backup", OPERATOR checked => pin_it;
+        unpin_backup(id) -> reply<Backup>: Post "/backups/{id}/unpin", "Unpin a backup", OPERATOR checked => unpin;
+        download_backup(id) -> file: Get "/backups/{id}/download", "Download a backup", ADMIN audited => download;
+        show_commands(id) -> reply<Commands>: Get "/backups/{id}/commands",
+            "Show commands to restore a backup without Mainstay", VIEWER => commands;
+    }
+    "drills" in drills {
+        list_drills(id) -> list<DrillRun>: Get "/clusters/{id}/drills", "List restore tests of a cluster", VIEWER => list;
+    }
+    "assertions" in assertions {
+        list_assertions(id) -> reply<Assertions>: Get "/clusters/{id}/assertions", "List assertions", VIEWER => list;
+        set_assertions(id) with SetAssertions -> reply<Assertions>: Put "/clusters/{id}/assertions",
+            "Set assertions", ADMIN dry guarded => set;
+        try_assertions(id) with TryAssertions -> reply<TriedAssertions>: Post "/clusters/{id}/assertions/try",
+            "Run assertions on the live data", ADMIN => try_now;
+    }
+    "restores" in restores {
+        plan_restore() with RestoreRequest -> reply<RestorePlan>: Post "/restores/plan", "Plan a restore", VIEWER silent => plan;
+        list_restores() -> list<Restore>: Get "/restores", "List restores", VIEWER query(RESTORES_OF_CLUSTER) => list;
+        run_restore() with RestoreRequest -> operation(RestoredInPlace): Post "/restores",
+            "Restore a backup", OPERATOR dry precondition(RESTORE_PLAN_HASH) => run;
+        extract_table() with ExtractRequest -> operation(Extracted): Post "/restores/extract",
+            "Restore one table or some keys", ADMIN dry => extract;
+        show_restore(id) -> reply<Restore>: Get "/restores/{id}", "Show a restore", VIEWER => show;
+        undo_restore(id) with Confirm -> operation(RestoreUndone): Post "/restores/{id}/undo", "Undo a restore", ADMIN dry guarded => undo;
+    }
+    "opened-backups" in opened_backups {
+        open_backup() with OpenBackup -> operation(OfBackup): Post "/opened-backups", "Open a backup to browse it", ADMIN => open;
+        show_backup_contents(id) -> reply<BackupContents>: Get "/opened-backups/{id}/contents",
+            "List the tables of an opened backup", ADMIN query(BACKUP_DATABASE) => contents;
+        query_backup(id) with QueryBackup -> reply<QueryResult>: Post "/opened-backups/{id}/query",
+            "Query an opened backup", ADMIN discreet => query;
+        export_table(id) -> file: Get "/opened-backups/{id}/file",
+            "Download a table of an opened backup", ADMIN query(EXPORTED_TABLE) audited => file;
+    }
+    "migrations" in migrations {
+        // Like storages and notification channels, a source decides where Mainstay connects to.
+        check_migration() with MigrationRequest -> reply<MigrationPlan>: Post "/migrations/check",
+            "Check whether a migration can start", OWNER => check;
+        start_migration() with MigrationRequest -> operation(Migrated): Post "/migrations",
+            "Migrate a database into a cluster", OWNER dry precondition(MIGRATION_HASH) => start;
+        cut_over_migration(id) -> operation(Migrated): Post "/clusters/{id}/cutover",
+            "Cut over a live migration to the cluster", OWNER checked => cut_over;
+        upload_dump(id) with DumpPart -> no_content: Put "/clusters/{id}/dump",
+            "Upload part of a dump for a migration", OWNER discreet silent => upload;
+    }
+    "retention" in retention {
+        show_backup_policy(id) -> reply<BackupPolicy>: Get "/clusters/{id}/backup-policy", "Show the backup policy", VIEWER => show;
+        set_backup_policy(id) with SetBackupPolicy -> reply<BackupPolicy>: Put "/clusters/{id}/backup-policy",
+            "Set the backup policy", ADMIN dry guarded => set;
+        apply_backup_policy(id) with Confirm -> reply<Announced>: Post "/clusters/{id}/backup-policy/apply",
+            "Apply the backup policy now", ADMIN dry => apply;
+        undelete_cluster(id) with UndeleteCluster -> operation(ClusterUndeleted): Post "/clusters/{id}/undelete",
+            "Restore a deleted cluster", OWNER dry => undelete;
+    }
+    "groups" in groups {
+        list_groups() -> list<Group>: Get "/groups", "List groups", VIEWER => list;
+        create_group() with CreateGroup -> created<Group>: Post "/groups", "Create a group", ADMIN checked => create;
+        show_group(id) -> reply<Group>: Get "/groups/{id}", "Show a group", VIEWER => show;
+        set_group(id) with PatchGroup -> reply<Group>: Patch "/groups/{id}", "Change the members of a group", ADMIN checked guarded => set;
+        delete_group(id) -> no_content: Delete "/groups/{id}", "Delete a group", ADMIN checked guarded => delete;
+        list_group_backups(id) -> list<GroupBackup>: Get "/groups/{id}/backups", "List backups of a group", VIEWER => backups;
+        back_up_group(id) with CreateBackup -> operation(OfGroupBackup): Post "/groups/{id}/backups",
+            "Create a group backup", OPERATOR dry => back_up;
+        show_group_backup(id) -> reply<GroupBackup>: Get "/group-backups/{id}", "Show a group backup", VIEWER => show_backup;
+        pin_group_backup(id) -> reply<GroupBackup>: Post "/group-backups/{id}/pin", "Pin a group backup", OPERATOR checked => pin_it;
+        unpin_group_backup(id) -> reply<GroupBackup>: Post "/group-backups/{id}/unpin", "Unpin a group backup", OPERATOR checked => unpin;
+        restore_group(id) with RestoreGroup -> operation(GroupRestored): Post "/group-backups/{id}/restore",
+            "Restore a group backup", OPERATOR dry => restore;
+    }
+    "recoveries" in recovery {
+        look_for_backups() with LookForBackups -> reply<WhatIsThere>: Post "/recoveries/look",
+            "Search a storage for backups with a recovery key", OWNER => look;
+        look_for_deletions() with LookForDeletions -> reply<StorageDeletions>: Post "/recoveries/deletions",
+            "Search a bucket for deleted or overwritten backups", OWNER => deletions;
+        recover_cluster() with Recover -> operation(RestoredToNew): Post "/recoveries",
+            "Recover a cluster with a recovery key", OWNER dry => recover;
+    }
+    "system" in recovery {
+        list_control_plane_backups() -> reply<ControlPlaneBackups>: Get "/system/backups",
+            "List backups of Mainstay's own data", ADMINISTRATOR => copies;
+        back_up_control_plane() -> reply<ControlPlaneBackups>: Post "/system/backups",
+            "Back up Mainstay's own data", ADMINISTRATOR => copy_now;
+    }
+    "schedules" in schedules {
+        list_group_schedules(id) -> list<Schedule>: Get "/groups/{id}/schedules", "List schedules of a group", VIEWER => of_group;
+        set_group_schedule(id) with SetSchedule -> reply<Schedule>: Post "/groups/{id}/schedules",
+            "Create or change a schedule of a group", ADMIN => set_of_group;
+        preview_group_schedule(id) with SetSchedule -> reply<SchedulePreview>: Post "/groups/{id}/schedules/preview",
+            "Preview a schedule of a group", VIEWER silent query(RUN_COUNT) => preview_of_group;
+        list_schedules() -> list<Schedule>: Get "/schedules", "List schedules", VIEWER query(SCHEDULE_FILTERS) => list;
+        list_cluster_schedules(id) -> list<Schedule>: Get "/clusters/{id}/schedules", "List schedules of a cluster", VIEWER => of_cluster;
+        set_schedule(id) with SetSchedule -> reply<Schedule>: Post "/clusters/{id}/schedules",
+            "Create or change a schedule of a cluster", ADMIN => set;
+        preview_schedule(id) with SetSchedule -> reply<SchedulePreview>: Post "/clusters/{id}/schedules/preview",
+            "Preview a schedule of a cluster", VIEWER silent query(RUN_COUNT) => preview;
+        show_schedule(id) -> reply<Schedule>: Get "/schedules/{id}", "Show a schedule", VIEWER => show;
+        remove_schedule(id) -> no_content: Delete "/schedules/{id}", "Delete a schedule", ADMIN checked guarded => remove;
+        pause_schedule(id) -> reply<Schedule>: Post "/schedules/{id}/pause", "Pause a schedule", ADMIN guarded checked => pause;
+        resume_schedule(id) -> reply<Schedule>: Post "/schedules/{id}/resume", "Resume a schedule", ADMIN guarded checked => resume;
+    }
+    "storages" in storages {
+        list_storages() -> list<Storage>: Get "/storages", "List backup storages", VIEWER => list;
+        add_storage() with AddStorage -> created<Storage>: Post "/storages", "Add a backup storage", OWNER checked => add;
+        show_storage(id) -> reply<Storage>: Get "/storages/{id}", "Show a backup storage", VIEWER => show;
+        set_storage(id) with PatchStorage -> reply<Storage>: Patch "/storages/{id}", "Change a backup storage", OWNER checked => set;
+        rekey_storage(id) -> operation(StorageRekeyed): Post "/storages/{id}/rekey",
+            "Change the encryption key of a backup storage", OWNER dry guarded => rekey;
+        repair_storage(id) -> operation(StorageRepaired): Post "/storages/{id}/repair", "Repair a backup storage", ADMIN dry => repair;
+        undelete_storage(id) with UndeleteStorage -> operation(StorageUndeleted): Post "/storages/{id}/undelete",
+            "Get deleted backups back from old versions", OWNER dry => undelete;
+        remove_storage(id) -> no_content: Delete "/storages/{id}", "Remove a backup storage", OWNER checked guarded => remove;
+        check_storage(id) -> reply<StorageCheck>: Post "/storages/{id}/check", "Check a backup storage", OPERATOR => check;
+    }
+    "operations" in operations {
+        list_operations() -> list<Operation>: Get "/operations", "List operations", VIEWER query(OPERATION_FILTERS) => list;
+        show_operation(id) -> reply<Operation>: Get "/operations/{id}", "Show an operation", VIEWER => show;
+        watch_operation(id) -> reply<Operation>: Get "/operations/{id}/events",
+            "Follow an operation", VIEWER media("text/event-stream") => events;
+        cancel_operation(id) -> reply<Operation>: Post "/operations/{id}/cancel", "Cancel an operation", OPERATOR guarded => cancel;
+        retry_operation(id) -> reply<Operation>: Post "/operations/{id}/retry",
+            "Retry the failed step of an operation", OPERATOR guarded => retry;
+        skip_operation(id) -> reply<Operation>: Post "/operations/{id}/skip", "Skip the failed step of an operation", ADMIN guarded => skip;
+        abandon_operation(id) -> reply<Operation>: Post "/operations/{id}/abandon", "Abandon an operation", ADMIN guarded => abandon;
+    }
+    "events" in events {
+        follow_changes() -> reply<Change>: Get "/events", "Stream changes", VIEWER media("text/event-stream") => follow;
+    }
+    "tokens" in tokens {
+        list_tokens() -> list<Token>: Get "/tokens", "List API tokens", OWNER => list;
+        create_token() with CreateToken -> created<TokenCreated>: Post "/tokens", "Create an API token", OWNER checked => create;
+        revoke_token(id) -> no_content: Delete "/tokens/{id}", "Revoke an API token", OWNER checked => revoke;
+    }
+    "notifiers" in notifiers {
+        list_notifiers() -> list<Notifier>: Get "/notifiers", "List notification channels", VIEWER => list;
+        add_notifier() with AddNotifier -> created<Notifier>: Post "/notifiers", "Add a notification channel", OWNER checked => add;
+        show_notifier(id) -> reply<Notifier>: Get "/notifiers/{id}", "Show a notification channel", VIEWER => show;
+        set_notifier(id) with PatchNotifier -> reply<Notifier>: Patch "/notifiers/{id}",
+            "Change a notification channel", OWNER checked guarded => set;
+        remove_notifier(id) -> no_content: Delete "/notifiers/{id}", "Remove a notification channel", OWNER checked guarded => remove;
+        test_notifier(id) -> reply<NotifierTest>: Post "/notifiers/{id}/test", "Send a test notification", OPERATOR => test;
+    }
+    "alerts" in alerts {
+        list_alerts() -> list<Alert>: Get "/alerts", "List alerts", VIEWER leading_query(ALERT_FILTERS) => list;
+        show_thresholds() -> reply<Thresholds>: Get "/alerts/thresholds",
+            "Show alert thresholds", VIEWER query(THRESHOLDS_OF_CLUSTER) => show_thresholds;
+        patch_thresholds() with PatchThresholds -> reply<Thresholds>: Patch "/alerts/thresholds",
+            "Change alert thresholds", ADMIN checked query(THRESHOLDS_OF_CLUSTER) => patch_thresholds;
+        show_alert(id) -> reply<Alert>: Get "/alerts/{id}", "Show an alert", VIEWER => show;
+        acknowledge_alert(id) -> reply<Alert>: Post "/alerts/{id}/acknowledge", "Acknowledge an alert", OPERATOR checked => acknowledge;
+    }
+    "audit" in audit {
+        list_audit() -> list<AuditEntry>: Get "/audit", "List audit log entries", ADMIN query(AUDIT_FILTERS) => list;
+        verify_audit() -> reply<AuditVerified>: Post "/audit/verify", "Verify the audit log", ADMINISTRATOR => verify;
+    }
+    "audit" in audit_export {
+        export_audit() -> file: Get "/audit/export",
+            "Export the audit log", ADMIN media("text/csv, application/json") query(AUDIT_FORMAT) query(AUDIT_FILTERS) audited => export;
+    }
+}}}
