@@ -1,0 +1,244 @@
+//! What holds for every verb.
+
+use crate::support::{nobody, run, words};
+
+/// Every verb there is, with arguments that parse.
+const VERBS: &[&str] = &[
+    "engine list",
+    "engine show x",
+    "engine list --available",
+    "engine install x@1 --with y",
+    "engine verify",
+    "engine remove x",
+    "plan list",
+    "host add db2 --ssh root@db2.invalid",
+    "host upgrade",
+    "host ssh-key",
+    "provider add hz --kind hetzner --token-file /mainstay-cli-nowhere",
+    "provider list",
+    "provider set hz --max-machines 3",
+    "provider check hz",
+    "provider regions",
+    "provider plans hz --region x",
+    "provider machines",
+    "provider destroy-machine x --yes",
+    "provider remove hz --yes",
+    "cluster create abc --engine x",
+    "cluster list",
+    "cluster show abc",
+    "cluster delete abc --yes",
+    "cluster delete abc --now --yes",
+    "cluster undelete abc",
+    "cluster backup-policy abc",
+    "cluster backup-policy abc --manual-keep-last 3 --yes",
+    "cluster assertions abc",
+    "cluster assertions abc --add rows --query x --expect y",
+    "cluster assertions abc --try",
+    "cluster assertions abc --remove rows",
+    "cluster stop abc --yes",
+    "cluster start abc",
+    "cluster restart abc",
+    "cluster credentials abc",
+    "cluster ca-certificate",
+    "cluster connect abc",
+    "cluster connect abc --node abc-1",
+    "cluster reindex abc",
+    "cluster rotate abc",
+    "cluster move-endpoint abc",
+    "cluster settings abc",
+    "cluster extensions abc",
+    "cluster attach abc --engine rke2",
+    "cluster allow abc",
+    "cluster pitr on abc",
+    "cluster pitr abc",
+    "cluster protect abc on",
+    "cluster failover abc off",
+    "cluster resync abc --yes",
+    "cluster upgrade abc --to 17 --yes",
+    "cluster copy abc --new copy",
+    "cluster refresh abc --yes",
+    "cluster activity abc",
+    "cluster browse abc",
+    "cluster slots abc",
+    "cluster resize abc --plan small --yes",
+    "cluster shards abc --set 3 --yes",
+    "database create abc x",
+    "database list abc",
+    "database delete abc x --yes",
+    "db-user create abc x --access read-only",
+    "db-user list abc",
+    "db-user credentials abc x",
+    "db-user rotate abc x",
+    "db-user disable abc x",
+    "db-user enable abc x",
+    "db-user delete abc x --yes",
+    "node list abc",
+    "node add abc",
+    "node move abc abc-1 --yes",
+    "node remove abc abc-1 --yes",
+    "node promote abc abc-1 --yes",
+    "node restart abc abc-1",
+    "node logs abc abc-1",
+    "node metrics abc abc-1",
+    "node metrics abc abc-1 --range 7d",
+    "backup create abc",
+    "backup create abc --storage disk2;cloud --copy-retention disk2=7;cloud=14",
+    "backup list",
+    "backup show bk",
+    "backup verify bk",
+    "backup test bk",
+    "backup tests abc",
+    // Under their old names too.
+    "backup drill bk",
+    "backup drills abc",
+    "backup download bk --file /tmp/mainstay-cli-nowhere/x",
+    "backup delete bk --yes",
+    "backup undelete bk",
+    "backup pin bk",
+    "backup copy bk --storage abc",
+    "backup control-plane",
+    "backup unpin bk",
+    "restore plan bk --new abc",
+    "restore run bk --to abc --yes",
+    "restore extract x --table orders --to abc",
+    "restore steps bk",
+    "restore list",
+    "restore show rs",
+    "restore undo rs --yes",
+    "migration check abc --from x://a@127.0.0.1/b",
+    "migration start abc --from x://a@127.0.0.1/b --yes",
+    "migration cutover abc --yes",
+    "migration show abc",
+    "migration cancel abc",
+    "schedule set abc",
+    "schedule show abc",
+    "schedule list",
+    "schedule pause abc",
+    "schedule resume abc",
+    "schedule preview abc",
+    "schedule remove abc",
+    "group create abc one two",
+    "group create abc one,two",
+    "group set abc --add three",
+    "group pin gb",
+    "group unpin gb",
+    "group list",
+    "group show abc",
+    "group backups abc",
+    "group backup abc",
+    "group restore gb --new-suffix -copy",
+    "group delete abc --yes",
+    "project create abc",
+    "member list",
+    "member invite a@db.example --role viewer",
+    "member invitations",
+    "member withdraw ln_x",
+    "member add abc --role viewer",
+    "member role abc admin",
+    "member remove abc",
+    "user list",
+    "user show abc",
+    "user me",
+    "user administrator abc on",
+    "user disable abc",
+    "user enable abc",
+    "user remove abc --yes",
+    "user reset-password abc",
+    "user first-link",
+    "storage add abc --kind local --path /x",
+    "storage set abc --bandwidth 20MB/s",
+    "storage rekey abc --yes",
+    "storage repair abc",
+    "storage undelete abc --as-of 2026-01-01T00:00:00Z",
+    "storage list",
+    "storage show local",
+    "storage check local",
+    "storage remove abc",
+    "notifier add abc --kind webhook --url http://127.0.0.1:9/",
+    "notifier list",
+    "notifier show abc",
+    "notifier test abc",
+    "notifier set abc --pause",
+    "notifier remove abc",
+    "alert list",
+    "alert show al",
+    "alert acknowledge al",
+    "alert thresholds abc",
+    "coordination show",
+    "coordination rebuild",
+    "coordination set --lease 15s",
+    "cluster replication abc sync",
+    "cluster pooling abc on",
+    "host list",
+    "host show db2",
+    "host token --region eu",
+    "host set db2 --label rack=7",
+    "host drain db2 --yes",
+    "host undrain db2",
+    "host remove db2 --yes",
+    "host replace db2 db4 --yes",
+    "disk list",
+    "disk free abc --replaced-data --yes",
+    "disk release --yes",
+    "operation list",
+    "operation show op",
+    "operation watch op",
+    "operation cancel op",
+    "operation retry op",
+    "operation skip op",
+    "operation abandon op",
+    "project list",
+    "project show default",
+    "project recovery-key default --file /tmp/mainstay-cli-nowhere/x",
+    "project recovery-key default --file /tmp/mainstay-cli-nowhere/x --with-storages",
+    "token create abc --role viewer",
+    "token list",
+    "token revoke tk",
+    "audit list",
+    "audit verify",
+    "audit export --file /tmp/mainstay-cli-nowhere/audit.csv",
+];
+
+#[test]
+fn every_verb_has_help_with_an_example() {
+    for line in VERBS {
+        let verb: Vec<&str> = words(line)[..2].to_vec();
+        let s = run(&[&verb[..], &["--help"]].concat());
+        assert_eq!(s.code, 0, "{line}: {}", s.err);
+        assert!(s.out.contains("Usage: mainstay") && s.out.contains("--output") && s.err.is_empty(), "{line}: {}", s.out);
+        assert!(s.out.contains("Example"), "{line} has no example: {}", s.out);
+    }
+    for line in
+        ["--help", "--version", "up --help", "down --help", "demo --help", "agent join --help", "agent run --help", "cluster --help"]
+    {
+        assert_eq!(run(&words(line)).code, 0, "{line}");
+    }
+}
+
+#[test]
+fn the_list_of_verbs_is_whole() {
+    let commands = |help: &str| -> Vec<String> {
+        let section = help.split("Commands:\n").nth(1).unwrap_or_default().split("\n\n").next().unwrap_or_default();
+        section.lines().filter_map(|l| l.split_whitespace().next()).filter(|v| *v != "help").map(String::from).collect()
+    };
+    // Those without verbs run something here instead of asking a server.
+    let nouns = commands(&run(&["--help"]).out);
+    assert!(nouns.len() > 12, "{nouns:?}");
+    for noun in nouns.iter().filter(|noun| *noun != "agent") {
+        for verb in commands(&run(&[noun, "--help"]).out).into_iter().filter(|verb| (noun.as_str(), verb.as_str()) != ("engine", "bundle"))
+        {
+            assert!(VERBS.iter().any(|l| l.starts_with(&format!("{noun} {verb}"))), "{noun} {verb} is not tried here");
+        }
+    }
+}
+
+#[test]
+fn an_unreachable_server_is_7_for_every_verb() {
+    let server = nobody();
+    for line in VERBS {
+        let s = run(&[&words(line)[..], &["--server", &server, "--token", "t", "--output", "json"]].concat());
+        assert!([7, 2].contains(&s.code), "{line}: {} {}", s.code, s.err);
+        assert!(s.code == 7 || line.contains("mainstay-cli-nowhere"), "{line}: {} {}", s.code, s.err);
+        assert!(s.out.is_empty() && s.err.contains("error: "), "{line}: {} {}", s.out, s.err);
+    }
+}
