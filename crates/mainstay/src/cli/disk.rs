@@ -47,14 +47,35 @@ fn use_cells(disk: &Disk, found: &DiskUse) -> Vec<String> {
     vec![disk.path.clone(), found.node.clone(), what.into(), bytes(found.bytes), found.command.clone()]
 }
 
+/// How many bytes of this kind a cluster has. `None` if its hosts do not tell.
+fn size_of_kind(disks: &[Disk], cluster: &str, kind: DiskUseKind) -> Option<u64> {
+    let of_cluster = disks.iter().filter(|disk| disk.clusters.iter().any(|name| name == cluster));
+    let mut total = None;
+    for disk in of_cluster {
+        let uses = disk.uses.as_ref()?.iter().filter(|found| found.cluster == cluster && found.kind == kind);
+        total = Some(total.unwrap_or(0) + uses.map(|found| found.bytes).sum::<u64>());
+    }
+    total
+}
+
 async fn free(s: &Session, a: Free) -> Outcome<()> {
     let name = s.get(routes::show_cluster(&a.cluster)).await?.name;
-    let ask = routes::free_disk_space(&a.cluster, &FreeDiskSpace { replaced_data: a.replaced_data, confirm: Some(name.clone()) });
-    let mut would = format!("delete the logs of {name} that nothing needs");
-    if a.replaced_data {
+    let needs_sizes = s.is_dry_run() || (a.replaced_data && !s.common.yes);
+    // Freeing space must also work if the disks cannot be measured.
+    let disks = if needs_sizes { s.list(routes::list_disks()).await.unwrap_or_default() } else { vec![] };
+    let in_words = |size: Option<u64>| size.map_or("an unknown amount".into(), bytes);
+    let logs = size_of_kind(&disks, &name, DiskUseKind::Log);
+    let replaced = size_of_kind(&disks, &name, DiskUseKind::ReplacedData);
+    // Without a confirmation the request leaves replaced data alone, also any that appears after the measurement.
+    let replaced_data = a.replaced_data && (s.common.yes || replaced != Some(0));
+    let ask = routes::free_disk_space(&a.cluster, &FreeDiskSpace { replaced_data, confirm: Some(name.clone()) });
+    let mut would = format!("delete the logs of {name} that nothing needs (all its logs take {})", in_words(logs));
+    if replaced_data {
         note("replaced data may be the only copy of some writes; without it, restores and upgrades cannot be undone");
         s.confirm(&ask, &name).await?;
-        would.push_str(", and its replaced data");
+        would.push_str(&format!(", and its replaced data ({})", in_words(replaced)));
+    } else if a.replaced_data {
+        note(format!("no replaced data of {name} was found"));
     }
     let freed = s.at_once(ask, &would).await?;
     freed.map_or(Ok(()), |freed| s.show(&freed))
