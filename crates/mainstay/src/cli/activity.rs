@@ -89,13 +89,25 @@ impl Report {
             0 => "sessions".into(),
             idle => format!("sessions, without {idle} idle (--idle lists them)"),
         };
-        section(title, &["session", "node", "user", "database", "state", "for", "blocking", "query"], &shown, |one| {
+        let header = ["session", "node", "user", "application", "database", "state", "for", "blocking", "query"];
+        section(title, &header, &shown, |one| {
             let prepared = one.blocked_by_prepared.then(|| "a prepared transaction".to_string());
             let waits_for = one.blocked_by.iter().map(u64::to_string).chain(prepared).collect::<Vec<_>>().join(", ");
             let state = if waits_for.is_empty() { word(&one.state).replace('_', " ") } else { format!("blocked by {waits_for}") };
             let (database, blocking) = (or_dash(one.database.clone(), String::from), Some(blocked_by(one)).filter(|n| *n > 0));
             let blocking = or_dash(blocking, |n| count(n, "session"));
-            vec![one.id.to_string(), one.node.clone(), one.user.clone(), database, state, seconds(one.seconds), blocking, query(&one.query)]
+            let application = or_dash(one.application.as_deref(), |name| cut(name, 30));
+            vec![
+                one.id.to_string(),
+                one.node.clone(),
+                one.user.clone(),
+                application,
+                database,
+                state,
+                seconds(one.seconds),
+                blocking,
+                query(&one.query),
+            ]
         })
     }
 }
