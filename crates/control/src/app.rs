@@ -3,20 +3,16 @@
 pub mod agents;
 pub mod busy;
 pub mod census;
-pub mod crashes;
 pub mod dirty;
 pub mod disks;
 pub mod leaders;
 pub mod machine;
 pub mod measures;
-pub mod outages;
-pub mod start_attempts;
 pub mod task_results;
 pub mod terminals;
-pub mod traffic;
 pub mod write_queue;
 
-use crate::plan::{candidate::LastKnown, certificate, pending};
+use crate::plan::{candidate::LastKnown, certificate};
 use mainstay_drivers::{
     notifier::Notifiers,
     provider::{FirewallRule, Providers},
@@ -180,12 +176,6 @@ pub struct App {
     pub dirty: dirty::DirtySet,
     /// Receives the cluster whenever a probe shows a change.
     pub looks: tokio::sync::broadcast::Sender<(ClusterId, ProjectId)>,
-    /// Clusters that are being restarted after a failure.
-    pub keeping_running: start_attempts::StartAttempts,
-    /// Primaries that crashed and have not answered since.
-    pub outages: outages::Outages,
-    /// Problems that have not lasted long enough for an alert, or alerts whose problem is only just over.
-    pending: Mutex<pending::Pending>,
     /// Storages that receive a part of a WAL archive right now.
     pub storing_logs: busy::Busy,
     /// Locked while a cluster's WAL archive is pointed at its primary.
@@ -201,18 +191,10 @@ pub struct App {
     pub(crate) unlimited: Mutex<HashMap<ClusterId, String>>,
     /// When stuck operations were last continued without a user.
     pub(crate) resumed: Mutex<HashMap<OperationId, Time>>,
-    /// Since when a promotion would spread the primaries of a sharded cluster better.
-    pub(crate) crowded: Mutex<HashMap<ClusterId, Time>>,
-    /// Notifications that were delivered while the store could not be written.
-    pub(crate) unsaved_deliveries: Mutex<Vec<mainstay_store::outbox::Delivery>>,
-    pub crashes: crashes::Crashes,
     pub disks: disks::Disks,
-    /// When the limits of logs and temporary files were last applied on each host.
-    pub(crate) limit_rounds: Mutex<HashMap<Option<mainstay_model::HostId>, crate::plan::disk_use::LimitRound>>,
     pub machines: machine::Machines,
     /// What nodes used in the last hour.
     pub measures: measures::Measures,
-    pub traffic: traffic::Meters,
     /// Who writes to which storage, and who waits.
     pub write_queue: write_queue::WriteQueue,
     pub terminals: terminals::Terminals,
@@ -289,9 +271,6 @@ impl App {
             something_ended: tokio::sync::Notify::new(),
             dirty: dirty::DirtySet::default(),
             looks: tokio::sync::broadcast::channel(1024).0,
-            keeping_running: start_attempts::StartAttempts::default(),
-            outages: outages::Outages::default(),
-            pending: Mutex::default(),
             poolers: Mutex::default(),
             unlimited: Mutex::default(),
             storing_logs: busy::Busy::default(),
@@ -300,14 +279,9 @@ impl App {
             leaders: leaders::Leaders::default(),
             census: Default::default(),
             resumed: Mutex::default(),
-            crowded: Mutex::default(),
-            unsaved_deliveries: Mutex::default(),
-            crashes: crashes::Crashes::default(),
             disks: disks::Disks::default(),
-            limit_rounds: Mutex::default(),
             machines: machine::Machines::default(),
             measures: measures::Measures::default(),
-            traffic: Default::default(),
             write_queue: write_queue::WriteQueue::default(),
             terminals: terminals::Terminals::default(),
             tasks: task_results::TaskResults::default(),
@@ -343,11 +317,6 @@ impl App {
     /// Call this after an engine was installed: the next [`App::description`] asks the agent again.
     pub fn forget_description(&self) {
         *lock(&self.description) = None;
-    }
-
-    /// Problems that may become alerts.
-    pub(crate) fn pending(&self) -> MutexGuard<'_, pending::Pending> {
-        lock(&self.pending)
     }
 
     /// The result of the latest probe of a node.

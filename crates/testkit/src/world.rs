@@ -26,6 +26,7 @@ use mainstay_control::{
         },
     },
     state::{self, new_backup, projects, topology::Topology},
+    tasks::{self, Periodic, deliver},
 };
 use mainstay_drivers::storage::Storages;
 use mainstay_model::{
@@ -70,6 +71,9 @@ pub struct Desk {
     pub equals: AtomicBool,
     /// Clusters are deployed with so many shards, unless it is 0.
     pub shards: AtomicU32,
+    /// The periodic tasks with their state. They run only when a test runs them.
+    pub tasks: Vec<Periodic>,
+    unsaved: deliver::Unsaved,
     shutdown: CancellationToken,
 }
 
@@ -236,7 +240,8 @@ impl World {
     pub async fn desk_with(&self, options: RunnerOptions) -> Result<Desk> {
         let (app, shutdown) = (self.open(options).await?, CancellationToken::new());
         app.runner.start(shutdown.clone()).await;
-        Ok(Desk { app, equals: AtomicBool::new(false), shards: AtomicU32::new(0), shutdown })
+        let tasks = tasks::periodic(&app);
+        Ok(Desk { app, tasks, unsaved: deliver::Unsaved::default(), equals: AtomicBool::new(false), shards: AtomicU32::new(0), shutdown })
     }
 
     /// Writes one row as a client of the cluster's endpoint that was let in.
@@ -321,6 +326,17 @@ pub async fn ended(runner: &Runner<App>, id: &OperationId) -> Result<View> {
 }
 
 impl Desk {
+    /// One run of the periodic task with this name.
+    pub async fn run_task(&self, name: &str) -> Result<()> {
+        let task = self.tasks.iter().find(|task| task.name == name).ok_or_else(|| Error::not_found("task", name))?;
+        (task.run)(self.app.clone()).await
+    }
+
+    /// Sends the notifications that are due.
+    pub async fn deliver(&self) -> Result<()> {
+        deliver::once(&self.app, &self.unsaved).await
+    }
+
     /// Waits for the end, which must be a good one.
     pub async fn done(&self, id: &OperationId) -> Result<View> {
         let view = ended(&self.app.runner, id).await?;

@@ -2,15 +2,12 @@
 
 use crate::{
     Actor, App,
-    plan::{
-        activity::{self, Event, KILLED},
-        health::ClusterHealth,
-    },
+    plan::activity::{self, Event, KILLED},
 };
 use mainstay_model::{
     AuditEntry, AuditId, AuditResult, Result, Time,
     cluster::Cluster,
-    node::{Crash, EngineState, Node},
+    node::{Crash, Node},
 };
 use mainstay_operations::{Filter, Status};
 use mainstay_store::{
@@ -20,28 +17,13 @@ use mainstay_store::{
 };
 use serde_json::json;
 
-const CRASHED: &str = "engineCrashed";
+pub(crate) const CRASHED: &str = "engineCrashed";
 const MOST: usize = 10;
 /// More than are returned, as child operations are left out.
 const OPERATIONS: usize = 50;
 
-/// Records each crash once, when the engine works again, and each kill.
-pub(crate) async fn note_crashes(app: &App, clusters: &[ClusterHealth]) -> Result<()> {
-    for health in clusters {
-        for node in &health.nodes {
-            let crash = node.seen.crash.as_ref().filter(|_| node.seen.state == EngineState::Ready);
-            for (action, end) in [(CRASHED, crash), (KILLED, node.seen.kill.as_ref())] {
-                if let Some(end) = end.filter(|end| !app.crashes.is_told(&node.node.id, action, end)) {
-                    note(app, &health.cluster, &node.node, action, end).await?;
-                    app.crashes.told(&node.node.id, action, end);
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-async fn note(app: &App, cluster: &Cluster, node: &Node, action: &str, crash: &Crash) -> Result<()> {
+/// Records a crash or a kill in the audit log, unless it is there.
+pub(crate) async fn note_crash(app: &App, cluster: &Cluster, node: &Node, action: &str, crash: &Crash) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     // It may have been recorded before Mainstay was restarted.
     let known = entries(&mut tx, cluster, action).await?;

@@ -1,18 +1,17 @@
 //! Hosts: their rows, whether they answer, and what all of them are asked at once.
 
-use crate::{
-    App,
-    app::{agents::Known, traffic::Counted},
-    plan::topology::Topology,
-};
+use crate::{App, app::agents::Known, plan::topology::Topology};
 use futures::future::join_all;
-use mainstay_model::{ClusterId, Error, HostId, Result, fleet::Host, node::Node};
+use mainstay_model::{ClusterId, Error, HostId, Result, fleet::Host, node::Node, route::Traffic};
 use mainstay_rpc::verbs::{Describe, JoinNode, Measure, Measured};
 use mainstay_store as store;
 use std::{collections::BTreeMap, time::Duration};
 
 /// How long a host may take to show that it is there.
 const ANSWERS: Duration = Duration::from_secs(10);
+
+/// What one gateway has counted, by the address of the node.
+pub(crate) type Counted = BTreeMap<String, Traffic>;
 
 /// The first host comes first. It has a name.
 pub async fn all(app: &App) -> Result<Vec<Host>> {

@@ -21,7 +21,11 @@ use mainstay_store::{
     notifiers::{Failing, NotifierRow},
     outbox::{Delivery, DeliveryStatus},
 };
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +39,12 @@ const UNRECORDED_RETRY: Duration = Duration::from_secs(30);
 const REMEMBERED_DAYS: i64 = 14;
 const CLEARED_ALERTS_DAYS: i64 = 90;
 
+/// Notifications that were delivered while the store could not be written.
+#[derive(Default, Clone)]
+pub struct Unsaved(Arc<Mutex<Vec<Delivery>>>);
+
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
+    let unsaved = Unsaved::default();
     let mut at_work: HashMap<NotifierId, JoinHandle<()>> = HashMap::new();
     let mut tick = tokio::time::interval(PERIOD);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -46,7 +55,7 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
         }
         at_work.retain(|_, task| !task.is_finished());
         for id in activate(&app, NAME, due(&app)).await.unwrap_or_default() {
-            at_work.entry(id.clone()).or_insert_with(|| tokio::spawn(drain(app.clone(), id)));
+            at_work.entry(id.clone()).or_insert_with(|| tokio::spawn(drain(app.clone(), unsaved.clone(), id)));
         }
     }
     // They are sent again after the next start.
@@ -54,8 +63,8 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 }
 
 /// Sends everything that is due now.
-pub async fn once(app: &Arc<App>) -> Result<()> {
-    let tasks: Vec<_> = due(app).await?.into_iter().map(|id| tokio::spawn(drain(app.clone(), id))).collect();
+pub async fn once(app: &Arc<App>, unsaved: &Unsaved) -> Result<()> {
+    let tasks: Vec<_> = due(app).await?.into_iter().map(|id| tokio::spawn(drain(app.clone(), unsaved.clone(), id))).collect();
     for task in tasks {
         task.await.map_err(Error::internal)?;
     }
@@ -79,9 +88,9 @@ fn is_due(app: &App, row: &NotifierRow) -> bool {
     row.enabled && row.failing.as_ref().is_none_or(|f| f.next_at <= app.now())
 }
 
-async fn drain(app: Arc<App>, id: NotifierId) {
+async fn drain(app: Arc<App>, unsaved: Unsaved, id: NotifierId) {
     loop {
-        match catch_panic(&app, NAME, next(&app, &id)).await {
+        match catch_panic(&app, NAME, next(&app, &unsaved, &id)).await {
             Ok(true) => {}
             Ok(false) => return,
             // The notifier was deleted in the meantime.
@@ -92,11 +101,11 @@ async fn drain(app: Arc<App>, id: NotifierId) {
 }
 
 /// Sends the notifier's next notification. `false` if there is none.
-async fn next(app: &App, id: &NotifierId) -> Result<bool> {
-    let unsaved = save_remembered(app, id).await;
+async fn next(app: &App, unsaved: &Unsaved, id: &NotifierId) -> Result<bool> {
+    let delivered = save_remembered(app, unsaved, id).await;
     let (row, head) = {
         let mut conn = app.store.read().await?;
-        (store::notifiers::get(&mut conn, id).await?, store::outbox::head_except(&mut conn, id, &unsaved).await?)
+        (store::notifiers::get(&mut conn, id).await?, store::outbox::head_except(&mut conn, id, &delivered).await?)
     };
     let Some(delivery) = head.filter(|_| is_due(app, &row)) else { return Ok(false) };
     let sent = tokio::time::timeout(GIVEN_UP_AFTER, notifiers::send(app, id, &delivery.notice)).await;
@@ -105,7 +114,7 @@ async fn next(app: &App, id: &NotifierId) -> Result<bool> {
     match note(app, delivery.clone(), sent).await {
         Err(e) if e.kind != Kind::NotFound && is_delivered => {
             tracing::warn!(inside = e.inside, "the delivery of message {} is saved later: {e}", delivery.notice.id);
-            lock(&app.unsaved_deliveries).push(delivery);
+            lock(&unsaved.0).push(delivery);
         }
         Err(e) if e.kind == Kind::NoSpace => {
             tokio::time::sleep(UNRECORDED_RETRY).await;
@@ -117,16 +126,16 @@ async fn next(app: &App, id: &NotifierId) -> Result<bool> {
 }
 
 /// Saves the notifier's deliveries that are only in memory. Returns those that still are.
-async fn save_remembered(app: &App, id: &NotifierId) -> Vec<NoticeId> {
-    let remembered: Vec<Delivery> = lock(&app.unsaved_deliveries).iter().filter(|d| d.notifier == *id).cloned().collect();
-    let mut unsaved = vec![];
+async fn save_remembered(app: &App, unsaved: &Unsaved, id: &NotifierId) -> Vec<NoticeId> {
+    let remembered: Vec<Delivery> = lock(&unsaved.0).iter().filter(|d| d.notifier == *id).cloned().collect();
+    let mut left = vec![];
     for delivery in remembered {
         match note(app, delivery.clone(), Ok(String::new())).await {
-            Err(e) if e.kind != Kind::NotFound => unsaved.push(delivery.notice.id),
-            _ => lock(&app.unsaved_deliveries).retain(|other| *other != delivery),
+            Err(e) if e.kind != Kind::NotFound => left.push(delivery.notice.id),
+            _ => lock(&unsaved.0).retain(|other| *other != delivery),
         }
     }
-    unsaved
+    left
 }
 
 async fn note(app: &App, mut delivery: Delivery, sent: Result<String>) -> Result<()> {

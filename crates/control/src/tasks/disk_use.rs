@@ -5,7 +5,7 @@
 
 use crate::{
     App,
-    app::{census::Census, lock},
+    app::census::Census,
     plan::disk_use::{self, LimitRound},
     state::{
         self, alerts, replaced_data,
@@ -21,33 +21,34 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::{LimitDiskUse, Measure, Reclaimed};
 use mainstay_store as store;
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
 /// A host that has just failed must not delay the others.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The alert tells of an event, so nothing else ends it.
 const ALERT_DAYS: i64 = 1;
 
-pub async fn all(app: &App) -> Result<()> {
+/// When the limits were last applied on each host.
+pub(super) type LastRounds = HashMap<Option<HostId>, Option<LimitRound>>;
+
+pub(super) async fn all(app: &App, last: &mut LastRounds) -> Result<()> {
     let census = census(app).await?;
-    let hosts = app.agent.answering();
-    lock(&app.limit_rounds).retain(|host, _| hosts.contains(host));
-    let rounds: Vec<_> = hosts.iter().map(|host| limit_if_due(app, &census, host.as_ref())).collect();
+    *last = app.agent.answering().into_iter().map(|host| (host.clone(), last.get(&host).copied().flatten())).collect();
+    let rounds: Vec<_> = last.iter_mut().map(|(host, round)| limit_if_due(app, &census, host.as_ref(), round)).collect();
     join_all(rounds).await.into_iter().filter(|done| !matches!(done, Err(e) if e.code == ErrorCode::HostOutdated)).collect()
 }
 
-async fn limit_if_due(app: &App, census: &Census, host: Option<&HostId>) -> Result<()> {
+async fn limit_if_due(app: &App, census: &Census, host: Option<&HostId>, last: &mut Option<LimitRound>) -> Result<()> {
     let measure = Measure { nodes: vec![], with_traffic: false };
     let measured = tokio::time::timeout(MEASURE_TIMEOUT, app.agent.on(host).look(&measure)).await;
     // A host that does not answer has an alert of its own.
     let Some(facts) = measured.ok().and_then(Result::ok).and_then(|measured| measured.host) else { return Ok(()) };
     let clusters: Vec<&Topology> = census.serving().map(|topology| &**topology).collect();
     let round = LimitRound { at: app.now(), free_bytes: facts.disk_free_bytes, nodes: (census.nodes_version, clusters.len()) };
-    let last = lock(&app.limit_rounds).get(&host.cloned()).copied();
     if last.is_some_and(|last| !disk_use::is_due(&last, &round)) {
         return Ok(());
     }
-    lock(&app.limit_rounds).insert(host.cloned(), round);
+    *last = Some(round);
     let short = limit(app, &clusters, host, LimitGoal::Routine).await?;
     if short.is_empty() {
         return Ok(());

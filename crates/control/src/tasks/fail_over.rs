@@ -3,7 +3,7 @@
 
 use crate::{
     Actor, App,
-    app::outages,
+    app::lock,
     ops::{promote::forced, start_stop::start, submit},
     plan::failover::{Candidate, Decision, Facts, Outage, decide},
     state::{
@@ -13,14 +13,18 @@ use crate::{
 };
 use futures::{StreamExt, stream};
 use mainstay_model::{
-    Error, Kind, NodeId, Result,
+    Error, Kind, NodeId, Result, Time,
     alert::{AlertKind, Condition},
-    cluster::{Cluster, Failover},
+    cluster::{Cluster, Failover, Wanted},
     leader::Replication,
-    node::{EngineState, Node},
+    node::{EngineState, Node, Observed},
 };
 use mainstay_operations::Lock;
 use mainstay_store as store;
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Mutex,
+};
 
 /// How many clusters whose primary is not known to be ready are looked at together.
 const AT_ONCE: usize = 64;
@@ -32,15 +36,34 @@ enum Told {
     Lost(String),
 }
 
-pub async fn all(app: &App) -> Result<()> {
+/// How long primaries have been down.
+#[derive(Default)]
+pub(super) struct Outages(Mutex<HashMap<NodeId, Outage>>);
+
+impl Outages {
+    fn note(&self, primary: &NodeId, seen: &Observed, now: Time) -> Outage {
+        let mut all = lock(&self.0);
+        let outage = all.entry(primary.clone()).or_insert_with(|| Outage::new(seen));
+        outage.note(seen, now);
+        outage.clone()
+    }
+}
+
+/// The primary, if the cluster should serve and no operation is working on it.
+fn serving(cluster: &Cluster) -> Option<&NodeId> {
+    cluster.primary.as_ref().filter(|_| cluster.wanted == Wanted::Running && cluster.phase.is_none())
+}
+
+pub(super) async fn all(app: &App, outages: &Outages) -> Result<()> {
     let census = census(app).await?;
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
-    app.outages.keep_only(census.clusters());
+    let primaries: HashSet<&NodeId> = census.clusters().filter_map(serving).collect();
+    lock(&outages.0).retain(|node, _| primaries.contains(node));
     let (mut holding, mut looks) = (vec![], vec![]);
     for topology in census.all() {
         holding.extend(taken_over(app, topology));
-        if let Some(primary) = in_doubt(app, &topology.cluster) {
-            looks.push(Box::pin(async move { (&topology.cluster, check_cluster(app, &topology.cluster, primary).await) }));
+        if let Some(primary) = in_doubt(app, outages, &topology.cluster) {
+            looks.push(Box::pin(async move { (&topology.cluster, check_cluster(app, outages, &topology.cluster, primary).await) }));
         }
     }
     for (cluster, told) in stream::iter(looks).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await {
@@ -61,16 +84,16 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 /// The primary, if it should serve and is not known to be ready.
-fn in_doubt<'a>(app: &App, cluster: &'a Cluster) -> Option<&'a NodeId> {
-    let primary = outages::serving(cluster).filter(|_| !cluster.is_sharded())?;
+fn in_doubt<'a>(app: &App, outages: &Outages, cluster: &'a Cluster) -> Option<&'a NodeId> {
+    let primary = serving(cluster).filter(|_| !cluster.is_sharded())?;
     let last = app.observed(primary);
     if last.serves() {
-        app.outages.note(primary, &last, app.now());
+        outages.note(primary, &last, app.now());
     }
     (!last.serves()).then_some(primary)
 }
 
-async fn check_cluster(app: &App, cluster: &Cluster, primary: &NodeId) -> Result<Told> {
+async fn check_cluster(app: &App, outages: &Outages, cluster: &Cluster, primary: &NodeId) -> Result<Told> {
     let topology = Topology::load(app, &cluster.id).await?;
     if topology.nodes.len() == 1 {
         return Ok(Told::Nothing);
@@ -88,7 +111,7 @@ async fn check_cluster(app: &App, cluster: &Cluster, primary: &NodeId) -> Result
     if seen.state == EngineState::Unknown && topology.primary()?.host.is_some() {
         return Ok(Told::AsBefore);
     }
-    let facts = facts(app, &topology, app.outages.note(primary, &seen, app.now())).await?;
+    let facts = facts(app, &topology, outages.note(primary, &seen, app.now())).await?;
     match decide(&facts) {
         Decision::Wait if seen.serves() => Ok(Told::Nothing),
         Decision::Wait => Ok(Told::AsBefore),

@@ -3,12 +3,15 @@
 use crate::{
     Actor, App,
     ops::{back_up::BackUp, extract::Extract, upgrade::rehearse::RehearseUpgrade},
-    plan::{certificate, collations, damaged_nodes, disk, health, node_limits, single_copy, transactions, usage},
+    plan::{
+        activity::KILLED, certificate, collations, damaged_nodes, disk, health, node_limits, pending::Pending, single_copy, transactions,
+        usage,
+    },
     requests::{activity, coordination, disks, thresholds::AllThresholds},
     state::{alerts, hosts, leaders, projects, topology::census},
 };
 use mainstay_model::{
-    Kind, Result,
+    Kind, NodeId, Result, Time,
     alert::{Alert, AlertKind, Condition},
     cluster::Cluster,
     node::{EngineState, Node},
@@ -16,27 +19,35 @@ use mainstay_model::{
 };
 use mainstay_operations::{Filter, Operation, Status, View};
 use mainstay_store as store;
+use std::collections::HashMap;
 
 /// The others get an alert when these are resolved.
 const MOST_STUCK: usize = 100;
 /// A part of the reserved disk space, so that Mainstay can record that the disk is full.
 const SPACE_TO_TELL: u64 = 8 << 20;
 
-pub async fn all(app: &App) -> Result<()> {
-    match check(app).await {
-        Err(e) if e.kind == Kind::NoSpace && disks::release(app, Some(SPACE_TO_TELL)).await? > 0 => check(app).await,
+#[derive(Default)]
+pub(super) struct Memory {
+    pending: Pending,
+    /// The last crash and the last kill of each node that are in the audit log.
+    crashes: HashMap<(NodeId, &'static str), Time>,
+}
+
+pub(super) async fn all(app: &App, memory: &mut Memory) -> Result<()> {
+    match check(app, memory).await {
+        Err(e) if e.kind == Kind::NoSpace && disks::release(app, Some(SPACE_TO_TELL)).await? > 0 => check(app, memory).await,
         done => done,
     }
 }
 
-async fn check(app: &App) -> Result<()> {
+async fn check(app: &App, memory: &mut Memory) -> Result<()> {
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let clusters = clusters(app).await?;
-    activity::note_crashes(app, &clusters).await?;
+    note_crashes(app, &clusters, memory).await?;
     let found = disks::list(app).await?;
     let mut holding = disk::conditions(&found, |kind, object| open.iter().any(|a| a.condition.is(kind, object)));
     holding.extend(stuck(app).await?);
-    holding.extend(lasting(app, &clusters, &open).await?);
+    holding.extend(lasting(app, &clusters, &open, &mut memory.pending).await?);
     for health in &clusters {
         let nodes: Vec<_> = health.nodes.iter().map(|n| (&n.node, &n.seen)).collect();
         holding.extend(collations::condition(&health.cluster, &nodes, &open));
@@ -56,8 +67,26 @@ async fn check(app: &App) -> Result<()> {
     disks::keep_reserve(app).await
 }
 
+/// Records each crash once, when the engine works again, and each kill.
+async fn note_crashes(app: &App, clusters: &[health::ClusterHealth], memory: &mut Memory) -> Result<()> {
+    for health in clusters {
+        for node in &health.nodes {
+            let crash = node.seen.crash.as_ref().filter(|_| node.seen.state == EngineState::Ready);
+            for (action, end) in [(activity::CRASHED, crash), (KILLED, node.seen.kill.as_ref())] {
+                let Some(end) = end else { continue };
+                let key = (node.node.id.clone(), action);
+                if memory.crashes.get(&key) != Some(&end.at) {
+                    activity::note_crash(app, &health.cluster, &node.node, action, end).await?;
+                    memory.crashes.insert(key, end.at);
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Conditions that must last for a while before they are an alert.
-async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) -> Result<Vec<Condition>> {
+async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert], pending: &mut Pending) -> Result<Vec<Condition>> {
     let (thresholds, project) = {
         let mut conn = app.store.read().await?;
         (AllThresholds::read(&mut conn).await?, projects::resolve(app, projects::DEFAULT).await?.id)
@@ -75,27 +104,26 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert]) 
         }
     }
     let now = app.now();
-    let mut pending = app.pending();
-    let mut all = health::nodes_down(clusters, open, &mut pending, now);
+    let mut all = health::nodes_down(clusters, open, pending, now);
     for (cluster, why) in blocked {
         // The advice for a primary that is down would mislead.
         if let Some(primary) = cluster.primary.as_ref().filter(|_| why.is_some()) {
             all.retain(|down| down.object != primary.as_str());
         }
-        all.extend(health::writes_blocked(cluster, why.as_ref(), (open, &mut pending, now)));
+        all.extend(health::writes_blocked(cluster, why.as_ref(), (open, &mut *pending, now)));
     }
-    all.extend(without_lease.iter().filter_map(|health| health::writes_refused(health, (open, &mut pending, now))));
-    all.extend(clusters.iter().filter_map(|health| single_copy::condition(health, (open, &mut pending, now))));
-    all.extend(health::nodes_slow(clusters, open, &mut pending, now));
-    all.extend(clusters.iter().flat_map(|health| node_limits::conditions(health, open, &mut pending, now)));
+    all.extend(without_lease.iter().filter_map(|health| health::writes_refused(health, (open, &mut *pending, now))));
+    all.extend(clusters.iter().filter_map(|health| single_copy::condition(health, (open, &mut *pending, now))));
+    all.extend(health::nodes_slow(clusters, open, pending, now));
+    all.extend(clusters.iter().flat_map(|health| node_limits::conditions(health, open, pending, now)));
     for host in &hosts {
         let key = host.key();
         let there: Vec<_> = held.iter().filter(|(health, _)| health.nodes.iter().any(|n| n.node.host == key)).cloned().collect();
-        all.extend(usage::machine(&there, &host.name, app.machines.now(&key, now), open, &mut pending, now));
+        all.extend(usage::machine(&there, &host.name, app.machines.now(&key, now), open, pending, now));
     }
-    all.extend(usage::lagging(&held, open, &mut pending, now));
-    all.extend(held.iter().flat_map(|(health, thresholds)| transactions::conditions(health, thresholds, open, &mut pending, now)));
-    all.extend(etcd.and_then(|etcd| health::etcd_unwell(etcd.is_unwell, etcd.sentence, &project, (open, &mut pending, now))));
+    all.extend(usage::lagging(&held, open, pending, now));
+    all.extend(held.iter().flat_map(|(health, thresholds)| transactions::conditions(health, thresholds, open, pending, now)));
+    all.extend(etcd.and_then(|etcd| health::etcd_unwell(etcd.is_unwell, etcd.sentence, &project, (open, &mut *pending, now))));
     pending.forget(now);
     let days = thresholds.holding(&project, None).value(Threshold::CertificateDays);
     all.extend(app.options.certificate.as_ref().and_then(|c| certificate::expiring(c, &project, days, now)));

@@ -3,7 +3,7 @@
 
 use crate::{
     App,
-    plan::health,
+    plan::{health, pending::Pending},
     state::{alerts, hosts, projects, topology::census},
 };
 use mainstay_model::{
@@ -18,7 +18,8 @@ use std::{collections::HashSet, time::Duration};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub async fn unreachable(app: &App) -> Result<()> {
+pub(super) async fn unreachable(app: &App, pending: &mut Pending) -> Result<()> {
+    pending.forget(app.now());
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let others = app.agent.others();
     if others.is_empty() && !open.iter().any(|alert| alert.condition.kind == AlertKind::HostUnreachable) {
@@ -31,7 +32,7 @@ pub async fn unreachable(app: &App) -> Result<()> {
         let there: Vec<_> = census.staying().filter(|of| of.nodes.iter().any(|node| node.host == key)).map(|of| &of.cluster).collect();
         let is_silent = (seen.silent.is_some() || seen.answered_at.is_some()).then_some(seen.silent.is_some());
         let heard = (is_silent, seen.answered_at);
-        holding.extend(health::host_unreachable(&known.host, heard, &there, &project, (&open, &mut app.pending(), app.now())));
+        holding.extend(health::host_unreachable(&known.host, heard, &there, &project, (&open, &mut *pending, app.now())));
     }
     alerts::settle(app, &[AlertKind::HostUnreachable], &holding).await
 }

@@ -7,6 +7,7 @@
 use super::supervisor::{activate, catch_panic};
 use crate::{
     Actor, App,
+    app::lock,
     requests::clusters,
     state::{
         members, probe,
@@ -14,14 +15,18 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, Kind, Result,
+    ClusterId, Error, Kind, Result,
     cluster::{Cluster, Wanted},
     node::{EngineState, Node, Observed},
     route::RouteStatus,
 };
 use mainstay_operations::Status;
 use mainstay_rpc::verbs::{ResumeNode, RouteStatuses};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -29,11 +34,46 @@ pub(super) const NAME: &str = "keep_running";
 const EVERY: Duration = Duration::from_secs(3);
 /// How many clusters are worked on at once.
 const AT_ONCE: usize = 256;
+/// The pause after the first failure. It doubles after each further one.
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
+const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+
+/// Clusters that are being started again, and when the next attempt of the failed ones is due.
+#[derive(Default)]
+struct Attempts(Mutex<HashMap<ClusterId, Attempt>>);
+
+#[derive(Default)]
+struct Attempt {
+    busy: bool,
+    failures: u32,
+    due: Option<Instant>,
+}
+
+impl Attempts {
+    fn begin(&self, cluster: &ClusterId) -> bool {
+        let mut all = lock(&self.0);
+        let one = all.entry(cluster.clone()).or_default();
+        let may = !one.busy && one.due.is_none_or(|due| due <= Instant::now());
+        one.busy |= may;
+        may
+    }
+
+    fn end(&self, cluster: &ClusterId, good: bool) {
+        let mut all = lock(&self.0);
+        if good {
+            all.remove(cluster);
+        } else if let Some(one) = all.get_mut(cluster) {
+            let pause = FIRST_PAUSE.saturating_mul(1 << one.failures.min(10)).min(LONGEST_PAUSE);
+            *one = Attempt { busy: false, failures: one.failures + 1, due: Some(Instant::now() + pause) };
+        }
+    }
+}
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
     let turns = Arc::new(Semaphore::new(AT_ONCE));
+    let attempts = Arc::new(Attempts::default());
     loop {
-        activate(&app, NAME, check_clusters(&app, &turns)).await;
+        activate(&app, NAME, check_clusters(&app, &turns, &attempts)).await;
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(EVERY) => {}
@@ -42,25 +82,26 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 }
 
 /// Starts with every cluster that does not run as it should. A slow one does not delay the others.
-async fn check_clusters(app: &Arc<App>, turns: &Arc<Semaphore>) -> Result<()> {
+async fn check_clusters(app: &Arc<App>, turns: &Arc<Semaphore>, attempts: &Arc<Attempts>) -> Result<()> {
     let routes = app.agent.look(&RouteStatuses {}).await?;
     for topology in wanted(app).await? {
         let (id, route) = (&topology.cluster.id, routes.get(topology.cluster.id.as_str()));
-        if !app.keeping_running.begin(id) {
+        if !attempts.begin(id) {
             continue;
         }
         if is_well(app, &topology, route) {
-            app.keeping_running.end(id, true);
+            attempts.end(id, true);
             continue;
         }
         let (app, route, turn) = (app.clone(), route.cloned(), turns.clone().acquire_owned().await);
+        let attempts = attempts.clone();
         tokio::spawn(async move {
             let (cluster, _turn) = (&topology.cluster, turn);
             let kept = catch_panic(&app, NAME, keep(&app, cluster, route.as_ref())).await;
             if let Err(e) = &kept {
                 tracing::warn!(inside = e.inside, "cluster {} is not running correctly, retrying: {e}", cluster.name);
             }
-            app.keeping_running.end(&cluster.id, kept.is_ok_and(|good| good));
+            attempts.end(&cluster.id, kept.is_ok_and(|good| good));
         });
     }
     Ok(())

@@ -96,14 +96,14 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
     }
 }
 
-/// The tasks that only the time starts.
+/// The tasks that only the time starts. Each call gives them a new state.
 pub fn periodic(app: &App) -> Vec<Periodic> {
     let mut tasks = PeriodicList::default();
-    tasks.every("fail_over", Duration::from_secs(1), |app| async move { fail_over::all(&app).await });
+    tasks.with_state("fail_over", Duration::from_secs(1), |app, outages: &mut fail_over::Outages| Box::pin(fail_over::all(app, outages)));
     tasks.every("hosts", Duration::from_secs(1), |app| async move { hosts::all(&app).await });
     tasks.every("leaders", Duration::from_secs(1), |app| async move { failover(&app).await });
-    tasks.every("unreachable_hosts", Duration::from_secs(1), |app| async move { host_alerts::unreachable(&app).await });
-    tasks.every("disk_use", Duration::from_secs(1), |app| async move { disk_use::all(&app).await });
+    tasks.with_state("unreachable_hosts", Duration::from_secs(1), |app, pending| Box::pin(host_alerts::unreachable(app, pending)));
+    tasks.with_state("disk_use", Duration::from_secs(1), |app, rounds| Box::pin(disk_use::all(app, rounds)));
     tasks.every("watchers", Duration::from_secs(2), |app| async move { first_host::appoint_watchers(&app).await });
     tasks.every("resume_stuck", Duration::from_secs(5), |app| async move { resume_stuck::all(&app).await });
     tasks.every("unknown_nodes", Duration::from_secs(30), |app| async move { host_alerts::unknown_nodes(&app).await });
@@ -111,13 +111,13 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("traffic", Duration::from_secs(60), |app| async move { crate::state::traffic::save(&app).await });
     tasks.every("heartbeat", Duration::from_secs(60), |app| async move { heartbeat::all(&app).await });
     tasks.every("bring_back", Duration::from_secs(2), |app| async move { bring_back::all(&app).await });
-    tasks.every("shards", Duration::from_secs(2), |app| async move { shards::all(&app).await });
+    tasks.with_state("shards", Duration::from_secs(2), |app, unspread| Box::pin(shards::all(app, unspread)));
     tasks.every("pooling", Duration::from_secs(3), |app| async move { pooling::all(&app).await });
     tasks.every("firewalls", Duration::from_secs(3), |app| async move { providers::firewalls(&app).await });
     tasks.every("observe", Duration::from_secs(3), |app| async move { observe::all(&app).await });
     tasks.every("read_only", Duration::from_secs(3), |app| async move { read_only::all(&app).await });
     tasks.every("settings", Duration::from_secs(3), |app| async move { settings::all(&app).await });
-    tasks.every("health", Duration::from_secs(5), |app| async move { health::all(&app).await });
+    tasks.with_state("health", Duration::from_secs(5), |app, memory| Box::pin(health::all(app, memory)));
     tasks.every("damage", Duration::from_secs(5), |app| async move { damage::all(&app).await });
     tasks.every("limits", Duration::from_secs(10), |app| async move { limits::all(&app).await });
     tasks.every(archive_wal::NAME, Duration::from_secs(10), |app| async move { archive_wal::all(&app).await });
@@ -143,7 +143,7 @@ pub fn periodic(app: &App) -> Vec<Periodic> {
     tasks.every("forget_deliveries", Duration::from_secs(3600), |app| async move { deliver::forget(&app).await });
     tasks.every("forget_people", Duration::from_secs(3600), |app| async move { people::forget(&app).await });
     tasks.every("prune_history", Duration::from_secs(3600), |app| async move { history::prune(&app).await });
-    tasks.every("measure", Duration::from_secs(metrics::STEP_SECONDS.unsigned_abs()), |app| async move { measure::all(&app).await });
+    tasks.with_state("measure", Duration::from_secs(metrics::STEP_SECONDS.unsigned_abs()), |app, last| Box::pin(measure::all(app, last)));
     tasks.every("retry_copies", retry_copies::period(app), |app| async move { retry_copies::all(&app).await });
     tasks.0
 }
@@ -154,12 +154,27 @@ pub struct Periodic {
     pub run: Box<dyn Fn(Arc<App>) -> BoxFuture<'static, Result<()>> + Send + Sync>,
 }
 
+type RunWithState<S> = for<'a> fn(&'a App, &'a mut S) -> BoxFuture<'a, Result<()>>;
+
 #[derive(Default)]
 struct PeriodicList(Vec<Periodic>);
 
 impl PeriodicList {
     fn every<R: Future<Output = Result<()>> + Send + 'static>(&mut self, name: &'static str, period: Duration, run: fn(Arc<App>) -> R) {
         self.0.push(Periodic { name, period, run: Box::new(move |app| Box::pin(run(app))) });
+    }
+
+    /// The state outlives each run, also one that panics.
+    fn with_state<S: Default + Send + 'static>(&mut self, name: &'static str, period: Duration, run: RunWithState<S>) {
+        let state = Arc::new(tokio::sync::Mutex::new(S::default()));
+        let run_once = move |app: Arc<App>| -> BoxFuture<'static, Result<()>> {
+            let locking = state.clone().lock_owned();
+            Box::pin(async move {
+                let mut state = locking.await;
+                run(&app, &mut state).await
+            })
+        };
+        self.0.push(Periodic { name, period, run: Box::new(run_once) });
     }
 }
 

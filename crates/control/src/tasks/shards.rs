@@ -3,7 +3,6 @@
 
 use crate::{
     Actor, App,
-    app::lock,
     ops::{
         back_up::BackUp,
         shards::{convert::ConvertToShards, promote, reshard::Reshard},
@@ -16,7 +15,7 @@ use crate::{
     },
 };
 use mainstay_model::{
-    Error, Kind, Result,
+    ClusterId, Error, Kind, Result, Time,
     alert::{AlertKind, Condition},
     cluster::{Cluster, Wanted},
     node::Node,
@@ -24,20 +23,24 @@ use mainstay_model::{
 use mainstay_operations::{Lock, Operation, Status, View};
 use mainstay_rpc::verbs::{EndMove, ForgetNodes};
 use mainstay_store as store;
+use std::collections::HashMap;
 
 /// How long a replica must have been fit before it is promoted, in case its host fails again.
 const SPREAD_DELAY_SECONDS: f64 = 30.0;
 /// The operations that move slots. They promote no node.
 const MOVES: [&str; 2] = [Reshard::KIND, ConvertToShards::KIND];
 
-pub async fn all(app: &App) -> Result<()> {
+/// Since when a promotion would spread the primaries of each cluster better.
+pub(super) type Unspread = HashMap<ClusterId, Time>;
+
+pub(super) async fn all(app: &App, unspread: &mut Unspread) -> Result<()> {
     let (census, mut holding) = (census(app).await?, vec![]);
-    lock(&app.crowded).retain(|cluster, _| census.get(cluster).is_some());
+    unspread.retain(|cluster, _| census.get(cluster).is_some());
     for topology in census.all().filter(|t| t.cluster.is_sharded() && t.cluster.wanted == Wanted::Running && t.cluster.phase.is_none()) {
         let cluster = shards::as_seen(app, topology.cluster.clone());
         let holder = app.runner.holder(cluster.id.as_str()).await?;
         let is_idle = holder.is_none();
-        if let Err(e) = keep(app, topology, &cluster, holder.as_ref()).await {
+        if let Err(e) = keep(app, topology, &cluster, holder.as_ref(), unspread).await {
             tracing::warn!(inside = e.inside, "the shards of {} are not looked after, retrying: {e}", cluster.name);
         }
         holding.extend(crowded(app, &cluster, &topology.nodes, is_idle).await?);
@@ -54,7 +57,7 @@ pub async fn all(app: &App) -> Result<()> {
     alerts::settle(app, &[AlertKind::PrimariesOnOneHost], &holding).await
 }
 
-async fn keep(app: &App, topology: &Topology, seen: &Cluster, holder: Option<&View>) -> Result<()> {
+async fn keep(app: &App, topology: &Topology, seen: &Cluster, holder: Option<&View>, unspread: &mut Unspread) -> Result<()> {
     let is_idle = holder.is_none();
     let working = holder.filter(|holder| holder.status != Status::Stuck).map(|holder| holder.kind.as_str());
     let is_moving = working.is_some_and(|kind| MOVES.contains(&kind));
@@ -71,10 +74,10 @@ async fn keep(app: &App, topology: &Topology, seen: &Cluster, holder: Option<&Vi
         app.agent.look(&ForgetNodes { plan: topology.plan(node)?, leaving: vec![] }).await?;
     }
     let Some(node) = plan::shards::to_spread(seen, &looks).filter(|_| is_idle) else {
-        lock(&app.crowded).remove(&seen.id);
+        unspread.remove(&seen.id);
         return Ok(());
     };
-    let since = *lock(&app.crowded).entry(seen.id.clone()).or_insert(app.now());
+    let since = *unspread.entry(seen.id.clone()).or_insert(app.now());
     if app.now().seconds_since(since) < SPREAD_DELAY_SECONDS {
         return Ok(());
     }

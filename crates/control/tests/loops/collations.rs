@@ -33,9 +33,10 @@ impl Story for Reindex {
     }
 }
 
-async fn status_and_alerts(app: &App) -> (ClusterStatus, Vec<String>) {
+async fn status_and_alerts(desk: &Desk) -> (ClusterStatus, Vec<String>) {
+    let app = &desk.app;
     tasks::observe::all(app).await.unwrap();
-    tasks::health::all(app).await.unwrap();
+    desk.run_task("health").await.unwrap();
     let open = store::alerts::all_open(&mut app.store.read().await.unwrap()).await.unwrap();
     let alerts = open.into_iter().filter(|a| a.condition.kind == AlertKind::CollationChanged).map(|a| a.condition.sentence);
     (clusters::show(app, &cluster(app, "shop").await.unwrap()).await.unwrap().status, alerts.collect())
@@ -47,18 +48,18 @@ async fn a_start_with_other_rules_is_an_alert_until_the_indexes_are_rebuilt() {
     let desk = world.desk().await.unwrap();
     let app = &desk.app;
     let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
-    assert_eq!(status_and_alerts(app).await, (ClusterStatus::Running, vec![]));
+    assert_eq!(status_and_alerts(&desk).await, (ClusterStatus::Running, vec![]));
 
     world.outside.faults.switch(CHANGED, true);
     desk.done(&clusters::restart(app, &somebody(), &shop).await.unwrap()).await.unwrap();
-    let (status, alerts) = status_and_alerts(app).await;
+    let (status, alerts) = status_and_alerts(&desk).await;
     assert!(status == ClusterStatus::Degraded && alerts[0].ends_with("run `mainstay cluster reindex shop`"), "{status:?} {alerts:?}");
 
     desk.done(&clusters::stop(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap()).await.unwrap();
-    assert_eq!(status_and_alerts(app).await.1, alerts, "a stop resolves nothing");
+    assert_eq!(status_and_alerts(&desk).await.1, alerts, "a stop resolves nothing");
     desk.done(&clusters::start(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap()).await.unwrap();
 
     desk.done(&clusters::reindex(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap()).await.unwrap();
-    assert_eq!(status_and_alerts(app).await, (ClusterStatus::Running, vec![]));
+    assert_eq!(status_and_alerts(&desk).await, (ClusterStatus::Running, vec![]));
     desk.close().await;
 }

@@ -4,7 +4,7 @@ use crate::{comes_up::DiesAt, scene::Shop};
 use mainstay_control::{
     ops::promote::forced::ForcePromote,
     requests::{clusters, nodes},
-    tasks::{fail_over, observe},
+    tasks::observe,
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{NodeId, alert::AlertKind, cluster::Cluster};
@@ -35,7 +35,7 @@ impl Stand {
     /// The primary answers, and then it crashes as often as it is started again.
     async fn lose_primary(&self, desk: &Desk) -> NodeId {
         observe::all(&desk.app).await.unwrap();
-        fail_over::all(&desk.app).await.unwrap();
+        desk.run_task("fail_over").await.unwrap();
         let lost = cluster(&desk.app, "shop").await.unwrap().primary.unwrap();
         let instance = InstanceId(lost.to_string());
         while self.world.outside.runtime.processes()[&instance].runs() {
@@ -50,14 +50,14 @@ impl Stand {
         while let Some(holder) = desk.app.runner.holder(self.shop.id.as_str()).await.unwrap() {
             desk.done(&holder.id).await.unwrap();
         }
-        fail_over::all(&desk.app).await.unwrap();
+        desk.run_task("fail_over").await.unwrap();
         cluster(&desk.app, "shop").await.unwrap()
     }
 
     async fn resync(&self, desk: &Desk) {
         let now = cluster(&desk.app, "shop").await.unwrap();
         desk.done(&nodes::resync(&desk.app, &somebody(), &now, &[], Some("shop")).await.unwrap()).await.unwrap();
-        fail_over::all(&desk.app).await.unwrap();
+        desk.run_task("fail_over").await.unwrap();
     }
 
     async fn is_sound(&self) {
@@ -82,7 +82,7 @@ async fn a_replica_takes_over_once_and_the_old_data_stays() {
         let s = Stand::new(engine).await;
         let desk = s.world.desk().await.unwrap();
         let old = s.lose_primary(&desk).await;
-        fail_over::all(&desk.app).await.unwrap();
+        desk.run_task("fail_over").await.unwrap();
         let now = s.settled(&desk).await;
         assert_ne!(now.primary.as_ref(), Some(&old), "{engine}");
         assert!(s.world.rows(&old).contains(&"b".to_string()), "its data stay");
@@ -95,7 +95,7 @@ async fn a_replica_takes_over_once_and_the_old_data_stays() {
         s.resync(&desk).await;
         assert_eq!(told(&desk).await, [""; 0]);
         s.lose_primary(&desk).await;
-        fail_over::all(&desk.app).await.unwrap();
+        desk.run_task("fail_over").await.unwrap();
         let said = told(&desk).await;
         assert!(said.len() == 1 && said[0].contains("less than 10 minutes ago"), "{said:?}");
         assert_eq!((s.settled(&desk).await.primary, events(&desk).await), (now.primary, 1));
@@ -110,7 +110,7 @@ async fn switched_off_it_says_what_to_type() {
     clusters::set_switch(&desk.app, &s.shop, |row| row.auto_failover = false).await.unwrap();
     let old = s.lose_primary(&desk).await;
     for _ in 0..2 {
-        fail_over::all(&desk.app).await.unwrap();
+        desk.run_task("fail_over").await.unwrap();
     }
     let said = told(&desk).await;
     assert!(said.len() == 1 && said[0].contains("`mainstay node promote shop shop-2 --allow-data-loss`"), "{said:?}");
@@ -130,12 +130,12 @@ async fn a_stop_or_a_restart_is_no_crash() {
     let desk = s.world.desk().await.unwrap();
     observe::all(&desk.app).await.unwrap();
     for _ in 0..5 {
-        fail_over::all(&desk.app).await.unwrap();
+        desk.run_task("fail_over").await.unwrap();
         desk.done(&nodes::reboot(&desk.app, &somebody(), &s.shop, "shop-1").await.unwrap()).await.unwrap();
     }
     desk.done(&clusters::stop(&desk.app, &somebody(), &s.shop).await.unwrap()).await.unwrap();
     observe::all(&desk.app).await.unwrap();
-    fail_over::all(&desk.app).await.unwrap();
+    desk.run_task("fail_over").await.unwrap();
     assert_eq!((s.settled(&desk).await.primary, told(&desk).await), (s.shop.primary.clone(), vec![]));
     desk.close().await;
 }
@@ -148,7 +148,7 @@ async fn a_kill_in_the_middle_leaves_one_primary() {
         let dies = RunnerOptions { faults: Arc::new(DiesAt(ForcePromote::KIND, step.name)), ..hasty() };
         let desk = s.world.desk_with(dies).await.unwrap();
         let old = s.lose_primary(&desk).await;
-        fail_over::all(&desk.app).await.unwrap();
+        desk.run_task("fail_over").await.unwrap();
         desk.app.runner.died().await;
         desk.app.runner.stopped().await;
         s.world.kill_agent().await;

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use mainstay_control::{
     App,
     requests::{clusters, nodes, pitr},
-    tasks::{fail_over, keep_running, observe},
+    tasks::{keep_running, observe},
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{Error, ErrorCode, NodeId, OperationId, Result, backup::BackupKind, cluster::Cluster, node::NodeRole};
@@ -142,7 +142,7 @@ async fn clients_go_to_another_node_at_once() {
     s.world.clients.turn("a crash");
     assert_eq!(s.world.clients.acks(&s.shop.id).len(), 1);
     observe::all(s.app()).await.unwrap();
-    fail_over::all(s.app()).await.unwrap();
+    s.desk.run_task("fail_over").await.unwrap();
     let now = s.settled().await;
     assert_ne!(now.primary, Some(first));
     s.is_sound().await;

@@ -4,7 +4,7 @@ use super::*;
 use mainstay_control::{
     requests::{self, schedules},
     state,
-    tasks::{fail_over, observe, overdue},
+    tasks::{observe, overdue},
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{
@@ -132,18 +132,18 @@ async fn a_failover_is_one_message() {
     notifier(&desk.app, "ops", "ok", &["failover", "promotion_done", "alert_raised"]).await;
     let cluster = desk.deploy("shop", "memo", 1).await.unwrap();
     observe::all(&desk.app).await.unwrap();
-    fail_over::all(&desk.app).await.unwrap();
+    desk.run_task("fail_over").await.unwrap();
     let primary = InstanceId(cluster.primary.as_ref().unwrap().to_string());
     while world.outside.runtime.processes()[&primary].runs() {
         world.outside.runtime.crash(&primary);
     }
     observe::all(&desk.app).await.unwrap();
-    fail_over::all(&desk.app).await.unwrap();
+    desk.run_task("fail_over").await.unwrap();
     while let Some(holder) = desk.app.runner.holder(cluster.id.as_str()).await.unwrap() {
         desk.done(&holder.id).await.unwrap();
     }
     for _ in 0..2 {
-        fail_over::all(&desk.app).await.unwrap();
+        desk.run_task("fail_over").await.unwrap();
         assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::Failover]);
     }
     desk.close().await;

@@ -1,7 +1,7 @@
 //! What gives way on a disk that is almost full, and notifications while the store cannot be written.
 
 use super::*;
-use mainstay_control::{requests::restores, tasks::disk_use};
+use mainstay_control::requests::restores;
 use mainstay_model::alert::AlertKind;
 use mainstay_store as store;
 use mainstay_testkit::{World, world::somebody};
@@ -46,7 +46,7 @@ async fn the_data_before_a_restore_gives_way_with_an_alert() {
     desk.done(&operation).await.unwrap();
     for (free_bytes, is_kept) in [(3 << 30, true), (1 << 30, false)] {
         world.outside.runtime.set_disk_free(free_bytes);
-        disk_use::all(&desk.app).await.unwrap();
+        desk.run_task("disk_use").await.unwrap();
         let mut conn = desk.app.store.read().await.unwrap();
         assert_eq!(store::restores::get(&mut conn, &restore.id).await.unwrap().previous_label.is_some(), is_kept);
         let open = store::alerts::all_open(&mut conn).await.unwrap();

@@ -4,7 +4,6 @@ use super::*;
 use mainstay_control::{
     requests::{activity, clusters, disks, nodes},
     state::probe,
-    tasks::health,
 };
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{
@@ -31,14 +30,14 @@ impl Clock for Ahead {
     }
 }
 
-async fn conditions(app: &App) -> Vec<Condition> {
-    health::all(app).await.unwrap();
-    let open = store::alerts::all_open(&mut app.store.read().await.unwrap()).await.unwrap();
+async fn conditions(desk: &Desk) -> Vec<Condition> {
+    desk.run_task("health").await.unwrap();
+    let open = store::alerts::all_open(&mut desk.app.store.read().await.unwrap()).await.unwrap();
     open.into_iter().map(|a| a.condition).collect()
 }
 
-async fn open(app: &App) -> Vec<AlertKind> {
-    conditions(app).await.into_iter().map(|c| c.kind).collect()
+async fn open(desk: &Desk) -> Vec<AlertKind> {
+    conditions(desk).await.into_iter().map(|c| c.kind).collect()
 }
 
 #[tokio::test]
@@ -61,7 +60,7 @@ async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
     for (seconds, replica) in [(0, EngineState::Crashed), (31, EngineState::Crashed), (5, EngineState::Ready), (60, EngineState::Ready)] {
         clock.0.fetch_add(seconds, Ordering::SeqCst);
         see([EngineState::Ready, replica]);
-        looks.push(open(&desk.app).await);
+        looks.push(open(&desk).await);
     }
     assert_eq!(looks, [vec![], vec![AlertKind::NodeDown], vec![AlertKind::NodeDown], vec![]]);
     assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::AlertRaised, NoticeKind::AlertCleared]);
@@ -81,11 +80,11 @@ async fn an_operation_that_needs_a_decision_is_told_of_until_there_is_one() {
     world.outside.faults.fail("runtime.ensure", 1_000, Error::failed("broken".into(), "it does not start"));
     let id = nodes::reboot(&desk.app, &somebody(), &cluster, "shop-1").await.unwrap();
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
-    let alert = conditions(&desk.app).await.remove(0);
+    let alert = conditions(&desk).await.remove(0);
     assert!(alert.kind == AlertKind::OperationStuck && alert.object == id.as_str() && alert.cluster == Some(cluster.id), "{alert:?}");
     assert!(alert.sentence.contains("it does not start") && alert.sentence.contains("`mainstay operation retry "), "{alert:?}");
     desk.app.runner.abandon(&id, "token:test").await.unwrap();
-    assert_eq!(open(&desk.app).await, []);
+    assert_eq!(open(&desk).await, []);
     desk.close().await;
 }
 
@@ -96,20 +95,20 @@ async fn a_full_disk_is_named_by_status_and_alert_and_has_space_kept_aside() {
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
     let reserve = world.outside.data_dir().join("agent/reserve");
     let status = async || clusters::show(&desk.app, &cluster).await.unwrap();
-    assert_eq!(open(&desk.app).await, []);
+    assert_eq!(open(&desk).await, []);
     assert!(reserve.exists());
     world.outside.runtime.set_disk_free(1 << 20);
-    let alert = conditions(&desk.app).await.remove(0);
+    let alert = conditions(&desk).await.remove(0);
     assert!(alert.kind == AlertKind::DiskFull && alert.clusters == [cluster.id.clone()], "{alert:?}");
     assert!(alert.sentence.contains("`mainstay disk release`"), "{alert:?}");
     let full = status().await;
     assert!(full.status == ClusterStatus::Degraded && full.status_reason.unwrap().contains("is full"));
     assert_eq!(full.alerts.len(), 1, "it is the cluster's too");
     assert!(disks::release(&desk.app, None).await.unwrap() > 0 && !reserve.exists());
-    assert_eq!(open(&desk.app).await, [AlertKind::DiskFull]);
+    assert_eq!(open(&desk).await, [AlertKind::DiskFull]);
     assert!(!reserve.exists(), "it is not taken again while there is no space");
     world.outside.runtime.set_disk_free(150 << 30);
-    assert_eq!(open(&desk.app).await, []);
+    assert_eq!(open(&desk).await, []);
     assert!(reserve.exists() && status().await.status == ClusterStatus::Running);
     desk.close().await;
 }
@@ -119,21 +118,22 @@ async fn a_crash_that_was_over_before_anybody_looked_is_an_event_once() {
     let world = World::new().await.unwrap();
     let desk = world.desk().await.unwrap();
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
-    let crashes = async |app: &App| {
+    let crashes = async |desk: &Desk| {
+        let app = &desk.app;
         probe::look(app, &topology(app, "shop").await.unwrap()).await.unwrap();
-        health::all(app).await.unwrap();
+        desk.run_task("health").await.unwrap();
         let events = activity::latest(app, &cluster).await.unwrap();
         events.into_iter().filter(|e| e.noun == "node").map(|e| e.sentence).collect::<Vec<_>>()
     };
-    assert_eq!(crashes(&desk.app).await, [""; 0]);
+    assert_eq!(crashes(&desk).await, [""; 0]);
     world.outside.runtime.crash(&InstanceId(cluster.primary.as_ref().unwrap().to_string()));
     for _ in 0..2 {
-        let told = crashes(&desk.app).await;
+        let told = crashes(&desk).await;
         assert!(told.len() == 1 && told[0].starts_with("shop-1 signal 9; running again within"), "{told:?}");
     }
     desk.close().await;
     // Another process knows it from the audit.
     let desk = world.desk().await.unwrap();
-    assert_eq!(crashes(&desk.app).await.len(), 1);
+    assert_eq!(crashes(&desk).await.len(), 1);
     desk.close().await;
 }

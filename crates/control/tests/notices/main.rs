@@ -9,7 +9,6 @@ mod tasks;
 use mainstay_control::{
     App,
     requests::notifiers::{self, NewNotifier},
-    tasks::deliver,
 };
 use mainstay_drivers::notifier::{Channel, Webhook};
 use mainstay_model::{
@@ -33,7 +32,7 @@ async fn notifier(app: &App, name: &str, does: &str, events: &[&str]) -> Notifie
 
 /// What the notifier was told of since, once all that is due was delivered.
 async fn told(world: &mainstay_testkit::World, desk: &Desk, name: &str) -> Vec<NoticeKind> {
-    deliver::once(&desk.app).await.unwrap();
+    desk.deliver().await.unwrap();
     world.notifiers.sent(name).iter().map(|n| n.kind).collect()
 }
 

@@ -135,12 +135,12 @@ async fn what_was_committed_is_delivered_after_a_death() {
     desk.close().await;
     let desk = world.desk().await.unwrap();
     world.notifiers.are(Mood::Fine);
-    deliver::once(&desk.app).await.unwrap();
+    desk.deliver().await.unwrap();
     // At least once: twice, under one id, by which it can be dropped.
     let sent = world.notifiers.sent("ops");
     let ids = ids(&sent);
     assert!(ids.len() == 2 && ids[0] == ids[1], "{ids:?}");
-    deliver::once(&desk.app).await.unwrap();
+    desk.deliver().await.unwrap();
     assert_eq!(world.notifiers.sent("ops").len(), 2, "and never again");
     assert_eq!(view(&desk.app, &ops).await.counts.pending, 0);
     desk.close().await;
@@ -157,8 +157,8 @@ async fn a_refused_message_is_given_up_visibly_and_makes_way() {
     for tries in 1..=5u32 {
         // Nothing happens before its time; a change makes it try at once.
         notifiers::set(&desk.app, &proud, Changes::default()).await.unwrap();
-        deliver::once(&desk.app).await.unwrap();
-        deliver::once(&desk.app).await.unwrap();
+        desk.deliver().await.unwrap();
+        desk.deliver().await.unwrap();
         let v = view(&desk.app, &proud).await;
         assert_eq!((v.undelivered[0].tries, v.row.failing.as_ref().map(|f| f.failures)), (tries, Some(tries)));
         assert_eq!(v.counts.dead, i64::from(tries == 5));
@@ -170,7 +170,7 @@ async fn a_refused_message_is_given_up_visibly_and_makes_way() {
     assert_eq!(told(&world, &desk, "other").await, [NoticeKind::AlertRaised]);
     assert!(world.notifiers.sent("other")[0].text.contains("proud"));
     desk.back_up(&cluster).await.unwrap();
-    deliver::once(&desk.app).await.unwrap();
+    desk.deliver().await.unwrap();
     assert_eq!(view(&desk.app, &proud).await.undelivered[0].tries, 1, "the next one has its own tries");
     notifiers::remove(&desk.app, &proud).await.unwrap();
     assert_eq!(told(&world, &desk, "other").await, [NoticeKind::AlertRaised, NoticeKind::AlertCleared]);
@@ -188,13 +188,13 @@ async fn nobody_there_keeps_all_in_order_until_somebody_is() {
     let mut made = vec![];
     for _ in 0..3 {
         made.push(desk.back_up(&cluster).await.unwrap().id.to_string());
-        deliver::once(&desk.app).await.unwrap();
+        desk.deliver().await.unwrap();
     }
     let v = view(&desk.app, &ops).await;
     assert_eq!((v.counts.pending, v.row.failing.map(|f| f.failures)), (3, Some(1)), "only the first is tried");
     world.notifiers.are(Mood::Fine);
     assert_eq!(notifiers::test(&desk.app, &ops).await.unwrap(), "taken");
-    deliver::once(&desk.app).await.unwrap();
+    desk.deliver().await.unwrap();
     let objects: Vec<String> = world.notifiers.sent("ops").into_iter().skip(1).map(|n| n.object).collect();
     assert_eq!(objects, made);
     assert_eq!(view(&desk.app, &ops).await.row.failing, None);

@@ -11,7 +11,7 @@ use mainstay_control::{
         storages::{self, NewStorage},
     },
     state::{self, repositories},
-    tasks::{self, Periodic, archive_wal, deliver, drill, expire, overdue, schedule, self_backup},
+    tasks::{self, Periodic, archive_wal, drill, expire, overdue, schedule, self_backup},
 };
 use mainstay_drivers::{
     notifier::{Channel, Webhook},
@@ -252,8 +252,8 @@ impl Scene {
         self.settle().await;
         let mut results = vec![("expire", expire::all(&app).await)];
         self.settle().await;
-        for task in tasks::periodic(&app) {
-            if every_hours(&task).is_some_and(|hours| (day * 24 + hour) % hours == 0) {
+        for task in &self.desk.tasks {
+            if every_hours(task).is_some_and(|hours| (day * 24 + hour) % hours == 0) {
                 results.push((task.name, (task.run)(app.clone()).await));
             }
         }
@@ -261,7 +261,7 @@ impl Scene {
         if hour % 12 == 6 {
             results.push(("drill", drill::all(&app).await));
             self.settle().await;
-            results.extend([("overdue", overdue::all(&app).await), ("deliver", deliver::once(&app).await)]);
+            results.extend([("overdue", overdue::all(&app).await), ("deliver", self.desk.deliver().await)]);
         }
         if hour == 9 && day % 3 == 0 {
             results
