@@ -3,16 +3,20 @@
 pub mod agents;
 pub mod busy;
 pub mod census;
+mod cluster_locks;
 pub mod dirty;
 pub mod disks;
+pub mod latest;
 pub mod leaders;
 pub mod machine;
 pub mod measures;
+pub mod probes;
 pub mod task_results;
 pub mod terminals;
 pub mod write_queue;
 
-use crate::plan::{candidate::LastKnown, certificate};
+use crate::plan::certificate;
+use latest::Latest;
 use mainstay_drivers::{
     notifier::Notifiers,
     provider::{FirewallRule, Providers},
@@ -32,8 +36,9 @@ use std::{
     collections::HashMap,
     net::{IpAddr, SocketAddr},
     sync::{Arc, Mutex, MutexGuard},
-    time::{Duration, Instant},
+    time::Duration,
 };
+use tokio::sync::Notify;
 
 /// Limits and intervals that a user may change. The names say the unit.
 #[derive(Debug, Clone)]
@@ -158,55 +163,53 @@ pub struct App {
     pub notifiers: Arc<dyn Notifiers>,
     pub providers: Arc<dyn Providers>,
     pub ssh: Arc<dyn Ssh>,
-    /// Wakes the scheduler after a schedule was created, changed or resumed.
-    pub schedules_changed: tokio::sync::Notify,
-    /// Wakes the task that backs up the control plane.
-    pub control_plane_changed: tokio::sync::Notify,
-    /// Wakes the task for restore tests after one has ended.
-    pub drill_ended: tokio::sync::Notify,
-    /// Wakes the task for alerts after an operation has ended.
-    pub something_ended: tokio::sync::Notify,
-    /// Wakes whoever opens the first host's port, after that host got its first address.
-    pub host_address_set: tokio::sync::Notify,
+    pub signals: Signals,
     /// What the firewall in each region of a provider was last given. Locked while one is changed, so that older rules never come last.
-    pub(crate) firewalls: tokio::sync::Mutex<ByRegion<Firewall>>,
+    pub(crate) firewalls: tokio::sync::Mutex<HashMap<Region, Firewall>>,
     /// With the time of the question.
-    pub(crate) machine_plans: Mutex<ByRegion<(Time, Vec<MachinePlan>)>>,
+    pub(crate) machine_plans: Latest<Region, (Time, Vec<MachinePlan>)>,
     /// Clusters whose backups changed. Retention checks them next.
     pub dirty: dirty::DirtySet,
     /// Receives the cluster whenever a probe shows a change.
     pub looks: tokio::sync::broadcast::Sender<(ClusterId, ProjectId)>,
-    /// Storages that receive a part of a WAL archive right now.
     pub storing_logs: busy::Busy,
-    /// Locked while a cluster's WAL archive is pointed at its primary.
-    pub(crate) archives: Mutex<HashMap<ClusterId, Arc<tokio::sync::Mutex<()>>>>,
+    /// Held while a cluster's WAL archive is pointed at its primary.
+    pub(crate) archive_locks: cluster_locks::ClusterLocks,
     /// Addresses that were found for endpoints. They are recorded, and listened on, only some steps later.
     pub(crate) claims: tokio::sync::Mutex<HashMap<mainstay_model::cluster::SocketAddress, ClusterId>>,
     pub leaders: leaders::Leaders,
     /// With the number of the last change that it has.
     pub(crate) census: tokio::sync::Mutex<Option<(i64, Arc<census::Census>)>>,
     /// What was wrong with the poolers of a cluster at the last check, if anything.
-    pub(crate) poolers: Mutex<HashMap<ClusterId, Option<String>>>,
+    pub(crate) pooler_problems: Latest<ClusterId, Option<String>>,
     /// Why a node of a cluster is not held to its plan.
-    pub(crate) unlimited: Mutex<HashMap<ClusterId, String>>,
-    /// When stuck operations were last continued without a user.
-    pub(crate) resumed: Mutex<HashMap<OperationId, Time>>,
+    pub(crate) limit_problems: Latest<ClusterId, String>,
+    /// When stuck operations were last continued without a user. Two tasks do that.
+    pub(crate) resumed_at: Latest<OperationId, Time>,
     pub disks: disks::Disks,
     pub machines: machine::Machines,
-    /// What nodes used in the last hour.
     pub measures: measures::Measures,
-    /// Who writes to which storage, and who waits.
     pub write_queue: write_queue::WriteQueue,
     pub terminals: terminals::Terminals,
     pub tasks: task_results::TaskResults,
-    /// With the time at which the probe began.
-    observed: Mutex<HashMap<NodeId, (Observed, Instant)>>,
-    /// The last known position of each node, for nodes that do not respond.
-    positions: Mutex<HashMap<NodeId, LastKnown>>,
+    pub probes: probes::Probes,
     description: Mutex<Option<Description>>,
 }
 
-type ByRegion<T> = HashMap<(ProviderId, String), T>;
+/// Each wakes what would otherwise wait for its next period.
+#[derive(Default)]
+pub struct Signals {
+    pub schedules_changed: Notify,
+    /// It wakes the task that backs up the control plane.
+    pub control_plane_changed: Notify,
+    pub drill_ended: Notify,
+    /// It wakes the task for alerts after an operation has ended.
+    pub something_ended: Notify,
+    /// The first host got its first address, so its port can be opened.
+    pub host_address_set: Notify,
+}
+
+type Region = (ProviderId, String);
 
 pub(crate) struct Firewall {
     pub rules: Vec<FirewallRule>,
@@ -262,32 +265,27 @@ impl App {
             notifiers: parts.notifiers,
             providers: parts.providers,
             ssh: parts.ssh,
-            host_address_set: tokio::sync::Notify::new(),
+            signals: Signals::default(),
             firewalls: Default::default(),
-            machine_plans: Mutex::default(),
-            schedules_changed: tokio::sync::Notify::new(),
-            control_plane_changed: tokio::sync::Notify::new(),
-            drill_ended: tokio::sync::Notify::new(),
-            something_ended: tokio::sync::Notify::new(),
-            dirty: dirty::DirtySet::default(),
+            machine_plans: Latest::new(),
+            dirty: Default::default(),
             looks: tokio::sync::broadcast::channel(1024).0,
-            poolers: Mutex::default(),
-            unlimited: Mutex::default(),
-            storing_logs: busy::Busy::default(),
-            archives: Mutex::default(),
-            claims: tokio::sync::Mutex::default(),
-            leaders: leaders::Leaders::default(),
+            storing_logs: Default::default(),
+            archive_locks: Default::default(),
+            claims: Default::default(),
+            leaders: Default::default(),
             census: Default::default(),
-            resumed: Mutex::default(),
-            disks: disks::Disks::default(),
-            machines: machine::Machines::default(),
-            measures: measures::Measures::default(),
-            write_queue: write_queue::WriteQueue::default(),
-            terminals: terminals::Terminals::default(),
-            tasks: task_results::TaskResults::default(),
-            observed: Mutex::default(),
-            positions: Mutex::default(),
-            description: Mutex::default(),
+            pooler_problems: Latest::new(),
+            limit_problems: Latest::new(),
+            resumed_at: Latest::new(),
+            disks: Default::default(),
+            machines: Default::default(),
+            measures: Default::default(),
+            write_queue: Default::default(),
+            terminals: Default::default(),
+            tasks: Default::default(),
+            probes: Default::default(),
+            description: Default::default(),
         }
     }
 
@@ -321,29 +319,7 @@ impl App {
 
     /// The result of the latest probe of a node.
     pub fn observed(&self, node: &NodeId) -> Observed {
-        lock(&self.observed).get(node).map_or_else(|| Observed::unknown(self.now(), "not checked yet"), |(seen, _)| seen.clone())
-    }
-
-    /// Stores the result of a probe, unless there is one that began later. Returns whether anything but its time changed.
-    pub fn note_observed(&self, node: NodeId, observed: Observed, began: Instant) -> bool {
-        let (at, mut all) = (observed.at, lock(&self.observed));
-        if all.get(&node).is_some_and(|(_, later)| *later > began) {
-            return false;
-        }
-        if let Some(position) = &observed.position {
-            lock(&self.positions).insert(node.clone(), (position.clone(), at));
-        }
-        all.insert(node, (observed.clone(), began)).is_none_or(|(before, _)| Observed { at, ..before } != observed)
-    }
-
-    /// The last known position of a node, and its time.
-    pub fn last_position(&self, node: &NodeId) -> Option<LastKnown> {
-        lock(&self.positions).get(node).cloned()
-    }
-
-    pub fn forget_observed(&self, keep: impl Fn(&NodeId) -> bool) {
-        lock(&self.observed).retain(|n, _| keep(n));
-        lock(&self.positions).retain(|n, _| keep(n));
+        self.probes.latest(node).unwrap_or_else(|| Observed::unknown(self.now(), "not checked yet"))
     }
 }
 

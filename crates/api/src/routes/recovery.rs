@@ -90,7 +90,7 @@ pub async fn copies(State(s): State<Shared>) -> Answer {
 }
 
 pub async fn copy_now(State(s): State<Shared>) -> Answer {
-    s.app.control_plane_changed.notify_one();
+    s.app.signals.control_plane_changed.notify_one();
     copies(State(s)).await
 }
 

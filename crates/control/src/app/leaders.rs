@@ -1,5 +1,6 @@
 //! What is known of failover between hosts, and what each host was told.
 
+use super::cluster_locks::ClusterLocks;
 use crate::plan::{leader::Takeover, topology::Topology};
 use mainstay_model::{
     ClusterId, HostId, NodeId, Time,
@@ -58,7 +59,8 @@ pub struct Leaders {
     pub(crate) stored: Mutex<Option<(Option<String>, Arc<Stored>)>>,
     pub(crate) settled: Mutex<Settled>,
     keys: Mutex<HashMap<ClusterId, Versioned>>,
-    turns: Mutex<HashMap<ClusterId, Arc<tokio::sync::Mutex<()>>>>,
+    /// Held while it is changed who decides a cluster's roles, and while a takeover is recorded.
+    pub(crate) locks: ClusterLocks,
     /// Forgotten when a host does not answer.
     pub(crate) told: Mutex<HashMap<HostId, Told>>,
     /// As each host that answers sees it.
@@ -131,12 +133,6 @@ impl Leaders {
     pub(crate) fn unsettle(&self, cluster: &ClusterId) {
         lock(&self.told).values_mut().for_each(|told| _ = told.routes.remove(cluster));
         lock(&self.settled).clusters.remove(cluster);
-    }
-
-    /// Held while it is changed who decides the cluster's roles, and while a takeover is recorded.
-    pub(crate) async fn turn(&self, cluster: &ClusterId) -> tokio::sync::OwnedMutexGuard<()> {
-        let turn = lock(&self.turns).entry(cluster.clone()).or_default().clone();
-        turn.lock_owned().await
     }
 
     /// Whether any host gets an answer from this member of etcd; `None` before it was checked.

@@ -317,7 +317,7 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
             backup.checks.push(mainstay_model::backup::Check::new(damage::PAGES, false, damage));
         } else if let Some(why) = doubt {
             // Only a restore test can confirm or clear the suspicion, so one is started now.
-            cx.world.drill_ended.notify_one();
+            cx.world.signals.drill_ended.notify_one();
             backup.checks.push(mainstay_model::backup::Check::new(suspicious::PLAUSIBLE, false, why));
         }
         backup.facts = Some(stored.facts.clone());

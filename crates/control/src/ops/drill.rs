@@ -75,7 +75,7 @@ impl Operation for Drill {
     /// nothing until a restore test passes. If the test could not run, for example without free space, the backup stays
     /// as it was.
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        cx.world.drill_ended.notify_one();
+        cx.world.signals.drill_ended.notify_one();
         remember(cx, tx, s, &end).await?;
         let (End::Failed(e) | End::Stuck(e)) = end else { return Ok(()) };
         // With a point in time, the WAL archive may be damaged instead of the backup.
@@ -126,7 +126,7 @@ pub(crate) async fn refused(cx: &Cx<App>, tx: &mut Tx, id: &BackupId, refused: &
     let storage = copy.map(|c| (c.storage.clone(), c.storage_name.clone()));
     let record = restore_tests::record(&cx.world, &backup, DrillResult::Failed, None, Some(refused.why.clone()));
     store::drills::insert(tx, &DrillRecord { storage, ..record }).await?;
-    cx.world.drill_ended.notify_one();
+    cx.world.signals.drill_ended.notify_one();
     blame_damaged_copy(tx, backup).await
 }
 

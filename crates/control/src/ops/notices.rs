@@ -25,7 +25,7 @@ pub struct Notices;
 impl Listener<App> for Notices {
     /// An error here is logged and does not affect the operation: only what was written here is rolled back.
     async fn ended(&self, ended: &Ended<'_>, app: &App, tx: &mut Tx) -> Result<()> {
-        app.something_ended.notify_one();
+        app.signals.something_ended.notify_one();
         let mut inner = tx.begin().await.map_err(store::error)?;
         match notify(ended, app, &mut inner).await {
             Ok(()) => inner.commit().await.map_err(store::error),

@@ -50,7 +50,7 @@ impl Operation for RekeyStorage {
         if matches!(end, End::Succeeded) {
             // Applies the storage's limits to the operations that wait for it.
             cx.world.write_queue.limit(&store::storages::get(tx, &s.new).await?);
-            cx.world.control_plane_changed.notify_one();
+            cx.world.signals.control_plane_changed.notify_one();
         }
         Ok(())
     }

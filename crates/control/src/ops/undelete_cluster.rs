@@ -81,7 +81,7 @@ impl Operation for UndeleteCluster {
         match end {
             End::Failed(_) | End::Cancelled | End::Abandoned => return_to_bin(tx, s).await,
             End::Succeeded => {
-                cx.world.schedules_changed.notify_one();
+                cx.world.signals.schedules_changed.notify_one();
                 Ok(())
             }
             End::Stuck(_) => Ok(()),

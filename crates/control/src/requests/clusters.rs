@@ -211,7 +211,7 @@ async fn view_with(app: &App, cluster: Cluster, shared: &Shared) -> Result<Clust
     notes.extend(notes::unscheduled(&cluster).filter(|_| !is_scheduled));
     let closed = "on rented machines, the provider's firewall lets no client in until the cluster has an allow-list; see `cluster allow`";
     notes.extend((shared.has_machines && cluster.is_open_to_all()).then(|| closed.into()));
-    notes.extend(crate::app::lock(&app.unlimited).get(&cluster.id).cloned());
+    notes.extend(app.limit_problems.get(&cluster.id));
     Ok(ClusterView {
         maintenance_at: notes::maintenance_at(&cluster, app.now()),
         shared_address: if cluster.setup.attached { Default::default() } else { app.options.shared_address.clone() },

@@ -132,12 +132,12 @@ pub async fn remove(app: &App, account: &Account, keeps_machines: bool, confirm:
 
 /// The region as the provider writes it, and its plans, the cheapest first.
 pub async fn plans(app: &App, id: &ProviderId, region: &str) -> Result<(String, Vec<MachinePlan>)> {
-    let kept = app::lock(&app.machine_plans).get(&(id.clone(), region.into())).cloned();
+    let kept = app.machine_plans.get(&(id.clone(), region.into()));
     if let Some((_, plans)) = kept.filter(|(at, _)| app.now().seconds_since(*at) < PLANS_SECONDS) {
         return Ok((region.into(), plans));
     }
     let (region, plans) = ask_plans(&*providers::open(app, id).await?, region).await?;
-    app::lock(&app.machine_plans).insert((id.clone(), region.clone()), (app.now(), plans.clone()));
+    app.machine_plans.set((id.clone(), region.clone()), (app.now(), plans.clone()));
     Ok((region, plans))
 }
 

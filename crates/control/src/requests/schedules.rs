@@ -155,7 +155,7 @@ pub async fn set(app: &App, owner: impl Into<Owner>, wish: SetSchedule) -> Resul
         false => store::schedules::update(&mut tx, &schedule).await?,
     }
     store::commit(tx).await?;
-    app.schedules_changed.notify_one();
+    app.signals.schedules_changed.notify_one();
     view(app, schedule).await
 }
 
@@ -298,7 +298,7 @@ pub async fn set_enabled(app: &App, schedule: &Schedule, enabled: bool) -> Resul
         store::schedules::update(&mut tx, &schedule).await?;
     }
     store::commit(tx).await?;
-    app.schedules_changed.notify_one();
+    app.signals.schedules_changed.notify_one();
     view(app, schedule).await
 }
 

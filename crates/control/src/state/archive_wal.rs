@@ -2,7 +2,6 @@
 
 use crate::{
     App,
-    app::lock,
     state::{
         hosts,
         topology::Topology,
@@ -31,8 +30,7 @@ const HOLD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// Starts or continues archiving the WAL of the cluster's primary.
 pub(crate) async fn keep(app: &App, cluster: &Cluster) -> Result<(Line, KeptLog)> {
-    let turn = lock(&app.archives).entry(cluster.id.clone()).or_default().clone();
-    let _turn = turn.lock().await;
+    let _turn = app.archive_locks.acquire(&cluster.id).await;
     let topology = Topology::load(app, &cluster.id).await?;
     follow_primary(app, &topology).await?;
     resume_if_due(app, &topology).await?;
@@ -194,7 +192,7 @@ pub(crate) async fn release(app: &App, cluster: &ClusterId, nodes: Vec<NodePlan>
     for host in silent.map(Some).into_iter().chain(app.agent.answering()) {
         app.agent.on(host.as_ref()).look(&verb).await?;
     }
-    lock(&app.archives).remove(cluster);
+    app.archive_locks.forget(cluster);
     Ok(())
 }
 

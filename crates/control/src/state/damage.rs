@@ -93,7 +93,7 @@ impl Scrub {
         let mut tx = app.store.begin_write().await?;
         record(&mut tx, &changes).await?;
         store::commit(tx).await?;
-        app.something_ended.notify_one();
+        app.signals.something_ended.notify_one();
         Ok(())
     }
 }

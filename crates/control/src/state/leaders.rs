@@ -97,7 +97,7 @@ pub(crate) async fn outlook(app: &App, stored: &Stored, cluster: &Cluster, nodes
 /// `may_be_lost`, a primary whose host does not answer is shut out, and this returns when its lease has ended.
 pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> Result<()> {
     let id = &topology.cluster.id;
-    let _turn = app.leaders.turn(id).await;
+    let _turn = app.leaders.locks.acquire(id).await;
     let stored = stored(app).await?;
     let holder = if stored.overtaken.is_empty() { None } else { app.runner.blocker(id.as_str(), Lock::Joining).await? };
     if holder.is_some_and(|holder| stored.overtaken.contains(&(id.clone(), holder.id.to_string()))) {

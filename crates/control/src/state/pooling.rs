@@ -1,6 +1,6 @@
 //! Keeps a cluster's connection poolers running on all hosts, with the users that its primary has.
 
-use crate::{App, app::lock, state::topology::Topology};
+use crate::{App, state::topology::Topology};
 use futures::future::join_all;
 use mainstay_model::{ClusterId, Error, HostId, Result};
 use mainstay_rpc::verbs::{KeepPooler, PoolerUsers};
@@ -15,7 +15,7 @@ pub(crate) async fn keep(app: &App, topology: &Topology) -> Result<()> {
     let keep =
         |host: Option<HostId>| async move { app.agent.on(host.as_ref()).look(verb).await.map(drop).map_err(|e| on_host(app, &host, e)) };
     let kept: Result<()> = join_all(hosts.into_iter().map(keep)).await.into_iter().collect();
-    lock(&app.poolers).insert(cluster.id.clone(), kept.clone().err().map(|e| e.message));
+    app.pooler_problems.set(cluster.id.clone(), kept.clone().err().map(|e| e.message));
     kept
 }
 
@@ -30,5 +30,5 @@ pub(crate) fn on_host(app: &App, host: &Option<HostId>, e: Error) -> Error {
 
 /// `None` if all hosts that answer ran their pooler at the last check.
 pub fn problem(app: &App, cluster: &ClusterId) -> Option<String> {
-    lock(&app.poolers).get(cluster).cloned().unwrap_or(Some("the pooler was not checked yet".into()))
+    app.pooler_problems.get(cluster).unwrap_or(Some("the pooler was not checked yet".into()))
 }

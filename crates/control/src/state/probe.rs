@@ -37,7 +37,7 @@ fn note(app: &App, topology: &Topology, seen: &mut BTreeMap<String, Observed>, b
     let looks = with_lag(topology, topology.nodes.iter().map(|n| seen.remove(n.id.as_str()).unwrap_or_else(unreported)).collect());
     let mut is_other = false;
     for (node, look) in topology.nodes.iter().zip(&looks) {
-        is_other |= app.note_observed(node.id.clone(), look.clone(), began);
+        is_other |= app.probes.note(node.id.clone(), look.clone(), began);
     }
     if is_other {
         // Fails if nobody is subscribed.

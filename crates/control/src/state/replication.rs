@@ -41,7 +41,7 @@ pub(crate) async fn apply(app: &App, topology: &Topology, is_open: bool) -> Resu
         return Ok(());
     }
     // So that the task, which has found the cluster idle, does not tell its own view afterwards.
-    let _turn = app.leaders.turn(id).await;
+    let _turn = app.leaders.locks.acquire(id).await;
     lock(&app.leaders.told).values_mut().for_each(|told| _ = told.members.remove(id));
     let members = members(app, topology, &hosts::all(app).await?, is_open).await?;
     app.agent.on(primary.host.as_ref()).look(&SetMembers { members, primary: Some(primary.id.clone()) }).await.map(drop)

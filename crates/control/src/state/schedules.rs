@@ -13,7 +13,7 @@ pub(crate) async fn release_next_run(app: &App, tx: &mut Tx, of: Option<&Schedul
     if schedule.overlap == Overlap::Queue && schedule.waiting.is_some() && schedule.next_at.is_some_and(|at| at > app.now()) {
         schedule.next_at = Some(app.now());
         store::schedules::update(tx, &schedule).await?;
-        app.schedules_changed.notify_one();
+        app.signals.schedules_changed.notify_one();
     }
     Ok(())
 }

@@ -42,7 +42,7 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
         tokio::select! {
             () = shutdown.cancelled() => return,
             _ = tick.tick() => {}
-            () = app.drill_ended.notified() => {
+            () = app.signals.drill_ended.notified() => {
                 if shutdown.run_until_cancelled(tokio::time::sleep(SOON)).await.is_none() {
                     return;
                 }

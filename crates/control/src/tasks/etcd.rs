@@ -82,7 +82,7 @@ async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Re
     let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
     let mut unknown = vec![];
     for cluster in &clusters {
-        let _turn = app.leaders.turn(&cluster.id).await;
+        let _turn = app.leaders.locks.acquire(&cluster.id).await;
         if let Some(value) = app.leaders.key(&cluster.id).filter(|value| !value.key.paused) {
             // Mainstay's own database may be an old copy, which does not have that node.
             unknown.extend(leaders::record(app, &cluster.id, &value.key).await.optional()?.is_none().then_some(value.key.by));

@@ -157,7 +157,7 @@ async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<
         last: cluster.failover.as_ref().map(|f| f.at),
         primary,
         outage,
-        position: app.last_position(&primary.id),
+        position: app.probes.last_position(&primary.id),
         candidates: topology.replicas().filter(|node| !is_sync || node.host == primary.host).map(candidate).collect(),
         max_loss_bytes: app.options.promote_max_lag_bytes,
         now: app.now(),

@@ -141,7 +141,7 @@ async fn hear(app: &App, host: &Host, census: &Census) -> Result<()> {
 
 /// Returns whether nothing is left to do until the cluster, its key, its route or a host changes.
 async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route: Option<&RouteStatus>) -> Result<bool> {
-    let turn = app.leaders.turn(id).await;
+    let turn = app.leaders.locks.acquire(id).await;
     let (key, stored) = (app.leaders.key(id).map(|value| value.key).filter(|key| !key.paused), leaders::stored(app).await?);
     if let Some(key) = &key {
         leaders::record(app, id, key).await?;

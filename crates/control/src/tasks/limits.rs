@@ -1,6 +1,6 @@
 //! Holds nodes to the processors and memory of their cluster's plan, also after a reboot of their host.
 
-use crate::{App, app::lock, ops::resize::limits, state::topology::census};
+use crate::{App, ops::resize::limits, state::topology::census};
 use futures::future::join_all;
 use mainstay_model::Result;
 use mainstay_rpc::verbs::LimitNode;
@@ -19,6 +19,6 @@ pub async fn all(app: &App) -> Result<()> {
         unlimited
             .extend(refused.map(|(node, plan, why)| (cluster.id.clone(), format!("node {node} is not limited to the plan {plan}: {why}"))));
     }
-    *lock(&app.unlimited) = unlimited;
+    app.limit_problems.replace_all(unlimited);
     Ok(())
 }

@@ -33,6 +33,6 @@ pub async fn all(app: &App) -> Result<()> {
     }
     let looked: Vec<Result<()>> = stream::iter(looks).buffer_unordered(CALLS).collect().await;
     let alive: HashSet<_> = census.staying().flat_map(|topology| &topology.nodes).map(|node| &node.id).collect();
-    app.forget_observed(|node| alive.contains(node));
+    app.probes.keep_only(|node| alive.contains(node));
     looked.into_iter().collect()
 }

@@ -41,7 +41,7 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
         tokio::select! {
             () = shutdown.cancelled() => return,
             _ = tick.tick() => {}
-            () = app.something_ended.notified() => if shutdown.run_until_cancelled(sleep(SOON)).await.is_none() {
+            () = app.signals.something_ended.notified() => if shutdown.run_until_cancelled(sleep(SOON)).await.is_none() {
                 return;
             },
         }

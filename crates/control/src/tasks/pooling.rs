@@ -2,7 +2,6 @@
 
 use crate::{
     App,
-    app::lock,
     state::{
         pooling,
         topology::{Topology, census},
@@ -13,7 +12,7 @@ use mainstay_model::Result;
 pub async fn all(app: &App) -> Result<()> {
     let census = census(app).await?;
     let clusters: Vec<_> = census.staying().map(|topology| &topology.cluster).filter(|cluster| cluster.setup.pooling.is_some()).collect();
-    lock(&app.poolers).retain(|id, _| clusters.iter().any(|cluster| cluster.id == *id));
+    app.pooler_problems.keep_only(|id| clusters.iter().any(|cluster| cluster.id == *id));
     let keep = async |id| pooling::keep(app, &Topology::load(app, id).await?).await;
     // What went wrong is shown with the cluster.
     futures::future::join_all(clusters.iter().map(|cluster| keep(&cluster.id))).await;

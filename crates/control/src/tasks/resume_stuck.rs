@@ -1,6 +1,6 @@
 //! Continues operations that are stuck because a host did not answer, once all hosts of their cluster do.
 
-use crate::{Actor, App, app::lock, state::topology::census};
+use crate::{Actor, App, state::topology::census};
 use mainstay_model::{ClusterId, ErrorCode, Kind, Result};
 use mainstay_operations::{Filter, Status, View};
 
@@ -25,7 +25,7 @@ pub async fn resume(app: &App, cluster: Option<&ClusterId>) -> Result<bool> {
         };
         // Once for each return of a host, so that an operation that gets stuck again is not retried without end.
         let last_return = app.agent.others().iter().filter_map(|known| known.seen.back_at).max();
-        if !are_back || lock(&app.resumed).get(&operation.id).is_some_and(|at| Some(*at) >= last_return) {
+        if !are_back || app.resumed_at.get(&operation.id).is_some_and(|at| Some(at) >= last_return) {
             continue;
         }
         // Its parent is stuck with it, and a retry of that one includes it.
@@ -42,7 +42,7 @@ pub async fn resume(app: &App, cluster: Option<&ClusterId>) -> Result<bool> {
             }
             Ok(_) => {}
         }
-        lock(&app.resumed).insert(operation.id.clone(), app.now());
+        app.resumed_at.set(operation.id.clone(), app.now());
         is_resumed = true;
     }
     Ok(is_resumed)

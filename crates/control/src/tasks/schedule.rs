@@ -40,7 +40,7 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(wait) => {}
             // The change may not be committed yet.
-            () = app.schedules_changed.notified() => tokio::time::sleep(PAUSE).await,
+            () = app.signals.schedules_changed.notified() => tokio::time::sleep(PAUSE).await,
         }
     }
 }

@@ -72,7 +72,7 @@ pub async fn run(app: Arc<App>, is_automatic: bool, shutdown: CancellationToken)
     loop {
         let asked = tokio::select! {
             () = shutdown.cancelled() => return,
-            () = app.control_plane_changed.notified() => true,
+            () = app.signals.control_plane_changed.notified() => true,
             () = tokio::time::sleep(LOOK), if is_automatic => false,
         };
         activate(&app, NAME, check(&app, &dir, &mut seen, asked)).await;

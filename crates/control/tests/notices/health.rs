@@ -53,7 +53,7 @@ async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
             let role =
                 if shop.is_primary(node) { mainstay_model::node::NodeRole::Primary } else { mainstay_model::node::NodeRole::Replica };
             let seen = Observed { state, role: Some(role), link_up: Some(true), ..Observed::unknown(desk.app.now(), "exit code 1") };
-            desk.app.note_observed(node.id.clone(), seen, std::time::Instant::now());
+            desk.app.probes.note(node.id.clone(), seen, std::time::Instant::now());
         }
     };
     let mut looks = vec![];

@@ -123,7 +123,7 @@ pub async fn open(app: Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: Pa
     }
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
         while first.address.is_none() {
-            app.host_address_set.notified().await;
+            app.signals.host_address_set.notified().await;
             first = hosts::first(&app).await.unwrap_or(first);
         }
         open_at(first, app, agent, data_dir, shutdown);

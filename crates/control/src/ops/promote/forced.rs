@@ -166,7 +166,7 @@ pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<
 async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss> {
     probe::look(app, topology).await?;
     let candidate = topology.node(node)?;
-    candidate::may_force(candidate, &app.observed(node), app.last_position(&topology.primary()?.id).as_ref(), app.now())
+    candidate::may_force(candidate, &app.observed(node), app.probes.last_position(&topology.primary()?.id).as_ref(), app.now())
 }
 
 async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {

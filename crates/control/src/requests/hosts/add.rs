@@ -156,7 +156,7 @@ pub async fn add(
     }
     if let Some(address) = first_address {
         hosts::change(app, &hosts::first(app).await?.id, |first| _ = first.address.get_or_insert(address)).await?;
-        app.host_address_set.notify_one();
+        app.signals.host_address_set.notify_one();
     }
     submit(app, by, project, &state).await
 }
