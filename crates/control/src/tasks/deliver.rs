@@ -181,15 +181,6 @@ pub(super) fn unwell(row: &NotifierRow) -> Condition {
     let failing = row.failing.as_ref();
     let since = failing.map(|f| f.since.to_string()).unwrap_or_default();
     let why = failing.map(|f| f.error.clone()).unwrap_or_default();
-    Condition {
-        project: row.project.clone(),
-        kind: AlertKind::NotifierUnwell,
-        object_kind: "notifier".into(),
-        object: row.id.to_string(),
-        object_name: row.name.to_string(),
-        cluster: None,
-        cluster_name: None,
-        clusters: vec![],
-        sentence: format!("messages to notification channel {} have failed since {since}: {why}", row.name),
-    }
+    let sentence = format!("messages to notification channel {} have failed since {since}: {why}", row.name);
+    Condition::of_object(&row.project, AlertKind::NotifierUnwell, ("notifier", row.id.as_str(), row.name.as_str()), sentence)
 }

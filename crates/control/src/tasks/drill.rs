@@ -4,7 +4,7 @@
 //! A test without enough disk space is skipped with a sentence, and tried again the next day. After a failed test, a
 //! new backup is started at once, as the cluster may have none that works.
 
-use super::supervisor::activate;
+use super::supervisor::repeat;
 use crate::{
     Actor, App, ops,
     plan::{self, pitr},
@@ -30,26 +30,11 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) const NAME: &str = "drill";
 const PERIOD: Duration = Duration::from_secs(600);
-/// The transaction that woke this task has to be committed first.
-const SOON: Duration = Duration::from_secs(2);
 /// How many good backups of a cluster are searched for one that is old enough.
 const NEWEST: i64 = 20;
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
-    let mut tick = tokio::time::interval(PERIOD);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            _ = tick.tick() => {}
-            () = app.signals.drill_ended.notified() => {
-                if shutdown.run_until_cancelled(tokio::time::sleep(SOON)).await.is_none() {
-                    return;
-                }
-            }
-        }
-        activate(&app, NAME, all(&app)).await;
-    }
+    repeat(&app, NAME, PERIOD, &app.signals.drill_ended, shutdown, |app| Box::pin(all(app))).await;
 }
 
 /// Each part runs although an earlier one failed.

@@ -3,7 +3,7 @@
 //! It only reads the rows that schedules and operations leave, so it also works if those do not. It runs every minute,
 //! and soon after an operation has ended.
 
-use super::supervisor::activate;
+use super::supervisor::repeat;
 use crate::{
     App,
     plan::{
@@ -26,27 +26,13 @@ use mainstay_model::{
 use mainstay_store::{self as store, storages::StorageRow};
 use sqlx::AnyConnection;
 use std::{collections::HashMap, sync::Arc, time::Duration};
-use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub(super) const NAME: &str = "overdue";
 const PERIOD: Duration = Duration::from_secs(60);
-/// Several operations often end together, and the transaction that woke this task has to be committed first.
-const SOON: Duration = Duration::from_secs(2);
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
-    let mut tick = interval(PERIOD);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            _ = tick.tick() => {}
-            () = app.signals.something_ended.notified() => if shutdown.run_until_cancelled(sleep(SOON)).await.is_none() {
-                return;
-            },
-        }
-        activate(&app, NAME, all(&app)).await;
-    }
+    repeat(&app, NAME, PERIOD, &app.signals.something_ended, shutdown, |app| Box::pin(all(app))).await;
 }
 
 pub async fn all(app: &App) -> Result<()> {

@@ -246,17 +246,8 @@ pub(crate) async fn late(app: &App) -> Result<Vec<Condition>> {
 fn condition(row: &StorageRow, standing: &Standing) -> Condition {
     let last = standing.last.as_ref().map_or("there is none".into(), |l| format!("the last one is from {}", l.at));
     let why = standing.error.as_ref().map(|e| format!(": {e}")).unwrap_or_default();
-    Condition {
-        project: row.project.clone(),
-        kind: AlertKind::ControlPlaneLate,
-        object_kind: "storage".into(),
-        object: row.id.to_string(),
-        object_name: row.name.to_string(),
-        cluster: None,
-        cluster_name: None,
-        clusters: vec![],
-        sentence: format!("storage {} should have a newer backup of Mainstay's own database, but {last}{why}", row.name),
-    }
+    let sentence = format!("storage {} should have a newer backup of Mainstay's own database, but {last}{why}", row.name);
+    Condition::of_object(&row.project, AlertKind::ControlPlaneLate, ("storage", row.id.as_str(), row.name.as_str()), sentence)
 }
 
 /// Whether the latest copy is too old. For a new storage, the time counts from when it was added.

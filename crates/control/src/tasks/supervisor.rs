@@ -5,21 +5,46 @@ use crate::{
     app::task_results::TaskResult,
     state::{alerts, projects},
 };
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 use mainstay_model::{
     Error, Result, Time,
     alert::{AlertKind, Condition},
 };
-use std::panic::AssertUnwindSafe;
+use std::{panic::AssertUnwindSafe, time::Duration};
+use tokio::{
+    sync::Notify,
+    time::{MissedTickBehavior, interval, sleep},
+};
+use tokio_util::sync::CancellationToken;
 
 /// How long an alert lasts at least, so that somebody sees it although the next run succeeds.
 const ALERT_SECONDS: f64 = 3600.0;
+/// Several operations often end together, and the transaction that woke a task has to be committed first.
+const SOON: Duration = Duration::from_secs(2);
+
+type Run = for<'a> fn(&'a App) -> BoxFuture<'a, Result<()>>;
 
 /// One run of `task`. Its result is recorded, and an error is logged.
 pub async fn activate<T>(app: &App, task: &'static str, run: impl Future<Output = Result<T>>) -> Option<T> {
     let result = catch_panic(app, task, run).await;
     app.tasks.note_run(task, app.now(), result.is_ok());
     result.inspect_err(|e| tracing::warn!(inside = e.inside, "the background task {task} failed and will be retried: {e}")).ok()
+}
+
+/// Runs `task` after each period, and soon after `signal`.
+pub(super) async fn repeat(app: &App, task: &'static str, period: Duration, signal: &Notify, shutdown: CancellationToken, run: Run) {
+    let mut tick = interval(period);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            () = shutdown.cancelled() => return,
+            _ = tick.tick() => {}
+            () = signal.notified() => if shutdown.run_until_cancelled(sleep(SOON)).await.is_none() {
+                return;
+            },
+        }
+        activate(app, task, run(app)).await;
+    }
 }
 
 /// For work that `task` spawns. The alert is raised here, as any task may be the one that panics.
@@ -36,19 +61,12 @@ pub async fn catch_panic<T>(app: &App, task: &'static str, work: impl Future<Out
 
 pub async fn settle_alerts(app: &App) -> Result<()> {
     let (project, now) = (projects::resolve(app, projects::DEFAULT).await?.id, app.now());
-    let condition = |task: &str| Condition {
-        project: project.clone(),
-        kind: AlertKind::TaskCrashed,
-        object_kind: "task".into(),
-        object: task.into(),
-        object_name: task.into(),
-        cluster: None,
-        cluster_name: None,
-        clusters: vec![],
-        sentence: format!(
+    let condition = |task: &str| {
+        let sentence = format!(
             "the background task {task} crashed and was started again; some of its work may not be done. This is a bug in Mainstay: \
              search its log for \"panicked\", and report it"
-        ),
+        );
+        Condition::of_object(&project, AlertKind::TaskCrashed, ("task", task, task), sentence)
     };
     let crashed = app.tasks.all().into_iter().filter(|(_, result)| is_alarming(result, now));
     alerts::settle(app, &[AlertKind::TaskCrashed], &crashed.map(|(task, _)| condition(task)).collect::<Vec<_>>()).await
