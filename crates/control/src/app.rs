@@ -6,6 +6,7 @@ pub mod census;
 mod cluster_locks;
 pub mod dirty;
 pub mod disks;
+mod dry_run_guard;
 pub mod latest;
 pub mod leaders;
 pub mod machine;
@@ -16,6 +17,7 @@ pub mod terminals;
 pub mod write_queue;
 
 use crate::plan::certificate;
+use dry_run_guard::Guarded;
 use latest::Latest;
 use mainstay_drivers::{
     notifier::Notifiers,
@@ -263,8 +265,8 @@ impl App {
             clock: parts.clock,
             options: parts.options,
             notifiers: parts.notifiers,
-            providers: parts.providers,
-            ssh: parts.ssh,
+            providers: Arc::new(Guarded(parts.providers)),
+            ssh: Arc::new(Guarded(parts.ssh)),
             signals: Signals::default(),
             firewalls: Default::default(),
             machine_plans: Latest::new(),

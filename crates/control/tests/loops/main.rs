@@ -12,6 +12,7 @@ mod collations;
 mod comes_up;
 mod copies;
 mod db_users;
+mod dry_run;
 mod extract;
 mod fails_over;
 mod groups;

@@ -49,7 +49,6 @@ async fn reach(app: &App, Access { login, once }: &Access) -> Result<Reached> {
 }
 
 async fn authorize(app: &App, login: &SshLogin, reached: &Reached) -> Result<()> {
-    mainstay_store::dry_run::before_effect().await;
     if !reached.has_own_key {
         reached.remote.authorize(&ssh::public_key(app).await?).await?;
         let hint = "it was added to ~/.ssh/authorized_keys, which sshd does not seem to read; `mainstay host ssh-key` prints it";

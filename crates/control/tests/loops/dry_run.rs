@@ -1,0 +1,95 @@
+//! A dry run whose code does not stop by itself, with a provider and machines that exist only in memory.
+
+use mainstay_control::App;
+use mainstay_drivers::{
+    progress::Progress,
+    provider::{NewMachine, Provider, ProviderSpec},
+    ssh::{Joining, SignIn},
+};
+use mainstay_model::{HostId, MachineId, ProviderId, Secret, fleet::SshLogin, provider::Account};
+use mainstay_store::dry_run::until_effect;
+use mainstay_testkit::World;
+use std::sync::Arc;
+
+fn provider(app: &App) -> Arc<dyn Provider> {
+    let account = Account {
+        id: ProviderId::new(),
+        name: "cloud".into(),
+        kind: "hetzner".into(),
+        endpoint: None,
+        access_key: None,
+        image: None,
+        ssh_keys: vec![],
+        max_machines: 2,
+        created_at: app.now(),
+    };
+    let spec = ProviderSpec { account, secret: Secret::new("token"), installation: "abc".into(), own_addresses: vec![] };
+    app.providers.open(&spec).unwrap()
+}
+
+async fn new_machine(provider: &dyn Provider) -> NewMachine {
+    let plan = provider.plans("here").await.unwrap().remove(0);
+    let user_data = Secret::new("#cloud-config {}");
+    NewMachine { id: MachineId::new(), name: "db2".into(), region: "here".into(), plan, firewall: "firewall".into(), user_data }
+}
+
+fn recorded(world: &World) -> String {
+    format!("{:?}", world.cloud.account.lock().unwrap())
+}
+
+#[tokio::test]
+async fn a_dry_run_reads_from_a_provider_and_changes_nothing() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    let provider = provider(&desk.app);
+    let new = new_machine(&*provider).await;
+    let remote_id = provider.create(&new).await.unwrap();
+    let before = recorded(&world);
+
+    assert_eq!(until_effect(provider.find(None)).await.unwrap().unwrap().len(), 1);
+    assert!(until_effect(provider.create(&new)).await.is_none());
+    assert!(until_effect(provider.destroy("here", &remote_id)).await.is_none());
+    assert!(until_effect(provider.set_firewall("here", &[])).await.is_none());
+    assert_eq!(recorded(&world), before);
+
+    provider.destroy("here", &remote_id).await.unwrap();
+    assert!(world.cloud.running().is_empty());
+    desk.close().await;
+}
+
+#[tokio::test]
+async fn a_dry_run_reads_from_a_machine_and_changes_nothing() {
+    let world = World::new().await.unwrap();
+    let desk = world.desk().await.unwrap();
+    let provider = provider(&desk.app);
+    provider.create(&new_machine(&*provider).await).await.unwrap();
+    let machine = world.cloud.running().remove(0);
+    let address = machine.found.address.unwrap();
+    let login = SshLogin { user: "root".into(), host: address.to_string(), port: 22, fingerprint: Some(machine.host_key) };
+    let key = desk.app.ssh.new_key().unwrap();
+    let remote = desk.app.ssh.connect(&login, &SignIn::Key(key.clone()), vec![]).await.unwrap();
+    let public_key = desk.app.ssh.public_key(&key).unwrap();
+    let joining = Joining { server: address, token: Secret::new("token"), name: "db2".into(), address: None };
+    let progress = Progress::default();
+    let host = HostId::new();
+    let before = recorded(&world);
+
+    assert!(until_effect(remote.facts()).await.unwrap().unwrap().has_systemd);
+    let changes = [
+        ("authorize", remote.authorize(&public_key)),
+        ("replace_host_key", remote.replace_host_key(&key)),
+        ("install", remote.install(&progress)),
+        ("roll_back", remote.roll_back()),
+        ("join", remote.join(&joining)),
+        ("restart", remote.restart()),
+        ("leave", remote.leave(&host)),
+    ];
+    for (name, change) in changes {
+        assert!(until_effect(change).await.is_none(), "{name}");
+        assert_eq!(recorded(&world), before, "{name}");
+    }
+
+    remote.install(&progress).await.unwrap();
+    assert!(world.cloud.running()[0].facts.has_program);
+    desk.close().await;
+}
