@@ -29,6 +29,8 @@ pub struct ProviderSpec {
     pub installation: String,
     /// Mainstay's own addresses, which are never connected to.
     pub own_addresses: Vec<SocketAddr>,
+    /// Whether Mainstay has stored the account. Only then can an error advise changing its credentials.
+    pub is_saved: bool,
 }
 
 #[derive(Debug, Clone)]

@@ -247,10 +247,13 @@ impl Http {
         let says = |what: &str| format!("provider {name} {what} ({detail})");
         let flags = if self.spec.account.access_key.is_some() { "--access-key ID --secret-key-file FILE" } else { "--token-file FILE" };
         let replace = format!("replace the credentials with `mainstay provider set {name} {flags}`");
+        let denied = |what: &str, hint: String| {
+            let e = Error::conflict(ErrorCode::ProviderCredentials, says(what));
+            if self.spec.is_saved { e.with_hint(hint) } else { e }
+        };
         match refusal.cause {
-            Cause::Credentials => Error::conflict(ErrorCode::ProviderCredentials, says("rejected the credentials")).with_hint(replace),
-            Cause::Permission => Error::conflict(ErrorCode::ProviderCredentials, says("denied access"))
-                .with_hint(format!("Mainstay needs read and write access: grant it, or {replace}")),
+            Cause::Credentials => denied("rejected the credentials", replace),
+            Cause::Permission => denied("denied access", format!("Mainstay needs read and write access: grant it, or {replace}")),
             Cause::Quota => Error::conflict(ErrorCode::ProviderQuota, says("reports that a limit of the account is reached"))
                 .with_hint("ask the provider to raise the limit, or delete unused resources"),
             Cause::SoldOut => Error::conflict(ErrorCode::SoldOut, says("reports that the plan is sold out")),
@@ -403,7 +406,13 @@ mod tests {
             max_machines: 1,
             created_at: Time::from_micros(0),
         };
-        let spec = ProviderSpec { account, secret: Secret::new("s3cr3t"), installation: "abcdef012345".into(), own_addresses: vec![] };
+        let spec = ProviderSpec {
+            account,
+            secret: Secret::new("s3cr3t"),
+            installation: "abcdef012345".into(),
+            own_addresses: vec![],
+            is_saved: true,
+        };
         Http::new(&spec, needs_access_key, |status, _| Refusal::new(status, None, "", ""))
     }
 
@@ -432,6 +441,15 @@ mod tests {
             assert_eq!((e.kind, e.code), (kind, code), "{status}");
         }
         assert_eq!(http.created(Ok(vec![]), "r", |_| None).unwrap_err().kind, Kind::Unavailable);
+    }
+
+    #[test]
+    fn only_saved_credentials_can_be_replaced() {
+        let mut http = opened(None, None, false).unwrap();
+        for is_saved in [true, false] {
+            http.spec.is_saved = is_saved;
+            assert_eq!(http.refused(&Refusal::new(401, None, "", "")).message.contains("provider set"), is_saved);
+        }
     }
 
     #[test]

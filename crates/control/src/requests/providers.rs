@@ -68,14 +68,8 @@ pub async fn add(app: &App, name: &str, kind: &str, endpoint: Option<&str>, wish
     let new = Account { id, name, kind, endpoint, access_key, image, ssh_keys, max_machines: DEFAULT_MAX_MACHINES, created_at: app.now() };
     let (account, secret) = wish.apply(new)?;
     let secret = secret.ok_or_else(|| Error::invalid("token", "a provider needs a token, or an access key and its secret key"))?;
-    providers::open_with(app, account.clone(), secret.clone()).await?.regions().await.map_err(not_saved)?;
+    providers::open_with(app, account.clone(), secret.clone()).await?.regions().await.map_err(|e| e.with_hint("nothing was saved"))?;
     save(app, account, &secret).await
-}
-
-/// The hint of the driver is about a provider that exists.
-fn not_saved(e: Error) -> Error {
-    let message = e.message.rsplit_once("; ").filter(|_| e.code == ErrorCode::ProviderCredentials).map_or(&*e.message, |(why, _)| why);
-    Error { message: format!("{message}; nothing was saved"), ..e }
 }
 
 async fn save(app: &App, account: Account, secret: &Secret) -> Result<Account> {

@@ -36,7 +36,8 @@ pub async fn open(app: &App, id: &ProviderId) -> Result<Arc<dyn Provider>> {
 
 pub(crate) async fn open_with(app: &App, account: Account, secret: Secret) -> Result<Arc<dyn Provider>> {
     let installation = store::kv::get(&mut *app.store.read().await?, INSTALLATION).await?.unwrap_or_else(new_label);
-    app.providers.open(&ProviderSpec { account, secret, installation, own_addresses: app.options.own_addresses.clone() })
+    let is_saved = all(app).await?.iter().any(|saved| saved.id == account.id);
+    app.providers.open(&ProviderSpec { account, secret, installation, own_addresses: app.options.own_addresses.clone(), is_saved })
 }
 
 pub(crate) fn new_label() -> String {

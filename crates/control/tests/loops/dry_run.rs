@@ -23,7 +23,7 @@ fn provider(app: &App) -> Arc<dyn Provider> {
         max_machines: 2,
         created_at: app.now(),
     };
-    let spec = ProviderSpec { account, secret: Secret::new("token"), installation: "abc".into(), own_addresses: vec![] };
+    let spec = ProviderSpec { account, secret: Secret::new("token"), installation: "abc".into(), own_addresses: vec![], is_saved: true };
     app.providers.open(&spec).unwrap()
 }
 
@@ -34,7 +34,7 @@ async fn new_machine(provider: &dyn Provider) -> NewMachine {
 }
 
 fn recorded(world: &World) -> String {
-    format!("{:?}", world.cloud.account.lock().unwrap())
+    format!("{:?}", world.cloud.account)
 }
 
 #[tokio::test]
