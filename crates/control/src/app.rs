@@ -26,6 +26,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, HostId, NodeId, OperationId, ProjectId, ProviderId, Result, Secret, SessionId, Time, TokenId, UserId,
+    db_user::ReplicationSlot,
     node::Observed,
     provider::MachinePlan,
     role::Role,
@@ -186,6 +187,8 @@ pub struct App {
     pub(crate) pooler_problems: Latest<ClusterId, Option<String>>,
     /// Why a node of a cluster is not held to its plan.
     pub(crate) limit_problems: Latest<ClusterId, String>,
+    /// The replication slots of each cluster whose primary answered at the last check.
+    pub slots: Latest<ClusterId, Vec<ReplicationSlot>>,
     /// When stuck operations were last continued without a user. Two tasks do that.
     pub(crate) resumed_at: Latest<OperationId, Time>,
     pub disks: disks::Disks,
@@ -279,6 +282,7 @@ impl App {
             census: Default::default(),
             pooler_problems: Latest::new(),
             limit_problems: Latest::new(),
+            slots: Latest::new(),
             resumed_at: Latest::new(),
             disks: Default::default(),
             machines: Default::default(),

@@ -25,6 +25,12 @@ pub(super) async fn add_cluster(s: &Shared, view: &ClusterView, hosts: &[Host], 
             add_counters(&counters, &labels, families);
         }
     }
+    for slot in s.app.slots.get(&cluster.id).unwrap_or_default() {
+        if let Some(bytes) = slot.retained_bytes {
+            let labels = with_label(&labels, "slot", &slot.name);
+            families.set("slot_retained_bytes", "WAL that the primary keeps for the replication slot", &labels, bytes as f64);
+        }
+    }
     let last_good = store::backups::last_good(&mut *s.app.store.read().await?, &cluster.id).await?;
     if let Some(backup) = last_good {
         add_backup(&backup, &labels, families);

@@ -20,12 +20,14 @@ use mainstay_operations::Lock;
 use mainstay_rpc::verbs::{KeepSlots, SyncedSlots};
 use mainstay_store as store;
 use mainstay_store::{Paging, restores::RestoreFilter};
+use std::collections::HashMap;
 
 const KINDS: [AlertKind; 2] = [AlertKind::SlotBehind, AlertKind::SlotLost];
 
 /// What one check of a cluster has found.
 #[derive(Default)]
 struct Findings {
+    listed: Vec<ReplicationSlot>,
     conditions: Vec<Condition>,
     /// The slots that are new since the last check.
     created: Vec<String>,
@@ -39,11 +41,14 @@ pub async fn all(app: &App) -> Result<()> {
     let found = join_all(clusters.iter().map(|topology| check(app, topology))).await;
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let mut holding = vec![];
+    let mut listed = HashMap::new();
     for (topology, findings) in clusters.iter().zip(&found) {
         let findings = findings.as_ref().ok();
         holding.extend(open.iter().filter(|alert| stays(alert, &topology.cluster, findings)).map(|alert| alert.condition.clone()));
         holding.extend(findings.map(|findings| findings.conditions.clone()).unwrap_or_default());
+        listed.extend(findings.map(|findings| (topology.cluster.id.clone(), findings.listed.clone())));
     }
+    app.slots.replace_all(listed);
     // The alerts come first, so that a loss is found again after a crash.
     alerts::settle(app, &KINDS, &holding).await?;
     for (topology, findings) in clusters.iter().zip(found) {
@@ -79,7 +84,7 @@ async fn check(app: &App, topology: &Topology) -> Result<Findings> {
     let is_busy = app.runner.blocker(cluster.id.as_str(), Lock::Shared).await?.is_some();
     let now = with_data(app, cluster, usable(&listed)).await?;
     let Some(before) = slots::last_seen(app, &cluster.id).await? else {
-        return Ok(Findings { conditions, created: vec![], seen: Some(now) });
+        return Ok(Findings { listed, conditions, created: vec![], seen: Some(now) });
     };
     let has_new_primary = before.primary != now.primary && !now.names.is_empty();
     let copied = if has_new_primary { Some(app.agent.look(&SyncedSlots { plan: topology.primary_plan()? }).await?) } else { None };
@@ -89,7 +94,7 @@ async fn check(app: &App, topology: &Topology) -> Result<Findings> {
     let is_settled = !is_busy || !losses.is_empty();
     conditions.extend(losses.into_iter().map(|(slot, sentence)| condition(cluster, AlertKind::SlotLost, &slot, sentence)));
     let seen = (is_settled && now != before).then_some(now);
-    Ok(Findings { conditions, created, seen })
+    Ok(Findings { listed, conditions, created, seen })
 }
 
 async fn with_data(app: &App, cluster: &Cluster, names: Vec<String>) -> Result<SeenSlots> {

@@ -73,6 +73,11 @@ fn a_slot_that_holds_wal_back_raises_an_alert() {
     shop.sql("create table filler as select repeat('x', 1000) from generate_series(1, 40000)");
     let is_raised = || saw(each(&shop.m.cli(&["alert", "list"]), "kind")).contains(&"slot_behind".into());
     until("the alert is raised", is_raised);
+    let metrics = Command::new("curl").args(["-fsS", "--noproxy", "*"]).arg(format!("{}/metrics", shop.m.url)).output().unwrap();
+    let metrics = String::from_utf8(metrics.stdout).unwrap();
+    let series = metrics.lines().find(|line| line.starts_with("mainstay_slot_retained_bytes{") && line.contains("slot=\"feed\""));
+    let retained: f64 = series.and_then(|line| line.rsplit(' ').next()).expect(&metrics).parse().unwrap();
+    assert!(retained > 32e6, "{retained}");
     shop.m.cli(&["cluster", "slots", "shop", "--delete", "feed", "--yes"]);
     until("the alert is over", || !is_raised());
 }
