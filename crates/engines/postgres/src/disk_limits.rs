@@ -104,7 +104,7 @@ async fn refuse_to_lose_slots(session: &Session, node: &Node) -> Result<()> {
         node.plan.name,
         slots.join(", ")
     );
-    Err(Error::conflict(ErrorCode::Failed, sentence))
+    Err(Error::conflict(ErrorCode::TooMuchRetained, sentence))
 }
 
 fn temporary_dir(paths: &Paths) -> PathBuf {

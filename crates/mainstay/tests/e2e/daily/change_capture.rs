@@ -82,6 +82,19 @@ fn a_slot_that_holds_wal_back_raises_an_alert() {
     until("the alert is over", || !is_raised());
 }
 
+#[test]
+fn freeing_disk_space_is_refused_if_it_would_lose_a_slot() {
+    let Some(shop) = Shop::create("postgres", &["--set", "max_slot_wal_keep_size=64MB", "--set", "max_wal_size=1GB"]) else { return };
+    let login = create_user(&shop.m, "feed", "replication", &["--restart"]);
+    assert!(receiver(&login).arg("--create-slot").status().unwrap().success());
+    shop.sql("create table filler as select repeat('x', 1000) from generate_series(1, 120000)");
+    let refused = shop.m.say(&["disk", "free", "shop"]);
+    assert!(refused.code == 4 && refused.err.contains("would lose these replication slots"), "{refused:?}");
+    assert_eq!(shop.m.cli(&["cluster", "slots", "shop"])[0]["lost"], false);
+    shop.m.cli(&["cluster", "slots", "shop", "--delete", "feed", "--yes"]);
+    shop.m.cli(&["disk", "free", "shop"]);
+}
+
 /// Creates the slot `feed`, and returns when Mainstay has had time to notice it.
 fn create_slot(m: &Mainstay, login: &Credentials) {
     assert!(receiver(login).arg("--create-slot").status().unwrap().success());
