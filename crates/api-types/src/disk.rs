@@ -40,8 +40,8 @@ pub struct DiskUse {
     pub kind: DiskUseKind,
     /// Size in bytes.
     pub bytes: u64,
-    /// The command that frees the space.
-    pub command: String,
+    /// The command that frees the space. `null` if there is none, or if it would free next to nothing.
+    pub command: Option<String>,
 }
 
 /// Request to free disk space of a cluster.

@@ -14,10 +14,7 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    plan::{
-        disk::{DiskUsage, Tenant, percent},
-        disk_use::command,
-    },
+    plan::disk::{DiskUsage, Tenant, percent},
     requests::{
         disk_use::{self, DiskUse},
         disks,
@@ -25,8 +22,7 @@ use mainstay_control::{
 };
 
 fn use_view(found: DiskUse) -> dto::DiskUse {
-    let command = command(found.kind, &found.cluster);
-    dto::DiskUse { cluster: found.cluster, node: found.node, kind: found.kind, bytes: found.bytes, command }
+    dto::DiskUse { cluster: found.cluster, node: found.node, kind: found.kind, bytes: found.bytes, command: found.command }
 }
 
 fn view(usage: DiskUsage, tenant: Tenant, uses: Option<Vec<DiskUse>>) -> dto::Disk {

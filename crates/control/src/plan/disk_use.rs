@@ -1,7 +1,7 @@
 //! Decides when the limits of logs and temporary files are applied, and which log is still needed.
 
 use mainstay_drivers::disk_limits::LogReader;
-use mainstay_model::{NodeId, Time, disk::DiskUseKind};
+use mainstay_model::{NodeId, Time};
 
 const PERIOD_SECONDS: f64 = 30.0;
 const LEAST_CHANGE_BYTES: u64 = 1 << 20;
@@ -44,16 +44,6 @@ impl ClusterReaders {
         all.extend(self.has_consumers.then(|| reader("consumers of changes", 0)));
         all.extend(self.has_operation.then(|| reader("a running operation", 0)));
         all
-    }
-}
-
-/// The command that frees this kind of space.
-pub fn command(kind: DiskUseKind, cluster: &str) -> String {
-    match kind {
-        DiskUseKind::Log => format!("mainstay disk free {cluster}"),
-        DiskUseKind::WalBuffer => format!("mainstay cluster pitr off {cluster}"),
-        DiskUseKind::TemporaryFiles => format!("mainstay cluster activity {cluster} --cancel SESSION"),
-        DiskUseKind::ReplacedData => format!("mainstay disk free {cluster} --replaced-data"),
     }
 }
 

@@ -12,38 +12,72 @@ use crate::{
 };
 use mainstay_drivers::disk_limits::LimitGoal;
 use mainstay_model::{Error, ErrorCode, HostId, Result, cluster::Cluster, disk::DiskUseKind, node::Node};
-use mainstay_rpc::verbs::{Disk, LimitDiskUse, MeasureDiskUse, NodeDiskUse};
+use mainstay_rpc::verbs::{Disk, LimitDiskUse, MeasureDiskUse, NodeUsage};
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Less is not worth cancelling a query or deleting a replication slot.
+const LEAST_BYTES: u64 = 16 << 20;
 
 pub struct DiskUse {
     pub cluster: String,
     pub node: String,
     pub kind: DiskUseKind,
     pub bytes: u64,
+    /// The command that frees the space, if there is one.
+    pub command: Option<String>,
 }
 
 /// What the project's clusters have on this disk, largest first. `None` if its host does not tell.
 pub async fn on_disk(app: &App, disk: &Disk, tenant: &Tenant) -> Result<Option<Vec<DiskUse>>> {
     let census = census(app).await?;
-    let mut nodes: Vec<(&String, &Node)> = vec![];
-    for (id, name) in &tenant.clusters {
+    let mut nodes: Vec<(&Topology, &Node)> = vec![];
+    for (id, _) in &tenant.clusters {
         let Some(topology) = census.get(id) else { continue };
-        nodes.extend(topology.nodes.iter().filter(|node| disk.nodes.contains(&node.id)).map(|node| (name, node)));
+        nodes.extend(topology.nodes.iter().filter(|node| disk.nodes.contains(&node.id)).map(|node| (topology, node)));
     }
-    let Some((_, first)) = nodes.first() else { return Ok(Some(vec![])) };
+    Ok(tokio::time::timeout(MEASURE_TIMEOUT, measure(app, &nodes)).await.ok().and_then(Result::ok))
+}
+
+/// The nodes are on one host.
+async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>> {
+    let Some((_, first)) = nodes.first() else { return Ok(vec![]) };
     let verb = MeasureDiskUse { nodes: nodes.iter().map(|(_, node)| node.id.clone()).collect() };
-    let Ok(Ok(measured)) = tokio::time::timeout(MEASURE_TIMEOUT, app.agent.on(first.host.as_ref()).look(&verb)).await else {
-        return Ok(None);
-    };
-    let named = |found: NodeDiskUse| {
-        let (cluster, node) = nodes.iter().find(|(_, node)| node.id == found.node)?;
-        Some(DiskUse { cluster: String::clone(cluster), node: node.name.clone(), kind: found.kind, bytes: found.bytes })
-    };
-    let mut all: Vec<DiskUse> = measured.into_iter().filter_map(named).collect();
+    let measured = app.agent.on(first.host.as_ref()).look(&verb).await?;
+    let mut all = vec![];
+    for &(topology, node) in nodes {
+        let cluster = topology.cluster.name.as_str();
+        let row = |kind, bytes, command| DiskUse { cluster: cluster.into(), node: node.name.clone(), kind, bytes, command };
+        if node.is_fenced() {
+            let usage = app.agent.look(&NodeUsage { node: node.id.clone() }).await?;
+            all.push(row(DiskUseKind::ReplacedData, usage.data_bytes, Some(format!("mainstay node remove {cluster} {}", node.name))));
+        }
+        let has_slots = app.engine_can(&topology.cluster.engine, "slots").await?;
+        for found in measured.iter().filter(|found| found.node == node.id) {
+            let command = match found.kind {
+                // They are a part of its data.
+                DiskUseKind::Log | DiskUseKind::TemporaryFiles if node.is_fenced() => continue,
+                // The server deletes or reuses all other WAL by itself.
+                DiskUseKind::Log if has_slots => delete_slot_command(app, &topology.cluster),
+                // All of a binary log counts as needed where a consumer may read it.
+                DiskUseKind::Log => (!topology.accounts.has_replication_user()).then(|| format!("mainstay disk free {cluster}")),
+                DiskUseKind::WalBuffer => Some(format!("mainstay cluster pitr off {cluster}")),
+                DiskUseKind::TemporaryFiles if found.bytes < LEAST_BYTES => None,
+                DiskUseKind::TemporaryFiles => Some(format!("mainstay cluster activity {cluster} --cancel SESSION")),
+                DiskUseKind::ReplacedData => Some(format!("mainstay disk free {cluster} --replaced-data")),
+            };
+            all.push(row(found.kind, found.bytes, command));
+        }
+    }
     all.sort_by_key(|found| Reverse(found.bytes));
-    Ok(Some(all))
+    Ok(all)
+}
+
+/// For the slot that holds the most WAL, unless its consumer is connected.
+fn delete_slot_command(app: &App, cluster: &Cluster) -> Option<String> {
+    let slot = app.slots.get(&cluster.id)?.into_iter().max_by_key(|slot| slot.retained_bytes)?;
+    let is_worth_it = !slot.active && slot.retained_bytes? >= LEAST_BYTES;
+    is_worth_it.then(|| format!("mainstay cluster slots {} --delete {}", cluster.name, slot.name))
 }
 
 /// Deletes the log that nothing needs, and if asked for all replaced data. Returns how many bytes that has freed.

@@ -3,7 +3,7 @@
 use crate::{comes_up::DiesAt, scene::Shop};
 use mainstay_control::{
     ops::promote::forced::ForcePromote,
-    requests::{clusters, nodes},
+    requests::{clusters, disk_use, disks, nodes},
     tasks::observe,
 };
 use mainstay_drivers::runtime::InstanceId;
@@ -101,6 +101,22 @@ async fn a_replica_takes_over_once_and_the_old_data_stays() {
         assert_eq!((s.settled(&desk).await.primary, events(&desk).await), (now.primary, 1));
         desk.close().await;
     }
+}
+
+#[tokio::test]
+async fn the_data_of_a_fenced_primary_is_listed_with_the_command_that_frees_it() {
+    let s = Stand::new("ledger").await;
+    let desk = s.world.desk().await.unwrap();
+    s.lose_primary(&desk).await;
+    desk.run_task("fail_over").await.unwrap();
+    s.settled(&desk).await;
+    let mut uses = vec![];
+    for (usage, tenant) in disks::of_project(&desk.app, &s.shop.project).await.unwrap() {
+        uses.extend(disk_use::on_disk(&desk.app, &usage.disk, &tenant).await.unwrap().unwrap());
+    }
+    let commands: Vec<_> = uses.iter().filter(|found| found.bytes > 0).map(|found| found.command.as_deref()).collect();
+    assert!(commands.contains(&Some("mainstay node remove shop shop-1")), "{commands:?}");
+    desk.close().await;
 }
 
 #[tokio::test]

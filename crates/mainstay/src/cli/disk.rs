@@ -44,7 +44,7 @@ fn use_cells(disk: &Disk, found: &DiskUse) -> Vec<String> {
         DiskUseKind::TemporaryFiles => "temporary files",
         DiskUseKind::ReplacedData => "replaced data",
     };
-    vec![disk.path.clone(), found.node.clone(), what.into(), bytes(found.bytes), found.command.clone()]
+    vec![disk.path.clone(), found.node.clone(), what.into(), bytes(found.bytes), or_dash(found.command.as_deref(), String::from)]
 }
 
 /// How many bytes of this kind a cluster has. `None` if its hosts do not tell.

@@ -78,8 +78,15 @@ fn a_slot_that_holds_wal_back_raises_an_alert() {
     let series = metrics.lines().find(|line| line.starts_with("mainstay_slot_retained_bytes{") && line.contains("slot=\"feed\""));
     let retained: f64 = series.and_then(|line| line.rsplit(' ').next()).expect(&metrics).parse().unwrap();
     assert!(retained > 32e6, "{retained}");
+    let advice = || {
+        let disks = shop.m.cli(&["disk", "list"]);
+        let mut uses = disks.as_array().unwrap().iter().flat_map(|disk| disk["uses"].as_array().unwrap());
+        uses.find(|found| found["kind"] == "log").unwrap()["command"].clone()
+    };
+    assert_eq!(advice(), "mainstay cluster slots shop --delete feed");
     shop.m.cli(&["cluster", "slots", "shop", "--delete", "feed", "--yes"]);
     until("the alert is over", || !is_raised());
+    assert!(advice().is_null());
 }
 
 #[test]
