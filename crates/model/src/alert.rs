@@ -43,7 +43,7 @@ pub enum AlertKind {
     NodeDown,
     /// An operation is stuck and needs a decision.
     OperationStuck,
-    /// Disk usage is above the first threshold.
+    /// Disk usage is above the first threshold, or steady growth fills the disk within 3 days.
     DiskFilling,
     /// Disk usage is above the second threshold.
     DiskCritical,

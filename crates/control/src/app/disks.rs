@@ -13,6 +13,8 @@ const STEP_SECONDS: f64 = 60.0;
 const KEPT_SECONDS: f64 = 86_400.0;
 /// How long a disk that no longer responds is remembered.
 const REMEMBERED_SECONDS: f64 = 600.0;
+/// Growth is steady if each of the last three periods of this length had some.
+const PERIOD_SECONDS: f64 = 7200.0;
 
 /// The latest measurement of each disk, with its history.
 #[derive(Default)]
@@ -23,6 +25,20 @@ pub(crate) struct Known {
     pub(crate) at: Time,
     /// Pairs of seconds and percent.
     pub(crate) past: Vec<(f64, f64)>,
+}
+
+/// Days until a disk is full at the slowest growth of the last three periods, so that one bulk load predicts nothing. The points are
+/// pairs of seconds and percent.
+pub(crate) fn steady_days_to_full(past: &[(f64, f64)]) -> Option<f64> {
+    let last = *past.last()?;
+    let mut end = last;
+    let mut slowest = f64::MAX;
+    for _ in 0..3 {
+        let start = *past.iter().rfind(|(at, _)| *at <= end.0 - PERIOD_SECONDS)?;
+        slowest = slowest.min((end.1 - start.1) / (end.0 - start.0));
+        end = start;
+    }
+    (slowest > 0.0).then(|| (100.0 - last.1) / slowest / 86_400.0)
 }
 
 impl Disks {
@@ -62,5 +78,26 @@ impl Disks {
     pub(crate) fn trouble_of<'a>(&self, mut nodes: impl Iterator<Item = &'a NodeId>) -> Option<String> {
         let all = self.lock();
         nodes.find_map(|node| all.iter().map(|k| &k.disk).find(|d| disk::is_full(d) && d.nodes.contains(node)).map(disk::full))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `percent` gives the use of the disk after so many hours. It is measured every minute.
+    fn forecast(hours: u32, percent: fn(f64) -> f64) -> Option<f64> {
+        let past: Vec<_> = (0..=hours * 60).map(f64::from).map(|minute| (minute * 60.0, percent(minute / 60.0))).collect();
+        steady_days_to_full(&past).map(f64::round)
+    }
+
+    #[test]
+    fn only_six_hours_of_growth_are_a_forecast() {
+        assert_eq!(forecast(6, |hour| 46.0 + hour), Some(2.0));
+        assert_eq!(forecast(5, |hour| 46.0 + hour), None);
+        for hours in 0..24 {
+            assert_eq!(forecast(hours, |hour| 10.0 + 20.0 * (hour.clamp(7.0, 9.0) - 7.0)), None, "a load of two hours, after {hours}");
+        }
+        assert_eq!(forecast(6, |hour| hour / 24.0 + if hour > 3.0 { 49.75 } else { 0.0 }), Some(50.0), "a restore beside slow growth");
     }
 }

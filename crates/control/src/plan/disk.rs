@@ -15,6 +15,8 @@ pub const KINDS: [AlertKind; 3] = [AlertKind::DiskFull, AlertKind::DiskCritical,
 const FULL_BYTES: u64 = 16 << 20;
 /// An alert ends when the disk is this far below the threshold.
 const MARGIN_PERCENT: f64 = 2.0;
+/// Steady growth raises an alert if it fills the disk within these days. The alert ends at twice as many.
+const FORECAST_DAYS: f64 = 3.0;
 
 /// The clusters and storages of a project on a disk.
 #[derive(Debug, Clone, PartialEq)]
@@ -44,6 +46,8 @@ impl Tenant {
 pub struct DiskUsage {
     pub disk: Disk,
     pub days_to_full: Option<f64>,
+    /// The same, but only from growth that has lasted for hours.
+    pub steady_days_to_full: Option<f64>,
     /// Whether the disk answered at the latest measurement.
     pub is_known: bool,
     pub tenants: Vec<Tenant>,
@@ -93,14 +97,22 @@ fn reaches(kind: AlertKind, usage: &DiskUsage, tenant: &Tenant, open: bool) -> b
     let threshold = match kind {
         AlertKind::DiskFull => return is_full(&usage.disk),
         AlertKind::DiskCritical => tenant.second,
+        _ if is_full_soon(usage, open) => return true,
         _ => tenant.first,
     };
     percent(&usage.disk) >= threshold as f64 - if open { MARGIN_PERCENT } else { 0.0 }
 }
 
+fn is_full_soon(usage: &DiskUsage, open: bool) -> bool {
+    usage.steady_days_to_full.is_some_and(|days| days <= if open { 2.0 * FORECAST_DAYS } else { FORECAST_DAYS })
+}
+
 fn condition(kind: AlertKind, usage: &DiskUsage, tenant: &Tenant, object: String) -> Condition {
     let path = usage.disk.path.display().to_string();
-    let (left, there) = (usage.days_to_full.map(left).unwrap_or_default(), what_is_there(tenant));
+    let is_forecast = percent(&usage.disk) < tenant.first as f64 && is_full_soon(usage, true);
+    let days = if is_forecast { usage.steady_days_to_full } else { usage.days_to_full };
+    let left = days.map(left).unwrap_or_default();
+    let there = what_is_there(tenant);
     let sentence = match kind {
         AlertKind::DiskFull => format!("{}. {there}", full(&usage.disk)),
         AlertKind::DiskCritical => format!(
@@ -108,6 +120,7 @@ fn condition(kind: AlertKind, usage: &DiskUsage, tenant: &Tenant, object: String
             tenant.second,
             way_out(&usage.disk)
         ),
+        _ if is_forecast => format!("the disk {path} has grown for hours{left}; `mainstay disk list` shows what uses the space. {there}"),
         _ => format!("the disk {path} is more than {} % full{left}; `mainstay disk list` shows what uses the space. {there}", tenant.first),
     };
     Condition {
@@ -159,7 +172,7 @@ mod tests {
         let mut tenants = vec![];
         let shop = (ClusterId::new(), "shop".to_string());
         Tenant::among(&mut tenants, &ProjectId::new(), &held).clusters.push(shop);
-        DiskUsage { disk, days_to_full: None, is_known: true, tenants }
+        DiskUsage { disk, days_to_full: None, steady_days_to_full: None, is_known: true, tenants }
     }
 
     fn kinds(usage: DiskUsage, open: &[AlertKind]) -> Vec<AlertKind> {
@@ -184,6 +197,19 @@ mod tests {
         }
         assert_eq!(kinds(usage(70.0, &[("disk_percent", 60)]), &[]), [Filling]);
         assert_eq!(kinds(usage(97.0, &[("disk_critical_percent", 98)]), &[]), [Filling]);
+    }
+
+    #[test]
+    fn steady_growth_raises_an_alert_below_the_threshold() {
+        let growing = |days| DiskUsage { steady_days_to_full: Some(days), ..usage(40.0, &[]) };
+        let filling = [AlertKind::DiskFilling];
+        assert_eq!(kinds(growing(3.0), &[]), filling);
+        assert_eq!(kinds(growing(3.1), &[]), []);
+        assert_eq!(kinds(growing(6.0), &filling), filling);
+        assert_eq!(kinds(growing(6.1), &filling), []);
+        assert_eq!(kinds(DiskUsage { days_to_full: Some(0.1), ..usage(40.0, &[]) }, &[]), []);
+        let sentence = conditions(&[growing(2.0)], |_, _| false).remove(0).sentence;
+        assert!(sentence.starts_with("the disk /srv has grown for hours, and will be full in about 2 days"), "{sentence}");
     }
 
     #[test]

@@ -2,7 +2,10 @@
 
 use crate::{
     App,
-    app::{disks::Known, measures},
+    app::{
+        disks::{Known, steady_days_to_full},
+        measures,
+    },
     plan::{
         disk::{DiskUsage, Tenant},
         storage,
@@ -50,6 +53,7 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
     let usage = |k: &Known| DiskUsage {
         tenants: vec![],
         days_to_full: measures::days_to_full(&k.past),
+        steady_days_to_full: steady_days_to_full(&k.past),
         is_known: k.at == now,
         disk: k.disk.clone(),
     };
