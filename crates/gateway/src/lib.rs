@@ -6,27 +6,30 @@
 //! over its control socket, writes it down before it obeys, and after a restart serves what was
 //! written without being told again.
 //!
+//! Each folder is a layer that uses only those before it: [`system`], [`certificates`], [`transport`], [`routing`], [`sessions`],
+//! [`endpoints`], [`control`].
+//!
 //! # What is promised
 //!
-//! A route is applied whole. It is published in one swap ([`policy`]), and everything that acts
+//! A route is applied whole. It is published in one swap ([`routing::policy`]), and everything that acts
 //! on it, an arriving connection or an open session, holds the very policy it was last judged by.
 //! When the last holder of the old one lets go, nobody lives under it any more: only then does
 //! `set` reply. So after the reply to a narrower allow-list or another primary there is no
 //! session left that the new route would not admit, and there was no moment in which half of it
 //! was in force.
 //!
-//! No backend hears of a peer that is not allowed. It is told why, where its engine has words for that ([`refusal`]).
+//! No backend hears of a peer that is not allowed. It is told why, where its engine has words for that ([`sessions`]).
 //! While there is no target, connections wait with their bytes unread in the kernel: nothing is
 //! ever replayed, and a hand-over inside the hold limit is a pause rather than an error.
 //!
 //! A client that begins with TLS, or with its engine's request for it, speaks TLS with the gateway, and plain text
-//! goes on to the backend ([`tls`]). Every other session is carried as it comes.
+//! goes on to the backend ([`transport::tls`]). Every other session is carried as it comes.
 //!
 //! Where the engine can, sessions of the read-write endpoint are followed: they pause for a planned promotion and continue on the
-//! new primary ([`pause`]).
+//! new primary ([`routing::pause`]).
 //!
-//! Nodes on other hosts are reached through the gateways there ([`tunnels`]), and a primary only while it
-//! has its lease ([`gates`]).
+//! Nodes on other hosts are reached through the gateways there ([`transport::tunnels`]), and a primary only while it
+//! has its lease ([`transport::gates`]).
 //!
 //! # What is bounded
 //!
@@ -34,38 +37,25 @@
 //! below what the descriptor limit allows, so that a flood of clients is turned away while open
 //! sessions and the control socket go on.
 
-mod authority;
-mod backend;
 mod certificates;
-mod client;
-mod cluster;
 mod control;
-mod endpoint;
-mod foreign;
-mod freeze;
-mod gates;
-mod holder;
-mod hub;
-mod identity;
-mod pause;
-mod policy;
-mod refusal;
-mod saved;
-mod session;
-mod threads;
-mod tls;
-mod tunnels;
-mod wire;
+mod endpoints;
+mod routing;
+mod sessions;
+mod system;
+mod transport;
 
-pub use authority::{Authority, Signed};
-pub use certificates::{TlsNotes, TlsOptions, read_certificate, server_config};
-pub use client::Client;
-pub use foreign::Foreign;
-pub use gates::boot_time;
-pub use holder::{holder_of, stranger_at};
-pub use identity::{Identity, Peer, Role, connect_to_join};
-pub use tunnels::TunnelOptions;
+pub use certificates::{
+    authority::{Authority, Signed},
+    external_tls::Foreign,
+    identity::{Identity, Peer, Role, connect_to_join},
+    server::{TlsNotes, TlsOptions, read_certificate, server_config},
+};
+pub use control::client::Client;
+pub use system::port_holder::{holder_of, stranger_at};
+pub use transport::{gates::boot_time, tunnels::TunnelOptions};
 
+use endpoints::hub::Hub;
 use mainstay_drivers::engine::Engine;
 use mainstay_model::Result;
 use std::{path::PathBuf, sync::Arc};
@@ -94,12 +84,12 @@ pub struct Options {
 /// where another gateway owns the socket; a port that is held is a problem in the status and no
 /// reason to fail.
 pub async fn run(options: Options, shutdown: CancellationToken) -> Result<()> {
-    let control = control::Control::bind(&options.socket).await?;
-    let (saved, routes) = saved::Saved::load(&options.state_file)?;
-    let certificates = certificates::Certificates::open(options.tls);
-    let network = tunnels::Network::open(options.tunnels)?;
+    let control = control::server::Control::bind(&options.socket).await?;
+    let (saved, routes) = routing::state_file::Saved::load(&options.state_file)?;
+    let certificates = certificates::server::Certificates::open(options.tls);
+    let network = transport::tunnels::Network::open(options.tunnels)?;
     let _threads = network.threads.stop.clone().drop_guard();
-    let hub = Arc::new(hub::Hub::new(saved, affordable(options.max_sessions), certificates.clone(), network.clone(), options.engines));
+    let hub = Arc::new(Hub::new(saved, affordable(options.max_sessions), certificates.clone(), network.clone(), options.engines));
     hub.restore(routes).await;
     tracing::info!("the gateway is running; its control socket is {}", options.socket.display());
     let serve =

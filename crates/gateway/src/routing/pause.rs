@@ -1,6 +1,7 @@
 //! A pause of a cluster's sessions before a planned promotion, and what became of them.
 
-use crate::cluster::{Gauge, locked};
+use super::gauge::Gauge;
+use crate::system::locked;
 use mainstay_drivers::sessions::Obstacle;
 use mainstay_model::route::{MovedSessions, Verifiers};
 use std::{

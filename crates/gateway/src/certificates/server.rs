@@ -4,10 +4,10 @@
 //! clients come to, and again a month before they expire: no session notices. What `mainstay up` notes in a file beside
 //! the CA's own is read again every few seconds, so nothing needs a restart.
 
-use crate::{
-    authority::Authority,
-    cluster::locked,
-    saved::{private_parent, write_atomically},
+use super::{authority::Authority, identity::provider};
+use crate::system::{
+    files::{private_parent, write_atomically},
+    locked,
 };
 use mainstay_model::{Error, ErrorCode, Result, Time, route::ClientTls, text};
 use rustls::{
@@ -208,8 +208,7 @@ pub fn read_certificate(cert: &Path, key: &Path) -> Result<(Vec<CertificateDer<'
 }
 
 pub fn server_config(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<ServerConfig> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(Error::internal)?;
+    let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().map_err(Error::internal)?;
     let unfit = |e| Error::invalid("tls_cert", format!("the certificate and its key cannot be used: {e}"));
     builder.with_no_client_auth().with_single_cert(chain, key).map_err(unfit)
 }

@@ -3,7 +3,10 @@
 //! The files are read for each connection, so that a renewed certificate counts at once in every process. Whether a host
 //! with a good certificate still belongs to the installation is for the caller to say.
 
-use crate::saved::{private_parent, write_atomically};
+use crate::system::{
+    files::{private_parent, write_atomically},
+    sockets::tune,
+};
 use mainstay_model::{Error, HostId, Result};
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::{
@@ -153,7 +156,7 @@ impl Identity {
         let config = config.with_client_cert_verifier(clients.map_err(io::Error::other)?).with_single_cert(chain, key);
         let mut config = config.map_err(io::Error::other)?;
         config.send_tls13_tickets = 0;
-        crate::session::tune(&stream);
+        tune(&stream);
         let stream = timeout(HANDSHAKE_LIMIT, TlsAcceptor::from(Arc::new(config)).accept(stream)).await??;
         let peer = Peer(stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned());
         Ok((stream, peer))
@@ -183,7 +186,7 @@ async fn handshake(mut config: ClientConfig, to: SocketAddr, role: Role<'_>) -> 
     config.alpn_protocols = vec![b"h2".to_vec()];
     let silent = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer");
     let stream = timeout(CONNECT_LIMIT, TcpStream::connect(to)).await.map_err(silent)??;
-    crate::session::tune(&stream);
+    tune(&stream);
     timeout(HANDSHAKE_LIMIT, TlsConnector::from(Arc::new(config)).connect(role.server_name()?, stream)).await.map_err(silent)?
 }
 

@@ -1,34 +1,29 @@
-//! One cluster as the gateway serves it: the policy in force, its listeners, its counts.
+//! One cluster as the gateway serves it: the policy in force and its counts.
 
-use crate::{
-    certificates::Certificates,
-    endpoint::Endpoint,
+use super::{
+    gauge::{Counted, Gauge},
     pause::{self, Pause, Tally},
     policy::{Policy, Side},
-    refusal,
-    session::{self, Session},
-    tunnels::Network,
 };
+use crate::{certificates::server::Certificates, system::locked, transport::tunnels::Network};
 use mainstay_drivers::{
     engine::Engine,
     sessions::{Follower, Followers},
 };
 use mainstay_model::{
     ClusterId, Error, ErrorCode, Result,
-    cluster::SocketAddress,
     route::{ClusterRoute, RouteStatus, Target, Verifiers},
 };
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::BTreeMap,
     net::IpAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
 use tokio::{
-    net::TcpStream,
     sync::{Semaphore, watch},
     time::timeout,
 };
@@ -39,17 +34,15 @@ use tokio_util::sync::CancellationToken;
 const SETTLE_LIMIT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Cluster {
-    policy: watch::Sender<Arc<Policy>>,
+    pub(crate) policy: watch::Sender<Arc<Policy>>,
     /// Policies that were replaced and may still be held.
     leaving: Mutex<Vec<CancellationToken>>,
-    /// By side, and by whether it is on the floating address.
-    endpoints: tokio::sync::Mutex<BTreeMap<(Side, bool), Endpoint>>,
     problems: Mutex<BTreeMap<Side, String>>,
-    permits: Arc<Semaphore>,
+    pub(crate) permits: Arc<Semaphore>,
     turns: [AtomicUsize; Side::KINDS],
     open: [Gauge; Side::KINDS],
     pub(crate) waiting: Gauge,
-    refused: AtomicU64,
+    pub(crate) refused: AtomicU64,
     /// Open sessions by where their clients are.
     peers: Arc<Mutex<BTreeMap<IpAddr, u64>>>,
     pub(crate) certificates: Arc<Certificates>,
@@ -72,19 +65,18 @@ const COMPLAINS_EVERY: Duration = Duration::from_secs(10);
 const MOST_PEERS: usize = 1_000;
 
 impl Cluster {
-    pub(crate) async fn open(
+    pub(crate) fn new(
         route: ClusterRoute,
         permits: Arc<Semaphore>,
         certificates: Arc<Certificates>,
         network: Arc<Network>,
         engines: Arc<[Arc<dyn Engine>]>,
     ) -> Arc<Self> {
-        let cluster = Arc::new(Cluster {
+        Arc::new(Cluster {
             epoch: AtomicU64::new(0),
             primary: Mutex::new(route.read_write.target.clone()),
             policy: watch::channel(Arc::new(Policy::new(route, None))).0,
             leaving: Mutex::default(),
-            endpoints: tokio::sync::Mutex::default(),
             problems: Mutex::default(),
             permits,
             turns: Default::default(),
@@ -98,9 +90,7 @@ impl Cluster {
             engines,
             followers: Default::default(),
             tally: Mutex::default(),
-        });
-        cluster.listen().await;
-        cluster
+        })
     }
 
     pub(crate) fn route(&self) -> ClusterRoute {
@@ -126,25 +116,6 @@ impl Cluster {
             peers: Some(locked(&self.peers).clone()).filter(|all| all.len() <= MOST_PEERS),
             tls: self.certificates.are_there(),
             traffic: policy.route.targets().map(|node| (node.to_string(), self.network.meters.traffic(node))).collect(),
-        }
-    }
-
-    /// Puts `route` in force and moves the listeners. Sessions it does not admit are on their
-    /// way out when this returns; [`Cluster::settle`] waits for them.
-    pub(crate) async fn apply(self: &Arc<Self>, route: ClusterRoute) {
-        self.publish(route, None);
-        self.listen().await;
-    }
-
-    /// Takes the cluster away: no listener, no session.
-    pub(crate) async fn close(&self) {
-        let mut route = self.route();
-        route.read_write.target = Target::Closed;
-        (route.read_only, route.nodes) = (None, vec![]);
-        self.publish(route, None);
-        let mut endpoints = self.endpoints.lock().await;
-        for endpoint in std::mem::take(&mut *endpoints).into_values() {
-            endpoint.close().await;
         }
     }
 
@@ -195,7 +166,8 @@ impl Cluster {
         }
     }
 
-    fn publish(&self, route: ClusterRoute, pause: Option<Arc<Pause>>) {
+    /// Sessions that the route does not admit are on their way out when this returns; [`Cluster::settle`] waits for them.
+    pub(crate) fn publish(&self, route: ClusterRoute, pause: Option<Arc<Pause>>) {
         let target = &route.read_write.target;
         if *target != Target::Hold && std::mem::replace(&mut *locked(&self.primary), target.clone()) != *target {
             self.end_epoch();
@@ -223,73 +195,10 @@ impl Cluster {
         })
     }
 
-    /// Opens, moves and closes listeners until they are where the route says. What moves is
-    /// closed first, so that two endpoints can swap addresses.
-    pub(crate) async fn listen(self: &Arc<Self>) {
-        let (route, floating) = (self.route(), self.network.floating());
-        let floats = |own: &SocketAddress| {
-            let needs_own = own.host.parse().is_ok_and(|ip: IpAddr| !ip.is_loopback() && !ip.is_unspecified() && Some(ip) != floating);
-            floating.filter(|_| needs_own).map(|ip| SocketAddress { host: ip.to_string(), port: own.port })
-        };
-        let both = |side: Side| [((side, false), side.listen(&route).cloned()), ((side, true), side.listen(&route).and_then(floats))];
-        let wanted: BTreeMap<_, _> = Side::of(&route).flat_map(both).filter_map(|(key, listen)| Some((key, listen?))).collect();
-        let mut endpoints = self.endpoints.lock().await;
-        let moved: Vec<_> = endpoints.extract_if(.., |key, open| wanted.get(key) != Some(&open.listen)).collect();
-        for ((side, _), endpoint) in moved {
-            endpoint.close().await;
-            self.set_problem(side, None);
-        }
-        for (key, listen) in wanted {
-            if let Entry::Vacant(slot) = endpoints.entry(key) {
-                slot.insert(Endpoint::open(self, key.0, listen).await);
-            }
-        }
-    }
-
     pub(crate) fn set_problem(&self, side: Side, problem: Option<String>) {
         let mut problems = locked(&self.problems);
         problems.remove(&side);
         problems.extend(problem.map(|problem| (side, problem)));
-    }
-
-    /// Judges one connection and starts its session, or refuses it.
-    pub(crate) fn admit(self: &Arc<Self>, client: TcpStream, peer: IpAddr, side: Side) {
-        // Subscribed before judging, so that a change after the judgement is always seen.
-        let mut changes = self.policy.subscribe();
-        let policy = changes.borrow_and_update().clone();
-        if !policy.admits(side, peer) {
-            return match *policy.target(side) {
-                Target::Closed => self.turn_away(client),
-                _ => self.refuse(client, &policy.route.refusal),
-            };
-        }
-        match self.permits.clone().try_acquire_owned() {
-            Ok(permit) => {
-                let session = Session::new(self.clone(), side, peer, changes, permit, policy);
-                self.network.threads.spawn(client, |client| session.run(client));
-            }
-            Err(_) => self.turn_away(client),
-        }
-    }
-
-    /// For a client outside the allow-list.
-    fn refuse(&self, client: TcpStream, refusal: &[u8]) {
-        match refusal::TOLD_AT_ONCE.try_acquire() {
-            Ok(permit) if !refusal.is_empty() => {
-                self.refused.fetch_add(1, Relaxed);
-                let (certificates, refusal) = (self.certificates.clone(), refusal.to_vec());
-                tokio::spawn(async move {
-                    refusal::tell(client, &certificates, &refusal).await;
-                    drop(permit);
-                });
-            }
-            _ => self.turn_away(client),
-        }
-    }
-
-    pub(crate) fn turn_away(&self, client: TcpStream) {
-        self.refused.fetch_add(1, Relaxed);
-        session::reset(client);
     }
 
     /// A client that is let in got no TLS session.
@@ -321,10 +230,6 @@ impl Cluster {
     }
 }
 
-/// How many of something there are now.
-#[derive(Default)]
-pub(crate) struct Gauge(Arc<AtomicU64>);
-
 /// One open session of a client at this address; dropping it counts down.
 pub(crate) struct From(Arc<Mutex<BTreeMap<IpAddr, u64>>>, IpAddr);
 
@@ -336,28 +241,4 @@ impl Drop for From {
         }
         peers.retain(|_, count| *count > 0);
     }
-}
-
-impl Gauge {
-    pub(crate) fn enter(&self) -> Counted {
-        self.0.fetch_add(1, Relaxed);
-        Counted(self.0.clone())
-    }
-    pub(crate) fn value(&self) -> u64 {
-        self.0.load(Relaxed)
-    }
-}
-
-/// One of a [`Gauge`]'s things; dropping it counts down.
-pub(crate) struct Counted(Arc<AtomicU64>);
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Relaxed);
-    }
-}
-
-/// No code panics while it holds one of these locks, so a poisoned one still holds sound data.
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

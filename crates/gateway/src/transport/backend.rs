@@ -1,19 +1,16 @@
 //! A session's connection to its node, on this host or through a tunnel.
 
-use crate::{
-    session::{connect_here, reset},
-    tunnels::Network,
+use super::{meters::Meter, tunnels::Network};
+use crate::system::{
+    locked,
+    sockets::{connect_here, reset},
 };
-use mainstay_model::{cluster::SocketAddress, route::Traffic};
+use mainstay_model::cluster::SocketAddress;
 use std::{
-    collections::HashMap,
     io,
     net::SocketAddr,
     pin::Pin,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
     time::{Duration, Instant},
 };
@@ -30,36 +27,6 @@ type Stream = Either<TcpStream, Box<BufReader<TlsStream<TcpStream>>>>;
 pub(crate) struct Backend {
     stream: Stream,
     meter: Arc<Meter>,
-}
-
-/// What all sessions with one node have in common.
-#[derive(Default)]
-struct Meter {
-    received: AtomicU64,
-    sent: AtomicU64,
-    /// When its host last left an attempt to connect without an answer.
-    silent_at: Mutex<Option<Instant>>,
-}
-
-/// For so long, a node on a host that did not answer is tried last: each try costs a client the whole time limit.
-const AVOIDED_FOR: Duration = Duration::from_secs(30);
-
-#[derive(Default)]
-pub(crate) struct Meters(Mutex<HashMap<SocketAddress, Arc<Meter>>>);
-
-impl Meters {
-    fn get(&self, node: &SocketAddress) -> Arc<Meter> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(node.clone()).or_default().clone()
-    }
-
-    pub(crate) fn was_silent(&self, node: &SocketAddress) -> bool {
-        self.get(node).silent_at.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < AVOIDED_FOR)
-    }
-
-    pub(crate) fn traffic(&self, node: &SocketAddress) -> Traffic {
-        let meter = self.get(node);
-        Traffic { received: meter.received.load(Relaxed), sent: meter.sent.load(Relaxed) }
-    }
 }
 
 impl AsyncRead for Backend {
@@ -96,7 +63,7 @@ pub(crate) async fn connect(network: &Network, at: &SocketAddress, limit: Durati
         None => Either::Left(connect_here((at.host.as_str(), at.port), limit).await?),
         Some(far) => {
             let dialled = timeout(limit, Box::pin(network.dial(&far))).await;
-            *network.meters.get(at).silent_at.lock().unwrap_or_else(PoisonError::into_inner) = dialled.is_err().then(Instant::now);
+            *locked(&network.meters.get(at).silent_at) = dialled.is_err().then(Instant::now);
             let stream = dialled.ok()?.ok()?;
             // Only for `speaks`: larger reads go past it.
             Either::Right(Box::new(BufReader::with_capacity(1, stream)))

@@ -4,10 +4,10 @@
 //! when its time has come, whatever the agent does, and a gateway that is stopped or dead passes nothing. Only the addresses are
 //! saved: after a restart these gates are closed until the agent sets them again.
 
-use crate::{
-    cluster::locked,
+use crate::system::{
+    files::write_atomically,
     freeze::{Processes, listeners, signal_each, signal_trees},
-    saved::write_atomically,
+    locked,
 };
 use mainstay_model::{Error, NodeId, Result, leader::Gate};
 use rustix::{

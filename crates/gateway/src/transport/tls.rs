@@ -3,13 +3,12 @@
 //! Whether a client wants TLS shows in its first bytes, which are only peeked at. So a session without it is carried
 //! by the same code, from the same sockets, as where there is no TLS at all.
 
+use super::backend::{Backend, speaks};
 use crate::{
-    backend::{Backend, connect, speaks},
-    certificates::{Certificates, TlsNotes},
-    session::{BUFFER_BYTES, FIRST_MESSAGE_LIMIT, FIRST_PAUSE, LONGEST_MESSAGE, Said, speaks_of_another},
-    tunnels::Network,
+    certificates::server::{Certificates, TlsNotes},
+    system::sockets::{FIRST_MESSAGE_LIMIT, FIRST_PAUSE},
 };
-use mainstay_model::{cluster::SocketAddress, route::EncryptionRequest};
+use mainstay_model::route::EncryptionRequest;
 use rustls::{AlertDescription, server::Acceptor};
 use std::{
     io::{self, ErrorKind},
@@ -20,7 +19,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf, copy_bidirectional_with_sizes},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
     net::TcpStream,
     time::{Instant, sleep, timeout},
 };
@@ -32,9 +31,6 @@ const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 const RECORD: [u8; 2] = [0x16, 0x03];
 /// Requests for encryption are shorter.
 const LONGEST_REQUEST: usize = 64;
-
-/// Other targets that are told what a client says of another connection, and how that begins.
-pub(crate) type ToldToo = Option<(u32, Vec<SocketAddress>, Arc<Network>)>;
 
 /// What a client's first bytes are.
 enum First<'a> {
@@ -116,26 +112,6 @@ pub(crate) async fn accept<'a>(
     stream.map(Lenient).map_err(|e| Failed::Told(reason(&e)))
 }
 
-/// Makes the handshake and carries the session to its end.
-pub(crate) async fn carry(
-    client: &mut TcpStream,
-    backend: &mut Backend,
-    certificates: &Certificates,
-    notes: &TlsNotes,
-    too: ToldToo,
-) -> Result<(), Failed> {
-    let mut client = accept(client, certificates, notes).await?;
-    // How a session ends is its two ends' affair.
-    let _ = async {
-        if let Some((code, others, network)) = too {
-            pass_first_message(&mut client, backend, code, &others, &network).await?;
-        }
-        copy_bidirectional_with_sizes(&mut client, backend, BUFFER_BYTES, BUFFER_BYTES).await
-    }
-    .await;
-    Ok(())
-}
-
 pub(crate) async fn shake_hands<'a>(
     client: &'a mut TcpStream,
     certificates: &Certificates,
@@ -168,40 +144,6 @@ fn reason(error: &io::Error) -> String {
         _ if error.kind() == ErrorKind::UnexpectedEof => "it closed the connection during the handshake".into(),
         _ => error.to_string(),
     }
-}
-
-/// The client's first message, to the backend, and to the others where it speaks of another connection.
-async fn pass_first_message(
-    client: &mut (impl AsyncRead + Unpin),
-    backend: &mut Backend,
-    code: u32,
-    others: &[SocketAddress],
-    network: &Network,
-) -> io::Result<()> {
-    let mut seen = Vec::with_capacity(LONGEST_MESSAGE);
-    let message = async {
-        loop {
-            match speaks_of_another(&seen, code) {
-                Said::Message(length) => return io::Result::Ok(length),
-                Said::Other => return Ok(0),
-                Said::Part => {
-                    let room = (LONGEST_MESSAGE - seen.len()) as u64;
-                    if (&mut *client).take(room).read_buf(&mut seen).await? == 0 {
-                        return Ok(0);
-                    }
-                }
-            }
-        }
-    };
-    let length = timeout(FIRST_MESSAGE_LIMIT, message).await.unwrap_or(Ok(0))?;
-    backend.write_all(&seen).await?;
-    for at in others.iter().filter(|_| length > 0) {
-        if let Some(mut other) = connect(network, at, crate::session::CONNECT_LIMIT).await {
-            // One that hangs up has heard it, or knows nothing of that connection any more.
-            let _ = other.write_all(&seen[..length]).await;
-        }
-    }
-    Ok(())
 }
 
 /// A client that closes its connection without TLS's own goodbye, as many do, has ended its half like a client

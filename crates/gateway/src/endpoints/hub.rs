@@ -1,11 +1,11 @@
 //! All clusters of this gateway, and the order in which changes to them happen.
 
+use super::listeners::Listeners;
 use crate::{
-    certificates::Certificates,
-    cluster::{Cluster, locked},
-    policy::validate,
-    saved::Saved,
-    tunnels::Network,
+    certificates::server::Certificates,
+    routing::{cluster::Cluster, policy::validate, state_file::Saved},
+    system::locked,
+    transport::tunnels::Network,
 };
 use mainstay_drivers::engine::Engine;
 use mainstay_model::{
@@ -24,7 +24,7 @@ use tokio::sync::Semaphore;
 const LONGEST_PAUSE_MS: u64 = 10_000;
 
 pub(crate) struct Hub {
-    clusters: Mutex<BTreeMap<ClusterId, Arc<Cluster>>>,
+    clusters: Mutex<BTreeMap<ClusterId, Arc<Listeners>>>,
     /// Its lock makes changes happen one after another; looking needs none of it.
     saved: tokio::sync::Mutex<Saved>,
     permits: Arc<Semaphore>,
@@ -63,10 +63,11 @@ impl Hub {
 
     async fn change(&self, route: ClusterRoute) -> Result<Arc<Cluster>> {
         let mut saved = self.saved.lock().await;
-        let Some(cluster) = self.find(&route.cluster) else {
+        let Some(listeners) = self.find(&route.cluster) else {
             saved.put(&route).await?;
             return Ok(self.open(route).await);
         };
+        let cluster = listeners.cluster.clone();
         let now = cluster.route();
         if now == route {
             return Ok(cluster);
@@ -77,7 +78,8 @@ impl Hub {
         }
         saved.put(&route).await?;
         tracing::info!("{} is now controlled by generation {}", route.cluster, route.generation);
-        cluster.apply(route).await;
+        cluster.publish(route, None);
+        listeners.listen().await;
         Ok(cluster)
     }
 
@@ -88,8 +90,8 @@ impl Hub {
         if self.network.floating() != before {
             let _no_changes = self.saved.lock().await;
             let clusters: Vec<_> = locked(&self.clusters).values().cloned().collect();
-            for cluster in clusters {
-                cluster.listen().await;
+            for listeners in clusters {
+                listeners.listen().await;
             }
         }
         Ok(problems)
@@ -99,15 +101,15 @@ impl Hub {
     pub(crate) async fn remove(&self, id: &ClusterId) -> Result<()> {
         let mut saved = self.saved.lock().await;
         saved.remove(id).await?;
-        let Some(cluster) = locked(&self.clusters).remove(id) else { return Ok(()) };
-        cluster.close().await;
+        let Some(listeners) = locked(&self.clusters).remove(id) else { return Ok(()) };
+        listeners.close().await;
         drop(saved);
         tracing::info!("{id} is no longer served");
-        cluster.settle().await
+        listeners.cluster.settle().await
     }
 
     pub(crate) async fn pause_sessions(&self, id: &ClusterId, verifiers: Verifiers, within_ms: u64) -> Result<()> {
-        let cluster = self.find(id).ok_or_else(|| Error::not_found("route", id.as_str()))?;
+        let cluster = self.find(id).ok_or_else(|| Error::not_found("route", id.as_str()))?.cluster.clone();
         let no_changes = self.saved.lock().await;
         let pause = cluster.begin_pause(verifiers)?;
         drop(no_changes);
@@ -119,22 +121,22 @@ impl Hub {
     }
 
     pub(crate) async fn moved_sessions(&self, id: &ClusterId) -> Option<MovedSessions> {
-        Some(self.find(id)?.tally()?.result().await)
+        Some(self.find(id)?.cluster.tally()?.result().await)
     }
 
     pub(crate) fn status(&self) -> BTreeMap<ClusterId, RouteStatus> {
-        locked(&self.clusters).iter().map(|(id, cluster)| (id.clone(), cluster.status())).collect()
+        locked(&self.clusters).iter().map(|(id, listeners)| (id.clone(), listeners.cluster.status())).collect()
     }
 
     /// Ends all sessions and listeners; what is saved stays.
     pub(crate) async fn close(&self) {
         let _no_changes = self.saved.lock().await;
         let clusters = std::mem::take(&mut *locked(&self.clusters));
-        for cluster in clusters.values() {
-            cluster.close().await;
+        for listeners in clusters.values() {
+            listeners.close().await;
         }
-        for cluster in clusters.values() {
-            if let Err(error) = cluster.settle().await {
+        for listeners in clusters.values() {
+            if let Err(error) = listeners.cluster.settle().await {
                 tracing::warn!("{error}");
             }
         }
@@ -143,13 +145,14 @@ impl Hub {
     async fn open(&self, route: ClusterRoute) -> Arc<Cluster> {
         let id = route.cluster.clone();
         tracing::info!("{id} is served at {}", route.read_write.listen);
-        let cluster =
-            Cluster::open(route, self.permits.clone(), self.certificates.clone(), self.network.clone(), self.engines.clone()).await;
-        locked(&self.clusters).insert(id, cluster.clone());
+        let cluster = Cluster::new(route, self.permits.clone(), self.certificates.clone(), self.network.clone(), self.engines.clone());
+        let listeners = Listeners::new(cluster.clone());
+        listeners.listen().await;
+        locked(&self.clusters).insert(id, Arc::new(listeners));
         cluster
     }
 
-    fn find(&self, id: &ClusterId) -> Option<Arc<Cluster>> {
+    fn find(&self, id: &ClusterId) -> Option<Arc<Listeners>> {
         locked(&self.clusters).get(id).cloned()
     }
 }

@@ -1,6 +1,6 @@
 //! Carries a session's bytes past its follower. All state is here, so polling can stop at any moment and go on with another node.
 
-use super::BUFFER_BYTES;
+use super::session::BUFFER_BYTES;
 use mainstay_drivers::sessions::{Duplex, Follower, Standing};
 use std::{
     io,

@@ -1,6 +1,7 @@
 //! TLS with a server that is not part of the installation, by the certificates that its operator gave.
 
-use crate::{identity::provider, session::tune};
+use super::identity::provider;
+use crate::system::sockets::tune;
 use mainstay_model::leader::EtcdLogin;
 use rustls::{
     ClientConfig, RootCertStore,

@@ -1,6 +1,10 @@
 //! One listening address: opened as soon as it can be, accepted from as long as it is wanted.
 
-use crate::{cluster::Cluster, holder::holder_of, policy::Side};
+use crate::{
+    routing::{cluster::Cluster, policy::Side},
+    sessions::admission::admit,
+    system::port_holder::holder_of,
+};
 use mainstay_model::cluster::SocketAddress;
 use rustix::net::sockopt;
 use std::{
@@ -129,7 +133,7 @@ fn other_gateway(pid: u32) -> Option<String> {
 async fn accept(listener: &TcpListener, cluster: &Arc<Cluster>, side: Side) {
     loop {
         match listener.accept().await {
-            Ok((client, peer)) => cluster.admit(client, peer.ip().to_canonical(), side),
+            Ok((client, peer)) => admit(cluster, client, peer.ip().to_canonical(), side),
             // The client left while it was queued.
             Err(e) if matches!(e.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) => {}
             Err(e) => {

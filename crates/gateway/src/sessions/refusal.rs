@@ -1,8 +1,8 @@
 //! Tells a client that the allow-list keeps out why, so that nobody looks for a broken network.
 
 use crate::{
-    certificates::Certificates,
-    tls::{begins, shake_hands},
+    certificates::server::Certificates,
+    transport::tls::{begins, shake_hands},
 };
 use std::{io, time::Duration};
 use tokio::{

@@ -4,14 +4,14 @@
 //! older than what clients have already seen: an old allow-list or an old primary coming back
 //! would be worse than a `set` that fails because the disk is full.
 
-use crate::policy::validate;
+use super::policy::validate;
+use crate::system::files::{private_parent, write_atomically};
 use mainstay_model::{ClusterId, Error, Result, route::ClusterRoute};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
-    fs::{self, DirBuilder, File, OpenOptions},
-    io::{ErrorKind, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    fs,
+    io::ErrorKind,
     path::{Path, PathBuf},
     time::SystemTime,
 };
@@ -89,27 +89,4 @@ fn set_aside(path: &Path, why: &str) -> Result<()> {
         Path::new(&aside).display()
     );
     fs::rename(path, &aside).map_err(|e| Error::from(e).context("the unusable state file cannot be moved away"))
-}
-
-pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    let draft = path.with_extension("new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&draft, path)?;
-    File::open(parent(path))?.sync_all()
-}
-
-pub(crate) fn parent(path: &Path) -> &Path {
-    path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-/// Makes the directory of `path`, for its owner alone, where it is missing.
-pub(crate) fn private_parent(path: &Path) -> Result<()> {
-    let dir = parent(path);
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir)
-        .map_err(|e| Error::from(e).context(format!("cannot create {}", dir.display())))
 }

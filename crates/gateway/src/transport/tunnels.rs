@@ -4,14 +4,16 @@
 //! each connection over mutual TLS to the gateway of the node's host. That one connects to the node if its table lets the
 //! calling host do so, and confirms it with one byte. So no engine listens on the network, and none has to speak TLS.
 
+use super::{gates::Gates, meters::Meters};
 use crate::{
-    cluster::locked,
-    gates::Gates,
-    holder::holder_of,
-    identity::{Identity, Peer, Role},
-    saved::write_atomically,
-    session::{self, CONNECT_LIMIT},
-    threads::Threads,
+    certificates::identity::{Identity, Peer, Role},
+    system::{
+        files::write_atomically,
+        locked,
+        port_holder::holder_of,
+        sockets::{self, CONNECT_LIMIT},
+        threads::Threads,
+    },
 };
 use mainstay_model::{
     Error, Result,
@@ -59,7 +61,7 @@ pub(crate) struct Network {
     strangers: Semaphore,
     pub(crate) gates: Gates,
     pub(crate) threads: Threads,
-    pub(crate) meters: crate::backend::Meters,
+    pub(crate) meters: Meters,
 }
 
 impl Network {
@@ -179,10 +181,10 @@ impl Network {
     }
 
     async fn carry_out(&self, mut here: TcpStream, far: &FarNode) -> io::Result<()> {
-        session::tune(&here);
+        sockets::tune(&here);
         let carried = async { self.carry(far.address, &mut here, &mut self.dial(far).await?, |table| table.far.contains(far)).await };
         let ended = carried.await;
-        ended.inspect_err(|_| session::reset(here))
+        ended.inspect_err(|_| sockets::reset(here))
     }
 
     async fn carry_in(&self, stream: TcpStream) -> io::Result<()> {
@@ -193,11 +195,11 @@ impl Network {
         if !admits(&self.table.borrow(), &peer, address) || !self.gates.is_open(address) {
             return Err(io::Error::other(format!("it may not connect to {address}")));
         }
-        let mut here = session::connect_here(address, CONNECT_LIMIT).await.ok_or_else(|| io::Error::other("the node does not answer"))?;
+        let mut here = sockets::connect_here(address, CONNECT_LIMIT).await.ok_or_else(|| io::Error::other("the node does not answer"))?;
         there.write_all(&[CONNECTED]).await?;
         there.flush().await?;
         let ended = self.carry(address, &mut here, &mut there, |table| admits(table, &peer, address)).await;
-        ended.inspect_err(|_| session::reset(here))
+        ended.inspect_err(|_| sockets::reset(here))
     }
 
     async fn carry<S>(&self, node: SocketAddr, here: &mut TcpStream, there: &mut S, lasts: impl Fn(&Tunnels) -> bool) -> io::Result<()>

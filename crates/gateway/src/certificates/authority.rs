@@ -2,10 +2,8 @@
 //!
 //! `mainstay up` creates it; the gateway only reads it, so that two processes never create two.
 
-use crate::{
-    identity::{self, Role},
-    saved::{private_parent, write_atomically},
-};
+use super::identity::{self, Role};
+use crate::system::files::{private_parent, write_atomically};
 use mainstay_model::{Error, ErrorCode, Result, Time};
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, pem::PemObject};

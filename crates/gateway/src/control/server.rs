@@ -1,10 +1,7 @@
 //! The control socket: who may speak to the gateway, and the calls it answers.
 
-use crate::{
-    hub::Hub,
-    saved::private_parent,
-    wire::{self, Call, MAX_REQUEST_BYTES, Outcome},
-};
+use super::protocol::{self, Call, MAX_REQUEST_BYTES, Outcome};
+use crate::{endpoints::hub::Hub, system::files::private_parent};
 use mainstay_model::{Error, ErrorCode, Result};
 use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;
@@ -117,16 +114,16 @@ async fn converse(caller: UnixStream, hub: &Hub) {
     let (from, mut to) = caller.into_split();
     let mut from = BufReader::new(from);
     loop {
-        let call = match timeout(IDLE_LIMIT, wire::receive::<Call>(&mut from, MAX_REQUEST_BYTES)).await {
+        let call = match timeout(IDLE_LIMIT, protocol::receive::<Call>(&mut from, MAX_REQUEST_BYTES)).await {
             Ok(Ok(Some(call))) => call,
             Ok(Err(error)) => {
-                let _ = wire::send(&mut to, Outcome::Error(error)).await;
+                let _ = protocol::send(&mut to, Outcome::Error(error)).await;
                 return;
             }
             Ok(Ok(None)) | Err(_) => return,
         };
         let outcome = answer(call, hub).await.unwrap_or_else(Outcome::Error);
-        if !matches!(timeout(IDLE_LIMIT, wire::send(&mut to, outcome)).await, Ok(Ok(()))) {
+        if !matches!(timeout(IDLE_LIMIT, protocol::send(&mut to, outcome)).await, Ok(Ok(()))) {
             return;
         }
     }
@@ -141,7 +138,7 @@ async fn answer(call: Call, hub: &Hub) -> Result<Outcome> {
         Call::PauseSessions { cluster, verifiers, within_ms } => ok(hub.pause_sessions(&cluster, verifiers, within_ms).await?),
         Call::MovedSessions(cluster) => ok(hub.moved_sessions(&cluster).await),
         Call::Status => ok(hub.status()),
-        Call::Ping => ok(wire::REVISION),
+        Call::Ping => ok(protocol::REVISION),
     }
 }
 

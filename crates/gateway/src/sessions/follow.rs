@@ -1,12 +1,20 @@
 //! A session whose protocol is followed, so that it can pause for a planned promotion and continue on the new primary.
 
-use super::{Cut, Session, pump::Pump, reset};
+use super::{
+    pump::Pump,
+    session::{Cut, Session},
+};
 use crate::{
-    backend::{self, Backend},
-    cluster::Counted,
-    pause::{Pause, Tally},
-    policy::Side,
-    tls::{self, Failed},
+    routing::{
+        gauge::Counted,
+        pause::{Pause, Tally},
+        policy::Side,
+    },
+    system::sockets::reset,
+    transport::{
+        backend::{self, Backend},
+        tls::{self, Failed},
+    },
 };
 use mainstay_drivers::sessions::{Duplex, Follower, NO_ANSWER, Obstacle, Standing};
 use mainstay_model::cluster::SocketAddress;

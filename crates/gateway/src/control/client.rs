@@ -1,6 +1,6 @@
 //! The agent's side of the control socket.
 
-use crate::wire::{self, Call, MAX_REPLY_BYTES, Outcome};
+use super::protocol::{self, Call, MAX_REPLY_BYTES, Outcome};
 use mainstay_model::{
     ClusterId, Error, ErrorCode, NodeId, Result,
     fleet::{TunnelProblems, Tunnels},
@@ -72,7 +72,7 @@ impl Client {
 
     /// Whether it is of an older version than this client.
     pub async fn is_outdated(&self) -> Result<bool> {
-        Ok(self.call::<Option<u32>>(Call::Ping).await? < Some(wire::REVISION))
+        Ok(self.call::<Option<u32>>(Call::Ping).await? < Some(protocol::REVISION))
     }
 
     async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T> {
@@ -88,8 +88,8 @@ impl Client {
             Error::unavailable(ErrorCode::GatewayDown, format!("the gateway at {} cannot be reached: {why}", self.socket.display()))
         };
         let (from, mut to) = UnixStream::connect(&self.socket).await.map_err(|e| unreachable(&e))?.into_split();
-        wire::send(&mut to, call).await.map_err(|e| unreachable(&e))?;
-        match wire::receive(&mut BufReader::new(from), MAX_REPLY_BYTES).await? {
+        protocol::send(&mut to, call).await.map_err(|e| unreachable(&e))?;
+        match protocol::receive(&mut BufReader::new(from), MAX_REPLY_BYTES).await? {
             Some(Outcome::Ok(value)) => Ok(value),
             Some(Outcome::Error(error)) => Err(error),
             None => Err(unreachable(&"it closed the connection")),

@@ -4,7 +4,7 @@
 //! `Drop` therefore is the event "nobody acts on this any more", and waiting for it costs the
 //! same for ten sessions and ten thousand.
 
-use crate::pause::Pause;
+use super::pause::Pause;
 use mainstay_model::{
     Error, Result,
     allow_list::{self, MAX_ENTRIES},

@@ -1,0 +1,6 @@
+//! The installation's CA, and the certificates of endpoints and hosts.
+
+pub(crate) mod authority;
+pub(crate) mod external_tls;
+pub(crate) mod identity;
+pub(crate) mod server;

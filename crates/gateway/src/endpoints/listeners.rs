@@ -1,0 +1,58 @@
+//! Keeps the listeners of one cluster where its route says.
+
+use super::endpoint::Endpoint;
+use crate::routing::{cluster::Cluster, policy::Side};
+use mainstay_model::{cluster::SocketAddress, route::Target};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    net::IpAddr,
+    sync::Arc,
+};
+
+pub(super) struct Listeners {
+    pub(super) cluster: Arc<Cluster>,
+    /// By side, and by whether it is on the floating address.
+    open: tokio::sync::Mutex<BTreeMap<(Side, bool), Endpoint>>,
+}
+
+impl Listeners {
+    pub(super) fn new(cluster: Arc<Cluster>) -> Self {
+        Listeners { cluster, open: Default::default() }
+    }
+
+    /// Opens, moves and closes listeners until they are where the route says. What moves is
+    /// closed first, so that two endpoints can swap addresses.
+    pub(super) async fn listen(&self) {
+        let route = self.cluster.route();
+        let floating = self.cluster.network.floating();
+        let floats = |own: &SocketAddress| {
+            let needs_own = own.host.parse().is_ok_and(|ip: IpAddr| !ip.is_loopback() && !ip.is_unspecified() && Some(ip) != floating);
+            floating.filter(|_| needs_own).map(|ip| SocketAddress { host: ip.to_string(), port: own.port })
+        };
+        let both = |side: Side| [((side, false), side.listen(&route).cloned()), ((side, true), side.listen(&route).and_then(floats))];
+        let wanted: BTreeMap<_, _> = Side::of(&route).flat_map(both).filter_map(|(key, listen)| Some((key, listen?))).collect();
+        let mut endpoints = self.open.lock().await;
+        let moved: Vec<_> = endpoints.extract_if(.., |key, open| wanted.get(key) != Some(&open.listen)).collect();
+        for ((side, _), endpoint) in moved {
+            endpoint.close().await;
+            self.cluster.set_problem(side, None);
+        }
+        for (key, listen) in wanted {
+            if let Entry::Vacant(slot) = endpoints.entry(key) {
+                slot.insert(Endpoint::open(&self.cluster, key.0, listen).await);
+            }
+        }
+    }
+
+    /// Takes the cluster away: no listener, no session.
+    pub(super) async fn close(&self) {
+        let mut route = self.cluster.route();
+        route.read_write.target = Target::Closed;
+        (route.read_only, route.nodes) = (None, vec![]);
+        self.cluster.publish(route, None);
+        let mut endpoints = self.open.lock().await;
+        for endpoint in std::mem::take(&mut *endpoints).into_values() {
+            endpoint.close().await;
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! Counts things for as long as they exist.
+
+use std::sync::Arc;
+
+#[derive(Default)]
+pub(crate) struct Gauge(Arc<()>);
+
+/// One of a [`Gauge`]'s things; dropping it counts down.
+pub(crate) type Counted = Arc<()>;
+
+impl Gauge {
+    pub(crate) fn enter(&self) -> Counted {
+        self.0.clone()
+    }
+
+    pub(crate) fn value(&self) -> u64 {
+        Arc::strong_count(&self.0) as u64 - 1
+    }
+}

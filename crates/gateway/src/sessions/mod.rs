@@ -1,0 +1,8 @@
+//! Client connections, from their admission to their end.
+
+pub(crate) mod admission;
+mod cancel_request;
+mod follow;
+mod pump;
+mod refusal;
+mod session;

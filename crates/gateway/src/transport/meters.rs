@@ -1,0 +1,42 @@
+//! Counts the traffic of each node, and remembers which nodes did not answer.
+
+use crate::system::locked;
+use mainstay_model::{cluster::SocketAddress, route::Traffic};
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+/// For so long, a node on a host that did not answer is tried last: each try costs a client the whole time limit.
+const AVOIDED_FOR: Duration = Duration::from_secs(30);
+
+/// What all sessions with one node have in common.
+#[derive(Default)]
+pub(super) struct Meter {
+    pub(super) received: AtomicU64,
+    pub(super) sent: AtomicU64,
+    /// When its host last left an attempt to connect without an answer.
+    pub(super) silent_at: Mutex<Option<Instant>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Meters(Mutex<HashMap<SocketAddress, Arc<Meter>>>);
+
+impl Meters {
+    pub(super) fn get(&self, node: &SocketAddress) -> Arc<Meter> {
+        locked(&self.0).entry(node.clone()).or_default().clone()
+    }
+
+    pub(crate) fn was_silent(&self, node: &SocketAddress) -> bool {
+        locked(&self.get(node).silent_at).is_some_and(|at| at.elapsed() < AVOIDED_FOR)
+    }
+
+    pub(crate) fn traffic(&self, node: &SocketAddress) -> Traffic {
+        let meter = self.get(node);
+        Traffic { received: meter.received.load(Relaxed), sent: meter.sent.load(Relaxed) }
+    }
+}
