@@ -1,6 +1,6 @@
 //! Reads and checks entries of builds. Their names become paths, so none is used before it came through here.
 
-use crate::download::Mirror;
+use crate::mirror::Mirror;
 use mainstay_model::{
     Error, Result,
     build::{Build, ID_LENGTH},

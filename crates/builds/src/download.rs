@@ -1,57 +1,24 @@
 //! Downloads the packages of a build from its channel, or from a mirror of it.
 
-use crate::cache::{Cache, Incoming};
+use crate::{
+    cache::{Cache, Incoming},
+    mirror::{Mirror, channel_urls},
+};
 use futures::{StreamExt, TryStreamExt, stream};
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{
     Error, ErrorCode, Result,
     build::{Build, Package},
 };
-use rattler_conda_types::{Channel, ChannelConfig};
 use reqwest::{Certificate, Client, Response, Url, header::RANGE};
-use std::{fmt, str::FromStr, time::Duration};
+use std::time::Duration;
 
-const CHANNEL: &str = "conda-forge";
 const AT_ONCE: usize = 4;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Attempts in a row that bring no new byte.
 const ATTEMPTS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-
-/// The address of a copy of the channel, or of a server that has the channel below its name. It may hold a password.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Mirror(Url);
-
-impl FromStr for Mirror {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Mirror, String> {
-        let url = Url::parse(&format!("{}/", text.trim().trim_end_matches('/'))).ok();
-        let url = url.filter(|url| ["http", "https"].contains(&url.scheme()) && url.query().is_none() && url.fragment().is_none());
-        url.map(Mirror).ok_or_else(|| "must be a URL such as https://mirror.example.com/conda-forge".into())
-    }
-}
-
-/// Without user, password and path, in which some servers have a token.
-impl fmt::Debug for Mirror {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.origin().ascii_serialization())
-    }
-}
-
-/// The addresses to try for the channel, in order.
-fn channel_urls(mirror: Option<&Mirror>) -> Vec<Url> {
-    let mut config = ChannelConfig::default_with_root_dir("/".into());
-    if let Some(Mirror(url)) = mirror {
-        if url.path().ends_with(&format!("/{CHANNEL}/")) {
-            return vec![url.clone()];
-        }
-        config.channel_alias = url.clone();
-    }
-    let by_name = Url::from(Channel::from_name(CHANNEL, &config).base_url);
-    std::iter::once(by_name).chain(mirror.map(|mirror| mirror.0.clone())).collect()
-}
 
 /// Brings the build's missing files into the cache. Proxy variables and the machine's CA certificates apply.
 pub async fn download(build: &Build, cache: &Cache, mirror: Option<&Mirror>, progress: &Progress) -> Result<()> {
@@ -158,23 +125,4 @@ impl Source<'_> {
 fn failed(e: &(dyn std::error::Error + 'static)) -> Error {
     let cause = std::iter::successors(Some(e), |e| e.source()).last().unwrap_or(e);
     Error::unavailable(ErrorCode::DownloadFailed, cause.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_mirror_is_the_channel_or_has_it() {
-        let urls = |text: &str| channel_urls(Some(&text.parse().unwrap())).iter().map(Url::to_string).collect::<Vec<_>>();
-        assert_eq!(urls(" https://m.example/a/conda-forge// "), ["https://m.example/a/conda-forge/"]);
-        assert_eq!(urls("http://m.example/a"), ["http://m.example/a/conda-forge/", "http://m.example/a/"]);
-        assert!(channel_urls(None)[0].path().ends_with("/conda-forge/"));
-        assert!(["m.example", "ftp://m.example", "", "http://m.example/?a"].iter().all(|text| text.parse::<Mirror>().is_err()));
-    }
-
-    #[test]
-    fn its_password_is_not_shown() {
-        assert_eq!(format!("{:?}", "https://ann:secret@m.example/t/token".parse::<Mirror>().unwrap()), "https://m.example");
-    }
 }

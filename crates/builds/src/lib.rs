@@ -9,10 +9,12 @@ mod conda;
 mod download;
 mod installs;
 mod manifest;
+mod mirror;
 mod tree;
 
 pub use bundle::{import, write_bundle};
 pub use cache::{Cache, Incoming};
 pub use catalogue::{ARCH, Catalogue};
-pub use download::{Mirror, download};
+pub use download::download;
 pub use installs::{Installs, refuse_unsupported, unpack_to};
+pub use mirror::Mirror;
