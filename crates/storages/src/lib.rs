@@ -16,6 +16,7 @@ mod place;
 mod pool;
 mod rate_limiter;
 mod record;
+mod repository;
 mod restic;
 mod snapshot;
 mod source;
@@ -29,7 +30,7 @@ pub use record::{NAME as RECORD_FILE, Record};
 
 use async_trait::async_trait;
 use mainstay_drivers::storage::{
-    Place, RepositoryRef, S3Place, STORAGE_EMPTY, SftpPlace, Spot, Storage, StorageReport, StorageSpec, Storages, directory_name,
+    Place, RepositoryRef, S3Place, STORAGE_EMPTY, SftpPlace, Spot, Storage, StorageReport, StorageSpec, Storages,
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, Kind, Result, StorageId, backup::Check};
 use place::{
@@ -39,12 +40,11 @@ use place::{
 };
 use pool::{Lane, Pool};
 use rate_limiter::Paces;
+use repository::{Way, directory, handle_of, site_name, unlimited};
 use restic::{Clock, Opening, Owner, Restic, Site};
-use sha2::{Digest, Sha256};
 use snapshot::Snapshots;
 use std::{
     collections::{BTreeSet, HashMap},
-    fs, io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -94,16 +94,6 @@ struct Repository {
     /// The storages through which it was opened, with its cluster.
     owners: Mutex<BTreeSet<(StorageId, ClusterId)>>,
     open: tokio::sync::Mutex<HashMap<[u8; 32], Arc<Restic>>>,
-}
-
-/// How a repository is opened.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
-    AsItIs,
-    /// With all its keys.
-    ToWrite,
-    /// The same, and made where it is missing.
-    OrNew,
 }
 
 impl Default for OpenStorages {
@@ -220,7 +210,7 @@ impl OpenStorages {
             return self.snapshots(repository, path, way).await;
         }
         let objects = self.objects(repository)?;
-        let shared = self.shared(&versions::site_name(objects.as_ref(), &repository.storage.place));
+        let shared = self.shared(&site_name(objects.as_ref(), &repository.storage.place));
         let key = handle_of(repository)?;
         let mut open = shared.open.lock().await;
         if let Some(known) = open.get(&key) {
@@ -243,7 +233,7 @@ impl OpenStorages {
             clock: self.clock.clone(),
         };
         let pool = self.pool.clone();
-        let opened = Arc::new(self.pool.run(Lane::Ask, move |_| opening.run(way, pool)).await?);
+        let opened = Arc::new(self.pool.run(Lane::Ask, move |_| Restic::open(opening, way, pool)).await?);
         open.insert(key, opened.clone());
         Ok(opened)
     }
@@ -392,7 +382,7 @@ impl Storages for OpenStorages {
 
     async fn reopen(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
         if let Ok(objects) = self.objects(repository) {
-            let shared = self.shared(&versions::site_name(objects.as_ref(), &repository.storage.place));
+            let shared = self.shared(&site_name(objects.as_ref(), &repository.storage.place));
             if let Some(known) = shared.open.lock().await.get(&handle_of(repository)?) {
                 return Ok(known.clone());
             }
@@ -423,7 +413,7 @@ impl Storages for OpenStorages {
             return self.pool.run(Lane::Ask, move |_| shelf.destroy()).await;
         }
         let objects = self.objects(repository)?;
-        let shared = self.shared(&versions::site_name(objects.as_ref(), &repository.storage.place));
+        let shared = self.shared(&site_name(objects.as_ref(), &repository.storage.place));
         let mut open = shared.open.lock().await;
         let held = shared.site.alone().await;
         open.clear();
@@ -435,33 +425,4 @@ impl Storages for OpenStorages {
             })
             .await
     }
-}
-
-/// The storage as far as it is the same one at another pace, and with other repositories in it.
-fn unlimited(spec: &StorageSpec) -> StorageSpec {
-    StorageSpec { limits: Default::default(), edition: 1, holds_backups: false, ..spec.clone() }
-}
-
-/// Identifies an open repository. With another key or other credentials, it is opened again.
-fn handle_of(repository: &RepositoryRef) -> Result<[u8; 32]> {
-    let storage = serde_json::to_vec(&unlimited(&repository.storage)).map_err(Error::internal)?;
-    let own = Sha256::digest(repository.keys.own.reveal());
-    Ok(Sha256::new().chain_update(own).chain_update(storage).finalize().into())
-}
-
-/// `<root>/<project>/<cluster>`. No part below the root may be a link: an attacker who can create one could redirect a
-/// deletion.
-fn directory(root: &Path, repository: &RepositoryRef) -> Result<PathBuf> {
-    let project = root.join(repository.project.as_str());
-    let cluster = project.join(directory_name(&repository.cluster, repository.storage.edition));
-    for path in [&project, &cluster] {
-        match fs::symlink_metadata(path) {
-            Ok(meta) if !meta.is_dir() => {
-                return Err(Error::forbidden(format!("{} is not a directory; move it away", path.display())));
-            }
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(local::trouble("reading", path, e)),
-            _ => {}
-        }
-    }
-    Ok(cluster)
 }

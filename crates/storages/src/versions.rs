@@ -17,11 +17,6 @@ use mainstay_drivers::{
 use mainstay_model::{Error, Result, Time};
 use std::sync::Arc;
 
-/// What is known about a repository as it was must not be mixed with what is known about it now.
-pub(crate) fn site_name(objects: &dyn Objects, place: &Place) -> String {
-    place.as_of().map_or_else(|| objects.location(), |time| format!("{} as of {time}", objects.location()))
-}
-
 impl OpenStorages {
     /// For the bucket as it is now, whichever time the storage shows. `None` for other kinds.
     fn present(&self, spec: &StorageSpec, limits: Limits) -> Result<Option<Arc<Client>>> {

@@ -1,6 +1,6 @@
 //! What archives there are. A backup is one whose name is a backup's id; its comment is its label.
 
-use super::{Repo, child::QUICK};
+use super::{child::QUICK, repo::Repo};
 use mainstay_drivers::{
     runtime::ExecOutput,
     storage::{LOG, Snapshot, SnapshotLabel},

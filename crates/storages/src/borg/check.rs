@@ -4,7 +4,7 @@
 //! Where the host does not let go of it the place is append-only. That is a good place, and one where
 //! old backups are removed by hand; the probe is then used again the next time.
 
-use super::{Borg, address::Address, index::Index, plain::Plain, trouble};
+use super::{address::Address, child::Borg, index::Index, plain::Plain, trouble};
 use crate::{
     place::check as directory,
     pool::{Lane, Pool},

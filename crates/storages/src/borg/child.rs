@@ -1,26 +1,21 @@
 //! Runs `borg`, each time in its own process group, which is killed when the caller is gone.
 
 use super::{
-    Repo,
     address::Address,
-    full, lock,
-    pipe::{Line, Over},
     room::{Room, private_dir, trouble as io_trouble},
-    trouble,
 };
 use crate::{
     place::sftp,
     pool::{Lane, Pool},
-    source::cancelled,
 };
 use mainstay_drivers::runtime::{Exec, ExecOutput, Runtime};
-use mainstay_model::{Error, ErrorCode, Kind, Result, Secret};
+use mainstay_model::{Error, ErrorCode, Result, Secret};
 use std::{
     collections::{BTreeMap, HashMap},
     fs,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, atomic::Ordering},
-    time::{Duration, Instant, SystemTime},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, SystemTime},
 };
 
 /// Includes waiting for another's lock.
@@ -32,7 +27,6 @@ pub const LONG: Duration = Duration::from_secs(7 * 24 * 3600);
 const LOCK_WAIT: &str = "5";
 /// How long to retry while another process uses the repository.
 pub const LOCK_PATIENCE: Duration = Duration::from_secs(300);
-const SETTLE: Duration = Duration::from_secs(5);
 
 const PLACES: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/bin"];
 
@@ -263,103 +257,6 @@ pub fn words(head: &[&str], tail: &[String]) -> Vec<String> {
     head.iter().map(|&w| w.to_owned()).chain(tail.iter().cloned()).collect()
 }
 
-impl Repo {
-    pub async fn room(&self) -> Result<Arc<Room>> {
-        self.borg.room(&self.pool, &self.address, self.login.clone()).await
-    }
-
-    pub fn call(&self, room: &Arc<Room>, mut args: Vec<String>, timeout: Duration) -> Call {
-        if self.is_full() && args.first().is_some_and(|verb| full::reads(verb)) {
-            args.insert(1, "--bypass-lock".into());
-        }
-        Call { room: room.clone(), args, input: Input::Passphrase(self.passphrase.clone()), timeout, background: false }
-    }
-
-    /// Runs Borg to a good end.
-    pub async fn run(&self, head: &[&str], tail: &[String], timeout: Duration) -> Result<ExecOutput> {
-        let begun = Instant::now();
-        loop {
-            match self.run_once(head, tail, timeout).await {
-                Err(e) if e.code == trouble::LOCKED && begun.elapsed() < LOCK_PATIENCE => {}
-                Err(e) if e.kind == Kind::NoSpace && full::reads(head[0]) && !self.site.full.swap(true, Ordering::Relaxed) => {}
-                done => {
-                    let wrote = done.is_ok() && !full::reads(head[0]);
-                    self.site.full.fetch_and(!wrote, Ordering::Relaxed);
-                    return done;
-                }
-            }
-        }
-    }
-
-    async fn run_once(&self, head: &[&str], tail: &[String], timeout: Duration) -> Result<ExecOutput> {
-        let room = self.room().await?;
-        let out = self.borg.exec(self.call(&room, words(head, tail), timeout)).await?;
-        trouble::judge(head[0], &self.url, &out)?;
-        Ok(out)
-    }
-
-    /// Runs Borg while `work`, on a thread, talks with it through pipes of `room`; both must come to
-    /// a good end. When either fails the other is ended.
-    pub async fn beside<T: Send + 'static>(
-        &self,
-        room: &Arc<Room>,
-        args: Vec<String>,
-        (lane, over): (Lane, Over),
-        work: impl FnOnce(&Line) -> Result<T> + Send + 'static,
-    ) -> Result<(T, ExecOutput)> {
-        let verb = args[0].clone();
-        let line = Line::new(over);
-        let talking = line.clone();
-        let worker = self.pool.run(lane, move |_| work(&talking));
-        let child = self.borg.exec(Call { background: lane.is_last(), ..self.call(room, args, LONG) });
-        tokio::pin!(worker, child);
-        let (mut worked, mut ran) = (None, None);
-        let mut tick = tokio::time::interval(Duration::from_millis(100));
-        while worked.is_none() || ran.is_none() {
-            tokio::select! {
-                biased;
-                said = &mut worker, if worked.is_none() => {
-                    let failed = said.as_ref().is_err_and(|e| !trouble::is_broken_pipe(e));
-                    worked = Some(said);
-                    if failed {
-                        break;
-                    }
-                }
-                out = &mut child, if ran.is_none() => {
-                    line.end();
-                    let good = out.as_ref().is_ok_and(|out| out.status == 0);
-                    ran = Some(out);
-                    if !good {
-                        break;
-                    }
-                }
-                _ = tick.tick() => if line.is_over() {
-                    break;
-                }
-            }
-        }
-        line.end();
-        if worked.is_none() {
-            // It hears of the end by its pipes. A source that hangs is left behind.
-            worked = tokio::time::timeout(SETTLE, &mut worker).await.ok();
-        }
-        verdict(&verb, &self.url, worked, ran)
-    }
-}
-
-/// The first cause: our side's own error, then what Borg says, then that the two lost each other.
-fn verdict<T>(verb: &str, url: &str, worked: Option<Result<T>>, ran: Option<Result<ExecOutput>>) -> Result<(T, ExecOutput)> {
-    match worked {
-        Some(Err(e)) if !trouble::is_broken_pipe(&e) => return Err(e),
-        _ => {}
-    }
-    match (worked, ran) {
-        (_, Some(Err(e))) => Err(e),
-        (Some(worked), Some(Ok(out))) => {
-            trouble::judge(verb, url, &out)?;
-            Ok((worked?, out))
-        }
-        (None, Some(Ok(out))) => trouble::judge(verb, url, &out).and(Err(cancelled())),
-        (_, None) => Err(cancelled()),
-    }
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -5,7 +5,7 @@
 //! has a little room set aside, which is given back when something is to be deleted, with small segments for that
 //! time. On another host that is up to whoever looks after it.
 
-use super::{Repo, address::Address, child::LONG};
+use super::{address::Address, child::LONG, repo::Repo};
 use crate::{
     place::local::{free, trouble},
     pool::Lane,
@@ -17,7 +17,6 @@ use std::{
     fs::{self, File},
     io::Write,
     path::{Path, PathBuf},
-    sync::atomic::Ordering,
 };
 
 /// For one small segment, the largest object there can be, and the index.
@@ -27,18 +26,7 @@ const NAME: &str = "mainstay.reserve";
 const SEGMENT: &str = "max_segment_size";
 const SMALL: &str = "1048576";
 
-/// Verbs that only read, and can do without a lock.
-const READS: [&str; 4] = ["list", "info", "extract", "export-tar"];
-
-pub fn reads(verb: &str) -> bool {
-    READS.contains(&verb)
-}
-
 impl Repo {
-    pub fn is_full(&self) -> bool {
-        self.site.full.load(Ordering::Relaxed)
-    }
-
     fn here(&self) -> Option<PathBuf> {
         matches!(*self.address, Address::Local(_)).then(|| PathBuf::from(&self.url))
     }

@@ -7,11 +7,11 @@
 //! whoever opened any repository keeps its master key.
 
 use super::{
-    Repo,
     archives::Archive,
     child::QUICK,
     pipe::{self, Writer},
     read::to_its_end,
+    repo::Repo,
     room::trouble as io_trouble,
     trouble::{WRONG_KEY, broken, is_append_only as says_append_only, judge},
     upkeep,

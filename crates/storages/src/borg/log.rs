@@ -4,11 +4,11 @@
 //! Its archives are named `log-<id>`, so the id of a snapshot tells where it is. Earlier versions stored parts beside the backups.
 
 use super::{
-    Repo,
     archives::{self, LIST, PART, PENDING, all_of},
     child::{LONG, QUICK},
     labels::Labels,
     put, read,
+    repo::{LogState, Repo},
     trouble::{self, NO_REPOSITORY},
     upkeep,
 };
@@ -33,19 +33,9 @@ const DELETIONS_AT_ONCE: usize = 50;
 /// The traffic of a part up to this size is charged to the bandwidth afterwards, as most of its bytes are never sent.
 const UNPACED_BYTES: u64 = 128 << 20;
 
-/// Whoever holds it may run Borg on the repository.
-#[derive(Default)]
-pub struct State {
-    /// The names of all archives, oldest first. Unknown after a change that did not succeed.
-    names: Option<Vec<String>>,
-    deletions: usize,
-    has_other_chunks: bool,
-    is_refused: bool,
-}
-
 pub struct Log {
     pub repo: Repo,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<LogState>>,
     labels: Labels,
 }
 
@@ -80,7 +70,7 @@ impl Log {
     }
 
     /// The caller puts them back when its change has succeeded.
-    async fn take_names(&self, state: &mut State) -> Result<Vec<String>> {
+    async fn take_names(&self, state: &mut LogState) -> Result<Vec<String>> {
         match state.names.take() {
             Some(names) => Ok(names),
             None => self.read_names().await,
@@ -244,7 +234,7 @@ impl Log {
 
     pub async fn destroy(&self) -> Result<()> {
         let mut state = self.state.lock().await;
-        *state = State::default();
+        *state = LogState::default();
         self.labels.remove_all();
         if !self.repo.address.is_far() {
             return upkeep::destroy_here(&self.repo).await;

@@ -27,6 +27,7 @@ mod pipe;
 mod plain;
 mod put;
 mod read;
+mod repo;
 mod room;
 mod trouble;
 mod upkeep;
@@ -34,32 +35,31 @@ mod upkeep;
 pub use child::Borg;
 
 use crate::{
-    Way,
     place::{local, quoted},
     pool::{Lane, Pool},
     rate_limiter::RateLimiter,
+    repository::{Way, directory, handle_of},
     source::admit_label,
 };
 use address::Address;
 use async_trait::async_trait;
-use child::QUICK;
+use child::{LONG, lock};
 use index::Index;
 use log::Log;
 use mainstay_drivers::{
-    engine::Chunking,
     progress::Progress,
     storage::{
         BorgPlace, Depth, Described, Keys, LOG, RepositoryKeys, RepositoryRef, Sink, Snapshot, SnapshotEntry, SnapshotLabel, Source, Spot,
         Storage, StorageReport, StorageSpec, StorageUsage, Stored,
     },
 };
-use mainstay_model::{ClusterId, Error, Kind, Result, Secret, backup::Facts};
+use mainstay_model::{Error, Kind, Result, Secret, backup::Facts};
 use plain::Plain;
+use repo::{Opened, Repo, Site};
 use std::{
-    collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, atomic::AtomicBool},
+    collections::HashMap,
+    sync::{Arc, Mutex},
 };
-use tokio::sync::{OnceCell, RwLock};
 
 /// All Borg repositories of this process.
 pub struct Repositories {
@@ -68,63 +68,8 @@ pub struct Repositories {
     sites: Mutex<HashMap<String, Arc<Site>>>,
 }
 
-/// What all users of one repository in this process share. Borg's own lock keeps other processes
-/// away; this one keeps our own from waiting on it.
-#[derive(Default)]
-struct Site {
-    gate: Arc<RwLock<()>>,
-    /// Ways in that were found to open it.
-    opened: Mutex<HashMap<[u8; 32], Opened>>,
-    append_only: OnceCell<bool>,
-    /// There was no room when something was last written.
-    full: AtomicBool,
-    /// The site of the repository with the WAL archive, which uses `parts` in place of `gate`.
-    log: OnceLock<Arc<Site>>,
-    parts: Arc<tokio::sync::Mutex<log::State>>,
-    /// Parts of the WAL archive that earlier versions stored beside the backups.
-    old_parts: Mutex<HashSet<String>>,
-}
-
-/// A key that opened a repository, and the passphrase that it leads to.
-struct Opened {
-    key: Secret,
-    passphrase: Secret,
-}
-
-impl Site {
-    /// With other credentials a repository is opened anew, but not while a backup uses it: the WAL archive would wait for that.
-    fn passphrase(&self, handle: &[u8; 32], key: &Secret) -> Option<Secret> {
-        let opened = lock(&self.opened);
-        let by_key = || opened.values().find(|opened| opened.key == *key && self.gate.try_write().is_err());
-        opened.get(handle).or_else(by_key).map(|opened| opened.passphrase.clone())
-    }
-}
-
 fn spot(repository: &RepositoryRef) -> Spot {
     (repository.project.clone(), repository.cluster.clone(), repository.storage.edition)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// One repository.
-#[derive(Clone)]
-struct Repo {
-    borg: Arc<Borg>,
-    pool: Pool,
-    site: Arc<Site>,
-    address: Arc<Address>,
-    cluster: ClusterId,
-    /// As Borg is told it.
-    url: String,
-    passphrase: Secret,
-    login: Option<Secret>,
-    chunking: Chunking,
-    pace: Arc<RateLimiter>,
-    /// How many runs at once have the bandwidth together.
-    shares: u32,
-    is_log: bool,
 }
 
 impl Repositories {
@@ -143,7 +88,7 @@ impl Repositories {
     pub async fn discover(&self, spec: &StorageSpec, place: &BorgPlace) -> Result<Vec<Spot>> {
         let address = Address::parse(place)?;
         if let Address::Local(path) = address {
-            return self.pool.run(Lane::Ask, move |_| crate::place::local::repositories(&path)).await;
+            return self.pool.run(Lane::Ask, move |_| local::repositories(&path)).await;
         }
         let url = address.url("");
         let plain = Plain { borg: self.borg.clone(), pool: self.pool.clone(), address: Arc::new(address), login: spec.secret.clone(), url };
@@ -156,7 +101,7 @@ impl Repositories {
     fn repo(&self, repository: &RepositoryRef, place: &BorgPlace, pace: Arc<RateLimiter>) -> Result<Repo> {
         let address = Address::parse(place)?;
         if let Address::Local(root) = &address {
-            crate::directory(root, repository)?;
+            directory(root, repository)?;
         }
         let url = address.url(&repository.below());
         let site = lock(&self.sites).entry(url.clone()).or_default().clone();
@@ -178,7 +123,7 @@ impl Repositories {
 
     pub async fn open(&self, repository: &RepositoryRef, place: &BorgPlace, pace: Arc<RateLimiter>, way: Way) -> Result<Arc<dyn Storage>> {
         let repo = self.repo(repository, place, pace)?;
-        let handle = crate::handle_of(repository)?;
+        let handle = handle_of(repository)?;
         let keys = repository.keys.clone();
         let known = repo.site.passphrase(&handle, &keys.own);
         if let Some(passphrase) = known.filter(|_| repo.address.may_hold(&repo.url)) {
@@ -209,7 +154,7 @@ impl Repositories {
         let _alone = repo.site.gate.clone().write_owned().await;
         lock(&repo.site.opened).clear();
         let index = Index::of(&repo.plain());
-        upkeep::destroy(repo, &repository.keys).await?;
+        destroy(repo, &repository.keys).await?;
         // A name without a repository does no harm.
         if let Some(index) = index
             && let Err(e) = index.forget(&spot(repository)).await
@@ -272,14 +217,6 @@ impl Repo {
             }
         }
         opened
-    }
-
-    async fn create(&self) -> Result<()> {
-        self.run(&["init", "--make-parent-dirs", "--encryption=repokey-blake2"], std::slice::from_ref(&self.url), QUICK).await.map(|_| ())
-    }
-
-    fn archive(&self, name: &str) -> String {
-        format!("{}::{name}", self.url)
     }
 }
 
@@ -457,5 +394,29 @@ impl Keys for BorgStorage {
 
     async fn log_key_export(&self) -> Result<Option<Secret>> {
         self.log.key_export().await
+    }
+}
+
+/// Removes the whole repository, its WAL archive and its further keys first. On this host that needs no key, and each is
+/// renamed before it is removed.
+async fn destroy(repo: Repo, keys: &RepositoryKeys) -> Result<()> {
+    if let Address::Local(_) = *repo.address {
+        if !upkeep::is_append_only_here(&repo) {
+            Log::beside(&repo).destroy().await?;
+        }
+        return upkeep::destroy_here(&repo).await;
+    }
+    let repo = match repo.opened(keys, Way::AsItIs).await {
+        Err(e) if e.kind == Kind::NotFound => return Ok(()),
+        other => other?,
+    };
+    if upkeep::is_append_only(&repo).await? {
+        return Err(upkeep::append_only(&repo, "it was not deleted"));
+    }
+    Log::beside(&repo).destroy().await?;
+    repo.drop_keys().await?;
+    match repo.run(&["delete"], std::slice::from_ref(&repo.url), LONG).await {
+        Err(e) if e.kind == Kind::NotFound => Ok(()),
+        done => done.map(drop),
     }
 }

@@ -2,10 +2,9 @@
 //! lies in it.
 
 use super::{
-    Borg,
     address::Address,
     archives::{Archive, LIST, all_of},
-    child::{Call, Input, LOCK_PATIENCE, QUICK, words},
+    child::{Borg, Call, Input, LOCK_PATIENCE, QUICK, words},
     trouble,
 };
 use crate::pool::Pool;

@@ -12,11 +12,11 @@
 //!   program's good end alone that counts, and what it stored has no name but a provisional one.
 
 use super::{
-    Repo,
     archives::{self, pending},
     child::QUICK,
     pipe::{self, Line, Over, Writer},
     read,
+    repo::Repo,
     room::{Room, private_dir, trouble as io_trouble},
     trouble::broken,
     upkeep,

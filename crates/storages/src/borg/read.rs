@@ -2,9 +2,9 @@
 //! authentication and by our own hashes, which also see an archive that was "repaired" with zeroes.
 
 use super::{
-    Repo,
     archives::backup_of,
     pipe::{Line, Over, Reader},
+    repo::Repo,
     trouble::{NO_REPOSITORY, broken},
 };
 use crate::{

@@ -4,23 +4,13 @@
 //! its record and its data stay until somebody compacts on the other side, and until then they can
 //! be brought back. Calling that a deletion would be untrue in both directions, so it is refused.
 
-use super::{
-    Repo,
-    address::Address,
-    archives::Archive,
-    child::{LONG, QUICK},
-    log::Log,
-    trouble,
-};
+use super::{address::Address, archives::Archive, child::QUICK, repo::Repo, trouble};
 use crate::{
     place::{Local, Objects},
     pool::Lane,
 };
-use mainstay_drivers::{
-    runtime::ExecOutput,
-    storage::{RepositoryKeys, StorageUsage},
-};
-use mainstay_model::{Error, ErrorCode, Kind, Result, Time};
+use mainstay_drivers::{runtime::ExecOutput, storage::StorageUsage};
+use mainstay_model::{Error, ErrorCode, Result, Time};
 use serde::Deserialize;
 use std::{collections::HashSet, ffi::OsStr, fs, path::Path, sync::Arc};
 
@@ -152,30 +142,6 @@ pub async fn usage(repo: &Repo) -> Result<StorageUsage> {
     let repository_bytes = stored_bytes(repo).await?;
     let snapshots = repo.archives().await?.iter().filter(|a| a.backup().is_some()).count() as u64;
     Ok(StorageUsage { repository_bytes, snapshots })
-}
-
-/// Removes the whole repository, its WAL archive and its further keys first. On this host that needs no key, and each is
-/// renamed before it is removed.
-pub async fn destroy(repo: Repo, keys: &RepositoryKeys) -> Result<()> {
-    if let Address::Local(_) = *repo.address {
-        if !is_append_only_here(&repo) {
-            Log::beside(&repo).destroy().await?;
-        }
-        return destroy_here(&repo).await;
-    }
-    let repo = match repo.opened(keys, crate::Way::AsItIs).await {
-        Err(e) if e.kind == Kind::NotFound => return Ok(()),
-        other => other?,
-    };
-    if is_append_only(&repo).await? {
-        return Err(append_only(&repo, "it was not deleted"));
-    }
-    Log::beside(&repo).destroy().await?;
-    repo.drop_keys().await?;
-    match repo.run(&["delete"], std::slice::from_ref(&repo.url), LONG).await {
-        Err(e) if e.kind == Kind::NotFound => Ok(()),
-        done => done.map(drop),
-    }
 }
 
 pub async fn destroy_here(repo: &Repo) -> Result<()> {

@@ -2,10 +2,10 @@
 //! packs in the order of the files, so that a restore reads long stretches.
 
 use super::{
-    Repo,
     blobs::Blobs,
     chunker::Chunker,
     packer::Packer,
+    repo::Repo,
     seal::{BlobId, hash},
     spool::Spool,
 };

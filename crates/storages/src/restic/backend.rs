@@ -3,7 +3,9 @@
 use crate::place::Objects;
 use bytes::Bytes;
 use mainstay_model::Error;
-use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RepositoryBackends, RusticError, RusticResult, WriteBackend};
+use rustic_core::{
+    BytesList, ErrorKind, FileType, Id, ReadBackend, RepositoryBackends, RepositoryOptions, RusticError, RusticResult, WriteBackend,
+};
 use std::sync::Arc;
 
 pub struct Backend {
@@ -68,4 +70,8 @@ pub fn unwrapped(doing: &str, e: Box<RusticError>) -> Error {
         cause = this.source();
     }
     Error::integrity(format!("{doing}: {}", e.display_log()))
+}
+
+pub fn options() -> RepositoryOptions {
+    RepositoryOptions::default().no_cache(true)
 }

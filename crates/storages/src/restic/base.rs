@@ -1,6 +1,6 @@
 //! What of an earlier snapshot is there to be taken over into a new one.
 
-use super::{Repo, blobs::Blobs, nodes, snapshots, trees::Content};
+use super::{blobs::Blobs, nodes, repo::Repo, snapshots, trees::Content};
 use mainstay_drivers::storage::{Base, Held, SnapshotEntryKind};
 use mainstay_model::{ErrorCode, Result};
 use rustic_core::repofile::BlobType;

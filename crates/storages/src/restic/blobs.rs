@@ -1,29 +1,26 @@
 //! Reading what the index points to, every blob held against its own hash.
 
 use super::{
-    Repo, guard,
+    checked_read::{ADVICE, SLICE},
     index::{Index, Pack, Scope, Standing},
     nodes,
-    seal::{BlobId, Hashing, name_of, raw},
+    repo::Repo,
+    seal::{BlobId, raw},
+    site::guard,
     table::IndexBlob,
     trees::{Content, Tree},
     window::Windows,
 };
-use crate::place::Objects;
-use bytes::Bytes;
 use mainstay_model::{Error, Kind, Result};
 use rustic_core::{
     FileType, Id, TreeId,
     repofile::{BlobType, Node},
 };
 use std::{
-    io::{self, Read, Write},
+    io::Read,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
-
-/// The most that one request reads. A pack of data fits into it.
-pub const SLICE: u64 = 24 << 20;
 
 pub struct Blobs {
     pub repo: Repo,
@@ -164,35 +161,5 @@ impl Blobs {
             }
         }
         Ok(())
-    }
-}
-
-const ADVICE: &str = "Check the disk and run `mainstay storage repair`, or restore another backup. A new backup stores the data again";
-
-/// The error for an object whose bytes are wrong.
-pub fn damaged(name: &str, why: &str) -> Error {
-    Error::integrity(format!("{name} is damaged: {why}. Backups that use it may be damaged. {ADVICE}"))
-}
-
-/// Reads an object from its place and holds it against the name it was stored under, in slices.
-pub fn check_object(objects: &dyn Objects, kind: FileType, id: &Id, size: u64) -> Result<()> {
-    let (mut hashing, slice) = (Hashing::new(io::sink()), if objects.is_far() { SLICE } else { 1 << 20 });
-    objects.drop_cached(kind, id);
-    for at in (0..size).step_by(slice as usize) {
-        hashing.write_all(&objects.read_at(kind, id, at, slice.min(size - at) as usize)?)?;
-    }
-    match Id::new(hashing.finish().1) == *id {
-        true => Ok(()),
-        false => Err(damaged(&objects.name(kind, id), "its content does not match its hash")),
-    }
-}
-
-/// Reads a whole small object and checks it.
-pub fn read_object(objects: &dyn Objects, kind: FileType, id: &Id) -> Result<Bytes> {
-    objects.drop_cached(kind, id);
-    let bytes = objects.read(kind, id)?;
-    match name_of(&bytes) == *id {
-        true => Ok(bytes),
-        false => Err(damaged(&objects.name(kind, id), "its content does not match its hash")),
     }
 }

@@ -1,7 +1,7 @@
 //! Streaming a snapshot out. The calling thread plans and writes in order; others fetch whole stretches of packs ahead of it, and
 //! others decode them. Memory is bounded by what is under way, not by the snapshot.
 
-use super::{Repo, blobs::Blobs, nodes, snapshots, table::IndexBlob};
+use super::{blobs::Blobs, nodes, repo::Repo, snapshots, table::IndexBlob};
 use crate::{
     record,
     source::cancelled,

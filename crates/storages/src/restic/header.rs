@@ -1,6 +1,6 @@
 //! The list of blobs at the end of each pack. An index can be rebuilt from these.
 
-use super::{Repo, table::IndexBlob};
+use super::{repo::Repo, table::IndexBlob};
 use mainstay_model::{Error, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
 

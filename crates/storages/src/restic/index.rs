@@ -4,9 +4,12 @@
 //! are listed again until none has vanished.
 
 use super::{
-    Repo, guard, header,
-    index_files::{IndexFile, IndexPack, SMALL},
+    header,
+    index_files::SMALL,
+    index_format::{IndexFile, IndexPack},
+    repo::Repo,
     seal::BlobId,
+    site::guard,
     table::{IndexBlob, Row, Table},
 };
 use crate::workers::Workers;

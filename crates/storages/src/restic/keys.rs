@@ -8,11 +8,11 @@
 //! passwords are made by Mainstay and cannot be guessed, so the key files here ask for little work.
 
 use super::{
-    Repo,
-    backend::{Backend, unwrapped},
-    blobs::read_object,
-    guard,
+    backend::{Backend, options, unwrapped},
+    checked_read::read_object,
+    repo::Repo,
     seal::{Seal, name_of},
+    site::guard,
 };
 use crate::place::Objects;
 use mainstay_drivers::storage::RepositoryKeys;
@@ -113,7 +113,7 @@ pub fn master(objects: &dyn Objects, keys: &RepositoryKeys) -> Result<Option<Mas
 pub fn opens(repo: &Repo, secret: &Secret) -> Result<()> {
     let doing = "opening the repository with a recovery key";
     let backends = Backend::plain(&repo.objects);
-    let open = || Repository::new(&super::options(), &backends)?.open(&Credentials::password(secret.reveal()));
+    let open = || Repository::new(&options(), &backends)?.open(&Credentials::password(secret.reveal()));
     let opened = open().map_err(|e| match e.is_incorrect_password() {
         true => Error::forbidden("the repository cannot be opened with this key").with_code(ErrorCode::WrongKey),
         false => unwrapped(doing, e),

@@ -4,14 +4,16 @@
 //! in memory, so the repository's index is never read. As long as that snapshot exists, no prune of any program removes them.
 
 use super::{
-    Repo,
-    blobs::{Blobs, read_object},
-    guard,
+    blobs::Blobs,
+    checked_read::read_object,
     index::Index,
-    index_files::{IndexFile, IndexPack},
+    index_format::IndexPack,
+    log_cache::LastPart,
     packer::{Packer, Uploader},
     put::{self, Contents},
+    repo::Repo,
     seal::BlobId,
+    site::guard,
     snapshots, traffic,
     trees::Content,
 };
@@ -30,34 +32,6 @@ use std::{
 
 /// A part whose reply was lost is asked for again before any other, so it is one of the newest snapshots.
 const NEWEST: usize = 4;
-
-#[derive(Default)]
-pub struct Archive {
-    last: Option<Arc<LastPart>>,
-    /// There was damage, so the next part builds on nothing.
-    is_doubted: bool,
-    /// The newest snapshots. `None` if they are not known.
-    published: Option<VecDeque<(BackupId, Id)>>,
-    /// The index files that were written since the last merge, which then need not be read.
-    pub index_files: HashMap<Id, IndexFile>,
-}
-
-struct LastPart {
-    snapshot: Id,
-    /// With only those blobs that the snapshot uses.
-    packs: Vec<IndexPack>,
-}
-
-impl Archive {
-    /// The packs that the next part may use.
-    pub fn packs(&self) -> HashSet<Id> {
-        self.last.iter().flat_map(|last| &last.packs).map(|pack| pack.id).collect()
-    }
-
-    pub fn doubt(&mut self) {
-        self.is_doubted = true;
-    }
-}
 
 pub fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<Stored> {
     admit_label(label)?;

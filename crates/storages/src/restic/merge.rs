@@ -1,10 +1,12 @@
 //! Keeps index files few, and replaces damaged ones. Neither needs to know what snapshots use, so both are safe beside a backup.
 
 use super::{
-    Repo, guard,
     index::{Index, Scope, Standing},
-    index_files::{IndexFile, IndexWriter, SMALL},
-    locks::{self, Lock},
+    index_files::{IndexWriter, SMALL},
+    index_format::IndexFile,
+    repo::Repo,
+    repository_lock::{self, Lock},
+    site::guard,
     upkeep::remove_unlocked,
 };
 use crate::{place::Object, workers::Workers};
@@ -34,7 +36,7 @@ pub fn merge(repo: &Repo) -> Result<bool> {
     if files.len() < UPLOADS / 2 {
         return Ok(true);
     }
-    let lock = Lock::take(repo, true, |by| Err(locks::locked(repo, by)))?;
+    let lock = Lock::take(repo, true, |by| Err(repository_lock::locked(repo, by)))?;
     let (source, readers) = (repo.clone(), repo.readers());
     let read = move |id: &Id| Ok((*id, known.get(id).cloned().map_or_else(|| IndexFile::read(&source, id), Ok)));
     let mut writer = IndexWriter::new(repo);

@@ -7,24 +7,30 @@ mod assemble;
 mod backend;
 mod base;
 mod blobs;
+mod checked_read;
 mod chunker;
 mod damage;
+mod damage_markers;
 mod feed;
 mod get;
 mod header;
 mod index;
 mod index_files;
+mod index_format;
 mod keys;
-mod lock;
-mod locks;
+mod lock_file;
 mod log;
+mod log_cache;
 mod merge;
 mod needs;
 mod nodes;
+mod object_lock;
 mod opening;
 mod packer;
 mod prune;
 mod put;
+mod repo;
+mod repository_lock;
 mod scrub;
 mod seal;
 mod site;
@@ -38,20 +44,20 @@ mod upkeep;
 mod verify;
 mod window;
 
-pub(crate) use crate::place::quoted;
-pub use locks::Owner;
+pub use lock_file::Owner;
 pub use opening::Opening;
+pub use repo::Clock;
 pub use site::Site;
 
 use crate::{
-    place::{Manual, Objects},
+    place::{Manual, quoted},
     pool::{Lane, Pool},
     record::Record,
-    workers::processors,
+    repository::Way,
 };
 use async_trait::async_trait;
 use blobs::Blobs;
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 use mainstay_drivers::{
     progress::Progress,
     storage::{
@@ -59,92 +65,23 @@ use mainstay_drivers::{
         Source, Storage, StorageUsage, Stored,
     },
 };
-use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, Time, backup::Facts};
-use rustic_core::{
-    FileType, Id, RepositoryOptions,
-    repofile::{BlobType, ConfigFile},
-};
-use seal::Seal;
+use mainstay_model::{Error, ErrorCode, Result, Secret, Time, backup::Facts};
+use repo::Repo;
+use rustic_core::{FileType, Id, repofile::BlobType};
+use site::guard;
 use std::{
-    path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
 };
 use tokio::sync::OwnedRwLockWriteGuard;
 
-pub type Clock = Arc<dyn Fn() -> Time + Send + Sync>;
-
-/// An opened repository.
-#[derive(Clone)]
-pub(crate) struct Repo {
-    objects: Arc<dyn Objects>,
-    seal: Seal,
-    config: ConfigFile,
-    /// Where large tables are kept while they are in use.
-    scratch: Option<PathBuf>,
-    /// Where damage is noted that the storage does not let us note.
-    state_dir: Option<PathBuf>,
-    clock: Clock,
-    site: Arc<Site>,
-    keep_delete: Duration,
-    owner: Owner,
-    /// The fingerprint of the password it was opened with, and its key file.
-    opened: (String, Option<Id>),
-    /// How many reads the current work waits for.
-    reads: Arc<AtomicUsize>,
-}
-
-/// Whole packs are held in memory, several at a time.
-const PACK_BYTES: usize = 16 << 20;
-/// Requests under way to a place where most of the time goes into waiting for a reply.
-const FAR_READERS: usize = 8;
 /// How long the index that described one snapshot is kept for the next.
 const DESCRIBED_FOR: Duration = Duration::from_secs(30);
 /// A regular prune is left out this soon after another.
 const PRUNE_INTERVAL: SignedDuration = SignedDuration::from_hours(20);
-
-fn options() -> RepositoryOptions {
-    RepositoryOptions::default().no_cache(true)
-}
-
-fn guard<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl Repo {
-    /// How many threads read from the place.
-    fn readers(&self) -> usize {
-        if self.objects.is_far() { FAR_READERS } else { processors().max(2) }
-    }
-
-    fn now(&self) -> Timestamp {
-        Timestamp::from_microsecond((self.clock)().micros()).unwrap_or_default()
-    }
-
-    fn reading<T>(&self, read: impl FnOnce() -> T) -> T {
-        self.reads.fetch_add(1, Ordering::Relaxed);
-        let result = read();
-        self.reads.fetch_sub(1, Ordering::Relaxed);
-        result
-    }
-
-    fn set_aside(&self) {
-        if let Err(e) = self.objects.keep_reserve() {
-            tracing::info!("no space could be reserved for a full disk: {e}");
-        }
-    }
-
-    /// Does small work that frees space, or adds a key, even if the disk is full.
-    fn with_reserve<T>(&self, work: impl Fn() -> Result<T>) -> Result<T> {
-        match work() {
-            Err(e) if e.kind == Kind::NoSpace && self.objects.give_reserve()? => work(),
-            done => done,
-        }
-    }
-}
 
 #[derive(Clone)]
 pub struct Restic {
@@ -156,6 +93,11 @@ pub struct Restic {
 }
 
 impl Restic {
+    pub(crate) fn open(opening: Opening, way: Way, pool: Pool) -> Result<Restic> {
+        let patience = opening.patience;
+        Ok(Restic { repo: opening.run(way)?, pool, patience, described: Arc::default() })
+    }
+
     /// Whether what it was opened from lies there still, and no other repository in its place: disks are swapped.
     pub async fn is_there(&self) -> Result<bool> {
         self.run(Lane::Ask, |repo, _| match repo.objects.read(FileType::Config, &Id::default()) {
@@ -325,7 +267,9 @@ impl Storage for Restic {
         loop {
             let held = self.without_backups(|waited| waited < self.patience / 12).await?;
             match self.write(Lane::Write, held, |repo, abandoned| prune::prune(repo, &Progress::default(), abandoned)).await {
-                Err(e) if e.code == locks::LOCKED && begun.elapsed() < self.patience => tokio::time::sleep(self.patience / 12).await,
+                Err(e) if e.code == repository_lock::LOCKED && begun.elapsed() < self.patience => {
+                    tokio::time::sleep(self.patience / 12).await
+                }
                 Err(e) => return Err(e),
                 Ok(pruned) => {
                     return pruned.doubt.map_or(Ok(pruned.freed), |e| Err(e.context("no space is freed while a backup cannot be read")));
@@ -407,6 +351,6 @@ impl Bases for Restic {
 impl Locks for Restic {
     async fn lock(&self, snapshot: &str, keep: Duration) -> Result<Option<Time>> {
         let snapshot = snapshot.to_owned();
-        self.run(Lane::Ask, move |repo, _| lock::lock(repo, &snapshot, keep)).await
+        self.run(Lane::Ask, move |repo, _| object_lock::lock(repo, &snapshot, keep)).await
     }
 }

@@ -1,15 +1,16 @@
 //! Opens a repository, or creates it.
 
 use super::{
-    Clock, Owner, PACK_BYTES, Repo, Restic, Site,
-    backend::{Backend, unwrapped},
-    guard, keys, options,
+    backend::{Backend, options, unwrapped},
+    keys,
+    lock_file::Owner,
+    repo::{Clock, PACK_BYTES, Repo},
     seal::Seal,
+    site::{Site, guard},
 };
 use crate::{
-    Way,
     place::{Object, Objects},
-    pool::Pool,
+    repository::Way,
 };
 use bytesize::ByteSize;
 use mainstay_drivers::{engine::Chunking, storage::RepositoryKeys};
@@ -57,7 +58,7 @@ impl Opening {
     }
 
     /// Opens what is there, or makes it. Blocks for the key derivation.
-    pub fn run(mut self, way: Way, pool: Pool) -> Result<Restic> {
+    pub fn run(mut self, way: Way) -> Result<Repo> {
         let keys = self.keys.clone();
         let backends = Backend::plain(&self.objects);
         let Unlocked { master, config, key_file } = match Self::exists(self.objects.as_ref())? {
@@ -67,7 +68,7 @@ impl Opening {
         };
         let seal = Seal::new(master);
         let opened = (seal.fingerprint(self.keys.own.reveal()), key_file);
-        let Opening { objects, scratch, state_dir, clock, site, keep_delete, owner, patience, .. } = self;
+        let Opening { objects, scratch, state_dir, clock, site, keep_delete, owner, .. } = self;
         let repo = Repo { objects, seal, config, scratch, state_dir, clock, site, keep_delete, owner, opened, reads: Arc::default() };
         if way != Way::AsItIs {
             keys::ensure(&repo, &keys, false)?;
@@ -76,7 +77,7 @@ impl Opening {
         if let Err(e) = repo.objects.sweep(STALE) {
             tracing::warn!("{e}");
         }
-        Ok(Restic { repo, pool, patience, described: Arc::default() })
+        Ok(repo)
     }
 
     /// With its own key, or, where that was never let in (nothing can be written there), with a recovery key.

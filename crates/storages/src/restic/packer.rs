@@ -2,10 +2,10 @@
 //! index file names only packs that were read back.
 
 use super::{
-    PACK_BYTES, Repo,
-    blobs::{SLICE, check_object},
+    checked_read::{SLICE, check_object},
     header,
-    index_files::{IndexFile, IndexPack},
+    index_format::{IndexFile, IndexPack},
+    repo::{PACK_BYTES, Repo},
     seal::{BlobId, name_of},
     table::{IndexBlob, Table},
 };

@@ -6,15 +6,17 @@
 //! No backup of this process runs meanwhile, but the archive goes on. The packs that it writes or builds on are left alone.
 
 use super::{
-    PACK_BYTES, Repo,
     blobs::Blobs,
-    guard,
     index::{Index, Pack, Scope, Standing},
-    index_files::{IndexPack, IndexWriter, SMALL},
-    locks::{self, Lock},
+    index_files::{IndexWriter, SMALL},
+    index_format::IndexPack,
     needs::Needs,
     packer::{Packer, Uploader},
-    put, snapshots,
+    put,
+    repo::{PACK_BYTES, Repo},
+    repository_lock::{self, Lock},
+    site::guard,
+    snapshots,
     upkeep::remove_unlocked,
 };
 use crate::source::Tally;
@@ -68,7 +70,7 @@ struct Prune<'a> {
 
 pub fn prune(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<Pruned> {
     let _one = guard(&repo.site.index_files);
-    let lock = Lock::take(repo, true, |by| Err(locks::locked(repo, by)))?;
+    let lock = Lock::take(repo, true, |by| Err(repository_lock::locked(repo, by)))?;
     let tally = Tally::new(progress, abandoned);
     // In this order: a part that is published in between has its packs in one of the two.
     let uploads = repo.site.uploads.watch();

@@ -4,18 +4,19 @@
 //! in the stored trees are the ones that were counted on the way in. Only then the record is written, and with it the backup exists.
 
 use super::{
-    Repo,
     archive::Archiver,
     assemble::{Assembler, Listed},
     backend::unwrapped,
     base::LOST,
-    blobs::{Blobs, read_object},
+    blobs::Blobs,
+    checked_read::read_object,
     feed::Feed,
-    guard,
-    index_files::IndexFile,
-    locks::{self, Lock},
+    index_format::IndexFile,
     merge, nodes,
     packer::{Packer, Uploader, Written},
+    repo::Repo,
+    repository_lock::{self, Lock},
+    site::guard,
     snapshots,
     spool::Spool,
     survey::{self, Survey},
@@ -107,7 +108,7 @@ pub fn locked(repo: &Repo, progress: &Progress, tally: &Tally) -> Result<Lock> {
     Lock::take(repo, false, |by| {
         tally.verdict()?;
         if begun.elapsed() >= LOCK_PATIENCE {
-            return Err(locks::locked(repo, by));
+            return Err(repository_lock::locked(repo, by));
         }
         // Said anew each minute: who says nothing for long is taken to hang.
         progress.say(&format!("waiting for {by}, which has locked the repository, for {} min", begun.elapsed().as_secs() / 60));

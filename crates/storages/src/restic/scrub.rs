@@ -1,11 +1,12 @@
 //! Checks a whole repository in one pass, and repairs what can be repaired from the repository itself.
 
 use super::{
-    Repo,
     blobs::Blobs,
-    guard,
     index::Standing,
-    keys, prune, snapshots,
+    keys, prune,
+    repo::Repo,
+    site::guard,
+    snapshots,
     verify::{Reading, find_repaired, structure},
 };
 use crate::source::Tally;

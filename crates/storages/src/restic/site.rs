@@ -6,12 +6,12 @@
 //! | a backup | a prune, which then ends as soon as it can |
 //! | a prune | nothing: it does not start while a backup runs |
 
-use super::{damage::Damage, guard, locks::LockFile, log::Archive};
+use super::{damage::Damage, lock_file::LockFile, log_cache::Archive};
 use jiff::Timestamp;
 use rustic_core::Id;
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, Weak, atomic::AtomicBool},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::AtomicBool},
 };
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 
@@ -89,4 +89,8 @@ impl Watch {
     pub fn has(&self, pack: &Id) -> bool {
         guard(&self.0).contains(pack)
     }
+}
+
+pub fn guard<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,10 +1,11 @@
 //! Snapshot records: the only definition of what backups there are.
 
 use super::{
-    Repo,
-    blobs::{Blobs, damaged, read_object},
-    guard,
+    blobs::Blobs,
+    checked_read::{damaged, read_object},
+    repo::Repo,
     seal::Seal,
+    site::guard,
 };
 use crate::{
     place::Objects,

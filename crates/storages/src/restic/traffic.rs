@@ -1,7 +1,7 @@
 //! Shows the traffic of a slow storage as progress. Several packs are under way at once, so at the lowest bandwidth none of them is done
 //! within the time after which silent work counts as stuck.
 
-use super::Repo;
+use super::repo::Repo;
 use bytesize::ByteSize;
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use mainstay_drivers::progress::Progress;

@@ -1,6 +1,6 @@
 //! Deletes snapshots and objects, and measures a repository.
 
-use super::{Repo, snapshots};
+use super::{repo::Repo, snapshots};
 use mainstay_drivers::storage::StorageUsage;
 use mainstay_model::{ErrorCode, Result};
 use rustic_core::{ALL_FILE_TYPES, FileType, Id};

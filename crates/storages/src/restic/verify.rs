@@ -3,12 +3,13 @@
 //! Wrong bytes are damage. A pack that is not there may have been pruned meanwhile, so only an index that was read afterwards decides.
 
 use super::{
-    Repo,
-    blobs::{Blobs, SLICE, check_object},
-    guard,
+    blobs::Blobs,
+    checked_read::{SLICE, check_object},
     index::{Index, Pack, Scope, Standing},
-    index_files::IndexPack,
+    index_format::IndexPack,
+    repo::Repo,
     seal::name_of,
+    site::guard,
     snapshots::{self, Found},
     survey::{self, Survey},
 };

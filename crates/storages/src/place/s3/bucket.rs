@@ -1,6 +1,6 @@
 //! Reads a bucket that is no storage of Mainstay: one to which an attached cluster writes.
 
-use super::{Client, Limits, S3};
+use super::{Client, Limits, prefix::S3};
 use mainstay_drivers::{attached::Bucket, storage::S3Place};
 use mainstay_model::{Error, ErrorCode, Kind, Result, Secret};
 use std::{

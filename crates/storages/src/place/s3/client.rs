@@ -6,15 +6,13 @@
 //! until one succeeds, so that cleaning up behind a dead storage does not take hours. Time is
 //! counted without progress: a slow upload that moves is no silence.
 
-pub use super::request::{Ask, CONFLICT, Reply};
-
 use super::{
+    listing::page,
     login::{Login, Logins},
     multipart_journal::Begun,
     past::Past,
-    place::{Door, Target, admit_behind_proxy, endpoint, proxy_of},
-    refusal::later,
-    request::LARGE,
+    place::{Door, Target, admit_behind_proxy, can_be_a_host, endpoint, is_location, proxy_of, region_of},
+    request::{Ask, LARGE, Reply, later},
 };
 use crate::{
     place::beat::Beat,
@@ -23,7 +21,7 @@ use crate::{
 };
 use bytes::BytesMut;
 use futures::{StreamExt, stream};
-use mainstay_drivers::storage::{Place, S3Place, StorageSpec};
+use mainstay_drivers::storage::{PathStyle, Place, S3Place, StorageSpec};
 use mainstay_logins::sigv4::{Signed, Signer};
 use mainstay_model::{Error, ErrorCode, Result, Secret, error::shown};
 use reqwest::{Method, header::HeaderValue};
@@ -157,7 +155,7 @@ impl Client {
     }
 
     pub async fn door(&self) -> Result<&Door> {
-        self.door.get_or_try_init(|| super::place::find_door(self)).await
+        self.door.get_or_try_init(|| find_door(self)).await
     }
 
     /// The answer, whatever it says, as long as it is one.
@@ -184,7 +182,7 @@ impl Client {
         let ask = Ask::new(Method::GET, "").query("list-type", "2").query("max-keys", "1").query("prefix", key);
         let list = self.send_to(door, &ask, self.patience()).await?;
         let mut found = Vec::new();
-        match super::page(&list.body, &mut found) {
+        match page(&list.body, &mut found) {
             Ok(next) if found.first().map_or(next.is_none(), |first| first.key != key) => Ok(Reply::missing()),
             Err(_) if matches!(list.status, 400 | 403) && refused.body.is_empty() => Ok(list),
             _ => Ok(refused),
@@ -380,4 +378,51 @@ fn plain(e: reqwest::Error) -> (String, Option<Error>) {
             None => return (shown(&cause.to_string()), own),
         }
     }
+}
+
+/// Finds the addressing style and the region by asking for the bucket's location.
+async fn find_door(client: &Client) -> Result<Door> {
+    let place = &client.place;
+    if client.is_proxied {
+        admit_behind_proxy(&endpoint(&place.endpoint)?).await?;
+    }
+    let given = place.s3_region.as_deref();
+    let styles: &[bool] = match place.path_style {
+        PathStyle::On => &[true],
+        PathStyle::Off => &[false],
+        PathStyle::Auto if can_be_a_host(place)? => &[false, true],
+        PathStyle::Auto => &[true],
+    };
+    if let (Some(_), [style]) = (given, styles) {
+        return Door::new(place, *style, given);
+    }
+    let mut last = Err(Error::internal("no style to try"));
+    for (n, style) in styles.iter().enumerate() {
+        // An address style that gets no answer is given up sooner.
+        let patience = if n + 1 < styles.len() { client.limits.patience / 10 } else { client.limits.patience };
+        let door = Door::new(place, *style, given)?;
+        last = ask_location(client, door, patience).await;
+        if last.is_ok() {
+            return last;
+        }
+    }
+    last
+}
+
+async fn ask_location(client: &Client, door: Door, patience: Duration) -> Result<Door> {
+    let question = Ask::new(Method::GET, "").query("location", "");
+    let reply = client.send_to(&door, &question, patience).await?;
+    if let Some(region) = region_of(&reply).filter(|_| client.place.s3_region.is_none()) {
+        return Door::new(&client.place, door.is_path_style(), Some(&region));
+    }
+    // A bucket that is not there, or a page of something that is no S3 server at all. A refusal may be
+    // either's; where there is a choice the path is the safer one.
+    let refused = reply.status == 403 && client.place.path_style == PathStyle::Off;
+    let knows = refused || reply.is_good() && is_location(&reply);
+    let virtual_miss = !door.is_path_style() && !knows;
+    if virtual_miss || reply.status == 404 {
+        return Err(client.refusal("finding", "", &reply));
+    }
+    // 403 and 501 to this question still mean that the style is understood.
+    Ok(door)
 }

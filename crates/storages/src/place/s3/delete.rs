@@ -1,8 +1,8 @@
 //! Deletes objects, a thousand in one request where the server can.
 
 use super::{
-    S3,
-    client::{Ask, Reply},
+    prefix::S3,
+    request::{Ask, Reply},
     xml,
 };
 use futures::{TryStreamExt, stream};

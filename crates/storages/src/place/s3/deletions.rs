@@ -9,13 +9,7 @@
 //!
 //! Names are hashes, so the first pages of a long list are a fair sample of it.
 
-use super::{
-    S3,
-    client::{Ask, Client},
-    page,
-    versions::History,
-    xml,
-};
+use super::{client::Client, listing::page, prefix::S3, request::Ask, versions::History, xml};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::{SignedDuration, Timestamp};

@@ -3,11 +3,17 @@
 //! Rows that backups cannot do without fail the look; rows about protection a bucket does not have
 //! are said to be absent, and what cannot be seen is said to be unknown.
 
-use super::{S3, S3Place, client::Ask, http_date, lifecycle::Rules, multipart::is_gone, refusal::answer, xml};
+use super::{
+    lifecycle::Rules,
+    multipart::is_gone,
+    prefix::S3,
+    request::{Ask, answer, http_date},
+    xml,
+};
 use crate::place::check::{is_full, written_row};
 use bytes::Bytes;
 use jiff::Timestamp;
-use mainstay_drivers::storage::StorageReport;
+use mainstay_drivers::storage::{S3Place, StorageReport};
 use mainstay_model::{Error, ErrorCode, Result, backup::Check, error::shown};
 use reqwest::Method;
 use roxmltree::Node;

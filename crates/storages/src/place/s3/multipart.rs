@@ -2,9 +2,9 @@
 //! that it is gone is looked at: its parts are in no list of objects, but on the bill.
 
 use super::{
-    Put, S3,
-    client::{Ask, CONFLICT, Reply},
     multipart_journal::Begun,
+    prefix::{Put, S3},
+    request::{Ask, CONFLICT, Reply},
     xml,
 };
 use bytes::Bytes;

@@ -1,18 +1,11 @@
 //! The address of an S3 server, its addressing style and its region, and the addresses that are not allowed.
 
-use super::{
-    client::{Ask, Client, Reply},
-    xml,
-};
+use super::{request::Reply, xml};
 use crate::place::outgoing;
-use mainstay_drivers::{
-    outgoing::Outgoing,
-    proxy,
-    storage::{PathStyle, S3Place},
-};
+use mainstay_drivers::{outgoing::Outgoing, proxy, storage::S3Place};
 use mainstay_logins::sigv4::encoded;
 use mainstay_model::{Error, Result, Secret};
-use reqwest::{Certificate, Method, Proxy, Url};
+use reqwest::{Certificate, Proxy, Url};
 use std::{net::IpAddr, time::Duration};
 
 pub const DEFAULT_REGION: &str = "us-east-1";
@@ -37,7 +30,7 @@ pub struct Target {
 
 impl Door {
     /// Without a region, where the endpoint is.
-    fn new(place: &S3Place, path_style: bool, region: Option<&str>) -> Result<Self> {
+    pub fn new(place: &S3Place, path_style: bool, region: Option<&str>) -> Result<Self> {
         let url = endpoint(&place.endpoint)?;
         let host = url.host_str().unwrap_or_default();
         let host = region.map_or(host.to_owned(), |region| in_region(host, region));
@@ -142,58 +135,11 @@ fn literal(url: &Url) -> Option<IpAddr> {
     url.host_str()?.trim_matches(['[', ']']).parse().ok()
 }
 
-/// Finds the addressing style and the region by asking for the bucket's location.
-pub async fn find_door(client: &Client) -> Result<Door> {
-    let place = &client.place;
-    if client.is_proxied {
-        admit_behind_proxy(&endpoint(&place.endpoint)?).await?;
-    }
-    let given = place.s3_region.as_deref();
-    let styles: &[bool] = match place.path_style {
-        PathStyle::On => &[true],
-        PathStyle::Off => &[false],
-        PathStyle::Auto if can_be_a_host(place)? => &[false, true],
-        PathStyle::Auto => &[true],
-    };
-    if let (Some(_), [style]) = (given, styles) {
-        return Door::new(place, *style, given);
-    }
-    let mut last = Err(Error::internal("no style to try"));
-    for (n, style) in styles.iter().enumerate() {
-        // An address style that gets no answer is given up sooner.
-        let patience = if n + 1 < styles.len() { client.limits.patience / 10 } else { client.limits.patience };
-        let door = Door::new(place, *style, given)?;
-        last = ask(client, door, patience).await;
-        if last.is_ok() {
-            return last;
-        }
-    }
-    last
-}
-
-async fn ask(client: &Client, door: Door, patience: Duration) -> Result<Door> {
-    let question = Ask::new(Method::GET, "").query("location", "");
-    let reply = client.send_to(&door, &question, patience).await?;
-    if let Some(region) = region_of(&reply).filter(|_| client.place.s3_region.is_none()) {
-        return Door::new(&client.place, door.is_path_style(), Some(&region));
-    }
-    // A bucket that is not there, or a page of something that is no S3 server at all. A refusal may be
-    // either's; where there is a choice the path is the safer one.
-    let refused = reply.status == 403 && client.place.path_style == PathStyle::Off;
-    let knows = refused || reply.is_good() && is_location(&reply);
-    let virtual_miss = !door.is_path_style() && !knows;
-    if virtual_miss || reply.status == 404 {
-        return Err(client.refusal("finding", "", &reply));
-    }
-    // 403 and 501 to this question still mean that the style is understood.
-    Ok(door)
-}
-
-fn is_location(reply: &Reply) -> bool {
+pub fn is_location(reply: &Reply) -> bool {
     xml::parse(&reply.body, |root| root.tag_name().name() == "LocationConstraint").unwrap_or(false)
 }
 
-fn region_of(reply: &Reply) -> Option<String> {
+pub fn region_of(reply: &Reply) -> Option<String> {
     let fits = |r: &String| (1..=63).contains(&r.len()) && r.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
     let from_header = reply.header("x-amz-bucket-region").map(str::to_owned);
     let said = match reply.is_good() && is_location(reply) {
@@ -211,7 +157,7 @@ fn region_of(reply: &Reply) -> Option<String> {
 
 /// A host can only have names below it if it is one itself, and a bucket with a dot in its name has no
 /// certificate.
-fn can_be_a_host(place: &S3Place) -> Result<bool> {
+pub fn can_be_a_host(place: &S3Place) -> Result<bool> {
     let url = endpoint(&place.endpoint)?;
     let host = url.host_str().unwrap_or_default();
     let name = literal(&url).is_none() && host.contains('.');
@@ -221,6 +167,7 @@ fn can_be_a_host(place: &S3Place) -> Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use mainstay_drivers::storage::PathStyle;
 
     fn place(endpoint: &str, bucket: &str) -> S3Place {
         S3Place {

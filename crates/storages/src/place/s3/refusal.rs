@@ -1,14 +1,11 @@
-//! What the refusals of S3 servers mean, and which of them are worth another attempt.
+//! What the refusals of S3 servers mean.
 
 use super::{
-    client::{Ask, CONFLICT, Client, Reply},
+    client::Client,
+    request::{Reply, answer},
     xml,
 };
 use mainstay_model::{Error, ErrorCode, Kind, error::shown};
-use reqwest::Method;
-
-/// Characters of a server's own message that are passed on.
-const MESSAGE: usize = 300;
 
 impl Client {
     /// What a refusal means and what to do about it.
@@ -69,32 +66,8 @@ impl Client {
     }
 }
 
-/// The status, and the server's own code and message.
-pub fn answer(reply: &Reply) -> String {
-    let (code, message) = xml::fault(&reply.body);
-    let message: String = message.chars().take(MESSAGE).map(|c| shown(&c.to_string())).collect();
-    let status = format!("{} {}", reply.status, shown(&code));
-    if message.is_empty() { status.trim_end().into() } else { format!("{status}: {message}") }
-}
-
 /// Where a server that sends us elsewhere says the bucket is.
 fn elsewhere(reply: &Reply) -> Option<String> {
     let said = xml::parse(&reply.body, |root| xml::text(root, "Endpoint")).ok().filter(|endpoint| !endpoint.is_empty());
     said.or_else(|| Some(reply.header("location")?.to_owned()))
-}
-
-/// Why the same may be asked again, for answers that say so. An upload whose end met another's has to begin anew.
-pub fn later(ask: &Ask, reply: &Reply) -> Option<String> {
-    if ask.method == Method::POST && reply.status == 409 && reply.code() == CONFLICT {
-        return None;
-    }
-    let again = match reply.status {
-        // From 520 on they are Cloudflare's, in front of R2 and others.
-        408 | 429 | 500 | 502 | 503 | 504 | 520..=524 => true,
-        400 | 409 => matches!(reply.code().as_str(), "RequestTimeout" | "IncompleteBody" | "SlowDown" | "OperationAborted" | CONFLICT),
-        // A long answer begins before the work is done, so its error comes inside a 200.
-        200 if matches!(ask.method, Method::PUT | Method::POST) => matches!(reply.code().as_str(), "InternalError" | "SlowDown"),
-        _ => false,
-    };
-    again.then(|| format!("it answered {}", answer(reply)))
 }

@@ -3,8 +3,10 @@
 use super::xml;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
+use jiff::Timestamp;
 use mainstay_drivers::traffic::Traffic;
 use mainstay_logins::sigv4::{EMPTY, encoded};
+use mainstay_model::error::shown;
 use md5::Md5;
 use reqwest::{Method, header::HeaderMap};
 use sha2::{Digest, Sha256};
@@ -40,6 +42,8 @@ pub const MD5: &str = "content-md5";
 const SMALL: usize = 32 << 20;
 /// Transfers of more bytes are large.
 pub const LARGE: usize = 1 << 20;
+/// Characters of a server's own message that are passed on.
+const MESSAGE: usize = 300;
 
 impl Ask {
     pub fn new(method: Method, key: impl Into<String>) -> Self {
@@ -123,4 +127,32 @@ impl Reply {
     pub fn code(&self) -> String {
         xml::fault(&self.body).0
     }
+}
+
+pub fn http_date(text: &str) -> Option<Timestamp> {
+    jiff::fmt::rfc2822::parse(text).ok().map(|z| z.timestamp())
+}
+
+/// The status, and the server's own code and message.
+pub fn answer(reply: &Reply) -> String {
+    let (code, message) = xml::fault(&reply.body);
+    let message: String = message.chars().take(MESSAGE).map(|c| shown(&c.to_string())).collect();
+    let status = format!("{} {}", reply.status, shown(&code));
+    if message.is_empty() { status.trim_end().into() } else { format!("{status}: {message}") }
+}
+
+/// Why the same may be asked again, for answers that say so. An upload whose end met another's has to begin anew.
+pub fn later(ask: &Ask, reply: &Reply) -> Option<String> {
+    if ask.method == Method::POST && reply.status == 409 && reply.code() == CONFLICT {
+        return None;
+    }
+    let again = match reply.status {
+        // From 520 on they are Cloudflare's, in front of R2 and others.
+        408 | 429 | 500 | 502 | 503 | 504 | 520..=524 => true,
+        400 | 409 => matches!(reply.code().as_str(), "RequestTimeout" | "IncompleteBody" | "SlowDown" | "OperationAborted" | CONFLICT),
+        // A long answer begins before the work is done, so its error comes inside a 200.
+        200 if matches!(ask.method, Method::PUT | Method::POST) => matches!(reply.code().as_str(), "InternalError" | "SlowDown"),
+        _ => false,
+    };
+    again.then(|| format!("it answered {}", answer(reply)))
 }

@@ -1,9 +1,8 @@
 //! Makes old versions current again. No version with content is ever deleted.
 
 use super::{
-    S3,
-    client::Ask,
-    request::COPY_SOURCE,
+    prefix::S3,
+    request::{Ask, COPY_SOURCE},
     versions::{History, Version},
 };
 use futures::{TryStreamExt, stream};

@@ -1,11 +1,14 @@
 //! Looks at a directory on another machine by doing what backups will do.
 
-use super::{Put, Sftp, read};
-use crate::place::check::{is_full, usable, written_row};
+use super::{
+    directory::{Put, Sftp, room},
+    requests::read,
+};
+use crate::place::check::{is_full, written_row};
 use bytes::Bytes;
 use mainstay_drivers::storage::StorageReport;
 use mainstay_model::{Error, ErrorCode, Result, backup::Check};
-use russh_sftp::extensions::{FSYNC, STATVFS};
+use russh_sftp::extensions::FSYNC;
 
 /// Below this a place is called full.
 const LITTLE: u64 = 1 << 30;
@@ -88,16 +91,6 @@ async fn listed(sftp: &Sftp, path: &str, wanted: bool) -> Result<()> {
             "the directory listing does not show recent changes; backups need a server with up-to-date listings",
         )),
     }
-}
-
-/// Bytes that are free and that there are, where the server says so.
-pub async fn room(sftp: &Sftp) -> Result<Option<(u64, u64)>> {
-    if !sftp.must("asking", &sftp.root, async |s| Ok(s.has(STATVFS))).await? {
-        return Ok(None);
-    }
-    let fs = sftp.must("reading the free space of", &sftp.root, async |s| s.sftp.statvfs(&sftp.root).await).await?;
-    let bytes = |blocks: u64| blocks.saturating_mul(fs.fragment_size);
-    Ok(Some((bytes(fs.blocks_avail), bytes(usable(fs.blocks, fs.blocks_free, fs.blocks_avail)))))
 }
 
 /// Whether files are synced, and how much room there is.

@@ -1,7 +1,6 @@
 //! Which host is spoken to: the one that shows the pinned key. Providers often tell only a key's fingerprint; then
 //! the host is asked for its keys until one has it, and that one is pinned.
 
-use super::link::transient;
 use crate::place::outgoing;
 use mainstay_logins::ssh::{self, NotConnected};
 use mainstay_model::{Error, ErrorCode, Result};
@@ -38,4 +37,8 @@ fn stranger(name: Option<&str>, host: &str, shown: &str, wanted: &str) -> Error 
          one with `mainstay storage set {name} --host-key KEY`; otherwise this may be a man-in-the-middle attack"
     );
     Error::forbidden(message).with_code(ErrorCode::HostKeyChanged)
+}
+
+pub fn transient(e: impl std::fmt::Display) -> Error {
+    Error::unavailable(ErrorCode::StorageUnreachable, e.to_string())
 }

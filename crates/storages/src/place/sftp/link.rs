@@ -2,7 +2,7 @@
 //! breaks. The host must show the key that was pinned when the storage was added; whoever shows another
 //! is not spoken to.
 
-use super::host;
+use super::host::{self, transient};
 use crate::{
     place::{beat::Beat, outgoing},
     rate_limiter::RateLimiter,
@@ -260,10 +260,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Listening<S> {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.inner).poll_shutdown(cx)
     }
-}
-
-pub fn transient(e: impl std::fmt::Display) -> Error {
-    Error::unavailable(ErrorCode::StorageUnreachable, e.to_string())
 }
 
 /// What a server says of a request it did not do, by the protocol's numbers.

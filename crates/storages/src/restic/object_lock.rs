@@ -2,9 +2,9 @@
 //! so that a record that is locked is one whose data is.
 
 use super::{
-    Repo,
     blobs::Blobs,
     index::{Index, Scope},
+    repo::Repo,
     snapshots, survey,
 };
 use crate::workers::Workers;

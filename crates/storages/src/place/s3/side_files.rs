@@ -1,6 +1,10 @@
-//! Lock files and markers of damage in a bucket. (`lock.rs` is about protecting objects from deletion.)
+//! Lock files and markers of damage in a bucket.
 
-use super::{Put, S3, client::Ask};
+use super::{
+    listing::object,
+    prefix::{Put, S3},
+    request::Ask,
+};
 use crate::place::{Object, SideFiles};
 use bytes::Bytes;
 use mainstay_model::Result;
@@ -16,7 +20,7 @@ impl S3 {
 impl SideFiles for S3 {
     fn list_in(&self, dir: &str) -> Result<Vec<Object>> {
         let found = self.client.wait(self.below(&format!("{}{dir}/", self.prefix)))?;
-        Ok(found.into_iter().filter_map(super::object).collect())
+        Ok(found.into_iter().filter_map(object).collect())
     }
 
     fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes> {

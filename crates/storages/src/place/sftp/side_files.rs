@@ -1,12 +1,10 @@
 //! Lock files, markers of damage, and the room that is set aside on the server's disk.
 
-use super::{Put, Sftp, doctor::room};
-use crate::place::{LOCKS, Object, RESERVE_NAME, ROOM_FOR_RESERVE, SideFiles, reserve};
+use super::directory::{Put, Sftp, object, room};
+use crate::place::{Object, RESERVE_NAME, ROOM_FOR_RESERVE, SideFiles, reserve};
 use bytes::Bytes;
 use mainstay_model::Result;
 use rustic_core::Id;
-
-pub const DIR: &str = LOCKS;
 
 impl Sftp {
     fn side_path(&self, dir: &str, id: &Id) -> String {
@@ -40,7 +38,7 @@ impl SideFiles for Sftp {
     fn list_in(&self, dir: &str) -> Result<Vec<Object>> {
         let dir = format!("{}/{dir}", self.root);
         let found = self.link.wait(self.entries(&dir))?;
-        Ok(found.unwrap_or_default().into_iter().filter_map(super::object).collect())
+        Ok(found.unwrap_or_default().into_iter().filter_map(object).collect())
     }
 
     fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes> {

@@ -5,23 +5,14 @@
 //! version behind a mark, so pruning goes on as ever and the bytes stay until their time is over.
 
 use super::{
-    S3,
-    client::{Ask, Reply},
-    http_date, xml,
+    prefix::{Lock, S3},
+    request::{Ask, Reply, http_date},
+    xml,
 };
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp, tz::TimeZone};
 use mainstay_model::{Error, ErrorCode, Result};
 use reqwest::Method;
-
-/// How the bucket locks, and what time it is there.
-#[derive(Debug, Clone)]
-pub struct Lock {
-    pub now: Timestamp,
-    mode: String,
-    /// How long the bucket locks every new object by itself.
-    pub default: SignedDuration,
-}
 
 impl S3 {
     /// `None` where the bucket has no object lock, or the access key may not know.

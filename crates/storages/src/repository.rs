@@ -1,0 +1,54 @@
+//! How a repository of any format is named, found and opened.
+
+use crate::place::{Objects, local};
+use mainstay_drivers::storage::{Place, RepositoryRef, StorageSpec, directory_name};
+use mainstay_model::{Error, Result};
+use sha2::{Digest, Sha256};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+/// How a repository is opened.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Way {
+    AsItIs,
+    /// With all its keys.
+    ToWrite,
+    /// The same, and made where it is missing.
+    OrNew,
+}
+
+/// The storage as far as it is the same one at another pace, and with other repositories in it.
+pub(crate) fn unlimited(spec: &StorageSpec) -> StorageSpec {
+    StorageSpec { limits: Default::default(), edition: 1, holds_backups: false, ..spec.clone() }
+}
+
+/// Identifies an open repository. With another key or other credentials, it is opened again.
+pub(crate) fn handle_of(repository: &RepositoryRef) -> Result<[u8; 32]> {
+    let storage = serde_json::to_vec(&unlimited(&repository.storage)).map_err(Error::internal)?;
+    let own = Sha256::digest(repository.keys.own.reveal());
+    Ok(Sha256::new().chain_update(own).chain_update(storage).finalize().into())
+}
+
+/// `<root>/<project>/<cluster>`. No part below the root may be a link: an attacker who can create one could redirect a
+/// deletion.
+pub(crate) fn directory(root: &Path, repository: &RepositoryRef) -> Result<PathBuf> {
+    let project = root.join(repository.project.as_str());
+    let cluster = project.join(directory_name(&repository.cluster, repository.storage.edition));
+    for path in [&project, &cluster] {
+        match fs::symlink_metadata(path) {
+            Ok(meta) if !meta.is_dir() => {
+                return Err(Error::forbidden(format!("{} is not a directory; move it away", path.display())));
+            }
+            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(local::trouble("reading", path, e)),
+            _ => {}
+        }
+    }
+    Ok(cluster)
+}
+
+/// What is known about a repository as it was must not be mixed with what is known about it now.
+pub(crate) fn site_name(objects: &dyn Objects, place: &Place) -> String {
+    place.as_of().map_or_else(|| objects.location(), |time| format!("{} as of {time}", objects.location()))
+}
