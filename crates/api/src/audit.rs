@@ -186,7 +186,7 @@ fn decoded(segment: &str) -> String {
     let mut bytes = Vec::with_capacity(segment.len());
     let mut rest = segment.as_bytes();
     while let [first, tail @ ..] = rest {
-        let escaped = (*first == b'%').then(|| tail.get(..2)).flatten().and_then(|h| hex::decode(h).ok());
+        let escaped = (*first == b'%').then(|| tail.get(..2)).flatten().and_then(|h| hex::decode_to_array::<_, 1>(h).ok());
         match escaped {
             Some(byte) => {
                 bytes.extend(byte);

@@ -46,7 +46,7 @@ fn unescaped(text: &str) -> Vec<u8> {
     while let Some(first) = rest.first() {
         let (byte, length) = match rest {
             [b'\\', b'\\', ..] => (b'\\', 2),
-            [b'\\', b'x', high, low, ..] if let Ok(decoded) = hex::decode([*high, *low]) => (decoded[0], 4),
+            [b'\\', b'x', high, low, ..] if let Ok([byte]) = hex::decode_to_array::<_, 1>([*high, *low]) => (byte, 4),
             _ => (*first, 1),
         };
         bytes.push(byte);

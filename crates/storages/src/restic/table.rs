@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, path::Path};
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct IndexBlob {
-    #[serde(with = "const_hex::serde::no_prefix")]
+    #[serde(with = "hex::serde::no_prefix")]
     pub id: BlobId,
     #[serde(rename = "type")]
     pub kind: BlobType,

@@ -91,7 +91,7 @@ enum Level {
 struct Parse<'a>(&'a mut Tree, Level);
 
 #[derive(Deserialize)]
-struct HexId(#[serde(with = "const_hex")] BlobId);
+struct HexId(#[serde(with = "hex")] BlobId);
 
 impl<'de> DeserializeSeed<'de> for Parse<'_> {
     type Value = ();
@@ -181,7 +181,7 @@ impl TreeWriter {
         let mut quoted = [b'"'; 2 * ID + 3];
         quoted[0] = b',';
         for (place, id) in content.enumerate() {
-            const_hex::encode_to_slice(id?, &mut quoted[2..2 + 2 * ID]).map_err(Error::internal)?;
+            hex::encode_to_slice(id?, &mut quoted[2..2 + 2 * ID]).map_err(Error::internal)?;
             self.json.write_all(&quoted[usize::from(place == 0)..])?;
         }
         Ok(self.json.write_all(tail.as_bytes())?)
