@@ -3,10 +3,10 @@
 
 mod custom;
 mod login;
+mod messages;
 mod settings;
 mod state;
 mod statements;
-mod wire;
 
 use crate::{
     Postgres,
@@ -22,13 +22,13 @@ use mainstay_drivers::{
     sessions::{Duplex, Follower, Followers, Obstacle, Sessions, Standing, UNKNOWN_PROTOCOL},
 };
 use mainstay_model::{Secret, route::Verifiers};
+use messages::{Frames, Talk, UNTAGGED, message};
 use state::State;
 use statements::STATEMENTS;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
-use wire::{Frames, Talk, UNTAGGED, message};
 
 const CANCEL: [u8; 4] = 80_877_102_u32.to_be_bytes();
 const ENCRYPTION: [[u8; 4]; 2] = [80_877_103_u32.to_be_bytes(), 80_877_104_u32.to_be_bytes()];

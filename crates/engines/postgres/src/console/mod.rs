@@ -5,16 +5,17 @@
 //! sessions use: a person's rows may be of any number and size, and what is too large to be shown has to
 //! be passed over as it comes instead of being held.
 
+mod connection;
 mod describe;
 mod guard;
 mod meta;
 mod split;
-mod wire;
 
 pub(super) use split::Splitter;
 
 use crate::{Postgres, access::port, connect::own_database};
 use async_trait::async_trait;
+use connection::{Came, Cancel, Wire};
 use describe::{columns, failure, notice, values};
 use mainstay_drivers::{
     Result,
@@ -28,7 +29,6 @@ use mainstay_model::{
 use postgres_protocol::message::{backend::Message, frontend};
 use std::{sync::Arc, time::Instant};
 use tokio::sync::Mutex;
-use wire::{Came, Cancel, Wire};
 
 /// Rows and bytes that are passed on together.
 const BATCH_ROWS: usize = 100;
@@ -67,7 +67,7 @@ impl Console for Postgres {
 
 async fn log_in(node: &Node, database: &str) -> Result<(Wire, Cancel)> {
     let (user, address) = (&node.plan.accounts.user, (node.plan.address, port(node)).into());
-    wire::connect(&wire::Login { address, user: &user.user, database, password: &user.password, whom: &node.plan.name }).await
+    connection::connect(&connection::Login { address, user: &user.user, database, password: &user.password, whom: &node.plan.name }).await
 }
 
 /// Cancels in the connection that the terminal has now.

@@ -3,7 +3,7 @@
 //! A client's proof is its key, masked with a signature by the stored key of the server's verifier. So the login that was seen
 //! and the stored key together give the client's key, and neither alone does. The key exists only during a move.
 
-use super::wire::{Talk, UNTAGGED, message};
+use super::messages::{Talk, UNTAGGED, message};
 use aws_lc_rs::hmac;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use mainstay_drivers::sessions::{LOGIN_REFUSED, Obstacle};

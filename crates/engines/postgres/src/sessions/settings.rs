@@ -1,7 +1,7 @@
 //! A session's settings and role. Those that it chose are set on the new primary; then all must be as on the old one, and so must the
 //! values that `RESET` returns to.
 
-use super::wire::{CANCELLED, Row, Talk, run};
+use super::messages::{CANCELLED, Row, Talk, run};
 use mainstay_drivers::sessions::{Obstacle, UNKNOWN_PROTOCOL};
 use std::collections::BTreeMap;
 

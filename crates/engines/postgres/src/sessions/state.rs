@@ -2,9 +2,9 @@
 
 use super::{
     custom::{CustomParameters, SOURCES},
+    messages::{Talk, run},
     settings::{Limits, SETTINGS, Settings, lift},
     statements::Statements,
-    wire::{Talk, run},
 };
 use mainstay_drivers::sessions::{Obstacle, UNKNOWN_PROTOCOL};
 

@@ -1,7 +1,7 @@
 //! A session's prepared statements. Its client decodes rows by the description that it once got, and a server refuses to describe or run
 //! a statement whose result has changed since. So the old primary's description is the client's, and the new primary must give the same.
 
-use super::wire::{Row, Talk, message, run};
+use super::messages::{Row, Talk, message, run};
 use mainstay_drivers::sessions::{Obstacle, UNKNOWN_PROTOCOL};
 
 pub(super) const STATEMENTS: Obstacle = "prepared statements";

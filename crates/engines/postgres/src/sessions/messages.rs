@@ -1,7 +1,10 @@
 //! Messages of the frontend/backend protocol: where they end in bytes that come in any pieces, and the few that the gateway
-//! exchanges with a node itself.
+//! exchanges with a node itself. `postgres_protocol` cannot frame or write these: it needs whole messages, and statements in UTF-8.
 
+use bytes::BytesMut;
+use fallible_iterator::FallibleIterator;
 use mainstay_drivers::sessions::{Duplex, NO_ANSWER, Obstacle, UNKNOWN_PROTOCOL};
+use postgres_protocol::message::backend::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 
 /// Stands for the tag of a client's first messages, which have none.
@@ -67,15 +70,10 @@ pub(super) fn run(statement: &[u8], parameters: &[&[u8]]) -> Vec<u8> {
 /// NULL is empty.
 pub(super) type Row = Vec<Vec<u8>>;
 
-fn columns(row: &[u8]) -> Option<Row> {
-    let (count, mut rest) = row.split_first_chunk()?;
-    let next = |_| {
-        let (length, after) = rest.split_first_chunk()?;
-        let (column, after) = after.split_at_checked(usize::try_from(i32::from_be_bytes(*length)).unwrap_or(0))?;
-        rest = after;
-        Some(column.to_vec())
-    };
-    (0..u16::from_be_bytes(*count)).map(next).collect()
+fn columns(body: &[u8]) -> Option<Row> {
+    let mut framed = BytesMut::from(&message(b'D', &[body])[..]);
+    let Ok(Some(Message::DataRow(row))) = Message::parse(&mut framed) else { return None };
+    row.ranges().map(|range| Ok(row.buffer()[range.unwrap_or_default()].to_vec())).collect::<Row>().ok()
 }
 
 #[derive(Default)]
