@@ -10,7 +10,7 @@ use crate::{
     Actor, App,
     app::agents::{Network, Seen},
     requests::nodes,
-    state::{hosts, providers},
+    state::{hosts, providers, topology::nodes_on},
 };
 use futures::future::join_all;
 use mainstay_model::{
@@ -124,12 +124,6 @@ fn unreachable(host: &Host, why: &str) -> String {
         std::net::SocketAddr::new(address, fleet::AGENT_PORT),
         host.name
     )
-}
-
-pub(crate) async fn nodes_on(app: &App, host: &Host) -> Result<Vec<(Cluster, Node)>> {
-    let (census, key) = (crate::state::topology::census(app).await?, host.key());
-    let all = census.all().flat_map(|topology| topology.nodes.iter().map(|node| (&topology.cluster, node)));
-    Ok(all.filter(|(_, node)| node.host == key).map(|(cluster, node)| (cluster.clone(), node.clone())).collect())
 }
 
 /// What is `None` stays.

@@ -10,7 +10,7 @@ use crate::{
     },
     plan,
     requests::{self, hosts::add},
-    state::{hosts, providers},
+    state::{hosts, providers, topology::nodes_on},
 };
 use futures::future::join_all;
 use mainstay_drivers::provider::FoundMachine;
@@ -127,7 +127,7 @@ pub async fn list(app: &App, accounts: &[Account]) -> Result<(Vec<MachineView>, 
                 hosts.iter().find(|host| host.id == row.host),
             );
             let has_nodes = match host {
-                Some(host) => Some(!requests::hosts::nodes_on(app, host).await?.is_empty()),
+                Some(host) => Some(!nodes_on(app, host).await?.is_empty()),
                 None => None,
             };
             let (status, reason) = match answer {

@@ -2,7 +2,7 @@
 
 pub use crate::plan::topology::Topology;
 use crate::{App, app::census::Census};
-use mainstay_model::{ClusterId, Kind, Result};
+use mainstay_model::{ClusterId, Kind, Result, cluster::Cluster, fleet::Host, node::Node};
 use mainstay_store as store;
 use std::sync::Arc;
 
@@ -19,6 +19,14 @@ impl Topology {
         let hosts = if needs_hosts { store::hosts::all(&mut conn).await? } else { vec![] };
         Ok(Topology { cluster, nodes, accounts, hosts })
     }
+}
+
+/// The nodes on a host, each with its cluster.
+pub async fn nodes_on(app: &App, host: &Host) -> Result<Vec<(Cluster, Node)>> {
+    let census = census(app).await?;
+    let key = host.key();
+    let all = census.all().flat_map(|topology| topology.nodes.iter().map(|node| (&topology.cluster, node)));
+    Ok(all.filter(|(_, node)| node.host == key).map(|(cluster, node)| (cluster.clone(), node.clone())).collect())
 }
 
 /// All clusters as they are now. Only those that have changed since the last call are read.

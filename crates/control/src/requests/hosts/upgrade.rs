@@ -1,6 +1,6 @@
 //! Bringing hosts to the first host's version.
 
-use super::{nodes_on, resolve};
+use super::resolve;
 use crate::{
     Actor, App,
     ops::{
@@ -8,7 +8,7 @@ use crate::{
         upgrade_hosts::{self, UpgradeHosts},
     },
     plan,
-    state::hosts,
+    state::{hosts, topology::nodes_on},
 };
 use futures::future::try_join_all;
 use mainstay_model::{Error, ErrorCode, OperationId, ProjectId, Result, fleet::Host};
