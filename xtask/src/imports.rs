@@ -1,38 +1,57 @@
-//! Files of a crate import in one direction: no cycles, and in `control` no layer uses one above it.
+//! Files of a crate import in one direction: no cycles, and no layer uses one above it.
 
 use crate::source::File;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Crates without an import cycle.
-const ROOMS: &[&str] =
-    &["control", "agent", "api", "drivers", "engines", "engines/support", "engines/postgres", "engines/mysql", "engines/redis"];
-/// Each may use those before it.
-const LAYERS: &[&str] = &["plan", "app", "state", "ops", "requests", "start", "tasks"];
+/// Crates without an import cycle, and their layers. A layer may use those before it.
+const ROOMS: &[(&str, &[&str])] = &[
+    ("control", &["plan", "app", "state", "ops", "requests", "start", "tasks"]),
+    ("gateway", &["system", "certificates", "transport", "routing", "sessions", "endpoints", "control"]),
+    ("agent", &[]),
+    ("api", &[]),
+    ("builds", &[]),
+    ("drivers", &[]),
+    ("engines", &[]),
+    ("engines/mysql", &[]),
+    ("engines/postgres", &[]),
+    ("engines/redis", &[]),
+    ("engines/support", &[]),
+    ("storages", &[]),
+];
 
 /// `control/src/plan/mod.rs` is `["plan"]`.
 type Module = Vec<String>;
 
-pub fn check(files: &[File]) -> Vec<String> {
-    ROOMS.iter().flat_map(|room| faults_in(room, files)).collect()
+/// The paths in one file, as they are written.
+struct Paths {
+    used: BTreeSet<Module>,
+    reexported: Vec<Module>,
 }
 
-fn faults_in(room: &str, files: &[File]) -> Vec<String> {
+impl Paths {
+    fn read(file: &File) -> Paths {
+        let code = without_comments_and_strings(&file.lines.join("\n"));
+        Paths { used: paths(&code, false).into_iter().collect(), reexported: paths(&code, true) }
+    }
+}
+
+pub fn check(files: &[File]) -> Vec<String> {
+    ROOMS.iter().flat_map(|(room, layers)| faults_in(room, layers, files)).collect()
+}
+
+fn faults_in(room: &str, layers: &[&str], files: &[File]) -> Vec<String> {
     let src = format!("{room}/src/");
-    let texts: BTreeMap<Module, String> = files
-        .iter()
-        .filter_map(|f| Some((module(f.path.strip_prefix(&src)?), f.code().map(|(_, l)| format!("{l}\n")).collect())))
-        .collect();
-    let imports: BTreeMap<&Module, BTreeSet<&Module>> = texts.keys().map(|m| (m, imported(m, &texts))).collect();
+    let modules: BTreeMap<Module, Paths> =
+        files.iter().filter_map(|f| Some((module(f.path.strip_prefix(&src)?), Paths::read(f)))).collect();
+    let imports: BTreeMap<&Module, BTreeSet<&Module>> = modules.keys().map(|m| (m, imported(m, &modules))).collect();
     let mut faults = Vec::new();
     if let Some(cycle) = cycle(&imports) {
         faults.push(format!("crates/{src}: import cycle: {}", cycle.join(" -> ")));
     }
-    if room == "control" {
-        let layer = |m: &Module| LAYERS.iter().position(|l| m.first().is_some_and(|first| first == l));
-        for (from, to) in imports.iter().flat_map(|(from, to)| to.iter().map(move |to| (from, to))) {
-            if layer(from) < layer(to) && layer(from).is_some() {
-                faults.push(format!("crates/{src}{}.rs: uses {}, which is a layer above it", from.join("/"), to.join("::")));
-            }
+    let layer = |m: &Module| layers.iter().position(|l| m.first().is_some_and(|first| first == l));
+    for (from, to) in imports.iter().flat_map(|(from, to)| to.iter().map(move |to| (from, to))) {
+        if layer(from) < layer(to) && layer(from).is_some() {
+            faults.push(format!("crates/{src}{}.rs: uses {}, which is a layer above it", from.join("/"), to.join("::")));
         }
     }
     faults
@@ -44,38 +63,48 @@ fn module(path: &str) -> Module {
 }
 
 /// The files that one uses. A file that only re-exports its children does not use them.
-fn imported<'a>(of: &Module, texts: &'a BTreeMap<Module, String>) -> BTreeSet<&'a Module> {
-    let root = texts.get(&vec![]).map(|text| paths(text, true)).unwrap_or_default();
-    let resolve = |path: &[String]| {
-        let absolute = match path.first()?.as_str() {
-            "crate" => path[1..].to_vec(),
-            "self" => [of, &path[1..]].concat(),
-            "super" => {
-                let up = path.iter().take_while(|p| *p == "super").count();
-                [&of[..of.len().checked_sub(up)?], &path[up..]].concat()
-            }
-            first if texts.contains_key(&[of.as_slice(), &[first.to_string()]].concat()) => [of, path].concat(),
-            _ => return None,
-        };
-        // What the crate's root re-exports is used where it is.
-        let moved = root.iter().find(|p| absolute.len() == 1 && p.last() == absolute.last());
-        let absolute = moved.cloned().unwrap_or(absolute);
-        let found = (0..=absolute.len()).rev().find_map(|n| texts.get_key_value(&absolute[..n]))?;
-        (found.0 != of).then_some(found.0)
-    };
-    texts.get(of).map(|text| paths(text, false)).unwrap_or_default().iter().filter_map(|p| resolve(p)).collect()
+fn imported<'a>(of: &Module, modules: &'a BTreeMap<Module, Paths>) -> BTreeSet<&'a Module> {
+    let written = &modules[of].used;
+    let direct: Vec<Module> = written.iter().filter_map(|path| absolute(of, path, modules)).collect();
+    // After `use crate::ops::backups`, the path `backups::copy::run` names a file in that folder.
+    let through_use = written.iter().filter_map(|path| {
+        let (first, rest) = path.split_first()?;
+        let folder = direct.iter().find(|used| used.last() == Some(first) && modules.contains_key(*used))?;
+        absolute(of, path, modules).is_none().then(|| [folder, rest].concat())
+    });
+    let all = direct.iter().cloned().chain(through_use);
+    all.filter_map(|path| defining_file(&path, modules)).filter(|file| *file != of).collect()
+}
+
+/// The path from the crate's root, or `None` if it does not begin in this crate.
+fn absolute(of: &Module, path: &[String], modules: &BTreeMap<Module, Paths>) -> Option<Module> {
+    match path.first()?.as_str() {
+        "crate" => Some(path[1..].to_vec()),
+        "self" => Some([of, &path[1..]].concat()),
+        "super" => {
+            let up = path.iter().take_while(|p| *p == "super").count();
+            Some([&of[..of.len().checked_sub(up)?], &path[up..]].concat())
+        }
+        _ => modules.contains_key(&[of, &path[..1]].concat()).then(|| [of, path].concat()),
+    }
+}
+
+/// What a file re-exports is used where it is defined.
+fn defining_file<'a>(path: &[String], modules: &'a BTreeMap<Module, Paths>) -> Option<&'a Module> {
+    let (file, paths) = (0..=path.len()).rev().find_map(|n| modules.get_key_value(&path[..n]))?;
+    let source = paths.reexported.iter().find(|source| source.last() == path.get(file.len()));
+    match source.and_then(|source| absolute(file, source, modules)) {
+        Some(source) if source != path => defining_file(&source, modules),
+        _ => Some(file),
+    }
 }
 
 /// Every path in a text, those of `use` statements unfolded; or only what is re-exported.
 fn paths(text: &str, reexported: bool) -> Vec<Vec<String>> {
     let mut found = Vec::new();
     let mut rest = text;
-    while let Some(start) = rest.find(|c: char| c.is_alphanumeric() || c == '_' || c == '"') {
+    while let Some(start) = rest.find(|c: char| c.is_alphanumeric() || c == '_') {
         rest = &rest[start..];
-        if let Some(after) = rest.strip_prefix('"') {
-            rest = after_string(after);
-            continue;
-        }
         let end = rest.find(|c: char| !c.is_alphanumeric() && c != '_' && c != ':').unwrap_or(rest.len());
         let (word, after) = rest.split_at(end);
         rest = after;
@@ -91,6 +120,27 @@ fn paths(text: &str, reexported: bool) -> Vec<Vec<String>> {
         }
     }
     found
+}
+
+fn without_comments_and_strings(text: &str) -> String {
+    let mut code = String::new();
+    let mut rest = text;
+    while let Some(first) = rest.chars().next() {
+        let after = |start: usize, end: &str| rest[start..].split_once(end).map_or("", |(_, after)| after);
+        rest = match rest.as_bytes() {
+            [b'/', b'/', ..] => after(2, "\n"),
+            [b'r', b'#', b'"', ..] => after(3, "\"#"),
+            [b'r', b'"', ..] => after(2, "\""),
+            [b'\'', b'"', b'\'', ..] => &rest[3..],
+            [b'\'', b'\\', b'"', b'\'', ..] => &rest[4..],
+            [b'"', ..] => after_string(&rest[1..]),
+            _ => {
+                code.push(first);
+                &rest[first.len_utf8()..]
+            }
+        };
+    }
+    code
 }
 
 fn after_string(text: &str) -> &str {
@@ -177,6 +227,39 @@ mod tests {
         );
         let found = faults(&[lib, ("app.rs", "use crate::plan;"), ("plan/mod.rs", "use crate::{App, other};")]);
         assert!(found.iter().any(|f| f.contains("import cycle")), "{found:?}");
+    }
+
+    #[test]
+    fn files_in_nested_folders_are_judged_one_by_one() {
+        let with = |back| {
+            faults(&[
+                ("ops/mod.rs", ""),
+                ("ops/backups/mod.rs", "pub use copy::Copy;"),
+                ("ops/backups/copy.rs", "use crate::ops::hosts::add;"),
+                ("ops/backups/take.rs", ""),
+                ("ops/hosts/mod.rs", ""),
+                ("ops/hosts/add.rs", back),
+            ])
+        };
+        assert_eq!(with("use crate::ops::backups::take;"), Vec::<String>::new());
+        for back in [
+            "use super::super::backups::copy;",
+            "use crate::ops::backups::Copy;",
+            "use crate::ops::backups;\nfn f() { backups::copy::run() }",
+            "use crate::ops;\nfn f() { g(\"http://a\", '\"', r\"\\\"); ops::backups::copy::run() }",
+        ] {
+            let cycle = "crates/control/src/: import cycle: ops::backups::copy -> ops::hosts::add -> ops::backups::copy";
+            assert_eq!(with(back), [cycle], "{back}");
+        }
+        let found = faults(&[("ops/backups/copy.rs", "use crate::requests::backups::list;"), ("requests/backups/list.rs", "")]);
+        assert_eq!(found, ["crates/control/src/ops/backups/copy.rs: uses requests::backups::list, which is a layer above it"]);
+    }
+
+    #[test]
+    fn the_gateway_has_layers_of_its_own() {
+        let file = |path: &str, line: &str| File { path: format!("gateway/src/{path}"), lines: vec![line.into()] };
+        let found = check(&[file("transport/tls.rs", "use crate::sessions::pump;"), file("sessions/pump.rs", "")]);
+        assert_eq!(found, ["crates/gateway/src/transport/tls.rs: uses sessions::pump, which is a layer above it"]);
     }
 
     #[test]
