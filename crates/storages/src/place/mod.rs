@@ -138,6 +138,14 @@ pub struct Manual {
     pub options: String,
 }
 
+/// What became of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Put {
+    Written,
+    /// Something has that name already.
+    Taken,
+}
+
 /// Where restic keeps an object, below the repository.
 fn path_of(kind: FileType, id: &Id) -> String {
     let hex = id.to_hex();

@@ -32,13 +32,12 @@ pub use client::{Client, Limits};
 pub use multipart_journal::Notes;
 pub use prefix::S3;
 
-use super::{Manual, Object, Objects};
+use super::{Manual, Object, Objects, Put};
 use bytes::Bytes;
 use jiff::Timestamp;
 use listing::object;
 use mainstay_drivers::storage::{PathStyle, S3Place, Spot, StorageReport, parse_directory};
 use mainstay_model::{Error, ErrorCode, ProjectId, Result};
-use prefix::Put;
 use request::Ask;
 use reqwest::Method;
 use rustic_core::{FileType, Id};

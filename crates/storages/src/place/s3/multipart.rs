@@ -3,10 +3,11 @@
 
 use super::{
     multipart_journal::Begun,
-    prefix::{Put, S3},
+    prefix::S3,
     request::{Ask, CONFLICT, Reply},
     xml,
 };
+use crate::place::Put;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;

@@ -6,7 +6,7 @@ use super::{
     request::{Ask, Reply, http_date},
     xml,
 };
-use crate::place::path_of;
+use crate::place::{Put, path_of};
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
 use mainstay_model::{Error, ErrorCode, Result};
@@ -32,14 +32,6 @@ pub struct Lock {
     pub mode: String,
     /// How long the bucket locks every new object by itself.
     pub default: SignedDuration,
-}
-
-/// What became of a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Put {
-    Written,
-    /// Something has that name already.
-    Taken,
 }
 
 impl S3 {

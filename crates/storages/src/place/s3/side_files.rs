@@ -1,11 +1,7 @@
 //! Lock files and markers of damage in a bucket.
 
-use super::{
-    listing::object,
-    prefix::{Put, S3},
-    request::Ask,
-};
-use crate::place::{Object, SideFiles};
+use super::{listing::object, prefix::S3, request::Ask};
+use crate::place::{Object, Put, SideFiles};
 use bytes::Bytes;
 use mainstay_model::Result;
 use reqwest::Method;

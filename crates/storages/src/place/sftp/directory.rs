@@ -4,7 +4,7 @@ use super::{
     link::{Link, Outcome, Said, Session, said},
     requests::{AT_ONCE, entries, make_dir, make_dirs, read, stage},
 };
-use crate::place::{LOCKS, Object, check::usable, path_of};
+use crate::place::{LOCKS, Object, Put, check::usable, path_of};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use mainstay_model::{Error, ErrorCode, Kind, Result};
@@ -26,12 +26,6 @@ const FULL: u64 = 1 << 20;
 pub struct Sftp {
     pub link: Arc<Link>,
     pub root: String,
-}
-
-/// What became of a write.
-pub enum Put {
-    Written,
-    Taken,
 }
 
 impl Sftp {

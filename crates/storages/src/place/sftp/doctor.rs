@@ -1,10 +1,13 @@
 //! Looks at a directory on another machine by doing what backups will do.
 
 use super::{
-    directory::{Put, Sftp, room},
+    directory::{Sftp, room},
     requests::read,
 };
-use crate::place::check::{is_full, written_row};
+use crate::place::{
+    Put,
+    check::{is_full, written_row},
+};
 use bytes::Bytes;
 use mainstay_drivers::storage::StorageReport;
 use mainstay_model::{Error, ErrorCode, Result, backup::Check};

@@ -15,9 +15,9 @@ pub use directory::Sftp;
 pub use host::{is_fingerprint, pinned};
 pub use link::Link;
 
-use super::{Manual, Object, Objects};
+use super::{Manual, Object, Objects, Put};
 use bytes::Bytes;
-use directory::{Put, object, room};
+use directory::{object, room};
 use mainstay_drivers::storage::{Spot, StorageReport, parse_directory};
 use mainstay_model::{Error, ProjectId, Result};
 use russh_sftp::protocol::FileAttributes;

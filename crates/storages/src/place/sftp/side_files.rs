@@ -1,7 +1,7 @@
 //! Lock files, markers of damage, and the room that is set aside on the server's disk.
 
-use super::directory::{Put, Sftp, object, room};
-use crate::place::{Object, RESERVE_NAME, ROOM_FOR_RESERVE, SideFiles, reserve};
+use super::directory::{Sftp, object, room};
+use crate::place::{Object, Put, RESERVE_NAME, ROOM_FOR_RESERVE, SideFiles, reserve};
 use bytes::Bytes;
 use mainstay_model::Result;
 use rustic_core::Id;
