@@ -2,14 +2,11 @@
 //! same list by a test of its own.
 
 use crate::source::File;
-use std::path::Path;
-
-const PHRASES: &str = include_str!("phrases.txt");
+use std::{path::Path, sync::LazyLock};
 
 /// Each with what is said instead.
-fn phrases() -> impl Iterator<Item = (&'static str, &'static str)> {
-    PHRASES.lines().filter(|l| !l.starts_with('#')).filter_map(|l| l.split_once('\t'))
-}
+static PHRASES: LazyLock<Vec<(&str, &str)>> =
+    LazyLock::new(|| include_str!("phrases.txt").lines().filter(|l| !l.starts_with('#')).filter_map(|l| l.split_once('\t')).collect());
 
 pub fn check(root: &Path, files: &[File]) -> Vec<String> {
     let mut faults: Vec<String> = files
@@ -50,7 +47,7 @@ fn faults_in(at: &str, line: &str) -> Vec<String> {
     if text.starts_with("//") || text.starts_with('*') || text.starts_with("/*") {
         return vec![];
     }
-    phrases().filter(|(phrase, _)| used(phrase)).map(|(phrase, better)| format!("{at}: \"{phrase}\": say \"{better}\"")).collect()
+    PHRASES.iter().filter(|(phrase, _)| used(phrase)).map(|(phrase, better)| format!("{at}: \"{phrase}\": say \"{better}\"")).collect()
 }
 
 #[cfg(test)]
