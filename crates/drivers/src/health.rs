@@ -2,7 +2,7 @@
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
-use mainstay_model::{Time, health::HealthReport, node_limit::NodeLimit, workload::PreparedTransaction};
+use mainstay_model::{Time, health::HealthReport, node_limit::NodeLimit, sequence_cache::SequenceCache, workload::PreparedTransaction};
 
 #[async_trait]
 pub trait HealthChecks: Send + Sync {
@@ -12,7 +12,7 @@ pub trait HealthChecks: Send + Sync {
     /// Without an age where the server does not know it.
     async fn prepared_transactions(&self, node: &Node) -> Result<Vec<PreparedTransaction>>;
 
-    /// On a primary: the sequence or auto-increment column that is nearest to its end. It may read the whole catalogue, and is
-    /// called less often the longer it takes.
-    async fn fullest_sequence(&self, node: &Node) -> Result<Option<NodeLimit>>;
+    /// On a primary: the sequence or auto-increment column that is nearest to its end. `cache` lasts as long as the server
+    /// process. The longer this takes, the less often it is called.
+    async fn fullest_sequence(&self, node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>>;
 }

@@ -49,6 +49,7 @@ pub mod role;
 pub mod route;
 pub mod schedule;
 pub mod secret;
+pub mod sequence_cache;
 pub mod server_log;
 pub mod shard;
 pub mod size_plan;

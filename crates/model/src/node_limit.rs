@@ -126,12 +126,6 @@ impl Sequence {
         (saturated(used), saturated(all))
     }
 
-    /// From 0 to 1.
-    pub fn used_part(&self) -> f64 {
-        let (used, all) = self.usage();
-        used as f64 / all as f64
-    }
-
     /// `object` names it: `the sequence orders_id_seq`.
     pub fn limit(&self, object: String, advice: &str) -> NodeLimit {
         let (used, all) = self.usage();

@@ -7,6 +7,7 @@ use mainstay_model::{
     health::{HealthReport, SLOW_SECONDS},
     node::{NodeRole, Observed},
     node_limit::NodeLimit,
+    sequence_cache::SequenceCache,
     workload::PreparedTransaction,
 };
 use std::{
@@ -17,7 +18,6 @@ use std::{
 };
 
 const CHECK_PAUSE: Duration = Duration::from_secs(15);
-const SEQUENCES_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(crate) struct HealthResults(Mutex<HashMap<NodeId, Arc<OfProcess>>>);
@@ -27,6 +27,7 @@ struct OfProcess {
     pid: Option<i32>,
     report: PacedCheck<HealthReport>,
     sequences: PacedCheck<Vec<NodeLimit>>,
+    sequence_cache: tokio::sync::Mutex<SequenceCache>,
     /// When each prepared transaction was first seen, by its name.
     first_seen: Mutex<HashMap<String, Instant>>,
 }
@@ -64,7 +65,8 @@ impl HealthResults {
         let new = Arc::new(OfProcess {
             pid,
             report: PacedCheck::new(CHECK_PAUSE),
-            sequences: PacedCheck::new(SEQUENCES_PAUSE),
+            sequences: PacedCheck::new(CHECK_PAUSE),
+            sequence_cache: tokio::sync::Mutex::default(),
             first_seen: Mutex::default(),
         });
         all.insert(node.clone(), new.clone());
@@ -93,7 +95,7 @@ impl HealthResults {
         let now = seen.at;
         seen.health.report = known.report.latest(&node.plan.name, || check(known.clone(), engine.clone(), node.clone(), now)).map(Box::new);
         seen.health.sequences = match seen.role {
-            Some(NodeRole::Primary) => known.sequences.latest(&node.plan.name, || sequences(engine.clone(), node.clone())),
+            Some(NodeRole::Primary) => known.sequences.latest(&node.plan.name, || sequences(known.clone(), engine.clone(), node.clone())),
             _ => Some(vec![]),
         };
     }
@@ -107,7 +109,8 @@ async fn check(known: Arc<OfProcess>, engine: Arc<dyn Engine>, node: Node, now: 
     Ok(HealthReport { prepared: oldest.filter(|prepared| prepared.seconds >= Some(SLOW_SECONDS)).collect(), ..report })
 }
 
-async fn sequences(engine: Arc<dyn Engine>, node: Node) -> Result<Vec<NodeLimit>> {
+async fn sequences(known: Arc<OfProcess>, engine: Arc<dyn Engine>, node: Node) -> Result<Vec<NodeLimit>> {
     let Some(checks) = engine.abilities().health else { return Ok(vec![]) };
-    Ok(checks.fullest_sequence(&node).await?.into_iter().collect())
+    let mut cache = known.sequence_cache.lock().await;
+    Ok(checks.fullest_sequence(&node, &mut cache).await?.into_iter().collect())
 }

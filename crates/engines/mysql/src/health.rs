@@ -11,6 +11,7 @@ use mainstay_model::{
     Time,
     health::HealthReport,
     node_limit::{LimitEffect, LimitName, NodeLimit},
+    sequence_cache::SequenceCache,
     workload::PreparedTransaction,
 };
 
@@ -50,7 +51,7 @@ impl HealthChecks for MariaDb {
         transactions::prepared(&mut session, node).await
     }
 
-    async fn fullest_sequence(&self, node: &Node) -> Result<Option<NodeLimit>> {
-        sequences::fullest(node).await
+    async fn fullest_sequence(&self, node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>> {
+        sequences::fullest(node, cache).await
     }
 }

@@ -1,55 +1,110 @@
 //! Finds the `AUTO_INCREMENT` column, or the sequence of MariaDB, that is nearest to its end.
 
 use crate::{
-    connect::{Session, ident},
+    connect::{Session, ident, literal},
     databases::{OF_USERS, for_sizes},
+    dialect::{Vendor, dialect},
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
     error::shown,
     node_limit::{NodeLimit, Sequence},
+    sequence_cache::SequenceCache,
 };
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 const DOING: &str = "reading the auto-increment counters";
 const COLUMN_ADVICE: &str = "change the column to BIGINT with ALTER TABLE, which rewrites the table";
 const SEQUENCE_ADVICE: &str = "raise its MAXVALUE with ALTER SEQUENCE";
+const TABLES_A_STATEMENT: usize = 500;
 
-pub(super) async fn fullest(node: &Node) -> Result<Option<NodeLimit>> {
+/// InnoDB has the counters of the tables that are open, under the names of their files. For a sequence it has the number of changes.
+const ACTIVITY_IN_MARIADB: &str = "
+SELECT CONVERT(CAST(SUBSTRING_INDEX(NAME, '/', 1) AS BINARY) USING filename),
+       CONVERT(CAST(SUBSTRING_INDEX(SUBSTRING_INDEX(NAME, '/', -1), '#', 1) AS BINARY) USING filename),
+       IF(AUTOINC > 0, AUTOINC, MODIFIED_COUNTER) AS activity
+  FROM information_schema.INNODB_SYS_TABLESTATS HAVING activity > 0 ORDER BY activity";
+const ACTIVITY_IN_MYSQL: &str =
+    "SELECT OBJECT_SCHEMA, OBJECT_NAME, COUNT_INSERT FROM performance_schema.table_io_waits_summary_by_table WHERE COUNT_INSERT > 0";
+
+/// Reading a counter opens its table, whereas listing the names does not.
+pub(super) async fn fullest(node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>> {
     let mut session = for_sizes(node).await?.patient();
-    let tables = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME, AUTO_INCREMENT FROM information_schema.TABLES
-          WHERE TABLE_SCHEMA {OF_USERS} AND (AUTO_INCREMENT > 1 OR TABLE_TYPE = 'SEQUENCE')"
-    );
-    let mut counters = HashMap::new();
-    let mut limits = vec![];
-    for row in session.rows(DOING, &tables).await? {
-        let Ok([Some(database), Some(table), next]) = <[_; 3]>::try_from(row) else { continue };
-        match next.and_then(|next| next.parse::<i128>().ok()) {
-            Some(next) => _ = counters.insert((database, table), next),
-            None => limits.extend(of_sequence(&mut session, &database, &table).await?),
+    let is_mariadb = matches!(dialect(node).vendor, Vendor::MariaDb);
+    if !is_mariadb && session.one(DOING, "SELECT @@performance_schema").await? != "1" {
+        *cache = SequenceCache::default();
+    }
+    let activity = activity(&mut session, if is_mariadb { ACTIVITY_IN_MARIADB } else { ACTIVITY_IN_MYSQL }).await?;
+    let all = format!("SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA {OF_USERS}");
+    let mut due: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for row in session.rows(DOING, &all).await? {
+        let Ok([Some(database), Some(table)]) = <[_; 2]>::try_from(row) else { continue };
+        let key = cache_key(&database, &table);
+        if cache.is_due(&key, activity.get(&key).copied()) {
+            due.entry(database).or_default().push(table);
         }
     }
-    if !counters.is_empty() {
-        limits.extend(of_columns(&mut session, &counters).await?);
+    for (database, tables) in &due {
+        for batch in tables.chunks(TABLES_A_STATEMENT) {
+            let mut counters = read_counters(&mut session, database, batch).await?;
+            for table in batch {
+                let key = cache_key(database, table);
+                let counter = counters.remove(table).unwrap_or_default();
+                // The table is open now, so MariaDB lists its counter in the next round.
+                let expected = counter.next.filter(|_| is_mariadb).or(activity.get(&key).copied());
+                cache.record(key, expected, counter.limit);
+            }
+        }
     }
-    Ok(limits.into_iter().max_by(|a, b| a.percent().total_cmp(&b.percent())))
+    Ok(cache.finish_round())
 }
 
-/// `counters` has the next value of each table.
-async fn of_columns(session: &mut Session, counters: &HashMap<(String, String), i128>) -> Result<Vec<NodeLimit>> {
-    let columns = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, COLUMN_TYPE FROM information_schema.COLUMNS
-          WHERE TABLE_SCHEMA {OF_USERS} AND EXTRA LIKE '%auto_increment%'"
-    );
-    let limit = |row: Vec<Option<String>>| {
-        let Ok([Some(database), Some(table), Some(column), Some(kind)]) = <[_; 4]>::try_from(row) else { return None };
-        let object = format!("the column {}.{}.{}", shown(&database), shown(&table), shown(&column));
-        // MySQL's counter stays at the highest value once that is taken, so the next value counts as used.
-        let last = *counters.get(&(database, table))?;
-        Some(Sequence { last, step: 1, min: 1, max: highest_value(&kind)? }.limit(object, COLUMN_ADVICE))
+fn cache_key(database: &str, table: &str) -> String {
+    format!("{database}\0{table}")
+}
+
+async fn activity(session: &mut Session, statement: &str) -> Result<HashMap<String, u64>> {
+    let entry = |row: Vec<Option<String>>| {
+        let Ok([Some(database), Some(table), Some(number)]) = <[_; 3]>::try_from(row) else { return None };
+        Some((cache_key(&database, &table), number.parse::<u64>().ok()?))
     };
-    Ok(session.rows(DOING, &columns).await?.into_iter().filter_map(limit).collect())
+    Ok(session.rows(DOING, statement).await?.into_iter().filter_map(entry).collect())
+}
+
+#[derive(Default)]
+struct Counter {
+    /// The next value of an `AUTO_INCREMENT` column.
+    next: Option<u64>,
+    limit: Option<NodeLimit>,
+}
+
+/// By the names of those `tables` that have a counter or are a sequence.
+async fn read_counters(session: &mut Session, database: &str, tables: &[String]) -> Result<HashMap<String, Counter>> {
+    let names: Vec<String> = tables.iter().map(|table| literal(table)).collect();
+    let chosen = format!("TABLE_SCHEMA = {} AND TABLE_NAME IN ({})", literal(database), names.join(", "));
+    let values = format!(
+        "SELECT TABLE_NAME, AUTO_INCREMENT FROM information_schema.TABLES
+          WHERE {chosen} AND (AUTO_INCREMENT > 0 OR TABLE_TYPE = 'SEQUENCE')"
+    );
+    let mut counters: HashMap<String, Counter> = HashMap::new();
+    for row in session.rows(DOING, &values).await? {
+        let Ok([Some(table), next]) = <[_; 2]>::try_from(row) else { continue };
+        let next = next.and_then(|next| next.parse::<u64>().ok());
+        let limit = if next.is_none() { of_sequence(session, database, &table).await? } else { None };
+        counters.insert(table, Counter { next, limit });
+    }
+    let columns = format!(
+        "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE FROM information_schema.COLUMNS WHERE {chosen} AND EXTRA LIKE '%auto_increment%'"
+    );
+    for row in session.rows(DOING, &columns).await? {
+        let Ok([Some(table), Some(column), Some(kind)]) = <[_; 3]>::try_from(row) else { continue };
+        let Some(counter) = counters.get_mut(&table) else { continue };
+        let Some((next, max)) = counter.next.filter(|next| *next > 1).zip(highest_value(&kind)) else { continue };
+        let object = format!("the column {}.{}.{}", shown(database), shown(&table), shown(&column));
+        // MySQL's counter stays at the highest value once that is taken, so the next value counts as used.
+        counter.limit = Some(Sequence { last: next.into(), step: 1, min: 1, max }.limit(object, COLUMN_ADVICE));
+    }
+    Ok(counters)
 }
 
 async fn of_sequence(session: &mut Session, database: &str, name: &str) -> Result<Option<NodeLimit>> {

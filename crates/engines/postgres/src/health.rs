@@ -14,6 +14,7 @@ use mainstay_model::{
     error::shown,
     health::{DAMAGE_SECONDS, HealthReport},
     node_limit::NodeLimit,
+    sequence_cache::SequenceCache,
     workload::PreparedTransaction,
 };
 
@@ -35,8 +36,8 @@ impl HealthChecks for Postgres {
         transactions::prepared(&session, node).await
     }
 
-    async fn fullest_sequence(&self, node: &Node) -> Result<Option<NodeLimit>> {
-        sequences::fullest(node).await
+    async fn fullest_sequence(&self, node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>> {
+        sequences::fullest(node, cache).await
     }
 }
 

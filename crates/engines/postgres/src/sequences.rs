@@ -9,7 +9,10 @@ use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
     error::shown,
     node_limit::{NodeLimit, Sequence},
+    sequence_cache::SequenceCache,
 };
+use std::collections::HashMap;
+use tokio_postgres::Row;
 
 const DOING: &str = "reading the sequences";
 const ADVICE: &str = "change the sequence and its column to bigint, which rewrites the table, or raise a MAXVALUE that you have set";
@@ -17,47 +20,63 @@ const ADVICE: &str = "change the sequence and its column to bigint, which rewrit
 /// A statement locks each sequence that it reads, and the server's table of locks is shared with the clients.
 const SEQUENCES_A_STATEMENT: usize = 200;
 
+/// Each use of a sequence counts as a read of its page, and the statistics have that without a lock.
+const ACTIVITY: &str = "
+SELECT seqrelid, pg_stat_get_blocks_fetched(seqrelid) FROM pg_sequence JOIN pg_class r ON r.oid = seqrelid
+ WHERE NOT seqcycle AND r.relpersistence <> 't'";
+
 /// A sequence ends with the narrowest column that owns it or has it as its default; 21 and 23 are `smallint` and `integer`.
-const RANGES: &str = "
-SELECT s.seqrelid, s.seqincrement, greatest(s.seqmin, -c.most - 1), least(s.seqmax, c.most)
-  FROM pg_sequence s JOIN pg_class r ON r.oid = s.seqrelid
-  LEFT JOIN (SELECT sequence, min(CASE a.atttypid WHEN 21 THEN 32767 ELSE 2147483647 END)::bigint AS most
-               FROM (SELECT objid AS sequence, refobjid AS relation, refobjsubid AS number FROM pg_depend
-                      WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_class'::regclass AND deptype IN ('a', 'i')
-                     UNION ALL SELECT refobjid, adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON d.oid = objid
-                      WHERE classid = 'pg_attrdef'::regclass AND refclassid = 'pg_class'::regclass) uses
-               JOIN pg_attribute a ON a.attrelid = relation AND a.attnum = number AND a.atttypid IN (21, 23)
-              GROUP BY sequence) c ON c.sequence = s.seqrelid
- WHERE NOT s.seqcycle AND r.relpersistence <> 't'";
+const STATES: &str = "
+SELECT seqrelid, textsend(seqrelid::regclass::text), pg_sequence_last_value(seqrelid), seqincrement,
+       greatest(seqmin, -c.most - 1), least(seqmax, c.most)
+  FROM pg_sequence,
+       LATERAL (SELECT min(CASE a.atttypid WHEN 21 THEN 32767 ELSE 2147483647 END)::bigint AS most
+                  FROM (SELECT refobjid AS relation, refobjsubid AS number FROM pg_depend
+                         WHERE classid = 'pg_class'::regclass AND objid = seqrelid
+                           AND refclassid = 'pg_class'::regclass AND deptype IN ('a', 'i')
+                        UNION ALL SELECT adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON d.oid = objid
+                         WHERE classid = 'pg_attrdef'::regclass AND refclassid = 'pg_class'::regclass AND refobjid = seqrelid) uses
+                  JOIN pg_attribute a ON a.attrelid = relation AND a.attnum = number AND a.atttypid IN (21, 23)) c
+ WHERE seqrelid = ANY($1::oid[])";
 
-const LAST_VALUES: &str = "SELECT pg_sequence_last_value(id) FROM unnest($1::oid[]) WITH ORDINALITY u(id, place) ORDER BY place";
-
-pub(super) async fn fullest(node: &Node) -> Result<Option<NodeLimit>> {
+pub(super) async fn fullest(node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>> {
     let all = databases(&admin(node).await?).await?;
-    let mut limits = vec![];
-    for (_, database) in all {
+    for (database_id, database) in all {
         let Some(session) = admin_in(node, &database).await? else { continue };
-        let Some((id, sequence)) = fullest_in(&session).await? else { continue };
-        let row = session.query_one("SELECT textsend($1::oid::regclass::text)", &[&id]).await.map_err(sql(DOING))?;
-        let name = Name::new(row.cell(0)?);
-        let object = format!("the sequence {} in database {}", shown(&name.to_string()), shown(&database.to_string()));
-        limits.push(sequence.limit(object, ADVICE));
+        read_due(&session, database_id, &database, cache).await?;
     }
-    Ok(limits.into_iter().max_by(|a, b| a.percent().total_cmp(&b.percent())))
+    Ok(cache.finish_round())
 }
 
-async fn fullest_in(session: &Session) -> Result<Option<(u32, Sequence)>> {
+async fn read_due(session: &Session, database_id: u32, database: &Name, cache: &mut SequenceCache) -> Result<()> {
     session.batch_execute("SET lock_timeout = '200ms'; SET jit = off").await.map_err(sql(DOING))?;
-    let ranges = session.query(RANGES, &[]).await.map_err(sql(DOING))?;
-    let mut used = vec![];
-    for batch in ranges.chunks(SEQUENCES_A_STATEMENT) {
-        let ids = batch.iter().map(|range| range.cell(0)).collect::<Result<Vec<u32>>>()?;
-        let values = session.query(LAST_VALUES, &[&ids]).await.map_err(sql(DOING))?;
-        for ((id, range), value) in ids.iter().zip(batch).zip(&values) {
-            let Some(last) = value.cell::<Option<i64>>(0)? else { continue };
-            let number = |column: usize| range.cell::<i64>(column).map(i128::from);
-            used.push((*id, Sequence { last: last.into(), step: number(1)?, min: number(2)?, max: number(3)? }));
+    let key = |id: u32| format!("{database_id}.{id}");
+    let mut due: HashMap<u32, Option<u64>> = HashMap::new();
+    for row in session.query(ACTIVITY, &[]).await.map_err(sql(DOING))? {
+        let id: u32 = row.cell(0)?;
+        let page_reads = row.count(1)?;
+        if cache.is_due(&key(id), page_reads) {
+            due.insert(id, page_reads);
         }
     }
-    Ok(used.into_iter().max_by(|a, b| a.1.used_part().total_cmp(&b.1.used_part())))
+    let ids: Vec<u32> = due.keys().copied().collect();
+    for batch in ids.chunks(SEQUENCES_A_STATEMENT) {
+        for row in session.query(STATES, &[&batch]).await.map_err(sql(DOING))? {
+            let id: u32 = row.cell(0)?;
+            // This check has read the page once more.
+            let page_reads = due.get(&id).copied().flatten().map(|reads| reads + 1);
+            cache.record(key(id), page_reads, limit(&row, database)?);
+        }
+    }
+    Ok(())
+}
+
+/// `row` is one of [`STATES`].
+fn limit(row: &Row, database: &Name) -> Result<Option<NodeLimit>> {
+    let Some(last) = row.cell::<Option<i64>>(2)? else { return Ok(None) };
+    let number = |column: usize| row.cell::<i64>(column).map(i128::from);
+    let sequence = Sequence { last: last.into(), step: number(3)?, min: number(4)?, max: number(5)? };
+    let name = Name::new(row.cell(1)?);
+    let object = format!("the sequence {} in database {}", shown(&name.to_string()), shown(&database.to_string()));
+    Ok(Some(sequence.limit(object, ADVICE)))
 }
