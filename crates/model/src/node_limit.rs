@@ -4,8 +4,8 @@ use crate::amount;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What is limited: `connections`, `memory`, `transaction_ids`, `multixact_ids`, `sequence` (the sequence or auto-increment column that is
-/// nearest to its end) or `disk`.
+/// What is limited: `connections`, `memory`, `transaction_ids`, `multixact_ids`, `multixact_members`, `sequence` (the sequence or
+/// auto-increment column that is nearest to its end) or `disk`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LimitName {
@@ -13,6 +13,7 @@ pub enum LimitName {
     Memory,
     TransactionIds,
     MultixactIds,
+    MultixactMembers,
     Sequence,
     Disk,
 }
@@ -66,6 +67,7 @@ impl LimitName {
             LimitName::Memory => "memory",
             LimitName::TransactionIds => "transaction_ids",
             LimitName::MultixactIds => "multixact_ids",
+            LimitName::MultixactMembers => "multixact_members",
             LimitName::Sequence => "sequence",
             LimitName::Disk => "disk",
         }
@@ -105,6 +107,7 @@ impl NodeLimit {
             LimitName::Memory => format!("its {} of memory", amount::about(self.max)),
             LimitName::TransactionIds => "its transaction IDs".into(),
             LimitName::MultixactIds => "its multixact IDs".into(),
+            LimitName::MultixactMembers => "its space for multixact members".into(),
             LimitName::Sequence => format!("the values of {}", self.object.as_deref().unwrap_or("a sequence")),
             LimitName::Disk => "its disk space".into(),
         }

@@ -17,11 +17,13 @@ use mainstay_model::{
 pub const KINDS: [AlertKind; 2] = [AlertKind::LimitNear, AlertKind::LimitReached];
 
 /// The use in percent from which a limit is near. The longer the cure takes, the earlier the warning comes.
-const NEAR_PERCENT: [(LimitName, f64); 5] = [
+const NEAR_PERCENT: [(LimitName, f64); 6] = [
     (LimitName::Connections, 90.0),
     (LimitName::Memory, 90.0),
     (LimitName::TransactionIds, 50.0),
     (LimitName::MultixactIds, 50.0),
+    // Autovacuum begins to free them only at 50 %.
+    (LimitName::MultixactMembers, 75.0),
     (LimitName::Sequence, 75.0),
 ];
 
@@ -71,7 +73,7 @@ pub fn conditions(health: &ClusterHealth, open: &[Alert], pending: &mut Pending,
 /// Whether the node would have reported this limit if it had one.
 fn is_measured(seen: &Observed, name: LimitName) -> bool {
     match name {
-        LimitName::TransactionIds | LimitName::MultixactIds => seen.health.report.is_some(),
+        LimitName::TransactionIds | LimitName::MultixactIds | LimitName::MultixactMembers => seen.health.report.is_some(),
         LimitName::Sequence => seen.health.sequences.is_some(),
         LimitName::Connections | LimitName::Memory | LimitName::Disk => seen.state == EngineState::Ready,
     }
@@ -134,6 +136,8 @@ mod tests {
             (Memory, 100, Evicts, None),
             (TransactionIds, 10, RefusesWrites, None),
             (TransactionIds, 50, RefusesWrites, Some(LimitNear)),
+            (MultixactMembers, 60, RefusesWrites, None),
+            (MultixactMembers, 75, RefusesWrites, Some(LimitNear)),
             (Sequence, 75, RefusesInserts, Some(LimitNear)),
             (Sequence, 100, RefusesInserts, Some(LimitReached)),
         ] {

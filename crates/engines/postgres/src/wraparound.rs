@@ -1,4 +1,4 @@
-//! How many transaction IDs and multixact IDs are in use, and what keeps vacuum from freeing them.
+//! How many transaction IDs, multixact IDs and multixact members are in use, and what keeps vacuum from freeing them.
 
 use crate::{
     cells::Cells,
@@ -13,11 +13,17 @@ use mainstay_model::{
 
 /// The server assigns no more IDs when three million are left.
 const USABLE_IDS: u64 = (1 << 31) - 1 - 3_000_000;
+/// A file of 32 pages has 1,636 members on each. There is room for 82,040 files, of which the last may be out of reach.
+const MEMBERS_A_FILE: u64 = 32 * 1636;
+const USABLE_MEMBERS: u64 = 82_000 * MEMBERS_A_FILE;
 const DOING: &str = "reading the age of its transaction IDs";
 
-/// A replica has the numbers of its primary, and cannot do anything about them.
+/// A replica has the numbers of its primary, and cannot do anything about them. Only the files tell how many members
+/// are in use, and from version 19 on these have no limit.
 const AGES: &str = "
-SELECT max(age(datfrozenxid))::bigint, max(mxid_age(datminmxid))::bigint FROM pg_database HAVING NOT pg_is_in_recovery()";
+SELECT max(age(datfrozenxid))::bigint, max(mxid_age(datminmxid))::bigint,
+       CASE WHEN current_setting('server_version_num')::int < 190000 THEN (SELECT count(*) FROM pg_ls_dir('pg_multixact/members')) END
+  FROM pg_database HAVING NOT pg_is_in_recovery()";
 
 /// Vacuum itself leaves the last 50 million IDs alone, so nothing younger holds it back.
 const OLDEST_HOLDER: &str = "
@@ -34,8 +40,15 @@ pub(super) async fn limits(session: &Session, node: &Node) -> Result<Vec<NodeLim
         Some(row) => release(node, row.cell(0)?, &shown(&Name::new(row.cell(1)?).to_string())),
         None => "run VACUUM in each database, and look for errors of autovacuum in `mainstay node logs`".into(),
     };
-    let limit = |name, used: Option<u64>| Some(NodeLimit::new(name, used?, USABLE_IDS, LimitEffect::RefusesWrites, advice.clone()));
-    Ok([limit(LimitName::TransactionIds, ages.count(0)?), limit(LimitName::MultixactIds, ages.count(1)?)].into_iter().flatten().collect())
+    let all = [
+        (LimitName::TransactionIds, ages.count(0)?, USABLE_IDS),
+        (LimitName::MultixactIds, ages.count(1)?, USABLE_IDS),
+        (LimitName::MultixactMembers, ages.count(2)?.map(|files| files * MEMBERS_A_FILE), USABLE_MEMBERS),
+    ];
+    let limit = |(name, used, max): (LimitName, Option<u64>, u64)| {
+        Some(NodeLimit::new(name, used?, max, LimitEffect::RefusesWrites, advice.clone()))
+    };
+    Ok(all.into_iter().filter_map(limit).collect())
 }
 
 fn release(node: &Node, kind: &str, name: &str) -> String {

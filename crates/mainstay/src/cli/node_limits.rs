@@ -12,6 +12,7 @@ pub fn fields(nodes: &[Node]) -> Vec<(&'static str, String)> {
         (LimitName::Disk, "disk"),
         (LimitName::TransactionIds, "transaction IDs"),
         (LimitName::MultixactIds, "multixact IDs"),
+        (LimitName::MultixactMembers, "multixact members"),
         (LimitName::Sequence, "fullest sequence"),
     ];
     let field = |(name, title): (LimitName, &'static str)| {
@@ -26,7 +27,7 @@ fn usage(limit: &NodeLimit) -> String {
     let used = match limit.name {
         LimitName::Connections => format!("{} of {}", limit.used, limit.max),
         LimitName::Memory | LimitName::Disk => format!("{} of {}", bytes(limit.used), bytes(limit.max)),
-        LimitName::TransactionIds | LimitName::MultixactIds => format!("{} % used", limit.percent().floor()),
+        LimitName::TransactionIds | LimitName::MultixactIds | LimitName::MultixactMembers => format!("{} % used", limit.percent().floor()),
         LimitName::Sequence => format!("{} % of {}", limit.percent().floor(), limit.subject()),
     };
     match limit.days_to_full {
