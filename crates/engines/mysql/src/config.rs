@@ -6,7 +6,7 @@ use crate::{
     collations,
     connect::{Session, admin},
     dialect::dialect,
-    galera_config,
+    disk_limits, galera_config,
     names::socket,
     parameters::{self, Line, Wanted},
     role,
@@ -122,6 +122,7 @@ fn served_lines(node: &Node) -> Vec<Line> {
         Some(peers) => galera_config::lines(node, peers),
         None => replication_lines(node),
     });
+    lines.extend(disk_limits::lines(node));
     lines.extend(parameters::chosen(parameters::rows(), &node.plan.settings).into_iter().filter_map(|line| for_file(node, line)));
     lines
 }
